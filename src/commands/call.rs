@@ -159,11 +159,11 @@ impl Ctx<'_> {
         proto: Proto,
         work: impl FnOnce(&mut Self) -> R,
     ) -> (R, Encoder) {
-        let mut apart = Encoder::new(proto);
-        std::mem::swap(self.out, &mut apart);
+        let mut nested_out = Encoder::new(proto);
+        std::mem::swap(self.out, &mut nested_out);
         let result = work(self);
-        std::mem::swap(self.out, &mut apart);
-        (result, apart)
+        std::mem::swap(self.out, &mut nested_out);
+        (result, nested_out)
     }
 }
 
@@ -223,19 +223,19 @@ impl<'a> NestedCommand<'a> {
         Some(NestedCommand { command, request, db, keys })
     }
 
-    /// Runs the admission checks that `gates` selects.
+    /// Runs the admission checks that `checks` selects.
     ///
     /// # Errors
     /// The error that a client would get. It has not been sent or counted.
-    pub fn admit(&self, cx: &mut Ctx<'_>, gates: AdmissionChecks) -> CmdResult<()> {
-        if gates.contains(AdmissionChecks::PERMISSION) {
+    pub fn admit(&self, cx: &mut Ctx<'_>, checks: AdmissionChecks) -> CmdResult<()> {
+        if checks.contains(AdmissionChecks::PERMISSION) {
             permission::check(self.command, self.request, cx.client)?;
         }
         let flags = self.command.flags;
-        if gates.contains(AdmissionChecks::STATE) {
+        if checks.contains(AdmissionChecks::STATE) {
             node_state::check_nested(cx, flags)?;
         }
-        if gates.contains(AdmissionChecks::SLOTS) {
+        if checks.contains(AdmissionChecks::SLOTS) {
             routing::check(cx, flags, &self.keys)?;
         }
         Ok(())

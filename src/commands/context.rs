@@ -179,12 +179,12 @@ impl Ctx<'_> {
     ) -> bool {
         // The other threads block on the slot locks instead.
         let looks = self.lane < Lane::checking_reservations(self.server.identity.worker_threads);
-        let claims = self.server.keyspace.keyspace_lock().reservations();
+        let reservations = self.server.keyspace.keyspace_lock().reservations();
         // A reservation that the holder of the exclusive lock sees is still pending.
-        if !looks || !claims.any() || self.db.is_exclusive() {
+        if !looks || !reservations.any() || self.db.is_exclusive() {
             return false;
         }
-        self.effects.retry = find(claims).map(Retry::After);
+        self.effects.retry = find(reservations).map(Retry::After);
         self.effects.retry.is_some()
     }
 

@@ -27,14 +27,14 @@ pub enum Report {
 
 impl Report {
     /// Writes the reply that reports the durability of the writes up to `reach`.
-    pub fn write(self, out: &mut Encoder, gate: &Durability, reach: WritePosition) {
-        let (applied, on_disk) = gate.replicas_at(reach.offset);
+    pub fn write(self, out: &mut Encoder, durability: &Durability, reach: WritePosition) {
+        let (applied, on_disk) = durability.replicas_at(reach.offset);
         match self {
             Report::ControlRequest(_) => out.error(CmdError::FewReplicas.wire()),
             Report::Replicas => out.int(applied as i64),
             Report::Disks => {
                 out.array(2);
-                out.int(i64::from(gate.is_on_disk(reach)));
+                out.int(i64::from(durability.is_on_disk(reach)));
                 out.int(on_disk as i64);
             }
         }
@@ -61,12 +61,12 @@ impl Ctx<'_> {
         deadline: Option<Millis>,
         report: Report,
     ) -> CmdResult<Reply> {
-        let gate = &self.server.durability;
-        if !self.may_block || gate.is_met(&need) {
+        let durability = &self.server.durability;
+        if !self.may_block || durability.is_met(&need) {
             if let Report::ControlRequest(request) = report {
                 return self.post_control_request(*request);
             }
-            report.write(self.out, gate, need.position);
+            report.write(self.out, durability, need.position);
             return Ok(Reply::Written);
         }
         // Nothing may be appended to the replication log during a manual failover. The replicas'

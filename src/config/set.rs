@@ -129,9 +129,9 @@ impl EnableFor {
     #[must_use]
     pub fn allows(self, caller: Caller) -> bool {
         match self {
-            EnableFor::Nobody => false,
+            EnableFor::NoClient => false,
             EnableFor::Local => caller == Caller::Local,
-            EnableFor::Everybody => true,
+            EnableFor::AllClients => true,
         }
     }
 }

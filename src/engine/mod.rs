@@ -1,10 +1,10 @@
 //! The execution engine (layer 7): sessions, batches, blocking and eviction. It uses no sockets. A
 //! session takes bytes and returns bytes, so tests can run the whole engine in-process.
 
-mod account;
 mod batch;
 mod clients;
 mod clock;
+mod command_stats;
 mod eviction;
 mod expiry;
 mod long_scripts;

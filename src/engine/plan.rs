@@ -108,7 +108,7 @@ impl<'a> Batch<'a> {
         let one_by_one = client.flags.intersects(ONE_BY_ONE) || !client.is_authorized();
         let steps_max =
             if one_by_one || wants_exact_times(context.settings) { 1 } else { STEPS_MAX };
-        let (mut latest, has_company) = (None, requests.left().len() > 1);
+        let (mut latest, is_pipelined) = (None, requests.left().len() > 1);
         let mut arguments = 0;
         for request in requests.left() {
             let is_large = self.keys.len() >= KEYS_MAX || arguments >= ARGUMENTS_MAX;
@@ -125,7 +125,7 @@ impl<'a> Batch<'a> {
             let alone = !queued
                 && found.as_ref().is_ok_and(|command| {
                     is_alone(command, request)
-                        && !(has_company && self.takes_script(context, command, request))
+                        && !(is_pipelined && self.takes_script(context, command, request))
                 });
             if alone && !self.steps.is_empty() {
                 break;

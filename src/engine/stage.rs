@@ -71,17 +71,17 @@ fn lock_keyspace<'a>(
     db: u8,
     locks: &Locks<'_, '_>,
 ) -> Result<KeyspaceGuard<'a>, Reservation> {
-    let gate = refs.server.keyspace.keyspace_lock();
+    let keyspace_lock = refs.server.keyspace.keyspace_lock();
     if let LockDuration::Long { work } = refs.stay {
         return reserve(refs, db, locks, work);
     }
     if locks.exclusive {
-        return gate.exclusive_unless_reserved();
+        return keyspace_lock.exclusive_unless_reserved();
     }
-    let guard = gate.enter(refs.lane, false);
-    if gate.reservations().any() {
+    let guard = keyspace_lock.enter(refs.lane, false);
+    if keyspace_lock.reservations().any() {
         let mut places = locks.keys.iter().map(|key| Place { db, slot: key.slot });
-        if let Some(reservation) = gate.reservations().on(&mut places) {
+        if let Some(reservation) = keyspace_lock.reservations().on(&mut places) {
             return Err(reservation);
         }
     }
@@ -124,7 +124,7 @@ pub(super) fn enter<'a, 'b, R>(
     work: impl FnOnce(&mut Ctx<'a>, &[Key<'b>]) -> R,
 ) -> Result<R, Reservation> {
     // Declared first, so that it is released last.
-    let _pass = lock_keyspace(&refs, caller.client.db, &locks)?;
+    let _guard = lock_keyspace(&refs, caller.client.db, &locks)?;
     let WorkerRefs { lane, server, table, settings, view, clock, rng, conditions, stay } = refs;
     let Caller { client, out, tickets, execution, effects } = caller;
     let Locks { keys, exclusive } = locks;

@@ -61,7 +61,7 @@ impl Local {
         let keyspace = Keyspace::new(databases, hasher, Lane::count(THREADS));
         let stats = Stats::new(Lane::counted(THREADS), table.all().len());
         let control = Control::default();
-        let asks = Arc::clone(&control.requests);
+        let queue = Arc::clone(&control.requests);
         let server = Arc::new(Server::new(
             identity,
             settings,
@@ -71,7 +71,7 @@ impl Local {
             None,
             &table.catalog,
         ));
-        Local::connect(server, table, asks, 0, unix_time())
+        Local::connect(server, table, queue, 0, unix_time())
     }
 
     /// Opens another connection to the same server on worker `index`. Each worker must be used by
@@ -79,14 +79,14 @@ impl Local {
     /// starts at the first one's time and is advanced separately.
     #[must_use]
     pub fn another(&self, index: usize) -> Local {
-        let asks = Arc::clone(&self.control_requests);
-        Local::connect(Arc::clone(&self.server), self.worker.table, asks, index, self.time)
+        let queue = Arc::clone(&self.control_requests);
+        Local::connect(Arc::clone(&self.server), self.worker.table, queue, index, self.time)
     }
 
     fn connect(
         server: Arc<Server>,
         table: &'static Table,
-        asks: Arc<ControlQueue>,
+        queue: Arc<ControlQueue>,
         index: usize,
         time: Duration,
     ) -> Local {
@@ -105,7 +105,7 @@ impl Local {
         let mut worker = Worker::new(index, Arc::clone(&server), Rng::from_seed(index as u64 + 1));
         worker.clock = Clock::frozen(time);
         worker.table = table;
-        Local { server, control_requests: asks, worker, session: Session::new(client), time }
+        Local { server, control_requests: queue, worker, session: Session::new(client), time }
     }
 
     /// Lets time pass for this connection.

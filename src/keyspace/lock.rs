@@ -40,14 +40,14 @@ pub enum KeyspaceGuard<'g> {
 /// The guard of long work: its reservation and the lock shards that it holds.
 pub struct LongGuard<'g> {
     lanes: Vec<MutexGuard<'g, ()>>,
-    claims: &'g Reservations,
+    reservations: &'g Reservations,
     claim: Reservation,
 }
 
 impl Drop for LongGuard<'_> {
     fn drop(&mut self) {
         self.lanes.clear();
-        self.claims.give_up(&self.claim);
+        self.reservations.give_up(&self.claim);
     }
 }
 
@@ -147,7 +147,11 @@ impl KeyspaceLock {
         self.lanes[..checking].iter().for_each(|lane| drop(lane.0.lock()));
         let kept = if is_all { checking..self.lanes.len() } else { thread..thread + 1 };
         let lanes = self.lanes[kept].iter().map(|lane| lane.0.lock()).collect();
-        Ok(KeyspaceGuard::Long(LongGuard { lanes, claims: &self.reservations, claim: reservation }))
+        Ok(KeyspaceGuard::Long(LongGuard {
+            lanes,
+            reservations: &self.reservations,
+            claim: reservation,
+        }))
     }
 }
 

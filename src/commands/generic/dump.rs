@@ -217,8 +217,8 @@ fn put(
     let completed = cx.client.carries_dataset().then(|| dump::with_missing_checksum(payload));
     let completed = completed.flatten();
     let payload = completed.as_deref().unwrap_or(payload);
-    let believed = cx.server.conditions.load().contains(Condition::CHECKSUMS_SKIPPED);
-    let read = if believed { dump::read_unchecked } else { dump::read };
+    let skips_checksum = cx.server.conditions.load().contains(Condition::CHECKSUMS_SKIPPED);
+    let read = if skips_checksum { dump::read_unchecked } else { dump::read };
     let loaded = read(payload, &cx.limits()).map_err(|error| match error {
         DumpError::Footer if cx.client.is_trusted() && !dump::has_supported_version(payload) => {
             NEWER_VERSION

@@ -54,10 +54,10 @@ fn call(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResult<Re
     let functions = &cx.server.functions;
     let mut libraries = functions.lock(cx.settings.script_memory_max);
     let function = libraries.find(name).ok_or(CmdError::text("ERR Function not found"))?;
-    let (flags, habits) = (function.flags, Arc::clone(&function.profile));
+    let (flags, profile) = (function.flags, Arc::clone(&function.profile));
     let script_args = ScriptArgs::read(args, CmdError::text("ERR Bad number of keys provided"))?;
     let arguments = Arguments { keys: script_args.keys, args: script_args.args };
-    let program = Program { form: Form::Function, flags, profile: &habits, only_reads };
+    let program = Program { form: Form::Function, flags, profile: &profile, only_reads };
     let result = run(cx, args, &program, &script_args, |host, out, on_error| {
         libraries.call(name, &arguments, host, out, on_error)
     });

@@ -125,7 +125,7 @@ macro_rules! compat {
             socket_mark_id: u32 = 0, Int(0..=4_294_967_295), AtStart + NO_EFFECT;
 
             /// The connections that may use MODULE. redpoll has no modules.
-            enable_module_command: EnableFor = EnableFor::Nobody, Choice, AtStart + NO_EFFECT;
+            enable_module_command: EnableFor = EnableFor::NoClient, Choice, AtStart + NO_EFFECT;
 
             /// Let scripts use functions of Lua that Redis removed.
             lua_enable_deprecated_api: bool = false, YesNo, AtStart + NO_EFFECT + HIDDEN;

@@ -5,8 +5,8 @@ use crate::config::kind::choices;
 choices! {
     /// Which connections may use something dangerous.
     pub enum EnableFor {
-        Nobody = "no",
-        Everybody = "yes",
+        NoClient = "no",
+        AllClients = "yes",
         /// Over the loopback interface or the Unix socket.
         Local = "local",
     }
@@ -44,11 +44,11 @@ macro_rules! security {
             acllog_max_len: u64 = 128, Int(0..=i64::MAX), AtRuntime;
 
             /// The connections that may use DEBUG.
-            enable_debug_command: EnableFor = EnableFor::Nobody, Choice, AtStart;
+            enable_debug_command: EnableFor = EnableFor::NoClient, Choice, AtStart;
 
             /// The connections that may change settings that decide which files are written, such
             /// as `dir`.
-            enable_protected_configs: EnableFor = EnableFor::Nobody, Choice, AtStart;
+            enable_protected_configs: EnableFor = EnableFor::NoClient, Choice, AtStart;
 
             /// In Redis: which serialized values are validated in depth. redpoll ignores this
             /// setting and always validates them.

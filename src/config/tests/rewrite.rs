@@ -109,7 +109,7 @@ proptest! {
     ) {
         let mut loaded = read(before).expect("a valid file");
         let name = TABLE[at].spec.name.as_bytes();
-        loaded.settings.enable_protected_configs = EnableFor::Everybody;
+        loaded.settings.enable_protected_configs = EnableFor::AllClients;
         let _ = loaded.settings.set(&[(name, &value)], Caller::Local);
         let file = rewrite(before.as_bytes(), &loaded.settings, &[]);
         let file = Part { origin: Origin::StandardInput, text: file };

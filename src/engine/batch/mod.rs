@@ -10,13 +10,13 @@
 //! Batching never reorders requests. Whatever its size, a batch costs one acquisition of the
 //! keyspace lock, one lock per slot and two clock readings.
 
-mod detours;
 mod logins;
+mod postpone;
 mod steps;
 
 use steps::BatchOutcome;
 
-use super::account::{self, DeferredCommand};
+use super::command_stats::{self, DeferredCommand};
 use super::plan::{Batch, PlanContext, prefetch_elements, take_execution};
 use super::serve;
 use super::session::Session;
@@ -33,23 +33,23 @@ pub(super) fn run(session: &mut Session, worker: &mut Worker) -> usize {
     if !session.client.is_authorized() && !logins::may_continue(session, worker) {
         return 0;
     }
-    let mut terms = RetryOptions::default();
+    let mut options = RetryOptions::default();
     loop {
-        match run_once(session, worker, &terms) {
+        match run_once(session, worker, &options) {
             Ok(taken) => return taken,
-            Err(Retry::Exclusive) => terms.exclusive = true,
+            Err(Retry::Exclusive) => options.exclusive = true,
             Err(Retry::Offload { work }) => {
-                detours::offload(session, &worker.server, work);
+                postpone::offload(session, &worker.server, work);
                 return 1;
             }
             // Retry with the first request only: perhaps only a later one needs the reserved slots.
-            Err(Retry::After(_)) if !terms.one_by_one => terms.one_by_one = true,
+            Err(Retry::After(_)) if !options.one_by_one => options.one_by_one = true,
             Err(Retry::After(reservation)) => {
-                let refusal = detours::wait(session, worker, &reservation);
+                let refusal = postpone::wait(session, worker, &reservation);
                 if refusal.is_none() {
                     return 0;
                 }
-                terms = RetryOptions { exclusive: false, one_by_one: true, refusal };
+                options = RetryOptions { exclusive: false, one_by_one: true, refusal };
             }
         }
     }
@@ -88,7 +88,7 @@ impl RetryOptions {
 fn run_once(
     session: &mut Session,
     worker: &mut Worker,
-    terms: &RetryOptions,
+    options: &RetryOptions,
 ) -> Result<usize, Retry> {
     let Session { client, requests, out, tickets, pending_stream, deferred_command, .. } = session;
     let execution = take_execution(client, requests, worker.table);
@@ -105,7 +105,7 @@ fn run_once(
         if group.steps.is_empty() {
             return Ok(0);
         }
-        terms.apply(&mut group);
+        options.apply(&mut group);
         group.enforce_maxmemory(client, out, driver, &mut refs);
 
         let Batch { steps, keys, exclusive, has_elements, .. } = &mut group;
@@ -133,8 +133,8 @@ fn run_once(
             let (stats, client) = (server.stats.worker(lane), &*client.shared);
             let account = CommandRecorder { server, settings, stats, now: ran.now, client };
             let is_answered = ran.blocked.is_none() && deferred_command.is_none();
-            account::record_batch(&account, &steps[..ran.taken], elapsed, is_answered);
-            account::record_slots(&account, steps, keys, elapsed, (requests, &execution));
+            command_stats::record_batch(&account, &steps[..ran.taken], elapsed, is_answered);
+            command_stats::record_slots(&account, steps, keys, elapsed, (requests, &execution));
         }
         outcome
     };
@@ -200,14 +200,14 @@ fn settle(
         server.watches.remove(&execution.watching);
     }
     session.client.logged_to = session.client.logged_to.and(effects.logged_to);
-    session.gaps.open(&effects.deferred_positions, &mut session.out);
+    session.placeholders.open(&effects.deferred_positions, &mut session.out);
     session.muted = effects.muted;
     let replies = ran.replies;
     session.deferred_replies =
         ran.need.and(effects.logged_to).map(|reach| DeferredReplies { reach, replies });
     if let Some(wait) = ran.blocked {
         session.wait_for(Wait::Keys(wait));
-    } else if let Some(ticket) = effects.awaiting.or(session.gaps.first()) {
+    } else if let Some(ticket) = effects.awaiting.or(session.placeholders.first()) {
         session.wait_for(Wait::Reply(ticket));
     } else if let Some(wanted) = effects.durability_request.take() {
         let outcome = Outcome::Report(wanted.report);

@@ -105,11 +105,11 @@ pub(super) fn run(
         }
         // Serving a replica's own clients is not part of the replication stream, so it happens
         // after the batch.
-        let is_apart = cx.client.is_trusted();
-        if is_apart && cx.effects.unsupported {
+        let is_trusted = cx.client.is_trusted();
+        if is_trusted && cx.effects.unsupported {
             break;
         }
-        if !cx.effects.ready.is_empty() && (is_apart || !serve::under_locks(cx, clock)) {
+        if !cx.effects.ready.is_empty() && (is_trusted || !serve::under_locks(cx, clock)) {
             break;
         }
     }

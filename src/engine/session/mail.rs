@@ -18,7 +18,7 @@ impl Session {
                 self.write_answer(answer);
             }
             Mail::Reply { ticket, answer } => {
-                if !self.gaps.keep(ticket, answer) {
+                if !self.placeholders.keep(ticket, answer) {
                     tracing::debug!(ticket, "dropping a reply that the client no longer waits for");
                 }
             }
@@ -46,7 +46,7 @@ impl Session {
             | Mail::Unblock { ticket, .. } => {
                 tracing::debug!(ticket, "dropping a reply that the client no longer waits for");
             }
-            Mail::Push(value) => self.gaps.end(&mut self.out).value(&value),
+            Mail::Push(value) => self.placeholders.end(&mut self.out).value(&value),
             Mail::ReservationEnded => self.wake(Wakeup::Free),
             Mail::Wake => {
                 if matches!(self.wait, Some(Wait::Pause)) {
@@ -71,7 +71,7 @@ impl Session {
                 Err(error) => self.out.error(error.wire()),
             }
             self.drop_unwanted_reply(mark);
-            answer = match self.gaps.close(&mut self.out) {
+            answer = match self.placeholders.close(&mut self.out) {
                 None => return,
                 Some((_, Some(early))) => early,
                 Some((next, None)) => return self.wait_for(Wait::Reply(next)),
@@ -112,7 +112,7 @@ impl Session {
     fn lose_shard_channel(&mut self, channel: &[u8]) {
         let own = &mut self.client.subscriptions;
         if own.forget_shard_channel(channel) {
-            let out = self.gaps.end(&mut self.out);
+            let out = self.placeholders.end(&mut self.out);
             write_change(out, (SubscriptionKind::ShardChannel, false), Some(channel), own);
             let listens = !own.is_empty();
             self.client.set(ClientFlags::SUBSCRIBED, listens);

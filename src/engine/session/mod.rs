@@ -3,15 +3,15 @@
 //! [`super::turn`] runs a session's requests.
 
 mod feed;
-mod gaps;
 mod mail;
+mod placeholders;
 
 use std::sync::atomic::Ordering;
 
 use feed::PendingStream;
-use gaps::DeferredSlots;
+use placeholders::DeferredSlots;
 
-use super::account::DeferredCommand;
+use super::command_stats::DeferredCommand;
 use super::requests::Requests;
 use super::wait::{DeferredReplies, DurabilityWait, Outcome, Wait, Wakeup};
 use crate::base::Millis;
@@ -30,7 +30,7 @@ pub struct Session {
     pub(super) tickets: u64,
     pub(super) wait: Option<Wait>,
     /// Deferred replies that are still missing from the output.
-    pub(super) gaps: DeferredSlots,
+    pub(super) placeholders: DeferredSlots,
     /// Replies that may have to wait until their writes are durable.
     pub(super) deferred_replies: Option<DeferredReplies>,
     /// The command that waits for the control plane. Its statistics are recorded when it completes.
@@ -53,7 +53,7 @@ impl Session {
             out,
             tickets: 0,
             wait: None,
-            gaps: DeferredSlots::default(),
+            placeholders: DeferredSlots::default(),
             deferred_replies: None,
             deferred_command: None,
             muted: false,
@@ -118,7 +118,7 @@ impl Session {
     #[must_use]
     pub fn holds_output(&self) -> bool {
         let unsafe_yet = matches!(&self.wait, Some(Wait::Durability(wait)) if wait.holds_output());
-        unsafe_yet || self.gaps.are_open()
+        unsafe_yet || self.placeholders.are_open()
     }
 
     /// Whether the session waits for work that this node completes by itself. The reply is then

@@ -33,9 +33,9 @@ fn run(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let calls: Vec<_> = words.split(|word| *word == b";").collect();
     cx.out.array(calls.len());
     cx.run_nested(CallContext::Script, |cx| {
-        let mut gates = AdmissionChecks::all();
+        let mut checks = AdmissionChecks::all();
         for call in calls {
-            if let Err(error) = run_one(cx, call, &mut gates) {
+            if let Err(error) = run_one(cx, call, &mut checks) {
                 cx.write_error(&error);
             }
         }
@@ -44,14 +44,14 @@ fn run(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 }
 
 /// Writes the reply, as it is written in RESP3, as a string.
-fn run_one(cx: &mut Ctx<'_>, call: &[&[u8]], gates: &mut AdmissionChecks) -> CmdResult<()> {
+fn run_one(cx: &mut Ctx<'_>, call: &[&[u8]], checks: &mut AdmissionChecks) -> CmdResult<()> {
     let request = OwnedRequest::from_args(call);
     let command = cx.table.find_named_in(request.as_raw()).expect("a command");
     let inner = NestedCommand::bind(cx, cx.client.db, command, request.as_raw());
     let inner = inner.ok_or(CmdError::text("LOCKS are missing"))?;
-    inner.admit(cx, *gates)?;
+    inner.admit(cx, *checks)?;
     if command.flags.contains(Flags::WRITE) {
-        gates.remove(AdmissionChecks::STATE);
+        checks.remove(AdmissionChecks::STATE);
     }
     let mut lap = (cx.read_clock)();
     let (result, reply) = cx.capture_replies(Proto::Resp3, |cx| inner.call(cx, &mut lap));

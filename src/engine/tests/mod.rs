@@ -1,7 +1,7 @@
 //! In-process tests of sessions: ordering, rejections, waiting and suppressed replies.
 
+mod admission;
 mod fuzz;
-mod gates;
 mod inside;
 mod logins;
 mod pauses;

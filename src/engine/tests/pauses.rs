@@ -119,7 +119,7 @@ fn exec_rechecks_whether_stale_data_may_be_served() {
 
 #[test]
 fn key_that_expires_within_a_transaction_unblocks_no_client() {
-    let settings = Settings { enable_debug_command: EnableFor::Everybody, ..Settings::default() };
+    let settings = Settings { enable_debug_command: EnableFor::AllClients, ..Settings::default() };
     let mut local = Local::with_settings(settings);
     let mut worker = local.another(1);
     assert!(worker.feed(b"BRPOP jobs 0\r\n").is_empty());

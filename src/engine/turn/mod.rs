@@ -152,9 +152,9 @@ impl Session {
     #[cold]
     fn account_for_answer(&mut self, worker: &mut Worker) {
         if !matches!(self.wait, Some(Wait::Reply(_)))
-            && let Some(question) = self.deferred_command.take()
+            && let Some(command) = self.deferred_command.take()
         {
-            question.record(worker, &self.client.shared);
+            command.record(worker, &self.client.shared);
         }
     }
 

@@ -20,7 +20,7 @@ impl Session {
     /// Holds replies until their writes are durable, if the settings require that.
     #[cold]
     pub(super) fn defer_replies(&mut self, worker: &mut Worker, deferred: DeferredReplies) {
-        debug_assert!(self.wait.is_none() && !self.gaps.are_open(), "first things first");
+        debug_assert!(self.wait.is_none() && !self.placeholders.are_open(), "first things first");
         let now = worker.clock.time().0;
         let (_, refs) = worker.lend();
         let (server, settings) = (refs.server, refs.settings);
@@ -113,13 +113,13 @@ impl Session {
         let Some(Wait::Durability(wait)) = &mut self.wait else { return false };
         let now = worker.clock.time().0;
         let (_, refs) = worker.lend();
-        let gate = &refs.server.durability;
-        match wait.next(wakeup, now, refs.settings, gate) {
+        let durability = &refs.server.durability;
+        match wait.next(wakeup, now, refs.settings, durability) {
             Next::Waits => {}
             Next::Needs(need) => {
-                gate.leave(self.client.shared.id, wait.ticket);
+                durability.leave(self.client.shared.id, wait.ticket);
                 wait.need = need;
-                gate.enter(need, &self.client.shared, wait.ticket);
+                durability.enter(need, &self.client.shared, wait.ticket);
             }
             Next::Ends(end) => self.end_durability_wait(refs.server, end, wakeup),
         }
@@ -128,9 +128,9 @@ impl Session {
 
     fn end_durability_wait(&mut self, server: &Server, end: End, wakeup: Option<Wakeup>) {
         let Some(Wait::Durability(wait)) = self.wait.take() else { return };
-        let gate = &server.durability;
+        let durability = &server.durability;
         if wakeup != Some(Wakeup::Durable) {
-            gate.leave(self.client.shared.id, wait.ticket);
+            durability.leave(self.client.shared.id, wait.ticket);
         }
         self.stop_waiting();
         let wait = match (wait, &end) {
@@ -146,7 +146,7 @@ impl Session {
         };
         let mark = self.out.mark();
         let reports = !wait.holds_output();
-        wait.finish(end, gate, &mut self.out);
+        wait.finish(end, durability, &mut self.out);
         if reports {
             if wakeup == Some(Wakeup::Demoted) {
                 self.client.set(ClientFlags::CLOSE_AFTER_REPLY, true);

@@ -74,7 +74,7 @@ impl DurabilityWait {
         wakeup: Option<Wakeup>,
         now: Millis,
         settings: &Settings,
-        gate: &Durability,
+        durability: &Durability,
     ) -> Next {
         match wakeup {
             Some(Wakeup::Durable) => Next::Ends(End::Met),
@@ -84,7 +84,7 @@ impl DurabilityWait {
             Some(Wakeup::Unblock(false)) if !self.holds_output() => Next::Ends(End::TimedOut),
             Some(Wakeup::Demoted) => self.demoted(),
             _ if self.deadline.is_some_and(|deadline| deadline <= now) => Next::Ends(End::TimedOut),
-            Some(Wakeup::Recheck) => self.on_settings_changed(settings, gate),
+            Some(Wakeup::Recheck) => self.on_settings_changed(settings, durability),
             Some(Wakeup::Free | Wakeup::Unblock(_)) | None => Next::Waits,
         }
     }
@@ -100,7 +100,7 @@ impl DurabilityWait {
     }
 
     /// Handles a change of settings: drops the requirements that they no longer impose.
-    fn on_settings_changed(&self, settings: &Settings, gate: &Durability) -> Next {
+    fn on_settings_changed(&self, settings: &Settings, durability: &Durability) -> Next {
         let mut need = self.need;
         match self.outcome {
             Outcome::Report(_) if need.on_disk && !settings.appendonly => {
@@ -113,7 +113,7 @@ impl DurabilityWait {
                 need.is_committed &= need.replicas > 0;
             }
         }
-        match gate.is_met(&need) {
+        match durability.is_met(&need) {
             true => Next::Ends(End::Met),
             false if need == self.need => Next::Waits,
             false => Next::Needs(need),
@@ -121,10 +121,10 @@ impl DurabilityWait {
     }
 
     /// Writes the replies at the end of the wait.
-    pub fn finish(self, end: End, gate: &Durability, out: &mut Encoder) {
+    pub fn finish(self, end: End, durability: &Durability, out: &mut Encoder) {
         match (self.outcome, end) {
             (Outcome::Report(_), End::Failed(error)) => out.error(error.wire()),
-            (Outcome::Report(report), _) => report.write(out, gate, self.need.position),
+            (Outcome::Report(report), _) => report.write(out, durability, self.need.position),
             (Outcome::Release(_), End::Met) => {}
             (Outcome::Release(replies), _) => replies.refuse(out),
         }
@@ -250,7 +250,7 @@ mod tests {
     /// Compares the wait of WAIT with that of a held reply, before and at the deadline.
     #[test]
     fn client_unblock_ends_wait_but_never_releases_held_replies() {
-        let (settings, gate) = (Settings::default(), Durability::new(0));
+        let (settings, durability) = (Settings::default(), Durability::new(0));
         let [reports, releases] =
             [Outcome::Report(Report::Replicas), Outcome::Release(Replies::default())].map(wait);
         for (wakeup, of_report, of_release) in [
@@ -262,14 +262,14 @@ mod tests {
             // The settings no longer require durability.
             (Some(Wakeup::Recheck), "failed", "met"),
         ] {
-            let named = |wait: &DurabilityWait, now| match wait.next(wakeup, now, &settings, &gate)
-            {
-                Next::Waits => "waits",
-                Next::Needs(_) => "needs",
-                Next::Ends(End::Met) => "met",
-                Next::Ends(End::TimedOut) => "late",
-                Next::Ends(End::Failed(_)) => "failed",
-            };
+            let named =
+                |wait: &DurabilityWait, now| match wait.next(wakeup, now, &settings, &durability) {
+                    Next::Waits => "waits",
+                    Next::Needs(_) => "needs",
+                    Next::Ends(End::Met) => "met",
+                    Next::Ends(End::TimedOut) => "late",
+                    Next::Ends(End::Failed(_)) => "failed",
+                };
             let told = [&reports, &releases].map(|wait| named(wait, Millis(49)));
             assert_eq!(told, [of_report, of_release], "{wakeup:?}");
             let over = named(&releases, Millis(50));

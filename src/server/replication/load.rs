@@ -157,10 +157,10 @@ pub(super) fn flush(server: &Server) {
     let keyspace = &server.keyspace;
     announce(server);
     for db in keyspace.database_numbers() {
-        let mut held = LockedSlots::exclusive(keyspace, db, &mut [], Millis::ZERO);
-        held.flush(db);
-        let garbage = std::mem::take(&mut held.garbage);
-        held.release();
+        let mut locked = LockedSlots::exclusive(keyspace, db, &mut [], Millis::ZERO);
+        locked.flush(db);
+        let garbage = std::mem::take(&mut locked.garbage);
+        locked.release();
         if lazily {
             server.garbage.enqueue(garbage);
         }

@@ -12,10 +12,10 @@ use crate::state::{ControlRequest, Mail, Request, Server};
 
 /// Takes the exclusive lock. A role change does not wait for a long read-only script, but kills it.
 fn lock_exclusively(server: &Server) -> KeyspaceGuard<'_> {
-    let gate = server.keyspace.keyspace_lock();
-    gate.exclusive_unless_reserved().unwrap_or_else(|_| {
+    let keyspace_lock = server.keyspace.keyspace_lock();
+    keyspace_lock.exclusive_unless_reserved().unwrap_or_else(|_| {
         server.scripts.kill_read_only(unix_millis());
-        gate.exclusive()
+        keyspace_lock.exclusive()
     })
 }
 

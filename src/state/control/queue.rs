@@ -106,41 +106,41 @@ mod tests {
         ControlRequest { request: Request::PersistHardState, from }
     }
 
-    fn taken(asks: &ControlQueue) -> Option<(u64, u64)> {
-        let from = asks.take()?.from.expect("a connection's");
+    fn taken(queue: &ControlQueue) -> Option<(u64, u64)> {
+        let from = queue.take()?.from.expect("a connection's");
         Some((from.client.id, from.ticket))
     }
 
     #[test]
     fn busy_client_does_not_delay_other_clients() {
-        let asks = ControlQueue::default();
+        let queue = ControlQueue::default();
         let [busy, other] =
             [1, 2].map(|id| Arc::new(ClientShared::new(id, Origin::here(), Millis(1))));
-        (0..1000).for_each(|ticket| asks.post(ask(&busy, ticket)));
-        assert_eq!(taken(&asks), Some((1, 0)));
-        (0..3).for_each(|ticket| asks.post(ask(&other, ticket)));
-        let order: Vec<(u64, u64)> = std::iter::from_fn(|| taken(&asks)).take(7).collect();
+        (0..1000).for_each(|ticket| queue.post(ask(&busy, ticket)));
+        assert_eq!(taken(&queue), Some((1, 0)));
+        (0..3).for_each(|ticket| queue.post(ask(&other, ticket)));
+        let order: Vec<(u64, u64)> = std::iter::from_fn(|| taken(&queue)).take(7).collect();
         assert_eq!(order, [(1, 1), (2, 0), (1, 2), (2, 1), (1, 3), (2, 2), (1, 4)]);
-        assert_eq!(std::iter::from_fn(|| taken(&asks)).last(), Some((1, 999)));
+        assert_eq!(std::iter::from_fn(|| taken(&queue)).last(), Some((1, 999)));
         let cx = &Context::from_waker(Waker::noop());
-        assert!(asks.poll_take(cx).is_pending());
+        assert!(queue.poll_take(cx).is_pending());
     }
 
     #[test]
     fn full_queue_rejects_client_requests() {
-        let asks = ControlQueue::default();
+        let queue = ControlQueue::default();
         let client = Arc::new(ClientShared::new(1, Origin::here(), Millis(1)));
-        (0..=WAITING_MAX as u64).for_each(|ticket| asks.post(ask(&client, ticket)));
+        (0..=WAITING_MAX as u64).for_each(|ticket| queue.post(ask(&client, ticket)));
         let mut mail = VecDeque::new();
         client.collect(Waker::noop(), &mut mail);
         let [Mail::Reply { ticket, answer: Err(refusal) }] = mail.make_contiguous() else {
             panic!("{mail:?}")
         };
         assert_eq!((*ticket, &*refusal), (WAITING_MAX as u64, &QUEUE_FULL));
-        asks.post(ControlRequest { request: Request::PersistHardState, from: None });
-        assert_eq!(asks.0.lock().waiting, WAITING_MAX + 1, "internal requests are never rejected");
-        assert!(asks.take().is_some() && asks.take().is_some());
-        asks.post(ask(&client, 7));
-        assert_eq!(asks.0.lock().waiting, WAITING_MAX);
+        queue.post(ControlRequest { request: Request::PersistHardState, from: None });
+        assert_eq!(queue.0.lock().waiting, WAITING_MAX + 1, "internal requests are never rejected");
+        assert!(queue.take().is_some() && queue.take().is_some());
+        queue.post(ask(&client, 7));
+        assert_eq!(queue.0.lock().waiting, WAITING_MAX);
     }
 }

@@ -4,7 +4,7 @@ use crate::engine::testing::{Local, show};
 
 fn local() -> Local {
     Local::with_settings(Settings {
-        enable_debug_command: EnableFor::Everybody,
+        enable_debug_command: EnableFor::AllClients,
         ..Settings::default()
     })
 }

@@ -47,11 +47,11 @@ fn xdelex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
     let (references, ids) = read_wanted(args)?;
     let mut losses = Removals::default();
-    let mut fates = SmallVec::new();
+    let mut results = SmallVec::new();
     if let Some(mut stream) = cx.db.get_mut::<Stream>(&key)? {
         for &id in &ids {
             let is_there = stream.get(id).is_some();
-            fates.push(match references {
+            results.push(match references {
                 References::Acked if stream.is_needed(id) => DeleteResult::Needed,
                 _ => {
                     delete(&mut stream, id, references, &mut losses);
@@ -60,7 +60,7 @@ fn xdelex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             });
         }
     }
-    Ok(answer(cx, &key, (ids.len(), &fates), &losses))
+    Ok(answer(cx, &key, (ids.len(), &results), &losses))
 }
 
 pub const XACKDEL: Command = Command::new(
@@ -84,24 +84,24 @@ fn xackdel(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let (key, name) = (args.key()?, args.bytes()?);
     let (references, ids) = read_wanted(args)?;
     let mut losses = Removals::default();
-    let mut fates = SmallVec::new();
+    let mut results = SmallVec::new();
     if let Some(mut stream) = cx.db.get_mut::<Stream>(&key)? {
         for &id in &ids {
             // A pending entry may already be deleted. It is acknowledged all the same.
             if stream.change_group(name, |group| group.acknowledge(id)) != Some(true) {
-                fates.push(DeleteResult::Missing);
+                results.push(DeleteResult::Missing);
                 continue;
             }
             losses.acknowledged(name, id);
             if references == References::Acked && stream.is_needed(id) {
-                fates.push(DeleteResult::Needed);
+                results.push(DeleteResult::Needed);
                 continue;
             }
             delete(&mut stream, id, references, &mut losses);
-            fates.push(DeleteResult::Gone);
+            results.push(DeleteResult::Gone);
         }
     }
-    Ok(answer(cx, &key, (ids.len(), &fates), &losses))
+    Ok(answer(cx, &key, (ids.len(), &results), &losses))
 }
 
 /// Reads the IDS block and the reference policy, in either order.
@@ -140,17 +140,18 @@ fn delete(stream: &mut Stream, id: StreamId, references: References, losses: &mu
     }
 }
 
-/// Replies and reports the changes. Without a stream, `fates` is empty and all entries are missing.
+/// Replies and reports the changes. Without a stream, `results` is empty and all entries are
+/// missing.
 fn answer(
     cx: &mut Ctx<'_>,
     key: &Key<'_>,
-    (wanted, fates): (usize, &SmallVec<[DeleteResult; 8]>),
+    (wanted, results): (usize, &SmallVec<[DeleteResult; 8]>),
     losses: &Removals,
 ) -> Reply {
     cx.out.array(wanted);
     for at in 0..wanted {
-        let fate = fates.get(at).copied().unwrap_or(DeleteResult::Missing);
-        cx.out.int(fate as i64);
+        let result = results.get(at).copied().unwrap_or(DeleteResult::Missing);
+        cx.out.int(result as i64);
     }
     cx.propagate_nothing();
     if !losses.deleted.is_empty() {

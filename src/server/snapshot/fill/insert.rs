@@ -142,7 +142,7 @@ impl<'a> Inserter<'a> {
     ) -> Result<(), usize> {
         let keyspace = self.keyspace;
         let expected = self.expected[usize::from(db)].load(Ordering::Relaxed) as usize;
-        let _pass =
+        let _guard =
             self.first_lane.map(|lane| keyspace.keyspace_lock().enter(lane + number, false));
         let mut locked = LockedSlots::lock(keyspace, db, keys, now);
         // Expired keys must stay visible when loading for a replica or an AOF.
