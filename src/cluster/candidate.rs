@@ -135,7 +135,7 @@ impl Machine {
         let forbidden = self.settings.replica_no_failover && !is_manual(self);
         let wanted = self.needs_failover(primary) || is_manual(self);
         // A primary without slots may still hold keys of a slot that it is importing.
-        let is_granted = self.table.arriving.values().any(|arrival| arrival.granted.is_some());
+        let is_granted = self.table.arriving.values().any(|import| import.granted.is_some());
         let has_data = primary.slot_count > 0 || is_granted || !self.table.importing.is_empty();
         (wanted && !forbidden && has_data).then_some(primary.id)
     }
@@ -281,8 +281,8 @@ impl Machine {
 
     /// Abandons the latest attempt and schedules a retry.
     fn schedule_retry(&mut self) {
-        let (now, life) = (self.now, self.vote_validity());
-        self.candidacy.attempts.retain(|_, attempt| now.since(attempt.asked) <= life);
+        let (now, validity) = (self.now, self.vote_validity());
+        self.candidacy.attempts.retain(|_, attempt| now.since(attempt.asked) <= validity);
         let jitter = self.rng.below(JITTER << self.candidacy.failures.min(5));
         self.candidacy.failures += 1;
         info!(failures = self.candidacy.failures, "failover election timed out: retrying");
@@ -295,7 +295,7 @@ impl Machine {
 
     /// Shortens the vote timeout when a rival requests votes in the same or a later epoch, because
     /// the vote may be split.
-    pub(super) fn note_rival_request(&mut self, header: &Header) {
+    pub(super) fn record_rival_request(&mut self, header: &Header) {
         let latest = self.candidacy.attempts.last_key_value();
         let parts = latest.is_some_and(|(epoch, _)| header.current_epoch >= *epoch);
         if let Some(until) = self.candidacy.deadline.as_mut().filter(|_| parts) {
@@ -306,7 +306,7 @@ impl Machine {
     /// Counts a vote for this node, once per voter and epoch, and takes over on a majority.
     pub(super) fn vote_granted(&mut self, voter: NodeId, header: &Header) {
         let counts = self.table.get(voter).is_some_and(Node::is_voter);
-        let (epoch, life) = (header.current_epoch, self.vote_validity());
+        let (epoch, validity) = (header.current_epoch, self.vote_validity());
         let Some(attempt) = self.candidacy.attempts.get_mut(&epoch).filter(|_| counts) else {
             return;
         };
@@ -315,7 +315,7 @@ impl Machine {
         }
         attempt.voters.insert(voter);
         let votes = attempt.voters.len();
-        let is_late = self.now.since(attempt.asked) > life;
+        let is_late = self.now.since(attempt.asked) > validity;
         if votes > self.table.size() / 2
             && !is_late
             && let Some(primary) = self.primary_to_replace()

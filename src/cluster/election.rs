@@ -55,7 +55,7 @@ impl fmt::Display for Refusal {
 impl Machine {
     /// Handles a replica's vote request.
     pub(super) fn vote_requested(&mut self, candidate: NodeId, header: &Header) {
-        self.note_rival_request(header);
+        self.record_rival_request(header);
         match self.check_vote_request(candidate, header) {
             Ok(primary) => self.grant(candidate, primary),
             Err(refusal) => {

@@ -39,9 +39,9 @@ impl Machine {
 
     /// Drops a node's expired failure reports and counts the rest.
     pub(super) fn live_reports(&mut self, id: NodeId) -> usize {
-        let (now, life) = (self.now, self.settings.twice_timeout());
+        let (now, validity) = (self.now, self.settings.twice_timeout());
         let Some(node) = self.table.get_mut(id) else { return 0 };
-        node.drop_old_reports(now, life);
+        node.drop_old_reports(now, validity);
         node.failure_reports.len()
     }
 

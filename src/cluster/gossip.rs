@@ -36,7 +36,7 @@ impl Machine {
     /// Handles a gossip entry that reports a node as healthy. This is most of a node's work in a
     /// large cluster (a tenth of the table per heartbeat), so it looks the node up only once.
     fn apply_healthy_entry(&mut self, sender: NodeId, is_voter: bool, entry: &GossipEntry) {
-        let (now, life) = (self.now, self.settings.twice_timeout());
+        let (now, validity) = (self.now, self.settings.twice_timeout());
         let Some(node) = self.table.get_mut(entry.node) else {
             return self.add_gossiped_node(entry);
         };
@@ -44,7 +44,7 @@ impl Machine {
             if is_voter {
                 node.failure_reports.remove(&sender);
             }
-            node.drop_old_reports(now, life);
+            node.drop_old_reports(now, validity);
         }
         let pong = Millis::from_secs(u64::from(entry.pong_received_s));
         let is_news = pong <= now + CLOCK_TOLERANCE && pong > node.pong_received;

@@ -83,7 +83,7 @@ pub enum Input {
     /// An event from the connection of an atomic slot migration.
     Migration {
         job: JobId,
-        told: migration::ExportEvent,
+        event: migration::ExportEvent,
     },
 }
 

@@ -136,7 +136,7 @@ impl Machine {
             hard_state: HardState::default(),
             grants: BTreeMap::new(),
         });
-        let ledger = PersistedState::open(&saved);
+        let persisted = PersistedState::open(&saved);
         let mut machine = Machine {
             settings,
             now,
@@ -156,7 +156,7 @@ impl Machine {
             stats: Stats::default(),
             probes: AddressProbes::new(),
             identity_check: None,
-            persisted: ledger,
+            persisted,
             bridge: ShardBridge::open(&saved.hard_state),
             lease: Lease::endless(),
             jobs: Jobs::default(),
@@ -231,11 +231,11 @@ impl Machine {
             Input::Member(output) => self.on_member_output(*output),
             Input::ConfirmPrimary(expected) => self.check_primary_identity(expected),
             Input::LeadershipTransfer => self.on_leadership_transfer(),
-            Input::Replication { offset, data_age } => self.note_replication(offset, data_age),
+            Input::Replication { offset, data_age } => self.record_replication(offset, data_age),
             Input::WritesPaused { offset } => self.writes_paused(offset),
             Input::Saved { number, is_done } => self.saved(number, is_done),
             Input::Promoted => self.on_promoted(),
-            Input::Migration { job, told } => self.on_export_event(job, told),
+            Input::Migration { job, event } => self.on_export_event(job, event),
         }
         self.finish(out);
     }

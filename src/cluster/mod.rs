@@ -63,6 +63,6 @@ pub use bus_link as link;
 pub use io::{Action, Input};
 pub use machine::Machine;
 pub use primary_identity::ExpectedPrimary;
-pub use redirect::{ClientFacts, CommandFacts, KeyFacts, Refusal};
+pub use redirect::{ClientRouting, KeyPresence, Refusal, RoutingFlags};
 pub use settings::{EndpointType, Settings};
 pub use view::ClusterView;

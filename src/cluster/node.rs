@@ -171,9 +171,9 @@ impl Node {
         self.has(NodeFlags::HANDSHAKE)
     }
 
-    /// Drops the failure reports that are older than `life`.
-    pub fn drop_old_reports(&mut self, now: Millis, life: Millis) {
-        self.failure_reports.retain(|_, at| now.since(*at) <= life);
+    /// Drops the failure reports that are older than `validity`.
+    pub fn drop_old_reports(&mut self, now: Millis, validity: Millis) {
+        self.failure_reports.retain(|_, at| now.since(*at) <= validity);
     }
 
     /// Whether it is a primary with slots. Only such nodes' votes and failure reports count.

@@ -217,25 +217,25 @@ impl Machine {
 
     /// Starts a save if one is needed and none is in progress.
     pub(super) fn save_what_changed(&mut self, out: &mut Vec<Action>) {
-        let ledger = &mut self.persisted;
-        ledger.needs_sync |= self.current_epoch > ledger.durable;
-        if ledger.in_progress.is_some() {
+        let persisted = &mut self.persisted;
+        persisted.needs_sync |= self.current_epoch > persisted.durable;
+        if persisted.in_progress.is_some() {
             return;
         }
-        let is_due = ledger.needs_sync && self.now.since(ledger.tried_at) >= SYNC_PAUSE;
+        let is_due = persisted.needs_sync && self.now.since(persisted.tried_at) >= SYNC_PAUSE;
         let sync = std::mem::take(&mut self.pending.sync) || is_due;
-        let can_wait = self.now.since(ledger.began_at) < SAVE_PAUSE;
+        let can_wait = self.now.since(persisted.began_at) < SAVE_PAUSE;
         if !sync && (can_wait || !self.pending.save) {
             return;
         }
         self.pending.save = false;
-        ledger.began_at = self.now;
+        persisted.began_at = self.now;
         if sync {
-            (ledger.needs_sync, ledger.tried_at) = (false, self.now);
+            (persisted.needs_sync, persisted.tried_at) = (false, self.now);
         }
-        ledger.latest += 1;
-        let (number, deferred) = (ledger.latest, std::mem::take(&mut ledger.deferred));
-        ledger.in_progress = Some(Save { sync, epoch: self.current_epoch, deferred });
+        persisted.latest += 1;
+        let (number, deferred) = (persisted.latest, std::mem::take(&mut persisted.deferred));
+        persisted.in_progress = Some(Save { sync, epoch: self.current_epoch, deferred });
         out.push(Action::Persist { number, sync });
     }
 

@@ -54,7 +54,9 @@ impl Machine {
                 self.on_update(node, config_epoch, &slots);
             }
             (Some(sender), Body::MfStart) => self.manual_failover_requested(sender, link),
-            (Some(from), Body::ShardMessage(letter)) => self.receive_shard_message(from, letter),
+            (Some(from), Body::ShardMessage(shard_message)) => {
+                self.receive_shard_message(from, shard_message)
+            }
             (Some(_), Body::Module | Body::Unknown(_)) => {}
         }
     }

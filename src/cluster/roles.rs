@@ -146,7 +146,7 @@ impl Machine {
 
     /// Takes this node's replication offset. Other nodes leave a replica with offset 0 out of
     /// CLUSTER SLOTS, so a replica that has dropped its data tells them at once.
-    pub(super) fn note_replication(&mut self, offset: u64, data_age: Millis) {
+    pub(super) fn record_replication(&mut self, offset: u64, data_age: Millis) {
         let before = std::mem::replace(&mut self.table.me_mut().replication_offset, offset);
         self.data_age = data_age;
         if offset == 0 && before > 0 && self.table.me().is_replica() {

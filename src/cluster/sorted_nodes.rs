@@ -94,16 +94,16 @@ mod tests {
         fn ids_with_the_same_prefix_stay_distinct(
             history in prop::collection::vec((0..4, 0..4), 0..60)
         ) {
-            let (mut roster, mut model) = (SortedNodes::default(), BTreeSet::new());
+            let (mut sorted, mut model) = (SortedNodes::default(), BTreeSet::new());
             for (first, last) in history {
                 let id: NodeId = format!("{first}{last:039}").parse().expect("an id");
-                prop_assert_eq!(roster.get(id).map(|node| node.id), model.get(&id).copied());
+                prop_assert_eq!(sorted.get(id).map(|node| node.id), model.get(&id).copied());
                 if model.insert(id) {
-                    roster.insert(Node::new(id, NodeFlags::PRIMARY, Millis::ZERO));
+                    sorted.insert(Node::new(id, NodeFlags::PRIMARY, Millis::ZERO));
                 } else {
-                    prop_assert_eq!(roster.remove(id).map(|node| node.id), model.take(&id));
+                    prop_assert_eq!(sorted.remove(id).map(|node| node.id), model.take(&id));
                 }
-                prop_assert!(roster.iter().map(|node| &node.id).eq(&model));
+                prop_assert!(sorted.iter().map(|node| &node.id).eq(&model));
             }
         }
     }

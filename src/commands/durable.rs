@@ -26,15 +26,15 @@ pub enum Report {
 }
 
 impl Report {
-    /// Writes the reply that reports the durability of the writes up to `reach`.
-    pub fn write(self, out: &mut Encoder, durability: &Durability, reach: WritePosition) {
-        let (applied, on_disk) = durability.replicas_at(reach.offset);
+    /// Writes the reply that reports the durability of the writes up to `position`.
+    pub fn write(self, out: &mut Encoder, durability: &Durability, position: WritePosition) {
+        let (applied, on_disk) = durability.replicas_at(position.offset);
         match self {
             Report::ControlRequest(_) => out.error(CmdError::FewReplicas.wire()),
             Report::Replicas => out.int(applied as i64),
             Report::Disks => {
                 out.array(2);
-                out.int(i64::from(durability.is_on_disk(reach)));
+                out.int(i64::from(durability.is_on_disk(position)));
                 out.int(on_disk as i64);
             }
         }

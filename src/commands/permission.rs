@@ -239,17 +239,17 @@ impl Ctx<'_> {
             Denied::Database(_) => Reason::Database,
         };
         self.client.shared.last_command.store(by.index as u32, Ordering::Relaxed);
-        self.note(reason, &demand.object(denied), &user.name);
+        self.record_denial(reason, &demand.object(denied), &user.name);
     }
 
     /// Records a failed authentication in the ACL log. `command` is the command that attempted it.
     #[cold]
     pub fn log_failed_auth(&self, command: &'static Registered, user: &[u8]) {
         self.client.shared.last_command.store(command.index as u32, Ordering::Relaxed);
-        self.note(Reason::Auth, command.spec.name.to_uppercase().as_bytes(), user);
+        self.record_denial(Reason::Auth, command.spec.name.to_uppercase().as_bytes(), user);
     }
 
-    fn note(&self, reason: Reason, object: &[u8], user: &[u8]) {
+    fn record_denial(&self, reason: Reason, object: &[u8], user: &[u8]) {
         let stats = &self.server.stats;
         let counter = match reason {
             Reason::Command => &stats.acl_access_denied_cmd,

@@ -41,20 +41,20 @@ fn entry(command: &Registered) -> String {
     for arg in spec.args {
         syntax += &format!(" {}", shown(arg));
     }
-    let mut facts = vec![format!("Since {}", spec.since)];
+    let mut properties = vec![format!("Since {}", spec.since)];
     if is_beyond(spec.since) {
-        facts[0] += " (**beyond 7.0**)";
+        properties[0] += " (**beyond 7.0**)";
     }
-    facts.extend(beyond(spec.args));
+    properties.extend(beyond(spec.args));
     if let Some(old) = spec.deprecated {
-        facts.push(format!("deprecated since {}, use {}", old.since, old.replaced_by));
+        properties.push(format!("deprecated since {}, use {}", old.since, old.replaced_by));
     }
     if !spec.complexity.is_empty() {
-        facts.push(spec.complexity.trim_end_matches('.').to_owned());
+        properties.push(spec.complexity.trim_end_matches('.').to_owned());
     }
-    facts.extend(flags(command));
+    properties.extend(flags(command));
     let summary = summary(spec);
-    format!("\n### {name}\n\n`{syntax}`\n\n{summary} {}.\n", facts.join(". "))
+    format!("\n### {name}\n\n`{syntax}`\n\n{summary} {}.\n", properties.join(". "))
 }
 
 fn summary(spec: &CommandSpec) -> String {

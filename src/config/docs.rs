@@ -42,7 +42,7 @@ pub fn reference() -> String {
         for line in spec.doc {
             page += &format!("{}\n", line.trim());
         }
-        page += &format!("\n{}\n", facts(setting, &defaults));
+        page += &format!("\n{}\n", properties(setting, &defaults));
     }
     page
 }
@@ -77,36 +77,38 @@ fn shown() -> impl Iterator<Item = &'static Setting> {
 }
 
 /// The list under a setting's description.
-fn facts(setting: &Setting, defaults: &Settings) -> String {
+fn properties(setting: &Setting, defaults: &Settings) -> String {
     let spec = &setting.spec;
-    let mut facts = Vec::new();
+    let mut properties = Vec::new();
     if !setting.describe().is_empty() {
-        facts.push(format!("Value: {}.", setting.describe()));
+        properties.push(format!("Value: {}.", setting.describe()));
     }
     if !spec.flags.contains(ConfigFlags::FILE_ONLY) {
         let text = String::from_utf8_lossy(&setting.show(defaults)).into_owned();
-        facts.push(format!("Default: `{}`.", if text.is_empty() { "\"\"" } else { &text }));
+        properties.push(format!("Default: `{}`.", if text.is_empty() { "\"\"" } else { &text }));
     }
     if !spec.aliases.is_empty() {
-        facts.push(format!("Also called `{}`.", spec.aliases.join("`, `")));
+        properties.push(format!("Also called `{}`.", spec.aliases.join("`, `")));
     }
     let flagged = |flag: ConfigFlags| spec.flags.contains(flag);
     match spec.when {
-        When::AtStart if flagged(ConfigFlags::FILE_ONLY) => facts.push("In files only.".to_owned()),
-        When::AtStart => facts.push("At startup only.".to_owned()),
+        When::AtStart if flagged(ConfigFlags::FILE_ONLY) => {
+            properties.push("In files only.".to_owned())
+        }
+        When::AtStart => properties.push("At startup only.".to_owned()),
         When::AtRuntime if flagged(ConfigFlags::PROTECTED) => {
-            facts.push("CONFIG SET needs `enable-protected-configs`.".to_owned());
+            properties.push("CONFIG SET needs `enable-protected-configs`.".to_owned());
         }
         When::AtRuntime => {}
     }
     if flagged(ConfigFlags::SENSITIVE) {
-        facts.push("Never logged.".to_owned());
+        properties.push("Never logged.".to_owned());
     }
     if flagged(ConfigFlags::NO_EFFECT) {
-        facts.push("**No effect in redpoll.**".to_owned());
+        properties.push("**No effect in redpoll.**".to_owned());
     }
     if flagged(ConfigFlags::OURS) {
-        facts.push("*redpoll only*.".to_owned());
+        properties.push("*redpoll only*.".to_owned());
     }
-    facts.join(" ")
+    properties.join(" ")
 }

@@ -94,8 +94,8 @@ mod tests {
     #[test]
     fn frozen_clock_does_not_advance() {
         let clock = Clock::frozen(Duration::from_micros(5_001_000));
-        let begun = now();
-        while begun.elapsed() < Duration::from_millis(2) {}
+        let started_at = now();
+        while started_at.elapsed() < Duration::from_millis(2) {}
         assert_eq!(clock.time(), (Millis(5001), 5_001_000));
     }
 }

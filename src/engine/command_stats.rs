@@ -18,19 +18,19 @@ use crate::state::clients::transaction::Execution;
 pub(super) struct DeferredCommand {
     request: OwnedRequest,
     command: &'static Registered,
-    begun: Instant,
+    started_at: Instant,
 }
 
 impl DeferredCommand {
     /// Captures the last request of a batch, whose reply the connection is waiting for.
-    pub(super) fn of(step: &Step<'_>, begun: Instant) -> Option<Box<DeferredCommand>> {
+    pub(super) fn of(step: &Step<'_>, started_at: Instant) -> Option<Box<DeferredCommand>> {
         let (request, command) = (step.request.into(), step.command?);
-        Some(Box::new(DeferredCommand { request, command, begun }))
+        Some(Box::new(DeferredCommand { request, command, started_at }))
     }
 
     /// Records the command's statistics, now that its reply has arrived.
     pub(super) fn record(&self, worker: &mut Worker, client: &ClientShared) {
-        let took = worker.clock.read() - self.begun;
+        let took = worker.clock.read() - self.started_at;
         worker.account(client).command(self.command, self.request.as_raw(), took);
     }
 }
@@ -103,7 +103,7 @@ pub(super) fn record_batch(
         }
     }
     if let Some(command) = steps.last().and_then(|step| step.command) {
-        account.client.note_command(command.index);
+        account.client.record_command(command.index);
     }
     account.client.last_active.store(account.now.0, Ordering::Relaxed);
     if is_answered && account.is_slow(nanos) {

@@ -52,7 +52,7 @@ fn run(worker: &mut Worker, call: LongCall) {
         return shared.post(Mail::Kill);
     }
     let logged_to =
-        Some(session.client.logged_to).filter(|reach| *reach != WritePosition::default());
+        Some(session.client.logged_to).filter(|position| *position != WritePosition::default());
     let reply = std::mem::take(&mut session.out).into_bytes().into();
     shared.post(Mail::Served { ticket, reply, logged_to });
 }

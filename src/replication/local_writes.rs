@@ -188,9 +188,9 @@ mod tests {
 
     #[test]
     fn combined_position_has_the_latest_of_each_component() {
-        let reach = |offset, local| WritePosition { offset, local };
-        assert_eq!(reach(5, 7).and(None), reach(5, 7));
-        assert_eq!(reach(5, 7).and(Some(WritePosition::in_log(3))), reach(3, 7));
-        assert_eq!(reach(5, 7).and(Some(reach(0, 8))), reach(5, 8));
+        let position = |offset, local| WritePosition { offset, local };
+        assert_eq!(position(5, 7).and(None), position(5, 7));
+        assert_eq!(position(5, 7).and(Some(WritePosition::in_log(3))), position(3, 7));
+        assert_eq!(position(5, 7).and(Some(position(0, 8))), position(5, 8));
     }
 }

@@ -74,15 +74,15 @@ pub enum Decision {
 
 /// Chooses between a partial and a full sync.
 #[must_use]
-pub fn decide(standing: &BacklogState, ask: &SyncRequest) -> Decision {
+pub fn decide(backlog: &BacklogState, ask: &SyncRequest) -> Decision {
     let (SyncRequest::From { id: Some(id), next, .. }, Some(kept_after)) =
-        (ask, standing.kept_after)
+        (ask, backlog.kept_after)
     else {
         return Decision::Full;
     };
     let Ok(next) = u64::try_from(*next) else { return Decision::Full };
-    let kept = kept_after + 1..=standing.end + 1;
-    if standing.identity.shares(*id, next) && kept.contains(&next) {
+    let kept = kept_after + 1..=backlog.end + 1;
+    if backlog.identity.shares(*id, next) && kept.contains(&next) {
         Decision::Partial { after: next - 1 }
     } else {
         Decision::Full
@@ -181,13 +181,13 @@ mod tests {
     fn partial_resync_needs_an_offset_within_the_backlog() {
         let mut rng = Rng::from_seed(3);
         let (id, other) = (ReplId::random(&mut rng), ReplId::random(&mut rng));
-        let standing = BacklogState {
+        let backlog = BacklogState {
             identity: ReplicationIds::of_primary(id),
             kept_after: Some(100),
             end: 200,
         };
         let ask = |id, next| {
-            decide(&standing, &SyncRequest::From { id: Some(id), next, takes_over: false })
+            decide(&backlog, &SyncRequest::From { id: Some(id), next, takes_over: false })
         };
         let resume = |after| Decision::Partial { after };
         assert_eq!(ask(id, 101), resume(100));
@@ -196,8 +196,8 @@ mod tests {
         assert_eq!(ask(id, 202), Decision::Full, "the byte was never written");
         assert_eq!(ask(other, 150), Decision::Full);
         assert_eq!(ask(id, -1), Decision::Full);
-        assert_eq!(decide(&standing, &SyncRequest::Legacy), Decision::Full);
-        let nothing_kept = BacklogState { kept_after: None, ..standing };
+        assert_eq!(decide(&backlog, &SyncRequest::Legacy), Decision::Full);
+        let nothing_kept = BacklogState { kept_after: None, ..backlog };
         let ask = SyncRequest::From { id: Some(id), next: 201, takes_over: false };
         assert_eq!(decide(&nothing_kept, &ask), Decision::Full);
     }
@@ -208,9 +208,9 @@ mod tests {
         let (old, new) = (ReplId::random(&mut rng), ReplId::random(&mut rng));
         let mut identity = ReplicationIds::of_primary(old);
         identity.shift(new, 150);
-        let standing = BacklogState { identity, kept_after: Some(100), end: 200 };
+        let backlog = BacklogState { identity, kept_after: Some(100), end: 200 };
         let ask =
-            |next| decide(&standing, &SyncRequest::From { id: Some(old), next, takes_over: false });
+            |next| decide(&backlog, &SyncRequest::From { id: Some(old), next, takes_over: false });
         assert_eq!(ask(151), Decision::Partial { after: 150 });
         assert_eq!(ask(152), Decision::Full);
     }

@@ -148,7 +148,7 @@ impl Interpreter {
             self.args.clear(frame, script.args.len());
             result
         });
-        self.lua.tidy_up();
+        self.lua.collect_if_needed();
         result
     }
 }

@@ -64,10 +64,10 @@ pub fn set_up(frame: &mut Frame<'_>, for_scripts: bool) -> Pushed {
     frame.set_field(new, "pairs")?;
     load::add(frame, new)?;
 
-    amend(frame, old, "string", &[], strings::amend)?;
-    amend(frame, old, "math", &[], math::amend)?;
-    amend(frame, old, "table", TABLE, |_, _| Ok(()))?;
-    amend(frame, old, "coroutine", COROUTINE, |_, _| Ok(()))?;
+    patch(frame, old, "string", &[], strings::patch)?;
+    patch(frame, old, "math", &[], math::patch)?;
+    patch(frame, old, "table", TABLE, |_, _| Ok(()))?;
+    patch(frame, old, "coroutine", COROUTINE, |_, _| Ok(()))?;
     show_string_metatable(frame, old)?;
     for name in ["string", "math", "table", "coroutine"] {
         frame.push_nil()?;
@@ -144,7 +144,7 @@ pub fn refuse_others(frame: &mut Frame<'_>, table: usize) -> Pushed {
 }
 
 /// Replaces functions of one of Lua's own libraries.
-fn amend(
+fn patch(
     frame: &mut Frame<'_>,
     globals: usize,
     library: &str,

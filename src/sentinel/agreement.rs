@@ -32,7 +32,7 @@ fn hello_span(cx: &Context) -> Millis {
 
 impl Group {
     /// Records the configuration from another sentinel's hello, and logs a lasting conflict once.
-    pub fn note_view(
+    pub fn record_view(
         &mut self,
         cx: &mut Context,
         from: InstanceId,

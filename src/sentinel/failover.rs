@@ -57,7 +57,7 @@ pub(super) struct Failover {
     pub state: State,
     /// When the failover entered its current state.
     since: Millis,
-    pub begun: Millis,
+    pub started_at: Millis,
     pub epoch: Epoch,
     /// An operator ordered the failover, so it needs no votes from other sentinels.
     pub is_forced: bool,
@@ -113,12 +113,12 @@ impl Group {
         self.rival_seen = None;
         self.forced_epoch = is_forced.then_some(epoch).or(self.forced_epoch);
         self.postpone_failover(cx);
-        let (state, since, begun) = (State::WaitStart, cx.now, cx.now);
+        let (state, since, started_at) = (State::WaitStart, cx.now, cx.now);
         self.failover = Some(Failover {
             cause,
             state,
             since,
-            begun,
+            started_at,
             epoch,
             is_forced,
             chosen: None,
@@ -183,7 +183,7 @@ impl Group {
 
     /// Handles the restart of a server. The chosen replica may have lost its data, so no other
     /// server is sent to it on the strength of the earlier choice.
-    pub fn note_restart_in_failover(&mut self, cx: &mut Context, id: InstanceId) {
+    pub fn record_restart_in_failover(&mut self, cx: &mut Context, id: InstanceId) {
         let Some(failover) = self.failover.as_ref().filter(|it| it.chosen == Some(id)) else {
             return;
         };
@@ -252,9 +252,9 @@ impl Group {
         }
         let is_stuck =
             self.has_waited(cx, SHARD_VOTES_WARN_AFTER) && !self.failover().is_wait_logged;
-        if let Some(lacks) = self.missing_shard_votes().filter(|_| is_stuck) {
+        if let Some(missing) = self.missing_shard_votes().filter(|_| is_stuck) {
             self.failover.as_mut().expect("a failover is under way").is_wait_logged = true;
-            self.emit_with(cx, Level::Warning, "+failover-waits", self.primary, &lacks);
+            self.emit_with(cx, Level::Warning, "+failover-waits", self.primary, &missing);
         }
     }
 

@@ -231,7 +231,7 @@ impl Group {
     pub fn on_info(&mut self, cx: &mut Context, id: InstanceId, text: &bytes::Bytes) {
         let info = Info::read(text);
         let now = cx.now;
-        self.note_process(cx, id, info.run_id.as_deref());
+        self.record_process(cx, id, info.run_id.as_deref());
         let kind = self.get(id).kind;
         if kind == Kind::Primary {
             self.learn_replicas(cx, &info.replicas);

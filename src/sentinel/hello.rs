@@ -61,7 +61,7 @@ impl Machine {
         {
             let server = server.id;
             self.cx.can_use(&hello.primary.host);
-            group.note_claim(&self.cx, server, &hello.group, &hello.primary);
+            group.record_claim(&self.cx, server, &hello.group, &hello.primary);
         }
         self.apply_hello(hello);
     }
@@ -88,7 +88,7 @@ impl Machine {
         if hello.config_epoch > group.config_epoch {
             group.adopt_config(cx, from, &hello.primary, hello.config_epoch);
         }
-        group.note_view(cx, from, hello.primary, hello.config_epoch);
+        group.record_view(cx, from, hello.primary, hello.config_epoch);
     }
 
     /// The instance for a hello's sender. A new sentinel is added, and a changed address is

@@ -25,7 +25,7 @@ impl Instance {
 
 impl Group {
     /// Records the run id from INFO. A new process inherits nothing from the previous one.
-    pub fn note_process(&mut self, cx: &mut Context, id: InstanceId, run_id: Option<&str>) {
+    pub fn record_process(&mut self, cx: &mut Context, id: InstanceId, run_id: Option<&str>) {
         let Some(run_id) = run_id else { return };
         let member = self.get_mut(id);
         let before = member.run_id.replace(run_id.to_owned());
@@ -40,11 +40,11 @@ impl Group {
             (member.report.role_since, member.report.primary_since) = (cx.now, cx.now);
         }
         self.emit(cx, Level::Notice, "+reboot", id);
-        self.note_restart_in_failover(cx, id);
+        self.record_restart_in_failover(cx, id);
     }
 
     /// Handles a hello about another group, received from the server `id` of this group.
-    pub fn note_claim(
+    pub fn record_claim(
         &mut self,
         cx: &Context,
         id: InstanceId,

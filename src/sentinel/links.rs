@@ -58,7 +58,7 @@ pub(super) enum Channel {
 pub(super) struct Connection {
     pub id: ConnectionId,
     pub is_open: bool,
-    begun: Millis,
+    started_at: Millis,
     /// When something was last received.
     pub last_received: Millis,
     pending: VecDeque<ReplyKind>,
@@ -66,7 +66,13 @@ pub(super) struct Connection {
 
 impl Connection {
     fn new(id: ConnectionId, now: Millis) -> Connection {
-        Connection { id, is_open: false, begun: now, last_received: now, pending: VecDeque::new() }
+        Connection {
+            id,
+            is_open: false,
+            started_at: now,
+            last_received: now,
+            pending: VecDeque::new(),
+        }
     }
 
     /// Records that a reply has arrived, and returns its kind.
@@ -193,7 +199,7 @@ impl Link {
     pub fn dead(&self, now: Millis, down_after: Millis, timing: &Timing) -> Vec<ConnectionId> {
         let half = Millis(down_after.0 / 2);
         let is_old = |connection: &&Connection| {
-            now.since(connection.begun) > timing.min_link_reconnect_period
+            now.since(connection.started_at) > timing.min_link_reconnect_period
         };
         let is_silent = self.unanswered.is_some_and(|since| now.since(since) > half)
             && now.since(self.answered) > half;

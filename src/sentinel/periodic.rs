@@ -84,7 +84,7 @@ impl Group {
     pub fn is_outdated(&self, member: &Instance) -> bool {
         let chooses = |state| matches!(state, State::WaitStart | State::SelectReplica);
         let failover = self.failover.as_ref().filter(|failover| chooses(failover.state));
-        let since = self.primary().down_since.max(failover.map(|failover| failover.begun));
+        let since = self.primary().down_since.max(failover.map(|failover| failover.started_at));
         member.kind == Kind::Replica && member.report.at < since
     }
 

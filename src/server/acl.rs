@@ -198,8 +198,8 @@ pub(super) fn lines(users: &Users, catalog: &'static Catalog, settings: &Setting
     if !settings.aclfile.is_empty() {
         return Lines::default();
     }
-    let untold = Users::new(catalog).default_user().line(catalog);
-    let lines = users.iter().map(|user| user.line(catalog)).filter(|line| *line != untold);
+    let unconfigured = Users::new(catalog).default_user().line(catalog);
+    let lines = users.iter().map(|user| user.line(catalog)).filter(|line| *line != unconfigured);
     let words = |line: Vec<u8>| {
         let words = line.split(|&byte| byte == b' ').skip(1);
         words.map(<[u8]>::to_vec).collect()

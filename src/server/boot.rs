@@ -150,7 +150,7 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
         logging,
         listeners,
         cron: Cron::default(),
-        tender: ClientsCron::default(),
+        clients_cron: ClientsCron::default(),
         file_writer: FileWriter::start().map_err(StartError::Thread)?,
         file,
         bus,

@@ -17,7 +17,7 @@ const ACCEPTING_WORKER: usize = 0;
 
 /// What the node listens on.
 pub(super) struct Listeners {
-    reception: Admitter,
+    admitter: Admitter,
     descriptors: Descriptors,
     /// Setting this to true stops the current TCP acceptors.
     stop_tcp: watch::Sender<bool>,
@@ -49,7 +49,7 @@ impl Listeners {
             server.apply_settings(Arc::new(Settings { maxclients, ..Settings::clone(&settings) }));
         }
         let mut started = Listeners {
-            reception: Admitter { server, workers },
+            admitter: Admitter { server, workers },
             descriptors,
             stop_tcp: watch::Sender::new(false),
             tcp: Vec::new(),
@@ -114,8 +114,8 @@ impl Listeners {
     }
 
     fn accept_on(&self, listener: Listener, stop: watch::Receiver<bool>) {
-        let reception = self.reception.clone();
-        let acceptor = Acceptor { listener, reception, stop };
-        self.reception.workers[ACCEPTING_WORKER].order(Order::Accept(acceptor));
+        let admitter = self.admitter.clone();
+        let acceptor = Acceptor { listener, admitter, stop };
+        self.admitter.workers[ACCEPTING_WORKER].order(Order::Accept(acceptor));
     }
 }

@@ -66,9 +66,9 @@ impl migrate_client::MigrateClient for ConnectionPool {
             outcome = converse(&mut connection, &to, requests);
         }
         match outcome {
-            Ok(receipt) => {
+            Ok(progress) => {
                 self.keep(name, connection);
-                receipt
+                progress
             }
             Err(broken) => broken.receipt,
         }
@@ -144,9 +144,9 @@ fn converse(
     drop(out.into_parts());
     written.map_err(|error| broken(MigrateOutcome::default(), Failure::Write, &error))?;
     let greetings = usize::from(to.auth.is_some()) + usize::from(select);
-    let receipt = collect(connection, to, greetings, requests.len())?;
-    connection.db = receipt.failure.is_none().then_some(to.db);
-    Ok(receipt)
+    let outcome = collect(connection, to, greetings, requests.len())?;
+    connection.db = outcome.failure.is_none().then_some(to.db);
+    Ok(outcome)
 }
 
 /// Reads the replies to AUTH and SELECT (`greetings`) and to the requests.
@@ -156,36 +156,36 @@ fn collect(
     greetings: usize,
     requests: usize,
 ) -> Result<MigrateOutcome, Broken> {
-    let (mut receipt, mut welcome) = (MigrateOutcome::default(), true);
+    let (mut outcome, mut welcome) = (MigrateOutcome::default(), true);
     for number in 0..greetings + requests {
         let answer = match read_line(&mut connection.socket, to.timeout.to_duration()) {
             Ok(answer) => answer,
             Err(error) => {
-                let mut broken = broken(receipt, Failure::Read, &error);
+                let mut broken = broken(outcome, Failure::Read, &error);
                 broken.retry &= number == 0;
                 return Err(broken);
             }
         };
         let refusal = answer.strip_prefix('-');
         if let Some(text) = refusal {
-            receipt.failure.get_or_insert_with(|| Failure::Refused(text.to_owned()));
+            outcome.failure.get_or_insert_with(|| Failure::Refused(text.to_owned()));
         }
         if number < greetings {
             welcome &= refusal.is_none();
         } else {
             // After a failed AUTH or SELECT the key may be in the wrong place, so the source keeps
             // it.
-            receipt.done.push(welcome && refusal.is_none());
+            outcome.done.push(welcome && refusal.is_none());
         }
     }
-    Ok(receipt)
+    Ok(outcome)
 }
 
-fn broken(receipt: MigrateOutcome, failure: Failure, error: &io::Error) -> Broken {
+fn broken(outcome: MigrateOutcome, failure: Failure, error: &io::Error) -> Broken {
     let retry = !matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::WouldBlock);
-    tracing::debug!(%error, answers = receipt.done.len(), "MIGRATE was interrupted");
-    let failure = receipt.failure.or(Some(failure));
-    Broken { receipt: MigrateOutcome { done: receipt.done, failure }, retry }
+    tracing::debug!(%error, answers = outcome.done.len(), "MIGRATE was interrupted");
+    let failure = outcome.failure.or(Some(failure));
+    Broken { receipt: MigrateOutcome { done: outcome.done, failure }, retry }
 }
 
 /// Reads one reply without its line ending. All commands sent here have one-line replies.

@@ -91,11 +91,11 @@ impl ControlLoop {
             _ => None,
         };
         let (now, force) = (how.contains(ShutdownOn::NOW), how.contains(ShutdownOn::FORCE));
-        let goes_on = self.begin_shutdown(Shutdown { save, now, force, abort: false }, None);
+        let continues = self.begin_shutdown(Shutdown { save, now, force, abort: false }, None);
         if let Some(ending) = &mut self.ending {
             ending.by_signal = true;
         }
-        goes_on
+        continues
     }
 
     /// Starts a shutdown. Returns false if the process must exit now, and true if it first waits

@@ -28,7 +28,7 @@ use crate::types::stream::any_extended;
 /// How often a waiting thread checks whether the running snapshot has ended.
 const RETRY: Duration = Duration::from_millis(20);
 /// How long background work runs before it yields its core.
-const STINT: Duration = Duration::from_micros(100);
+const TIME_SLICE: Duration = Duration::from_micros(100);
 
 /// The format in which keys are emitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,14 +104,14 @@ pub(super) fn begin(
     Some(Dataset { server: Arc::clone(server), walk, needs, has_extended_streams, functions })
 }
 
-/// Like [`begin`], but blocks until a snapshot can start. `note` runs under the exclusive lock, so
-/// its result is consistent with the snapshot. Returns `None` once `waits` returns false.
+/// Like [`begin`], but blocks until a snapshot can start. `capture` runs under the exclusive lock,
+/// so its result is consistent with the snapshot. Returns `None` once `waits` returns false.
 pub(super) fn begin_when_possible<N>(
     server: &Arc<Server>,
     wanted: &SnapshotOptions,
     urgency: Urgency,
     waits: impl Fn() -> bool,
-    note: impl FnOnce(&KeyspaceGuard<'_>) -> N,
+    capture: impl FnOnce(&KeyspaceGuard<'_>) -> N,
 ) -> Option<(Dataset, N)> {
     loop {
         // A reliable check needs the exclusive lock, so do a cheap one first.
@@ -122,7 +122,7 @@ pub(super) fn begin_when_possible<N>(
                 server.keyspace.preempt_snapshot(&guard);
             }
             if let Some(dataset) = begin(server, &guard, wanted) {
-                return Some((dataset, note(&guard)));
+                return Some((dataset, capture(&guard)));
             }
         }
         if !waits() {
@@ -239,14 +239,14 @@ fn apply_save_delay(server: &Server, keys: u64, stop: &AtomicBool) {
 /// Yields the core. Background threads call this after each piece of work. Without it, a worker on
 /// the same core would wait for the end of the time slice: milliseconds instead of 0.1 ms.
 ///
-/// It yields at most once per `STINT`. On a busy machine each yield costs milliseconds, and even an
-/// empty database takes hundreds of pieces.
+/// It yields at most once per `TIME_SLICE`. On a busy machine each yield costs milliseconds, and
+/// even an empty database takes hundreds of pieces.
 pub(super) fn yield_core() {
     thread_local! {
         static WORKS_SINCE: Cell<Duration> = const { Cell::new(Duration::ZERO) };
     }
     let worked = unix_time().checked_sub(WORKS_SINCE.get());
-    if worked.is_none_or(|worked| worked >= STINT) {
+    if worked.is_none_or(|worked| worked >= TIME_SLICE) {
         std::thread::yield_now();
         WORKS_SINCE.set(unix_time());
     }

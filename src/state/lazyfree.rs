@@ -12,7 +12,7 @@ use crate::types::Kind;
 
 /// The background thread takes this many values at a time, so that other threads can help free the
 /// rest.
-const PORTION_MAX: usize = 64;
+const BATCH_MAX: usize = 64;
 
 /// The background thread's work queue. Garbage is memory that is no longer reachable, so it is
 /// bounded by what the keyspace held.
@@ -73,11 +73,11 @@ impl LazyFree {
         if waiting.is_empty() {
             self.arrived.wait_for(&mut waiting, timeout);
         }
-        let from = waiting.garbage.len().saturating_sub(PORTION_MAX);
+        let from = waiting.garbage.len().saturating_sub(BATCH_MAX);
         let garbage = waiting.garbage.split_off(from);
         if waiting.garbage.is_empty() {
             // Release the capacity that flushing a whole database needed.
-            waiting.garbage.shrink_to(PORTION_MAX);
+            waiting.garbage.shrink_to(BATCH_MAX);
         }
         LazyFreeWork { garbage, lost_slots: std::mem::take(&mut waiting.lost_slots) }
     }
@@ -160,6 +160,6 @@ mod tests {
         while seen < 10_000 {
             seen += queue.collect(Duration::ZERO).garbage.len();
         }
-        assert!(queue.waiting.lock().garbage.capacity() <= PORTION_MAX);
+        assert!(queue.waiting.lock().garbage.capacity() <= BATCH_MAX);
     }
 }

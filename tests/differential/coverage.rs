@@ -18,7 +18,7 @@ pub struct Coverage {
 
 impl Coverage {
     /// Counts a reply of the reference. A word that does not name a command is not counted.
-    pub fn note(&mut self, words: &[Vec<u8>], reply: &Value, names: &BTreeSet<String>) {
+    pub fn record(&mut self, words: &[Vec<u8>], reply: &Value, names: &BTreeSet<String>) {
         let lower = |word: &Vec<u8>| String::from_utf8_lossy(word).to_ascii_lowercase();
         let full: Vec<String> = words.iter().take(2).map(lower).collect();
         let name = [full.join("|"), full[0].clone()];
@@ -57,8 +57,8 @@ mod tests {
         let names: BTreeSet<String> = ["get", "object|freq"].map(String::from).into();
         let mut coverage = Coverage::default();
         let words = |line: &str| -> Vec<Vec<u8>> { line.split(' ').map(Into::into).collect() };
-        coverage.note(&words("GET a"), &Value::NullBulk, &names);
-        coverage.note(&words("OBJECT freq a"), &Value::Error(b"ERR x".into()), &names);
+        coverage.record(&words("GET a"), &Value::NullBulk, &names);
+        coverage.record(&words("OBJECT freq a"), &Value::Error(b"ERR x".into()), &names);
         assert_eq!(coverage.never(&names), ["object|freq"]);
         assert!(coverage.table().starts_with("   0% of      1 object|freq\n"));
     }

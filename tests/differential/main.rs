@@ -147,8 +147,8 @@ fn explore(pair: &mut Pair, first: u64, limits: Limits) -> (u64, Vec<Finding>) {
     let deadline = Instant::now() + limits.time;
     let mut findings: BTreeMap<String, Finding> = BTreeMap::new();
     let mut seed = first;
-    let goes_on = |seed| seed - first < limits.scripts && Instant::now() < deadline;
-    while (goes_on(seed) || seed == first) && findings.len() < limits.findings {
+    let continues = |seed| seed - first < limits.scripts && Instant::now() < deadline;
+    while (continues(seed) || seed == first) && findings.len() < limits.findings {
         let mut mode = Mode::of(seed);
         // DEBUG is enabled only on the standalone reference.
         mode.crosses &= !limits.in_cluster;

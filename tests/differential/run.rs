@@ -118,7 +118,7 @@ impl<'a> Run<'a> {
             self.queued.push(step.clone());
             return Ok(None);
         }
-        self.coverage.note(&step.words, &reference, self.names);
+        self.coverage.record(&step.words, &reference, self.names);
         match step.how {
             How::WholeScan if !reference.is_error() && !subject.is_error() => {
                 return self.whole_scan(step, reference, subject);
@@ -190,7 +190,7 @@ impl<'a> Run<'a> {
     fn same_transaction(&mut self, queued: &[Step], a: &Value, b: &Value) -> bool {
         let (Value::Array(a), Value::Array(b)) = (a, b) else { return a == b };
         for (step, reply) in queued.iter().zip(a) {
-            self.coverage.note(&step.words, reply, self.names);
+            self.coverage.record(&step.words, reply, self.names);
         }
         let passed = self.main.since.elapsed();
         let each = |(step, (a, b)): (&Step, (&Value, &Value))| match step.how {

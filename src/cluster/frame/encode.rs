@@ -78,7 +78,9 @@ fn put_body(out: &mut Vec<u8>, body: &Body) {
             out.extend_from_slice(&node.to_text());
             out.extend_from_slice(slots.as_bytes());
         }
-        Body::ShardMessage(letter) => out.extend_from_slice(letter.to_string().as_bytes()),
+        Body::ShardMessage(shard_message) => {
+            out.extend_from_slice(shard_message.to_string().as_bytes())
+        }
         Body::AuthRequest | Body::AuthAck | Body::MfStart | Body::Module | Body::Unknown(_) => {}
     }
 }

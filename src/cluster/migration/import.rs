@@ -50,14 +50,14 @@ impl Machine {
     }
 
     /// Handles a control message from the source, or the loss of its connection.
-    pub(super) fn on_source_message(&mut self, client: u64, word: SourceMessage) {
+    pub(super) fn on_source_message(&mut self, client: u64, message: SourceMessage) {
         let now = self.now;
         let Some(job) = self.jobs.by_client(client) else { return };
         let (id, stage) = (job.id, job.stage);
         if let Some(job) = self.jobs.get_mut(id) {
             job.last_received = now;
         }
-        match (word, stage) {
+        match (message, stage) {
             (SourceMessage::Ack, Stage::WaitingForAck) => {
                 self.enter_stage(id, Stage::ReceivingSnapshot)
             }

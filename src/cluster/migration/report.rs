@@ -28,8 +28,8 @@ impl Machine {
             Command::Establish { client, job, source, slots, ranges } => {
                 self.establish(*client, (*job, *source), slots.clone(), ranges.clone())
             }
-            Command::FromSource { client, message: word } => {
-                self.on_source_message(*client, word.clone());
+            Command::FromSource { client, message } => {
+                self.on_source_message(*client, message.clone());
                 Ok(Value::ok())
             }
             Command::Replicated(record) => {

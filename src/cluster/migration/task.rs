@@ -267,7 +267,7 @@ impl TaskStatus<'_> {
         let time = |at: Option<Millis>| at.map_or(Value::Int(-1), |at| number(at.0));
         let range = |(first, last): (Slot, Slot)| format!("{first}-{last}");
         let slots: Vec<String> = ranges(self.slots).into_iter().map(range).collect();
-        let [created, begun, ended] = self.times;
+        let [created, started_at, ended] = self.times;
         let fields = [
             ("id", text(&self.id.to_string())),
             ("slots", text(&slots.join(" "))),
@@ -278,7 +278,7 @@ impl TaskStatus<'_> {
             ("last_error", text(self.last_error)),
             ("retries", number(self.retries)),
             ("create_time", time(created)),
-            ("start_time", time(begun)),
+            ("start_time", time(started_at)),
             ("end_time", time(ended)),
             ("write_pause_ms", number(self.write_pause.0)),
         ];

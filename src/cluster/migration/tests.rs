@@ -112,15 +112,15 @@ fn target_takes_granted_slots_and_drops_keys_of_failed_imports() {
     assert!(run(&mut target, establish(A, (0, 9))).0.is_ok());
     assert!(target.awaited_save().is_some(), "a restart must know whose keys these are");
     assert!(target.saved_text().contains(&format!("redpoll-arriving {JOB}:{A}:-:0-9")));
-    let heard = |word| Command::FromSource { client: 7, message: word };
-    for word in [SourceMessage::Ack, SourceMessage::SnapshotEof, SourceMessage::Paused] {
-        run(&mut target, heard(word)).0.expect("in order");
+    let from_source = |message| Command::FromSource { client: 7, message };
+    for message in [SourceMessage::Ack, SourceMessage::SnapshotEof, SourceMessage::Paused] {
+        run(&mut target, from_source(message)).0.expect("in order");
     }
     let slot = Slot::new(3).expect("a slot");
     assert_ne!(target.table().owner_id(slot), Some(target.my_id()));
     let mut other = target.clone();
-    run(&mut target, heard(SourceMessage::Epoch(ConfigEpoch(8)))).0.expect("in order");
-    run(&mut target, heard(SourceMessage::Granted)).0.expect("in order");
+    run(&mut target, from_source(SourceMessage::Epoch(ConfigEpoch(8)))).0.expect("in order");
+    run(&mut target, from_source(SourceMessage::Granted)).0.expect("in order");
     assert!(target.table().me().config_epoch > ConfigEpoch(8), "its claim beats the source's");
     assert_eq!(target.table().owner_id(slot), Some(target.my_id()));
     let mut slow = target.clone();
@@ -131,7 +131,7 @@ fn target_takes_granted_slots_and_drops_keys_of_failed_imports() {
     assert_eq!(stage(&slow), Some(Stage::Failed), "its source may have given up waiting");
     assert_ne!(slow.table().owner_id(slot), Some(slow.my_id()));
 
-    let (_, actions) = run(&mut other, heard(SourceMessage::Broken("gone".to_owned())));
+    let (_, actions) = run(&mut other, from_source(SourceMessage::Broken("gone".to_owned())));
     let is_drop =
         |action: &Action| matches!(action, Action::DropSlotKeys(slots) if slots.len() == 10);
     assert!(actions.iter().any(is_drop), "{actions:?}");
@@ -146,9 +146,9 @@ fn source_pauses_grants_and_takes_back_slots() {
     let mut source = machine_with_peers(A, "", ["", ""]);
     migrate(&mut source, &format!("SLOTSRANGE 0 9 NODE {B}")).expect("allowed");
     let job = source.jobs().iter().next().expect("one job").id;
-    let mut tell = |now: u64, event: ExportEvent| {
+    let mut report = |now: u64, event: ExportEvent| {
         let mut actions = Vec::new();
-        source.step(Millis(NOW.0 + now), Input::Migration { job, told: event }, &mut actions);
+        source.step(Millis(NOW.0 + now), Input::Migration { job, event }, &mut actions);
         let paused = actions.into_iter().rev().find_map(|action| match action {
             Action::Migration(Order::PauseSlots(paused)) => {
                 Some((paused.writes.len(), paused.all.len()))
@@ -157,12 +157,12 @@ fn source_pauses_grants_and_takes_back_slots() {
         });
         (paused, source.jobs().iter().next().expect("it is remembered").stage)
     };
-    tell(1, ExportEvent::Reached(Stage::Replicating));
-    assert_eq!(tell(2, ExportEvent::WantsPause), (None, Stage::WaitingToPause));
-    assert_eq!(tell(3, ExportEvent::NearlyCaughtUp), (Some((10, 0)), Stage::Paused));
-    assert_eq!(tell(4, ExportEvent::WantsSlots), (Some((0, 10)), Stage::Granted));
+    report(1, ExportEvent::Reached(Stage::Replicating));
+    assert_eq!(report(2, ExportEvent::WantsPause), (None, Stage::WaitingToPause));
+    assert_eq!(report(3, ExportEvent::NearlyCaughtUp), (Some((10, 0)), Stage::Paused));
+    assert_eq!(report(4, ExportEvent::WantsSlots), (Some((0, 10)), Stage::Granted));
     assert_eq!(
-        tell(5, ExportEvent::Lost(String::new())),
+        report(5, ExportEvent::Lost(String::new())),
         (None, Stage::Granted),
         "they may be taken"
     );
@@ -208,8 +208,8 @@ fn save(machine: &mut Machine, now: Millis) {
 #[test]
 fn import_state_round_trips_through_text() {
     let slots = [0, 1, 2, 700, 16383].into_iter().filter_map(Slot::new).collect();
-    let arrival = |granted| ImportState { peer: A.parse().expect("an id"), slots, granted };
-    let one = arrival(Some(ConfigEpoch(12)));
+    let import = |granted| ImportState { peer: A.parse().expect("an id"), slots, granted };
+    let one = import(Some(ConfigEpoch(12)));
     let other = ImportState { granted: None, ..one.clone() };
     let id = |digit: &str| digit.repeat(40).parse().expect("an id");
     let arrivals = ImportStates::from([(id("1"), one), (id("2"), other)]);

@@ -83,8 +83,8 @@ fn state(rng: &mut Rng, mut table: NodeTable) -> Saved {
     }
     table.arriving = moves(rng, other);
     let current_epoch = Epoch(table.max_epoch(Epoch(counter(rng))));
-    let (notes, grants) = (hard_state(rng, &ids), moves(rng, other));
-    Saved { table, current_epoch, last_vote_epoch: Epoch(counter(rng)), hard_state: notes, grants }
+    let (saved, grants) = (hard_state(rng, &ids), moves(rng, other));
+    Saved { table, current_epoch, last_vote_epoch: Epoch(counter(rng)), hard_state: saved, grants }
 }
 
 fn text(saved: &Saved) -> String {

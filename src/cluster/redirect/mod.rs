@@ -15,7 +15,7 @@ use crate::base::Slot;
 bitflags! {
     /// The properties of a command that affect routing.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-    pub struct CommandFacts: u8 {
+    pub struct RoutingFlags: u8 {
         /// The command itself may write. EXEC does not, by itself.
         const WRITE = 1;
         /// EXEC with a write in its queue.
@@ -30,7 +30,7 @@ bitflags! {
 
 /// The properties of a connection that affect routing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ClientFacts {
+pub struct ClientRouting {
     pub asking: bool,
     pub readonly: bool,
     /// The client uses TLS, so redirects name TLS ports. For callers without a connection, this is
@@ -40,7 +40,7 @@ pub struct ClientFacts {
 
 /// How many of a command's keys exist. Needed only for a MIGRATING or IMPORTING slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct KeyFacts {
+pub struct KeyPresence {
     /// Keys named more than once count once.
     pub distinct: usize,
     /// Keys that exist; an expired one does not.
@@ -88,9 +88,9 @@ impl fmt::Display for Refusal {
 pub fn decide(
     view: &ClusterView,
     slots: impl IntoIterator<Item = Slot>,
-    command: CommandFacts,
-    client: ClientFacts,
-    keys: impl FnOnce() -> KeyFacts,
+    command: RoutingFlags,
+    client: ClientRouting,
+    keys: impl FnOnce() -> KeyPresence,
 ) -> Result<(), Refusal> {
     let mut slots = slots.into_iter();
     let Some(slot) = slots.next() else { return Ok(()) };
@@ -100,14 +100,14 @@ pub fn decide(
     }
     check_state(view, command)?;
 
-    let writes = command.intersects(CommandFacts::WRITE | CommandFacts::QUEUED_WRITE);
-    let shard = command.contains(CommandFacts::PUBSUB_SHARD);
+    let writes = command.intersects(RoutingFlags::WRITE | RoutingFlags::QUEUED_WRITE);
+    let shard = command.contains(RoutingFlags::PUBSUB_SHARD);
     // A replica tracks its primary's migrations for READONLY clients and in case it is promoted.
     // They do not affect its other clients.
     let is_concerned = view.my_primary.is_none() || (client.readonly && !writes);
     let migrating = view.migrating_to(slot).filter(|_| is_concerned);
     let importing = is_concerned && view.importing_from(slot).is_some() && migrating.is_none();
-    if command.contains(CommandFacts::MIGRATE) && (migrating.is_some() || importing) {
+    if command.contains(RoutingFlags::MIGRATE) && (migrating.is_some() || importing) {
         return Ok(());
     }
     if let Some(target) = migrating
@@ -120,9 +120,9 @@ pub fn decide(
             _ => Err(Refusal::TryAgain),
         };
     }
-    let asking = client.asking || command.contains(CommandFacts::ASKING);
+    let asking = client.asking || command.contains(RoutingFlags::ASKING);
     if importing && asking {
-        let keys = if shard { KeyFacts::default() } else { keys() };
+        let keys = if shard { KeyPresence::default() } else { keys() };
         let torn = keys.distinct > 1 && keys.missing > 0;
         return if torn { Err(Refusal::TryAgain) } else { Ok(()) };
     }
@@ -133,28 +133,28 @@ pub fn decide(
     Err(moved(view, slot, owner, client))
 }
 
-fn check_state(view: &ClusterView, command: CommandFacts) -> Result<(), Refusal> {
+fn check_state(view: &ClusterView, command: RoutingFlags) -> Result<(), Refusal> {
     if view.state == State::Ok {
         return Ok(());
     }
-    if command.contains(CommandFacts::PUBSUB_SHARD) {
+    if command.contains(RoutingFlags::PUBSUB_SHARD) {
         return if view.allow_pubsubshard_when_down { Ok(()) } else { Err(Refusal::Down) };
     }
     if !view.allow_reads_when_down || view.must_not_serve_data() {
         return Err(Refusal::Down);
     }
-    if command.contains(CommandFacts::WRITE) {
+    if command.contains(RoutingFlags::WRITE) {
         return Err(Refusal::DownForWrites);
     }
     Ok(())
 }
 
-fn moved(view: &ClusterView, slot: Slot, to: NodeIndex, client: ClientFacts) -> Refusal {
+fn moved(view: &ClusterView, slot: Slot, to: NodeIndex, client: ClientRouting) -> Refusal {
     let port = view.node(to).client_port(client.tls);
     Refusal::Moved { slot, endpoint: view.endpoint(to).to_owned(), port }
 }
 
-fn ask(view: &ClusterView, slot: Slot, to: NodeIndex, client: ClientFacts) -> Refusal {
+fn ask(view: &ClusterView, slot: Slot, to: NodeIndex, client: ClientRouting) -> Refusal {
     let port = view.node(to).client_port(client.tls);
     Refusal::Ask { slot, endpoint: view.endpoint(to).to_owned(), port }
 }

@@ -8,13 +8,13 @@ use crate::cluster::nodes_conf;
 use crate::cluster::settings::{EndpointType, Settings};
 use crate::cluster::state::Why;
 
-const WRITE: CommandFacts = CommandFacts::WRITE;
-const READ: CommandFacts = CommandFacts::empty();
-const SHARD: CommandFacts = CommandFacts::PUBSUB_SHARD;
-const MIGRATE: CommandFacts = CommandFacts::MIGRATE.union(WRITE);
-const PLAIN: ClientFacts = ClientFacts { asking: false, readonly: false, tls: false };
-const ASKING: ClientFacts = ClientFacts { asking: true, ..PLAIN };
-const READONLY: ClientFacts = ClientFacts { readonly: true, ..PLAIN };
+const WRITE: RoutingFlags = RoutingFlags::WRITE;
+const READ: RoutingFlags = RoutingFlags::empty();
+const SHARD: RoutingFlags = RoutingFlags::PUBSUB_SHARD;
+const MIGRATE: RoutingFlags = RoutingFlags::MIGRATE.union(WRITE);
+const PLAIN: ClientRouting = ClientRouting { asking: false, readonly: false, tls: false };
+const ASKING: ClientRouting = ClientRouting { asking: true, ..PLAIN };
+const READONLY: ClientRouting = ClientRouting { readonly: true, ..PLAIN };
 
 /// This node (a) is a primary and owns 0-99, b owns 100-199, c replicates b, and 200 is unassigned.
 /// 5 is migrating to b, and 105 is importing from b.
@@ -51,17 +51,17 @@ fn down(mut view: ClusterView) -> ClusterView {
     view
 }
 
-fn keys(present: usize, missing: usize) -> KeyFacts {
-    KeyFacts { distinct: present + missing, present, missing }
+fn keys(present: usize, missing: usize) -> KeyPresence {
+    KeyPresence { distinct: present + missing, present, missing }
 }
 
 /// The decision as the text a client sees; `serve` if it is served.
 fn reply(
     view: &ClusterView,
     slots: &[u16],
-    command: CommandFacts,
-    client: ClientFacts,
-    keys: KeyFacts,
+    command: RoutingFlags,
+    client: ClientRouting,
+    keys: KeyPresence,
 ) -> String {
     let slots = slots.iter().map(|number| Slot::new(*number).expect("a slot"));
     match decide(view, slots, command, client, || keys) {
@@ -72,7 +72,7 @@ fn reply(
 
 #[test]
 fn rows_1_to_3_keys_owners_and_slots() {
-    let (view, none) = (primary(), KeyFacts::default());
+    let (view, none) = (primary(), KeyPresence::default());
     assert_eq!(reply(&view, &[], WRITE, PLAIN, none), "serve");
     assert_eq!(reply(&down(view.clone()), &[], WRITE, PLAIN, none), "serve");
     assert_eq!(reply(&view, &[200], READ, PLAIN, none), "CLUSTERDOWN Hash slot not served");
@@ -85,7 +85,7 @@ fn rows_1_to_3_keys_owners_and_slots() {
 
 #[test]
 fn rows_4_to_6_a_cluster_that_is_down() {
-    let none = KeyFacts::default();
+    let none = KeyPresence::default();
     let (mut strict, mut lenient) = (down(primary()), down(primary()));
     strict.allow_pubsubshard_when_down = false;
     lenient.allow_reads_when_down = true;
@@ -98,7 +98,7 @@ fn rows_4_to_6_a_cluster_that_is_down() {
     let reads_only = "CLUSTERDOWN The cluster is down and only accepts read commands";
     assert_eq!(reply(&lenient, &[1], WRITE, PLAIN, none), reads_only);
     // EXEC has no write flag of its own, so writes queued before the cluster went down still run.
-    assert_eq!(reply(&lenient, &[1], CommandFacts::QUEUED_WRITE, PLAIN, none), "serve");
+    assert_eq!(reply(&lenient, &[1], RoutingFlags::QUEUED_WRITE, PLAIN, none), "serve");
 }
 
 #[test]
@@ -124,9 +124,9 @@ fn rows_10_and_11_an_importing_slot() {
     assert_eq!(reply(&view, &[105, 105], READ, ASKING, keys(1, 1)), again);
     assert_eq!(reply(&view, &[105], READ, ASKING, keys(0, 1)), "serve");
     assert_eq!(reply(&view, &[105, 105], READ, ASKING, keys(2, 0)), "serve");
-    let same_key_twice = KeyFacts { distinct: 1, present: 0, missing: 2 };
+    let same_key_twice = KeyPresence { distinct: 1, present: 0, missing: 2 };
     assert_eq!(reply(&view, &[105, 105], READ, ASKING, same_key_twice), "serve");
-    assert_eq!(reply(&view, &[105], CommandFacts::ASKING | WRITE, PLAIN, keys(0, 1)), "serve");
+    assert_eq!(reply(&view, &[105], RoutingFlags::ASKING | WRITE, PLAIN, keys(0, 1)), "serve");
     assert_eq!(reply(&view, &[105], SHARD, ASKING, keys(0, 1)), "serve");
     assert_eq!(reply(&view, &[105], WRITE, PLAIN, keys(1, 0)), moved);
     // ASKING has no effect on a slot that is not IMPORTING.
@@ -135,13 +135,13 @@ fn rows_10_and_11_an_importing_slot() {
 
 #[test]
 fn rows_12_to_14_slots_of_this_node_its_primary_and_other_nodes() {
-    let none = KeyFacts::default();
+    let none = KeyPresence::default();
     let view = replica();
     let moved = "MOVED 100 10.0.0.2:6380";
     assert_eq!(reply(&view, &[100], READ, READONLY, none), "serve");
     assert_eq!(reply(&view, &[100], READ, PLAIN, none), moved);
     assert_eq!(reply(&view, &[100], WRITE, READONLY, none), moved);
-    assert_eq!(reply(&view, &[100], CommandFacts::QUEUED_WRITE, READONLY, none), moved);
+    assert_eq!(reply(&view, &[100], RoutingFlags::QUEUED_WRITE, READONLY, none), moved);
     assert_eq!(reply(&view, &[100], SHARD, PLAIN, none), "serve");
     assert_eq!(reply(&view, &[300], READ, READONLY, none), "MOVED 300 10.0.0.4:6382");
 
@@ -151,7 +151,7 @@ fn rows_12_to_14_slots_of_this_node_its_primary_and_other_nodes() {
 
 #[test]
 fn keys_are_looked_up_only_while_a_slot_is_open() {
-    let untouched = || -> KeyFacts { panic!("looked up") };
+    let untouched = || -> KeyPresence { panic!("looked up") };
     let slot = |number| Slot::new(number).expect("a slot");
     assert!(decide(&primary(), [slot(7)], WRITE, ASKING, untouched).is_ok());
     assert!(decide(&primary(), [slot(100)], WRITE, ASKING, untouched).is_err());
@@ -168,8 +168,8 @@ fn endpoints_follow_the_preference_and_ports_the_client() {
         let settings = Settings { preferred_endpoint_type: preferred, ..Settings::default() };
         view("myself,master", "-", "0-99", &settings)
     };
-    let none = KeyFacts::default();
-    let tls = ClientFacts { tls: true, ..PLAIN };
+    let none = KeyPresence::default();
+    let tls = ClientRouting { tls: true, ..PLAIN };
     let host = of(EndpointType::Hostname);
     assert_eq!(reply(&host, &[100], READ, PLAIN, none), "MOVED 100 b.example:6380");
     assert_eq!(reply(&host, &[300], READ, PLAIN, none), "MOVED 300 ?:6382");

@@ -221,8 +221,8 @@ impl Machine {
         let table = &mut self.table;
         table.migrating.retain(|slot, target| slots.contains(*slot) && *target != mine);
         table.importing.retain(|slot, _| !slots.contains(*slot));
-        table.arriving.retain(|id, arrival| {
-            self.jobs.is_running(*id) || arrival.slots.iter().any(|slot| !slots.contains(slot))
+        table.arriving.retain(|id, import| {
+            self.jobs.is_running(*id) || import.slots.iter().any(|slot| !slots.contains(slot))
         });
         let granted = std::mem::take(&mut table.granted);
         table.granted = granted.iter().filter(|slot| !slots.contains(*slot)).collect();

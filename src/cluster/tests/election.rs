@@ -186,7 +186,7 @@ fn the_best_replica_requests_votes_at_once_and_wins_with_a_majority_of_different
 /// The old primary may return, and hold a lease from the voter that has not seen the result.
 #[test]
 fn a_winner_must_be_confirmed_by_more_than_half_of_the_other_voters() {
-    for (first, goes_on) in [("c", false), ("cd", true)] {
+    for (first, continues) in [("c", false), ("cd", true)] {
         let mut fixture = informed_candidate();
         "cd".chars().for_each(|voter| fixture.pong_from(voter));
         fixture.now = fixture.now + Millis(1);
@@ -197,7 +197,7 @@ fn a_winner_must_be_confirmed_by_more_than_half_of_the_other_voters() {
         assert!(fixture.sent_to('c').is_empty(), "a PONG triggers no further ping");
         fixture.advance_clock(Millis(100), first);
         fixture.advance_clock(TIMEOUT, "c");
-        assert_eq!(fixture.now < fixture.machine.lease(), goes_on, "{first}");
+        assert_eq!(fixture.now < fixture.machine.lease(), continues, "{first}");
     }
 }
 

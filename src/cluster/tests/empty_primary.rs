@@ -1,7 +1,7 @@
 //! Tests of a primary that restarted without data: its FAIL announcements and refused commands.
 
 use super::*;
-use crate::cluster::redirect::{ClientFacts, CommandFacts, KeyFacts, Refusal, decide};
+use crate::cluster::redirect::{ClientRouting, KeyPresence, Refusal, RoutingFlags, decide};
 
 const MINE: &str = "\
     {a} 10.0.0.1:6379@16379 myself,master - 0 0 1 connected 0-99\n\
@@ -23,8 +23,8 @@ fn own_fails_sent(fixture: &mut Fixture, peer: char) -> usize {
 }
 
 fn read(fixture: &Fixture) -> Result<(), Refusal> {
-    let facts = (CommandFacts::empty(), ClientFacts::default());
-    decide(&fixture.machine.view(), Slot::new(5), facts.0, facts.1, KeyFacts::default)
+    let routing = (RoutingFlags::empty(), ClientRouting::default());
+    decide(&fixture.machine.view(), Slot::new(5), routing.0, routing.1, KeyPresence::default)
 }
 
 #[test]

@@ -7,7 +7,7 @@
 
 use crate::base::Slot;
 use crate::cluster::redirect::{Refusal, decide};
-use crate::cluster::{ClientFacts, CommandFacts, KeyFacts};
+use crate::cluster::{ClientRouting, KeyPresence, RoutingFlags};
 use crate::commands::Ctx;
 use crate::keyspace::Key;
 use crate::spec::{CmdError, CmdResult, Flags};
@@ -43,13 +43,15 @@ fn decide_slowly(cx: &mut Ctx<'_>, flags: Flags, keys: &[Key<'_>]) -> CmdResult<
     if cx.client.flags.contains(ClientFlags::IMPORTS) && keys.iter().all(is_arriving) {
         return Ok(());
     }
-    let client = client_facts(cx);
+    let client = client_routing(cx);
     let slots = keys.iter().map(|key| key.slot);
     let db = &mut cx.db;
-    decide(view, slots, facts(flags), client, || key_facts(db, keys)).map_err(|refusal| {
-        cx.effects.redirected = matches!(refusal, Refusal::Ask { .. });
-        CmdError::owned(refusal.to_string())
-    })
+    decide(view, slots, routing_flags(flags), client, || key_presence(db, keys)).map_err(
+        |refusal| {
+            cx.effects.redirected = matches!(refusal, Refusal::Ask { .. });
+            CmdError::owned(refusal.to_string())
+        },
+    )
 }
 
 /// As [`check`], for a request that addresses a slot instead of keys.
@@ -58,34 +60,34 @@ fn decide_slowly(cx: &mut Ctx<'_>, flags: Flags, keys: &[Key<'_>]) -> CmdResult<
 /// As [`check`].
 pub fn check_slot(cx: &Ctx<'_>, flags: Flags, slot: Slot) -> CmdResult<()> {
     let Some(view) = cx.view else { return Ok(()) };
-    decide(view, [slot], facts(flags), client_facts(cx), KeyFacts::default)
+    decide(view, [slot], routing_flags(flags), client_routing(cx), KeyPresence::default)
         .map_err(|refusal| CmdError::owned(refusal.to_string()))
 }
 
-fn client_facts(cx: &Ctx<'_>) -> ClientFacts {
-    ClientFacts {
+fn client_routing(cx: &Ctx<'_>) -> ClientRouting {
+    ClientRouting {
         asking: cx.client.flags.contains(ClientFlags::ASKING),
         readonly: cx.client.flags.contains(ClientFlags::READONLY),
         tls: false,
     }
 }
 
-fn facts(flags: Flags) -> CommandFacts {
+fn routing_flags(flags: Flags) -> RoutingFlags {
     let known = [
-        (Flags::WRITE, CommandFacts::WRITE),
-        (Flags::SHARD_CHANNELS, CommandFacts::PUBSUB_SHARD),
-        (Flags::MIGRATES, CommandFacts::MIGRATE),
-        (Flags::ASKING, CommandFacts::ASKING),
+        (Flags::WRITE, RoutingFlags::WRITE),
+        (Flags::SHARD_CHANNELS, RoutingFlags::PUBSUB_SHARD),
+        (Flags::MIGRATES, RoutingFlags::MIGRATE),
+        (Flags::ASKING, RoutingFlags::ASKING),
     ];
     let set = known.into_iter().filter(|(flag, _)| flags.contains(*flag));
-    set.map(|(_, fact)| fact).collect()
+    set.map(|(_, routing)| routing).collect()
 }
 
 /// Counts distinct, present and missing keys without touching them.
-fn key_facts(db: &mut crate::keyspace::LockedSlots<'_>, keys: &[Key<'_>]) -> KeyFacts {
+fn key_presence(db: &mut crate::keyspace::LockedSlots<'_>, keys: &[Key<'_>]) -> KeyPresence {
     let mut distinct: Vec<&[u8]> = keys.iter().map(|key| key.bytes).collect();
     distinct.sort_unstable();
     distinct.dedup();
     let present = keys.iter().filter(|key| db.peek(key).is_some()).count();
-    KeyFacts { distinct: distinct.len(), present, missing: keys.len() - present }
+    KeyPresence { distinct: distinct.len(), present, missing: keys.len() - present }
 }

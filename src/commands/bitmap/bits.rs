@@ -113,7 +113,7 @@ pub fn join(target: &mut [u8], source: &[u8], how: Join) {
 }
 
 /// Sets in `common` the bits that are set in both strings.
-pub fn note_common(common: &mut [u8], one: &[u8], other: &[u8]) {
+pub fn accumulate_common(common: &mut [u8], one: &[u8], other: &[u8]) {
     let pairs = one.iter().zip(other);
     common.iter_mut().zip(pairs).for_each(|(byte, (one, other))| *byte |= one & other);
 }

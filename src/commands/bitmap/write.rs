@@ -201,7 +201,7 @@ fn combine(
             result[..bytes.len()].copy_from_slice(bytes);
             continue;
         }
-        bits::note_common(&mut common, &result, bytes);
+        bits::accumulate_common(&mut common, &result, bytes);
         bits::join(&mut result, bytes, operation.join(index + 1 == sources.len()));
     }
     match operation {

@@ -62,7 +62,7 @@ fn cluster_getkeysinslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Rep
     if waits_for_reservation(cx, slot) {
         return Ok(Reply::Written);
     }
-    let begun = cx.out.begin_deferred();
+    let mark = cx.out.begin_deferred();
     let mut found = 0;
     let out = &mut *cx.out;
     // Include expired keys: COUNTKEYSINSLOT counts them, and a slot cannot change its owner while
@@ -71,7 +71,7 @@ fn cluster_getkeysinslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Rep
         out.bulk(entry.key());
         found += 1;
     });
-    cx.out.end_array(begun, found);
+    cx.out.end_array(mark, found);
     Ok(Reply::Written)
 }
 

@@ -22,7 +22,7 @@ use crate::replication::journal::encode;
 use crate::resp::Value;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, DatabaseUse, Flags, Group, Plan};
 use crate::state::conditions::Condition;
-use crate::state::control::LocalFacts;
+use crate::state::control::LocalKeyStats;
 use crate::state::persistence::aof::Phase;
 use crate::state::replication::durability::Requirement;
 use crate::state::{ClientFlags, ControlRequest, Request};
@@ -199,7 +199,7 @@ fn cluster_syncslots(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> 
         return on_primary_notice(cx, word, more);
     }
     enabled(cx)?;
-    let heard = match word.to_ascii_lowercase().as_slice() {
+    let message = match word.to_ascii_lowercase().as_slice() {
         b"establish" => return establish(cx, args.plan(), more),
         b"capa" => match epoch_in(more) {
             Some(epoch) if cx.client.flags.contains(ClientFlags::IMPORTS) => {
@@ -221,7 +221,7 @@ fn cluster_syncslots(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> 
     }
     // From now on the source gets control messages instead of replies.
     cx.client.set(ClientFlags::REPLY_OFF, true);
-    forward_control_message(cx, heard)
+    forward_control_message(cx, message)
 }
 
 /// Parses `EPOCH n`, which Valkey nodes do not send.
@@ -339,8 +339,8 @@ fn on_primary_notice(cx: &mut Ctx<'_>, word: &[u8], more: &[&[u8]]) -> CmdResult
 }
 
 fn request(wanted: Wanted) -> Request {
-    let facts = LocalFacts { keys_in_slot: 0, is_empty: false };
-    Request::Cluster { command: Admin::Migration(wanted), facts }
+    let key_stats = LocalKeyStats { keys_in_slot: 0, is_empty: false };
+    Request::Cluster { command: Admin::Migration(wanted), key_stats }
 }
 
 impl Ctx<'_> {

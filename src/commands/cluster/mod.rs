@@ -15,7 +15,7 @@ use super::{Args, Command, Ctx, Reply, help};
 use crate::cluster::{Admin, AdminError};
 use crate::spec::{Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
 use crate::state::Request;
-use crate::state::control::LocalFacts;
+use crate::state::control::LocalKeyStats;
 
 pub use moves::{apply_slot_states, propagate_open_slots, track_slot_import};
 
@@ -194,8 +194,8 @@ fn forward(
 ) -> CmdResult<Reply> {
     enabled(cx)?;
     let command = read(&rest(args)?).map_err(refused)?;
-    let facts = local_facts(cx, 0);
-    cx.post_control_request(Request::Cluster { command, facts })
+    let key_stats = local_key_stats(cx, 0);
+    cx.post_control_request(Request::Cluster { command, key_stats })
 }
 
 /// The arguments that are left.
@@ -212,8 +212,8 @@ fn refused(error: AdminError) -> CmdError {
 }
 
 /// The facts about the keyspace that the control plane may need. Only SETSLOT uses `keys_in_slot`.
-fn local_facts(cx: &Ctx<'_>, keys_in_slot: u64) -> LocalFacts {
-    LocalFacts { keys_in_slot, is_empty: cx.server.keyspace.counts(0).0 == 0 }
+fn local_key_stats(cx: &Ctx<'_>, keys_in_slot: u64) -> LocalKeyStats {
+    LocalKeyStats { keys_in_slot, is_empty: cx.server.keyspace.counts(0).0 == 0 }
 }
 
 /// The error for too many arguments to a subcommand with optional ones.

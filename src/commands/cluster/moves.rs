@@ -1,6 +1,6 @@
 //! Replication of CLUSTER SETSLOT: informing replicas of migrating and importing slots.
 
-use super::{local_facts, refused};
+use super::{local_key_stats, refused};
 use crate::base::number::parse_i64;
 use crate::base::{JobId, Millis, NodeId, Slot, SlotSet};
 use crate::cluster::admin::SetSlot;
@@ -11,7 +11,7 @@ use crate::replication::journal::encode;
 use crate::replication::{Phase, WritePosition};
 use crate::spec::{CmdError, CmdResult};
 use crate::state::conditions::Condition;
-use crate::state::control::LocalFacts;
+use crate::state::control::LocalKeyStats;
 use crate::state::{ControlRequest, Request, Server};
 
 /// The default time that replicas have to acknowledge a SETSLOT.
@@ -46,8 +46,8 @@ pub(super) fn on_replicated_set_slot(cx: &mut Ctx<'_>, mut words: Vec<&[u8]>) ->
         return Err(CmdError::Syntax);
     };
     let command = Admin::ReplicatedSetSlot(slot, action);
-    let facts = local_facts(cx, 0);
-    cx.post_control_request(Request::Cluster { command, facts })
+    let key_stats = local_key_stats(cx, 0);
+    cx.post_control_request(Request::Cluster { command, key_stats })
 }
 
 /// The number of online replicas that support a replicated SETSLOT. Redis before 7.2 would report
@@ -95,8 +95,9 @@ pub fn propagate_open_slots(server: &Server) {
 pub fn apply_slot_states(server: &Server, states: &[u8]) {
     let known = server.cluster.is_some();
     for (slot, action) in read_states(states).filter(|_| known) {
-        let facts = LocalFacts { keys_in_slot: 0, is_empty: false };
-        let request = Request::Cluster { command: Admin::ReplicatedSetSlot(slot, action), facts };
+        let key_stats = LocalKeyStats { keys_in_slot: 0, is_empty: false };
+        let request =
+            Request::Cluster { command: Admin::ReplicatedSetSlot(slot, action), key_stats };
         server.control.post(ControlRequest { request, from: None });
     }
 }
@@ -111,10 +112,10 @@ pub fn track_slot_import(server: &Server, job: JobId, slots: SlotSet) {
     let Some(source) = owner.or_else(|| NodeId::from_text(&job.to_text()).ok()) else { return };
     let command =
         Admin::Migration(Migration::Replicated(ImportEvent::Establish { job, source, slots }));
-    let facts = LocalFacts { keys_in_slot: 0, is_empty: false };
+    let key_stats = LocalKeyStats { keys_in_slot: 0, is_empty: false };
     server
         .control
-        .post(ControlRequest { request: Request::Cluster { command, facts }, from: None });
+        .post(ControlRequest { request: Request::Cluster { command, key_stats }, from: None });
 }
 
 fn read_states(states: &[u8]) -> impl Iterator<Item = (Slot, SetSlot)> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::keys::waits_for_reservation;
 use super::moves::{on_replicated_set_slot, propagate_set_slot, setslot_replicas, take_timeout};
-use super::{enabled, forward, local_facts, refused, rest};
+use super::{enabled, forward, local_key_stats, refused, rest};
 use crate::base::Millis;
 use crate::cluster::Admin;
 use crate::cluster::admin::{SetSlotPropagation, propagation, validate_set_slot};
@@ -170,21 +170,17 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         if notice == SetSlotPropagation::None { 0 } else { setslot_replicas(cx.server, &view) };
     let told = if listeners > 0 { Some(propagate_set_slot(cx, slot, &action)?) } else { None };
     let command = Admin::SetSlot(slot, action);
-    let facts = local_facts(cx, keys);
-    let request = Request::Cluster { command, facts };
+    let key_stats = local_key_stats(cx, keys);
+    let request = Request::Cluster { command, key_stats };
     // A promoted replica must have the keys and must know that it owns the slot.
     let promised = cx.settings.min_replicas_to_ack as usize;
     let replicas = listeners.max(promised);
     if notice != SetSlotPropagation::First || replicas == 0 {
         return cx.post_control_request(request);
     }
-    let reach = told.unwrap_or_else(|| WritePosition::in_log(cx.server.log.end()));
-    let need = Requirement {
-        position: reach,
-        replicas,
-        is_committed: promised > 0,
-        ..Requirement::default()
-    };
+    let position = told.unwrap_or_else(|| WritePosition::in_log(cx.server.log.end()));
+    let need =
+        Requirement { position, replicas, is_committed: promised > 0, ..Requirement::default() };
     let deadline = timeout.map(|timeout| Millis(cx.now.0.saturating_add(timeout.0)));
     cx.wait_durable(need, deadline, Report::ControlRequest(Box::new(request)))
 }

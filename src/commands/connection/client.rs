@@ -82,7 +82,7 @@ pub const CLIENT_INFO: Command = Command::new(
 );
 
 fn client_info(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    cx.client.shared.note_command(args.command().index);
+    cx.client.shared.record_command(args.command().index);
     let mut line = describe(cx.table, &cx.client.shared, cx.now);
     line.push(b'\n');
     cx.out.verbatim(*b"txt", &line);

@@ -57,7 +57,7 @@ pub const CLIENT_LIST: Command = Command::new(
 );
 
 fn client_list(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    cx.client.shared.note_command(args.command().index);
+    cx.client.shared.record_command(args.command().index);
     let listed = match args.token() {
         None => cx.server.clients.all(),
         Some(token) => match token.upper() {

@@ -227,8 +227,8 @@ fn greet(cx: &mut Ctx<'_>) {
     out.bulk(b"id");
     out.int(cx.client.shared.id as i64);
     let role = if cx.server.replication.is_replica() { "replica" } else { "master" };
-    let facts = [("mode", mode), ("role", role)];
-    for (key, value) in &facts[..if is_sentinel { 1 } else { 2 }] {
+    let fields = [("mode", mode), ("role", role)];
+    for (key, value) in &fields[..if is_sentinel { 1 } else { 2 }] {
         out.bulk(key.as_bytes());
         out.bulk(value.as_bytes());
     }

@@ -34,7 +34,7 @@ fn keys(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Ok(Reply::Written);
     }
     let pattern = args.bytes()?;
-    let begun = cx.out.begin_deferred();
+    let mark = cx.out.begin_deferred();
     let mut found = 0;
     let out = &mut *cx.out;
     let show = |entry: EntryRef<'_>| {
@@ -48,7 +48,7 @@ fn keys(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         Some(slot) => slots.scan_slot(slot, usize::MAX, show),
         None => slots.each_key(show),
     }
-    cx.out.end_array(begun, found);
+    cx.out.end_array(mark, found);
     Ok(Reply::Written)
 }
 

@@ -47,12 +47,12 @@ fn lpos(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Ok(first.map_or(Reply::Nil, |index| Reply::Int(index as i64)));
     }
     let wanted = search.count.filter(|&count| count > 0).unwrap_or(usize::MAX);
-    let (begun, mut found) = (cx.out.begin_deferred(), 0);
+    let (mark, mut found) = (cx.out.begin_deferred(), 0);
     search.run(list, wanted, |index| {
         cx.out.int(index as i64);
         found += 1;
     });
-    cx.out.end_array(begun, found);
+    cx.out.end_array(mark, found);
     Ok(Reply::Written)
 }
 

@@ -61,6 +61,6 @@ fn call(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResult<Re
     let result = run(cx, args, &program, &script_args, |host, out, on_error| {
         libraries.call(name, &arguments, host, out, on_error)
     });
-    functions.note_memory(&libraries);
+    functions.record_memory(&libraries);
     result
 }

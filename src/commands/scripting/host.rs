@@ -310,7 +310,7 @@ impl<'r, 'a> Run<'r, 'a> {
     fn run(&mut self, inner: &NestedCommand<'_>) -> CmdResult<()> {
         if inner.command.flags.contains(Flags::WRITE) && !self.wrote {
             self.wrote = true;
-            self.running.note_write();
+            self.running.record_write();
         }
         let is_logged = self.cx.observers.contains(Observers::LOGGED);
         // A slot export reads the writes to its slots from the replication log.

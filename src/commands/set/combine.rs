@@ -205,7 +205,7 @@ fn reply(cx: &mut Ctx<'_>, args: &mut Args<'_>, operation: Operation) -> CmdResu
     let limits = cx.limits();
     let sets = sets(&cx.db, &keys)?;
     let out = &mut *cx.out;
-    let (begun, mut count) = (out.begin_deferred(), 0);
+    let (mark, mut count) = (out.begin_deferred(), 0);
     let mut put = |member: ValueRef<'_>| {
         bulk_value(out, member);
         count += 1;
@@ -216,7 +216,7 @@ fn reply(cx: &mut Ctx<'_>, args: &mut Args<'_>, operation: Operation) -> CmdResu
         Operation::Union if sets.len() <= UNION_LOOKUPS_MAX => union(&sets).for_each(put),
         Operation::Union => sum(&sets, &limits).iter().for_each(&mut put),
     }
-    cx.out.end_set(begun, count);
+    cx.out.end_set(mark, count);
     Ok(Reply::Written)
 }
 

@@ -224,11 +224,11 @@ fn xclaim(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if let Some(id) = further {
         stream.change_group(name, |group| group.last_delivered = id);
     }
-    let begun = cx.out.begin_deferred();
+    let mark = cx.out.begin_deferred();
     for id in wanted {
         claim.take(&mut stream, id, cx.out);
     }
-    cx.out.end_array(begun, claim.claimed.len());
+    cx.out.end_array(mark, claim.claimed.len());
     let group = stream.group(name).map(position).expect("it was looked up");
     drop(stream);
     claim.report(cx, &key, group, further.is_some());

@@ -145,7 +145,7 @@ fn summarize(group: &stream::Group, out: &mut Encoder) {
     out.bulk(&first.id.text());
     out.bulk(&all.next_back().unwrap_or(first).id.text());
     let owners = group.consumers().filter(|consumer| consumer.pending_len() > 0);
-    let begun = out.begin_deferred();
+    let mark = out.begin_deferred();
     let mut count = 0;
     for consumer in owners {
         out.array(2);
@@ -153,14 +153,14 @@ fn summarize(group: &stream::Group, out: &mut Encoder) {
         out.bulk_int(consumer.pending_len() as i64);
         count += 1;
     }
-    out.end_array(begun, count);
+    out.end_array(mark, count);
 }
 
 fn list(group: &stream::Group, filter: &Filter<'_>, now: Millis, out: &mut Encoder) {
     let ids = filter.start..=filter.end;
     // A released entry has no idle time, and passes every IDLE filter.
     let idle = |pending: &Pending<'_>| pending.consumer.map(|_| pending.delivery.idle(now));
-    let begun = out.begin_deferred();
+    let mark = out.begin_deferred();
     let mut count = 0;
     let mut write = |pending: Pending<'_>| {
         out.array(4);
@@ -183,5 +183,5 @@ fn list(group: &stream::Group, filter: &Filter<'_>, now: Millis, out: &mut Encod
             all.filter(long_enough).take(filter.count).for_each(&mut write);
         }
     }
-    out.end_array(begun, count);
+    out.end_array(mark, count);
 }

@@ -202,7 +202,7 @@ fn serve(
             let position = stream.group(name).map_or(StreamId::MAX, |group| group.last_delivered);
             let owner = (!reading.no_ack).then_some(consumer);
             let out = &mut *cx.out;
-            let begun = out.begin_deferred();
+            let mark = out.begin_deferred();
             claim(&mut stream, (name, consumer), &mut again, now, out);
             let room = reading.count - again.len();
             let count = stream.deliver(name, owner, position, room, now, |entry| {
@@ -214,7 +214,7 @@ fn serve(
                     given.push(entry.id);
                 }
             });
-            out.end_array(begun, again.len() + count);
+            out.end_array(mark, again.len() + count);
         }
         From::History(after) => {
             again = repeat(&mut stream, (name, consumer), after, reading.count, now, cx.out);

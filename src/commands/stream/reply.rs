@@ -37,13 +37,13 @@ fn write_id_and_fields(out: &mut Encoder, entry: &Entry<'_>) {
 
 /// Writes the entries as an array.
 pub fn write_entries<'a>(out: &mut Encoder, entries: impl Iterator<Item = Entry<'a>>) {
-    let begun = out.begin_deferred();
+    let mark = out.begin_deferred();
     let mut count = 0;
     for entry in entries {
         write_entry(out, &entry);
         count += 1;
     }
-    out.end_array(begun, count);
+    out.end_array(mark, count);
 }
 
 /// The reply of XREAD: entries by stream name, as a map in RESP3 and an array in RESP2.

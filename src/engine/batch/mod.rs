@@ -204,7 +204,7 @@ fn settle(
     session.muted = effects.muted;
     let replies = ran.replies;
     session.deferred_replies =
-        ran.need.and(effects.logged_to).map(|reach| DeferredReplies { reach, replies });
+        ran.need.and(effects.logged_to).map(|position| DeferredReplies { position, replies });
     if let Some(wait) = ran.blocked {
         session.wait_for(Wait::Keys(wait));
     } else if let Some(ticket) = effects.awaiting.or(session.placeholders.first()) {
@@ -233,7 +233,7 @@ fn postpone(
 ) {
     let client = &mut session.client;
     if let Some(command) = command {
-        client.shared.note_command(command.index);
+        client.shared.record_command(command.index);
     }
     restore_transaction(client, execution);
     client.set(ClientFlags::POSTPONED, true);

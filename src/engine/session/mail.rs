@@ -31,7 +31,8 @@ impl Session {
                 self.drop_unwanted_reply(mark);
                 self.client.logged_to = self.client.logged_to.and(logged_to);
                 let replies = Replies::one(mark).up_to(&self.out);
-                self.deferred_replies = logged_to.map(|reach| DeferredReplies { reach, replies });
+                self.deferred_replies =
+                    logged_to.map(|position| DeferredReplies { position, replies });
             }
             Mail::Durable { ticket } if self.awaits_durability(ticket) => {
                 self.wake(Wakeup::Durable)

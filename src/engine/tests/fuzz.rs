@@ -88,10 +88,10 @@ fn run_all(seed: u64) {
             let in_transaction = round % 2 == 1;
             // Shown if this fails.
             println!("{in_transaction} {request:?}");
-            let mut goes_on = !in_transaction || run(&mut local, &["MULTI".to_owned()]);
-            goes_on &= run(&mut local, &request);
-            goes_on = goes_on && (!in_transaction || run(&mut local, &["EXEC".to_owned()]));
-            if !goes_on || round == ROUNDS - 1 {
+            let mut continues = !in_transaction || run(&mut local, &["MULTI".to_owned()]);
+            continues &= run(&mut local, &request);
+            continues = continues && (!in_transaction || run(&mut local, &["EXEC".to_owned()]));
+            if !continues || round == ROUNDS - 1 {
                 local = filled();
             }
         }

@@ -27,7 +27,7 @@ impl Session {
         let Some(need) = need_of_writes(server.log.wants_propagation(), server, settings) else {
             return;
         };
-        let need = Requirement { position: deferred.reach, ..need };
+        let need = Requirement { position: deferred.position, ..need };
         if server.durability.is_met(&need) {
             return;
         }

@@ -134,7 +134,7 @@ impl DurabilityWait {
 /// Replies that are deferred until the replication log is durable up to a position.
 #[derive(Debug)]
 pub(in crate::engine) struct DeferredReplies {
-    pub reach: WritePosition,
+    pub position: WritePosition,
     pub replies: Replies,
 }
 
@@ -241,9 +241,8 @@ mod tests {
     use super::*;
 
     fn wait(outcome: Outcome) -> DurabilityWait {
-        let reach = WritePosition::in_log(10);
-        let need =
-            Requirement { position: reach, replicas: 1, on_disk: true, ..Requirement::default() };
+        let position = WritePosition::in_log(10);
+        let need = Requirement { position, replicas: 1, on_disk: true, ..Requirement::default() };
         DurabilityWait { ticket: 1, deadline: Some(Millis(50)), need, outcome }
     }
 

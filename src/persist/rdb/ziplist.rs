@@ -34,8 +34,8 @@ pub fn entries(blob: &[u8]) -> Option<Vec<ValueRef<'_>>> {
         previous = size + data;
         at += previous;
     }
-    let sound = tail == last_at && (count == UNCOUNTED || count == found.len());
-    sound.then_some(found)
+    let is_consistent = tail == last_at && (count == UNCOUNTED || count == found.len());
+    is_consistent.then_some(found)
 }
 
 fn previous_length(entry: &[u8]) -> Option<(usize, usize)> {
@@ -86,11 +86,11 @@ mod tests {
         assert_eq!(texts(SAMPLE), Some(expected.map(<[u8]>::to_vec).to_vec()));
         for at in 0..SAMPLE.len() {
             // No corrupted byte causes a panic, and every framing byte is validated.
-            let mut bent = SAMPLE.to_vec();
-            bent[at] ^= 0x81;
-            assert!(at >= HEADER || entries(&bent).is_none(), "byte {at}");
+            let mut corrupt = SAMPLE.to_vec();
+            corrupt[at] ^= 0x81;
+            assert!(at >= HEADER || entries(&corrupt).is_none(), "byte {at}");
             assert_eq!(entries(&SAMPLE[..at]).map(|found| found.len()), None, "cut at {at}");
-            let _ = entries(&bent);
+            let _ = entries(&corrupt);
         }
     }
 }

@@ -334,21 +334,21 @@ impl Encoder {
     }
 
     /// Ends a deferred array of `len` elements.
-    pub fn end_array(&mut self, begun: Mark, len: usize) {
-        self.insert_length(begun, b'*', len);
+    pub fn end_array(&mut self, mark: Mark, len: usize) {
+        self.insert_length(mark, b'*', len);
     }
 
     /// Ends a deferred map of `pairs` pairs.
-    pub fn end_map(&mut self, begun: Mark, pairs: usize) {
+    pub fn end_map(&mut self, mark: Mark, pairs: usize) {
         match self.proto {
-            Proto::Resp2 => self.insert_length(begun, b'*', pairs * 2),
-            Proto::Resp3 => self.insert_length(begun, b'%', pairs),
+            Proto::Resp2 => self.insert_length(mark, b'*', pairs * 2),
+            Proto::Resp3 => self.insert_length(mark, b'%', pairs),
         }
     }
 
     /// Ends a deferred set of `len` elements.
-    pub fn end_set(&mut self, begun: Mark, len: usize) {
-        self.insert_length(begun, self.pick(b'*', b'~'), len);
+    pub fn end_set(&mut self, mark: Mark, len: usize) {
+        self.insert_length(mark, self.pick(b'*', b'~'), len);
     }
 
     /// Writes a reply held as a tree; recurses as deep as the tree is.
@@ -444,19 +444,19 @@ impl Encoder {
         self.shared.push((self.buf.len(), bytes));
     }
 
-    /// Inserts a header before the bytes written since `begun`. At most `SHIFT_MAX` bytes are
+    /// Inserts a header before the bytes written since `mark`. At most `SHIFT_MAX` bytes are
     /// shifted.
-    fn insert_length(&mut self, begun: Mark, sigil: u8, len: usize) {
+    fn insert_length(&mut self, mark: Mark, sigil: u8, len: usize) {
         let mut digits = itoa::Buffer::new();
         let header = [&[sigil], digits.format(len).as_bytes(), b"\r\n"].concat();
-        if self.buf.len() - begun.at <= SHIFT_MAX {
-            for (offset, _) in &mut self.shared[begun.shared..] {
+        if self.buf.len() - mark.at <= SHIFT_MAX {
+            for (offset, _) in &mut self.shared[mark.shared..] {
                 *offset += header.len();
             }
-            self.buf.splice(begun.at..begun.at, header);
+            self.buf.splice(mark.at..mark.at, header);
         } else {
             self.shared_bytes += header.len();
-            self.shared.insert(begun.shared, (begun.at, Bytes::from(header)));
+            self.shared.insert(mark.shared, (mark.at, Bytes::from(header)));
         }
     }
 }

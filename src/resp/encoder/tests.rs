@@ -91,13 +91,13 @@ fn a_deferred_length_precedes_its_elements() {
 fn a_deferred_length_moves_the_big_values_behind_it() {
     let value = Bytes::from(vec![b'x'; SHARED_MIN]);
     let (mut deferred, mut known) = (Encoder::default(), Encoder::default());
-    let begun = deferred.begin_deferred();
+    let mark = deferred.begin_deferred();
     known.array(2);
     for encoder in [&mut deferred, &mut known] {
         encoder.int(1);
         encoder.bulk_shared(value.clone());
     }
-    deferred.end_array(begun, 2);
+    deferred.end_array(mark, 2);
     assert!(sent(&mut deferred) == sent(&mut known));
 }
 

@@ -147,7 +147,7 @@ impl Writer<'_, '_> {
 
     fn map(&mut self) -> Written {
         let table = self.frame.top();
-        let (begun, mut pairs) = (self.out.begin_deferred(), 0);
+        let (mark, mut pairs) = (self.out.begin_deferred(), 0);
         self.frame.push_nil()?;
         while self.frame.next(table)? {
             self.frame.push_copy(table + 1)?;
@@ -155,13 +155,13 @@ impl Writer<'_, '_> {
             self.value()?;
             pairs += 1;
         }
-        self.out.end_map(begun, pairs);
+        self.out.end_map(mark, pairs);
         Ok(())
     }
 
     fn set(&mut self) -> Written {
         let table = self.frame.top();
-        let (begun, mut len) = (self.out.begin_deferred(), 0);
+        let (mark, mut len) = (self.out.begin_deferred(), 0);
         self.frame.push_nil()?;
         while self.frame.next(table)? {
             self.frame.truncate(table + 1);
@@ -169,13 +169,13 @@ impl Writer<'_, '_> {
             self.value()?;
             len += 1;
         }
-        self.out.end_set(begun, len);
+        self.out.end_set(mark, len);
         Ok(())
     }
 
     fn array(&mut self) -> Written {
         let table = self.frame.top();
-        let (begun, mut len) = (self.out.begin_deferred(), 0);
+        let (mark, mut len) = (self.out.begin_deferred(), 0);
         loop {
             self.frame.push_element(table, len + 1)?;
             if self.frame.kind(table + 1) == Kind::Nil {
@@ -184,7 +184,7 @@ impl Writer<'_, '_> {
             self.value()?;
             len += 1;
         }
-        self.out.end_array(begun, len);
+        self.out.end_array(mark, len);
         Ok(())
     }
 }

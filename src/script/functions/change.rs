@@ -115,6 +115,6 @@ impl Drop for Change<'_> {
         for library in std::mem::take(&mut self.staged).into_values() {
             self.libraries.release(library);
         }
-        self.libraries.lua.tidy_up();
+        self.libraries.lua.collect_if_needed();
     }
 }

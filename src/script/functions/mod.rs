@@ -150,7 +150,7 @@ impl Libraries {
     /// Deletes a library. Returns whether it existed.
     pub fn delete(&mut self, name: &[u8]) -> bool {
         let existed = self.remove(name);
-        self.lua.tidy_up();
+        self.lua.collect_if_needed();
         existed
     }
 
@@ -160,7 +160,7 @@ impl Libraries {
         for library in std::mem::take(&mut self.libraries).into_values() {
             self.release(library);
         }
-        self.lua.tidy_up();
+        self.lua.collect_if_needed();
     }
 
     fn insert(&mut self, library: Library) {
@@ -215,7 +215,7 @@ impl Libraries {
             frame.truncate(0);
             result
         });
-        self.lua.tidy_up();
+        self.lua.collect_if_needed();
         result
     }
 }

@@ -3,7 +3,7 @@
 use crate::script::lua::{Frame, Outcome, Pushed, Raise};
 
 /// Replaces functions of the library at `table`.
-pub fn amend(frame: &mut Frame<'_>, table: usize) -> Pushed {
+pub fn patch(frame: &mut Frame<'_>, table: usize) -> Pushed {
     frame.define(table, "random", random)?;
     frame.define(table, "randomseed", |frame| {
         let seed = frame.integer_argument(1)? as i32;

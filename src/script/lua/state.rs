@@ -120,7 +120,7 @@ impl Lua {
         }
         let text = frame.bytes(frame.top()).unwrap_or_default().to_vec();
         frame.truncate(0);
-        self.tidy_up();
+        self.collect_if_needed();
         Err(text)
     }
 
@@ -162,7 +162,7 @@ impl Lua {
 
     /// Collects garbage if there may be much of it, or if it could leave the next script too little
     /// memory. Lua's own collector does not know the limit.
-    pub fn tidy_up(&mut self) {
+    pub fn collect_if_needed(&mut self) {
         let (used, settled) = (self.memory(), self.settled);
         let is_large = used > GARBAGE_MIN && used / 2 > settled;
         let tolerated = (self.memory_max().saturating_sub(settled) / 4).max(settled / 16);
@@ -219,16 +219,16 @@ unsafe extern "C-unwind" fn pace(state: *mut lua_State, _: *mut lua_Debug) {
         let shared = Shared::of(state);
         shared.bounded.set(false);
         set_growth(state, shared);
-        let goes_on = shared.host.get().is_none_or(|mut host| host.as_mut().should_continue());
-        let steps = if goes_on { PACE } else { 1 };
+        let continues = shared.host.get().is_none_or(|mut host| host.as_mut().should_continue());
+        let steps = if continues { PACE } else { 1 };
         if ffi::lua_gethookcount(state) != steps {
             ffi::lua_sethook(state, Some(pace), ffi::LUA_MASKCOUNT, steps);
         }
-        if !goes_on {
+        if !continues {
             ffi::lua_pushlstring_(state, KILLED.as_ptr().cast(), KILLED.len());
         }
         shared.bounded.set(true);
-        if !goes_on {
+        if !continues {
             ffi::lua_error(state);
         }
     }

@@ -66,7 +66,7 @@ fn merge(old: &[(&[u8], Option<Words>)], mut wanted: Wanted) -> Vec<u8> {
         let is_default = |it: Assignment| it.value == it.default && wanted.has_group_of(&it.option);
         let is_default = Assignment::of(stale).is_some_and(is_default);
         match wanted.take_replacement(stale) {
-            Some(successor) => push(&mut out, successor.as_bytes()),
+            Some(replacement) => push(&mut out, replacement.as_bytes()),
             None if is_default && !wanted.by_subject.contains_key(&subject(stale)) => {
                 push(&mut out, line);
             }

@@ -40,18 +40,18 @@ const PROTECTED: &[u8] =
 /// A task that accepts from one listener until it is stopped.
 pub(super) struct Acceptor {
     pub listener: Listener,
-    pub reception: Admitter,
+    pub admitter: Admitter,
     /// Becomes true when this listener is to close.
     pub stop: watch::Receiver<bool>,
 }
 
 impl Acceptor {
     pub(super) async fn run(self) {
-        let Acceptor { listener, reception, mut stop } = self;
+        let Acceptor { listener, admitter, mut stop } = self;
         tokio::select! {
             biased;
             _ = stop.wait_for(|&stop| stop) => {}
-            result = reception.accept_all(listener) => {
+            result = admitter.accept_all(listener) => {
                 if let Err(error) = result {
                     tracing::error!(%error, "listening socket failed");
                 }
@@ -70,7 +70,7 @@ pub(super) struct Admitter {
 impl Admitter {
     async fn accept_all(&self, listener: Listener) -> io::Result<()> {
         let listener = listener.attach()?;
-        let mut trouble = AcceptErrors::default();
+        let mut errors = AcceptErrors::default();
         loop {
             let accepted = listener.accept().await.and_then(|(stream, peer)| {
                 let origin = stream.origin(&peer);
@@ -78,7 +78,7 @@ impl Admitter {
             });
             match accepted {
                 Ok((socket, origin)) => self.place(socket, origin),
-                Err(error) => trouble.pause_after(&error).await,
+                Err(error) => errors.pause_after(&error).await,
             }
         }
     }
@@ -148,10 +148,10 @@ mod tests {
     #[test]
     fn refused_client_is_not_counted() {
         let server = Arc::clone(&Local::default().server);
-        let reception = Admitter { server: Arc::clone(&server), workers: Arc::new([]) };
+        let admitter = Admitter { server: Arc::clone(&server), workers: Arc::new([]) };
         let (ours, mut theirs) = UnixStream::pair().expect("two ends");
         let before = server.clients.count();
-        reception.place(Socket::Unix(ours), Origin { fd: 0, loopback: false, ..Origin::here() });
+        admitter.place(Socket::Unix(ours), Origin { fd: 0, loopback: false, ..Origin::here() });
         let mut told = String::new();
         theirs.read_to_string(&mut told).expect("the end");
         assert!(told.starts_with("-DENIED "), "{told}");

@@ -62,7 +62,7 @@ impl Writer {
         let had_base = self.is_complete();
         self.abandon_rewrite();
         let is_written = self.close();
-        self.note_newer_snapshot();
+        self.record_newer_snapshot();
         if !is_wanted || (had_base && is_written) {
             return Ok(());
         }

@@ -138,7 +138,7 @@ impl Writer {
         let old = old.unwrap_or_default();
         let second = settings.aof_timestamp_enabled.then(|| unix_time().as_secs());
         open.incremental
-            .write(log, point.reach, WriteOptions { second, ahead: 0 })
+            .write(log, point.position, WriteOptions { second, ahead: 0 })
             .map_err(AofDirError::io("write", &old))?;
         open.incremental.output.finish().map_err(AofDirError::io("sync", &old))?;
         let part = open.manifest.next_increment(&self.dir.prefix);
@@ -153,7 +153,7 @@ impl Writer {
         let incremental = Incremental::new(Output::new(file, 0), log, point);
         open.incremental =
             incremental.map_err(AofDirError::io("write the replication log to", &path))?;
-        self.mark_durable(point.reach);
+        self.mark_durable(point.position);
         Ok(part.seq)
     }
 

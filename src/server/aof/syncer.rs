@@ -11,7 +11,7 @@ use crate::server::data_file;
 
 struct Job {
     file: Arc<File>,
-    reach: WritePosition,
+    position: WritePosition,
     done: Box<dyn FnOnce() + Send>,
 }
 
@@ -26,25 +26,25 @@ impl Syncer {
     pub(super) fn new(events: Sender<Event>) -> io::Result<Syncer> {
         let (sender, jobs) = channel::<Job>();
         let work = move || {
-            for Job { file, reach, done } in jobs {
+            for Job { file, position, done } in jobs {
                 let outcome = data_file::sync_data(&file);
                 done();
                 // The receiver is gone if the process is exiting.
-                drop(events.send(Event::Synced(file, reach, outcome)));
+                drop(events.send(Event::Synced(file, position, outcome)));
             }
         };
         std::thread::Builder::new().name("aof-sync".to_owned()).spawn(work)?;
         Ok(Syncer(sender))
     }
 
-    /// Syncs `file`, which has everything up to `reach`, then calls `done`.
+    /// Syncs `file`, which has everything up to `position`, then calls `done`.
     pub(super) fn sync(
         &self,
         file: Arc<File>,
-        reach: WritePosition,
+        position: WritePosition,
         done: impl FnOnce() + Send + 'static,
     ) {
-        let sent = self.0.send(Job { file, reach, done: Box::new(done) });
+        let sent = self.0.send(Job { file, position, done: Box::new(done) });
         assert!(sent.is_ok(), "the thread lives as long as its owner");
     }
 }

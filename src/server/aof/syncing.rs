@@ -106,11 +106,12 @@ impl Writer {
 
     /// Handles a completed background fsync. Ignores it if the file has been replaced since, or has
     /// already been fsynced further.
-    pub(super) fn on_synced(&mut self, file: &Arc<File>, reach: WritePosition) {
+    pub(super) fn on_synced(&mut self, file: &Arc<File>, position: WritePosition) {
         let is_ours = |open: &Open| Arc::ptr_eq(open.incremental.output.file(), file);
-        let is_further = reach.offset >= self.synced.offset && reach.local >= self.synced.local;
+        let is_further =
+            position.offset >= self.synced.offset && position.local >= self.synced.local;
         if self.open.as_ref().is_some_and(is_ours) && is_further {
-            self.mark_durable(reach);
+            self.mark_durable(position);
         }
     }
 
@@ -135,9 +136,9 @@ impl Writer {
         }
     }
 
-    /// Records that the AOF is durable up to `reach`, which releases the waiting clients.
-    pub(super) fn mark_durable(&mut self, reach: WritePosition) {
-        self.synced = reach;
+    /// Records that the AOF is durable up to `position`, which releases the waiting clients.
+    pub(super) fn mark_durable(&mut self, position: WritePosition) {
+        self.synced = position;
         if self.server.aof.phase() != Phase::On {
             return;
         }
@@ -146,7 +147,7 @@ impl Writer {
         if self.open.as_ref().is_some_and(is_stale) {
             return;
         }
-        durability.synced(reach);
+        durability.synced(position);
         // The log may have been restarted meanwhile, which makes this offset meaningless.
         if self.open.as_ref().is_some_and(is_stale) {
             durability.reset_disk_offset();

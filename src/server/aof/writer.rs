@@ -179,7 +179,7 @@ impl Writer {
     pub(super) fn handle_events(&mut self) {
         loop {
             match self.events.try_recv() {
-                Ok(Event::Synced(file, reach, Ok(()))) => self.on_synced(&file, reach),
+                Ok(Event::Synced(file, position, Ok(()))) => self.on_synced(&file, position),
                 Ok(Event::Synced(_, _, Err(error))) => self.on_failure("sync", &error),
                 Ok(Event::Rewritten(number, outcome)) => self.end_rewrite(number, outcome),
                 Err(TryRecvError::Empty | TryRecvError::Disconnected) => return,
@@ -215,12 +215,12 @@ impl Writer {
             server.durability.reset_disk_offset();
             server.durability.recheck();
         }
-        self.note_newer_snapshot();
+        self.record_newer_snapshot();
     }
 
     /// Marks an inactive AOF as outdated after a newer snapshot, so that a later start with
     /// `appendonly yes` does not load it.
-    pub(super) fn note_newer_snapshot(&self) {
+    pub(super) fn record_newer_snapshot(&self) {
         let is_newer = self.server.aof.has_newer_snapshot.swap(false, Ordering::AcqRel);
         if is_newer && !self.server.settings.load().appendonly && self.open.is_none() {
             self.mark_outdated();

@@ -7,7 +7,7 @@ use crate::engine::unix_millis;
 use crate::resp::Value;
 use crate::server::control::answer_to;
 use crate::spec::CmdError;
-use crate::state::control::{LocalFacts, ReplyHandle};
+use crate::state::control::{LocalKeyStats, ReplyHandle};
 
 /// A deferred reply that waits for a save of `nodes.conf`.
 pub(super) struct Answer {
@@ -21,10 +21,10 @@ impl Bus {
     pub(in crate::server) fn admin(
         &mut self,
         command: &Admin,
-        facts: LocalFacts,
+        key_stats: LocalKeyStats,
         waiting: Option<ReplyHandle>,
     ) {
-        let cx = AdminContext { keys: &facts, tls: false };
+        let cx = AdminContext { keys: &key_stats, tls: false };
         let answer = self.machine.admin(unix_millis(), command, cx, &mut self.actions);
         let awaited = self.machine.awaited_save();
         self.perform();

@@ -22,17 +22,19 @@ impl Bus {
         let Some(server) = self.server.clone() else { return };
         match order {
             Order::Export(job, request) => {
-                let ways = self.ways(server);
-                self.exports.order(job, request, ways);
+                let export_context = self.export_context(server);
+                self.exports.order(job, request, export_context);
             }
             Order::RequestExport(job, route) => {
-                tokio::task::spawn_local(request_export(self.ways(server), job, *route));
+                tokio::task::spawn_local(request_export(self.export_context(server), job, *route));
             }
             Order::PauseSlots(paused) => hold(&server, paused),
-            Order::SendToSource { client, message: word } => say(&server, client, &words(word)),
+            Order::SendToSource { client, message } => {
+                send_to_source(&server, client, &encode(message))
+            }
             Order::Refuse { client, reason } => {
                 let text = format!("ERR {reason}").into_bytes();
-                say(&server, client, &Value::Error(text.into()));
+                send_to_source(&server, client, &Value::Error(text.into()));
             }
             Order::Close { client } => {
                 tokio::task::spawn_local(close_soon(server, client));
@@ -41,7 +43,7 @@ impl Bus {
         }
     }
 
-    fn ways(&self, server: Arc<Server>) -> ExportContext {
+    fn export_context(&self, server: Arc<Server>) -> ExportContext {
         ExportContext { server, source: self.dialer.source.clone(), events: self.sender.clone() }
     }
 
@@ -57,12 +59,12 @@ impl Bus {
     }
 }
 
-fn words(word: TargetMessage) -> Value {
-    let words = ["CLUSTER", "SYNCSLOTS", word.text()];
-    Value::Array(words.into_iter().map(|word| Value::bulk(word.as_bytes())).collect())
+fn encode(message: TargetMessage) -> Value {
+    let words = ["CLUSTER", "SYNCSLOTS", message.text()];
+    Value::Array(words.into_iter().map(|message| Value::bulk(message.as_bytes())).collect())
 }
 
-fn say(server: &Server, client: u64, value: &Value) {
+fn send_to_source(server: &Server, client: u64, value: &Value) {
     if let Some(client) = server.clients.get(client) {
         client.post(Mail::Push(Arc::new(value.clone())));
     }

@@ -209,8 +209,8 @@ impl Bus {
     /// Handles the frames received so far, before timers run. A frame can change what a timer does,
     /// and a process that was paused has many frames to read.
     pub(super) async fn catch_up(&mut self) {
-        let begun = Instant::now();
-        while begun.elapsed() < CATCH_UP_MAX {
+        let started_at = Instant::now();
+        while started_at.elapsed() < CATCH_UP_MAX {
             // The first yield polls the sockets, and the second lets the reader tasks run.
             tokio::task::yield_now().await;
             tokio::task::yield_now().await;
@@ -252,7 +252,9 @@ impl Bus {
                 Input::ConfirmPrimary(expected)
             }
             Event::Promoted => Input::Promoted,
-            Event::Migration { job, told } => Input::Migration { job, told },
+            Event::Migration { job, event: export_event } => {
+                Input::Migration { job, event: export_event }
+            }
             Event::Saved { number, failure } => return self.saved(number, failure),
         };
         self.step(input);

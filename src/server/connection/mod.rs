@@ -261,7 +261,7 @@ impl Connection {
         }
         (self.runnable, self.held_up) = (true, false);
         if self.session.out().len() > before {
-            self.note_activity();
+            self.record_activity();
         }
     }
 
@@ -279,7 +279,7 @@ impl Connection {
     #[cold]
     fn wait_for_rest(&mut self) {
         if std::mem::take(&mut self.has_read) {
-            return self.note_activity();
+            return self.record_activity();
         }
         let (now, _) = self.context.worker.borrow().clock.time();
         if clients_cron::is_idle(&self.session.client.shared, now) {
@@ -289,7 +289,7 @@ impl Connection {
 
     /// Records activity: the peer has sent or received something, so it is not idle.
     #[cold]
-    fn note_activity(&self) {
+    fn record_activity(&self) {
         let (now, _) = self.context.worker.borrow().clock.time();
         self.session.client.shared.last_active.store(now.0, Ordering::Relaxed);
     }

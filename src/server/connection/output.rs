@@ -45,7 +45,7 @@ impl Connection {
         let out = self.session.out();
         let mut count = 0;
         if let Some(whole) = out.whole().filter(|_| self.backlog.is_none()) {
-            count = sent.note(Pin::new(&mut self.stream).poll_write(cx, whole))?;
+            count = sent.record(Pin::new(&mut self.stream).poll_write(cx, whole))?;
         }
         if count == out.len() {
             out.clear();
@@ -65,7 +65,7 @@ impl Connection {
             let mut slices = [IoSlice::new(&[]); SLICES_MAX];
             let used = backlog.slices(&mut slices);
             let stream = Pin::new(&mut self.stream);
-            match sent.note(stream.poll_write_vectored(cx, &slices[..used]))? {
+            match sent.record(stream.poll_write_vectored(cx, &slices[..used]))? {
                 0 => break,
                 count => backlog.advance(count),
             }
@@ -74,7 +74,7 @@ impl Connection {
             self.backlog = None;
         }
         if sent.bytes > 0 {
-            self.note_activity();
+            self.record_activity();
         }
         Ok(())
     }
@@ -113,7 +113,7 @@ struct Sent {
 impl Sent {
     /// Counts a write and returns the bytes that the socket accepted: zero if it is full.
     #[inline]
-    fn note(&mut self, outcome: Poll<io::Result<usize>>) -> io::Result<usize> {
+    fn record(&mut self, outcome: Poll<io::Result<usize>>) -> io::Result<usize> {
         match outcome {
             Poll::Pending => Ok(0),
             Poll::Ready(Ok(0)) => Err(io::ErrorKind::WriteZero.into()),

@@ -60,7 +60,7 @@ pub(super) struct ControlLoop {
     pub logging: Logging,
     pub listeners: Listeners,
     pub cron: Cron,
-    pub tender: ClientsCron,
+    pub clients_cron: ClientsCron,
     /// What CONFIG REWRITE writes; `None` without a configuration file.
     pub file: Option<ConfigFile>,
     pub file_writer: FileWriter,
@@ -152,7 +152,7 @@ impl ControlLoop {
         }
         self.membership.iter_mut().for_each(StandaloneMember::tick);
         self.cron.tick(&self.server, now);
-        self.tender.tick(&self.server, now);
+        self.clients_cron.tick(&self.server, now);
         self.supervisor.tick(&self.server, self.ending.is_some(), now);
         let is_loading = self.server.conditions.load().contains(Condition::LOADING);
         if let Some(bus) = self.bus.as_mut().filter(|_| !is_loading) {
@@ -175,8 +175,8 @@ impl ControlLoop {
         match request {
             Request::Config(request) => self.serve_config(request, waiting)?,
             Request::Acl(request) => acl::serve(&self.server, &self.file_writer, request, waiting),
-            Request::Cluster { command, facts } => match &mut self.bus {
-                Some(bus) => bus.admin(&command, facts, waiting),
+            Request::Cluster { command, key_stats } => match &mut self.bus {
+                Some(bus) => bus.admin(&command, key_stats, waiting),
                 None => answer_to(waiting, Err(CmdError::ClusterDisabled)),
             },
             Request::Sentinel(request) => {

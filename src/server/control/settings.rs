@@ -129,13 +129,13 @@ const HOOKS: &[ConfigHook<ControlLoop>] = &[
 /// Prepares all hooks in order. If one rejects the change, undoes the earlier ones in reverse
 /// order.
 fn prepare<N>(
-    concerns: &[ConfigHook<N>],
+    hooks: &[ConfigHook<N>],
     node: &mut N,
     change: &mut Change<'_>,
 ) -> Result<(), SetError> {
-    for (index, concern) in concerns.iter().enumerate() {
-        if let Err(refusal) = (concern.prepare)(node, change) {
-            concerns[..index].iter().rev().for_each(|earlier| (earlier.undo)(node, change));
+    for (index, hook) in hooks.iter().enumerate() {
+        if let Err(refusal) = (hook.prepare)(node, change) {
+            hooks[..index].iter().rev().for_each(|earlier| (earlier.undo)(node, change));
             return Err(refusal);
         }
     }
@@ -177,8 +177,8 @@ impl ControlLoop {
             answer_to(change.waiting, Err(CmdError::owned(refusal.to_string())));
             return Ok(());
         }
-        for concern in HOOKS {
-            (concern.apply)(self, &mut change)?;
+        for hook in HOOKS {
+            (hook.apply)(self, &mut change)?;
         }
         answer_to(change.waiting, Ok(Value::ok()));
         Ok(())
@@ -203,41 +203,41 @@ mod tests {
     use super::*;
 
     /// What was done, in order.
-    type Diary = Vec<&'static str>;
+    type CallLog = Vec<&'static str>;
 
     const fn agrees(
-        prepare: fn(&mut Diary, &mut Change<'_>) -> Result<(), SetError>,
-        undo: fn(&mut Diary, &Change<'_>),
-    ) -> ConfigHook<Diary> {
+        prepare: fn(&mut CallLog, &mut Change<'_>) -> Result<(), SetError>,
+        undo: fn(&mut CallLog, &Change<'_>),
+    ) -> ConfigHook<CallLog> {
         ConfigHook { prepare, undo, ..ConfigHook::NONE }
     }
 
-    fn noted(diary: &mut Diary, word: &'static str) -> Result<(), SetError> {
-        diary.push(word);
+    fn record(calls: &mut CallLog, word: &'static str) -> Result<(), SetError> {
+        calls.push(word);
         Ok(())
     }
 
     #[test]
     fn rejection_undoes_the_earlier_hooks() {
-        let concerns = [
-            agrees(|diary, _| noted(diary, "one"), |diary, _| diary.push("not one")),
-            agrees(|diary, _| noted(diary, "two"), |diary, _| diary.push("not two")),
+        let hooks = [
+            agrees(|calls, _| record(calls, "one"), |calls, _| calls.push("not one")),
+            agrees(|calls, _| record(calls, "two"), |calls, _| calls.push("not two")),
             agrees(
                 |_, change| match change.after.port {
                     1 => Err(SetError::not_applied("port", "taken")),
                     _ => Ok(()),
                 },
-                |diary, _| diary.push("not three"),
+                |calls, _| calls.push("not three"),
             ),
-            agrees(|diary, _| noted(diary, "four"), |diary, _| diary.push("not four")),
+            agrees(|calls, _| record(calls, "four"), |calls, _| calls.push("not four")),
         ];
         let done = |port| {
             let before = Arc::new(Settings::default());
             let after = Arc::new(Settings { port, ..Settings::default() });
             let mut change = Change { before, after, pairs: &[], waiting: None };
-            let mut diary = Diary::new();
-            let is_refused = prepare(&concerns, &mut diary, &mut change).is_err();
-            (is_refused, diary)
+            let mut calls = CallLog::new();
+            let is_refused = prepare(&hooks, &mut calls, &mut change).is_err();
+            (is_refused, calls)
         };
         assert_eq!(done(1), (true, vec!["one", "two", "not two", "not one"]));
         assert_eq!(done(2), (false, vec!["one", "two", "four"]));

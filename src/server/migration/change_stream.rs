@@ -86,7 +86,7 @@ mod tests {
     use crate::resp::client::encode_command;
 
     fn picked(commands: &[&str]) -> Result<String, ChangeStreamError> {
-        let mut tail = ChangeStream {
+        let mut stream = ChangeStream {
             slots: [Slot::of(b"a")].into_iter().collect(),
             ..ChangeStream::default()
         };
@@ -97,7 +97,7 @@ mod tests {
         let mut out = Vec::new();
         // The result must not depend on how the log is split into chunks.
         for piece in all.chunks(7) {
-            tail.take(piece, &mut out)?;
+            stream.take(piece, &mut out)?;
         }
         Ok(String::from_utf8(out).expect("text"))
     }

@@ -68,7 +68,7 @@ pub(in crate::server) async fn request_export(context: ExportContext, job: JobId
         Err(end) => ExportEvent::Lost(end.to_string()),
     };
     // The receiver is gone only if the process is exiting.
-    drop(context.events.send(Event::Migration { job, told: event }).await);
+    drop(context.events.send(Event::Migration { job, event }).await);
 }
 
 /// The handshake.

@@ -63,11 +63,11 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub(super) fn new(job: JobId, route: Route, ways: ExportContext) -> Link {
+    pub(super) fn new(job: JobId, route: Route, context: ExportContext) -> Link {
         Link {
             job,
             route,
-            context: ways,
+            context,
             is_paused: Cell::new(false),
             drains: Cell::new(false),
             granted_in: Cell::new(None),
@@ -104,7 +104,7 @@ impl Link {
 
     async fn send_event(&self, event: ExportEvent) {
         // The receiver is gone only if the process is exiting.
-        drop(self.context.events.send(Event::Migration { job: self.job, told: event }).await);
+        drop(self.context.events.send(Event::Migration { job: self.job, event }).await);
     }
 
     pub(super) async fn reach(&self, stage: Stage) {

@@ -54,7 +54,7 @@ impl Exports {
                         let event = ExportEvent::Lost(format!("Failed to start snapshot: {error}"));
                         let events = context.events;
                         tokio::task::spawn_local(async move {
-                            drop(events.send(Event::Migration { job, told: event }).await);
+                            drop(events.send(Event::Migration { job, event }).await);
                         });
                     }
                 }

@@ -37,12 +37,12 @@ mod tests {
 
     #[test]
     fn delay_follows_the_rate_limit() {
-        let (mut pace, begun) = (Pace::new(), Instant::now());
-        let mut now = begun;
+        let (mut pace, started_at) = (Pace::new(), Instant::now());
+        let mut now = started_at;
         for _ in 0..101 {
             now += pace.delay(now, 1000, 10_000);
         }
-        assert_eq!((now - begun).as_millis(), 10_000);
+        assert_eq!((now - started_at).as_millis(), 10_000);
         assert_eq!(pace.delay(now, 1 << 30, 0), Duration::ZERO, "there is no limit");
     }
 }

@@ -78,7 +78,7 @@ impl Dialer {
         Dialer { source, ..Dialer::default() }
     }
 
-    /// Connects to `host`, an address or a name, within the timeout `patience`. If a name has
+    /// Connects to `host`, an address or a name, within the timeout `time_limit`. If a name has
     /// several addresses, each gets an equal share of the time.
     ///
     /// # Errors
@@ -87,9 +87,9 @@ impl Dialer {
         &self,
         host: &str,
         port: u16,
-        patience: Duration,
+        time_limit: Duration,
     ) -> io::Result<Stream> {
-        let opened = timeout(patience, self.try_all(host, port, patience)).await;
+        let opened = timeout(time_limit, self.try_all(host, port, time_limit)).await;
         opened.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 
@@ -101,13 +101,13 @@ impl Dialer {
         self.names.look_up(name).await
     }
 
-    async fn try_all(&self, host: &str, port: u16, patience: Duration) -> io::Result<Stream> {
+    async fn try_all(&self, host: &str, port: u16, time_limit: Duration) -> io::Result<Stream> {
         if let Ok(ip) = host.parse::<IpAddr>() {
             return self.connect(SocketAddr::new(ip, port)).await;
         }
         let found = self.names.look_up(host).await?;
         let mut failure = io::Error::other("the name has no address");
-        let share = patience / u32::try_from(found.len()).unwrap_or(u32::MAX).max(1);
+        let share = time_limit / u32::try_from(found.len()).unwrap_or(u32::MAX).max(1);
         for mut address in found {
             address.set_port(port);
             match timeout(share, self.connect(address)).await {

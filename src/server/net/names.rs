@@ -18,7 +18,7 @@ use tokio::time::Instant;
 /// Lookups at the same time. Further callers wait, or fail if abandoned lookups fill every place.
 const LOOKUPS_MAX: usize = 8;
 /// How long a result is cached. Unreachable peers are dialled ten times a second.
-const ANSWER_LIFE: Duration = Duration::from_secs(1);
+const ANSWER_TTL: Duration = Duration::from_secs(1);
 
 /// The resolved addresses, or the system's error text.
 type Answer = Result<Vec<SocketAddr>, String>;
@@ -60,7 +60,7 @@ impl Names {
     fn ask(&self, name: &str) -> io::Result<Lookup> {
         let mut lookups = self.lookups.borrow_mut();
         lookups.retain(|_, lookup| {
-            let is_old = |(at, _): &(Instant, Answer)| at.elapsed() > ANSWER_LIFE;
+            let is_old = |(at, _): &(Instant, Answer)| at.elapsed() > ANSWER_TTL;
             !lookup.answer.borrow().as_ref().is_some_and(is_old)
         });
         if let Some(lookup) = lookups.get(name) {

@@ -75,7 +75,7 @@ pub(super) struct AsyncLoad {
 impl AsyncLoad {
     pub(super) fn start(
         server: &Arc<Server>,
-        meanwhile: WhileLoading,
+        while_loading: WhileLoading,
         total: u64,
     ) -> io::Result<Self> {
         let (pieces, received) = channel(PIECES_MAX);
@@ -89,7 +89,7 @@ impl AsyncLoad {
             drop(ended.send(filled.map(|copied| Loaded { keyspace, copied })));
         };
         std::thread::Builder::new().name("sync-loader".to_owned()).spawn(work)?;
-        let shown = LoadingGuard::new(server, meanwhile, total);
+        let shown = LoadingGuard::new(server, while_loading, total);
         Ok(AsyncLoad { shown, pieces: Some(pieces), early: None, outcome })
     }
 
@@ -160,8 +160,12 @@ pub(super) struct LoadingGuard {
 }
 
 impl LoadingGuard {
-    pub(super) fn new(server: &Arc<Server>, meanwhile: WhileLoading, total: u64) -> LoadingGuard {
-        let condition = match meanwhile {
+    pub(super) fn new(
+        server: &Arc<Server>,
+        while_loading: WhileLoading,
+        total: u64,
+    ) -> LoadingGuard {
+        let condition = match while_loading {
             WhileLoading::Data => Condition::ASYNC_LOADING,
             WhileLoading::Nothing => Condition::LOADING,
         };

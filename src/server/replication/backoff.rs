@@ -35,14 +35,14 @@ mod tests {
 
     #[test]
     fn pauses_grow_until_a_link_has_held() {
-        let (mut setbacks, mut now) = (ResyncBackoff::default(), Millis::from_secs(1_000_000));
+        let (mut backoff, mut now) = (ResyncBackoff::default(), Millis::from_secs(1_000_000));
         let mut pauses = Vec::new();
         for _ in 0..11 {
-            let pause = setbacks.pause(now);
+            let pause = backoff.pause(now);
             pauses.push(pause.as_secs());
             now = now + Millis::from_secs(pause.as_secs() + 100);
         }
         assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300]);
-        assert_eq!(setbacks.pause(now + FORGOTTEN_AFTER), Duration::from_secs(1));
+        assert_eq!(backoff.pause(now + FORGOTTEN_AFTER), Duration::from_secs(1));
     }
 }

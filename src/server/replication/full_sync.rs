@@ -240,8 +240,8 @@ impl FullSyncs {
     ) -> io::Result<File> {
         let settings = self.server.settings();
         let name = Path::new(OsStr::from_bytes(&settings.dbfilename));
-        let successor = Replacement::of(name)?;
-        let paced = Paced::new(successor.file.try_clone()?, false);
+        let replacement = Replacement::of(name)?;
+        let paced = Paced::new(replacement.file.try_clone()?, false);
         let header = header(&self.server, point);
         let mut file = snapshot::start(paced, settings.rdbchecksum, &header)?;
         write_dataset(&mut dataset, &mut file)?;
@@ -249,10 +249,10 @@ impl FullSyncs {
         if self.server.persistence.flushes.load(Ordering::Relaxed) != flushes {
             return Ok(file);
         }
-        successor.place(name)?;
+        replacement.place(name)?;
         if settings.rdb_del_sync_files && settings.save.is_empty() && !settings.appendonly {
             tracing::info!("removing the RDB file of the full sync (rdb-del-sync-files)");
-            successor.remove(name);
+            replacement.remove(name);
         }
         Ok(file)
     }

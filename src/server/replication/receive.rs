@@ -120,13 +120,13 @@ impl Wire {
     pub(super) fn with_keepalives<R>(&self, work: impl FnOnce() -> R) -> R {
         let (busy, done) = channel::<()>();
         std::thread::scope(|scope| {
-            let show_life = move || {
+            let send_keepalive = move || {
                 while done.recv_timeout(KEEPALIVE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                     self.send_keepalive();
                 }
             };
             let thread = std::thread::Builder::new().name("keepalive".to_owned());
-            if let Err(error) = thread.spawn_scoped(scope, show_life) {
+            if let Err(error) = thread.spawn_scoped(scope, send_keepalive) {
                 tracing::warn!(%error, "could not start the keepalive thread for a full sync");
             }
             let result = work();

@@ -21,7 +21,7 @@ pub(in crate::server) fn serve(
             if primary.is_some() && primary != followed(server) {
                 server.notify_member(MemberEvent::PrimaryNamed);
             }
-            note_primary(server, primary.as_ref());
+            record_primary(server, primary.as_ref());
             replicator.order(match primary {
                 Some((host, port)) => Order::ReplicateFrom { host, port, waiting },
                 None => Order::Promote { done: None, waiting },
@@ -29,7 +29,7 @@ pub(in crate::server) fn serve(
         }
         // In a cluster, the cluster state records the primary.
         ReplicationRequest::PrimaryChanged(_) if server.cluster.is_some() => {}
-        ReplicationRequest::PrimaryChanged(primary) => note_primary(server, primary.as_ref()),
+        ReplicationRequest::PrimaryChanged(primary) => record_primary(server, primary.as_ref()),
         ReplicationRequest::Failover(command) => {
             replicator.order(Order::Failover { command, waiting });
         }
@@ -43,7 +43,7 @@ fn followed(server: &Server) -> Option<(String, u16)> {
 }
 
 /// Updates the `replicaof` setting, for CONFIG GET and CONFIG REWRITE.
-fn note_primary(server: &Server, primary: Option<&(String, u16)>) {
+fn record_primary(server: &Server, primary: Option<&(String, u16)>) {
     let mut settings = Settings::clone(&server.settings.load());
     settings.replicaof =
         primary.map(|(host, port)| PrimaryAddress { host: host.clone().into_bytes(), port: *port });

@@ -37,8 +37,8 @@ pub(super) async fn send<S: AsyncWrite + Unpin>(
     while !bytes.is_empty() {
         let piece = &bytes[..bytes.len().min(PIECE_BYTES)];
         let Ok(written) = timeout(LOOK_EVERY, stream.write(piece)).await else {
-            let patience = Millis::from_secs(u64::from(server.settings.load().repl_timeout));
-            if unix_millis().since(taken) > patience && !is_kept(patience) {
+            let time_limit = Millis::from_secs(u64::from(server.settings.load().repl_timeout));
+            if unix_millis().since(taken) > time_limit && !is_kept(time_limit) {
                 return Err(Unsent::Stalled);
             }
             continue;

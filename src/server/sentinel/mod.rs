@@ -44,7 +44,7 @@ pub(super) struct SentinelDriver {
     machine: Machine,
     file: StateFile,
     /// The origin of the state machine's monotonic time, which is immune to clock changes.
-    begun: Instant,
+    started_at: Instant,
     alarm: Option<Pin<Box<Sleep>>>,
     events: Receiver<Input>,
     sender: Sender<Input>,
@@ -80,7 +80,7 @@ impl SentinelDriver {
             server: None,
             machine,
             file,
-            begun: Instant::now(),
+            started_at: Instant::now(),
             alarm: None,
             events,
             sender,
@@ -95,7 +95,7 @@ impl SentinelDriver {
     /// Starts monitoring.
     pub(super) fn start(&mut self, server: Arc<Server>) {
         self.server = Some(server);
-        self.begun = Instant::now();
+        self.started_at = Instant::now();
         self.handle(Input::Tick);
     }
 
@@ -130,7 +130,7 @@ impl SentinelDriver {
             _ => {}
         }
         self.step(input);
-        let due = self.begun + self.machine.next_deadline().to_duration();
+        let due = self.started_at + self.machine.next_deadline().to_duration();
         match &mut self.alarm {
             Some(alarm) => alarm.as_mut().reset(due),
             None => self.alarm = Some(Box::pin(sleep_until(due))),
@@ -138,7 +138,7 @@ impl SentinelDriver {
     }
 
     fn step(&mut self, input: Input) {
-        let now = Millis(self.begun.elapsed().as_millis() as u64);
+        let now = Millis(self.started_at.elapsed().as_millis() as u64);
         let mut actions = Vec::new();
         let log_level = self.machine.log_level();
         self.machine.step(now, input, &mut actions);
@@ -164,14 +164,14 @@ impl SentinelDriver {
             Action::Persist { .. } => unreachable!("`step` handles it, because it can fail"),
             Action::Connect { connection, host, port } => {
                 let dialer = self.dialer.clone();
-                let talk =
+                let handle =
                     ConnectionHandle::begin(connection, host, port, dialer, self.sender.clone());
-                self.connections.insert(connection, talk);
+                self.connections.insert(connection, handle);
             }
             Action::Close { connection } => drop(self.connections.remove(&connection)),
             Action::Send { connection, command, .. } => {
-                if let Some(talk) = self.connections.get(&connection) {
-                    talk.send(&command);
+                if let Some(handle) = self.connections.get(&connection) {
+                    handle.send(&command);
                 }
             }
             Action::Resolve { name } => {

@@ -91,28 +91,28 @@ fn save_with(
 ) -> Result<Saved, SaveError> {
     let name = path(server);
     let failed = |cause| SaveError::Write { path: name.display().to_string(), cause };
-    let successor = Replacement::of(&name).map_err(failed)?;
+    let replacement = Replacement::of(&name).map_err(failed)?;
     let wanted = SnapshotOptions::all(Form::Records(Dialect::Redis));
-    let note = || (server.repl_position(), server.stats.sum(|worker| &worker.dirty));
+    let capture = || (server.repl_position(), server.stats.sum(|worker| &worker.dirty));
     let (lane, (mut dataset, (point, changes))) = match turn {
         LockMode::Has(guard) => {
             let dataset = snapshot_iter::begin(server, guard, &wanted).ok_or(SaveError::Busy)?;
-            (None, (dataset, note()))
+            (None, (dataset, capture()))
         }
         LockMode::Takes(urgency) => {
             let waits = || !stop.load(Ordering::Relaxed);
             let begun =
-                snapshot_iter::begin_when_possible(server, &wanted, urgency, waits, |_| note());
+                snapshot_iter::begin_when_possible(server, &wanted, urgency, waits, |_| capture());
             (Some(Lane::Saver), begun.ok_or(SaveError::Stopped)?)
         }
     };
-    let written = write(server, &successor, point, (&mut dataset, lane, stop));
+    let written = write(server, &replacement, point, (&mut dataset, lane, stop));
     if stop.load(Ordering::Relaxed) {
         return Err(SaveError::Stopped);
     }
     let bytes = written.map_err(failed)?;
     let name = path(server);
-    let placed = successor.place(&name);
+    let placed = replacement.place(&name);
     placed.map_err(|cause| SaveError::Place { path: name.display().to_string(), cause })?;
     Ok(Saved { bytes, changes, captured_bytes: dataset.captured_bytes() })
 }
@@ -120,7 +120,7 @@ fn save_with(
 /// Iterates over a snapshot while another thread writes the file. Returns the file's size.
 fn write(
     server: &Server,
-    successor: &Replacement,
+    replacement: &Replacement,
     point: Option<ReplPosition>,
     (dataset, lane, stop): (&mut Dataset, Option<Lane>, &AtomicBool),
 ) -> io::Result<u64> {
@@ -133,7 +133,7 @@ fn write(
         }),
         ..header(server)
     };
-    let paced = Paced::new(successor.file.try_clone()?, settings.rdb_save_incremental_fsync);
+    let paced = Paced::new(replacement.file.try_clone()?, settings.rdb_save_incremental_fsync);
     let mut file = start(paced, settings.rdbchecksum, &header)?;
     dataset.functions().try_for_each(|source| file.function(source))?;
     let mut counts = dataset.counts().to_vec();

@@ -91,10 +91,10 @@ struct SnapshotLoadOptions<'a> {
 }
 
 /// Loads the snapshot, and returns its file if there is one.
-fn load(server: &Server, manner: SnapshotLoadOptions<'_>) -> Result<Option<File>, LoadError> {
+fn load(server: &Server, options: SnapshotLoadOptions<'_>) -> Result<Option<File>, LoadError> {
     let path = path(server);
     match File::open(&path) {
-        Ok(file) => load_file(server, &path, &file, manner).map(|()| Some(file)),
+        Ok(file) => load_file(server, &path, &file, options).map(|()| Some(file)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(cause) => Err(LoadError::Read { path: path.display().to_string(), cause }),
     }
@@ -121,7 +121,7 @@ pub(in crate::server) fn reload(
     };
     if how.save {
         let saved = save_exclusive(server, &guard).map_err(|error: SaveError| Box::new(error))?;
-        server.persistence.note_saved(saved.changes);
+        server.persistence.record_saved(saved.changes);
     }
     if how.flush {
         let mut locked = LockedSlots::exclusive(&server.keyspace, 0, &mut [], unix_millis());
@@ -131,12 +131,12 @@ pub(in crate::server) fn reload(
         server.garbage.enqueue(std::mem::take(&mut locked.garbage));
     }
     server.conditions.set(Condition::LOADING, true);
-    let manner = SnapshotLoadOptions {
+    let options = SnapshotLoadOptions {
         merges: how.merge,
         keeps_expired: true,
         ..SnapshotLoadOptions::default()
     };
-    let loaded = load(server, manner);
+    let loaded = load(server, options);
     server.conditions.set(Condition::LOADING, false);
     Ok(loaded.map(drop)?)
 }
@@ -145,14 +145,14 @@ fn load_file(
     server: &Server,
     path: &Path,
     file: &File,
-    manner: SnapshotLoadOptions<'_>,
+    options: SnapshotLoadOptions<'_>,
 ) -> Result<(), LoadError> {
     let name = || path.display().to_string();
     let total = file.metadata().map_err(|cause| LoadError::Read { path: name(), cause })?.len();
     let loaded = &server.persistence.loaded;
     loaded.used_memory.store(0, Ordering::Relaxed);
     server.loading.begin(unix_millis(), total);
-    let filled = fill_from(server, file, total, manner);
+    let filled = fill_from(server, file, total, options);
     server.loading.end();
     let outcome = filled.map_err(|cause| LoadError::Content { path: name(), cause })?;
     if !outcome.is_checked {
@@ -175,20 +175,20 @@ fn fill_from(
     server: &Server,
     file: &File,
     size: u64,
-    manner: SnapshotLoadOptions<'_>,
+    options: SnapshotLoadOptions<'_>,
 ) -> Result<file::Outcome, RdbError> {
     let mut host = FileHost {
         server,
-        keeps_expired: manner.keeps_expired,
-        quit: manner.quit,
-        history: SavedReplPosition::default(),
+        keeps_expired: options.keeps_expired,
+        quit: options.quit,
+        repl_position: SavedReplPosition::default(),
     };
     // DEBUG RELOAD, which does not resume, holds the exclusive lock.
-    let target = if manner.resumes { Target::Shared } else { Target::Exclusive };
-    let source = Source { input: file, size, target, merges: manner.merges };
+    let target = if options.resumes { Target::Shared } else { Target::Exclusive };
+    let source = Source { input: file, size, target, merges: options.merges };
     let filled = fill(server, &server.keyspace, source, &mut host)?;
-    host.note(filled.done);
-    if manner.resumes {
+    host.report_progress(filled.done);
+    if options.resumes {
         host.resume(filled.expired_keys);
     }
     Ok(filled.outcome)
@@ -208,14 +208,15 @@ struct FileHost<'a> {
     server: &'a Server,
     keeps_expired: bool,
     quit: Option<&'a AtomicBool>,
-    history: SavedReplPosition,
+    repl_position: SavedReplPosition,
 }
 
 impl FileHost<'_> {
     /// Restores the replication ID and offset, if the file has them. Replicas that do a partial
     /// resync must receive deletions for the expired keys in `lapsed`.
     fn resume(&self, lapsed: Vec<(u8, Vec<u8>)>) {
-        let SavedReplPosition { id: Some(id), offset: Some(offset), db: Some(db) } = self.history
+        let SavedReplPosition { id: Some(id), offset: Some(offset), db: Some(db) } =
+            self.repl_position
         else {
             return;
         };
@@ -232,7 +233,7 @@ impl FileHost<'_> {
     }
 
     /// Publishes the number of keys loaded so far.
-    fn note(&self, done: Done) {
+    fn report_progress(&self, done: Done) {
         let loaded = &self.server.persistence.loaded;
         loaded.keys_loaded.store(done.loaded, Ordering::Relaxed);
         loaded.keys_expired.store(done.expired, Ordering::Relaxed);
@@ -245,9 +246,11 @@ impl Host for FileHost<'_> {
         let loaded = &self.server.persistence.loaded;
         match &*name {
             "used-mem" => loaded.used_memory.store(value.parse().unwrap_or(0), Ordering::Relaxed),
-            "repl-id" => self.history.id = value.parse().ok(),
-            "repl-offset" => self.history.offset = value.parse().ok().filter(is_offset),
-            "repl-stream-db" => self.history.db = Some(self.server.stream_db(value.as_bytes())),
+            "repl-id" => self.repl_position.id = value.parse().ok(),
+            "repl-offset" => self.repl_position.offset = value.parse().ok().filter(is_offset),
+            "repl-stream-db" => {
+                self.repl_position.db = Some(self.server.stream_db(value.as_bytes()))
+            }
             "aof-base" | "aof-preamble" if value != "0" => self.keeps_expired = true,
             _ => {}
         }
@@ -262,7 +265,7 @@ impl Host for FileHost<'_> {
 
     fn progress(&mut self, bytes: u64, done: Done) -> Result<(), Fault> {
         self.server.loading.set_loaded(bytes);
-        self.note(done);
+        self.report_progress(done);
         match self.quit.is_some_and(|quit| quit.load(Ordering::Acquire)) {
             true => Err(Fault::Refused("the server is shutting down".to_owned())),
             false => Ok(()),

@@ -297,7 +297,7 @@ fn record_result(server: &Server, purpose: &Purpose, ending: &Result<Saved, Save
             saves.last_saved = unix_millis();
             saves.last_captured_bytes = saved.captured_bytes;
             saves.last_failed = false;
-            server.persistence.note_saved(saved.changes);
+            server.persistence.record_saved(saved.changes);
             let off_since = Millis(server.aof.off_since.load(Ordering::Relaxed));
             if began.is_some_and(|began| began > off_since) {
                 server.aof.has_newer_snapshot.store(true, Ordering::Release);

@@ -25,7 +25,7 @@ pub enum Request {
     /// A CLUSTER subcommand that reads or changes the cluster machine.
     Cluster {
         command: Admin,
-        facts: LocalFacts,
+        key_stats: LocalKeyStats,
     },
     Replication(ReplicationRequest),
     /// A request to the sentinel state machine.
@@ -119,13 +119,13 @@ impl std::fmt::Debug for Secrets {
 /// Facts about the keyspace, collected when a CLUSTER subcommand is posted. The control plane never
 /// accesses keys itself.
 #[derive(Clone, Copy, Debug)]
-pub struct LocalFacts {
+pub struct LocalKeyStats {
     /// Keys in the one slot that the subcommand names.
     pub keys_in_slot: u64,
     pub is_empty: bool,
 }
 
-impl LocalKeys for LocalFacts {
+impl LocalKeys for LocalKeyStats {
     fn count_in_slot(&self, _: Slot) -> u64 {
         self.keys_in_slot
     }

@@ -67,7 +67,7 @@ impl Persistence {
     }
 
     /// Notes that a save has the first `changes` changes since the start.
-    pub fn note_saved(&self, changes: u64) {
+    pub fn record_saved(&self, changes: u64) {
         self.saved_changes.fetch_max(changes, Ordering::Relaxed);
     }
 }

@@ -66,10 +66,10 @@ impl Functions {
         self.sources.store(Arc::new(sources));
         self.flags.store(Arc::new(libraries.flags()));
         self.functions.store(libraries.function_count(), Ordering::Relaxed);
-        self.note_memory(libraries);
+        self.record_memory(libraries);
     }
 
-    pub fn note_memory(&self, libraries: &Libraries) {
+    pub fn record_memory(&self, libraries: &Libraries) {
         self.interpreter_bytes.store(libraries.memory(), Ordering::Relaxed);
     }
 

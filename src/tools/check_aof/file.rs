@@ -28,7 +28,7 @@ pub(super) struct Name<'a> {
 pub(super) enum Verdict {
     Valid,
     Empty,
-    Unsound,
+    Corrupt,
     /// The file was truncated.
     Truncated,
     /// The file was truncated to a timestamp.
@@ -90,7 +90,7 @@ impl Checker<'_> {
         )?;
         match (diff, self.mode.fix) {
             (0, _) => Ok(Verdict::Valid),
-            (_, false) => Ok(Verdict::Unsound),
+            (_, false) => Ok(Verdict::Corrupt),
             (_, true) => self.cut_off(name, &file, size, good),
         }
     }

@@ -198,7 +198,7 @@ impl Checker<'_> {
             Verdict::TruncatedTo(time) => {
                 writeln!(out, "Successfully truncated AOF {name} to timestamp {time}")?;
             }
-            Verdict::Unsound => {
+            Verdict::Corrupt => {
                 let advice = "Use the --fix option to try fixing it.";
                 writeln!(out, "AOF {name} is not valid. {advice}")?;
                 return Err(Stop::Invalid);

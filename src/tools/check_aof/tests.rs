@@ -2,7 +2,7 @@ use std::fs;
 
 use super::*;
 
-const SOUND: &[u8] = b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n#TS:100\r\n*1\r\n$5\r\nMULTI\r\n\
+const VALID: &[u8] = b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n#TS:100\r\n*1\r\n$5\r\nMULTI\r\n\
                        *2\r\n$4\r\nINCR\r\n$1\r\na\r\n*1\r\n$4\r\nEXEC\r\n\
                        #TS:101\r\n*2\r\n$4\r\nINCR\r\n$1\r\nb\r\n";
 
@@ -25,13 +25,13 @@ fn run_tool(mode: &[&str], answer: &str, files: &[(&str, &[u8])]) -> (String, bo
 }
 
 fn corrupted(tail: &[u8]) -> Vec<u8> {
-    [SOUND, tail].concat()
+    [VALID, tail].concat()
 }
 
 #[test]
 fn valid_file_is_reported_valid() {
-    let (said, succeeds, _) = run_tool(&[], "", &[("x.aof", SOUND)]);
-    let size = SOUND.len();
+    let (said, succeeds, _) = run_tool(&[], "", &[("x.aof", VALID)]);
+    let size = VALID.len();
     assert!(succeeds);
     assert_eq!(
         said,
@@ -46,7 +46,7 @@ fn valid_file_is_reported_valid() {
 /// The texts are those of redis-check-aof 7.0.15 for the same bytes.
 #[test]
 fn errors_match_redis_check_aof() {
-    let size = SOUND.len();
+    let size = VALID.len();
     for (tail, expected) in [
         (&b"garbage\r\n"[..], "AOF x.aof format error".to_owned()),
         (b"*1\r\n$3\r\nfo", format!("0x{:16x}: Expected to read 5 bytes, got 2 bytes", size + 8)),
@@ -76,19 +76,19 @@ fn errors_match_redis_check_aof() {
         assert_eq!(left[0], bytes);
         let (said, succeeds, left) = run_tool(&["--fix"], "Y\n", &[("x.aof", &bytes)]);
         assert!(succeeds && said.ends_with("Successfully truncated AOF x.aof\n"), "{said}");
-        assert_eq!(left[0], SOUND);
+        assert_eq!(left[0], VALID);
     }
 }
 
 #[test]
 fn file_is_truncated_to_a_timestamp() {
-    let at = |time: &str| run_tool(&["--truncate-to-timestamp", time], "", &[("x.aof", SOUND)]);
+    let at = |time: &str| run_tool(&["--truncate-to-timestamp", time], "", &[("x.aof", VALID)]);
     let (said, succeeds, left) = at("100");
     assert!(succeeds);
     assert!(said.ends_with("Successfully truncated AOF x.aof to timestamp 100\n"), "{said}");
     assert!(left[0].ends_with(b"EXEC\r\n"));
     let (said, succeeds, left) = at("101");
-    assert!(succeeds && left[0] == SOUND);
+    assert!(succeeds && left[0] == VALID);
     assert!(said.contains("Truncate nothing in AOF x.aof to timestamp 101\n"), "{said}");
     assert_eq!(at("x").0, "Invalid timestamp, aborting...\n");
     let early = b"#TS:100\r\n*1\r\n$4\r\nPING\r\n";
@@ -102,7 +102,7 @@ fn all_files_of_a_manifest_are_checked_and_only_the_last_is_truncated() {
     let manifest: &[u8] = b"file a seq 1 type b\nfile b seq 1 type i\nfile c seq 2 type i\n";
     let base: &[u8] = b"REDIS0010\xff\0\0\0\0\0\0\0\0";
     let files = |b, c| [("m", manifest), ("a", base), ("b", b), ("c", c)];
-    let (said, succeeds, _) = run_tool(&[], "", &files(SOUND, b""));
+    let (said, succeeds, _) = run_tool(&[], "", &files(VALID, b""));
     assert!(succeeds, "{said}");
     for line in [
         "Start checking Multi Part AOF",
@@ -115,13 +115,13 @@ fn all_files_of_a_manifest_are_checked_and_only_the_last_is_truncated() {
     ] {
         assert!(said.lines().any(|told| told == line), "{line} is missing in {said}");
     }
-    let cut = &SOUND[..SOUND.len() - 1];
-    let (said, succeeds, _) = run_tool(&["--fix"], "y\n", &files(cut, SOUND));
+    let cut = &VALID[..VALID.len() - 1];
+    let (said, succeeds, _) = run_tool(&["--fix"], "y\n", &files(cut, VALID));
     assert!(!succeeds);
     assert!(said.ends_with("Failed to truncate AOF b because it is not the last file\n"));
-    let (said, succeeds, left) = run_tool(&["--fix"], "y\n", &files(SOUND, cut));
+    let (said, succeeds, left) = run_tool(&["--fix"], "y\n", &files(VALID, cut));
     assert!(succeeds && said.ends_with("All AOF files and manifest are valid\n"), "{said}");
-    assert_eq!(left[3].len(), SOUND.len() - 21);
+    assert_eq!(left[3].len(), VALID.len() - 21);
     let broken = run_tool(&[], "", &[("m", b"file a seq 1 type x\n")]);
     assert!(!broken.1 && broken.0.ends_with("Unknown AOF file type\n"), "{}", broken.0);
 }

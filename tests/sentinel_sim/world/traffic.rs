@@ -17,7 +17,7 @@ impl World {
                 }
             }
             Action::Send { connection, command, .. } => {
-                self.note_request(place, &command);
+                self.record_request(place, &command);
                 let Some(number) = self.number_of(place, connection) else { return };
                 if let [name, host, _] = &command[..]
                     && name == b"SLAVEOF"
@@ -98,7 +98,7 @@ impl World {
 
     /// Records a candidate's vote for itself, which its request implies. A request in epoch 0 only
     /// reads a vote.
-    fn note_request(&mut self, place: usize, command: &[Vec<u8>]) {
+    fn record_request(&mut self, place: usize, command: &[Vec<u8>]) {
         if let Some((group, epoch @ 1.., candidate)) = self.vote_request(command) {
             self.checkers.voted(place, group, epoch, &candidate);
         }

@@ -173,13 +173,13 @@ fn migrate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     let to =
         MigrateTarget { host, port, db, auth: options.auth, timeout: timeout.unwrap_or(TIMEOUT) };
-    let receipt = match cx.server.migrate_client.get() {
+    let outcome = match cx.server.migrate_client.get() {
         Some(client) => client.deliver(to, &requests),
         None => MigrateOutcome { done: Vec::new(), failure: Some(Failure::Connect) },
     };
     let mut removal: Vec<&[u8]> = Vec::with_capacity(keys.len() + 1);
     removal.push(b"DEL");
-    for (key, _) in keys.iter().zip(&receipt.done).filter(|(_, done)| **done && !options.copy) {
+    for (key, _) in keys.iter().zip(&outcome.done).filter(|(_, done)| **done && !options.copy) {
         if cx.db.remove(key) {
             cx.changed(key, Event::DEL);
             removal.push(key.bytes);
@@ -188,7 +188,7 @@ fn migrate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if removal.len() > 1 {
         cx.propagate(&removal);
     }
-    match receipt.failure {
+    match outcome.failure {
         None => Ok(Reply::Ok),
         Some(failure) => Err(CmdError::owned(failure.to_string())),
     }

@@ -308,9 +308,9 @@ fn collections_of_other_versions_are_read() {
 fn bad_footer_and_bad_value_give_different_errors() {
     let good = hex(STRINGS[0].1);
     for at in 0..good.len() {
-        let mut bent = good.clone();
-        bent[at] ^= 1;
-        assert!(matches!(read(&bent, &limits(512)), Err(DumpError::Footer)), "byte {at}");
+        let mut corrupt = good.clone();
+        corrupt[at] ^= 1;
+        assert!(matches!(read(&corrupt, &limits(512)), Err(DumpError::Footer)), "byte {at}");
         assert!(matches!(read(&good[..at], &limits(512)), Err(DumpError::Footer)), "cut at {at}");
     }
     let mut newer = good[..good.len() - 10].to_vec();

@@ -320,8 +320,8 @@ impl<R: Read> FileReader<'_, R> {
         let measure = || skim::length(value_type, dialect, input.buffered());
         let measured = self.takes_raw.then(measure);
         let Some(length) = measured.flatten() else { return Ok(false) };
-        let note = RecordMeta { db: self.db, dialect, value_type, expiry, usage, at };
-        let taken = self.sink.raw(RawRecord { note, bytes: &input.buffered()[..length] });
+        let meta = RecordMeta { db: self.db, dialect, value_type, expiry, usage, at };
+        let taken = self.sink.raw(RawRecord { meta, bytes: &input.buffered()[..length] });
         input.take(length);
         self.reader.count(length);
         self.outcome.keys += 1;

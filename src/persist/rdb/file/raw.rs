@@ -24,7 +24,7 @@ pub struct RecordMeta {
 /// The raw bytes of a key and its value: complete, but not validated.
 #[derive(Clone, Copy, Debug)]
 pub struct RawRecord<'a> {
-    pub note: RecordMeta,
+    pub meta: RecordMeta,
     pub bytes: &'a [u8],
 }
 
@@ -35,17 +35,17 @@ impl<'a> RawRecord<'a> {
     /// If it is malformed.
     #[inline]
     pub fn key(self) -> Result<Undecoded<'a>, RdbError> {
-        let mut reader = Reader::placed(self.bytes, self.note.at, self.note.dialect);
+        let mut reader = Reader::placed(self.bytes, self.meta.at, self.meta.dialect);
         let key = reader.text()?;
-        let end = self.note.at + self.bytes.len() as u64;
-        Ok(Undecoded { note: self.note, end, key, value: reader })
+        let end = self.meta.at + self.bytes.len() as u64;
+        Ok(Undecoded { meta: self.meta, end, key, value: reader })
     }
 }
 
 /// A key whose value is still to be decoded.
 #[derive(Debug)]
 pub struct Undecoded<'a> {
-    pub note: RecordMeta,
+    pub meta: RecordMeta,
     /// Where the value ends.
     pub end: u64,
     pub key: Cow<'a, [u8]>,
@@ -59,7 +59,7 @@ impl Undecoded<'_> {
     /// If it is malformed; [`super::super::Fault::Empty`] for an empty collection.
     #[inline]
     pub fn entry(&self, limits: &Limits, lru: u32) -> Result<Entry, RdbError> {
-        let RecordMeta { value_type, expiry, .. } = self.note;
+        let RecordMeta { value_type, expiry, .. } = self.meta;
         let mut value = self.value;
         let entry = if value_type == ValueType::String as u8 {
             let text = match value.text()? {
@@ -80,30 +80,30 @@ impl Undecoded<'_> {
 pub struct RawBatch {
     bytes: Vec<u8>,
     /// Each record's metadata and its end in `bytes`.
-    notes: Vec<(RecordMeta, usize)>,
+    metas: Vec<(RecordMeta, usize)>,
 }
 
 impl RawBatch {
     /// An empty batch with capacity for `bytes` bytes.
     #[must_use]
     pub fn with_capacity(bytes: usize) -> RawBatch {
-        RawBatch { bytes: Vec::with_capacity(bytes), notes: Vec::new() }
+        RawBatch { bytes: Vec::with_capacity(bytes), metas: Vec::new() }
     }
 
     pub fn push(&mut self, record: RawRecord<'_>) {
         self.bytes.extend_from_slice(record.bytes);
-        self.notes.push((record.note, self.bytes.len()));
+        self.metas.push((record.meta, self.bytes.len()));
     }
 
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.notes.is_empty()
+        self.metas.is_empty()
     }
 
     /// Number of keys.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.notes.len()
+        self.metas.len()
     }
 
     /// Bytes of keys and values.
@@ -114,15 +114,15 @@ impl RawBatch {
 
     pub fn clear(&mut self) {
         self.bytes.clear();
-        self.notes.clear();
+        self.metas.clear();
     }
 
     /// The keys in the order they were pushed.
     pub fn iter(&self) -> impl Iterator<Item = RawRecord<'_>> {
         let mut start = 0;
-        self.notes.iter().map(move |&(note, end)| {
+        self.metas.iter().map(move |&(meta, end)| {
             let bytes = &self.bytes[std::mem::replace(&mut start, end)..end];
-            RawRecord { note, bytes }
+            RawRecord { meta, bytes }
         })
     }
 }

@@ -51,7 +51,7 @@ pub struct RequiredVersion {
 }
 
 impl RequiredVersion {
-    fn note(&self, entry: EntryRef<'_>) {
+    fn record_hints(&self, entry: EntryRef<'_>) {
         if entry.next_element_expiry() < Millis::MAX {
             self.version.fetch_max(VERSION_TIMED, Ordering::Relaxed);
         } else if entry.get::<Stream>().is_some_and(Stream::is_extended) {
@@ -272,7 +272,7 @@ impl RecordEncoder {
 impl Encode for RecordEncoder {
     fn encode(&mut self, entry: EntryRef<'_>, pause: &mut dyn FnMut(&mut Vec<u8>)) {
         if self.writer.dialect == Dialect::Redis {
-            self.needs.note(entry);
+            self.needs.record_hints(entry);
         }
         write_record(&mut self.writer, entry, self.hints, &self.clock, pause);
     }

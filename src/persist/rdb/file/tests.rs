@@ -128,11 +128,11 @@ fn read_later(bytes: &[u8]) -> Result<Seen, RdbError> {
     for record in batch.iter() {
         let one = record.key()?;
         let noted = match one.entry(&limits, 0) {
-            Ok(entry) => (elements(entry.view()), one.note.expiry, one.note.usage),
+            Ok(entry) => (elements(entry.view()), one.meta.expiry, one.meta.usage),
             Err(RdbError { fault: Fault::Empty, .. }) => continue,
             Err(error) => return Err(error),
         };
-        if seen.keys.insert((one.note.db, one.key.into_owned()), noted).is_some() {
+        if seen.keys.insert((one.meta.db, one.key.into_owned()), noted).is_some() {
             return Err(RdbError { at: one.end, fault: Fault::Duplicate });
         }
     }

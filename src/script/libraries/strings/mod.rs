@@ -8,7 +8,7 @@ use crate::script::lua::{Buffer, Frame, Kind, Outcome, Pushed, Raise, SETTINGS};
 use pattern::{Capture, Matcher};
 
 /// Replaces functions of the library at `table`.
-pub fn amend(frame: &mut Frame<'_>, table: usize) -> Pushed {
+pub fn patch(frame: &mut Frame<'_>, table: usize) -> Pushed {
     frame.define(table, "find", |frame| search(frame, true))?;
     frame.define(table, "match", |frame| search(frame, false))?;
     frame.define(table, "gmatch", each_match)?;

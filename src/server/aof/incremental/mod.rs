@@ -12,7 +12,7 @@ const WRITE_BYTES: usize = 1024 * 1024;
 /// A position in the replication log.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LogPoint {
-    pub reach: WritePosition,
+    pub position: WritePosition,
     /// The database that is selected at this position.
     pub db: Option<u8>,
     /// The number of times that the log had been restarted.
@@ -22,7 +22,7 @@ pub(super) struct LogPoint {
 impl LogPoint {
     /// The end of the log. Call it under the exclusive lock.
     pub(super) fn end_of(log: &Log) -> LogPoint {
-        LogPoint { reach: log.write_position(), db: log.db(), restarts: log.restarts() }
+        LogPoint { position: log.write_position(), db: log.db(), restarts: log.restarts() }
     }
 }
 
@@ -58,17 +58,17 @@ impl Incremental {
     /// # Errors
     /// If the log has been restarted since, or no longer has that position.
     pub(super) fn new(output: Output, log: &Log, from: LogPoint) -> io::Result<Incremental> {
-        let reader = log.aof_reader(from.reach.offset).map_err(lost)?;
+        let reader = log.aof_reader(from.position.offset).map_err(lost)?;
         // The base already includes earlier replica-local writes.
-        log.drop_local(from.reach.local);
+        log.drop_local(from.position.local);
         let incremental = Incremental {
             output,
             reader,
             restarts: from.restarts,
             stream: Stream::default(),
             pending: from.db.map(select).unwrap_or_default(),
-            read: from.reach,
-            written_local: from.reach.local,
+            read: from.position,
+            written_local: from.position.local,
         };
         // After a restart of the log, the same offsets hold different data.
         if incremental.follows(log) { Ok(incremental) } else { Err(log_restarted()) }

@@ -17,7 +17,7 @@ fn restarted_log_is_not_written_to_the_old_file() {
     log.append_command(0, &[b"B"]);
     old.write(&log, log.write_position(), WriteOptions::default()).expect("it is written");
     let written = old.written();
-    for end in [0, point.reach.offset, written.offset + 100] {
+    for end in [0, point.position.offset, written.offset + 100] {
         log.restart(end);
         let end = WritePosition::in_log(end);
         assert!(
@@ -136,7 +136,7 @@ proptest! {
                 }
                 Step::Switch => {
                     let point = LogPoint::end_of(&log);
-                    open.write(&log, point.reach, WriteOptions::default()).expect("it is written");
+                    open.write(&log, point.position, WriteOptions::default()).expect("it is written");
                     found.extend(content(open.output.file()));
                     open = Incremental::new(file(), &log, point).expect("it is there");
                 }

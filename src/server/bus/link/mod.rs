@@ -63,7 +63,7 @@ pub(in crate::server) enum Event {
     /// An event from the connection of an atomic slot migration.
     Migration {
         job: JobId,
-        told: ExportEvent,
+        event: ExportEvent,
     },
     /// A save of `nodes.conf` has ended. `failure` is the reason if it failed.
     Saved {

@@ -42,8 +42,8 @@ impl PrimaryLink {
                     Some(Transfer { total, received, last_received: unix_millis() });
             }
         };
-        if let Some(meanwhile) = async_load::is_wanted(&server, id) {
-            let copy = AsyncLoad::start(&server, meanwhile, total.unwrap_or(0))?;
+        if let Some(while_loading) = async_load::is_wanted(&server, id) {
+            let copy = AsyncLoad::start(&server, while_loading, total.unwrap_or(0))?;
             let (loaded, shown) = copy.receive(wire, framing, told).await?;
             if loaded.copied.keys == 0 {
                 self.refuse_empty_primary()?;

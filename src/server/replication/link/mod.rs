@@ -55,8 +55,8 @@ impl PrimaryLink {
     pub(super) fn new(server: Arc<Server>) -> PrimaryLink {
         let mut rng = Rng::from_entropy();
         let worker = Worker::new(server.lane(Lane::Replication), Arc::clone(&server), rng.fork());
-        let (setbacks, dialer) = (ResyncBackoff::default(), Dialer::default());
-        PrimaryLink { worker, server, rng, backoff: setbacks, dialer, cluster_primary: None }
+        let (backoff, dialer) = (ResyncBackoff::default(), Dialer::default());
+        PrimaryLink { worker, server, rng, backoff, dialer, cluster_primary: None }
     }
 
     pub(super) fn rng(&mut self) -> &mut Rng {

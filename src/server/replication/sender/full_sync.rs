@@ -17,7 +17,7 @@ use crate::server::net::Stream;
 use crate::server::replication::full_sync::{Event, Waiting};
 use crate::server::replication::sending::send;
 
-const SORRY: &[u8] = b"-ERR BGSAVE failed, replication can't continue\r\n";
+const BGSAVE_FAILED: &[u8] = b"-ERR BGSAVE failed, replication can't continue\r\n";
 
 impl ReplicaSender<'_> {
     /// Sends a full sync. Returns a log reader at its offset, and the log's restart count.
@@ -33,7 +33,7 @@ impl ReplicaSender<'_> {
         self.replicator.full_syncs().enroll(waiting);
         let begun = self.next_event(write, &mut events, true).await?;
         let Some(Event::Begin { line, reader, generation: era, mark }) = begun else {
-            self.write(write, SORRY).await?;
+            self.write(write, BGSAVE_FAILED).await?;
             return Err(End::FullSyncFailed);
         };
         if self.ask != SyncRequest::Legacy {
@@ -61,18 +61,18 @@ impl ReplicaSender<'_> {
         Ok((reader, era))
     }
 
-    /// Waits for the next event of the full sync, or `None` if it failed. With `shows_life`, sends
-    /// keepalive newlines meanwhile. During a diskless transfer they would corrupt the RDB.
+    /// Waits for the next event of the full sync, or `None` if it failed. With `sends_keepalives`,
+    /// sends keepalive newlines meanwhile. During a diskless transfer they would corrupt the RDB.
     async fn next_event(
         &self,
         write: &mut WriteHalf<Stream>,
         events: &mut Receiver<Event>,
-        shows_life: bool,
+        sends_keepalives: bool,
     ) -> Result<Option<Event>, End> {
         loop {
             match timeout(TICK, events.recv()).await {
                 Ok(event) => return Ok(event),
-                Err(_) if shows_life => self.write(write, b"\n").await?,
+                Err(_) if sends_keepalives => self.write(write, b"\n").await?,
                 Err(_) => {}
             }
         }

@@ -64,8 +64,8 @@ impl ReplicaSender<'_> {
         if let Some(place) = place {
             place.allow(self.limits().retained_for_disconnected(self.behind()));
             let (ip, port) = self.address();
-            let parted = DisconnectedReplica { ip, port, place, since: unix_millis() };
-            self.server.replication.lock().disconnected.push(parted);
+            let disconnected = DisconnectedReplica { ip, port, place, since: unix_millis() };
+            self.server.replication.lock().disconnected.push(disconnected);
         }
     }
 }

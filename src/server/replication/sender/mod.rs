@@ -194,8 +194,8 @@ impl ReplicaSender<'_> {
     /// A log reader at the replica's offset, if a partial resync is possible.
     fn partial_resync(&self) -> Option<LogReader> {
         let stats = &self.server.stats;
-        let standing = self.server.backlog_state();
-        let reader = match decide(&standing, &self.ask) {
+        let backlog = self.server.backlog_state();
+        let reader = match decide(&backlog, &self.ask) {
             Decision::Partial { after } => self.server.log.reader(after).ok(),
             Decision::Full => None,
         };
@@ -206,9 +206,9 @@ impl ReplicaSender<'_> {
                             replica = %self.name(),
             requested_replid = %asked,
             requested_offset = next,
-            replid = %standing.identity.id,
-            backlog_start = standing.kept_after,
-            offset = standing.end,
+            replid = %backlog.identity.id,
+            backlog_start = backlog.kept_after,
+            offset = backlog.end,
             "Partial resynchronization not accepted: unknown ID or offset outside the backlog"
                         );
             stats.sync_partial_err.fetch_add(1, Ordering::Relaxed);

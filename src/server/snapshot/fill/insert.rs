@@ -103,13 +103,13 @@ impl<'a> Inserter<'a> {
         let mut read: SmallVec<[Undecoded<'_>; CHUNK_KEYS]> = SmallVec::new();
         for record in records {
             let one = record.key()?;
-            if self.is_over(one.note.expiry) {
-                self.leave_out(one.note.db, one.key.into_owned());
+            if self.is_over(one.meta.expiry) {
+                self.leave_out(one.meta.db, one.key.into_owned());
             } else {
                 read.push(one);
             }
         }
-        let Some(db) = read.first().map(|one| one.note.db) else { return Ok(()) };
+        let Some(db) = read.first().map(|one| one.meta.db) else { return Ok(()) };
         let mut keys: SmallVec<[Key<'_>; CHUNK_KEYS]> = SmallVec::new();
         for one in &read {
             let slot = Slot::of(&one.key);
@@ -119,7 +119,7 @@ impl<'a> Inserter<'a> {
         let clock = Clock::new(now, keyspace.lru_mode());
         let mut entries: SmallVec<[Option<Entry>; CHUNK_KEYS]> = SmallVec::new();
         for one in &read {
-            entries.push(match one.entry(self.limits, lru_metadata(&clock, one.note.usage)) {
+            entries.push(match one.entry(self.limits, lru_metadata(&clock, one.meta.usage)) {
                 Ok(entry) => Some(entry),
                 Err(RdbError { fault: Fault::Empty, .. }) => None,
                 Err(error) => return Err(error),

@@ -153,7 +153,7 @@ impl ClientShared {
 
     /// Publishes the connection's latest command, by its index in the command table.
     #[inline]
-    pub fn note_command(&self, index: usize) {
+    pub fn record_command(&self, index: usize) {
         self.last_command.store(index as u32, Ordering::Relaxed);
     }
 

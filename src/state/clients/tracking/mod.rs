@@ -288,16 +288,16 @@ pub struct Invalidation {
 impl Invalidation {
     #[must_use]
     pub fn of<'a>(keys: impl Iterator<Item = &'a [u8]>) -> Invalidation {
-        Invalidation::saying(Value::Array(keys.map(Value::bulk).collect()))
+        Invalidation::with_payload(Value::Array(keys.map(Value::bulk).collect()))
     }
 
     /// The invalidation of all keys.
     #[must_use]
     pub fn of_all() -> Invalidation {
-        Invalidation::saying(Value::Null)
+        Invalidation::with_payload(Value::Null)
     }
 
-    fn saying(keys: Value) -> Invalidation {
+    fn with_payload(keys: Value) -> Invalidation {
         Invalidation { keys, push: OnceCell::new(), message: OnceCell::new() }
     }
 

@@ -99,11 +99,11 @@ impl Durability {
         }
     }
 
-    /// Records that everything up to `reach` is on disk. The position only decreases when a new AOF
-    /// is started.
-    pub fn synced(&self, reach: WritePosition) {
-        self.on_disk.store(reach.offset, Ordering::SeqCst);
-        self.local_on_disk.store(reach.local, Ordering::SeqCst);
+    /// Records that everything up to `position` is on disk. The position only decreases when a new
+    /// AOF is started.
+    pub fn synced(&self, position: WritePosition) {
+        self.on_disk.store(position.offset, Ordering::SeqCst);
+        self.local_on_disk.store(position.local, Ordering::SeqCst);
         self.settle();
     }
 
@@ -159,14 +159,14 @@ impl Durability {
         }
     }
 
-    /// Whether everything is on disk up to `reach`.
+    /// Whether everything is on disk up to `position`.
     #[must_use]
-    pub fn is_on_disk(&self, reach: WritePosition) -> bool {
+    pub fn is_on_disk(&self, position: WritePosition) -> bool {
         let on_disk = self.on_disk.load(Ordering::SeqCst);
-        let in_log = on_disk != NOTHING && on_disk >= reach.offset;
+        let in_log = on_disk != NOTHING && on_disk >= position.offset;
         // A requirement for replica-local writes only does not depend on the log's offset.
-        let is_aside = reach.offset == 0 && reach.local > 0;
-        (in_log || is_aside) && self.local_on_disk.load(Ordering::SeqCst) >= reach.local
+        let is_local_only = position.offset == 0 && position.local > 0;
+        (in_log || is_local_only) && self.local_on_disk.load(Ordering::SeqCst) >= position.local
     }
 
     /// Replicas that have applied the log up to `offset`, and those that have it on disk.

@@ -7,9 +7,9 @@ use crate::state::clients::client::Origin;
 #[test]
 fn a_need_is_met_by_disks_and_replicas_together() {
     let durability = Durability::new(0);
-    let reach = WritePosition::in_log(10);
+    let position = WritePosition::in_log(10);
     let need = Requirement {
-        position: reach,
+        position,
         on_disk: true,
         replicas: 2,
         replica_disks: 1,
@@ -35,9 +35,9 @@ fn a_need_is_met_by_disks_and_replicas_together() {
 #[test]
 fn replica_local_writes_become_durable_independently() {
     let durability = Durability::new(0);
-    let need = |offset, aside| {
-        let reach = WritePosition { offset, local: aside };
-        Requirement { position: reach, on_disk: true, ..Requirement::default() }
+    let need = |offset, local| {
+        let position = WritePosition { offset, local };
+        Requirement { position, on_disk: true, ..Requirement::default() }
     };
     durability.synced(WritePosition { offset: 10, local: 20 });
     assert!(durability.is_met(&need(10, 20)) && durability.is_met(&need(0, 20)));

@@ -46,12 +46,12 @@ impl CachedScript {
     /// Records a use and returns whether the script is still cached.
     #[must_use]
     pub fn may_run_again(&self, now: Millis) -> bool {
-        self.note_use(now);
+        self.record_use(now);
         !self.is_evicted.load(Ordering::Relaxed)
     }
 
     /// Records a use, at most once a second, to avoid contention on the cache line.
-    pub(super) fn note_use(&self, now: Millis) {
+    pub(super) fn record_use(&self, now: Millis) {
         if now.0 > self.used.load(Ordering::Relaxed) + 1000 {
             self.used.store(now.0, Ordering::Relaxed);
         }

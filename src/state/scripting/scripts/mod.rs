@@ -64,7 +64,7 @@ impl From<Form> for Work {
 
 impl Running {
     /// Records that the script has written, so SCRIPT KILL can no longer stop it.
-    pub fn note_write(&self) {
+    pub fn record_write(&self) {
         self.state.fetch_or(WROTE, Ordering::Relaxed);
     }
 
@@ -152,7 +152,7 @@ impl Scripts {
     pub fn find(&self, sha: &Sha, now: Millis) -> Option<Arc<CachedScript>> {
         let known = self.known.read();
         let script = known.get(sha)?;
-        script.note_use(now);
+        script.record_use(now);
         Some(Arc::clone(script))
     }
 
@@ -176,7 +176,7 @@ impl Scripts {
             self.text_bytes.fetch_add(script.text.len(), Ordering::Relaxed);
             Arc::new(script)
         });
-        script.note_use(now);
+        script.record_use(now);
         script.is_loaded.fetch_or(is_loaded, Ordering::Relaxed);
         let script = Arc::clone(script);
         if !is_loaded {

@@ -40,7 +40,7 @@ fn only_scripts_that_run_long_and_have_not_written_are_ended() {
     scripts.end(0);
     let running = scripts.begin(1, Millis(1_000), Form::Script, false);
     assert_eq!(kill(1_099), Err(Unkillable::NotBusy));
-    running.note_write();
+    running.record_write();
     assert_eq!(kill(1_100), Err(Unkillable::Wrote));
     assert!(!running.is_killed());
     let other = scripts.begin(0, Millis(1_000), Form::Script, false);
