@@ -86,8 +86,8 @@ unsafe impl GlobalAlloc for CheckedAllocator {
 }
 
 fn is_as_taken(front: &Front, layout: Layout) -> bool {
-    let told = Front::of(layout);
-    front.size == told.size && front.align == told.align
+    let expected = Front::of(layout);
+    front.size == expected.size && front.align == expected.align
 }
 
 #[cfg(test)]

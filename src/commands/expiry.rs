@@ -114,7 +114,7 @@ impl<'a> ExpiryOption<'a> {
             (ExpiryOption::Until { when, .. }, ExpiryOption::Until { when: again, .. }) => {
                 when == again
             }
-            (said, again) => said == again,
+            (earlier, again) => earlier == again,
         };
         if !agrees {
             return Err(CmdError::Syntax);

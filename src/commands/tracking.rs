@@ -172,8 +172,8 @@ mod tests {
         local.advance_clock(Millis(2));
         assert_eq!(invalidations(&mut local, "KEYS *"), "[]");
         assert_eq!(invalidations(&mut local, "EXISTS c"), ":0");
-        let told: Vec<String> = local.collect().iter().map(show).collect();
-        assert_eq!(told, ["[\"invalidate\" [\"c\"]]"]);
+        let received: Vec<String> = local.collect().iter().map(show).collect();
+        assert_eq!(received, ["[\"invalidate\" [\"c\"]]"]);
     }
 
     #[test]
@@ -186,10 +186,10 @@ mod tests {
         let settings = Settings { tracking_table_max_keys: 10, ..Settings::default() };
         local.server.apply_settings(settings.into());
         assert_eq!(local.server.tracking.totals().0, 10);
-        let told: Vec<String> = reader.collect().iter().map(show).collect();
-        let words = told.iter().map(|message| message.matches("\" \"").count() + 1);
+        let received: Vec<String> = reader.collect().iter().map(show).collect();
+        let words = received.iter().map(|message| message.matches("\" \"").count() + 1);
         assert_eq!(words.sum::<usize>(), 4990, "each is named once");
-        assert!(told.len() < 10, "many in one message");
+        assert!(received.len() < 10, "many in one message");
     }
 
     #[test]

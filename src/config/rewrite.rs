@@ -92,15 +92,15 @@ fn is_set_by(
     setting: &'static Setting,
     settings: &Settings,
 ) -> bool {
-    let mut said = Settings::default();
+    let mut from_file = Settings::default();
     for (index, place) in places.iter().enumerate() {
         let words: Vec<&[u8]> = lines[*place].words.iter().map(Vec::as_slice).collect();
         let source = if index == 0 { Source::FirstLine } else { Source::LaterLine };
-        if setting.read(&mut said, &words, source).is_err() {
+        if setting.read(&mut from_file, &words, source).is_err() {
             return false;
         }
     }
-    setting.is_same(&said, settings)
+    setting.is_same(&from_file, settings)
 }
 
 fn join(lines: Vec<Line>, appended: Vec<Vec<u8>>) -> Vec<u8> {

@@ -94,8 +94,8 @@ pub fn run(path: &Path) -> ExitCode {
     let outcome = load(file, loading, &mut tally);
     match &outcome {
         Ok(outcome) => {
-            let told = if outcome.is_checked { "Checksum OK" } else { "Checksum not compared" };
-            println!("[offset {}] {told}", outcome.bytes);
+            let message = if outcome.is_checked { "Checksum OK" } else { "Checksum not compared" };
+            println!("[offset {}] {message}", outcome.bytes);
             match tally.unsupported {
                 0 => println!("[offset {}] \\o/ RDB looks OK! \\o/", outcome.bytes),
                 count => println!("--- {count} UNSUPPORTED KEYS: a node refuses this file ---"),

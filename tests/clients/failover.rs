@@ -25,12 +25,12 @@ fn with_replicas() -> (TestCluster, TestCluster) {
     };
     eventually("replicas are linked", || replicas.nodes.iter().all(is_linked));
     // First and last slot, the primary, its replica.
-    let is_told = |node: &TestServer| {
+    let is_notified = |node: &TestServer| {
         let ranges = node.client().run("CLUSTER SLOTS").items();
         ranges.len() == 3 && ranges.iter().all(|range| range.items().len() == 4)
     };
     let nodes = || primaries.nodes.iter().chain(&replicas.nodes);
-    eventually("all nodes know the replicas", || nodes().all(is_told));
+    eventually("all nodes know the replicas", || nodes().all(is_notified));
     (primaries, replicas)
 }
 

@@ -127,10 +127,10 @@ fn cluster_client(cluster: &TestCluster) -> redis::cluster::ClusterClient {
 fn run_on_one_node(command: &mut Command) {
     let node = TestServer::start(&["--worker-threads", "2"]);
     let output = command.arg(node.port().to_string()).output().expect("the script starts");
-    let said = String::from_utf8_lossy(&output.stdout);
-    let complaints = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}{complaints}");
-    assert_eq!(said.trim(), "passed");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{printed}{stderr}");
+    assert_eq!(printed.trim(), "passed");
 }
 
 /// Starts a script with pipes, and forwards its stderr to the test's output.
@@ -140,8 +140,8 @@ fn run_on_one_node(command: &mut Command) {
 fn start_script(command: &mut Command) -> Child {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap_or_else(|error| panic!("starting {command:?}: {error}"));
-    let complaints = BufReader::new(child.stderr.take().expect("piped")).lines();
-    std::thread::spawn(|| complaints.map_while(Result::ok).for_each(|line| eprintln!("{line}")));
+    let stderr = BufReader::new(child.stderr.take().expect("piped")).lines();
+    std::thread::spawn(|| stderr.map_while(Result::ok).for_each(|line| eprintln!("{line}")));
     child
 }
 
@@ -152,7 +152,7 @@ fn run_on_cluster(command: &mut Command) {
     let mut child = start_script(command);
     let mut input = child.stdin.take().expect("piped");
     let output = BufReader::new(child.stdout.take().expect("piped"));
-    let mut said = Vec::new();
+    let mut printed = Vec::new();
     for line in output.lines().map_while(Result::ok) {
         if let Some(port) = line.strip_prefix("restart ") {
             let found = cluster.nodes.iter_mut().find(|node| node.port().to_string() == port);
@@ -162,11 +162,11 @@ fn run_on_cluster(command: &mut Command) {
             cluster.wait_until_up();
             writeln!(input, "restarted").expect("the script waits");
         }
-        said.push(line);
+        printed.push(line);
     }
     let status = child.wait().expect("our own child");
-    assert!(status.success(), "{status} after {said:#?}");
-    assert_eq!(said.last().map(String::as_str), Some("passed"));
+    assert!(status.success(), "{status} after {printed:#?}");
+    assert_eq!(printed.last().map(String::as_str), Some("passed"));
 }
 
 fn urls(cluster: &TestCluster) -> Vec<String> {

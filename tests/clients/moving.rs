@@ -116,8 +116,8 @@ fn work_while(cluster: &TestCluster, mode: &str, moved: usize, happens: impl FnO
 #[track_caller]
 fn manage(words: &[&str]) {
     let words = [&["cluster"], words, &["--yes"]].concat();
-    let (is_done, said) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &words);
-    assert!(is_done, "{words:?}: {said}");
+    let (is_done, output) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &words);
+    assert!(is_done, "{words:?}: {output}");
 }
 
 #[test]
@@ -130,8 +130,8 @@ fn applications_keep_working_during_slot_migration() {
     work_while(&cluster, "patient", moved, || {
         let way = ["--cluster-from", &id(0), "--cluster-to", &id(2), "--cluster-slots", &slots];
         let reshard = [&["--cluster", "reshard", first], &way[..], &["--cluster-yes"]].concat();
-        let (is_done, said) = redis_cli(&reshard);
-        assert!(is_done, "{said}");
+        let (is_done, output) = redis_cli(&reshard);
+        assert!(is_done, "{output}");
     });
     // The node keeps running after its removal, because applications may still be connected to it.
     let added = TestCluster::unjoined(&[Kind::Redpoll]);

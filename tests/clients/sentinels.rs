@@ -70,7 +70,7 @@ impl Group {
             let ask = |port| Client::try_connect(port)?.try_call(&["INFO", "replication"]);
             let follows = |at: usize| {
                 let info = self.machines[at].run(|| ask(self.servers[at].port()));
-                let info = info.map(|told| told.text()).unwrap_or_default();
+                let info = info.map(|reply| reply.text()).unwrap_or_default();
                 info.contains(&format!("master_host:{ip}\r")) && info.contains("link_status:up")
             };
             self.sentinels.iter().all(is_well) && (0..3).filter(|at| *at != primary).all(follows)
@@ -143,20 +143,20 @@ fn sentinel_clients_survive_a_killed_paused_or_partitioned_primary() {
     let mut of_crate = Crate::new(&group.sentinels);
     of_crate.write("before");
     stories.iter_mut().for_each(|story| story.expect("ready"));
-    for trouble in ["killed", "standing still", "cut off"] {
+    for fault in ["killed", "standing still", "cut off"] {
         let at = group.primary().expect("they agree");
-        match trouble {
+        match fault {
             "killed" => group.servers[at].kill(),
             "standing still" => group.servers[at].pause(),
             _ => group.machines[at].disconnect(),
         }
         for story in &mut stories {
-            writeln!(story.child.stdin.as_mut().expect("piped"), "{trouble}").expect("it waits");
+            writeln!(story.child.stdin.as_mut().expect("piped"), "{fault}").expect("it waits");
         }
-        of_crate.write(trouble);
-        stories.iter_mut().for_each(|story| story.expect(&format!("wrote {trouble}")));
-        assert_ne!(group.primary(), Some(at), "{trouble}");
-        match trouble {
+        of_crate.write(fault);
+        stories.iter_mut().for_each(|story| story.expect(&format!("wrote {fault}")));
+        assert_ne!(group.primary(), Some(at), "{fault}");
+        match fault {
             "killed" => {
                 let server = &mut group.servers[at];
                 group.machines[at].run(|| server.restart());

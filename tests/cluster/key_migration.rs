@@ -34,8 +34,8 @@ fn migrated_keys_are_found_after_a_failover_of_source_or_target() {
             primary.client().run("INFO replication").text().contains("state=online")
         });
         // The replica must know both nodes before it receives the slot's migration state.
-        let everyone: Vec<&TestServer> = cluster.nodes.iter().chain([&replica]).collect();
-        wait_until_up(&everyone);
+        let all_nodes: Vec<&TestServer> = cluster.nodes.iter().chain([&replica]).collect();
+        wait_until_up(&all_nodes);
         expect_ok(source, &format!("SET {KEY} value"));
         expect_ok(target, &format!("CLUSTER SETSLOT 3300 IMPORTING {}", id(source)));
         expect_ok(source, &format!("CLUSTER SETSLOT 3300 MIGRATING {}", id(target)));
@@ -44,7 +44,7 @@ fn migrated_keys_are_found_after_a_failover_of_source_or_target() {
         eventually("the replica has applied the change", || {
             replica.client().run("DBSIZE") == Value::Int(expected)
         });
-        set_node_timeout(SHORT_NODE_TIMEOUT, everyone);
+        set_node_timeout(SHORT_NODE_TIMEOUT, all_nodes);
 
         cluster.nodes[usize::from(!source_dies)].kill();
         let (source, target) = match source_dies {

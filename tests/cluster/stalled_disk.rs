@@ -32,8 +32,8 @@ fn build(directory: &Path) -> String {
     let (source, library) = (directory.join("syncs.c"), directory.join("syncs.so"));
     fs::write(&source, SYNCS).expect("writable");
     let [source, library] = [source, library].map(|path| path.display().to_string());
-    let (built, told) = run_to_end("cc", &["-shared", "-fPIC", "-o", &library, &source]);
-    assert!(built, "{told}");
+    let (built, output) = run_to_end("cc", &["-shared", "-fPIC", "-o", &library, &source]);
+    assert!(built, "{output}");
     library
 }
 
@@ -53,16 +53,16 @@ fn cluster(directory: &Path, still: &Path) -> TestCluster {
     ];
     let start = |_| TestServer::start_under(&["env", &preload, &names], &directives);
     let nodes: Vec<TestServer> = (0..4).map(start).collect();
-    let tell = |node: &TestServer, command: &str| {
+    let send = |node: &TestServer, command: &str| {
         let reply = node.client().run(command);
         assert!(reply.is_ok(), "{command}: {reply}");
     };
     for (index, range) in ["0 5460", "5461 10922", "10923 16383"].iter().enumerate() {
-        tell(&nodes[index], &format!("CLUSTER ADDSLOTSRANGE {range}"));
+        send(&nodes[index], &format!("CLUSTER ADDSLOTSRANGE {range}"));
     }
     for (index, node) in nodes.iter().enumerate() {
-        tell(node, &format!("CLUSTER SET-CONFIG-EPOCH {}", index + 1));
-        tell(node, &format!("CLUSTER MEET 127.0.0.1 {}", nodes[0].port()));
+        send(node, &format!("CLUSTER SET-CONFIG-EPOCH {}", index + 1));
+        send(node, &format!("CLUSTER MEET 127.0.0.1 {}", nodes[0].port()));
     }
     let first = nodes[0].client().run("CLUSTER MYID").text();
     eventually("CLUSTER REPLICATE is accepted", || {

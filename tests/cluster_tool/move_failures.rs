@@ -103,9 +103,10 @@ fn interrupt_says_what_it_waits_for_and_what_is_still_running() {
         });
 
         interrupt(&tool);
-        let (mut stderr, mut said) = (BufReader::new(tool.stderr.take().unwrap()), String::new());
-        stderr.read_line(&mut said).expect("a line");
-        assert!(said.contains("waiting for the slots that are moving"), "{said}");
+        let (mut stderr, mut printed) =
+            (BufReader::new(tool.stderr.take().unwrap()), String::new());
+        stderr.read_line(&mut printed).expect("a line");
+        assert!(printed.contains("waiting for the slots that are moving"), "{printed}");
         let expected = if is_repeated {
             interrupt(&tool);
             "slots 3300 is still running"
@@ -113,11 +114,14 @@ fn interrupt_says_what_it_waits_for_and_what_is_still_running() {
             set(&cluster.nodes[0], "cluster-migration-max-rate 0");
             "1 of 1 slots have moved"
         };
-        stderr.read_to_string(&mut said).expect("text");
+        stderr.read_to_string(&mut printed).expect("text");
         let output = tool.wait_with_output().expect("our own child");
-        assert_eq!(output.status.code(), Some(130), "{said}");
+        assert_eq!(output.status.code(), Some(130), "{printed}");
         let json: serde_json::Value = serde_json::from_slice(&output.stdout).expect("one value");
-        assert!(said.contains(expected) && json["error"].to_string().contains(expected), "{said}");
+        assert!(
+            printed.contains(expected) && json["error"].to_string().contains(expected),
+            "{printed}"
+        );
     }
 }
 

@@ -138,9 +138,9 @@ fn atomic_migration_is_paused_resumed_and_cancelled() {
     done(&["migrations", &nodes[2], "--do", "cancel"]);
     eventually("it has ended", || list() == "[]\n");
     assert_eq!(tool.wait().expect("our own child").code(), Some(1));
-    let mut said = String::new();
-    tool.stderr.take().expect("a pipe").read_to_string(&mut said).expect("text");
-    assert!(said.contains("was cancelled"), "{said}");
+    let mut output = String::new();
+    tool.stderr.take().expect("a pipe").read_to_string(&mut output).expect("text");
+    assert!(output.contains("was cancelled"), "{output}");
     assert_eq!(client.run("DBSIZE"), Value::Int(100), "nor does it go key by key");
 }
 

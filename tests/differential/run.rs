@@ -326,9 +326,9 @@ fn expired_key(event: &str) -> Option<String> {
 
 /// Whether an event reports the removal of an expired key, by expiry or by an earlier deletion.
 fn is_end_of(expired: &BTreeSet<String>, event: &str) -> bool {
-    let Some((channel, said)) = event.split_once('=') else { return false };
+    let Some((channel, output)) = event.split_once('=') else { return false };
     let of = |key: &str| expired.contains(key);
-    match said.trim_matches('"') {
+    match output.trim_matches('"') {
         "expired" => true,
         "del" => channel.trim_matches('"').split_once(":").is_some_and(|(_, key)| of(key)),
         key => channel.ends_with(":expired\"") || channel.ends_with(":del\"") && of(key),

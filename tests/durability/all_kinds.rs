@@ -73,8 +73,8 @@ fn inject_event(nodes: &[TestServer], rng: &mut Rng) {
 }
 
 /// Runs writers, injects random events, and kills the primary.
-fn crash(nodes: &mut [TestServer], ledger: &WriteVerifier, rng: &mut Rng) -> Vec<Sent> {
-    ledger.write_until(nodes[0].port(), WRITERS, rng, |rng| {
+fn crash(nodes: &mut [TestServer], verifier: &WriteVerifier, rng: &mut Rng) -> Vec<Sent> {
+    verifier.write_until(nodes[0].port(), WRITERS, rng, |rng| {
         (0..rng.usize(..4)).for_each(|_| inject_event(nodes, rng));
         wait(rng);
         nodes[0].kill();
@@ -94,7 +94,7 @@ fn promote_most_up_to_date(nodes: &mut [TestServer]) {
 #[test]
 fn most_up_to_date_replica_has_every_kind_of_acknowledged_write() {
     let Some(reference) = start_oracle(&[]) else { return };
-    let ledger = WriteVerifier::with_grammars_of(&reference);
+    let verifier = WriteVerifier::with_grammars_of(&reference);
     drop(reference);
     let directives = [
         "--min-replicas-to-ack",
@@ -113,10 +113,10 @@ fn most_up_to_date_replica_has_every_kind_of_acknowledged_write() {
     let mut rng = Rng::with_seed(variable("REDPOLL_ROUNDS_SEED", 1));
     let (mut answered, rounds) = (0, variable("REDPOLL_ROUNDS", ROUNDS));
     for round in 0..rounds {
-        let sent = crash(&mut nodes, &ledger, &mut rng);
+        let sent = crash(&mut nodes, &verifier, &mut rng);
         promote_most_up_to_date(&mut nodes);
         for (db, sent) in (0..).zip(&sent) {
-            let settled = ledger.verify(&mut nodes[0].client(), db, sent);
+            let settled = verifier.verify(&mut nodes[0].client(), db, sent);
             assert!(settled.is_ok(), "round {round}: {}", settled.unwrap_err());
             answered += sent.acknowledged;
         }

@@ -12,7 +12,7 @@ pub struct Cluster {
 
 pub fn info(node: &TestServer, field: &str) -> String {
     let asked = node.try_client().and_then(|mut client| client.try_call(&["INFO", "replication"]));
-    let text = asked.map(|told| told.text()).unwrap_or_default();
+    let text = asked.map(|reply| reply.text()).unwrap_or_default();
     let found = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
     found.unwrap_or_default().trim().to_owned()
 }

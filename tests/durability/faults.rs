@@ -89,16 +89,16 @@ impl Plan {
     fn draw(rng: &mut Rng) -> Plan {
         let cuts = if rng.u8(..10) < 6 { cuts(rng) } else { Vec::new() };
         let least = usize::from(cuts.is_empty());
-        let mut fates = [const { None }; MEMBERS];
+        let mut faults = [const { None }; MEMBERS];
         for _ in 0..rng.usize(least..3) {
-            fates[rng.usize(..MEMBERS)] = Some(Fault::draw(rng));
+            faults[rng.usize(..MEMBERS)] = Some(Fault::draw(rng));
         }
-        Plan { faults: fates, cuts, cut_after: some_time(rng, 1), cut_for: some_time(rng, 5) }
+        Plan { faults, cuts, cut_after: some_time(rng, 1), cut_for: some_time(rng, 5) }
     }
 
     /// The maximum number of members that are recovering at the same time.
     fn losses(&self, is_saved: bool) -> usize {
-        self.faults.iter().flatten().filter(|fate| fate.costs_data(is_saved)).count()
+        self.faults.iter().flatten().filter(|fault| fault.costs_data(is_saved)).count()
     }
 }
 
@@ -176,22 +176,22 @@ fn set(client: &mut Client, keys: Vec<String>, acknowledged: &mut Vec<String>) -
     })
 }
 
-fn inject(node: &mut TestServer, fate: &Fault) {
-    until(fate.after, || false);
-    match fate.kind {
+fn inject(node: &mut TestServer, fault: &Fault) {
+    until(fault.after, || false);
+    match fault.kind {
         FaultKind::Pause => node.pause(),
         FaultKind::Kill => node.kill(),
         FaultKind::Stop => node.stop(),
     }
-    if fate.kind == FaultKind::Pause {
-        until(fate.span, || false);
+    if fault.kind == FaultKind::Pause {
+        until(fault.span, || false);
         return node.resume();
     }
-    if fate.loses_files {
+    if fault.loses_files {
         drop(fs::remove_dir_all(node.directory().join("appendonlydir")));
         drop(fs::remove_file(node.directory().join("dump.rdb")));
     }
-    until(fate.span, || false);
+    until(fault.span, || false);
     node.restart();
 }
 
@@ -200,7 +200,7 @@ fn execute(cluster: &mut Cluster, hosts: &[Machine], plan: &Plan, name: &str) ->
     let nodes: Vec<SocketAddr> = cluster.shard.iter().map(TestServer::address).collect();
     let stop = AtomicBool::new(false);
     let first = cluster.primary().unwrap_or(0);
-    let fate_of = |node: usize| plan.faults[(node + MEMBERS - first) % MEMBERS].as_ref();
+    let fault_of = |node: usize| plan.faults[(node + MEMBERS - first) % MEMBERS].as_ref();
     let host_of = |at: usize| if at < MEMBERS { (at + first) % MEMBERS } else { at };
     thread::scope(|scope| {
         let start = |writer| {
@@ -213,8 +213,8 @@ fn execute(cluster: &mut Cluster, hosts: &[Machine], plan: &Plan, name: &str) ->
             .shard
             .iter_mut()
             .enumerate()
-            .filter_map(|(at, node)| Some((node, fate_of(at)?)))
-            .map(|(node, fate)| scope.spawn(move || inject(node, fate)))
+            .filter_map(|(at, node)| Some((node, fault_of(at)?)))
+            .map(|(node, fault)| scope.spawn(move || inject(node, fault)))
             .collect();
         if !plan.cuts.is_empty() {
             until(plan.cut_after, || false);

@@ -49,22 +49,22 @@ fn a_local_cluster_keeps_its_data_until_it_is_wiped() {
     let local = Local { dir: &dir, port: two_ports() };
     let port = local.port.to_string();
     assert!(local.up().0);
-    let (ok, said) = redis_cli(&["-c", "-p", &port, "SET", "key", "value"]);
-    assert!(ok && said == "OK\n", "{said}");
+    let (ok, output) = redis_cli(&["-c", "-p", &port, "SET", "key", "value"]);
+    assert!(ok && output == "OK\n", "{output}");
 
-    let (ok, said) = local.run(&["down"]);
-    assert!(ok && said.contains("kept"), "{said}");
+    let (ok, output) = local.run(&["down"]);
+    assert!(ok && output.contains("kept"), "{output}");
     assert!(TcpStream::connect(("127.0.0.1", local.port)).is_err(), "the node is still running");
-    let (ok, said) = local.run(&["down"]);
-    assert!(ok && said.contains("nothing is running"), "{said}");
+    let (ok, output) = local.run(&["down"]);
+    assert!(ok && output.contains("nothing is running"), "{output}");
 
-    let (ok, said) = local.up();
-    assert!(ok, "{said}");
+    let (ok, output) = local.up();
+    assert!(ok, "{output}");
     assert_eq!(redis_cli(&["-c", "-p", &port, "GET", "key"]).1, "value\n");
 
     std::fs::write(dir.join("mine"), "of the user").expect("a file");
-    let (ok, said) = local.run(&["down", "--wipe"]);
-    assert!(ok, "{said}");
+    let (ok, output) = local.run(&["down", "--wipe"]);
+    assert!(ok, "{output}");
     let left: Vec<_> = std::fs::read_dir(&dir).expect("it is not ours alone").collect();
     assert_eq!(left.len(), 1, "{left:?}");
 }
@@ -75,8 +75,8 @@ fn up_reports_a_port_in_use_and_starts_nothing() {
     let local = Local { dir: directory.path(), port: two_ports() };
     let taken = local.port + 1;
     let _other = TcpListener::bind(("127.0.0.1", taken)).expect("a free port");
-    let (ok, said) = local.up();
-    assert!(!ok && said.contains(&format!("port {taken} ")), "{said}");
+    let (ok, output) = local.up();
+    assert!(!ok && output.contains(&format!("port {taken} ")), "{output}");
     assert!(TcpStream::connect(("127.0.0.1", local.port)).is_err(), "a node was left running");
 }
 
@@ -88,8 +88,8 @@ fn down_stops_only_the_nodes_that_up_started() {
     let of_node = directory.path().join(stranger.port().to_string());
     std::fs::create_dir(&of_node).expect("a directory");
     std::fs::write(of_node.join("pid"), stranger.pid().to_string()).expect("a file");
-    let (ok, said) = Local { dir: directory.path(), port: stranger.port() }.run(&["down"]);
-    assert!(ok && said.contains("nothing is running"), "{said}");
+    let (ok, output) = Local { dir: directory.path(), port: stranger.port() }.run(&["down"]);
+    assert!(ok && output.contains("nothing is running"), "{output}");
     assert_eq!(Client::connect(stranger.port()).run("PING").text(), "PONG");
 }
 
@@ -117,8 +117,8 @@ fn sentinel_failover_survives_a_restart_of_the_local_deployment() {
     };
     let local = Local { dir: directory.path(), port: first };
     let up = || local.run(&["up", "--sentinel", "--port", &first.to_string()]);
-    let (ok, said) = up();
-    assert!(ok, "{said}");
+    let (ok, output) = up();
+    assert!(ok, "{output}");
     let sentinel = (first + 3).to_string();
     let ask = |words: &[&str]| redis_cli(&[&["-p", &sentinel, "SENTINEL"], words].concat()).1;
     let named = || ask(&["GET-MASTER-ADDR-BY-NAME", "mymaster"]);
@@ -134,8 +134,8 @@ fn sentinel_failover_survives_a_restart_of_the_local_deployment() {
         follows(redis_cli(&["-p", &first.to_string(), "ROLE"]).1)
     });
     assert!(local.run(&["down"]).0);
-    let (ok, said) = up();
-    assert!(ok, "{said}");
+    let (ok, output) = up();
+    assert!(ok, "{output}");
     assert_eq!(named(), new);
     assert!(follows(redis_cli(&["-p", &first.to_string(), "ROLE"]).1));
 }

@@ -16,19 +16,19 @@ fn notifications(socket: &UnixDatagram, address: &str) -> Vec<String> {
         let size = socket.recv(&mut buffer).expect("a datagram");
         String::from_utf8_lossy(&buffer[..size]).into_owned()
     };
-    let mut told = vec![next()];
+    let mut output = vec![next()];
     server.client().run("DEBUG POPULATE 100000");
     assert!(server.client().run("SAVE").is_ok());
     server.stop();
-    told.push(next());
+    output.push(next());
     server.restart();
     loop {
         let text = next();
         if text.starts_with("READY=1") {
             // The node must already serve clients when it reports readiness.
             assert_eq!(server.client().run("EXISTS key:1").to_string(), "(integer) 1");
-            told.push(text);
-            return told;
+            output.push(text);
+            return output;
         }
     }
 }
@@ -43,8 +43,11 @@ fn systemd_is_notified_of_readiness_and_shutdown() {
     let hidden = UnixDatagram::bind_addr(&address).expect("a socket");
     let sockets = [(named, path.display().to_string()), (hidden, format!("@{name}"))];
     for (socket, address) in sockets {
-        let told = notifications(&socket, &address);
-        assert!(told[0].starts_with("READY=1") && told[1].starts_with("STOPPING=1"), "{told:?}");
+        let output = notifications(&socket, &address);
+        assert!(
+            output[0].starts_with("READY=1") && output[1].starts_with("STOPPING=1"),
+            "{output:?}"
+        );
     }
 }
 
@@ -74,8 +77,8 @@ fn a_pid_file_that_cannot_be_written_is_a_warning() {
 fn missing_directory_is_named_in_the_error() {
     let port = free_port().to_string();
     let words = ["server", "--port", &port, "--dir", "/nowhere/node1"];
-    let (ok, said) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &words);
-    assert!(!ok && said.contains("no directory /nowhere/node1"), "{said}");
+    let (ok, output) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &words);
+    assert!(!ok && output.contains("no directory /nowhere/node1"), "{output}");
 }
 
 #[test]
@@ -91,8 +94,8 @@ fn systemd_accepts_the_unit_files() {
             text.expect("a unit").replace("/usr/local/bin/redpoll", env!("CARGO_BIN_EXE_redpoll"));
         let path = directory.path().join(unit);
         fs::write(&path, text).expect("a file");
-        let (is_fine, said) =
+        let (is_fine, output) =
             run_to_end("systemd-analyze", &["verify", &path.display().to_string()]);
-        assert!(is_fine && !said.contains(unit), "{said}");
+        assert!(is_fine && !output.contains(unit), "{output}");
     }
 }

@@ -22,12 +22,12 @@ fn toggle(client: &mut Client, rng: &mut Rng) {
     assert!(client.run("CONFIG SET appendonly yes").is_ok());
     // Read all fields from one INFO reply.
     let complete = ["aof_rewrite_in_progress:0\r", "aof_rewrite_scheduled:0\r"];
-    let mut told = String::new();
+    let mut output = String::new();
     eventually("the file is complete", || {
-        told = client.run("INFO persistence").text();
-        complete.iter().all(|field| told.contains(field))
+        output = client.run("INFO persistence").text();
+        complete.iter().all(|field| output.contains(field))
     });
-    assert!(told.contains("aof_last_bgrewrite_status:ok\r"), "{told}");
+    assert!(output.contains("aof_last_bgrewrite_status:ok\r"), "{output}");
 }
 
 fn wait(rng: &mut Rng) {
@@ -53,8 +53,8 @@ fn inject_event(client: &mut Client, rng: &mut Rng) {
 }
 
 /// Runs writers, injects random events, and kills the server.
-fn crash(server: &mut TestServer, ledger: &WriteVerifier, rng: &mut Rng) -> Vec<Sent> {
-    ledger.write_until(server.port(), WRITERS, rng, |rng| {
+fn crash(server: &mut TestServer, verifier: &WriteVerifier, rng: &mut Rng) -> Vec<Sent> {
+    verifier.write_until(server.port(), WRITERS, rng, |rng| {
         let mut client = server.client();
         (0..rng.usize(..=EVENTS_MAX)).for_each(|_| inject_event(&mut client, rng));
         wait(rng);
@@ -65,7 +65,7 @@ fn crash(server: &mut TestServer, ledger: &WriteVerifier, rng: &mut Rng) -> Vec<
 #[test]
 fn every_kind_of_acknowledged_write_survives_a_crash() {
     let Some(reference) = start_oracle(&[]) else { return };
-    let ledger = WriteVerifier::with_grammars_of(&reference);
+    let verifier = WriteVerifier::with_grammars_of(&reference);
     drop(reference);
     let always = ["--appendonly", "yes", "--appendfsync", "always", "--worker-threads", "3"];
     let more = ["--enable-debug-command", "yes", "--auto-aof-rewrite-min-size", "50kb"];
@@ -74,10 +74,10 @@ fn every_kind_of_acknowledged_write_survives_a_crash() {
     let (mut answered, rounds) = (0, variable("REDPOLL_CRASH_ROUNDS", ROUNDS));
     for seed in first..first + rounds {
         println!("seed {seed}");
-        let sent = crash(&mut server, &ledger, &mut Rng::with_seed(seed));
+        let sent = crash(&mut server, &verifier, &mut Rng::with_seed(seed));
         server.restart();
         for (db, sent) in (0..).zip(&sent) {
-            let settled = ledger.verify(&mut server.client(), db, sent);
+            let settled = verifier.verify(&mut server.client(), db, sent);
             assert!(settled.is_ok(), "seed {seed}: {}", settled.unwrap_err());
             answered += sent.acknowledged;
         }

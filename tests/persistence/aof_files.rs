@@ -182,8 +182,8 @@ fn second_process_cannot_open_the_same_aof() {
     let mut server = TestServer::start(&ALWAYS);
     let mut client = server.client();
     let refused = |server: &TestServer| {
-        let said = refusal(server, &["--appendfsync", "always"]);
-        assert!(said.contains("another process"), "{said}");
+        let output = refusal(server, &["--appendfsync", "always"]);
+        assert!(output.contains("another process"), "{output}");
     };
     fill(&mut client);
     refused(&server);
@@ -215,8 +215,8 @@ fn truncated_aof_is_trimmed_or_rejected() {
     for cut in [1, 10, whole.len() - multi - 5, whole.len() - multi] {
         fs::write(&path, &whole[..whole.len() - cut]).expect("the file");
         if cut < whole.len() - multi {
-            let said = refusal(&server, &["--aof-load-truncated", "no"]);
-            assert!(said.contains("aof-load-truncated"), "{said}");
+            let output = refusal(&server, &["--aof-load-truncated", "no"]);
+            assert!(output.contains("aof-load-truncated"), "{output}");
         }
         server.restart();
         let mut client = server.client();
@@ -248,8 +248,8 @@ fn corrupt_aof_files_are_rejected() {
         ([whole.as_slice(), b"*1\r\n$4\r\nPINGxx"].concat(), "is not valid"),
     ] {
         fs::write(&path, bytes).expect("the file");
-        let said = refusal(&server, &[]);
-        assert!(said.contains(expected), "{said}");
+        let output = refusal(&server, &[]);
+        assert!(output.contains(expected), "{output}");
     }
     let manifest = server.directory().join("appendonlydir/appendonly.aof.manifest");
     fs::write(&path, &whole).expect("the file");

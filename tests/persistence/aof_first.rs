@@ -64,8 +64,8 @@ fn unreadable_snapshot_is_neither_skipped_nor_replaced() {
     let newer = [b"REDIS0099", &whole[9..]].concat();
     for (bytes, expected) in [(&whole[..whole.len() / 2], "too early"), (&newer, "version 99")] {
         fs::write(&path, bytes).expect("our own file");
-        let said = refusal(&server, &["--save", "1 1"]);
-        assert!(said.contains("dump.rdb") && said.contains(expected), "{said}");
+        let output = refusal(&server, &["--save", "1 1"]);
+        assert!(output.contains("dump.rdb") && output.contains(expected), "{output}");
         assert_eq!(fs::read(&path).expect("the snapshot"), bytes);
     }
     fs::write(&path, &whole).expect("our own file");
@@ -85,8 +85,8 @@ fn aof_files_without_a_manifest_are_not_overwritten() {
         (directory.join("appendonly.aof.manifest"), directory.join("temp-appendonly.aof.manifest"));
     let whole = fs::read(&manifest).expect("the manifest");
     fs::remove_file(&manifest).expect("our own file");
-    let said = refusal(&server, &[]);
-    assert!(said.contains("has no manifest, but has appendonly.aof.1.base.rdb"), "{said}");
+    let output = refusal(&server, &[]);
+    assert!(output.contains("has no manifest, but has appendonly.aof.1.base.rdb"), "{output}");
     fs::write(&manifest, &whole).expect("our own file");
     server.restart();
     assert_eq!(digest(&mut server.client()), before);

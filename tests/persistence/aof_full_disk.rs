@@ -24,8 +24,8 @@ fn start(fsync: &str) -> TestServer {
 
 fn make_room(server: &TestServer) {
     let pid = server.pid().to_string();
-    let (done, told) = run_to_end("prlimit", &["--pid", &pid, "--fsize=unlimited"]);
-    assert!(done, "{told}");
+    let (done, output) = run_to_end("prlimit", &["--pid", &pid, "--fsize=unlimited"]);
+    assert!(done, "{output}");
 }
 
 /// A connection that detects when its reply is withheld because the disk is full.
@@ -192,9 +192,10 @@ impl SmallDisk {
     fn mount() -> Option<SmallDisk> {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = directory.path().to_str().expect("a path");
-        let (mounted, told) = run_to_end("mount", &["-t", "tmpfs", "-o", "size=2m", "tmpfs", path]);
+        let (mounted, output) =
+            run_to_end("mount", &["-t", "tmpfs", "-o", "size=2m", "tmpfs", path]);
         if !mounted {
-            println!("skipped: {told}");
+            println!("skipped: {output}");
         }
         mounted.then_some(SmallDisk(directory))
     }
@@ -218,8 +219,8 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        let (done, told) = run_to_end("umount", &["-l", self.0.path().to_str().expect("a path")]);
-        assert!(done || std::thread::panicking(), "{told}");
+        let (done, output) = run_to_end("umount", &["-l", self.0.path().to_str().expect("a path")]);
+        assert!(done || std::thread::panicking(), "{output}");
     }
 }
 

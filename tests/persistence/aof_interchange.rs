@@ -99,8 +99,8 @@ fn fail_a_rewrite(server: &TestServer) {
             child = fs::read_to_string(&children).expect("its children");
             !child.trim().is_empty()
         });
-        let (killed, told) = run_to_end("kill", &["-9", child.trim()]);
-        assert!(killed, "{told}");
+        let (killed, output) = run_to_end("kill", &["-9", child.trim()]);
+        assert!(killed, "{output}");
         assert!(client.run("CONFIG SET rdb-key-save-delay 0").is_ok());
     }
     eventually("the rewrite fails", || {
@@ -123,11 +123,11 @@ fn pass_on(from: &mut TestServer, to: &mut TestServer) {
     let manifest = manifest.to_str().expect("a path");
     // Valkey 9's checker rejects its own files.
     if is_usual_reference() {
-        let (is_valid, told) = run_to_end("redis-check-aof", &[manifest]);
-        assert!(is_valid, "{told}");
+        let (is_valid, output) = run_to_end("redis-check-aof", &[manifest]);
+        assert!(is_valid, "{output}");
     }
-    let (is_valid, told) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &["check-aof", manifest]);
-    assert!(is_valid, "{told}");
+    let (is_valid, output) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &["check-aof", manifest]);
+    assert!(is_valid, "{output}");
     let directory = |server: &TestServer| server.directory().join("appendonlydir");
     copy(&directory(from), &directory(to));
     to.restart();

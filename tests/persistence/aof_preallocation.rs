@@ -75,8 +75,8 @@ fn redis_loads_a_preallocated_aof_after_a_crash() {
     {
         let arguments: Vec<&str> =
             more.into_iter().chain([manifest.to_str().expect("a path")]).collect();
-        let (is_valid, told) = run_to_end(program, &arguments);
-        assert!(is_valid, "{told}");
+        let (is_valid, output) = run_to_end(program, &arguments);
+        assert!(is_valid, "{output}");
     }
     let Some(mut other) = start_oracle(&ALWAYS) else { return };
     other.stop();
@@ -121,13 +121,13 @@ fn torn_write_is_discarded() {
     server.kill();
     let path = last_file(&server);
     tear(&path, &[b'x'; 600]);
-    let said = refusal(&server, &["--aof-load-truncated", "no"]);
-    assert!(said.contains("torn"), "{said}");
+    let output = refusal(&server, &["--aof-load-truncated", "no"]);
+    assert!(output.contains("torn"), "{output}");
     let spare = server.directory().join("spare.aof");
     fs::copy(&path, &spare).expect("a copy");
     let checker = env!("CARGO_BIN_EXE_redpoll");
-    let (is_valid, told) = run_to_end(checker, &["check-aof", spare.to_str().expect("a path")]);
-    assert!(!is_valid && told.contains(&format!("ok_up_to={sealed}, ")), "{sealed}: {told}");
+    let (is_valid, printed) = run_to_end(checker, &["check-aof", spare.to_str().expect("a path")]);
+    assert!(!is_valid && printed.contains(&format!("ok_up_to={sealed}, ")), "{sealed}: {printed}");
     server.restart();
     assert_eq!(server.client().run("GET value").text(), "9".repeat(4000));
     let (file, after) = sizes(&server);
@@ -137,6 +137,6 @@ fn torn_write_is_discarded() {
     server.client().call(&["SET", "value", "z"]);
     server.kill();
     tear(&path, &[b'y'; 600]);
-    let said = refusal(&server, &[]);
-    assert!(said.contains("is not valid"), "{said}");
+    let output = refusal(&server, &[]);
+    assert!(output.contains("is not valid"), "{output}");
 }

@@ -104,13 +104,13 @@ fn corrupt_snapshot_prevents_startup() {
             .arg(directory.path())
             .output()
             .expect("the program runs");
-        let told = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(1), "{told}");
-        assert!(told.contains(reason), "{told}");
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{printed}");
+        assert!(printed.contains(reason), "{printed}");
         assert_eq!(fs::read(&path).expect("the file"), bytes, "it is left as it is");
         let name = path.to_str().expect("a path");
-        let (is_valid, told) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &["check-rdb", name]);
-        assert!(!is_valid && told.contains("RDB ERROR DETECTED"), "{told}");
+        let (is_valid, printed) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &["check-rdb", name]);
+        assert!(!is_valid && printed.contains("RDB ERROR DETECTED"), "{printed}");
     }
 }
 
@@ -136,11 +136,11 @@ fn a_file_has_the_version_that_its_values_need() {
     client.run("SET k v");
     let head = |path: &str| {
         let name = server.directory().join(path);
-        let (is_valid, told) = run_to_end(
+        let (is_valid, output) = run_to_end(
             env!("CARGO_BIN_EXE_redpoll"),
             &["check-rdb", name.to_str().expect("a path")],
         );
-        assert!(is_valid && told.contains("Checksum OK"), "{told}");
+        assert!(is_valid && output.contains("Checksum OK"), "{output}");
         String::from_utf8_lossy(&fs::read(name).expect("a snapshot")[..9]).into_owned()
     };
     let bases =

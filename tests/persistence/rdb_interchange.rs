@@ -94,10 +94,10 @@ fn transfer_snapshot(from: Kind, to: Kind, more: &[&str]) {
     other.stop();
     let file = one.directory().join("dump.rdb");
     let name = file.to_str().expect("a path");
-    let (is_valid, told) = run_to_end(&reference("check-rdb"), &[name]);
-    assert!(is_valid && told.contains("RDB looks OK"), "{told}");
-    let (is_valid, told) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &["check-rdb", name]);
-    assert!(is_valid && told.contains("RDB looks OK"), "{told}");
+    let (is_valid, output) = run_to_end(&reference("check-rdb"), &[name]);
+    assert!(is_valid && output.contains("RDB looks OK"), "{output}");
+    let (is_valid, output) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &["check-rdb", name]);
+    assert!(is_valid && output.contains("RDB looks OK"), "{output}");
     fs::copy(&file, other.directory().join("dump.rdb")).expect("a copy");
     other.restart();
     let mut client = other.client();
@@ -134,14 +134,14 @@ fn libraries_of_functions_are_loaded() {
     assert!(client.run("SAVE").is_ok());
     client.run("BGREWRITEAOF");
     eventually("there is a base", || {
-        let told = client.run("INFO persistence").text();
-        told.contains("aof_rewrites:1") && told.contains("aof_rewrite_in_progress:0")
+        let output = client.run("INFO persistence").text();
+        output.contains("aof_rewrites:1") && output.contains("aof_rewrite_in_progress:0")
     });
     one.stop();
     let file = one.directory().join("dump.rdb");
     let name = file.to_str().expect("a path");
-    let (is_valid, told) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &["check-rdb", name]);
-    assert!(is_valid && told.contains("1 function libraries"), "{told}");
+    let (is_valid, output) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &["check-rdb", name]);
+    assert!(is_valid && output.contains("1 function libraries"), "{output}");
     for appendonly in ["no", "yes"] {
         let mut other = TestServer::start(&["--appendonly", appendonly]);
         other.stop();

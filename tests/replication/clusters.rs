@@ -27,11 +27,11 @@ fn cluster() -> (TestCluster, Vec<TestServer>) {
         eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
     }
     wait_until_in_sync(first, &replicas.iter().collect::<Vec<_>>());
-    let everyone = |node: &TestServer| {
+    let all_nodes = |node: &TestServer| {
         let views = nodes_seen_by(node);
         views.iter().filter(|view| view.has_flag("slave")).count() == 2
     };
-    eventually("all know the replicas", || cluster.nodes.iter().chain(&replicas).all(everyone));
+    eventually("all know the replicas", || cluster.nodes.iter().chain(&replicas).all(all_nodes));
     wait_until_up(&cluster.nodes.iter().chain(&replicas).collect::<Vec<_>>());
     (cluster, replicas)
 }
@@ -69,13 +69,13 @@ fn count(ports: &[u16], stop: &AtomicBool, counted: &AtomicI64) {
 fn manual_failover_loses_no_write() {
     let (cluster, replicas) = cluster();
     let old = &cluster.nodes[0];
-    let everyone = || cluster.nodes.iter().chain(&replicas);
+    let all_nodes = || cluster.nodes.iter().chain(&replicas);
     // A primary votes for a replica of the same primary once per two node timeouts, and Redis
     // retries only after four. The Redis replica therefore goes first, so that the second failover
     // need not wait for minutes.
-    set_node_timeout(5_000, everyone());
+    set_node_timeout(5_000, all_nodes());
     // No automatic failover may interfere.
-    forbid_elections(everyone());
+    forbid_elections(all_nodes());
     let counted = AtomicI64::new(0);
     for new in replicas.iter().rev() {
         let ports: Vec<u16> = [old, &replicas[0], &replicas[1]].map(TestServer::port).to_vec();

@@ -28,8 +28,8 @@ fn long_function_blocks_other_functions_but_not_scripts() {
         }
         assert_eq!(show(&client.call(&["EVAL", "return 1", "0"])), ":1");
         assert_eq!(show(&client.run("SET other 1")), "+OK");
-        let told = stats(&server);
-        assert!(told.contains("\"FCALL\", \"endless\", \"1\", \"mine\""), "{told}");
+        let info = stats(&server);
+        assert!(info.contains("\"FCALL\", \"endless\", \"1\", \"mine\""), "{info}");
         assert!(show(&client.run("SCRIPT KILL")).starts_with("-BUSY"));
         assert_eq!(show(&client.run("FUNCTION KILL")), "+OK");
         assert!(reply(&mut caller).starts_with("-ERR Script killed by user"));

@@ -21,7 +21,7 @@ const GUARANTEE: [&str; 6] = [
 pub fn info(server: &TestServer, field: &str) -> String {
     let asked = Client::try_connect(server.port())
         .and_then(|mut client| client.try_call(&["INFO", "replication"]));
-    let text = asked.map(|told| told.text()).unwrap_or_default();
+    let text = asked.map(|reply| reply.text()).unwrap_or_default();
     let found = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
     found.unwrap_or_default().trim().to_owned()
 }

@@ -20,9 +20,9 @@ fn a_replica_takes_over_from_a_primary_that_loads_for_long() {
     let (old, new) = (world.id(3), world.nodes[3].offset);
     world.run_until("its replica has its slots", Millis::from_secs(6), |world| {
         let slot = Slot::new(0).expect("a slot");
-        let everyone = world.running();
-        everyone.len() == 6
-            && everyone.iter().all(|node| world.machine(*node).table().owner_id(slot) == Some(old))
+        let all_nodes = world.running();
+        all_nodes.len() == 6
+            && all_nodes.iter().all(|node| world.machine(*node).table().owner_id(slot) == Some(old))
     });
     assert_eq!(world.nodes[0].following, Some(old), "the loaded data is not served");
     world.run_until("the cluster converges", Millis::from_secs(90), World::has_converged);

@@ -125,11 +125,11 @@ impl Frame {
     /// The highest epoch in the frame.
     pub(super) fn highest_epoch(&self) -> u64 {
         let Header { current_epoch, config_epoch, .. } = self.header;
-        let told = match self.body {
+        let count = match self.body {
             Body::Update { config_epoch, .. } => config_epoch.0,
             _ => 0,
         };
-        current_epoch.0.max(config_epoch.0).max(told)
+        current_epoch.0.max(config_epoch.0).max(count)
     }
 }
 

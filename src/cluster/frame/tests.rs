@@ -80,8 +80,8 @@ fn recorded_gossip_extensions_and_bodies_are_understood() {
         assert_eq!(entry.bus_port, entry.port + 15_000);
     }
 
-    let heard = heartbeat(&ping).gossip.iter().map(|entry| entry.pong_received_s).max();
-    assert!(heard > Some(1_700_000_000), "seconds since 1970");
+    let latest_pong = heartbeat(&ping).gossip.iter().map(|entry| entry.pong_received_s).max();
+    assert!(latest_pong > Some(1_700_000_000), "seconds since 1970");
 
     let replica = decoded("pong-of-a-replica").header;
     assert_eq!(replica.flags, NodeFlags::REPLICA | NodeFlags::MYSELF);
@@ -212,11 +212,11 @@ fn names_longer_than_255_bytes_are_dropped() {
 #[test]
 fn an_ip_that_does_not_fit_is_not_sent() {
     let mut frame = decoded("meet");
-    let mut told = |len: usize| {
+    let mut with_length = |len: usize| {
         frame.header.ip = "n".repeat(len);
         Frame::decode(&frame.encode()).expect("valid").header.ip.len()
     };
-    assert_eq!((told(45), told(46), told(400)), (45, 0, 0));
+    assert_eq!((with_length(45), with_length(46), with_length(400)), (45, 0, 0));
 }
 
 /// Malformed input: random bytes, valid frames with changed bytes, and truncated frames.

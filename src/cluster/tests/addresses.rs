@@ -69,13 +69,13 @@ fn wrong_gossip_changes_no_address() {
     let mut fixture = Fixture::new();
     fixture.advance_clock(Millis(2500), "cde");
     assert!(fixture.has('b', NodeFlags::PFAIL));
-    let told = |ip: &str| GossipEntry { ip: ip.to_owned(), ..gossip('b', NodeFlags::PRIMARY) };
+    let entry = |ip: &str| GossipEntry { ip: ip.to_owned(), ..gossip('b', NodeFlags::PRIMARY) };
     fixture.actions.clear();
-    fixture.ping_from('c', vec![told("10.0.0.4")]);
-    fixture.ping_from('c', vec![told("10.0.0.1")]);
+    fixture.ping_from('c', vec![entry("10.0.0.4")]);
+    fixture.ping_from('c', vec![entry("10.0.0.1")]);
     assert_eq!(fixture.probes(), [], "d and this node have those addresses");
     for found in ['f', 'd'] {
-        fixture.ping_from('c', vec![told("10.0.0.77")]);
+        fixture.ping_from('c', vec![entry("10.0.0.77")]);
         let probes = fixture.probes();
         assert_eq!(probes.len(), 1);
         let link = fixture.connected(probes[0].0, "10.0.0.77");
@@ -85,10 +85,10 @@ fn wrong_gossip_changes_no_address() {
         let closed = |done: &Action| matches!(done, Action::CloseLink(it) if *it == link);
         assert!(fixture.actions.iter().any(closed));
     }
-    fixture.ping_from('c', vec![told("10.0.0.77")]);
+    fixture.ping_from('c', vec![entry("10.0.0.77")]);
     let attempt = fixture.probes()[0].0;
     fixture.step(Input::ConnectFailed { node: attempt });
-    fixture.ping_from('c', vec![told("10.0.0.77")]);
+    fixture.ping_from('c', vec![entry("10.0.0.77")]);
     let link = fixture.connected(fixture.machine.probes.keys().copied().next().expect("one"), "x");
     fixture.advance_clock(Millis(1200), "cde");
     assert!(fixture.machine.probes.is_empty(), "the probe timed out");

@@ -159,8 +159,8 @@ fn informed_candidate() -> Fixture {
 #[test]
 fn the_best_replica_requests_votes_at_once_and_wins_with_a_majority_of_different_voters() {
     let mut fixture = informed_candidate();
-    let told = fixture.sent_to('d');
-    let at = |body: &Body| told.iter().position(|frame| frame.body == *body);
+    let sent = fixture.sent_to('d');
+    let at = |body: &Body| sent.iter().position(|frame| frame.body == *body);
     assert!(at(&Body::Fail(id('b'))).expect("told") < at(&Body::AuthRequest).expect("asked"));
     let asked = requests(&mut fixture);
     assert_eq!(asked.len(), 1);
@@ -179,8 +179,11 @@ fn the_best_replica_requests_votes_at_once_and_wins_with_a_majority_of_different
     assert_eq!(me.config_epoch, ConfigEpoch(6));
     assert!(fixture.saved_durably_first());
     assert!(fixture.actions.iter().any(|action| matches!(action, Action::StopReplicating)));
-    let news = fixture.sent_to('d').remove(0);
-    assert_eq!((news.header.config_epoch, news.header.primary), (ConfigEpoch(6), None));
+    let announcement = fixture.sent_to('d').remove(0);
+    assert_eq!(
+        (announcement.header.config_epoch, announcement.header.primary),
+        (ConfigEpoch(6), None)
+    );
 }
 
 /// The old primary may return, and hold a lease from the voter that has not seen the result.
@@ -290,9 +293,9 @@ fn replicas_with_stale_data_or_no_failover_set_start_no_election() {
     old.advance_clock(Millis(3000), "cde");
     assert!(!requests(&mut old).is_empty());
 
-    let mut told = candidate(Settings { replica_no_failover: true, ..Settings::default() });
-    told.advance_clock(Millis(3000), "cde");
-    assert!(requests(&mut told).is_empty());
+    let mut sent = candidate(Settings { replica_no_failover: true, ..Settings::default() });
+    sent.advance_clock(Millis(3000), "cde");
+    assert!(requests(&mut sent).is_empty());
 }
 
 #[test]

@@ -74,9 +74,9 @@ fn a_claim_that_could_not_be_saved_is_not_announced() {
         fixture.actions.clear();
         fixture.admin(&Admin::BumpEpoch).expect("allowed");
         assert!(fixture.saved_durably_first() && fixture.machine.awaited_save().is_some());
-        let told = fixture.answer();
-        assert_eq!(told.config_epoch, before.config_epoch);
-        assert_eq!((told.current_epoch, told.slots), (before.current_epoch, before.slots));
+        let reply = fixture.answer();
+        assert_eq!(reply.config_epoch, before.config_epoch);
+        assert_eq!((reply.current_epoch, reply.slots), (before.current_epoch, before.slots));
         // A stale claim to one of this node's slots would normally get an UPDATE with the new
         // epoch.
         let rival = Header { slots: slots(99..200), ..fixture.header_of('b') };
@@ -87,8 +87,8 @@ fn a_claim_that_could_not_be_saved_is_not_announced() {
         if disk == Disk::Fails {
             fixture.disk = Disk::Works;
             fixture.advance_clock(Millis(1000), "bcde");
-            let told = fixture.answer();
-            assert_eq!((told.config_epoch, told.current_epoch), (ConfigEpoch(6), Epoch(6)));
+            let reply = fixture.answer();
+            assert_eq!((reply.config_epoch, reply.current_epoch), (ConfigEpoch(6), Epoch(6)));
             // Give another node the highest epoch, so that the next bump takes a new one.
             let header = Header { current_epoch: Epoch(7), ..fixture.header_of('c') };
             fixture.receive(header, heartbeat(HeartbeatKind::Pong, vec![]));

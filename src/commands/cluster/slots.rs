@@ -168,19 +168,20 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let notice = propagation(&view, slot, change);
     let listeners =
         if notice == SetSlotPropagation::None { 0 } else { setslot_replicas(cx.server, &view) };
-    let told = if listeners > 0 { Some(propagate_set_slot(cx, slot, &action)?) } else { None };
+    let propagated =
+        if listeners > 0 { Some(propagate_set_slot(cx, slot, &action)?) } else { None };
     let command = Admin::SetSlot(slot, action);
     let key_stats = local_key_stats(cx, keys);
     let request = Request::Cluster { command, key_stats };
     // A promoted replica must have the keys and must know that it owns the slot.
-    let promised = cx.settings.min_replicas_to_ack as usize;
-    let replicas = listeners.max(promised);
+    let required = cx.settings.min_replicas_to_ack as usize;
+    let replicas = listeners.max(required);
     if notice != SetSlotPropagation::First || replicas == 0 {
         return cx.post_control_request(request);
     }
-    let position = told.unwrap_or_else(|| WritePosition::in_log(cx.server.log.end()));
+    let position = propagated.unwrap_or_else(|| WritePosition::in_log(cx.server.log.end()));
     let need =
-        Requirement { position, replicas, is_committed: promised > 0, ..Requirement::default() };
+        Requirement { position, replicas, is_committed: required > 0, ..Requirement::default() };
     let deadline = timeout.map(|timeout| Millis(cx.now.0.saturating_add(timeout.0)));
     cx.wait_durable(need, deadline, Report::ControlRequest(Box::new(request)))
 }

@@ -20,29 +20,29 @@ struct Conditions {
 
 impl Conditions {
     fn read(args: &mut Args<'_>) -> CmdResult<Conditions> {
-        let mut said = Conditions::default();
+        let mut conditions = Conditions::default();
         while let Some(token) = args.token() {
             match token.upper() {
-                b"NX" => said.nx = true,
-                b"XX" => said.xx = true,
-                b"GT" => said.gt = true,
-                b"LT" => said.lt = true,
+                b"NX" => conditions.nx = true,
+                b"XX" => conditions.xx = true,
+                b"GT" => conditions.gt = true,
+                b"LT" => conditions.lt = true,
                 _ => {
                     return Err(CmdError::echoing(&[b"ERR Unsupported option ", token.raw()]));
                 }
             }
         }
-        if said.nx && (said.xx || said.gt || said.lt) {
+        if conditions.nx && (conditions.xx || conditions.gt || conditions.lt) {
             return Err(CmdError::text(
                 "ERR NX and XX, GT or LT options at the same time are not compatible",
             ));
         }
-        if said.gt && said.lt {
+        if conditions.gt && conditions.lt {
             return Err(CmdError::text(
                 "ERR GT and LT options at the same time are not compatible",
             ));
         }
-        Ok(said)
+        Ok(conditions)
     }
 
     /// Whether `new` may replace `old`. A key without expiry has an infinite TTL.

@@ -138,15 +138,15 @@ fn transactions_are_wrapped_unless_they_have_one_effect() {
 fn tracking_client_is_notified_of_an_expired_key() {
     let mut reader = Local::default();
     reader.feed(b"HELLO 3\r\nCLIENT TRACKING ON\r\n");
-    let told = |reader: &mut Local| reader.collect().iter().map(show).collect::<Vec<_>>();
+    let received = |reader: &mut Local| reader.collect().iter().map(show).collect::<Vec<_>>();
     reader.check("SET k v PX 10 => +OK\nGET k => \"v\"");
     let mut other = reader.another(1);
     other.advance_clock(Millis(20));
     other.check("GET k => nil");
-    assert_eq!(told(&mut reader), ["[\"invalidate\" [\"k\"]]"]);
+    assert_eq!(received(&mut reader), ["[\"invalidate\" [\"k\"]]"]);
 
     reader.check("SET k v => +OK\nGET k => \"v\"");
     let place = Place { db: 0, slot: Slot::of(b"k") };
     observers::removed(&reader.server, place, b"k", Event::EXPIRED);
-    assert_eq!(told(&mut reader), ["[\"invalidate\" [\"k\"]]"]);
+    assert_eq!(received(&mut reader), ["[\"invalidate\" [\"k\"]]"]);
 }

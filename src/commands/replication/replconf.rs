@@ -87,8 +87,8 @@ fn replconf(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             b"rdb-only" => {
                 let wanted = parse_i64(value).ok_or(CmdError::NotInteger)?;
                 if !(0..=1).contains(&wanted) {
-                    let told = "ERR value is out of range, value must between 0 and 1";
-                    return Err(CmdError::text(told));
+                    let message = "ERR value is out of range, value must between 0 and 1";
+                    return Err(CmdError::text(message));
                 }
                 announced.rdb_only = wanted == 1;
             }

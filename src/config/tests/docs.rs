@@ -22,15 +22,15 @@ fn generated_files_are_up_to_date() {
 
 #[test]
 fn example_file_shows_the_defaults() {
-    let mut said = Vec::new();
+    let mut output = Vec::new();
     for line in docs::example().lines() {
         let line = line.trim_start_matches("# ");
         let name = line.split(' ').next().unwrap_or_default();
         let is_example = TABLE.iter().any(|setting| setting.spec.name == name);
         if is_example && read(line).is_ok() {
-            said.push(line.to_owned());
+            output.push(line.to_owned());
         }
     }
-    assert!(said.len() > 100, "{said:?}");
-    assert_eq!(read(&said.join("\n")).expect("a valid file").settings, Settings::default());
+    assert!(output.len() > 100, "{output:?}");
+    assert_eq!(read(&output.join("\n")).expect("a valid file").settings, Settings::default());
 }

@@ -24,11 +24,11 @@ fn each_condition_refuses_the_affected_commands() {
         let mut local = Local::default();
         local.server.conditions.set(condition, true);
         let requests = [&["SET", "k", "v"][..], &["GET", "k"], &["PING"], &["DBSIZE"]];
-        let told = requests.map(|request| {
+        let replies = requests.map(|request| {
             let reply = show(&local.run(request));
             let error = reply.strip_prefix('-').and_then(|error| error.split(' ').next());
             error.map_or(ADMITTED.to_owned(), str::to_owned)
         });
-        assert_eq!(told, expected, "{condition:?}");
+        assert_eq!(replies, expected, "{condition:?}");
     }
 }

@@ -164,7 +164,7 @@ fn scripts_cannot_call_control_plane_commands() {
 fn nested_commands_are_counted_in_commandstats() {
     let mut local = local();
     local.check(r#"RUN k GET k ; GET k => ["_\r\n" "_\r\n"]"#);
-    let told = show(&local.run(&["INFO", "commandstats"]));
-    assert!(told.contains("cmdstat_get:calls=2,"), "{told}");
-    assert!(told.contains("cmdstat_run:calls=1,"), "{told}");
+    let replies = show(&local.run(&["INFO", "commandstats"]));
+    assert!(replies.contains("cmdstat_get:calls=2,"), "{replies}");
+    assert!(replies.contains("cmdstat_run:calls=1,"), "{replies}");
 }

@@ -123,13 +123,13 @@ fn restarted_script_emits_each_notification_once() {
         redis.call('publish', 'c', 'one')
         if ARGV[1] then redis.call('get', ARGV[1]) end
         return redis.call('publish', 'c', 'two')";
-    let heard = |listener: &mut Local| {
+    let received = |listener: &mut Local| {
         let messages = listener.collect();
         let texts = messages.iter().map(|it| show(it).rsplit('"').nth(1).unwrap().to_owned());
         texts.collect::<Vec<_>>()
     };
     assert_eq!(eval(&mut local, script, &["k", "old"], &["undeclared"]), ":1");
-    assert_eq!(heard(&mut listener), ["old", "k", "one", "two"]);
+    assert_eq!(received(&mut listener), ["old", "k", "one", "two"]);
     assert_eq!(monitor.collect().len(), 6, "EVAL and what it calls");
     let published = |lines: &[String]| lines.iter().filter(|it| it.starts_with("publish")).count();
     assert_eq!(published(&logged(&local, &mut at)), 2);
@@ -137,7 +137,7 @@ fn restarted_script_emits_each_notification_once() {
     // Without the exclusive lock, messages are published when the script has finished.
     let script = script.replace("return", "return 1 +");
     assert_eq!(eval(&mut local, &script, &["k", "old"], &[]), ":2");
-    assert_eq!(heard(&mut listener), ["k", "one", "two"]);
+    assert_eq!(received(&mut listener), ["k", "one", "two"]);
     let lines = logged(&local, &mut at);
     assert_eq!(lines, ["MULTI", "set k 1", "publish c one", "publish c two", "EXEC"]);
 }

@@ -55,15 +55,15 @@ fn answers_of_a_transaction_may_come_in_any_order() {
         let mut local = Local::default();
         let transaction = b"MULTI\r\nCONFIG SET timeout 7\r\nCONFIG SET timeout 8\r\nPING\r\n\
             CONFIG SET timeout 9\r\nEXEC\r\nPING\r\n";
-        let mut told = local.feed(transaction);
+        let mut replies = local.feed(transaction);
         let tickets: Vec<u64> = std::iter::from_fn(|| local.control_requests.take())
             .map(|ask| ask.from.expect("somebody waits").ticket)
             .collect();
         for at in order {
             let answer = Ok(Value::Int(at as i64));
-            told.extend(local.deliver(Mail::Reply { ticket: tickets[at], answer }));
+            replies.extend(local.deliver(Mail::Reply { ticket: tickets[at], answer }));
         }
-        assert_eq!(shown(&told)[5..], ["[:0 :1 +PONG :2]", "+PONG"], "{order:?}");
+        assert_eq!(shown(&replies)[5..], ["[:0 :1 +PONG :2]", "+PONG"], "{order:?}");
     }
 }
 
@@ -355,7 +355,7 @@ const NOT_ACKNOWLEDGED: &str =
 fn demotion_ends_durability_waits_with_an_error() {
     let demoted = "-UNBLOCKED force unblock from blocking operation, instance state changed \
         (master -> replica?)";
-    for (wait, told) in
+    for (wait, replies) in
         [("SET k v", NOT_ACKNOWLEDGED), ("WAIT 1 0", demoted), ("WAITAOF 0 1 0", demoted)]
     {
         let mut local = careful();
@@ -364,8 +364,8 @@ fn demotion_ends_durability_waits_with_an_error() {
         assert_eq!(shown(&local.collect()), ["+OK"]);
         local.server.durability.forget_replica(1);
         assert!(local.feed(format!("{wait}\r\n").as_bytes()).is_empty());
-        assert_eq!(shown(&local.deliver(Mail::Demoted)), [told], "{wait}");
-        assert_eq!(local.is_closing(), told == demoted, "{wait}");
+        assert_eq!(shown(&local.deliver(Mail::Demoted)), [replies], "{wait}");
+        assert_eq!(local.is_closing(), replies == demoted, "{wait}");
         assert_eq!(local.server.durability.waiting(), 0);
     }
 }

@@ -269,8 +269,8 @@ mod tests {
                     Next::Ends(End::TimedOut) => "late",
                     Next::Ends(End::Failed(_)) => "failed",
                 };
-            let told = [&reports, &releases].map(|wait| named(wait, Millis(49)));
-            assert_eq!(told, [of_report, of_release], "{wakeup:?}");
+            let replies = [&reports, &releases].map(|wait| named(wait, Millis(49)));
+            assert_eq!(replies, [of_report, of_release], "{wakeup:?}");
             let over = named(&releases, Millis(50));
             assert_eq!(
                 over,

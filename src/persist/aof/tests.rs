@@ -40,25 +40,25 @@ fn fault(bytes: &[u8]) -> (u64, String, bool) {
 
 #[test]
 fn errors_match_redis_check_aof() {
-    let told = |bytes: &[u8]| {
+    let describe = |bytes: &[u8]| {
         let (offset, text, is_end) = fault(bytes);
         format!("{offset:x} {text}{}", if is_end { " (end)" } else { "" })
     };
-    assert_eq!(told(b"*1\r\n$3\r\nfo"), "8 Expected to read 5 bytes, got 2 bytes (end)");
-    assert_eq!(told(b"*1\r\n$3\r\nfooxx"), "8 Expected \\r\\n, got: 7878");
-    assert_eq!(told(b"*1\r\n$5"), "4 Expected \\r\\n, got: 0000 (end)");
-    assert_eq!(told(b"*x\r\n$4\r\n"), "0 Expected \\r\\n, got: 780d");
-    assert_eq!(told(b"*1\r\n!4\r\nEXEC\r\n"), "4 Expected prefix '$', got: '!'");
+    assert_eq!(describe(b"*1\r\n$3\r\nfo"), "8 Expected to read 5 bytes, got 2 bytes (end)");
+    assert_eq!(describe(b"*1\r\n$3\r\nfooxx"), "8 Expected \\r\\n, got: 7878");
+    assert_eq!(describe(b"*1\r\n$5"), "4 Expected \\r\\n, got: 0000 (end)");
+    assert_eq!(describe(b"*x\r\n$4\r\n"), "0 Expected \\r\\n, got: 780d");
+    assert_eq!(describe(b"*1\r\n!4\r\nEXEC\r\n"), "4 Expected prefix '$', got: '!'");
     let range = "4 Expected to read string of -1 bytes, which is not in the suitable range";
-    assert_eq!(told(b"*1\r\n$-1\r\n"), range);
+    assert_eq!(describe(b"*1\r\n$-1\r\n"), range);
     assert_eq!(
-        told(b"*1\r\n$99999999999\r\nx"),
+        describe(b"*1\r\n$99999999999\r\nx"),
         "12 Expected to read 100000000001 bytes, got 1 bytes (end)"
     );
-    assert_eq!(told(b"*2\r\n$1\r\na\r\n"), "b the end of the file (end)");
-    assert_eq!(told(b"#TS:1"), "0 the end of the file (end)");
-    assert!(told(b"garbage").ends_with("neither a command nor an annotation begins here"));
-    assert!(told(&[b"#".as_slice(), &[b'x'; 2000]].concat()).contains("too long"));
+    assert_eq!(describe(b"*2\r\n$1\r\na\r\n"), "b the end of the file (end)");
+    assert_eq!(describe(b"#TS:1"), "0 the end of the file (end)");
+    assert!(describe(b"garbage").ends_with("neither a command nor an annotation begins here"));
+    assert!(describe(&[b"#".as_slice(), &[b'x'; 2000]].concat()).contains("too long"));
     assert!(!fault(&[b"*".as_slice(), &[b'1'; 40]].concat()).2, "no number is that long");
 }
 

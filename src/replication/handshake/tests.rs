@@ -156,9 +156,9 @@ fn offset_beyond_i64_is_ignored() {
     for (offset, known) in [(i64::MAX as u64, true), (1 << 63, false), (u64::MAX, false)] {
         let (mut stage, _) = start(HandshakeParams::default());
         stage.until_psync();
-        let told = stage.line(&format!("+FULLRESYNC {id} {offset}"));
-        let [Action::FullSync { id: found, offset, .. }] = told.as_slice() else {
-            panic!("{told:?}");
+        let actions = stage.line(&format!("+FULLRESYNC {id} {offset}"));
+        let [Action::FullSync { id: found, offset, .. }] = actions.as_slice() else {
+            panic!("{actions:?}");
         };
         assert_eq!((found.is_some(), *offset > 0), (known, known));
     }

@@ -122,7 +122,7 @@ impl AcceptErrors {
         if error.kind() == io::ErrorKind::ConnectionAborted {
             return;
         }
-        if self.logged_at.is_none_or(|told| told.elapsed() >= ERROR_LOG_INTERVAL) {
+        if self.logged_at.is_none_or(|at| at.elapsed() >= ERROR_LOG_INTERVAL) {
             self.logged_at = Some(Instant::now());
             tracing::warn!(%error, "accept failed");
         }
@@ -152,9 +152,9 @@ mod tests {
         let (ours, mut theirs) = UnixStream::pair().expect("two ends");
         let before = server.clients.count();
         admitter.place(Socket::Unix(ours), Origin { fd: 0, loopback: false, ..Origin::here() });
-        let mut told = String::new();
-        theirs.read_to_string(&mut told).expect("the end");
-        assert!(told.starts_with("-DENIED "), "{told}");
+        let mut reply = String::new();
+        theirs.read_to_string(&mut reply).expect("the end");
+        assert!(reply.starts_with("-DENIED "), "{reply}");
         assert_eq!(server.clients.count(), before);
     }
 }

@@ -70,13 +70,13 @@ impl Names {
         if under_way >= LOOKUPS_MAX {
             return Err(io::Error::other("too many names are being looked up"));
         }
-        let (told, answer) = watch::channel(None);
+        let (sender, answer) = watch::channel(None);
         let wanted = name.to_owned();
         thread::Builder::new().name("name-lookup".to_owned()).spawn(move || {
             let found = (wanted.as_str(), 0).to_socket_addrs();
             let found = found.map(Iterator::collect).map_err(|error| error.to_string());
             // No receiver is left if the process is exiting.
-            drop(told.send(Some((Instant::now(), found))));
+            drop(sender.send(Some((Instant::now(), found))));
         })?;
         let lookup = Lookup { answer };
         lookups.insert(name.to_owned(), lookup.clone());
@@ -116,9 +116,9 @@ mod tests {
         let names = Names::default();
         let mut hanging = Vec::new();
         for number in 0..LOOKUPS_MAX {
-            let (told, answer) = watch::channel(None);
+            let (sender, answer) = watch::channel(None);
             names.lookups.borrow_mut().insert(number.to_string(), Lookup { answer });
-            hanging.push(told);
+            hanging.push(sender);
         }
         assert!(names.ask("one-more").is_err());
         assert!(names.ask("0").is_ok(), "waits with the others");

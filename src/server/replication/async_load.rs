@@ -94,18 +94,18 @@ impl AsyncLoad {
     }
 
     /// Receives and loads the full sync. Also returns the guard that keeps the loading condition
-    /// set until the data is swapped in. `told` is called with the progress.
+    /// set until the data is swapped in. `on_progress` is called with the progress.
     pub(super) async fn receive(
         mut self,
         wire: &mut Wire,
         framing: Framing,
-        mut told: impl FnMut(&Body),
+        mut on_progress: impl FnMut(&Body),
     ) -> Result<(Loaded, LoadingGuard), LinkError> {
         let (mut body, mut content) = (Body::new(framing), Vec::new());
         loop {
             let taken = body.take(&wire.buffer, &mut content);
             wire.buffer.advance(taken.used);
-            told(&body);
+            on_progress(&body);
             if !content.is_empty() {
                 self.send_chunk(wire, std::mem::take(&mut content).into()).await?;
             }

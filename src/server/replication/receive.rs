@@ -163,13 +163,13 @@ impl Wire {
         }
     }
 
-    /// Receives the RDB into a temporary file that can replace `model`. `told` is called with the
-    /// progress.
+    /// Receives the RDB into a temporary file that can replace `model`. `on_progress` is called
+    /// with the progress.
     pub(super) async fn receive(
         &mut self,
         framing: Framing,
         model: &Path,
-        mut told: impl FnMut(&Body),
+        mut on_progress: impl FnMut(&Body),
     ) -> Result<Replacement, LinkError> {
         let mut received = Replacement::of(model)?;
         let (mut body, mut content) = (Body::new(framing), Vec::new());
@@ -184,7 +184,7 @@ impl Wire {
                 unsynced = 0;
             }
             content.clear();
-            told(&body);
+            on_progress(&body);
             if taken.is_complete {
                 return Ok(received);
             }

@@ -78,8 +78,8 @@ impl Server {
     /// have more databases than this node. One that does not exist here gives 0, as if its SELECT
     /// had failed.
     #[must_use]
-    pub fn stream_db(&self, said: &[u8]) -> u8 {
-        let db = parse_i64(said).and_then(|db| u8::try_from(db).ok());
+    pub fn stream_db(&self, argument: &[u8]) -> u8 {
+        let db = parse_i64(argument).and_then(|db| u8::try_from(db).ok());
         db.filter(|&db| usize::from(db) < self.keyspace.databases()).unwrap_or(0)
     }
 

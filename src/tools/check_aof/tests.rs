@@ -18,10 +18,10 @@ fn run_tool(mode: &[&str], answer: &str, files: &[(&str, &[u8])]) -> (String, bo
         mode.iter().map(OsString::from).chain([path.into_os_string()]).collect();
     let (mut input, mut out) = (answer.as_bytes(), Vec::new());
     let succeeds = check(&arguments, &mut input, &mut out).is_ok();
-    let said = String::from_utf8(out).expect("text");
-    let said = said.replace(&format!("{}/", directory.path().display()), "");
+    let output = String::from_utf8(out).expect("text");
+    let output = output.replace(&format!("{}/", directory.path().display()), "");
     let left = files.iter().map(|(name, _)| fs::read(directory.path().join(name)).expect("a file"));
-    (said, succeeds, left.collect())
+    (output, succeeds, left.collect())
 }
 
 fn corrupted(tail: &[u8]) -> Vec<u8> {
@@ -30,11 +30,11 @@ fn corrupted(tail: &[u8]) -> Vec<u8> {
 
 #[test]
 fn valid_file_is_reported_valid() {
-    let (said, succeeds, _) = run_tool(&[], "", &[("x.aof", VALID)]);
+    let (output, succeeds, _) = run_tool(&[], "", &[("x.aof", VALID)]);
     let size = VALID.len();
     assert!(succeeds);
     assert_eq!(
-        said,
+        output,
         format!(
             "Start checking Old-Style AOF\nAOF analyzed: filename=x.aof, size={size}, \
              ok_up_to={size}, ok_up_to_line=22, diff=0\nAOF x.aof is valid\n"
@@ -62,20 +62,20 @@ fn errors_match_redis_check_aof() {
         (b"*2\r\n$3\r\nfoo\r\n", String::new()),
     ] {
         let bytes = corrupted(tail);
-        let (said, succeeds, left) = run_tool(&[], "", &[("x.aof", &bytes)]);
+        let (output, succeeds, left) = run_tool(&[], "", &[("x.aof", &bytes)]);
         assert!(!succeeds);
-        let lines: Vec<&str> = said.lines().filter(|line| !line.starts_with("Start")).collect();
-        let [found @ .., analysis, verdict] = lines.as_slice() else { panic!("{said}") };
+        let lines: Vec<&str> = output.lines().filter(|line| !line.starts_with("Start")).collect();
+        let [found @ .., analysis, verdict] = lines.as_slice() else { panic!("{output}") };
         assert_eq!(found.join(" "), expected);
         assert!(analysis.contains(&format!("ok_up_to={size}, ")), "{analysis}");
         assert!(analysis.ends_with(&format!("diff={}", tail.len())), "{analysis}");
         assert!(verdict.ends_with("Use the --fix option to try fixing it."));
         assert_eq!(left[0], bytes);
-        let (said, succeeds, left) = run_tool(&["--fix"], "n\n", &[("x.aof", &bytes)]);
-        assert!(!succeeds && said.ends_with("Continue? [y/N]: Aborting...\n"), "{said}");
+        let (output, succeeds, left) = run_tool(&["--fix"], "n\n", &[("x.aof", &bytes)]);
+        assert!(!succeeds && output.ends_with("Continue? [y/N]: Aborting...\n"), "{output}");
         assert_eq!(left[0], bytes);
-        let (said, succeeds, left) = run_tool(&["--fix"], "Y\n", &[("x.aof", &bytes)]);
-        assert!(succeeds && said.ends_with("Successfully truncated AOF x.aof\n"), "{said}");
+        let (output, succeeds, left) = run_tool(&["--fix"], "Y\n", &[("x.aof", &bytes)]);
+        assert!(succeeds && output.ends_with("Successfully truncated AOF x.aof\n"), "{output}");
         assert_eq!(left[0], VALID);
     }
 }
@@ -83,18 +83,22 @@ fn errors_match_redis_check_aof() {
 #[test]
 fn file_is_truncated_to_a_timestamp() {
     let at = |time: &str| run_tool(&["--truncate-to-timestamp", time], "", &[("x.aof", VALID)]);
-    let (said, succeeds, left) = at("100");
+    let (output, succeeds, left) = at("100");
     assert!(succeeds);
-    assert!(said.ends_with("Successfully truncated AOF x.aof to timestamp 100\n"), "{said}");
+    assert!(output.ends_with("Successfully truncated AOF x.aof to timestamp 100\n"), "{output}");
     assert!(left[0].ends_with(b"EXEC\r\n"));
-    let (said, succeeds, left) = at("101");
+    let (output, succeeds, left) = at("101");
     assert!(succeeds && left[0] == VALID);
-    assert!(said.contains("Truncate nothing in AOF x.aof to timestamp 101\n"), "{said}");
+    assert!(output.contains("Truncate nothing in AOF x.aof to timestamp 101\n"), "{output}");
     assert_eq!(at("x").0, "Invalid timestamp, aborting...\n");
     let early = b"#TS:100\r\n*1\r\n$4\r\nPING\r\n";
-    let (said, succeeds, _) = run_tool(&["--truncate-to-timestamp", "99"], "", &[("x.aof", early)]);
+    let (output, succeeds, _) =
+        run_tool(&["--truncate-to-timestamp", "99"], "", &[("x.aof", early)]);
     assert!(!succeeds);
-    assert!(said.ends_with("AOF x.aof has nothing before timestamp 99, aborting...\n"), "{said}");
+    assert!(
+        output.ends_with("AOF x.aof has nothing before timestamp 99, aborting...\n"),
+        "{output}"
+    );
 }
 
 #[test]
@@ -102,8 +106,8 @@ fn all_files_of_a_manifest_are_checked_and_only_the_last_is_truncated() {
     let manifest: &[u8] = b"file a seq 1 type b\nfile b seq 1 type i\nfile c seq 2 type i\n";
     let base: &[u8] = b"REDIS0010\xff\0\0\0\0\0\0\0\0";
     let files = |b, c| [("m", manifest), ("a", base), ("b", b), ("c", c)];
-    let (said, succeeds, _) = run_tool(&[], "", &files(VALID, b""));
-    assert!(succeeds, "{said}");
+    let (output, succeeds, _) = run_tool(&[], "", &files(VALID, b""));
+    assert!(succeeds, "{output}");
     for line in [
         "Start checking Multi Part AOF",
         "Start to check BASE AOF (RDB format).",
@@ -113,14 +117,14 @@ fn all_files_of_a_manifest_are_checked_and_only_the_last_is_truncated() {
         "INCR AOF c is empty",
         "All AOF files and manifest are valid",
     ] {
-        assert!(said.lines().any(|told| told == line), "{line} is missing in {said}");
+        assert!(output.lines().any(|printed| printed == line), "{line} is missing in {output}");
     }
     let cut = &VALID[..VALID.len() - 1];
-    let (said, succeeds, _) = run_tool(&["--fix"], "y\n", &files(cut, VALID));
+    let (output, succeeds, _) = run_tool(&["--fix"], "y\n", &files(cut, VALID));
     assert!(!succeeds);
-    assert!(said.ends_with("Failed to truncate AOF b because it is not the last file\n"));
-    let (said, succeeds, left) = run_tool(&["--fix"], "y\n", &files(VALID, cut));
-    assert!(succeeds && said.ends_with("All AOF files and manifest are valid\n"), "{said}");
+    assert!(output.ends_with("Failed to truncate AOF b because it is not the last file\n"));
+    let (output, succeeds, left) = run_tool(&["--fix"], "y\n", &files(VALID, cut));
+    assert!(succeeds && output.ends_with("All AOF files and manifest are valid\n"), "{output}");
     assert_eq!(left[3].len(), VALID.len() - 21);
     let broken = run_tool(&[], "", &[("m", b"file a seq 1 type x\n")]);
     assert!(!broken.1 && broken.0.ends_with("Unknown AOF file type\n"), "{}", broken.0);

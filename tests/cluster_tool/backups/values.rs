@@ -130,8 +130,11 @@ fn a_hash_whose_fields_have_all_expired_counts_as_expired() {
     let backup = attempts.find(has_both).expect("a backup before the expiry");
     eventually("the fields expire", || node.client().run("HLEN wholly").int() == 0);
     ok(&node, "FLUSHALL");
-    let said = done(&["restore", &address(&node), text(backup.path())]);
-    assert!(said.contains("1 keys restored") && said.contains("1 keys had expired"), "{said}");
+    let output = done(&["restore", &address(&node), text(backup.path())]);
+    assert!(
+        output.contains("1 keys restored") && output.contains("1 keys had expired"),
+        "{output}"
+    );
     assert_eq!(node.client().run("HLEN partly").int(), 1);
 }
 
@@ -179,8 +182,11 @@ fn arrays_and_vector_sets_are_saved_and_skipped_only_on_request() {
         let refused = run(&restore[..3]);
         assert!(refused.code == 1 && refused.err.contains("nothing was restored"), "{refused:?}");
         assert_eq!(target.client().run("DBSIZE").int(), 0);
-        let said = done(&restore);
-        assert!(said.contains("array (array)") && said.contains("vectors (vectorset)"), "{said}");
+        let output = done(&restore);
+        assert!(
+            output.contains("array (array)") && output.contains("vectors (vectorset)"),
+            "{output}"
+        );
         assert_eq!(target.client().run("KEYS *").items().len(), 1);
     }
 }

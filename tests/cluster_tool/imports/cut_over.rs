@@ -37,11 +37,11 @@ fn paused_writes_fail_and_acknowledged_writes_arrive() {
                 import.wait_for("in step", 1);
                 import.signal("-INT");
             }
-            let said = import.ends_with(0);
-            assert!(said.contains("[OK]") && said.contains("now rejects writes"), "{said}");
+            let output = import.ends_with(0);
+            assert!(output.contains("[OK]") && output.contains("now rejects writes"), "{output}");
             let acknowledged = writer.join().expect("the writer");
             assert_eq!(ask(&cluster, "GET counter").text(), acknowledged.to_string());
-            assert!(said.contains("`CONFIG SET min-replicas-to-write 0` on each"), "{said}");
+            assert!(output.contains("`CONFIG SET min-replicas-to-write 0` on each"), "{output}");
         });
         run_all(&source, &["CONFIG SET min-replicas-to-write 0", "INCR counter"]);
     }
@@ -51,8 +51,11 @@ fn paused_writes_fail_and_acknowledged_writes_arrive() {
 fn a_source_that_refuses_config_stays_paused() {
     let (source, cluster) = setup(&["SET a 1", "ACL SETUSER mover on >pw ~* &* +@all -config"]);
     let options = [&LOGIN[..], &["--cut-over"]].concat();
-    let said = Import::start(&cluster.nodes[0], &source, &options).ends_with(0);
-    assert!(said.contains("paused for 60 minutes") && said.contains("CLIENT UNPAUSE"), "{said}");
+    let output = Import::start(&cluster.nodes[0], &source, &options).ends_with(0);
+    assert!(
+        output.contains("paused for 60 minutes") && output.contains("CLIENT UNPAUSE"),
+        "{output}"
+    );
     let mut writer = source.client();
     writer.send(&encode(&["SET", "a", "2"])).expect("the source");
     writer.set_read_limit(Duration::from_millis(200));
@@ -85,8 +88,8 @@ fn without_a_cut_over_a_busy_source_gets_a_warning_and_no_ok() {
     std::thread::scope(|scope| {
         let _end = StopOnDrop(&stop);
         scope.spawn(|| count(&source, &stop));
-        let said = Import::live(&cluster.nodes[0], &source, &[]).interrupt(0);
-        assert!(said.contains("still being written to") && !said.contains("[OK]"), "{said}");
+        let output = Import::live(&cluster.nodes[0], &source, &[]).interrupt(0);
+        assert!(output.contains("still being written to") && !output.contains("[OK]"), "{output}");
     });
 }
 
@@ -116,8 +119,8 @@ fn the_source_accepts_writes_again_after_a_failure_or_a_kill_during_the_pause() 
 fn a_source_that_cannot_be_paused_has_to_be_quiet_for_three_seconds() {
     let (source, cluster) = setup(&["SET a 1", "ACL SETUSER mover on >pw ~* &* +@all -@admin"]);
     let (options, started) = ([&LOGIN[..], &["--cut-over"]].concat(), Instant::now());
-    let said = Import::start(&cluster.nodes[0], &source, &options).ends_with(0);
-    assert!(started.elapsed() >= Duration::from_secs(3) && !said.contains("Closing"), "{said}");
+    let output = Import::start(&cluster.nodes[0], &source, &options).ends_with(0);
+    assert!(started.elapsed() >= Duration::from_secs(3) && !output.contains("Closing"), "{output}");
 }
 
 #[test]
@@ -145,9 +148,9 @@ fn a_conflict_before_or_during_the_pause_leaves_the_source_open() {
             eventually("the pause is refused", || stats().contains("client|pause"));
             run_all(&source, &["SET a source"]);
         }
-        let said = import.ends_with(1);
-        assert!(said.contains(r#""source_writes":"accepted""#), "{said}");
-        assert!(said.contains(r#""error":"1 keys were written both"#), "{said}");
+        let output = import.ends_with(1);
+        assert!(output.contains(r#""source_writes":"accepted""#), "{output}");
+        assert!(output.contains(r#""error":"1 keys were written both"#), "{output}");
         run_all(&source, &["SET a 2"]);
     }
 }
@@ -166,9 +169,9 @@ fn a_loss_in_the_target_ends_the_import_before_the_source_is_closed() {
             }
             _ => run_all(node, &["CONFIG SET maxmemory 1 maxmemory-policy allkeys-lru"]),
         }
-        let said = import.ends_with(1);
-        assert!(said.contains(cause) && said.contains("still accepts writes"), "{said}");
-        assert_eq!(said.matches("in step").count(), 1, "{said}");
+        let output = import.ends_with(1);
+        assert!(output.contains(cause) && output.contains("still accepts writes"), "{output}");
+        assert_eq!(output.matches("in step").count(), 1, "{output}");
         run_all(&source, &["SET b 2"]);
     }
 }

@@ -19,9 +19,9 @@ fn writes_of_applications_that_switch_early_are_kept() {
     ask(&cluster, "PFCOUNT visitors");
     run_all(&source, &["PFADD visitors b"]);
     eventually("the session expires", || source.client().run("EXISTS session").int() == 0);
-    let said = import.interrupt(0);
-    assert!(said.contains("Stopping: waiting for") && said.contains("[OK]"), "{said}");
-    assert!(said.contains(r#"were kept: "counter", "deleted""#), "{said}");
+    let output = import.interrupt(0);
+    assert!(output.contains("Stopping: waiting for") && output.contains("[OK]"), "{output}");
+    assert!(output.contains(r#"were kept: "counter", "deleted""#), "{output}");
     for (key, value) in [("session", "renewed"), ("counter", "11"), ("created", "1")] {
         assert_eq!(ask(&cluster, &format!("GET {key}")).text(), value);
     }
@@ -36,9 +36,9 @@ fn a_key_written_on_both_sides_keeps_the_target_value_and_fails_the_import() {
     let import = Import::live(&cluster.nodes[0], &source, &[]);
     ask(&cluster, &format!("SET {KEY} target"));
     run_all(&source, &[&format!("SET {KEY} source")]);
-    let said = import.interrupt(1);
-    assert!(said.contains("1 keys were written both") && !said.contains("[OK]"), "{said}");
-    assert!(!said.contains('\u{1b}'), "{said:?}");
+    let output = import.interrupt(1);
+    assert!(output.contains("1 keys were written both") && !output.contains("[OK]"), "{output}");
+    assert!(!output.contains('\u{1b}'), "{output:?}");
     assert_eq!(ask(&cluster, &format!("GET {KEY}")).text(), "target");
 }
 
@@ -105,8 +105,8 @@ fn an_import_that_may_no_longer_listen_fails() {
     let login = ["--from-user", "mover", "--from-pass", "pw"];
     let import = Import::live(&cluster.nodes[0], &source, &login);
     run_all(&source, &["ACL SETUSER mover -client|tracking", "CLIENT KILL USER mover"]);
-    let said = import.ends_with(1);
-    assert!(said.contains("NOPERM") && said.matches("in step").count() == 1, "{said}");
+    let output = import.ends_with(1);
+    assert!(output.contains("NOPERM") && output.matches("in step").count() == 1, "{output}");
 }
 
 #[test]
@@ -126,8 +126,8 @@ fn a_key_that_both_sides_change_to_the_same_value_is_listed() {
     ask(&cluster, "INCR counter");
     ask(&cluster, "DEL deleted");
     run_all(&source, &["INCR counter", "INCR copied", "DEL deleted"]);
-    let said = import.interrupt(0);
-    assert!(said.contains("one is lost: \"counter\"\n"), "{said}");
+    let output = import.interrupt(0);
+    assert!(output.contains("one is lost: \"counter\"\n"), "{output}");
 }
 
 #[test]

@@ -106,8 +106,8 @@ fn moves_in_as_documented(kind: Kind) {
             (1..)
                 .find(|round| stop.load(Ordering::SeqCst) || !write_round(&source.nodes[0], *round))
         });
-        let said = Import::spawn(&mut shell).ends_with(0);
-        assert!(said.contains("[OK] 80 keys are in the cluster, 80 compared"), "{said}");
+        let output = Import::spawn(&mut shell).ends_with(0);
+        assert!(output.contains("[OK] 80 keys are in the cluster, 80 compared"), "{output}");
         eventually("the source rejects the writer", || writer.is_finished());
     });
     let (theirs, ours) = (contents(&source), contents(&cluster));
@@ -150,20 +150,20 @@ fn unsupported_types_are_refused_before_any_write_or_skipped_and_listed() {
     run_all(&source, &["SET plain 1", "ARSET numbers 0 a", "VADD vectors VALUES 2 1 0 element"]);
     for mode in [&[][..], &["--as-replica"]] {
         let cluster = TestCluster::start(2);
-        let said = Import::start(&cluster.nodes[0], &source, mode).ends_with(1);
-        let names_one = said.contains(r#""numbers" has the type array"#)
-            || said.contains(r#""vectors" has the type vectorset"#);
-        assert!(names_one && said.contains("the cluster was not changed"), "{said}");
+        let output = Import::start(&cluster.nodes[0], &source, mode).ends_with(1);
+        let names_one = output.contains(r#""numbers" has the type array"#)
+            || output.contains(r#""vectors" has the type vectorset"#);
+        assert!(names_one && output.contains("the cluster was not changed"), "{output}");
         assert_eq!(ask(&cluster, "EXISTS plain"), Value::Int(0));
 
         let options = [mode, &["--skip-unsupported"]].concat();
         let import = Import::live(&cluster.nodes[0], &source, &options);
         run_all(&source, &["ARSET late 0 a"]);
-        let said = import.interrupt(0);
+        let output = import.interrupt(0);
         for (key, kind) in [("numbers", "array"), ("late", "array"), ("vectors", "vectorset")] {
-            assert!(said.contains(&format!("skipped key \"{key}\" of type {kind}")), "{said}");
+            assert!(output.contains(&format!("skipped key \"{key}\" of type {kind}")), "{output}");
         }
-        assert!(said.contains("[OK] 1 keys"), "{said}");
+        assert!(output.contains("[OK] 1 keys"), "{output}");
         run_all(&source, &["DEL late"]);
     }
 }
@@ -180,8 +180,11 @@ fn a_database_of_a_valkey_cluster_is_chosen_and_the_others_are_reported() {
     run_all(&source, &["SELECT 1", "SET one 1"]);
     let cluster = TestCluster::start(2);
     assert!(Import::start(&cluster.nodes[0], &source, &[]).ends_with(2).contains("databases 0, 1"));
-    let said = Import::start(&cluster.nodes[0], &source, &["--database", "1"]).ends_with(0);
-    assert!(said.contains("[OK] 1 keys") && said.contains("database 0 of the source"), "{said}");
+    let output = Import::start(&cluster.nodes[0], &source, &["--database", "1"]).ends_with(0);
+    assert!(
+        output.contains("[OK] 1 keys") && output.contains("database 0 of the source"),
+        "{output}"
+    );
     assert_eq!(ask(&cluster, "GET one").text(), "1");
 }
 

@@ -42,8 +42,11 @@ fn a_url_gives_login_and_database_and_its_password_is_never_printed() {
         assert!(refused.code != 0 && !format!("{refused:?}").contains("sesame"), "{refused:?}");
     }
     assert!(run(&["import", &node, "--from", &from]).err.contains("--from-pass"));
-    let said = done(&["import", &node, "--from", &format!("redis://mover:ses%40me@{from}/3")]);
-    assert!(said.contains("database 0 of the source has 1 keys that were not imported"), "{said}");
+    let output = done(&["import", &node, "--from", &format!("redis://mover:ses%40me@{from}/3")]);
+    assert!(
+        output.contains("database 0 of the source has 1 keys that were not imported"),
+        "{output}"
+    );
     assert_eq!(ask(&cluster, "GET three").text(), "3");
 }
 
@@ -56,9 +59,12 @@ fn a_source_without_tracking_is_imported_but_not_followed() {
         Import::start(&cluster.nodes[0], &source, &[&login, options].concat())
     };
     for option in ["--live", "--cut-over"] {
-        let said = import(&[option]).ends_with(1);
-        assert!(said.contains("CLIENT TRACKING") && said.contains("was not changed"), "{said}");
-        assert!(!said.contains("in step"), "{said}");
+        let output = import(&[option]).ends_with(1);
+        assert!(
+            output.contains("CLIENT TRACKING") && output.contains("was not changed"),
+            "{output}"
+        );
+        assert!(!output.contains("in step"), "{output}");
     }
     import(&[]).ends_with(0);
     assert_eq!(ask(&cluster, "GET key").text(), "1");
@@ -73,8 +79,8 @@ fn a_full_target_is_named_as_the_cause_with_the_way_to_continue() {
         run_all(node, &["CONFIG SET maxmemory 1 maxmemory-policy noeviction"]);
     }
     for options in [&[][..], &["--as-replica"]] {
-        let said = Import::start(&cluster.nodes[0], &source, options).ends_with(1);
-        assert!(said.contains("OOM") && said.contains("--replace --delete-extra"), "{said}");
+        let output = Import::start(&cluster.nodes[0], &source, options).ends_with(1);
+        assert!(output.contains("OOM") && output.contains("--replace --delete-extra"), "{output}");
     }
 }
 
@@ -132,8 +138,8 @@ fn a_user_without_scripting_replaces_and_deletes_keys() {
     ask(&cluster, "SET both old");
     ask(&cluster, "SET extra 1");
     let options = ["--user", "plain", "-a", "pw", "--replace", "--delete-extra"];
-    let said = Import::start(&cluster.nodes[0], &source, &options).ends_with(0);
-    assert!(said.contains("refuses EVAL") && said.contains("[OK] 1 keys"), "{said}");
+    let output = Import::start(&cluster.nodes[0], &source, &options).ends_with(0);
+    assert!(output.contains("refuses EVAL") && output.contains("[OK] 1 keys"), "{output}");
     assert_eq!(ask(&cluster, "GET both").text(), "new");
 }
 
@@ -158,8 +164,8 @@ fn keys_outside_the_slots_of_their_node_are_reported() {
     let [owner, other] = &source.nodes[..] else { panic!("two nodes") };
     let importing = format!("CLUSTER SETSLOT 3300 IMPORTING {}", crate::workload::id(owner));
     run_all(other, &[&importing, "ASKING", "SET b 1", "CLUSTER SETSLOT 3300 STABLE"]);
-    let said = Import::start(&cluster.nodes[0], owner, &[]).ends_with(0);
-    assert!(said.contains(r#"does not own their slot: "b""#), "{said}");
+    let output = Import::start(&cluster.nodes[0], owner, &[]).ends_with(0);
+    assert!(output.contains(r#"does not own their slot: "b""#), "{output}");
 
     for node in [other, owner] {
         run_all(node, &["CLUSTER DELSLOTSRANGE 3300 3301"]);
@@ -168,6 +174,6 @@ fn keys_outside_the_slots_of_their_node_are_reported() {
     eventually("the slots have no owner", || {
         other.client().run("CLUSTER DELSLOTSRANGE 3300 3301").is_error()
     });
-    let said = Import::start(&cluster.nodes[0], owner, &[]).ends_with(1);
-    assert!(said.contains("the slots 3300-3301 have no owner"), "{said}");
+    let output = Import::start(&cluster.nodes[0], owner, &[]).ends_with(1);
+    assert!(output.contains("the slots 3300-3301 have no owner"), "{output}");
 }

@@ -56,8 +56,8 @@ fn a_live_import_is_exact_after_reshards_and_failovers_on_both_sides_and_a_kill(
         let old = old.stop();
         import.signal("-INT");
         sides[1].disturb(DISTURBANCES[rng.index(2)], &new, &mut rng);
-        let said = import.ends_with(0);
-        assert!(said.contains("[OK]") && !said.contains("were kept"), "{said}");
+        let output = import.ends_with(0);
+        assert!(output.contains("[OK]") && !output.contains("were kept"), "{output}");
 
         let ports = sides[1].ports();
         let keys = old.assert_final_state(&ports) + new.stop().assert_final_state(&ports);
@@ -88,9 +88,9 @@ fn writes_that_a_failover_of_the_target_loses_are_repeated() {
     target.cluster.nodes[target.primaries[0]].kill();
     target.promote_replica("CLUSTER FAILOVER TAKEOVER", TestServer::restart);
 
-    let said = import.interrupt(0);
-    assert!(said.contains("1 keys were changed in the cluster"), "{said}");
-    assert!(said.contains(r#"is undone: "{b}changed", "{b}created", "{b}deleted""#), "{said}");
+    let output = import.interrupt(0);
+    assert!(output.contains("1 keys were changed in the cluster"), "{output}");
+    assert!(output.contains(r#"is undone: "{b}changed", "{b}created", "{b}deleted""#), "{output}");
     for (key, value) in [("{b}changed", "third"), ("{b}created", "new"), ("{b}mine", "new")] {
         assert_eq!(client.call(&["GET", key]).text(), value);
     }
@@ -114,8 +114,8 @@ fn a_failover_that_loses_nothing_undoes_no_write_of_an_application() {
     client.run("SET {b}reset old");
     target.promote_replica("CLUSTER FAILOVER", |_| {});
 
-    let said = import.interrupt(0);
-    assert!(said.contains(r#"were kept: "{b}deleted", "{b}reset""#), "{said}");
+    let output = import.interrupt(0);
+    assert!(output.contains(r#"were kept: "{b}deleted", "{b}reset""#), "{output}");
     assert!(client.run("GET {b}deleted").is_null());
     assert_eq!(client.run("GET {b}reset").text(), "old");
 }

@@ -34,7 +34,7 @@ fn expect_counts(node: &TestServer) {
 
 /// Databases whose number of keys, or of keys that expire, is not what INFO says.
 fn wrong_counts(client: &mut Client) -> Vec<String> {
-    let told = client.run("INFO keyspace").text();
+    let reply = client.run("INFO keyspace").text();
     let mut wrong = Vec::new();
     for db in 0..16 {
         client.run(&format!("SELECT {db}"));
@@ -46,7 +46,7 @@ fn wrong_counts(client: &mut Client) -> Vec<String> {
         let times = call_pipelined(client, &questions.collect::<Vec<_>>());
         let expiring = times.iter().filter(|time| **time != Value::Int(-1)).count();
         let seen = format!("db{db}:keys={},expires={expiring},", keys.len());
-        let line = told.lines().find(|line| line.starts_with(&format!("db{db}:")));
+        let line = reply.lines().find(|line| line.starts_with(&format!("db{db}:")));
         let is_right = line.map_or(keys.is_empty(), |line| line.starts_with(&seen));
         if !is_right {
             wrong.push(format!("{seen} reported as {line:?}"));
@@ -137,9 +137,9 @@ fn from_snapshot(node: &TestServer, kind: Kind, loaders: &mut Loaders) {
     fs::copy(node.directory().join("dump.rdb"), &file).expect("a snapshot");
     // Redis 7.0 does not know hashes whose fields expire.
     if !fs::read(&file).expect("a snapshot").starts_with(b"REDIS0012") {
-        let (is_valid, told) =
+        let (is_valid, reply) =
             run_to_end(&reference("check-rdb"), &[file.to_str().expect("a path")]);
-        assert!(is_valid, "{told}");
+        assert!(is_valid, "{reply}");
     }
     loader.set_directives(&["--enable-debug-command", "yes"]);
     loader.restart();

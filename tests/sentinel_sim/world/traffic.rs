@@ -33,7 +33,7 @@ impl World {
             Action::Resolve { name } => {
                 let ips =
                     self.look_up(&name).map(|at| self.hosts.ip_of(&name, at)).into_iter().collect();
-                self.tell_soon(place, Input::Resolved { name, ips });
+                self.deliver_soon(place, Input::Resolved { name, ips });
             }
             Action::Event(event) => {
                 self.checkers.event(place, event.name, &event.text);
@@ -52,7 +52,7 @@ impl World {
         self.hosts.place(host).filter(|place| !has_vanished(place))
     }
 
-    fn tell_soon(&mut self, place: usize, input: Input) {
+    fn deliver_soon(&mut self, place: usize, input: Input) {
         self.at(self.now + Millis(2), Event::Local(place, self.nodes[place].incarnation, input));
     }
 
@@ -62,7 +62,7 @@ impl World {
 
     fn dial(&mut self, place: usize, connection: ConnectionId, host: &str, port: u16) {
         let Some(to) = self.look_up(host) else {
-            return self.tell_soon(place, Input::Closed { connection });
+            return self.deliver_soon(place, Input::Closed { connection });
         };
         let wanted = if matches!(self.nodes[to].kind, Kind::Server(_)) { 6379 } else { 26379 };
         assert_eq!(port, wanted);

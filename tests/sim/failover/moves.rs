@@ -56,17 +56,17 @@ fn finish(world: &mut World, source: usize, target: usize) {
 fn a_promoted_replica_of_the_source_keeps_the_slot_migrating() {
     for is_forced in [false, true] {
         let mut world = under_way();
-        let heir = world.id(3);
+        let successor = world.id(3);
         if is_forced {
             world.crash(0);
         } else {
             world.admin(3, &Admin::Failover(Failover::Ask)).expect("a replica");
         }
         world.run_until("the replica is promoted", Millis::from_secs(15), |world| {
-            world.running().into_iter().all(|node| owner(world, node) == Some(heir))
+            world.running().into_iter().all(|node| owner(world, node) == Some(successor))
         });
         assert_eq!(target(&world, 3), Some(world.id(1)));
-        assert_eq!((source(&world, 1), source(&world, 4)), (Some(heir), Some(heir)));
+        assert_eq!((source(&world, 1), source(&world, 4)), (Some(successor), Some(successor)));
         finish(&mut world, 3, 1);
     }
 }
@@ -75,14 +75,14 @@ fn a_promoted_replica_of_the_source_keeps_the_slot_migrating() {
 fn a_promoted_replica_of_the_target_keeps_the_slot_importing() {
     for is_forced in [false, true] {
         let mut world = under_way();
-        let (from, heir) = (world.id(0), world.id(4));
+        let (from, successor) = (world.id(0), world.id(4));
         if is_forced {
             world.crash(1);
         } else {
             world.admin(4, &Admin::Failover(Failover::Ask)).expect("a replica");
         }
         world.run_until("the replica is promoted", Millis::from_secs(15), |world| {
-            target(world, 0) == Some(heir) && target(world, 3) == Some(heir)
+            target(world, 0) == Some(successor) && target(world, 3) == Some(successor)
         });
         assert!(world.machine(4).table().me().is_primary());
         assert_eq!(source(&world, 4), Some(from));
@@ -110,9 +110,9 @@ fn a_target_without_slots_fails_over_too() {
     world.set_slot(3, slot(), SetSlot::Importing(from.to_string()));
     world.set_slot(0, slot(), SetSlot::Migrating(last.to_string()));
     world.crash(3);
-    let heir = world.id(7);
+    let successor = world.id(7);
     world.run_until("the replica is promoted", Millis::from_secs(15), |world| {
-        target(world, 0) == Some(heir)
+        target(world, 0) == Some(successor)
     });
     assert_eq!(source(&world, 7), Some(from));
 }
@@ -127,9 +127,9 @@ fn a_promoted_replica_claims_a_slot_that_its_primary_was_about_to_take() {
         .admin(4, &Admin::ReplicatedSetSlot(slot(), to))
         .expect("a replicated SETSLOT never fails");
     world.crash(1);
-    let heir = world.id(4);
+    let successor = world.id(4);
     world.run_until("it has the slot", Millis::from_secs(15), |world| {
-        world.running().into_iter().all(|node| owner(world, node) == Some(heir))
+        world.running().into_iter().all(|node| owner(world, node) == Some(successor))
     });
     assert_eq!(source(&world, 4), None);
 }

@@ -28,9 +28,9 @@ impl World {
     /// other's addresses. Every slot has a live owner, no node is marked PFAIL or FAIL, and no two
     /// primaries share a config epoch.
     pub fn has_converged(&self) -> bool {
-        let everyone = self.running();
-        everyone.len() == self.nodes.len()
-            && everyone.iter().all(|node| self.is_converged_at(*node))
+        let all_nodes = self.running();
+        all_nodes.len() == self.nodes.len()
+            && all_nodes.iter().all(|node| self.is_converged_at(*node))
             && self.agree()
     }
 

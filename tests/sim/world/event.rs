@@ -53,11 +53,11 @@ pub(super) enum Event {
         to_source: bool,
     },
     /// A local event of a migration's link, such as its loss.
-    Told {
+    Export {
         node: usize,
         incarnation: u64,
         job: JobId,
-        told: ExportEvent,
+        event: ExportEvent,
     },
     Write,
     HealPartition,

@@ -94,16 +94,16 @@ impl World {
     }
 
     fn begin_migration(&mut self) {
-        let everyone = self.running();
+        let all_nodes = self.running();
         let first = World::written_slots().nth(self.rng.index(SLOTS)).expect("one of them");
-        let Some(source) = everyone
+        let Some(source) = all_nodes
             .iter()
             .copied()
             .find(|node| self.machine(*node).table().owner_id(first) == Some(self.id(*node)))
         else {
             return;
         };
-        let target = everyone[self.rng.index(everyone.len())];
+        let target = all_nodes[self.rng.index(all_nodes.len())];
         let slots: SlotSet = Slot::all().skip(first.index()).take(3).collect();
         let last = slots.iter().last().expect("three");
         let target = self.id(target).to_string();
@@ -132,8 +132,8 @@ impl World {
                 }
             }
             Order::PauseSlots(paused) => self.nodes[node].paused_slots = paused,
-            Order::SendToSource { client, message: word } => {
-                let event = match word {
+            Order::SendToSource { client, message } => {
+                let event = match message {
                     TargetMessage::Ack | TargetMessage::RequestFunctions => ExportEvent::Alive,
                     TargetMessage::RequestPause => ExportEvent::WantsPause,
                     TargetMessage::RequestFailover => ExportEvent::WantsSlots,
@@ -163,7 +163,7 @@ impl World {
         let Some(target) = there else {
             let event = ExportEvent::Lost("connection refused".to_owned());
             let incarnation = self.nodes[node].incarnation;
-            return self.schedule(Millis(1), Event::Told { node, incarnation, job, told: event });
+            return self.schedule(Millis(1), Event::Export { node, incarnation, job, event });
         };
         self.migrations.count += 1;
         let client = self.migrations.count;
@@ -209,19 +209,19 @@ impl World {
             Packet::Establish(route) => self.establish(client, job, source, target, *route),
             Packet::Copy => {
                 self.copy_keys(client);
-                self.hear(target, client, SourceMessage::SnapshotEof);
+                self.receive_from_source(target, client, SourceMessage::SnapshotEof);
             }
             Packet::Rest => {
                 self.copy_keys(client);
-                self.hear(target, client, SourceMessage::Paused);
+                self.receive_from_source(target, client, SourceMessage::Paused);
             }
-            Packet::ToTarget(word) => self.hear(target, client, word),
+            Packet::ToTarget(message) => self.receive_from_source(target, client, message),
             Packet::ToSource(event) => {
                 let is_over = matches!(event, ExportEvent::Lost(_) | ExportEvent::Refused(_));
                 let wants_pause = event == ExportEvent::WantsPause;
-                self.step(source, Input::Migration { job, told: event });
+                self.step(source, Input::Migration { job, event });
                 if wants_pause {
-                    self.step(source, Input::Migration { job, told: ExportEvent::NearlyCaughtUp });
+                    self.step(source, Input::Migration { job, event: ExportEvent::NearlyCaughtUp });
                 }
                 if is_over {
                     self.migrations.links.remove(&client);
@@ -243,16 +243,16 @@ impl World {
                 self.carry(client, Packet::ToTarget(SourceMessage::Ack));
                 self.step(
                     source,
-                    Input::Migration { job, told: ExportEvent::Reached(Stage::Replicating) },
+                    Input::Migration { job, event: ExportEvent::Reached(Stage::Replicating) },
                 );
                 self.carry(client, Packet::Copy);
             }
         }
     }
 
-    fn hear(&mut self, target: usize, client: u64, word: SourceMessage) {
-        let heard = Admin::Migration(Command::FromSource { client, message: word });
-        if self.admin(target, &heard).is_err() {
+    fn receive_from_source(&mut self, target: usize, client: u64, message: SourceMessage) {
+        let command = Admin::Migration(Command::FromSource { client, message });
+        if self.admin(target, &command).is_err() {
             self.note("a target could not apply a migration message".to_owned());
         }
     }
@@ -277,18 +277,24 @@ impl World {
         let ((source, incarnation), job) = (link.source, link.job);
         self.schedule(
             Millis(1),
-            Event::Told { node: source, incarnation, job, told: ExportEvent::Lost(gone()) },
+            Event::Export { node: source, incarnation, job, event: ExportEvent::Lost(gone()) },
         );
         let (target, incarnation) = link.target;
         if self.nodes[target].incarnation == incarnation && self.nodes[target].machine.is_some() {
-            self.hear(target, client, SourceMessage::Broken(gone()));
+            self.receive_from_source(target, client, SourceMessage::Broken(gone()));
         }
     }
 
     /// Delivers a link's local event, unless its node has restarted since.
-    pub(super) fn told(&mut self, node: usize, incarnation: u64, job: JobId, event: ExportEvent) {
+    pub(super) fn deliver_export_event(
+        &mut self,
+        node: usize,
+        incarnation: u64,
+        job: JobId,
+        event: ExportEvent,
+    ) {
         if self.nodes[node].incarnation == incarnation {
-            self.step(node, Input::Migration { job, told: event });
+            self.step(node, Input::Migration { job, event });
         }
     }
 

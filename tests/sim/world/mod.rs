@@ -275,8 +275,7 @@ impl World {
             }
             Event::Paused { node, incarnation } => {
                 if self.nodes[node].incarnation == incarnation {
-                    let offset = self.nodes[node].offset;
-                    self.step(node, Input::WritesPaused { offset });
+                    self.step(node, Input::WritesPaused { offset: self.nodes[node].offset });
                 }
             }
             Event::Loaded { node, incarnation } => {
@@ -315,13 +314,14 @@ impl World {
                 self.operate_migrations();
             }
             Event::Packet { client, to_source } => self.arrive(client, to_source),
-            Event::Told { node, incarnation, job, told } => self.told(node, incarnation, job, told),
+            Event::Export { node, incarnation, job, event } => {
+                self.deliver_export_event(node, incarnation, job, event);
+            }
             Event::Write => self.write(),
             Event::Work => self.work(),
             Event::Acknowledged { to, incarnation, from, term, offset } => {
-                let is_there = self.is_alive(to, incarnation);
                 match self.pause_left(to) {
-                    _ if !is_there => {}
+                    _ if !self.is_alive(to, incarnation) => {}
                     Millis::ZERO => self.acknowledged(to, (from, term), offset),
                     paused => self.schedule(
                         paused,

@@ -82,8 +82,8 @@ impl World {
         let replicas: Vec<usize> = self.running();
         for replica in replicas {
             if self.nodes[replica].following == primary {
-                let heard = Admin::ReplicatedSetSlot(slot, action.clone());
-                self.admin(replica, &heard).expect("a replicated SETSLOT never fails");
+                let command = Admin::ReplicatedSetSlot(slot, action.clone());
+                self.admin(replica, &command).expect("a replicated SETSLOT never fails");
             }
         }
         self.admin(node, &Admin::SetSlot(slot, action)).expect("allowed");
@@ -96,19 +96,19 @@ impl World {
     /// the epoch without consensus, so moves on both sides of a partition can take the same one.
     pub(super) fn operate(&mut self) {
         self.schedule(Millis(1000), Event::Operator);
-        let everyone = self.running();
+        let all_nodes = self.running();
         let epochs: BTreeSet<_> =
-            everyone.iter().map(|node| self.machine(*node).current_epoch()).collect();
+            all_nodes.iter().map(|node| self.machine(*node).current_epoch()).collect();
         if !self.operator_moves_slots || epochs.len() != 1 || !self.has_converged() {
             return;
         }
         let slot = Slot::all().nth(self.rng.index(Slot::COUNT)).expect("in range");
-        let table = self.machine(everyone[0]).table();
+        let table = self.machine(all_nodes[0]).table();
         let Some(owner) = table.owner_id(slot) else { return };
-        let Some(source) = everyone.iter().copied().find(|node| self.id(*node) == owner) else {
+        let Some(source) = all_nodes.iter().copied().find(|node| self.id(*node) == owner) else {
             return;
         };
-        let target = everyone[self.rng.index(everyone.len())];
+        let target = all_nodes[self.rng.index(all_nodes.len())];
         if target == source {
             return;
         }
@@ -119,14 +119,14 @@ impl World {
             (target, SetSlot::Node(to.clone())),
             (source, SetSlot::Node(to.clone())),
         ];
-        let others = everyone.into_iter().filter(|node| ![source, target].contains(node));
+        let others = all_nodes.into_iter().filter(|node| ![source, target].contains(node));
         order.extend(others.map(|node| (node, SetSlot::Node(to.clone()))));
         for (node, action) in order {
             // A node that crashes during the command does not reply.
-            let told = self.nodes[node].machine.is_some()
+            let is_sent = self.nodes[node].machine.is_some()
                 && self.admin(node, &Admin::SetSlot(slot, action)).is_ok()
                 && self.nodes[node].machine.is_some();
-            if !told {
+            if !is_sent {
                 return; // redis-cli gives up here too; a later check finds the open slot
             }
         }

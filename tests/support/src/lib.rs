@@ -11,7 +11,6 @@ mod cluster;
 mod contents;
 mod dataset;
 pub mod grammar;
-mod ledger;
 pub mod network;
 mod ports;
 mod process;
@@ -22,6 +21,7 @@ mod server;
 mod value;
 mod wait;
 mod words;
+mod write_verifier;
 
 pub use client::{Client, encode};
 pub use cluster::{
@@ -29,7 +29,6 @@ pub use cluster::{
 };
 pub use contents::{Contents, call_pipelined, contents, contents_without, differences};
 pub use dataset::{digest, has_command};
-pub use ledger::{Sent, WriteVerifier};
 pub use ports::free_port;
 pub use process::{program_exists, redis_cli, run_to_end};
 pub use program::{Program, binary, may_unshare};
@@ -37,3 +36,4 @@ pub use sentinel::TestSentinel;
 pub use server::{Kind, TestServer, is_usual_reference, reference, start_oracle};
 pub use value::Value;
 pub use wait::{DEFAULT_TIMEOUT, StopOnDrop, eventually, eventually_within, until};
+pub use write_verifier::{Sent, WriteVerifier};

@@ -33,9 +33,9 @@ pub fn rerun_in_namespaces(test: &str) -> bool {
         shell("echo 1 > /proc/sys/net/ipv4/ip_forward");
         return false;
     }
-    let (may, told) = run_to_end("unshare", &["--map-root-user", "--net", "ip", "link", "show"]);
+    let (may, message) = run_to_end("unshare", &["--map-root-user", "--net", "ip", "link", "show"]);
     if !may {
-        eprintln!("SKIPPED {test}: no network of its own: {told}");
+        eprintln!("SKIPPED {test}: no network of its own: {message}");
         return true;
     }
     let this = std::env::current_exe().expect("the path of this test");
@@ -44,10 +44,10 @@ pub fn rerun_in_namespaces(test: &str) -> bool {
     command.args(["--fork", "--kill-child", "--mount-proc"]).arg(this);
     command.args([test, "--exact", "--nocapture"]).env(INSIDE, test).stdin(Stdio::null());
     let output = command.output().expect("util-linux is installed");
-    let said = String::from_utf8_lossy(&output.stdout);
-    let complaints = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{}\n{said}\n{complaints}", output.status);
-    print!("{said}");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{}\n{printed}\n{stderr}", output.status);
+    print!("{printed}");
     true
 }
 

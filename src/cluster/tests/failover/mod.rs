@@ -47,9 +47,9 @@ fn a_primary_pauses_for_its_replica_and_sets_the_paused_flag_until_the_timeout()
     fixture.actions.clear();
     fixture.step(Input::WritesPaused { offset: 77 });
     let inbound = fixture.links[&id('b')].1;
-    let told = fixture.sent_on(&[inbound]).pop().expect("at once, on the same link");
-    assert!(is_paused(&told) && told.body.wire_type() == 0);
-    assert_eq!(told.header.offset, 77);
+    let sent = fixture.sent_on(&[inbound]).pop().expect("at once, on the same link");
+    assert!(is_paused(&sent) && sent.body.wire_type() == 0);
+    assert_eq!(sent.header.offset, 77);
 
     fixture.actions.clear();
     fixture.advance_clock(Millis(1000), "c");

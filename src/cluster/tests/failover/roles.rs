@@ -21,7 +21,7 @@ fn news(kind: HeartbeatKind, shard: Option<ReplId>) -> Body {
 }
 
 fn shard_ids_sent(fixture: &mut Fixture, peer: char) -> Vec<ReplId> {
-    let told = fixture.sent_to(peer).into_iter().filter_map(|frame| match frame.body {
+    let sent = fixture.sent_to(peer).into_iter().filter_map(|frame| match frame.body {
         Body::Heartbeat(heartbeat) => Some(heartbeat.extensions),
         _ => None,
     });
@@ -29,7 +29,7 @@ fn shard_ids_sent(fixture: &mut Fixture, peer: char) -> Vec<ReplId> {
         Extension::ShardId(id) => Some(id),
         _ => None,
     };
-    told.flatten().filter_map(shard).collect()
+    sent.flatten().filter_map(shard).collect()
 }
 
 #[test]

@@ -224,7 +224,7 @@ impl ReplicationStatus {
         let role = server.replication.lock();
         let end = server.log.end();
         let upstream = role.upstream.clone();
-        let heard =
+        let last_io =
             upstream.as_ref().map_or(Millis::ZERO, |primary| now.since(primary.last_received));
         let max_lag = u64::from(reading.settings.min_replicas_max_lag);
         let is_current = role.is_linked() || role.can_partial_resync;
@@ -232,7 +232,7 @@ impl ReplicationStatus {
             identity: role.identity,
             end,
             kept_after: role.backlog_after.map(|after| after.max(server.log.first())),
-            last_io_secs: heard.as_secs() as i64,
+            last_io_secs: last_io.as_secs() as i64,
             applied: if is_current { end } else { 1 },
             copy: upstream.as_ref().and_then(|primary| SyncProgress::of(primary, now)),
             upstream,
@@ -251,8 +251,8 @@ impl ReplicationStatus {
 
 impl SyncProgress {
     fn of(primary: &Upstream, now: Millis) -> Option<SyncProgress> {
-        let idle_secs = |heard| now.since(heard).as_secs() as i64;
-        let Some(Transfer { total, received, last_received: heard }) = primary.transfer else {
+        let idle_secs = |last_io| now.since(last_io).as_secs() as i64;
+        let Some(Transfer { total, received, last_received: last_io }) = primary.transfer else {
             // The primary is still creating the snapshot, so its size is unknown.
             let idle_secs = idle_secs(primary.last_received);
             let unknown =
@@ -264,7 +264,7 @@ impl SyncProgress {
         // The primary may announce any size.
         let total = i64::try_from(total).unwrap_or(i64::MAX);
         let left = total.saturating_sub_unsigned(received);
-        let idle_secs = idle_secs(heard);
+        let idle_secs = idle_secs(last_io);
         Some(SyncProgress { total, received, left, percent, idle_secs })
     }
 }

@@ -285,8 +285,8 @@ impl<R: Read> FileReader<'_, R> {
             self.decode(value_type, expiry, usage)?;
         }
         if self.outcome.keys.is_multiple_of(KEYS_PER_PROGRESS) {
-            let told = self.sink.progress(self.reader.position());
-            told.map_err(|fault| self.reader.error(fault))?;
+            let result = self.sink.progress(self.reader.position());
+            result.map_err(|fault| self.reader.error(fault))?;
         }
         Ok(())
     }

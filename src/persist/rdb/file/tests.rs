@@ -185,8 +185,8 @@ fn errors_name_the_kind_of_corruption() {
     let mut flipped = good.clone();
     let at = good.windows(2).position(|pair| pair == b"\x01x").unwrap() + 1;
     flipped[at] ^= 1;
-    let said = fault(&flipped);
-    assert!(said.starts_with("the checksum is"), "{said}");
+    let output = fault(&flipped);
+    assert!(output.starts_with("the checksum is"), "{output}");
     let mut unchecked = good.clone();
     unchecked.truncate(good.len() - 8);
     unchecked.extend([0; 8]);
@@ -286,12 +286,12 @@ fn header_fields_round_trip() {
     let (seen, outcome) = read(&bytes).unwrap();
     assert!(outcome.is_checked && outcome.version == 10);
     let aux: BTreeMap<_, _> = seen.aux.into_iter().collect();
-    let said = |name: &str| String::from_utf8(aux[name.as_bytes()].clone()).unwrap();
-    assert_eq!(said("used-mem"), "1099511627776");
-    assert_eq!(said("repl-stream-db"), "3");
-    assert_eq!(said("repl-id"), header().replication.unwrap().id.to_string());
-    assert_eq!(said("repl-offset"), "12345678901");
-    assert_eq!(said("aof-base"), "1");
+    let output = |name: &str| String::from_utf8(aux[name.as_bytes()].clone()).unwrap();
+    assert_eq!(output("used-mem"), "1099511627776");
+    assert_eq!(output("repl-stream-db"), "3");
+    assert_eq!(output("repl-id"), header().replication.unwrap().id.to_string());
+    assert_eq!(output("repl-offset"), "12345678901");
+    assert_eq!(output("aof-base"), "1");
     assert_eq!(seen.functions, [b"#!lua name=x\n".to_vec()]);
     let quiet = FileWriter::start(Vec::new(), false, &header()).unwrap().finish().unwrap();
     assert!(quiet.ends_with(&[0; 8]) && read(&quiet).is_ok());
@@ -389,9 +389,9 @@ proptest! {
             bytes[end..].copy_from_slice(&sum.to_le_bytes());
         }
         // Any result is acceptable, except a panic or an allocation based on a claimed length.
-        let told = |error: RdbError| (error.at, error.fault.to_string());
-        let at_once = read(&bytes).map(|(seen, _)| seen.keys).map_err(told);
-        prop_assert_eq!(read_later(&bytes).map(|seen| seen.keys).map_err(told), at_once);
+        let describe = |error: RdbError| (error.at, error.fault.to_string());
+        let at_once = read(&bytes).map(|(seen, _)| seen.keys).map_err(describe);
+        prop_assert_eq!(read_later(&bytes).map(|seen| seen.keys).map_err(describe), at_once);
     }
 }
 

@@ -35,7 +35,7 @@ impl PrimaryLink {
         let server = Arc::clone(&self.server);
         let total = Body::new(framing).total();
         tracing::info!(bytes = total, offset, "MASTER <-> REPLICA sync: receiving the RDB");
-        let told = |body: &Body| {
+        let on_progress = |body: &Body| {
             if let Some(upstream) = &mut server.replication.lock().upstream {
                 let (total, received) = (body.total(), body.received());
                 upstream.transfer =
@@ -44,7 +44,7 @@ impl PrimaryLink {
         };
         if let Some(while_loading) = async_load::is_wanted(&server, id) {
             let copy = AsyncLoad::start(&server, while_loading, total.unwrap_or(0))?;
-            let (loaded, shown) = copy.receive(wire, framing, told).await?;
+            let (loaded, shown) = copy.receive(wire, framing, on_progress).await?;
             if loaded.copied.keys == 0 {
                 self.refuse_empty_primary()?;
             }
@@ -53,7 +53,7 @@ impl PrimaryLink {
             return Ok(());
         }
         let name = PathBuf::from(OsStr::from_bytes(&server.settings.load().dbfilename));
-        let received = wire.receive(framing, &name, told).await?;
+        let received = wire.receive(framing, &name, on_progress).await?;
         wire.with_keepalives(|| self.take_file(received, id, offset))
     }
 

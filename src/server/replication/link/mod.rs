@@ -65,7 +65,7 @@ impl PrimaryLink {
 
     /// Keeps reconnecting to the primary. Returns once this node is no longer a replica.
     pub(super) async fn maintain(&mut self) {
-        let mut told = (String::new(), Millis::ZERO);
+        let mut last_logged = (String::new(), Millis::ZERO);
         loop {
             let Some((host, port)) = self.with_role(|role| {
                 role.upstream.as_ref().map(|upstream| (upstream.host.clone(), upstream.port))
@@ -82,15 +82,16 @@ impl PrimaryLink {
                     upstream.last_error = Some(printable);
                 }
             });
-            if was_up || reason != told.0 || now.since(told.1) >= LOG_REPEAT_INTERVAL {
+            if was_up || reason != last_logged.0 || now.since(last_logged.1) >= LOG_REPEAT_INTERVAL
+            {
                 // A failover closes the link and briefly has no leader, so neither is a warning.
                 let is_closed = was_up && matches!(cut, LinkError::Closed);
-                if is_closed || (cut.is_election() && reason != told.0) {
+                if is_closed || (cut.is_election() && reason != last_logged.0) {
                     tracing::info!(host, port, reason = %reason, "link to the primary is down");
                 } else {
                     tracing::warn!(host, port, reason = %reason, "link to the primary is down");
                 }
-                told = (reason, now);
+                last_logged = (reason, now);
             }
             self.set_link(LinkStatus::Connect);
             if cut.is_lasting() {

@@ -34,7 +34,7 @@ impl PrimaryLink {
         client.select(self.server.log.db().unwrap_or(0));
         let mut session = Session::of_primary(client);
         let mut ticks = tokio::time::interval(ACKNOWLEDGE_EVERY);
-        let mut heard = unix_millis();
+        let mut last_received = unix_millis();
         loop {
             let bytes = wire.buffer.split();
             session.feed(&bytes);
@@ -67,7 +67,7 @@ impl PrimaryLink {
                     }
                 }
                 _ = ticks.tick() => {
-                    if unix_millis().since(heard).to_duration() > wire.timeout {
+                    if unix_millis().since(last_received).to_duration() > wire.timeout {
                         return Err(LinkError::Timeout);
                     }
                     wire.timeout = self.timeout();
@@ -77,7 +77,7 @@ impl PrimaryLink {
                 }
                 read = wire.read_some() => {
                     let count = read?;
-                    heard = unix_millis();
+                    last_received = unix_millis();
                     self.on_received(count, &session, &listed.client);
                 }
             }

@@ -112,11 +112,11 @@ impl ReplicaSender<'_> {
 
     /// Records an acknowledgement from the replica.
     fn acknowledge(&self, applied: u64, on_disk: Option<u64>) {
-        let told = self.update_entry(|replica| {
+        let updated = self.update_entry(|replica| {
             replica.acknowledge(unix_millis(), applied, on_disk);
             (replica.phase, replica.acknowledged, replica.on_disk)
         });
-        if let Some((Phase::Online, applied, on_disk)) = told {
+        if let Some((Phase::Online, applied, on_disk)) = updated {
             self.server.durability.acknowledged(self.client.id, applied, on_disk);
             if let Some((from, term)) = self.announced.member {
                 self.server.notify_member(MemberEvent::Acknowledged {
