@@ -47,8 +47,8 @@ impl Users {
                 continue;
             }
             let place = format!("{path}:{}", index + 1);
-            let words: Vec<&[u8]> = line.split(|&byte| byte == b' ').collect();
-            let (name, rules) = match words.as_slice() {
+            let tokens: Vec<&[u8]> = line.split(|&byte| byte == b' ').collect();
+            let (name, rules) = match tokens.as_slice() {
                 [b"user", name, rules @ ..] => (*name, rules),
                 _ => {
                     errors += &place;

@@ -290,7 +290,7 @@ proptest! {
         }
         let mut again = User::new(&catalog, 1, b"u", false);
         let listed = made.describe(&catalog);
-        again.apply_all(&catalog, &listed_words(&listed), false).expect("rules as listed");
+        again.apply_all(&catalog, &listed_rules(&listed), false).expect("rules as listed");
         prop_assert_eq!(again.describe(&catalog), listed);
         for command in 0..catalog.len() {
             let keys: [(&[u8], Access); 1] = [(b"abc", Access::READ)];
@@ -330,13 +330,13 @@ proptest! {
 /// A rule with unusual names, possibly inside a selector.
 fn any_rule() -> impl Strategy<Value = String> {
     let odd = prop::sample::select(vec!["~", "&", "%R~", "+get|", "+select|", "+", "-", "", "on"]);
-    let word = (odd, "[ab()#~&|*\"'\\\\ \t\r\n\u{1}\u{a0}é]{0,4}")
+    let token = (odd, "[ab()#~&|*\"'\\\\ \t\r\n\u{1}\u{a0}é]{0,4}")
         .prop_map(|(rule, name)| rule.to_owned() + &name);
-    let selector = vec(word.clone(), 1..4).prop_map(|words| format!("({})", words.join(" ")));
-    prop_oneof![word, selector, rule().prop_map(str::to_owned)]
+    let selector = vec(token.clone(), 1..4).prop_map(|tokens| format!("({})", tokens.join(" ")));
+    prop_oneof![token, selector, rule().prop_map(str::to_owned)]
 }
 
 /// Splits rules at every space, as the file parser does.
-fn listed_words(rules: &[Vec<u8>]) -> Vec<Vec<u8>> {
+fn listed_rules(rules: &[Vec<u8>]) -> Vec<Vec<u8>> {
     rules.join(&b' ').split(|&byte| byte == b' ').map(<[u8]>::to_vec).collect()
 }

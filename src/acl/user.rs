@@ -229,8 +229,8 @@ impl User {
                 let rules = rules.strip_suffix(b")").ok_or(RuleError::Syntax)?;
                 let mut selector = Selector::nothing(catalog, all_channels);
                 let mut tokens =
-                    rules.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
-                tokens.try_for_each(|word| selector.apply(catalog, word))?;
+                    rules.split(u8::is_ascii_whitespace).filter(|token| !token.is_empty());
+                tokens.try_for_each(|token| selector.apply(catalog, token))?;
                 if !is_readable(&selector.describe(catalog)) {
                     return Err(RuleError::Parenthesis);
                 }
@@ -288,7 +288,7 @@ impl User {
 /// parenthesis.
 fn is_readable(rules: &[u8]) -> bool {
     let mut tokens = rules.rsplit(|&byte| byte == b' ').skip(1);
-    !tokens.any(|word| word.ends_with(b")"))
+    !tokens.any(|token| token.ends_with(b")"))
 }
 
 /// Joins the selectors in parentheses that were split at spaces.

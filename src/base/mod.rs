@@ -17,7 +17,7 @@ pub mod shared;
 pub mod slot;
 pub mod text;
 pub mod time;
-pub mod words;
+pub mod tokens;
 
 pub use bytes::same_bytes;
 pub use epoch::{ConfigEpoch, Epoch};

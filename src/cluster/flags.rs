@@ -54,12 +54,12 @@ impl NodeFlags {
     /// The comma-separated list of CLUSTER NODES; `noflags` if no named flag is set.
     #[must_use]
     pub fn to_text(self) -> String {
-        let words: Vec<&str> = NodeFlags::WORDS
+        let tokens: Vec<&str> = NodeFlags::WORDS
             .iter()
             .filter(|(_, flag)| self.contains(*flag))
-            .map(|(word, _)| *word)
+            .map(|(token, _)| *token)
             .collect();
-        if words.is_empty() { "noflags".to_owned() } else { words.join(",") }
+        if tokens.is_empty() { "noflags".to_owned() } else { tokens.join(",") }
     }
 
     /// Parses the comma-separated list, also with Valkey's `primary` and `replica`. Returns `None`
@@ -70,11 +70,11 @@ impl NodeFlags {
             return Some(NodeFlags::empty());
         }
         let mut flags = NodeFlags::empty();
-        for word in text.split(',') {
-            flags |= match word {
+        for token in text.split(',') {
+            flags |= match token {
                 "primary" => NodeFlags::PRIMARY,
                 "replica" => NodeFlags::REPLICA,
-                _ => NodeFlags::WORDS.iter().find(|(name, _)| *name == word)?.1,
+                _ => NodeFlags::WORDS.iter().find(|(name, _)| *name == token)?.1,
             };
         }
         Some(flags)

@@ -122,11 +122,11 @@ impl<'a> Args<'a> {
         self.request.get(self.position).map(Token::new)
     }
 
-    /// Consumes the next argument if it equals `word`, ignoring case.
+    /// Consumes the next argument if it equals `keyword`, ignoring case.
     #[inline]
-    pub fn take_word(&mut self, word: &str) -> bool {
+    pub fn take_word(&mut self, keyword: &str) -> bool {
         let next = self.request.get(self.position);
-        let found = next.is_some_and(|arg| arg.eq_ignore_ascii_case(word.as_bytes()));
+        let found = next.is_some_and(|arg| arg.eq_ignore_ascii_case(keyword.as_bytes()));
         self.position += usize::from(found);
         found
     }

@@ -26,8 +26,8 @@ impl When {
     /// Parses an option name, which must be in upper case.
     #[inline]
     #[must_use]
-    pub fn named(word: &[u8]) -> Option<When> {
-        match word {
+    pub fn named(arg: &[u8]) -> Option<When> {
+        match arg {
             b"EX" => Some(When::InSeconds),
             b"PX" => Some(When::InMillis),
             b"EXAT" => Some(When::AtSeconds),
@@ -90,13 +90,13 @@ pub enum ExpiryOption<'a> {
 }
 
 impl<'a> ExpiryOption<'a> {
-    /// Consumes the option `word` and its number if it is EX, PX, EXAT or PXAT.
+    /// Consumes the option `arg` and its number if it is EX, PX, EXAT or PXAT.
     ///
     /// # Errors
     /// A syntax error if the number is missing or a conflicting option was given.
     #[inline]
-    pub fn take(&mut self, word: &[u8], args: &mut Args<'a>) -> CmdResult<bool> {
-        let Some(when) = When::named(word) else {
+    pub fn take(&mut self, arg: &[u8], args: &mut Args<'a>) -> CmdResult<bool> {
+        let Some(when) = When::named(arg) else {
             return Ok(false);
         };
         self.choose(ExpiryOption::Until { when, amount: args.bytes()? })?;

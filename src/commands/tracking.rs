@@ -187,8 +187,8 @@ mod tests {
         local.server.apply_settings(settings.into());
         assert_eq!(local.server.tracking.totals().0, 10);
         let received: Vec<String> = reader.collect().iter().map(show).collect();
-        let words = received.iter().map(|message| message.matches("\" \"").count() + 1);
-        assert_eq!(words.sum::<usize>(), 4990, "each is named once");
+        let args = received.iter().map(|message| message.matches("\" \"").count() + 1);
+        assert_eq!(args.sum::<usize>(), 4990, "each is named once");
         assert!(received.len() < 10, "many in one message");
     }
 

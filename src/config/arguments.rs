@@ -2,7 +2,7 @@
 
 use super::Setting;
 use super::file::{Origin, Part};
-use crate::base::words;
+use crate::base::tokens;
 
 /// The parsed command line of a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -49,17 +49,17 @@ impl Arguments {
             sorted.stdin = true;
             rest.pop();
         }
-        let (mut needs_word, mut is_secret, mut is_sentinel) = (false, false, false);
-        for (index, word) in rest.into_iter().enumerate() {
-            match word.strip_prefix(b"--") {
-                Some(name) if !needs_word => {
+        let (mut needs_value, mut is_secret, mut is_sentinel) = (false, false, false);
+        for (index, arg) in rest.into_iter().enumerate() {
+            match arg.strip_prefix(b"--") {
+                Some(name) if !needs_value => {
                     sorted.overrides.push(b'\n');
                     sorted.overrides.extend_from_slice(name);
                     let is_bare = !name.is_empty() && !name.iter().any(u8::is_ascii_whitespace);
                     let end = name.iter().position(u8::is_ascii_whitespace).unwrap_or(name.len());
                     is_sentinel = name[..end].eq_ignore_ascii_case(b"sentinel");
                     sorted.sentinel |= is_sentinel;
-                    needs_word = is_bare && !is_sentinel && !name.eq_ignore_ascii_case(b"save");
+                    needs_value = is_bare && !is_sentinel && !name.eq_ignore_ascii_case(b"save");
                     is_secret = Setting::find(&name[..end]).is_some_and(Setting::is_secret)
                         || (is_sentinel && name.split(u8::is_ascii_whitespace).any(is_password));
                     if is_secret && end < name.len() {
@@ -69,13 +69,13 @@ impl Arguments {
                 _ => {
                     sorted.overrides.push(b' ');
                     // The sentinel recognizes a password line by its unquoted directive.
-                    let quote = if is_sentinel { words::quote_if_needed } else { words::quote };
-                    sorted.overrides.extend(quote(word));
+                    let quote = if is_sentinel { tokens::quote_if_needed } else { tokens::quote };
+                    sorted.overrides.extend(quote(arg));
                     if is_secret {
                         sorted.secrets.push((first + index, 0));
                     }
-                    is_secret |= is_sentinel && is_password(word);
-                    needs_word = false;
+                    is_secret |= is_sentinel && is_password(arg);
+                    needs_value = false;
                 }
             }
         }

@@ -56,11 +56,11 @@ macro_rules! declare {
             },
             show: |settings| $kind.show(&settings.$field),
             lines: |settings| $kind.lines(&settings.$field),
-            read: |settings, words, source| {
-                $kind.update(words, &mut settings.$field, source)
+            read: |settings, args, source| {
+                $kind.update(args, &mut settings.$field, source)
             },
             describe: || Kind::<$type>::describe(&$kind),
-            takes_words: || Kind::<$type>::takes_words(&$kind),
+            takes_many_args: || Kind::<$type>::takes_many_args(&$kind),
         }, )*)*];
     };
 }

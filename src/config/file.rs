@@ -1,6 +1,6 @@
 //! The parser for redis.conf syntax: files, their includes, and the command line.
 //!
-//! A line is a directive and its arguments (`base/words.rs`); `#` begins a comment line. Trailing
+//! A line is a directive and its arguments (`base/tokens.rs`); `#` begins a comment line. Trailing
 //! comments are tolerated: a line that is invalid with one is parsed again without it. Lines with
 //! secrets are exempt, because a password may contain `#`. Later lines override earlier ones,
 //! except that the lines of some settings accumulate. Accumulation restarts at the beginning and
@@ -10,7 +10,7 @@ use std::{fmt, io};
 
 use super::kind::{Source, ValueError};
 use super::{Setting, Settings};
-use crate::base::words::{self, Unbalanced};
+use crate::base::tokens::{self, Unbalanced};
 
 /// The limit on nested includes, which also stops a file that includes itself.
 pub const INCLUDE_DEPTH_MAX: usize = 16;
@@ -150,7 +150,7 @@ impl Reader<'_, '_> {
     fn part(&mut self, part: &Part, depth: usize) -> Result<(), LoadError> {
         for (index, line) in part.text.split(|byte| *byte == b'\n').enumerate() {
             let place = || Place { origin: part.origin.clone(), line: index + 1 };
-            if self.is_sentinel && first_word(line).eq_ignore_ascii_case(b"sentinel") {
+            if self.is_sentinel && first_token(line).eq_ignore_ascii_case(b"sentinel") {
                 let (is_included, text) = (depth > 0, line.to_vec());
                 self.loaded.sentinel_lines.push(SentinelLine { place: place(), is_included, text });
                 continue;
@@ -177,8 +177,8 @@ impl Reader<'_, '_> {
 
     /// Applies one line. Returns the included files if it is an `include`.
     fn line(&mut self, line: &[u8], depth: usize) -> Result<Option<Vec<Part>>, LineError> {
-        let Some((name, words)) = split_directive(line)? else { return Ok(None) };
-        self.directive(&name, &words, depth).map_err(|cause| match words::find_comment(line) {
+        let Some((name, args)) = split_directive(line)? else { return Ok(None) };
+        self.directive(&name, &args, depth).map_err(|cause| match tokens::find_comment(line) {
             Some(_) if is_secret(&name) => LineError::Comment,
             _ => cause,
         })
@@ -187,12 +187,12 @@ impl Reader<'_, '_> {
     fn directive(
         &mut self,
         name: &[u8],
-        words: &[Vec<u8>],
+        args: &[Vec<u8>],
         depth: usize,
     ) -> Result<Option<Vec<Part>>, LineError> {
-        let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+        let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
         if name.eq_ignore_ascii_case(b"include") {
-            let &[pattern] = words.as_slice() else { return Err(LineError::BadDirective) };
+            let &[pattern] = args.as_slice() else { return Err(LineError::BadDirective) };
             return self.open(pattern, depth).map(Some);
         }
         if OBSOLETE.iter().any(|old| old.as_bytes().eq_ignore_ascii_case(name)) {
@@ -201,7 +201,7 @@ impl Reader<'_, '_> {
         let setting = Setting::find(name).ok_or_else(|| unknown(name))?;
         let is_later = self.seen.contains(&setting);
         let source = if is_later { Source::LaterLine } else { Source::FirstLine };
-        setting.read(&mut self.loaded.settings, &words, source)?;
+        setting.read(&mut self.loaded.settings, &args, source)?;
         if !is_later {
             self.seen.push(setting);
         }
@@ -227,7 +227,7 @@ impl Reader<'_, '_> {
     }
 }
 
-fn first_word(line: &[u8]) -> &[u8] {
+fn first_token(line: &[u8]) -> &[u8] {
     line.trim_ascii_start().split(u8::is_ascii_whitespace).next().unwrap_or_default()
 }
 
@@ -251,12 +251,12 @@ pub(super) fn split_directive(line: &[u8]) -> Result<Option<Directive>, Unbalanc
         return Ok(None);
     }
     let split = |line: &[u8]| {
-        let mut words = words::split(line)?.into_iter();
-        Ok(words.next().map(|name| (name, words.collect())))
+        let mut args = tokens::split(line)?.into_iter();
+        Ok(args.next().map(|name| (name, args.collect())))
     };
-    let Some(comment) = words::find_comment(line) else { return split(line) };
+    let Some(comment) = tokens::find_comment(line) else { return split(line) };
     let whole = split(line);
-    let name = first_word(line);
+    let name = first_token(line);
     let is_value = |directive: &Option<Directive>| directive.as_ref().is_some_and(is_valid);
     if is_secret(name) || whole.as_ref().is_ok_and(is_value) {
         return whole;
@@ -265,10 +265,10 @@ pub(super) fn split_directive(line: &[u8]) -> Result<Option<Directive>, Unbalanc
 }
 
 /// Whether a setting accepts these arguments.
-fn is_valid((name, words): &Directive) -> bool {
-    let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+fn is_valid((name, args): &Directive) -> bool {
+    let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
     let mut settings = Settings::default();
-    let read = |setting: &Setting| setting.read(&mut settings, &words, Source::FirstLine).is_ok();
+    let read = |setting: &Setting| setting.read(&mut settings, &args, Source::FirstLine).is_ok();
     Setting::find(name).is_some_and(read)
 }
 

@@ -37,7 +37,7 @@ pub struct Setting {
     lines: fn(&Settings) -> Vec<Vec<u8>>,
     read: Read,
     describe: fn() -> String,
-    takes_words: fn() -> bool,
+    takes_many_args: fn() -> bool,
 }
 
 impl Setting {
@@ -60,23 +60,24 @@ impl Setting {
     fn read(
         &self,
         settings: &mut Settings,
-        words: &[&[u8]],
+        args: &[&[u8]],
         source: Source,
     ) -> Result<(), ValueError> {
-        let has_control = |word: &&[u8]| word.iter().any(u8::is_ascii_control);
-        if !self.is_secret() && words.iter().any(has_control) {
+        let has_control = |arg: &&[u8]| arg.iter().any(u8::is_ascii_control);
+        if !self.is_secret() && args.iter().any(has_control) {
             // A control character would break lines of INFO, of logs and of other nodes' files.
             return Err(ValueError::Refused("control characters are not allowed"));
         }
-        match words {
+        match args {
             [value]
-                if (self.takes_words)() && !self.spec.flags.contains(ConfigFlags::FILE_ONLY) =>
+                if (self.takes_many_args)()
+                    && !self.spec.flags.contains(ConfigFlags::FILE_ONLY) =>
             {
-                let words = value.split(|byte| *byte == b' ');
-                let words: Vec<&[u8]> = if value.is_empty() { Vec::new() } else { words.collect() };
-                (self.read)(settings, &words, source)
+                let args = value.split(|byte| *byte == b' ');
+                let args: Vec<&[u8]> = if value.is_empty() { Vec::new() } else { args.collect() };
+                (self.read)(settings, &args, source)
             }
-            _ => (self.read)(settings, words, source),
+            _ => (self.read)(settings, args, source),
         }
     }
 
@@ -89,7 +90,7 @@ impl Setting {
     /// The lines of a file that give it this value.
     #[must_use]
     pub fn file_lines(&self, settings: &Settings) -> Vec<Vec<u8>> {
-        let with_name = |words: Vec<u8>| [self.spec.name.as_bytes(), &words].join(&b' ');
+        let with_name = |args: Vec<u8>| [self.spec.name.as_bytes(), &args].join(&b' ');
         (self.lines)(settings).into_iter().map(with_name).collect()
     }
 

@@ -61,7 +61,7 @@ fn rewrite_some(
 struct Line {
     text: Option<Vec<u8>>,
     setting: Option<&'static Setting>,
-    words: Vec<Vec<u8>>,
+    args: Vec<Vec<u8>>,
 }
 
 fn parse(text: &[u8]) -> Vec<Line> {
@@ -73,8 +73,8 @@ fn parse(text: &[u8]) -> Vec<Line> {
         // An unparsable line belongs to no setting, and is kept.
         let directive = split_directive(line).ok().flatten();
         let setting = directive.as_ref().and_then(|(name, _)| Setting::find(name));
-        let words = directive.map(|(_, words)| words).unwrap_or_default();
-        Line { text: Some(line.to_vec()), setting, words }
+        let args = directive.map(|(_, args)| args).unwrap_or_default();
+        Line { text: Some(line.to_vec()), setting, args }
     };
     text.split(|byte| *byte == b'\n').map(line).collect()
 }
@@ -94,9 +94,9 @@ fn is_set_by(
 ) -> bool {
     let mut from_file = Settings::default();
     for (index, place) in places.iter().enumerate() {
-        let words: Vec<&[u8]> = lines[*place].words.iter().map(Vec::as_slice).collect();
+        let args: Vec<&[u8]> = lines[*place].args.iter().map(Vec::as_slice).collect();
         let source = if index == 0 { Source::FirstLine } else { Source::LaterLine };
-        if setting.read(&mut from_file, &words, source).is_err() {
+        if setting.read(&mut from_file, &args, source).is_err() {
             return false;
         }
     }

@@ -47,10 +47,10 @@ fn of_transaction(execution: &Execution) -> Traffic {
     const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
     let mut traffic = Traffic { bytes_in: MULTI.len() as u64, bytes_out: b"+OK\r\n".len() as u64 };
     for queued in &execution.transaction.queued {
-        let words: Vec<&[u8]> = queued.request.as_raw().args().collect();
+        let args: Vec<&[u8]> = queued.request.as_raw().args().collect();
         let digits = |number: usize| number.max(1).ilog10() as u64 + 1;
-        let word = |word: &&[u8]| 5 + digits(word.len()) + word.len() as u64;
-        traffic.bytes_in += 3 + digits(words.len()) + words.iter().map(word).sum::<u64>();
+        let arg = |arg: &&[u8]| 5 + digits(arg.len()) + arg.len() as u64;
+        traffic.bytes_in += 3 + digits(args.len()) + args.iter().map(arg).sum::<u64>();
         traffic.bytes_out += b"+QUEUED\r\n".len() as u64;
     }
     traffic

@@ -365,19 +365,19 @@ mod tests {
     use super::*;
     use crate::resp::OwnedRequest;
 
-    fn runs_alone(words: &str) -> bool {
-        let request = OwnedRequest::from_args(words.split(' ').map(str::as_bytes));
+    fn runs_alone(args: &str) -> bool {
+        let request = OwnedRequest::from_args(args.split(' ').map(str::as_bytes));
         let command = admission::look_up(Table::get(), request.as_raw(), None).expect("a command");
         is_alone(command, request.as_raw())
     }
 
     #[test]
     fn commands_with_large_counts_run_alone() {
-        for words in ["LPOP l 1000", "RPOP l 2147483647", "SPOP s 1000", "LRANGE l 0 1", "EXEC"] {
-            assert!(runs_alone(words), "{words}");
+        for args in ["LPOP l 1000", "RPOP l 2147483647", "SPOP s 1000", "LRANGE l 0 1", "EXEC"] {
+            assert!(runs_alone(args), "{args}");
         }
-        for words in ["LPOP l", "RPOP l 999", "SPOP s 10", "GET a", "SET count 1000", "LPOP"] {
-            assert!(!runs_alone(words), "{words}");
+        for args in ["LPOP l", "RPOP l 999", "SPOP s 10", "GET a", "SET count 1000", "LPOP"] {
+            assert!(!runs_alone(args), "{args}");
         }
     }
 }

@@ -155,8 +155,8 @@ fn with_locks_of<R>(
 #[cold]
 fn recheck_after(server: &Server, waiter: &Waiter, reservation: &Reservation) {
     let client = Arc::clone(&waiter.client);
-    let word = Box::new(move || client.post(Mail::Recheck));
-    if !server.keyspace.keyspace_lock().reservations().notify_on_end(reservation, word) {
+    let wake = Box::new(move || client.post(Mail::Recheck));
+    if !server.keyspace.keyspace_lock().reservations().notify_on_end(reservation, wake) {
         waiter.client.post(Mail::Recheck);
     }
 }

@@ -137,10 +137,10 @@ impl Local {
     pub fn check(&mut self, script: &str) {
         for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
             let (command, expected) = line.split_once(" => ").expect("command => reply");
-            let words: Vec<&str> = command.split_whitespace().collect();
-            let words: Vec<&str> =
-                words.into_iter().map(|word| if word == "''" { "" } else { word }).collect();
-            assert_eq!(show(&self.run(&words)), expected, "{command}");
+            let args: Vec<&str> = command.split_whitespace().collect();
+            let args: Vec<&str> =
+                args.into_iter().map(|arg| if arg == "''" { "" } else { arg }).collect();
+            assert_eq!(show(&self.run(&args)), expected, "{command}");
         }
     }
 
@@ -170,14 +170,14 @@ impl Local {
         let (mut decoder, mut bytes) = (ReplyDecoder::new(), BytesMut::from(bytes.as_slice()));
         let mut lines = Vec::new();
         while let Some(command) = decoder.decode(&mut bytes).expect("a well-formed log") {
-            let words = command.items().expect("commands are arrays").iter();
-            let text = |word: &Value| word.text().map(|text| String::from_utf8_lossy(text).into());
-            let mut words: Vec<String> =
-                words.map(|word| text(word).expect("words are strings")).collect();
-            if let Some(time) = words.iter().position(|word| word == "TIME") {
-                "T".clone_into(&mut words[time + 1]);
+            let args = command.items().expect("commands are arrays").iter();
+            let text = |arg: &Value| arg.text().map(|text| String::from_utf8_lossy(text).into());
+            let mut args: Vec<String> =
+                args.map(|arg| text(arg).expect("arguments are strings")).collect();
+            if let Some(time) = args.iter().position(|arg| arg == "TIME") {
+                "T".clone_into(&mut args[time + 1]);
             }
-            lines.push(words.join(" "));
+            lines.push(args.join(" "));
         }
         lines
     }

@@ -201,16 +201,16 @@ mod tests {
     use super::*;
     use crate::resp::OwnedRequest;
 
-    fn add(journal: &mut Journal, db: u8, word: &str) {
-        journal.add(db, [word.as_bytes()].into_iter());
+    fn add(journal: &mut Journal, db: u8, arg: &str) {
+        journal.add(db, [arg.as_bytes()].into_iter());
     }
 
     fn shown(journal: &Journal) -> Vec<(u8, String)> {
-        let word = |bytes: &[u8]| {
+        let arg = |bytes: &[u8]| {
             let text = String::from_utf8_lossy(bytes).into_owned();
             text.lines().nth(2).unwrap_or_default().to_owned()
         };
-        journal.commands().map(|(db, commands)| (db, word(commands.bytes()))).collect()
+        journal.commands().map(|(db, commands)| (db, arg(commands.bytes()))).collect()
     }
 
     #[test]
@@ -225,7 +225,7 @@ mod tests {
         add(&mut journal, 0, "D");
         journal.end_unit();
         let expected = [(0, "A"), (1, "MULTI"), (1, "B"), (2, "C"), (2, "EXEC"), (0, "D")];
-        assert_eq!(shown(&journal), expected.map(|(db, word)| (db, word.to_owned())));
+        assert_eq!(shown(&journal), expected.map(|(db, arg)| (db, arg.to_owned())));
         journal.clear();
         assert!(journal.is_empty());
     }
@@ -235,10 +235,10 @@ mod tests {
         let mut journal = Journal::default();
         let mut expected = Vec::new();
         for (db, length) in [(0, 1), (0, 9), (1, 10), (1, 99), (1, 100), (0, 1234)] {
-            let word = "x".repeat(length);
-            add(&mut journal, db, &word);
+            let arg = "x".repeat(length);
+            add(&mut journal, db, &arg);
             journal.end_unit();
-            expected.extend(format!("*1\r\n${length}\r\n{word}\r\n").into_bytes());
+            expected.extend(format!("*1\r\n${length}\r\n{arg}\r\n").into_bytes());
         }
         assert_eq!(journal.commands().map(|(db, _)| db).collect::<Vec<_>>(), [0, 1, 0]);
         let bytes: Vec<u8> = journal.commands().flat_map(|(_, one)| one.bytes().to_vec()).collect();

@@ -1,6 +1,6 @@
 //! A script's shebang line, `#!lua flags=…`, which declares what it may do.
 
-use crate::base::words;
+use crate::base::tokens;
 use crate::spec::{CmdError, CmdResult};
 
 bitflags::bitflags! {
@@ -52,7 +52,7 @@ pub fn read(body: &[u8]) -> CmdResult<(ScriptFlags, usize)> {
     }
     let end = body.iter().position(|&byte| byte == b'\n');
     let end = end.ok_or(CmdError::text("ERR Invalid script shebang"))?;
-    let line = words::split(&body[..end]);
+    let line = tokens::split(&body[..end]);
     let line = line.map_err(|_| CmdError::text("ERR Invalid engine in script shebang"))?;
     let (engine, options) =
         line.split_first().ok_or(CmdError::text("ERR Invalid script shebang"))?;

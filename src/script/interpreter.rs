@@ -153,11 +153,11 @@ impl Interpreter {
     }
 }
 
-pub(super) fn push_words(frame: &mut Frame<'_>, words: RawRequest<'_>) -> Pushed {
-    frame.push_table(words.len(), 0)?;
+pub(super) fn push_args(frame: &mut Frame<'_>, args: RawRequest<'_>) -> Pushed {
+    frame.push_table(args.len(), 0)?;
     let table = frame.top();
-    for (index, word) in words.args().enumerate() {
-        frame.push_bytes(word)?;
+    for (index, arg) in args.args().enumerate() {
+        frame.push_bytes(arg)?;
         frame.set_element(table, index + 1)?;
     }
     Ok(())

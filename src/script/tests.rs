@@ -82,12 +82,12 @@ impl Bench {
         let _ = flags;
         let mut out = Encoder::new(proto);
         let sha = <sha1::Sha1 as sha1::Digest>::digest(script).into();
-        let words = OwnedRequest::from_args(["k1", "k2", "a1"].into_iter().map(str::as_bytes));
+        let args = OwnedRequest::from_args(["k1", "k2", "a1"].into_iter().map(str::as_bytes));
         let script = Script {
             sha,
             body: &script.as_bytes()[start..],
-            keys: words.as_raw().part(0..2),
-            args: words.as_raw().part(2..3),
+            keys: args.as_raw().part(0..2),
+            args: args.as_raw().part(2..3),
         };
         if let Err(error) = self.interpreter.run(&script, &mut self.host, &mut out, &mut |_| {}) {
             out.clear();

@@ -219,7 +219,7 @@ pub(super) struct GlobalOption {
 }
 
 fn yes_or_no(text: &[u8]) -> Option<bool> {
-    let is = |word: &str| text.eq_ignore_ascii_case(word.as_bytes());
+    let is = |arg: &str| text.eq_ignore_ascii_case(arg.as_bytes());
     (is("yes") || is("no")).then(|| is("yes"))
 }
 

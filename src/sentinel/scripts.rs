@@ -27,7 +27,7 @@ pub enum ScriptEnd {
 #[derive(Clone, Debug)]
 pub(super) struct Job {
     id: JobId,
-    pub words: Vec<String>,
+    pub args: Vec<String>,
     /// When the script was started, or is due to start.
     pub at: Millis,
     pub is_running: bool,
@@ -49,7 +49,7 @@ pub(super) type ScriptEvent = (Level, &'static str, String);
 impl Scripts {
     /// Queues a program with its arguments. If the queue is full, the oldest waiting job is
     /// dropped.
-    pub fn schedule(&mut self, words: Vec<String>, now: Millis) {
+    pub fn schedule(&mut self, args: Vec<String>, now: Millis) {
         if self.jobs.len() >= QUEUE_MAX
             && let Some(oldest) = self.jobs.iter().position(|job| !job.is_running)
         {
@@ -58,7 +58,7 @@ impl Scripts {
         self.next += 1;
         let id = JobId(self.next);
         let (is_running, is_killed) = (false, false);
-        self.jobs.push_back(Job { id, words, at: now, is_running, is_killed, pid: 0, runs: 0 });
+        self.jobs.push_back(Job { id, args, at: now, is_running, is_killed, pid: 0, runs: 0 });
     }
 
     pub fn running(&self) -> usize {
@@ -79,14 +79,14 @@ impl Scripts {
                 if !job.is_killed && now.since(job.at) > timing.script_max_runtime {
                     job.is_killed = true;
                     out.push(Action::KillScript { job: job.id });
-                    let text = format!("{} {}", job.words[0], job.pid);
+                    let text = format!("{} {}", job.args[0], job.pid);
                     events.push((Level::Warning, "-script-timeout", text));
                 }
             } else if free > 0 && job.at <= now {
                 free -= 1;
                 (job.is_running, job.is_killed, job.at) = (true, false, now);
                 job.runs += 1;
-                out.push(Action::RunScript { job: job.id, argv: job.words.clone() });
+                out.push(Action::RunScript { job: job.id, argv: job.args.clone() });
             }
         }
         events
@@ -123,7 +123,7 @@ impl Scripts {
             return events;
         }
         if end != ScriptEnd::Code(0) {
-            let text = format!("{} {signal} {code}", job.words[0]);
+            let text = format!("{} {signal} {code}", job.args[0]);
             events.push((Level::Warning, "-script-error", text));
         }
         self.jobs.remove(at);
@@ -146,12 +146,12 @@ mod tests {
     #[test]
     fn concurrency_is_limited_and_a_full_queue_drops_the_oldest_job() {
         let (mut scripts, mut out) = (scripts(QUEUE_MAX + 3), Vec::new());
-        assert_eq!((scripts.jobs.len(), &*scripts.jobs[0].words[0]), (QUEUE_MAX, "/s3"));
+        assert_eq!((scripts.jobs.len(), &*scripts.jobs[0].args[0]), (QUEUE_MAX, "/s3"));
         scripts.tick(Millis(1), &Timing::default(), &mut out);
         assert_eq!((out.len(), scripts.running()), (RUNNING_MAX, RUNNING_MAX));
         scripts.schedule(vec!["/new".into()], Millis(1));
-        assert!(scripts.jobs.iter().any(|job| job.words[0] == "/s3"), "it runs");
-        assert!(!scripts.jobs.iter().any(|job| job.words[0] == "/s19"), "it waited longest");
+        assert!(scripts.jobs.iter().any(|job| job.args[0] == "/s3"), "it runs");
+        assert!(!scripts.jobs.iter().any(|job| job.args[0] == "/s19"), "it waited longest");
     }
 
     #[test]

@@ -70,8 +70,8 @@ impl Group {
         if server.polled_at.is_some_and(|at| cx.now.since(at) < period) {
             return;
         }
-        let visit = self.poll_contents(cx);
-        if self.send_request(cx, id, &SentinelRequest::Poll(visit)) {
+        let poll = self.poll_contents(cx);
+        if self.send_request(cx, id, &SentinelRequest::Poll(poll)) {
             self.get_mut(id).polled_at = Some(cx.now);
         }
     }
@@ -143,17 +143,19 @@ impl Group {
         let bound =
             answers().filter(|answer| answer.requires_quorum).map(|answer| answer.voted_term).max();
         let primary = self.primary().member.as_ref().map(|member| &member.answer);
-        let needs_words = match bound {
+        let needs_votes = match bound {
             // A primary that knows the latest term and requires no quorum has turned the guarantee
             // off.
-            Some(word) => !primary.is_some_and(|it| !it.requires_quorum && it.voted_term >= word),
+            Some(voted_term) => {
+                !primary.is_some_and(|it| !it.requires_quorum && it.voted_term >= voted_term)
+            }
             None if self.servers().all(has_reported) => false,
             None => self.needs_shard_votes,
         };
-        if needs_words != self.needs_shard_votes {
-            self.needs_shard_votes = needs_words;
+        if needs_votes != self.needs_shard_votes {
+            self.needs_shard_votes = needs_votes;
             cx.must_save = true;
-            let name = if needs_words { "+promise" } else { "-promise" };
+            let name = if needs_votes { "+promise" } else { "-promise" };
             self.emit(cx, Level::Notice, name, self.primary);
         }
     }
@@ -250,8 +252,8 @@ impl Group {
         let latest =
             answers.filter(|answer| answer.requires_quorum).map(|answer| answer.voted_term).max();
         self.get(id).member.as_ref().is_some_and(|member| {
-            let MemberStatus { is_primary, requires_quorum, voted_term: word, .. } = &member.answer;
-            *is_primary && !requires_quorum && word.is_some() && Some(*word) >= latest
+            let MemberStatus { is_primary, requires_quorum, voted_term, .. } = &member.answer;
+            *is_primary && !requires_quorum && voted_term.is_some() && Some(*voted_term) >= latest
         })
     }
 

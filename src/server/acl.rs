@@ -200,9 +200,9 @@ pub(super) fn lines(users: &Users, catalog: &'static Catalog, settings: &Setting
     }
     let unconfigured = Users::new(catalog).default_user().line(catalog);
     let lines = users.iter().map(|user| user.line(catalog)).filter(|line| *line != unconfigured);
-    let words = |line: Vec<u8>| {
-        let words = line.split(|&byte| byte == b' ').skip(1);
-        words.map(<[u8]>::to_vec).collect()
+    let args = |line: Vec<u8>| {
+        let args = line.split(|&byte| byte == b' ').skip(1);
+        args.map(<[u8]>::to_vec).collect()
     };
-    lines.map(words).collect()
+    lines.map(args).collect()
 }

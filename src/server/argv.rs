@@ -14,7 +14,7 @@ pub(super) fn hide(arguments: &[&[u8]], secrets: &[(usize, usize)]) -> io::Resul
         return Ok(());
     }
     let shown = fs::read("/proc/self/cmdline")?;
-    let own: Vec<u8> = arguments.iter().flat_map(|word| [*word, b"\0"].concat()).collect();
+    let own: Vec<u8> = arguments.iter().flat_map(|arg| [*arg, b"\0"].concat()).collect();
     if !shown.ends_with(&own) {
         return Ok(());
     }
@@ -23,7 +23,7 @@ pub(super) fn hide(arguments: &[&[u8]], secrets: &[(usize, usize)]) -> io::Resul
     // code that reads the arguments later sees the asterisks.
     let memory = OpenOptions::new().write(true).open("/proc/self/mem")?;
     for &(index, from) in secrets {
-        let before: usize = arguments[..index].iter().map(|word| word.len() + 1).sum();
+        let before: usize = arguments[..index].iter().map(|arg| arg.len() + 1).sum();
         let stars = vec![b'*'; arguments[index].len().saturating_sub(from)];
         memory.write_all_at(&stars, begin + (before + from) as u64)?;
     }

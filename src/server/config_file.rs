@@ -51,9 +51,9 @@ pub(super) enum ConfigError {
 /// # Errors
 /// If an input cannot be read or a line is invalid. `Display` gives the message for the user.
 pub(super) fn load(arguments: &[OsString], is_sentinel: bool) -> Result<Loaded, ConfigError> {
-    let words: Vec<&[u8]> = arguments.iter().map(|word| word.as_bytes()).collect();
-    let arguments = Arguments::parse(&words);
-    if let Err(error) = argv::hide(&words, &arguments.secrets) {
+    let args: Vec<&[u8]> = arguments.iter().map(|arg| arg.as_bytes()).collect();
+    let arguments = Arguments::parse(&args);
+    if let Err(error) = argv::hide(&args, &arguments.secrets) {
         eprintln!("redpoll: the process list shows the passwords on the command line: {error}");
     }
     let (parts, path) = read(&arguments)?;

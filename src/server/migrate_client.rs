@@ -128,9 +128,9 @@ fn converse(
     }
     let mut preface = Vec::new();
     if let Some((user, password)) = to.auth {
-        let words: Vec<&[u8]> =
+        let args: Vec<&[u8]> =
             [Some(&b"AUTH"[..]), user, Some(password)].into_iter().flatten().collect();
-        preface.extend(encode_command(&words));
+        preface.extend(encode_command(&args));
     }
     let select = connection.db != Some(to.db);
     if select {

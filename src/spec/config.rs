@@ -54,9 +54,9 @@ impl ConfigSpec {
         std::iter::once(self.name).chain(self.aliases.iter().copied())
     }
 
-    /// Whether `word` is the name or an alias, in any case.
+    /// Whether `arg` is the name or an alias, in any case.
     #[must_use]
-    pub fn is_called(&self, word: &[u8]) -> bool {
-        self.names().any(|name| name.as_bytes().eq_ignore_ascii_case(word))
+    pub fn is_called(&self, arg: &[u8]) -> bool {
+        self.names().any(|name| name.as_bytes().eq_ignore_ascii_case(arg))
     }
 }

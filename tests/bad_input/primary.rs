@@ -33,16 +33,16 @@ fn request(from: &mut impl BufRead) -> Option<Vec<Vec<u8>>> {
     let mut line = String::new();
     from.read_line(&mut line).ok()?;
     let count: usize = line.get(1..)?.trim_end().parse().ok()?;
-    let mut words = Vec::new();
+    let mut args = Vec::new();
     for _ in 0..count {
         let mut line = String::new();
         from.read_line(&mut line).ok()?;
-        let mut word = vec![0; line.get(1..)?.trim_end().parse::<usize>().ok()? + 2];
-        from.read_exact(&mut word).ok()?;
-        word.truncate(word.len() - 2);
-        words.push(word);
+        let mut arg = vec![0; line.get(1..)?.trim_end().parse::<usize>().ok()? + 2];
+        from.read_exact(&mut arg).ok()?;
+        arg.truncate(arg.len() - 2);
+        args.push(arg);
     }
-    Some(words)
+    Some(args)
 }
 
 /// Performs a valid handshake with one replica and answers its PSYNC with `lie`. Returns when the
@@ -51,10 +51,10 @@ fn serve_replica(stream: TcpStream, lie: &[u8]) -> Option<()> {
     stream.set_read_timeout(Some(READ_TIMEOUT)).ok()?;
     let (mut to, mut from) = (stream.try_clone().ok()?, BufReader::new(stream));
     loop {
-        let words = request(&mut from)?;
-        match words[0].to_ascii_uppercase().as_slice() {
+        let args = request(&mut from)?;
+        match args[0].to_ascii_uppercase().as_slice() {
             b"PING" => to.write_all(b"+PONG\r\n").ok()?,
-            b"REPLCONF" if words[1] == b"ACK" => {}
+            b"REPLCONF" if args[1] == b"ACK" => {}
             b"PSYNC" => to.write_all(lie).ok()?,
             _ => to.write_all(b"+OK\r\n").ok()?,
         }

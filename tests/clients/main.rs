@@ -44,9 +44,9 @@ fn ioredis_uses_the_cluster() {
 #[test]
 fn redis_py_and_valkey_py_use_every_type_of_a_single_node() {
     let Some(tools) = tools() else { return };
-    for words in [["redis", "2"], ["redis", "3"], ["valkey", "3"]] {
+    for args in [["redis", "2"], ["redis", "3"], ["valkey", "3"]] {
         let python = tools.join("venv/bin/python");
-        run_on_one_node(Command::new(python).arg(script("single_client.py")).args(words));
+        run_on_one_node(Command::new(python).arg(script("single_client.py")).args(args));
     }
 }
 

@@ -114,10 +114,10 @@ fn work_while(cluster: &TestCluster, mode: &str, moved: usize, happens: impl FnO
 }
 
 #[track_caller]
-fn manage(words: &[&str]) {
-    let words = [&["cluster"], words, &["--yes"]].concat();
-    let (is_done, output) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &words);
-    assert!(is_done, "{words:?}: {output}");
+fn manage(args: &[&str]) {
+    let args = [&["cluster"], args, &["--yes"]].concat();
+    let (is_done, output) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &args);
+    assert!(is_done, "{args:?}: {output}");
 }
 
 #[test]

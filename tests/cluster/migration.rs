@@ -47,9 +47,9 @@ pub fn await_state(node: &TestServer, state: &str) {
 }
 
 /// Follows MOVED redirects and returns any other reply.
-fn call_following_redirects(nodes: &[TestServer], at: &mut Client, words: &[&str]) -> Value {
+fn call_following_redirects(nodes: &[TestServer], at: &mut Client, args: &[&str]) -> Value {
     loop {
-        let reply = at.call(words);
+        let reply = at.call(args);
         if !reply.is_error_of("MOVED") {
             return reply;
         }

@@ -49,20 +49,20 @@ fn slot_stats_report_the_usage_of_a_slot() {
     for number in 0..5 {
         expect_ok(first, &format!("SET {{b}}{number} value"));
     }
-    let order = |words: &str| -> Vec<Value> {
-        let reported = first.client().run(&format!("CLUSTER SLOT-STATS ORDERBY {words}")).items();
+    let order = |args: &str| -> Vec<Value> {
+        let reported = first.client().run(&format!("CLUSTER SLOT-STATS ORDERBY {args}")).items();
         reported.into_iter().map(|of_slot| of_slot.items().remove(0)).collect()
     };
     assert_eq!(order("key-count LIMIT 2"), [Value::Int(3300), Value::Int(0)]);
     assert_eq!(order("network-bytes-in LIMIT 1"), [Value::Int(3300)]);
     assert_eq!(order("memory-bytes ASC LIMIT 2"), [Value::Int(0), Value::Int(1)]);
-    for (words, refusal) in [
+    for (args, refusal) in [
         ("SLOTSRANGE 5 4", "ERR Start slot number 5 is greater than end slot number 4"),
         ("SLOTSRANGE 5 16384", "ERR Invalid or out of range slot"),
         ("ORDERBY foo", "ERR Unrecognized sort metric for ORDERBY."),
         ("ORDERBY key-count ASC DESC", "ERR Multiple filters of the same type are disallowed."),
     ] {
-        assert_eq!(first.client().run(&format!("CLUSTER SLOT-STATS {words}")).text(), refusal);
+        assert_eq!(first.client().run(&format!("CLUSTER SLOT-STATS {args}")).text(), refusal);
     }
 
     // The new owner counts from zero.

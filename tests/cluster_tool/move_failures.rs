@@ -148,8 +148,8 @@ fn progress_bar_advances_within_one_slot() {
     fill(&cluster, 300);
     set(&cluster.nodes[0], "cluster-migration-max-rate 1mb");
     let shown = on_terminal(&format!("reshard {} --to {} --range 3300 -y", nodes[0], nodes[1]));
-    let is_between = |word: &str| {
-        word.strip_suffix('%')
+    let is_between = |arg: &str| {
+        arg.strip_suffix('%')
             .and_then(|it| it.parse().ok())
             .is_some_and(|it| (1..100).contains(&it))
     };

@@ -32,7 +32,7 @@ impl ClusterClient {
         }
     }
 
-    /// Runs a command whose second word is its key.
+    /// Runs a command whose second argument is its key.
     #[track_caller]
     pub fn call<A: AsRef<[u8]>>(&mut self, command: &[A]) -> Value {
         let (slot, mut reply) = (Slot::of(command[1].as_ref()), None);
@@ -41,8 +41,8 @@ impl ClusterClient {
             for _ in 0..4 {
                 let answer = self.try_call(port, asking, command);
                 let error = answer.as_ref().filter(|it| it.is_error()).map(Value::text);
-                let words: Vec<&str> = error.as_deref().unwrap_or("").split([' ', ':']).collect();
-                match words[..] {
+                let tokens: Vec<&str> = error.as_deref().unwrap_or("").split([' ', ':']).collect();
+                match tokens[..] {
                     [kind @ ("ASK" | "MOVED"), .., to] => {
                         (port, asking) = (to.parse().expect("a port"), kind == "ASK");
                         self.owners.extend((!asking).then_some((slot, port)));
@@ -64,7 +64,7 @@ impl ClusterClient {
         reply.expect("a reply")
     }
 
-    /// [`ClusterClient::call`] with the words of one line.
+    /// [`ClusterClient::call`] with the arguments of one line.
     #[track_caller]
     pub fn run(&mut self, line: &str) -> Value {
         self.call(&line.split(' ').collect::<Vec<_>>())

@@ -8,7 +8,7 @@ use redpoll::resp::Value;
 pub struct Runner(Local);
 
 impl Runner {
-    /// Runs the words of a line.
+    /// Runs the arguments of a line.
     pub fn run(&mut self, line: &str) -> Value {
         self.call(&line.split_whitespace().collect::<Vec<_>>())
     }

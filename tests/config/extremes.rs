@@ -107,13 +107,13 @@ impl Node {
     }
 
     /// Runs a command, on a new connection if a setting has closed the old one.
-    fn call(&mut self, words: &[&[u8]]) -> support::Value {
-        let mut reply = self.admin.try_call(words);
+    fn call(&mut self, args: &[&[u8]]) -> support::Value {
+        let mut reply = self.admin.try_call(args);
         eventually("the node answers", || {
             if reply.is_err() {
                 self.admin = self.program.connect(self.port);
                 reply = self.admin.try_call(&["CLIENT", "NO-EVICT", "on"]);
-                reply = self.admin.try_call(words);
+                reply = self.admin.try_call(args);
             }
             reply.is_ok()
         });

@@ -28,8 +28,8 @@ fn addresses_are_added_while_the_accepting_worker_is_busy() {
     let mut clients = [server.client(), server.client()];
     let long: Vec<String> = (0..100_000).map(|n| (n % 997).to_string()).collect();
     for part in long.chunks(10_000) {
-        let words = ["RPUSH", "list"].into_iter().chain(part.iter().map(String::as_str));
-        clients[0].call(&words.collect::<Vec<_>>());
+        let args = ["RPUSH", "list"].into_iter().chain(part.iter().map(String::as_str));
+        clients[0].call(&args.collect::<Vec<_>>());
     }
     let sort = encode(&["SORT", "list", "ALPHA", "DESC", "LIMIT", "0", "1"]);
     for busy in 0..2 {

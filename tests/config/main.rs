@@ -136,18 +136,18 @@ impl Pair {
 
     /// Sends a command to the oracle. Retries once, because a short `timeout` closes the
     /// connection.
-    fn ask<A: AsRef<[u8]>>(&mut self, words: &[A]) -> Value {
-        self.client.try_call(words).unwrap_or_else(|_| {
+    fn ask<A: AsRef<[u8]>>(&mut self, args: &[A]) -> Value {
+        self.client.try_call(args).unwrap_or_else(|_| {
             self.client = self.server.client();
-            self.client.call(words)
+            self.client.call(args)
         })
     }
 
     /// Runs CONFIG SET on both sides and returns the two replies.
     fn set(&mut self, pairs: &[(&str, &str)]) -> [String; 2] {
-        let words = pairs.iter().flat_map(|(name, value)| [*name, *value]);
-        let words: Vec<&str> = ["CONFIG", "SET"].into_iter().chain(words).collect();
-        let theirs = self.ask(&words).text();
+        let args = pairs.iter().flat_map(|(name, value)| [*name, *value]);
+        let args: Vec<&str> = ["CONFIG", "SET"].into_iter().chain(args).collect();
+        let theirs = self.ask(&args).text();
         let pairs: Vec<_> = pairs.iter().map(|(n, v)| (n.as_bytes(), v.as_bytes())).collect();
         let ours = match self.ours.set(&pairs, Caller::Local) {
             Ok(_) => "OK".to_owned(),

@@ -49,7 +49,7 @@ fn rewritten_config_is_reloaded_and_keeps_its_permissions() {
 fn requirepass_overrides_nopass_of_the_default_user() {
     let server = TestServer::start(&[]);
     let mut admin = server.client();
-    let mut set = |words: &[&str]| assert!(admin.call(words).is_ok(), "{words:?}");
+    let mut set = |args: &[&str]| assert!(admin.call(args).is_ok(), "{args:?}");
     let is_open = || server.client().run("PING").to_string() == "+PONG";
     set(&["CONFIG", "SET", "requirepass", "x"]);
     set(&["AUTH", "x"]);

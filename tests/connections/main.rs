@@ -31,7 +31,7 @@ fn setting(client: &mut Client, name: &str) -> usize {
 /// A field of the line that CLIENT LIST has for a client.
 fn listed(operator: &mut Client, id: &Value, field: &str) -> u64 {
     let line = operator.run(&format!("CLIENT LIST ID {}", id.int())).text();
-    let value = line.split([' ', '\n']).find_map(|word| word.strip_prefix(&format!("{field}=")));
+    let value = line.split([' ', '\n']).find_map(|token| token.strip_prefix(&format!("{field}=")));
     value.expect(field).parse().expect("a number")
 }
 

@@ -44,12 +44,12 @@ fn publish_flood_stalls_no_client_and_loses_no_message() {
             let (mut counts, mut ended) = ([0; PUBLISHERS], 0);
             while ended < PUBLISHERS {
                 let text = listener.read().expect("a message").items()[2].text();
-                let words: Vec<&str> = text.split(' ').collect();
-                let publisher: usize = words[0].parse().expect("a number");
-                if words[1] == "end" {
+                let tokens: Vec<&str> = text.split(' ').collect();
+                let publisher: usize = tokens[0].parse().expect("a number");
+                if tokens[1] == "end" {
                     ended += 1;
                 } else {
-                    assert_eq!(words[1], counts[publisher].to_string(), "of {publisher}");
+                    assert_eq!(tokens[1], counts[publisher].to_string(), "of {publisher}");
                     counts[publisher] += 1;
                 }
             }

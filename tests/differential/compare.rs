@@ -33,8 +33,8 @@ pub enum Rule {
 pub fn rule(step: &Step, passed: Duration) -> Rule {
     let seconds = Rule::Near(2 + passed.as_secs() as i64);
     let upper: Vec<String> =
-        step.words.iter().map(|word| String::from_utf8_lossy(word).to_ascii_uppercase()).collect();
-    let has = |option: &str| upper.iter().skip(1).any(|word| word == option);
+        step.args.iter().map(|arg| String::from_utf8_lossy(arg).to_ascii_uppercase()).collect();
+    let has = |option: &str| upper.iter().skip(1).any(|arg| arg == option);
     match upper[0].as_str() {
         "KEYS" | "SINTER" | "SUNION" | "SDIFF" => Rule::Unordered,
         "SMEMBERS" | "HKEYS" | "HVALS" => Rule::UnorderedTable,
@@ -44,12 +44,12 @@ pub fn rule(step: &Step, passed: Duration) -> Rule {
         "PTTL" | "PEXPIRETIME" => Rule::Near(2000 + passed.as_millis() as i64),
         // Redis shares small integer objects, and with them their access time.
         "OBJECT" if has("IDLETIME") => Rule::Shape,
-        "SORT" | "SORT_RO" if !has_unspecified_order(&step.words) => Rule::Exact,
+        "SORT" | "SORT_RO" if !has_unspecified_order(&step.args) => Rule::Exact,
         "SORT" | "SORT_RO" if has("GET") => Rule::Length,
         "SORT" | "SORT_RO" if has("LIMIT") => Rule::Shape,
         "SORT" | "SORT_RO" => Rule::Unordered,
         "SCAN" | "SSCAN" | "HSCAN" | "ZSCAN" => Rule::Errors,
-        "XPENDING" if step.words.len() > 3 => Rule::Times,
+        "XPENDING" if step.args.len() > 3 => Rule::Times,
         "XINFO" => Rule::Times,
         "OBJECT" if has("FREQ") => Rule::Near(10),
         "GEORADIUS"
@@ -136,16 +136,16 @@ mod tests {
     use super::*;
 
     fn equal_for(command: &str, a: &str, b: &str) -> bool {
-        let words: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
+        let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
         let read = |text: &str| Value::read(&mut text.replace('|', "\r\n").as_bytes()).unwrap();
-        equal(rule(&Step::once(&words), Duration::ZERO), &read(a), &read(b), || true)
+        equal(rule(&Step::once(&args), Duration::ZERO), &read(a), &read(b), || true)
     }
 
     #[test]
     fn times_may_differ_by_the_elapsed_time() {
         let near = |command: &str, seconds: u64, a: i64, b: i64| {
-            let words: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
-            let rule = rule(&Step::once(&words), Duration::from_secs(seconds));
+            let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
+            let rule = rule(&Step::once(&args), Duration::from_secs(seconds));
             equal(rule, &Value::Int(a), &Value::Int(b), || true)
         };
         assert!(near("TTL a", 3, 10, 15) && !near("TTL a", 3, 10, 16));

@@ -17,10 +17,10 @@ pub struct Coverage {
 }
 
 impl Coverage {
-    /// Counts a reply of the reference. A word that does not name a command is not counted.
-    pub fn record(&mut self, words: &[Vec<u8>], reply: &Value, names: &BTreeSet<String>) {
-        let lower = |word: &Vec<u8>| String::from_utf8_lossy(word).to_ascii_lowercase();
-        let full: Vec<String> = words.iter().take(2).map(lower).collect();
+    /// Counts a reply of the reference. An argument that does not name a command is not counted.
+    pub fn record(&mut self, args: &[Vec<u8>], reply: &Value, names: &BTreeSet<String>) {
+        let lower = |arg: &Vec<u8>| String::from_utf8_lossy(arg).to_ascii_lowercase();
+        let full: Vec<String> = args.iter().take(2).map(lower).collect();
         let name = [full.join("|"), full[0].clone()];
         if let Some(name) = name.into_iter().find(|name| names.contains(name)) {
             let count = self.counts.entry(name).or_default();
@@ -56,9 +56,9 @@ mod tests {
     fn commands_that_are_never_accepted_are_reported() {
         let names: BTreeSet<String> = ["get", "object|freq"].map(String::from).into();
         let mut coverage = Coverage::default();
-        let words = |line: &str| -> Vec<Vec<u8>> { line.split(' ').map(Into::into).collect() };
-        coverage.record(&words("GET a"), &Value::NullBulk, &names);
-        coverage.record(&words("OBJECT freq a"), &Value::Error(b"ERR x".into()), &names);
+        let args = |line: &str| -> Vec<Vec<u8>> { line.split(' ').map(Into::into).collect() };
+        coverage.record(&args("GET a"), &Value::NullBulk, &names);
+        coverage.record(&args("OBJECT freq a"), &Value::Error(b"ERR x".into()), &names);
         assert_eq!(coverage.never(&names), ["object|freq"]);
         assert!(coverage.table().starts_with("   0% of      1 object|freq\n"));
     }

@@ -46,8 +46,8 @@ pub fn cross(both: &mut Both, key: &[u8]) -> io::Result<Option<(String, Shown)>>
     if !restored.is_ok() {
         return Ok(Some((shown(), ("read it".into(), restored.to_string()))));
     }
-    let words: [&[u8]; 4] = [b"DEBUG", b"DIGEST-VALUE", key, COPY.as_bytes()];
-    let digests = both.reference.try_call(&words)?.items();
+    let args: [&[u8]; 4] = [b"DEBUG", b"DIGEST-VALUE", key, COPY.as_bytes()];
+    let digests = both.reference.try_call(&args)?.items();
     if digests[0] != digests[1] {
         return Ok(Some((shown(), (digests[0].to_string(), digests[1].to_string()))));
     }
@@ -60,7 +60,7 @@ pub fn cross(both: &mut Both, key: &[u8]) -> io::Result<Option<(String, Shown)>>
     }
     let (kind, _) = both.ask(&[b"TYPE", COPY.as_bytes()])?;
     for step in questions(&kind.text(), COPY.as_bytes()) {
-        let (a, b) = both.ask(&step.words)?;
+        let (a, b) = both.ask(&step.args)?;
         if !equal(rule(&step, both.since.elapsed()), &a, &b, || false) {
             let what = format!("{} read from {}", step.show(), shown());
             return Ok(Some((what, (a.to_string(), b.to_string()))));

@@ -10,9 +10,9 @@ fn growth(group: &str, item: impl Fn(usize) -> Vec<String>, sizes: &[usize]) -> 
     let mut size = 0;
     for target in sizes {
         while size < *target {
-            let words = item(size);
-            let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-            steps.push(Step::once(&words));
+            let args = item(size);
+            let args: Vec<&[u8]> = args.iter().map(|arg| arg.as_bytes()).collect();
+            steps.push(Step::once(&args));
             size += 1;
         }
         steps.push(Step::once(&[b"OBJECT", b"ENCODING", group.as_bytes()]));
@@ -20,7 +20,7 @@ fn growth(group: &str, item: impl Fn(usize) -> Vec<String>, sizes: &[usize]) -> 
     steps
 }
 
-fn words(line: String) -> Vec<String> {
+fn split_args(line: String) -> Vec<String> {
     line.split(' ').map(String::from).collect()
 }
 
@@ -29,7 +29,7 @@ fn check(pair: &mut Pair, steps: &[Step]) {
         let name = String::from_utf8_lossy(name).to_ascii_lowercase();
         metadata::command_list(&mut pair.subject.client()).any(|known| known == name)
     };
-    if !listed(&steps[0].words[0]) {
+    if !listed(&steps[0].args[0]) {
         return; // A type that this server does not have.
     }
     if let Err(found) = pair.run(steps, Mode::plain(2)) {
@@ -40,14 +40,14 @@ fn check(pair: &mut Pair, steps: &[Step]) {
 #[test]
 fn hashes_leave_listpack_where_the_reference_does() {
     let Some(mut pair) = Pair::start() else { return };
-    check(&mut pair, &growth("h", |n| words(format!("HSET h f{n} v")), &[1, 127, 128, 129]));
+    check(&mut pair, &growth("h", |n| split_args(format!("HSET h f{n} v")), &[1, 127, 128, 129]));
     for length in [63, 64, 65] {
         let long = "v".repeat(length);
-        check(&mut pair, &growth("h", |_| words(format!("HSET h f {long}")), &[1]));
-        check(&mut pair, &growth("h", |_| words(format!("HSET h {long} v")), &[1]));
+        check(&mut pair, &growth("h", |_| split_args(format!("HSET h f {long}")), &[1]));
+        check(&mut pair, &growth("h", |_| split_args(format!("HSET h {long} v")), &[1]));
     }
     // Shrinking does not convert the encoding back.
-    let mut steps = growth("h", |n| words(format!("HSET h f{n} v")), &[129]);
+    let mut steps = growth("h", |n| split_args(format!("HSET h f{n} v")), &[129]);
     steps.extend((1..129).map(|n| Step::once(&[b"HDEL", b"h", format!("f{n}").as_bytes()])));
     steps.push(Step::once(&[b"OBJECT", b"ENCODING", b"h"]));
     check(&mut pair, &steps);
@@ -100,13 +100,16 @@ fn strings_name_their_encoding_as_the_reference_does() {
 #[test]
 fn sets_sorted_sets_and_lists_change_encoding_where_the_reference_does() {
     let Some(mut pair) = Pair::start() else { return };
-    check(&mut pair, &growth("t", |n| words(format!("SADD t {n}")), &[1, 511, 512, 513]));
-    check(&mut pair, &growth("t", |n| words(format!("SADD t m{n}")), &[1, 127, 128, 129]));
-    check(&mut pair, &growth("z", |n| words(format!("ZADD z {n} m{n}")), &[1, 127, 128, 129]));
-    check(&mut pair, &growth("l", |n| words(format!("RPUSH l e{n}")), &[1, 127, 128, 129, 600]));
+    check(&mut pair, &growth("t", |n| split_args(format!("SADD t {n}")), &[1, 511, 512, 513]));
+    check(&mut pair, &growth("t", |n| split_args(format!("SADD t m{n}")), &[1, 127, 128, 129]));
+    check(&mut pair, &growth("z", |n| split_args(format!("ZADD z {n} m{n}")), &[1, 127, 128, 129]));
+    check(
+        &mut pair,
+        &growth("l", |n| split_args(format!("RPUSH l e{n}")), &[1, 127, 128, 129, 600]),
+    );
     for length in [63, 64, 65] {
         let long = "m".repeat(length);
-        check(&mut pair, &growth("t", |_| words(format!("SADD t {long}")), &[1]));
-        check(&mut pair, &growth("z", |_| words(format!("ZADD z 1 {long}")), &[1]));
+        check(&mut pair, &growth("t", |_| split_args(format!("SADD t {long}")), &[1]));
+        check(&mut pair, &growth("z", |_| split_args(format!("ZADD z 1 {long}")), &[1]));
     }
 }

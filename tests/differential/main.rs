@@ -125,10 +125,10 @@ fn known_differences_still_differ() {
     let Some(mut pair) = Pair::start() else { return };
     let entries = std::mem::take(&mut pair.known.entries);
     for entry in &entries {
-        let words = |line: &String| -> Vec<Vec<u8>> {
-            line.split_whitespace().map(|word| word.as_bytes().to_vec()).collect()
+        let args = |line: &String| -> Vec<Vec<u8>> {
+            line.split_whitespace().map(|arg| arg.as_bytes().to_vec()).collect()
         };
-        let as_step = |line: &String| Step { words: words(line), how: script::How::Once };
+        let as_step = |line: &String| Step { args: args(line), how: script::How::Once };
         let steps: Vec<Step> = entry.shown_by.iter().map(as_step).collect();
         let found = pair.run(&steps, Mode::plain(2));
         let (what, because) = (&entry.differs, &entry.because);

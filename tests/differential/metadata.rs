@@ -32,12 +32,12 @@ fn differences(pair: &Pair, question: &[&str], protocol: &str) -> Vec<String> {
     subject.call(&["HELLO", protocol]);
     let mut found = Vec::new();
     for name in shared(pair) {
-        let mut words = question.to_vec();
-        words.push(&name);
-        if is_known(pair, &words) {
+        let mut args = question.to_vec();
+        args.push(&name);
+        if is_known(pair, &args) {
             continue;
         }
-        let (a, b) = (normal(reference.call(&words)), normal(subject.call(&words)));
+        let (a, b) = (normal(reference.call(&args)), normal(subject.call(&args)));
         first_difference(&name, &a, &b, &mut found);
     }
     found
@@ -137,9 +137,9 @@ fn first_difference(path: &str, a: &Value, b: &Value, found: &mut Vec<String>) {
 }
 
 /// Is this question in `known.txt`?
-fn is_known<A: AsRef<[u8]>>(pair: &Pair, words: &[A]) -> bool {
-    let words: Vec<&[u8]> = words.iter().map(AsRef::as_ref).collect();
-    pair.known.covers(&Step::once(&words))
+fn is_known<A: AsRef<[u8]>>(pair: &Pair, args: &[A]) -> bool {
+    let args: Vec<&[u8]> = args.iter().map(AsRef::as_ref).collect();
+    pair.known.covers(&Step::once(&args))
 }
 
 fn expect_none(what: &str, found: &[String]) {
@@ -180,22 +180,22 @@ fn keys_are_found_in_the_same_places() {
         for serial in 0..30 {
             let command = grammar.generate(&mut rng, 1_000_000, serial);
             for question in ["GETKEYS", "GETKEYSANDFLAGS"] {
-                let mut words = vec![b"COMMAND".to_vec(), question.into()];
-                words.extend(command.clone());
-                questions.push(words);
+                let mut args = vec![b"COMMAND".to_vec(), question.into()];
+                args.extend(command.clone());
+                questions.push(args);
             }
         }
-        questions.retain(|words| !is_known(&pair, words));
+        questions.retain(|args| !is_known(&pair, args));
         // One pipeline, because many round trips are slow on a busy machine.
-        let sent: Vec<u8> = questions.iter().flat_map(|words| encode(words)).collect();
+        let sent: Vec<u8> = questions.iter().flat_map(|args| encode(args)).collect();
         for client in [&mut reference, &mut subject] {
             client.send(&sent).expect("the server reads");
         }
-        for words in &questions {
+        for args in &questions {
             let answer = |client: &mut Client| normal(client.read().expect("an answer"));
             let (a, b) = (answer(&mut reference), answer(&mut subject));
             let shown: Vec<String> =
-                words[1..].iter().map(|word| word.escape_ascii().to_string()).collect();
+                args[1..].iter().map(|arg| arg.escape_ascii().to_string()).collect();
             first_difference(&shown.join(" "), &a, &b, &mut found);
         }
     }

@@ -101,8 +101,8 @@ fn restore_on(server: &mut TestServer, payload: &[u8]) -> Option<Value> {
         _ => &["XLEN k", "XRANGE k - +", "XINFO STREAM k FULL", "XDEL k 1-1", "XADD k * f v"],
     };
     for line in questions.iter().chain(&["DUMP k", "COPY k c REPLACE", "DEL k c"]) {
-        let words: Vec<&str> = line.split(' ').collect();
-        client.try_call(&words).ok()?;
+        let args: Vec<&str> = line.split(' ').collect();
+        client.try_call(&args).ok()?;
     }
     Some(reply)
 }

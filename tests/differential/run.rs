@@ -58,9 +58,9 @@ impl Both {
         both
     }
 
-    pub fn ask<A: AsRef<[u8]>>(&mut self, words: &[A]) -> io::Result<Replies> {
-        let reference = self.reference.call(words);
-        Ok((reference, self.subject.try_call(words)?))
+    pub fn ask<A: AsRef<[u8]>>(&mut self, args: &[A]) -> io::Result<Replies> {
+        let reference = self.reference.call(args);
+        Ok((reference, self.subject.try_call(args)?))
     }
 
     fn run(&mut self, line: &str) -> io::Result<Replies> {
@@ -106,27 +106,27 @@ impl<'a> Run<'a> {
             return Ok(None);
         }
         if step.how == How::ByOther {
-            let (reference, subject) = self.other.ask(&step.words)?;
-            let is_size = step.words[0].eq_ignore_ascii_case(b"DBSIZE");
+            let (reference, subject) = self.other.ask(&step.args)?;
+            let is_size = step.args[0].eq_ignore_ascii_case(b"DBSIZE");
             let same = self.same(step, &reference, &subject)
                 || is_size && self.same_size_soon(How::ByOther);
             return Ok((!same).then_some((reference, subject)));
         }
-        let (reference, subject) = self.main.ask(&step.words)?;
+        let (reference, subject) = self.main.ask(&step.args)?;
         let is_queued = reference.to_string() == "+QUEUED";
         if is_queued && reference == subject {
             self.queued.push(step.clone());
             return Ok(None);
         }
-        self.coverage.record(&step.words, &reference, self.names);
+        self.coverage.record(&step.args, &reference, self.names);
         match step.how {
             How::WholeScan if !reference.is_error() && !subject.is_error() => {
                 return self.whole_scan(step, reference, subject);
             }
-            How::UntilExpired => self.wait_for_expiry(&step.words[1]),
+            How::UntilExpired => self.wait_for_expiry(&step.args[1]),
             _ => {}
         }
-        let command = step.words[0].to_ascii_uppercase();
+        let command = step.args[0].to_ascii_uppercase();
         let same = match command.as_slice() {
             b"EXEC" => {
                 let queued = std::mem::take(&mut self.queued);
@@ -144,12 +144,11 @@ impl<'a> Run<'a> {
     /// Whether this is a lexicographic range over a skiplist with differing scores. The result is
     /// unspecified, and in Redis it depends on the random skiplist levels.
     fn is_unspecified_lex_range(&mut self, step: &Step) -> io::Result<bool> {
-        let is_lex =
-            |word: &Vec<u8>| word.to_ascii_uppercase().windows(3).any(|part| part == b"LEX");
-        if !step.words.iter().any(is_lex) {
+        let is_lex = |arg: &Vec<u8>| arg.to_ascii_uppercase().windows(3).any(|part| part == b"LEX");
+        if !step.args.iter().any(is_lex) {
             return Ok(false);
         }
-        for key in &step.words[1..step.words.len().min(3)] {
+        for key in &step.args[1..step.args.len().min(3)] {
             let (encoding, _) = self.other.ask(&[b"OBJECT", &b"ENCODING"[..], key])?;
             if encoding != Value::Bulk(b"skiplist".to_vec()) {
                 continue;
@@ -169,7 +168,7 @@ impl<'a> Run<'a> {
         let asked = if step.how == How::ByOther { &mut self.other } else { &mut self.main };
         let passed = asked.since.elapsed();
         let packed = || {
-            let key = step.words.get(1).cloned().unwrap_or_default();
+            let key = step.args.get(1).cloned().unwrap_or_default();
             let encodings = asked.ask(&[b"OBJECT".to_vec(), b"ENCODING".to_vec(), key]);
             encodings.is_ok_and(|(a, b)| {
                 let is_packed = |value: &Value| {
@@ -190,7 +189,7 @@ impl<'a> Run<'a> {
     fn same_transaction(&mut self, queued: &[Step], a: &Value, b: &Value) -> bool {
         let (Value::Array(a), Value::Array(b)) = (a, b) else { return a == b };
         for (step, reply) in queued.iter().zip(a) {
-            self.coverage.record(&step.words, reply, self.names);
+            self.coverage.record(&step.args, reply, self.names);
         }
         let passed = self.main.since.elapsed();
         let each = |(step, (a, b)): (&Step, (&Value, &Value))| match step.how {
@@ -204,7 +203,7 @@ impl<'a> Run<'a> {
     }
 
     fn whole_scan(&mut self, step: &Step, a: Value, b: Value) -> io::Result<Option<Replies>> {
-        let size = match step.words[0].to_ascii_uppercase().as_slice() {
+        let size = match step.args[0].to_ascii_uppercase().as_slice() {
             b"HSCAN" | b"ZSCAN" => 2,
             _ => 1,
         };
@@ -232,7 +231,7 @@ impl<'a> Run<'a> {
             // The expiry time may already be past when it is set; the key is then deleted at once.
             return self.changes();
         }
-        let command = step.words[0].to_ascii_uppercase();
+        let command = step.args[0].to_ascii_uppercase();
         if command.starts_with(b"SORT") || command == b"EXEC" {
             // The order in which SORT looks up its weights may be unspecified.
             let missed = |event: &String| event.contains("keymiss");
@@ -351,7 +350,7 @@ fn read_events(listener: &mut Client) -> io::Result<Vec<String>> {
 /// All elements of a scan that starts with this first page, without repetitions.
 fn scan_on(client: &mut Client, step: &Step, first: Value, size: usize) -> io::Result<Value> {
     const PAGES_MAX: usize = 10_000;
-    let at = if step.words[0].eq_ignore_ascii_case(b"scan") { 1 } else { 2 };
+    let at = if step.args[0].eq_ignore_ascii_case(b"scan") { 1 } else { 2 };
     let (mut page, mut groups) = (first, Vec::new());
     for _ in 0..PAGES_MAX {
         let parts = match &page {
@@ -364,9 +363,9 @@ fn scan_on(client: &mut Client, step: &Step, first: Value, size: usize) -> io::R
             groups.dedup();
             return Ok(Value::Array(groups.into_iter().flatten().collect()));
         }
-        let mut words = step.words.clone();
-        words[at] = parts[0].text().into();
-        page = client.try_call(&words)?;
+        let mut args = step.args.clone();
+        args[at] = parts[0].text().into();
+        page = client.try_call(&args)?;
     }
     Err(io::Error::other("a scan without end"))
 }

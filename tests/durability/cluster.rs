@@ -117,9 +117,9 @@ impl Cluster {
     /// Fails if one of these keys is missing.
     pub fn expect_keys(&self, name: &str, answered: &[String]) {
         for keys in answered.chunks(500) {
-            let words: Vec<&str> =
+            let args: Vec<&str> =
                 std::iter::once("EXISTS").chain(keys.iter().map(String::as_str)).collect();
-            let found = ask(self, &words).int();
+            let found = ask(self, &args).int();
             assert_eq!(
                 found,
                 keys.len() as i64,
@@ -131,10 +131,10 @@ impl Cluster {
 }
 
 /// Retries a command on the shard's primary until it succeeds.
-pub fn ask(cluster: &Cluster, words: &[&str]) -> Value {
+pub fn ask(cluster: &Cluster, args: &[&str]) -> Value {
     let mut reply = None;
     eventually("the shard answers", || {
-        let primary = cluster.primary().map(|at| cluster.shard[at].client().call(words));
+        let primary = cluster.primary().map(|at| cluster.shard[at].client().call(args));
         reply = primary.filter(|reply| !reply.is_error());
         reply.is_some()
     });

@@ -116,9 +116,9 @@ fn in_a_transaction(
 
 /// How many of these keys there are.
 fn count_of(client: &mut Client, keys: &[String]) -> i64 {
-    let words: Vec<&str> =
+    let args: Vec<&str> =
         std::iter::once("EXISTS").chain(keys.iter().map(String::as_str)).collect();
-    client.call(&words).int()
+    client.call(&args).int()
 }
 
 /// Kills a primary under load and promotes its replica. Returns the number of acknowledged writes

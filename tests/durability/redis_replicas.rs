@@ -21,7 +21,7 @@ fn shard(kinds: [Kind; 3]) -> Option<Cluster> {
     let node = |kind: &Kind| match kind {
         Kind::Redpoll => start(*kind, &member_directives(&[])),
         _ => {
-            let ours = voter_directives().iter().position(|word| word == "--worker-threads");
+            let ours = voter_directives().iter().position(|arg| arg == "--worker-threads");
             start(*kind, &voter_directives()[..ours.expect("the last one")])
         }
     };

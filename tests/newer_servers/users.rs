@@ -87,8 +87,8 @@ fn commands_on_whole_slots_need_all_databases() {
     let server = TestServer::start(&["--cluster-enabled", "yes"]);
     let mut client = server.client();
     check(&mut client, "ACL SETUSER u on nopass ~* +@all db=0 => +OK\nAUTH u x => +OK");
-    for words in ["FLUSHSLOT 1", "MIGRATESLOTS SLOTSRANGE 1 1 NODE x", "CANCELSLOTMIGRATIONS"] {
-        check(&mut client, &format!("CLUSTER {words} => {DENIED}"));
+    for args in ["FLUSHSLOT 1", "MIGRATESLOTS SLOTSRANGE 1 1 NODE x", "CANCELSLOTMIGRATIONS"] {
+        check(&mut client, &format!("CLUSTER {args} => {DENIED}"));
     }
 }
 

@@ -24,8 +24,8 @@ impl Node {
              --enable-debug-command yes \"$@\""
         );
         let binary = binary();
-        let words = [&["sh", "-c", &script, &binary], directives].concat();
-        let mut program = Program::start(directory.path(), &words);
+        let args = [&["sh", "-c", &script, &binary], directives].concat();
+        let mut program = Program::start(directory.path(), &args);
         let mut client = program.connect(port);
         assert!(client.run("SET private-key private-value").is_ok());
         Node { program, client, directory }

@@ -66,11 +66,11 @@ fn the_ready_line_comes_once_and_after_loading() {
         assert!(server.client().run("SAVE").is_ok());
         server.stop();
         let port = server.port().to_string();
-        let words = [&binary(), "server", "--port", &port, "--bind", "127.0.0.1"];
-        let words = [&words[..], &["--appendonly", appendonly]].concat();
+        let args = [&binary(), "server", "--port", &port, "--bind", "127.0.0.1"];
+        let args = [&args[..], &["--appendonly", appendonly]].concat();
         // With an AOF, the first start converts the snapshot and the second loads the result.
         for _ in 0..if appendonly == "yes" { 2 } else { 1 } {
-            let program = Program::start(server.directory(), &words);
+            let program = Program::start(server.directory(), &args);
             eventually("the ready line is logged", || program.output().contains(READY));
             assert_eq!(server.client().run("DBSIZE").to_string(), "(integer) 100000");
             assert_eq!(program.output().to_lowercase().matches(&READY.to_lowercase()).count(), 1);
@@ -134,9 +134,9 @@ fn files_that_are_mounted_singly_are_rewritten() {
     }
     let script = "set -e; for f in conf users nodes.conf; do mount --bind $f $f; done; \
                   exec \"$0\" server conf";
-    let words = ["unshare", "-rm", "sh", "-c", script, &binary()];
+    let args = ["unshare", "-rm", "sh", "-c", script, &binary()];
     let questions = ["CONFIG GET maxmemory", "ACL USERS", "CLUSTER MYID"];
-    let mut program = Program::start(directory.path(), &words);
+    let mut program = Program::start(directory.path(), &args);
     let mut client = program.connect(port);
     for command in [
         "CONFIG SET maxmemory 1gb",
@@ -149,7 +149,7 @@ fn files_that_are_mounted_singly_are_rewritten() {
     }
     let before = questions.map(|question| client.run(question));
     drop(program);
-    let mut program = Program::start(directory.path(), &words);
+    let mut program = Program::start(directory.path(), &args);
     let mut client = program.connect(port);
     assert_eq!(questions.map(|question| client.run(question)), before);
 }

@@ -25,9 +25,9 @@ struct Local<'a> {
 }
 
 impl Local<'_> {
-    fn run(&self, words: &[&str]) -> (bool, String) {
+    fn run(&self, args: &[&str]) -> (bool, String) {
         let dir = self.dir.to_str().expect("a plain name");
-        run_to_end(REDPOLL, &[&["local"], words, &["--dir", dir]].concat())
+        run_to_end(REDPOLL, &[&["local"], args, &["--dir", dir]].concat())
     }
 
     fn up(&self) -> (bool, String) {
@@ -120,7 +120,7 @@ fn sentinel_failover_survives_a_restart_of_the_local_deployment() {
     let (ok, output) = up();
     assert!(ok, "{output}");
     let sentinel = (first + 3).to_string();
-    let ask = |words: &[&str]| redis_cli(&[&["-p", &sentinel, "SENTINEL"], words].concat()).1;
+    let ask = |args: &[&str]| redis_cli(&[&["-p", &sentinel, "SENTINEL"], args].concat()).1;
     let named = || ask(&["GET-MASTER-ADDR-BY-NAME", "mymaster"]);
     assert_eq!(named(), format!("127.0.0.1\n{first}\n"));
     // The sentinel must first discover the replicas and see that they are healthy.

@@ -76,8 +76,8 @@ fn a_pid_file_that_cannot_be_written_is_a_warning() {
 #[test]
 fn missing_directory_is_named_in_the_error() {
     let port = free_port().to_string();
-    let words = ["server", "--port", &port, "--dir", "/nowhere/node1"];
-    let (ok, output) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &words);
+    let args = ["server", "--port", &port, "--dir", "/nowhere/node1"];
+    let (ok, output) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &args);
     assert!(!ok && output.contains("no directory /nowhere/node1"), "{output}");
 }
 

@@ -48,16 +48,16 @@ pub fn fill(client: &mut Client) {
     let long: Vec<String> = (0..500).map(|n| format!("element {n}")).collect();
     let pairs: Vec<String> = (0..400).flat_map(|n| [n.to_string(), format!("m{n}")]).collect();
     for line in COMMANDS {
-        let mut words: Vec<&str> = line.split_whitespace().collect();
-        if words[1..] == ["long"] {
-            words.extend(long.iter().map(String::as_str));
+        let mut args: Vec<&str> = line.split_whitespace().collect();
+        if args[1..] == ["long"] {
+            args.extend(long.iter().map(String::as_str));
         }
-        let reply = client.call(&words);
+        let reply = client.call(&args);
         assert!(!reply.is_error(), "{line}: {reply}");
     }
     for command in ["ZADD many", "HSET fields"] {
-        let words = command.split_whitespace().chain(pairs.iter().map(String::as_str));
-        client.call(&words.collect::<Vec<_>>());
+        let args = command.split_whitespace().chain(pairs.iter().map(String::as_str));
+        client.call(&args.collect::<Vec<_>>());
     }
 }
 

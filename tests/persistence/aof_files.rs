@@ -211,7 +211,7 @@ fn truncated_aof_is_trimmed_or_rejected() {
     server.stop();
     let path = last_file(&server);
     let whole = fs::read(&path).expect("the file");
-    let multi = whole.windows(5).position(|word| word == b"MULTI").expect("a transaction") - 8;
+    let multi = whole.windows(5).position(|window| window == b"MULTI").expect("a transaction") - 8;
     for cut in [1, 10, whole.len() - multi - 5, whole.len() - multi] {
         fs::write(&path, &whole[..whole.len() - cut]).expect("the file");
         if cut < whole.len() - multi {

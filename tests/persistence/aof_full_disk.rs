@@ -42,8 +42,8 @@ impl Writer {
     }
 
     /// `None` if the disk is full and there is no answer.
-    fn call(&mut self, words: &[&str]) -> Option<Value> {
-        let mut answer = self.client.try_call(words);
+    fn call(&mut self, args: &[&str]) -> Option<Value> {
+        let mut answer = self.client.try_call(args);
         while answer.is_err() && info(&mut self.other, "aof_last_write_status") == "ok" {
             answer = self.client.read();
         }

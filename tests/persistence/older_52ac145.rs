@@ -138,8 +138,8 @@ fn old_sentinel_conf_keeps_every_line() {
     // The servers are gone, and this sentinel must not start a failover meanwhile.
     let patient = ["--sentinel", "down-after-milliseconds", "shop", "3600000"];
     let binary = binary();
-    let words = [&[&binary, "sentinel", "conf"][..], &patient].concat();
-    let mut program = Program::start(directory.path(), &words);
+    let args = [&[&binary, "sentinel", "conf"][..], &patient].concat();
+    let mut program = Program::start(directory.path(), &args);
     let status = format!("address=127.0.0.1:{},slaves=2,sentinels=3", ports[&21312]);
     let replies = [
         ("SENTINEL MYID", "1545901b70cba99bb710b01052124e3bd6bba70d"),
@@ -157,8 +157,8 @@ fn old_sentinel_conf_keeps_every_line() {
 fn old_backup_is_restored_and_old_plan_is_resumed() {
     let cluster = TestCluster::start(3);
     let node = &cluster.addresses()[0];
-    let tool = |words: &[&str]| {
-        let (is_ok, printed) = run_to_end(&binary(), &[&["cluster"], words, &["--yes"]].concat());
+    let tool = |args: &[&str]| {
+        let (is_ok, printed) = run_to_end(&binary(), &[&["cluster"], args, &["--yes"]].concat());
         assert!(is_ok, "{printed}");
     };
     tool(&["restore", node, &recorded("backup").display().to_string()]);

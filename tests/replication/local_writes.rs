@@ -129,7 +129,7 @@ fn element_popped_by_a_blocked_client_stays_gone_after_a_crash() {
 /// A writer's next commands. All writers use the same keys, so the values reveal the execution
 /// order.
 fn commands(id: u64, number: u32, rng: &mut fastrand::Rng) -> Vec<Vec<String>> {
-    let words = |line: String| line.split(' ').map(str::to_owned).collect::<Vec<String>>();
+    let args = |line: String| line.split(' ').map(str::to_owned).collect::<Vec<String>>();
     let (key, tag) = (rng.u32(0..2), format!("{id}:{number}"));
     // Nothing is deleted, because that would hide the order.
     let single = |rng: &mut fastrand::Rng| match rng.u32(0..4) {
@@ -138,14 +138,14 @@ fn commands(id: u64, number: u32, rng: &mut fastrand::Rng) -> Vec<Vec<String>> {
         _ => format!("HSET hash:{key} {} {tag}", rng.u32(0..20)),
     };
     match rng.u32(0..4) {
-        0 => vec![words(format!("SELECT {}", rng.u32(0..3)))],
+        0 => vec![args(format!("SELECT {}", rng.u32(0..3)))],
         1 => {
             let (one, other) = (single(rng), single(rng));
             let select = format!("SELECT {}", rng.u32(0..3));
             let all = ["MULTI".to_owned(), one, select, other, "EXEC".to_owned()];
-            all.map(words).to_vec()
+            all.map(args).to_vec()
         }
-        _ => vec![words(single(rng))],
+        _ => vec![args(single(rng))],
     }
 }
 

@@ -18,9 +18,9 @@ fn behind(kind: Kind, directives: &[&str]) -> (TestServer, TestServer) {
 }
 
 /// Sends a command without reading its reply.
-fn ask(node: &TestServer, words: &[&str]) -> Client {
+fn ask(node: &TestServer, args: &[&str]) -> Client {
     let mut client = node.client();
-    client.send(&encode(words)).expect("the server reads");
+    client.send(&encode(args)).expect("the server reads");
     client
 }
 
@@ -75,8 +75,8 @@ fn a_shutdown_does_not_wait_for_ever() {
         (Redpoll, ["--shutdown-timeout", "1000"], "SHUTDOWN NOW"),
     ] {
         let (mut primary, replica) = behind(kind, &directives);
-        let words: Vec<&str> = how.split_whitespace().collect();
-        let waiting = ask(&primary, &words);
+        let args: Vec<&str> = how.split_whitespace().collect();
+        let waiting = ask(&primary, &args);
         ends(&mut primary);
         drop(waiting);
         replica.resume();

@@ -12,7 +12,7 @@ const DECLARATIONS: [Option<&str>; 5] =
 /// One way to run one script.
 #[derive(Debug)]
 struct Call {
-    words: Vec<String>,
+    args: Vec<String>,
     flags: Option<&'static str>,
 }
 
@@ -26,7 +26,7 @@ impl Call {
     }
 
     fn is_read_only_command(&self) -> bool {
-        self.words[0].ends_with("_RO")
+        self.args[0].ends_with("_RO")
     }
 
     /// The outcome on a healthy primary.
@@ -54,8 +54,8 @@ fn calls(primary: &TestServer, node: &TestServer) -> Vec<Call> {
             ways.push(("FCALL", format!("F{index}")));
         }
         for ((command, script), suffix) in ways.iter().flat_map(|way| [(way, ""), (way, "_RO")]) {
-            let words = [&format!("{command}{suffix}"), script, "1", "key"].map(str::to_owned);
-            calls.push(Call { words: words.to_vec(), flags });
+            let args = [&format!("{command}{suffix}"), script, "1", "key"].map(str::to_owned);
+            calls.push(Call { args: args.to_vec(), flags });
         }
     }
     calls
@@ -77,9 +77,9 @@ fn outcome(reply: &Value) -> String {
 fn check(client: &mut Client, calls: &[Call], refusal: impl Fn(&Call) -> Option<&'static str>) {
     for call in calls {
         let expected = refusal(call).unwrap_or(call.usual_outcome());
-        assert_eq!(outcome(&client.call(&call.words)), expected, "{call:?}");
+        assert_eq!(outcome(&client.call(&call.args)), expected, "{call:?}");
         assert!(client.run("MULTI").is_ok());
-        let (queued, executed) = (client.call(&call.words), client.run("EXEC"));
+        let (queued, executed) = (client.call(&call.args), client.run("EXEC"));
         if call.flags.is_some() && refusal(call).is_some() {
             assert_eq!([outcome(&queued), outcome(&executed)], [expected, "EXECABORT"], "{call:?}");
         } else {
@@ -165,9 +165,9 @@ fn prepare<'a>(node: &TestServer, calls: &'a [Call]) -> Vec<(&'a Call, Client, V
     for call in calls {
         let mut client = node.client();
         assert!(client.run("MULTI").is_ok());
-        assert_eq!(client.call(&call.words).text(), "QUEUED");
+        assert_eq!(client.call(&call.args).text(), "QUEUED");
         prepared.push((call, client, encode(&["EXEC"])));
-        prepared.push((call, node.client(), encode(&call.words)));
+        prepared.push((call, node.client(), encode(&call.args)));
     }
     prepared
 }

@@ -67,8 +67,8 @@ fn payloads_of_functions_are_exchanged_with_redis() {
         from.call(&["FUNCTION", "LOAD", DESCRIBED_LIBRARY]);
         let Value::Bulk(payload) = from.run("FUNCTION DUMP") else { panic!("a payload") };
         let mut restore = |policy: &str| {
-            let words: [&[u8]; 4] = [b"FUNCTION", b"RESTORE", &payload, policy.as_bytes()];
-            show(&to.call(&words))
+            let args: [&[u8]; 4] = [b"FUNCTION", b"RESTORE", &payload, policy.as_bytes()];
+            show(&to.call(&args))
         };
         assert_eq!(restore("APPEND"), "+OK");
         assert_eq!(restore("APPEND"), "-ERR Library told already exists");

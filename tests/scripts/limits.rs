@@ -70,7 +70,7 @@ fn requests(client: &mut Client, expression: &str) -> [Vec<String>; 2] {
     let body = format!("{PRELUDE} return {expression}");
     let code = format!("#!lua name=lib\nredis.register_function('f', function() {body} end)");
     assert_eq!(client.call(&["FUNCTION", "LOAD", "REPLACE", &code]).text(), "lib");
-    [["EVAL", &body, "0"], ["FCALL", "f", "0"]].map(|words| words.map(str::to_owned).to_vec())
+    [["EVAL", &body, "0"], ["FCALL", "f", "0"]].map(|args| args.map(str::to_owned).to_vec())
 }
 
 #[test]

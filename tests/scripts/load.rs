@@ -23,18 +23,18 @@ fn transfer(client: &mut Client, rng: &mut Rng) {
     let (from, to) = (format!("account:{from}"), format!("account:{to}"));
     let amount = rng.i64(0..50).to_string();
     let length = if rng.u8(..4) == 0 { "2000000" } else { "10" };
-    let words: Vec<&str> = match rng.u8(..3) {
+    let args: Vec<&str> = match rng.u8(..3) {
         0 => vec!["EVAL", MOVE, "0", &from, &to, &amount, length],
         1 => vec!["EVAL", MOVE, "1", &from, &from, &to, &amount, length],
         _ => vec!["EVAL", MOVE, "2", &from, &to, &from, &to, &amount, length],
     };
     if rng.bool() {
-        assert_eq!(show(&client.call(&words)), ":1");
+        assert_eq!(show(&client.call(&args)), ":1");
         return;
     }
     client.run("MULTI");
     client.run(&format!("INCRBY {from} {amount}"));
-    client.call(&words);
+    client.call(&args);
     client.run(&format!("DECRBY {from} {amount}"));
     assert_eq!(client.run("EXEC").items().len(), 3);
 }

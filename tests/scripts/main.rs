@@ -21,15 +21,15 @@ fn start(workers: &str, more: &[&str]) -> TestServer {
 }
 
 /// Sends a command on a new connection without reading its reply.
-fn begin(server: &TestServer, words: &[&str]) -> Client {
+fn begin(server: &TestServer, args: &[&str]) -> Client {
     let mut client = server.client();
-    client.send(&encode(words)).expect("the server reads");
+    client.send(&encode(args)).expect("the server reads");
     client
 }
 
 /// Starts a script and waits until clients that access `key` get BUSY.
-fn begin_script(server: &TestServer, words: &[&str], key: &str) -> Client {
-    let client = begin(server, words);
+fn begin_script(server: &TestServer, args: &[&str], key: &str) -> Client {
+    let client = begin(server, args);
     let mut other = server.client();
     eventually("the script is busy", || show(&other.run(&format!("GET {key}"))) == BUSY);
     client

@@ -48,9 +48,9 @@ impl Host {
     /// Starts the sentinel through the command `before`, with further arguments.
     fn start(&self, before: &[&str], after: &[&str]) -> (Program, Client) {
         let binary = binary();
-        let words =
+        let args =
             [before, &[&binary, "server", "etc/sentinel.conf", "--sentinel"], after].concat();
-        let mut program = Program::start(self.root.path(), &words);
+        let mut program = Program::start(self.root.path(), &args);
         let client = program.connect(self.port);
         (program, client)
     }
@@ -129,8 +129,8 @@ fn a_state_file_that_is_a_link_is_rejected() {
     let state = host.path(&format!("data/sentinel-state-{}.conf", host.port));
     std::os::unix::fs::symlink(host.path("planted"), state).expect("a link");
     let script = "mount --bind -o ro etc etc && exec \"$0\" sentinel etc/sentinel.conf";
-    let words = ["unshare", "-rm", "sh", "-c", script, &binary()];
-    let mut program = Program::start(host.root.path(), &words);
+    let args = ["unshare", "-rm", "sh", "-c", script, &binary()];
+    let mut program = Program::start(host.root.path(), &args);
     assert!(!program.wait().success() && program.output().contains("owned by this user"));
     assert_eq!(host.read("planted"), "");
 }
@@ -140,8 +140,8 @@ fn a_second_sentinel_does_not_share_a_state_file() {
     let host = Host::new(GROUP);
     host.write(&format!("data/sentinel-state-{}.conf", host.port), "");
     let _first = host.start(&[], &[]);
-    let words = [&binary(), "sentinel", "etc/sentinel.conf", "--bind", "127.0.0.2"];
-    let mut second = Program::start(host.root.path(), &words);
+    let args = [&binary(), "sentinel", "etc/sentinel.conf", "--bind", "127.0.0.2"];
+    let mut second = Program::start(host.root.path(), &args);
     assert!(!second.wait().success() && second.output().contains("another sentinel uses"));
 }
 
@@ -187,8 +187,8 @@ fn included_files_and_arguments_are_read_at_every_start_and_never_copied() {
 fn an_error_names_the_included_file_and_its_line() {
     let host = Host::new("include etc/more.conf");
     host.write("etc/more.conf", "# first\nsentinel auth-pass unknown secret");
-    let words = [&binary(), "sentinel", "etc/sentinel.conf"];
-    let mut program = Program::start(host.root.path(), &words);
+    let args = [&binary(), "sentinel", "etc/sentinel.conf"];
+    let mut program = Program::start(host.root.path(), &args);
     assert!(!program.wait().success());
     let output = program.output();
     assert!(output.contains("line 2 of etc/more.conf: No such master"), "{output}");

@@ -84,8 +84,8 @@ impl Group {
 }
 
 /// Sends a command on a new connection. It can fail, because a role change disconnects clients.
-fn ask(port: u16, words: &[&str]) -> std::io::Result<Value> {
-    Client::try_connect(port)?.try_call(words)
+fn ask(port: u16, args: &[&str]) -> std::io::Result<Value> {
+    Client::try_connect(port)?.try_call(args)
 }
 
 pub fn takes_writes(port: u16) -> bool {

@@ -103,9 +103,9 @@ fn round(group: &mut Group, name: &str, happen: impl FnOnce(&mut TestServer)) {
     wait_until_guaranteed(group);
     let mut client = Client::connect(port_of(group).expect("the group has a primary"));
     for keys in acknowledged.chunks(500) {
-        let words: Vec<&str> =
+        let args: Vec<&str> =
             std::iter::once("EXISTS").chain(keys.iter().map(String::as_str)).collect();
-        let found = client.call(&words).int();
+        let found = client.call(&args).int();
         assert_eq!(
             found,
             keys.len() as i64,

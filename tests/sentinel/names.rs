@@ -11,8 +11,8 @@ fn a_primary_that_moves_is_found_by_its_name() {
     if rerun_in_namespaces("names::a_primary_that_moves_is_found_by_its_name") {
         return;
     }
-    let mount = |words: &[&str]| {
-        assert!(Command::new("mount").args(words).status().is_ok_and(|status| status.success()));
+    let mount = |args: &[&str]| {
+        assert!(Command::new("mount").args(args).status().is_ok_and(|status| status.success()));
     };
     // A private `/etc/hosts`, visible only in this mount namespace.
     let directory = tempfile::tempdir().expect("a directory");

@@ -62,8 +62,8 @@ fn sentinels_that_restart_during_a_mass_failure_do_not_vote_twice() {
             world.restart(place);
             assert!(world.epoch_of(place) >= epoch);
             let primary = world.hosts.host(0);
-            let words = ["is-master-down-by-addr", &primary, "6379", &epoch.to_string(), STRANGER];
-            let reply = world.ask(place, &words).expect("an answer");
+            let args = ["is-master-down-by-addr", &primary, "6379", &epoch.to_string(), STRANGER];
+            let reply = world.ask(place, &args).expect("an answer");
             assert_eq!(reply.items().expect("three")[1], Value::bulk(b"*"));
         }
         await_promotions(&mut world, Millis::from_secs(15));

@@ -115,10 +115,10 @@ impl Server {
         (hosts, rng): (&Hosts, &mut Rng),
         effects: &mut Effects,
     ) -> Value {
-        let words: Vec<String> =
-            command.iter().map(|word| String::from_utf8_lossy(word).into_owned()).collect();
-        let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        match &words[..] {
+        let args: Vec<String> =
+            command.iter().map(|arg| String::from_utf8_lossy(arg).into_owned()).collect();
+        let args: Vec<&str> = args.iter().map(String::as_str).collect();
+        match &args[..] {
             ["PING"] => Value::Simple("PONG".into()),
             ["INFO"] => Value::bulk(self.info(now, hosts).as_bytes()),
             ["PUBLISH", _, payload] => {

@@ -58,8 +58,8 @@ fn run(act: impl FnOnce(&Run)) {
 
 /// Sends the commands as one pipeline and returns their replies.
 fn pipeline(client: &mut Client, lines: &[String]) -> Vec<Value> {
-    let words = |line: &String| encode(&line.split(' ').collect::<Vec<_>>());
-    let bytes: Vec<u8> = lines.iter().flat_map(words).collect();
+    let args = |line: &String| encode(&line.split(' ').collect::<Vec<_>>());
+    let bytes: Vec<u8> = lines.iter().flat_map(args).collect();
     client.send(&bytes).expect("the server reads");
     lines.iter().map(|_| client.read().expect("a reply")).collect()
 }

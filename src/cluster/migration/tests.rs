@@ -51,8 +51,8 @@ fn run(machine: &mut Machine, command: Command) -> (Result<Value, AdminError>, V
 }
 
 fn migrate(machine: &mut Machine, line: &str) -> Result<Value, AdminError> {
-    let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-    run(machine, Command::migrate(&words)?).0
+    let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+    run(machine, Command::migrate(&args)?).0
 }
 
 #[test]

@@ -287,8 +287,8 @@ vars currentEpoch 2 lastVoteEpoch 1
         let (_, line) = base.update_in_place(&now, 1, Place::First).expect("little has changed");
         // Redis expects name-value pairs, and skips the names that it does not know.
         for line in [base.content().lines().last().expect("a line"), &line] {
-            let words: Vec<&str> = line.split_whitespace().collect();
-            assert!(words[0] == "vars" && words.len() % 2 == 1, "{line}");
+            let tokens: Vec<&str> = line.split_whitespace().collect();
+            assert!(tokens[0] == "vars" && tokens.len() % 2 == 1, "{line}");
         }
         assert!(line.contains(" currentEpoch 7 lastVoteEpoch 1 "));
         let without: Vec<&str> =

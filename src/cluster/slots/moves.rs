@@ -140,8 +140,8 @@ impl SetSlot {
             SetSlot::Node(node) => ("NODE", Some(node)),
             SetSlot::Stable => ("STABLE", None),
         };
-        let words = ["CLUSTER", "SETSLOT", &slot.to_string(), action].map(str::to_owned);
-        words.into_iter().chain(node.cloned()).collect()
+        let args = ["CLUSTER", "SETSLOT", &slot.to_string(), action].map(str::to_owned);
+        args.into_iter().chain(node.cloned()).collect()
     }
 }
 

@@ -56,7 +56,7 @@ const HTTP_TOKENS: [&[u8]; 2] = [b"post", b"host:"];
 /// No later request on the connection may run.
 #[cold]
 pub fn is_http(request: RawRequest<'_>) -> bool {
-    HTTP_TOKENS.iter().any(|word| request.arg(0).eq_ignore_ascii_case(word))
+    HTTP_TOKENS.iter().any(|arg| request.arg(0).eq_ignore_ascii_case(arg))
 }
 
 #[cold]

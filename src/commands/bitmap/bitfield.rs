@@ -98,8 +98,8 @@ fn find_key(request: RawRequest<'_>, found: &mut Found) -> CmdResult<()> {
     let mut index = 2;
     let only_reads = loop {
         let left = request.len().saturating_sub(index);
-        let Some(word) = request.get(index) else { break true };
-        match word.to_ascii_uppercase().as_slice() {
+        let Some(arg) = request.get(index) else { break true };
+        match arg.to_ascii_uppercase().as_slice() {
             b"GET" if left >= 3 => index += 3,
             b"OVERFLOW" if left >= 2 => index += 2,
             _ => break false,

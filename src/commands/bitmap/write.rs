@@ -99,8 +99,8 @@ enum Operation {
 
 impl Operation {
     /// Parses an operation name, which must be in upper case.
-    fn named(word: &[u8]) -> Option<Operation> {
-        Some(match word {
+    fn named(arg: &[u8]) -> Option<Operation> {
+        Some(match arg {
             b"AND" => Operation::And,
             b"OR" => Operation::Or,
             b"XOR" => Operation::Xor,
@@ -171,9 +171,9 @@ fn bitop(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Ok(Reply::Int(0));
     }
     let result = combine(cx, operation, &mut sources, len)?;
-    let words: [&[u8]; 3] = [b"SET", target.bytes, &result];
+    let argv: [&[u8]; 3] = [b"SET", target.bytes, &result];
     if operation.is_newer() {
-        cx.propagate(&words);
+        cx.propagate(&argv);
     }
     let value = if len > INLINE_MAX { NewStr::Owned(result) } else { NewStr::Raw(&result) };
     cx.db.set_string(&target, value, Lifetime::Forever);

@@ -57,7 +57,7 @@ pub const CLUSTER_MIGRATESLOTS: Command = Command::new(
 );
 
 fn cluster_migrateslots(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    forward(cx, args, |words| Wanted::migrate(words).map(Admin::Migration))
+    forward(cx, args, |argv| Wanted::migrate(argv).map(Admin::Migration))
 }
 
 pub const CLUSTER_GETSLOTMIGRATIONS: Command = Command::new(
@@ -98,7 +98,7 @@ pub const CLUSTER_CANCELSLOTMIGRATIONS: Command = Command::new(
 );
 
 fn cluster_cancelslotmigrations(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    forward(cx, args, |words| Ok(Admin::Migration(Wanted::Cancel(names(words)))))
+    forward(cx, args, |argv| Ok(Admin::Migration(Wanted::Cancel(names(argv)))))
 }
 
 pub const CLUSTER_PAUSESLOTMIGRATIONS: Command = Command::new(
@@ -117,7 +117,7 @@ pub const CLUSTER_PAUSESLOTMIGRATIONS: Command = Command::new(
 );
 
 fn cluster_pauseslotmigrations(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    forward(cx, args, |words| Ok(Admin::Migration(Wanted::Pause { jobs: names(words), on: true })))
+    forward(cx, args, |argv| Ok(Admin::Migration(Wanted::Pause { jobs: names(argv), on: true })))
 }
 
 pub const CLUSTER_RESUMESLOTMIGRATIONS: Command = Command::new(
@@ -136,7 +136,7 @@ pub const CLUSTER_RESUMESLOTMIGRATIONS: Command = Command::new(
 );
 
 fn cluster_resumeslotmigrations(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    forward(cx, args, |words| Ok(Admin::Migration(Wanted::Pause { jobs: names(words), on: false })))
+    forward(cx, args, |argv| Ok(Admin::Migration(Wanted::Pause { jobs: names(argv), on: false })))
 }
 
 pub const CLUSTER_MIGRATION: Command = Command::new(
@@ -169,11 +169,11 @@ const WHICH: &[Arg] =
     &[Arg::one_of("which", &[Arg::string("task-id").token("ID"), Arg::word("all", "ALL")])];
 
 fn cluster_migration(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    forward(cx, args, |words| Wanted::parse_migration(words).map(Admin::Migration))
+    forward(cx, args, |argv| Wanted::parse_migration(argv).map(Admin::Migration))
 }
 
-fn names(words: &[&[u8]]) -> Vec<String> {
-    words.iter().map(|word| String::from_utf8_lossy(word).into_owned()).collect()
+fn names(args: &[&[u8]]) -> Vec<String> {
+    args.iter().map(|arg| String::from_utf8_lossy(arg).into_owned()).collect()
 }
 
 pub const CLUSTER_SYNCSLOTS: Command = Command::new(
@@ -193,13 +193,13 @@ pub const CLUSTER_SYNCSLOTS: Command = Command::new(
 );
 
 fn cluster_syncslots(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let words = rest(args)?;
-    let (word, more) = words.split_first().expect("arity");
+    let argv = rest(args)?;
+    let (arg, more) = argv.split_first().expect("arity");
     if cx.client.is_trusted() {
-        return on_primary_notice(cx, word, more);
+        return on_primary_notice(cx, arg, more);
     }
     enabled(cx)?;
-    let message = match word.to_ascii_lowercase().as_slice() {
+    let message = match arg.to_ascii_lowercase().as_slice() {
         b"establish" => return establish(cx, args.plan(), more),
         b"capa" => match epoch_in(more) {
             Some(epoch) if cx.client.flags.contains(ClientFlags::IMPORTS) => {
@@ -214,9 +214,9 @@ fn cluster_syncslots(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> 
         _ => return Err(CmdError::Syntax),
     };
     if !cx.client.flags.contains(ClientFlags::IMPORTS) {
-        let word = String::from_utf8_lossy(word).to_uppercase();
+        let arg = String::from_utf8_lossy(arg).to_uppercase();
         return Err(CmdError::owned(format!(
-            "ERR CLUSTER SYNCSLOTS {word} should only be used by slot migration clients"
+            "ERR CLUSTER SYNCSLOTS {arg} should only be used by slot migration clients"
         )));
     }
     // From now on the source gets control messages instead of replies.
@@ -225,16 +225,16 @@ fn cluster_syncslots(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> 
 }
 
 /// Parses `EPOCH n`, which Valkey nodes do not send.
-fn epoch_in(words: &[&[u8]]) -> Option<ConfigEpoch> {
-    let [name, epoch] = words else { return None };
+fn epoch_in(args: &[&[u8]]) -> Option<ConfigEpoch> {
+    let [name, epoch] = args else { return None };
     let epoch = parse_i64(epoch).filter(|_| name.eq_ignore_ascii_case(b"epoch"))?;
     u64::try_from(epoch).ok().map(ConfigEpoch)
 }
 
 /// Handles a source's request to start an import.
-fn establish(cx: &mut Ctx<'_>, plan: Plan, words: &[&[u8]]) -> CmdResult<Reply> {
+fn establish(cx: &mut Ctx<'_>, plan: Plan, args: &[&[u8]]) -> CmdResult<Reply> {
     let refused = |error: AdminError| CmdError::owned(format!("ERR {error}"));
-    let Fields { job, source, ranges, .. } = Fields::read(words).map_err(refused)?;
+    let Fields { job, source, ranges, .. } = Fields::read(args).map_err(refused)?;
     let source = source.filter(|_| !ranges.is_empty()).ok_or(CmdError::Syntax)?;
     let slots = all_of(&ranges);
     empty_foreign(cx, plan, slots.iter())?;
@@ -267,16 +267,16 @@ fn empty_foreign(cx: &mut Ctx<'_>, plan: Plan, slots: impl Iterator<Item = Slot>
 }
 
 /// Forwards a control message to the cluster machine once the writes before it are durable enough.
-fn forward_control_message(cx: &mut Ctx<'_>, word: SourceMessage) -> CmdResult<Reply> {
+fn forward_control_message(cx: &mut Ctx<'_>, arg: SourceMessage) -> CmdResult<Reply> {
     let client = cx.client.shared.id;
     let mut need = Requirement { position: cx.client.logged_to, ..Requirement::default() };
-    match word {
+    match arg {
         SourceMessage::SnapshotEof | SourceMessage::Paused => {
             need.position = cx.server.log.write_position();
             // Clients are paused for the last step, so it needs no more durability than a normal
             // write.
             let fsync = cx.settings.appendfsync;
-            let is_last = word == SourceMessage::Paused;
+            let is_last = arg == SourceMessage::Paused;
             let is_synced = if is_last { fsync == Fsync::Always } else { fsync != Fsync::No };
             need.on_disk = is_synced && cx.server.aof.phase() == Phase::On;
             need.replicas = cx.settings.min_replicas_to_ack as usize;
@@ -296,33 +296,33 @@ fn forward_control_message(cx: &mut Ctx<'_>, word: SourceMessage) -> CmdResult<R
             }
         }
         SourceMessage::Ack | SourceMessage::Epoch(_) | SourceMessage::Broken(_) => {
-            let request = request(Wanted::FromSource { client, message: word });
+            let request = request(Wanted::FromSource { client, message: arg });
             cx.server.control.post(ControlRequest { request, from: None });
             return Ok(Reply::Written);
         }
     }
     let report =
-        Report::ControlRequest(Box::new(request(Wanted::FromSource { client, message: word })));
+        Report::ControlRequest(Box::new(request(Wanted::FromSource { client, message: arg })));
     cx.wait_durable(need, None, report)
 }
 
 /// Propagates the grant to the replicas before the new slot claim is announced, so that a promoted
 /// replica knows that it owns these slots.
 fn propagate_grant(cx: &Ctx<'_>, job: JobId) -> WritePosition {
-    let (words, mut command) = (ImportEvent::Granted { job }.to_args(""), Vec::new());
-    encode(&mut command, words.iter().map(String::as_bytes));
+    let (args, mut command) = (ImportEvent::Granted { job }.to_args(""), Vec::new());
+    encode(&mut command, args.iter().map(String::as_bytes));
     WritePosition::in_log(cx.server.log.append_if_active(&command))
 }
 
 /// Handles the primary's notice of an import into this shard. The notice is ignored in an AOF,
 /// where it is obsolete.
-fn on_primary_notice(cx: &mut Ctx<'_>, word: &[u8], more: &[&[u8]]) -> CmdResult<Reply> {
+fn on_primary_notice(cx: &mut Ctx<'_>, arg: &[u8], more: &[&[u8]]) -> CmdResult<Reply> {
     let is_file = cx.server.conditions.load().contains(Condition::LOADING);
     if is_file || cx.server.cluster.is_none() {
         return Ok(Reply::Ok);
     }
-    let is_establish = word.eq_ignore_ascii_case(b"establish");
-    if !is_establish && !word.eq_ignore_ascii_case(b"finish") {
+    let is_establish = arg.eq_ignore_ascii_case(b"establish");
+    if !is_establish && !arg.eq_ignore_ascii_case(b"finish") {
         return Ok(Reply::Ok); // Valkey's control messages for the migration's other end.
     }
     let Ok(fields) = Fields::read(more) else { return Err(CmdError::Syntax) };
@@ -384,9 +384,9 @@ impl Ctx<'_> {
 impl crate::state::Server {
     /// Reports that an import's source connection has closed.
     pub fn on_import_source_closed(&self, client: u64, reason: &str) {
-        let word = SourceMessage::Broken(reason.to_owned());
+        let arg = SourceMessage::Broken(reason.to_owned());
         self.control.post(ControlRequest {
-            request: request(Wanted::FromSource { client, message: word }),
+            request: request(Wanted::FromSource { client, message: arg }),
             from: None,
         });
     }

@@ -19,12 +19,11 @@ const DEFAULT_TIMEOUT: Millis = Millis(2000);
 
 /// Removes Valkey's trailing `TIMEOUT <ms>` option and returns the timeout. `None` means no
 /// timeout.
-pub(super) fn take_timeout(words: &mut Vec<&[u8]>) -> CmdResult<Option<Millis>> {
-    let Some(at) = words.iter().skip(2).position(|word| word.eq_ignore_ascii_case(b"timeout"))
-    else {
+pub(super) fn take_timeout(args: &mut Vec<&[u8]>) -> CmdResult<Option<Millis>> {
+    let Some(at) = args.iter().skip(2).position(|arg| arg.eq_ignore_ascii_case(b"timeout")) else {
         return Ok(Some(DEFAULT_TIMEOUT));
     };
-    let taken = words.split_off(at + 2);
+    let taken = args.split_off(at + 2);
     let value = taken.get(1).ok_or(CmdError::text("ERR Missing timeout value"))?;
     let number =
         parse_i64(value).ok_or(CmdError::text("ERR timeout is not an integer or out of range"))?;
@@ -36,13 +35,13 @@ pub(super) fn take_timeout(words: &mut Vec<&[u8]>) -> CmdResult<Option<Millis>> 
 }
 
 /// Handles a SETSLOT from the primary, which waits until this replica has recorded it.
-pub(super) fn on_replicated_set_slot(cx: &mut Ctx<'_>, mut words: Vec<&[u8]>) -> CmdResult<Reply> {
+pub(super) fn on_replicated_set_slot(cx: &mut Ctx<'_>, mut args: Vec<&[u8]>) -> CmdResult<Reply> {
     let is_file = cx.server.conditions.load().contains(Condition::LOADING);
     if is_file || cx.server.cluster.is_none() {
         return Ok(Reply::Ok); // A SETSLOT in the AOF is obsolete.
     }
-    take_timeout(&mut words)?;
-    let Admin::SetSlot(slot, action) = Admin::set_slot(&words).map_err(refused)? else {
+    take_timeout(&mut args)?;
+    let Admin::SetSlot(slot, action) = Admin::set_slot(&args).map_err(refused)? else {
         return Err(CmdError::Syntax);
     };
     let command = Admin::ReplicatedSetSlot(slot, action);
@@ -72,8 +71,8 @@ pub(super) fn propagate_set_slot(
 }
 
 fn append(server: &Server, slot: Slot, action: &SetSlot) -> WritePosition {
-    let (words, mut command) = (action.to_args(slot), Vec::new());
-    encode(&mut command, words.iter().map(String::as_bytes));
+    let (args, mut command) = (action.to_args(slot), Vec::new());
+    encode(&mut command, args.iter().map(String::as_bytes));
     WritePosition::in_log(server.log.append_if_active(&command))
 }
 

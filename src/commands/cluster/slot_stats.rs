@@ -60,10 +60,10 @@ fn cluster_slot_stats(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply>
         return Ok(Reply::Written);
     }
     let view = cx.view.ok_or(CmdError::ClusterDisabled)?;
-    let words = rest(args)?;
+    let argv = rest(args)?;
     let all = cx.db.all_slots(args.plan())?;
     let metrics = |slot| metrics(cx.server, &all, slot);
-    let found: Vec<SlotMetrics> = match words.as_slice() {
+    let found: Vec<SlotMetrics> = match argv.as_slice() {
         [kind, first, last] if kind.eq_ignore_ascii_case(b"slotsrange") => {
             let (first, last) = (slot(first)?, slot(last)?);
             if first > last {
@@ -124,8 +124,8 @@ impl Order {
         let metric = metric.ok_or(BAD_METRIC)?;
         let (mut limit, mut ascending) = (None, None);
         let mut options = options.iter();
-        while let Some(word) = options.next() {
-            let is_known = match word.to_ascii_lowercase().as_slice() {
+        while let Some(arg) = options.next() {
+            let is_known = match arg.to_ascii_lowercase().as_slice() {
                 b"limit" => {
                     let number = options.next().ok_or(CmdError::Syntax)?;
                     let number = parse_i64(number).and_then(|number| usize::try_from(number).ok());

@@ -153,9 +153,9 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return on_replicated_set_slot(cx, rest(args)?);
     }
     enabled(cx)?;
-    let mut words = rest(args)?;
-    let timeout = take_timeout(&mut words)?;
-    let Admin::SetSlot(slot, action) = Admin::set_slot(&words).map_err(refused)? else {
+    let mut argv = rest(args)?;
+    let timeout = take_timeout(&mut argv)?;
+    let Admin::SetSlot(slot, action) = Admin::set_slot(&argv).map_err(refused)? else {
         return Err(CmdError::Syntax);
     };
     if waits_for_reservation(cx, slot) {

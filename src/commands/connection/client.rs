@@ -1,7 +1,7 @@
 //! CLIENT subcommands about the connection that sends them.
 
 use super::describe::describe;
-use super::session::{is_printable_word, set_name};
+use super::session::{is_printable_token, set_name};
 use crate::commands::{Args, Command, Ctx, Reply, reply_limit};
 use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group};
 use crate::state::ClientFlags;
@@ -137,7 +137,7 @@ fn client_setinfo(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             return Err(CmdError::echoing(&[b"ERR Unrecognized option '", attribute, b"'"]));
         }
     };
-    if !is_printable_word(value) {
+    if !is_printable_token(value) {
         return Err(CmdError::owned(format!(
             "ERR {name} cannot contain spaces, newlines or special characters."
         )));

@@ -238,7 +238,7 @@ fn greet(cx: &mut Ctx<'_>) {
 
 /// Sets the connection's name. An empty name clears it.
 pub(super) fn set_name(cx: &mut Ctx<'_>, name: &[u8]) -> CmdResult<()> {
-    if !is_printable_word(name) {
+    if !is_printable_token(name) {
         return Err(CmdError::text(
             "ERR Client names cannot contain spaces, newlines or special characters.",
         ));
@@ -248,7 +248,7 @@ pub(super) fn set_name(cx: &mut Ctx<'_>, name: &[u8]) -> CmdResult<()> {
 }
 
 /// Whether CLIENT LIST can show it without quoting.
-pub(super) fn is_printable_word(text: &[u8]) -> bool {
+pub(super) fn is_printable_token(text: &[u8]) -> bool {
     text.iter().all(|byte| (b'!'..=b'~').contains(byte))
 }
 

@@ -37,8 +37,8 @@ fn client_tracking(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let status = args.bytes()?.to_ascii_uppercase();
     let mut options =
         TrackingOptions { flags: ClientFlags::empty(), redirect: 0, prefixes: Vec::new() };
-    while let Some(word) = args.token() {
-        match word.upper() {
+    while let Some(arg) = args.token() {
+        match arg.upper() {
             b"REDIRECT" if args.left() > 0 => {
                 options.redirect = redirect(cx, args, options.redirect)?
             }
@@ -199,7 +199,7 @@ fn client_trackinginfo(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
     let tracks = flags.contains(ClientFlags::TRACKING);
     let chosen = |mode: ClientFlags, name| has(mode.union(ClientFlags::CACHING), name);
     let broken = cx.client.shared.redirect_broken.load(Ordering::Relaxed);
-    let words = [
+    let args = [
         Some(if tracks { "on" } else { "off" }),
         has(ClientFlags::BROADCAST, "bcast"),
         has(ClientFlags::OPT_IN, "optin"),
@@ -212,8 +212,8 @@ fn client_trackinginfo(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
     let out = &mut *cx.out;
     out.map(3);
     out.bulk(b"flags");
-    out.set(words.iter().flatten().count());
-    words.iter().flatten().for_each(|word| out.bulk(word.as_bytes()));
+    out.set(args.iter().flatten().count());
+    args.iter().flatten().for_each(|arg| out.bulk(arg.as_bytes()));
     out.bulk(b"redirect");
     out.int(cx.client.shared.redirects_to());
     out.bulk(b"prefixes");

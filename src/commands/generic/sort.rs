@@ -143,11 +143,11 @@ fn find_keys(request: RawRequest<'_>, found: &mut Found) -> CmdResult<()> {
     found.push((1, KeyFlags::RO.union(KeyFlags::ACCESS)));
     let (mut at, mut destination) = (2, None);
     while at + 1 < request.len() {
-        let word = request.arg(at).to_ascii_uppercase();
-        if word == b"STORE" {
+        let arg = request.arg(at).to_ascii_uppercase();
+        if arg == b"STORE" {
             destination = Some(at + 1);
         }
-        at += match &word[..] {
+        at += match &arg[..] {
             b"LIMIT" => 3,
             b"BY" | b"GET" | b"STORE" => 2,
             _ => 1,

@@ -85,14 +85,14 @@ fn propagate(
     options: usize,
     elements: &[(f64, &[u8])],
 ) -> CmdResult<()> {
-    let mut words: Vec<&[u8]> = vec![b"zadd", args.request().arg(1)];
+    let mut argv: Vec<&[u8]> = vec![b"zadd", args.request().arg(1)];
     for _ in 0..options {
-        words.push(args.bytes()?);
+        argv.push(args.bytes()?);
     }
     let scores: Vec<DoubleText> = elements.iter().map(|(score, _)| format_double(*score)).collect();
     for (score, (_, member)) in scores.iter().zip(elements) {
-        words.extend([&**score, *member]);
+        argv.extend([&**score, *member]);
     }
-    cx.propagate(&words);
+    cx.propagate(&argv);
     Ok(())
 }

@@ -39,9 +39,9 @@ const AROUND: CommandSpec = CommandSpec {
     ..CommandSpec::BASE
 };
 
-const fn stored_after(word: &'static str, from: i16) -> KeySpec {
+const fn stored_after(arg: &'static str, from: i16) -> KeySpec {
     KeySpec {
-        begin: Begin::Keyword { word, from },
+        begin: Begin::Keyword { word: arg, from },
         find: Find::Range { last_key: 0, step: 1, limit: 0 },
         flags: KeyFlags::OW.union(KeyFlags::UPDATE),
         notes: "",
@@ -261,12 +261,12 @@ fn find_keys(
     }
     let (mut at, mut destination) = (options, None);
     while at + 1 < request.len() {
-        let word = request.arg(at);
-        let stores = word.eq_ignore_ascii_case(b"STORE") || word.eq_ignore_ascii_case(b"STOREDIST");
+        let arg = request.arg(at);
+        let stores = arg.eq_ignore_ascii_case(b"STORE") || arg.eq_ignore_ascii_case(b"STOREDIST");
         if stores {
             destination = Some((at + 1) as u32);
         }
-        at += if stores || word.eq_ignore_ascii_case(b"COUNT") { 2 } else { 1 };
+        at += if stores || arg.eq_ignore_ascii_case(b"COUNT") { 2 } else { 1 };
     }
     if let Some(index) = destination
         && !found.iter().any(|&(known, _)| known == index)

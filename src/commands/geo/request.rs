@@ -156,7 +156,7 @@ impl<'a> Request<'a> {
                     (self.destination, self.store_distances) = (Some(args.bytes()?), true);
                 }
                 b"STOREDIST" if form == Form::SearchStore => self.store_distances = true,
-                word if form.is_search() => self.read_area(cx, args, key, word)?,
+                arg if form.is_search() => self.read_area(cx, args, key, arg)?,
                 _ => return Err(CmdError::Syntax),
             }
         }
@@ -169,11 +169,11 @@ impl<'a> Request<'a> {
         cx: &mut Ctx<'_>,
         args: &mut Args<'a>,
         key: &Key<'_>,
-        word: &[u8],
+        arg: &[u8],
     ) -> CmdResult<()> {
         let (left, shape) = (args.left(), self.shape.as_ref().map(|(shape, _)| shape));
         let is_free = |how| self.centred.is_none_or(|other| other == how);
-        match word {
+        match arg {
             b"FROMMEMBER" if left >= 1 && is_free(Centred::Member) => {
                 self.centre = member_place(cx, key, args.bytes()?)?;
                 self.centred = Some(Centred::Member);
@@ -313,8 +313,7 @@ fn propagate(cx: &mut Ctx<'_>, target: &Key<'_>, members: &[Vec<u8>]) {
     cx.propagate(&[b"DEL", target.bytes]);
     if !members.is_empty() {
         let head: [&[u8]; 2] = [b"ZADD", target.bytes];
-        let words: Vec<&[u8]> =
-            head.into_iter().chain(members.iter().map(|word| &**word)).collect();
-        cx.propagate(&words);
+        let args: Vec<&[u8]> = head.into_iter().chain(members.iter().map(|arg| &**arg)).collect();
+        cx.propagate(&args);
     }
 }

@@ -7,13 +7,13 @@ fn check(script: &str) {
     let mut local = Local::default();
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let (command, expected) = line.split_once(" => ").expect("command => reply");
-        let words: Vec<Vec<u8>> = command.split_whitespace().map(bytes).collect();
-        assert_eq!(show(&local.run(&words)), expected, "{command}");
+        let args: Vec<Vec<u8>> = command.split_whitespace().map(bytes).collect();
+        assert_eq!(show(&local.run(&args)), expected, "{command}");
     }
 }
 
-fn bytes(word: &str) -> Vec<u8> {
-    let mut parts = word.split("\\x");
+fn bytes(arg: &str) -> Vec<u8> {
+    let mut parts = arg.split("\\x");
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
     for part in parts {
         let (digits, rest) = part.split_at(2);

@@ -135,7 +135,7 @@ fn blmove(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let moved = move_or_wait(cx, args, &shift)?;
     if moved == Reply::Written {
         let Shift { source, destination, from, to } = &shift;
-        let (from, to) = (end_word(*from), end_word(*to));
+        let (from, to) = (end_name(*from), end_name(*to));
         cx.propagate(&[b"LMOVE", source.bytes, destination.bytes, from, to]);
     }
     Ok(moved)
@@ -178,7 +178,7 @@ fn move_or_wait(cx: &mut Ctx<'_>, args: &mut Args<'_>, shift: &Shift<'_>) -> Cmd
     cx.block(Blocking::on(Kind::List, &[shift.source], deadline, otherwise))
 }
 
-const fn end_word(end: End) -> &'static [u8] {
+const fn end_name(end: End) -> &'static [u8] {
     match end {
         End::Front => b"LEFT",
         End::Back => b"RIGHT",

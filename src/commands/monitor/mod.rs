@@ -5,7 +5,7 @@ mod secrets;
 pub use secrets::Secrets;
 
 use super::{Args, CallContext, Command, Ctx, Observers, Registered, Reply};
-use crate::base::words::quote;
+use crate::base::tokens::quote;
 use crate::resp::RawRequest;
 use crate::spec::{Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
 use crate::state::ClientFlags;

@@ -34,9 +34,9 @@ impl Registered {
             return Places::new();
         }
         let first = if self.is_subcommand { 2 } else { 1 };
-        let follows = |index: usize, &(word, count): &(&str, usize)| {
+        let follows = |index: usize, &(arg, count): &(&str, usize)| {
             let mut before = first.max(index.saturating_sub(count))..index;
-            before.any(|at| request.arg(at).eq_ignore_ascii_case(word.as_bytes()))
+            before.any(|at| request.arg(at).eq_ignore_ascii_case(arg.as_bytes()))
         };
         let is_value = |index: usize| {
             (index - first) % 2 == 1
@@ -61,7 +61,7 @@ impl Secrets {
         let is_secret = |arg: &Arg| matches!(arg.name, "password" | "rule");
         let has_secret = is_secret(arg) || arg.children.iter().any(is_secret);
         match arg.token {
-            Some(word) if has_secret => self.after.push((word, arg.children.len().max(1))),
+            Some(token) if has_secret => self.after.push((token, arg.children.len().max(1))),
             None if is_secret(arg) => self.all = true,
             _ => arg.children.iter().for_each(|child| self.add(child)),
         }
@@ -76,15 +76,15 @@ mod tests {
 
     /// The request with its secrets as `*`.
     fn shown(line: &str) -> String {
-        let words: Vec<&str> = line.split(' ').collect();
-        let request = OwnedRequest::from_args(words.iter().map(|word| word.as_bytes()));
+        let args: Vec<&str> = line.split(' ').collect();
+        let request = OwnedRequest::from_args(args.iter().map(|arg| arg.as_bytes()));
         let table = Table::get();
-        let command = table.find(words[0].as_bytes()).expect("a command");
-        let sub = words.get(1).and_then(|word| table.find_subcommand(command, word.as_bytes()));
+        let command = table.find(args[0].as_bytes()).expect("a command");
+        let sub = args.get(1).and_then(|arg| table.find_subcommand(command, arg.as_bytes()));
         let places = sub.unwrap_or(command).secrets_in(request.as_raw());
         let show =
-            |(at, word): (usize, &&str)| if places.contains(&at) { "*" } else { *word }.to_owned();
-        words.iter().enumerate().map(show).collect::<Vec<_>>().join(" ")
+            |(at, arg): (usize, &&str)| if places.contains(&at) { "*" } else { *arg }.to_owned();
+        args.iter().enumerate().map(show).collect::<Vec<_>>().join(" ")
     }
 
     #[test]

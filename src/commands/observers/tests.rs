@@ -24,9 +24,9 @@ fn logged(local: &Local, from: u64) -> Vec<String> {
     let mut decoder = ReplyDecoder::new();
     let mut lines = Vec::new();
     while let Some(command) = decoder.decode(&mut bytes).expect("well-formed commands") {
-        let words = command.items().expect("a command is an array").iter();
-        let word = |text: String| if text.len() == 13 { "<at>".to_owned() } else { text };
-        let text = words.map(|item| word(show(item).trim_matches('"').to_owned()));
+        let args = command.items().expect("a command is an array").iter();
+        let arg = |text: String| if text.len() == 13 { "<at>".to_owned() } else { text };
+        let text = args.map(|item| arg(show(item).trim_matches('"').to_owned()));
         lines.push(text.collect::<Vec<_>>().join(" "));
     }
     lines
@@ -39,8 +39,8 @@ fn check(script: &str) {
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let (command, expected) = line.split_once(" =>").expect("command => logged");
         let from = local.server.log.end();
-        let words: Vec<&str> = command.split_whitespace().collect();
-        local.run(&words);
+        let args: Vec<&str> = command.split_whitespace().collect();
+        local.run(&args);
         let expected: Vec<&str> =
             expected.split('|').map(str::trim).filter(|part| !part.is_empty()).collect();
         assert_eq!(logged(&local, from), expected, "{command}");

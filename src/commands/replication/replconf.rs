@@ -2,7 +2,7 @@
 
 use crate::base::NodeId;
 use crate::base::number::parse_i64;
-use crate::base::words::split;
+use crate::base::tokens::split;
 use crate::commands::{Args, Command, Ctx, Reply, permission};
 use crate::replication::sync::Filter;
 use crate::resp::RawRequest;
@@ -147,10 +147,12 @@ fn version(value: &[u8]) -> CmdResult<u32> {
 fn filter(value: &[u8]) -> CmdResult<Filter> {
     const MISSING: CmdError = CmdError::text("ERR Missing rdb-filter-only values");
     let mut filter = Filter::default();
-    for word in split(value).map_err(|_| MISSING)? {
-        if !word.eq_ignore_ascii_case(b"functions") {
-            let word = String::from_utf8_lossy(&word);
-            return Err(CmdError::owned(format!("ERR Unsupported rdb-filter-only option: {word}")));
+    for option in split(value).map_err(|_| MISSING)? {
+        if !option.eq_ignore_ascii_case(b"functions") {
+            let option = String::from_utf8_lossy(&option);
+            return Err(CmdError::owned(format!(
+                "ERR Unsupported rdb-filter-only option: {option}"
+            )));
         }
         filter.functions = true;
     }

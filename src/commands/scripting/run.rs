@@ -86,7 +86,7 @@ pub(super) fn run(
     cx: &mut Ctx<'_>,
     args: &Args<'_>,
     program: &Program<'_>,
-    words: &ScriptArgs<'_>,
+    argv: &ScriptArgs<'_>,
     work: impl FnOnce(&mut dyn Host, &mut Encoder, OnError<'_>) -> Result<(), ScriptError>,
 ) -> CmdResult<Reply> {
     check_flags(cx, program.flags, program.only_reads)?;
@@ -114,7 +114,7 @@ pub(super) fn run(
     let mut out = std::mem::take(cx.out);
     let mark = out.mark();
     let (result, retry) = cx.run_nested(CallContext::Script, |cx| {
-        let mut host = Run::new(cx, args, running, (flags, program.profile), words.keys);
+        let mut host = Run::new(cx, args, running, (flags, program.profile), argv.keys);
         let result = work(&mut host, &mut out, on_error);
         (result, host.finish())
     });

@@ -79,7 +79,7 @@ fn journal(cx: &mut Ctx<'_>, db: u8, key: &Key<'_>, entry: Option<&Entry>) {
     let view = entry.view();
     let expiry = view.expiry().map_or(0, |at| at.0).to_string();
     let payload = dump::write(Object::of(view), cx.settings.rdbcompression);
-    let words: [&[u8]; 6] =
+    let args: [&[u8]; 6] =
         [b"RESTORE", key.bytes, expiry.as_bytes(), &payload, b"REPLACE", b"ABSTTL"];
-    journal.add(db, words.into_iter());
+    journal.add(db, args.into_iter());
 }

@@ -148,11 +148,11 @@ pub const SENTINEL_HELP: Command = Command::new(
 /// Forwards a subcommand to the control plane without parsing it.
 fn forward(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let name = args.command().spec.subcommand().expect("a subcommand's handler");
-    let mut words = vec![name.as_bytes().to_vec()];
+    let mut argv = vec![name.as_bytes().to_vec()];
     while args.left() > 0 {
-        words.push(args.bytes()?.to_vec());
+        argv.push(args.bytes()?.to_vec());
     }
-    cx.post_control_request(Request::Sentinel(Asked::Sentinel(words)))
+    cx.post_control_request(Request::Sentinel(Asked::Sentinel(argv)))
 }
 
 pub const PUBLISH: Command = Command::new(
@@ -177,14 +177,14 @@ fn publish(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 pub const INFO: Command = Command::new(server::info::INFO.spec, info);
 
 fn info(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let mut words = Vec::new();
+    let mut argv = Vec::new();
     while args.left() > 0 {
-        words.push(args.bytes()?);
+        argv.push(args.bytes()?);
     }
     let all: [&[u8]; 4] = [b"sentinel", b"default", b"all", b"everything"];
-    let is_named = |word: &&[u8]| all.iter().any(|name| word.eq_ignore_ascii_case(name));
-    let before = server::info::sections(cx, &words, &["Server", "Clients", "Stats", "CPU"]);
-    if words.is_empty() || words.iter().any(is_named) {
+    let is_named = |arg: &&[u8]| all.iter().any(|name| arg.eq_ignore_ascii_case(name));
+    let before = server::info::sections(cx, &argv, &["Server", "Clients", "Stats", "CPU"]);
+    if argv.is_empty() || argv.iter().any(is_named) {
         return cx.post_control_request(Request::Sentinel(Asked::Info { before: before.into() }));
     }
     cx.out.verbatim(*b"txt", &before);

@@ -120,7 +120,7 @@ fn save_emptiness(cx: &mut Ctx<'_>) -> CmdResult<Reply> {
 fn read_mode(args: &mut Args<'_>) -> CmdResult<()> {
     match args.token() {
         None => Ok(()),
-        Some(word) if matches!(word.upper(), b"ASYNC" | b"SYNC") => args.finish(),
+        Some(arg) if matches!(arg.upper(), b"ASYNC" | b"SYNC") => args.finish(),
         Some(_) => Err(CmdError::Syntax),
     }
 }

@@ -158,12 +158,12 @@ fn resp3_has_sets() {
     local.run(&["SADD", "s", "a", "b"]);
     let is_set = |reply: &Value| matches!(reply, Value::Set(_));
     for line in ["SMEMBERS s", "SINTER s s", "SUNION s", "SDIFF s t", "SMEMBERS t", "SPOP t 2"] {
-        let words: Vec<&str> = line.split(' ').collect();
-        assert!(is_set(&local.run(&words)), "{line}");
+        let args: Vec<&str> = line.split(' ').collect();
+        assert!(is_set(&local.run(&args)), "{line}");
     }
     for line in ["SRANDMEMBER s 1", "SRANDMEMBER t 1", "SMISMEMBER s a"] {
-        let words: Vec<&str> = line.split(' ').collect();
-        assert!(matches!(local.run(&words), Value::Array(_)), "{line}");
+        let args: Vec<&str> = line.split(' ').collect();
+        assert!(matches!(local.run(&args), Value::Array(_)), "{line}");
     }
     assert!(is_set(&local.run(&["SPOP", "s", "1"])));
 }

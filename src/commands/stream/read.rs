@@ -152,17 +152,17 @@ fn read_timeout(args: &mut Args<'_>, now: Millis) -> CmdResult<Option<Millis>> {
 /// If a stream has no ID. This error takes precedence over cluster redirects.
 pub fn find_keys(request: RawRequest<'_>, found: &mut keys::Found) -> CmdResult<()> {
     let mut at = 1;
-    while let Some(word) = request.get(at) {
-        at += match word.to_ascii_uppercase().as_slice() {
+    while let Some(arg) = request.get(at) {
+        at += match arg.to_ascii_uppercase().as_slice() {
             b"COUNT" | b"BLOCK" | b"CLAIM" => 2,
             b"GROUP" => 3,
             b"NOACK" => 1,
             b"STREAMS" if at + 1 < request.len() => {
-                let words = request.len() - at - 1;
-                if !words.is_multiple_of(2) {
+                let args = request.len() - at - 1;
+                if !args.is_multiple_of(2) {
                     return Err(keys::INVALID);
                 }
-                let keys = at + 1..at + 1 + words / 2;
+                let keys = at + 1..at + 1 + args / 2;
                 found.extend(keys.map(|index| (index as u32, READ_KEY)));
                 return Ok(());
             }

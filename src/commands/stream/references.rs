@@ -31,8 +31,8 @@ pub enum References {
 
 impl References {
     /// Parses an upper-case option.
-    pub fn named(word: &[u8]) -> Option<References> {
-        match word {
+    pub fn named(arg: &[u8]) -> Option<References> {
+        match arg {
             b"KEEPREF" => Some(References::Keep),
             b"DELREF" => Some(References::Drop),
             b"ACKED" => Some(References::Acked),
@@ -85,6 +85,6 @@ impl Removals {
 
 fn propagate(cx: &mut Ctx<'_>, head: &[&[u8]], ids: &[StreamId]) {
     let texts: Vec<_> = ids.iter().map(|id| id.text()).collect();
-    let words: Vec<&[u8]> = head.iter().copied().chain(texts.iter().map(|text| &**text)).collect();
-    cx.propagate(&words);
+    let args: Vec<&[u8]> = head.iter().copied().chain(texts.iter().map(|text| &**text)).collect();
+    cx.propagate(&args);
 }

@@ -119,11 +119,11 @@ impl TrimOptions {
     pub fn take(&mut self, args: &mut Args<'_>) -> CmdResult<bool> {
         let Some(token) = args.peek() else { return Ok(false) };
         let by_id = match token.upper() {
-            word @ (b"KEEPREF" | b"DELREF" | b"ACKED") => {
+            arg @ (b"KEEPREF" | b"DELREF" | b"ACKED") => {
                 if self.references.is_some() {
                     return Err(CmdError::Syntax);
                 }
-                self.references = References::named(word);
+                self.references = References::named(arg);
                 args.token();
                 return Ok(true);
             }

@@ -21,9 +21,9 @@ pub struct Expected<'a> {
 }
 
 impl<'a> Expected<'a> {
-    /// Reads the condition's value if the upper-case `word` names a condition.
-    pub fn take(word: &[u8], args: &mut Args<'a>) -> CmdResult<Option<Expected<'a>>> {
-        let (is_digest, equal) = match word {
+    /// Reads the condition's value if the upper-case `arg` names a condition.
+    pub fn take(arg: &[u8], args: &mut Args<'a>) -> CmdResult<Option<Expected<'a>>> {
+        let (is_digest, equal) = match arg {
             b"IFEQ" => (false, true),
             b"IFNE" => (false, false),
             b"IFDEQ" => (true, true),
@@ -115,8 +115,8 @@ fn delex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let meets = match args.left() {
         0 => cx.db.exists(&key),
         2 => {
-            let word = args.token().ok_or(CmdError::Syntax)?;
-            let expected = Expected::take(word.upper(), args)?.ok_or(BAD_CONDITION)?;
+            let arg = args.token().ok_or(CmdError::Syntax)?;
+            let expected = Expected::take(arg.upper(), args)?.ok_or(BAD_CONDITION)?;
             cx.db.string(&key).map_err(|_| NO_STRING)?.is_some_and(|value| expected.meets(value))
         }
         _ => return Err(args.wrong_arity()),

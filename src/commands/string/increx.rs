@@ -106,7 +106,7 @@ fn read_options<'a>(args: &mut Args<'a>) -> CmdResult<(Increment, Options<'a>)> 
             b"PERSIST" if !has_expiry && !options.keeps_expiry => {
                 options.expiry = ExpiryOption::Persist;
             }
-            word if !has_expiry && options.expiry.take(word, args)? => {}
+            arg if !has_expiry && options.expiry.take(arg, args)? => {}
             _ => return Err(CmdError::Syntax),
         }
     }

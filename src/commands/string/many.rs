@@ -150,14 +150,14 @@ fn read_options(args: &mut Args<'_>, cx: &Ctx<'_>) -> CmdResult<(Option<bool>, L
     let (mut all_exist, mut option) = (None, ExpiryOption::default());
     while let Some(token) = args.token() {
         match token.upper() {
-            word @ (b"NX" | b"XX") => {
-                let wanted = word == b"XX";
+            arg @ (b"NX" | b"XX") => {
+                let wanted = arg == b"XX";
                 if all_exist.replace(wanted).is_some_and(|other| other != wanted) {
                     return Err(CmdError::Syntax);
                 }
             }
             b"KEEPTTL" => option.choose(ExpiryOption::Keep)?,
-            word if option.take(word, args)? => {}
+            arg if option.take(arg, args)? => {}
             _ => return Err(CmdError::Syntax),
         }
     }

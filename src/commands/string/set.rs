@@ -120,9 +120,9 @@ fn set_with_options(
             b"XX" => require(&mut condition, Condition::Present)?,
             b"GET" => get = true,
             b"KEEPTTL" => option.choose(ExpiryOption::Keep)?,
-            word if option.take(word, args)? => {}
-            word => {
-                let expected = Expected::take(word, args)?.ok_or(CmdError::Syntax)?;
+            arg if option.take(arg, args)? => {}
+            arg => {
+                let expected = Expected::take(arg, args)?.ok_or(CmdError::Syntax)?;
                 require(&mut condition, Condition::Value(expected))?;
             }
         }
@@ -365,7 +365,7 @@ fn getex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     while let Some(token) = args.token() {
         match token.upper() {
             b"PERSIST" => option.choose(ExpiryOption::Persist)?,
-            word if option.take(word, args)? => {}
+            arg if option.take(arg, args)? => {}
             _ => return Err(CmdError::Syntax),
         }
     }

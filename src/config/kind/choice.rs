@@ -44,14 +44,14 @@ pub(crate) use choices;
 pub struct Choice;
 
 fn words_of<T: Choices>(separator: &str) -> String {
-    let own = T::WORDS.iter().filter(|(word, value)| value.word() == *word);
-    own.map(|(word, _)| *word).collect::<Vec<_>>().join(separator)
+    let own = T::WORDS.iter().filter(|(arg, value)| value.word() == *arg);
+    own.map(|(arg, _)| *arg).collect::<Vec<_>>().join(separator)
 }
 
 impl<T: Choices> Kind<T> for Choice {
-    fn read(&self, words: &[&[u8]], _: &T, _: Source) -> Result<T, ValueError> {
-        let word = single(words)?;
-        let found = T::WORDS.iter().find(|(name, _)| name.as_bytes().eq_ignore_ascii_case(word));
+    fn read(&self, args: &[&[u8]], _: &T, _: Source) -> Result<T, ValueError> {
+        let arg = single(args)?;
+        let found = T::WORDS.iter().find(|(name, _)| name.as_bytes().eq_ignore_ascii_case(arg));
         found.map(|(_, value)| *value).ok_or_else(|| ValueError::NotOneOf(words_of::<T>(", ")))
     }
 
@@ -69,13 +69,13 @@ impl<T: Choices> Kind<T> for Choice {
 pub struct AnyOf(pub &'static [&'static str]);
 
 impl Kind<String> for AnyOf {
-    fn read(&self, words: &[&[u8]], _: &String, _: Source) -> Result<String, ValueError> {
-        let is = |known: &str, word: &[u8]| known.as_bytes().eq_ignore_ascii_case(word);
-        let is_known = |word: &&[u8]| self.0.iter().any(|known| is(known, word));
-        if words.is_empty() || !words.iter().all(is_known) {
+    fn read(&self, args: &[&[u8]], _: &String, _: Source) -> Result<String, ValueError> {
+        let is = |known: &str, arg: &[u8]| known.as_bytes().eq_ignore_ascii_case(arg);
+        let is_known = |arg: &&[u8]| self.0.iter().any(|known| is(known, arg));
+        if args.is_empty() || !args.iter().all(is_known) {
             return Err(ValueError::NotOneOf(self.0.join(", ")));
         }
-        let given = self.0.iter().filter(|known| words.iter().any(|word| is(known, word)));
+        let given = self.0.iter().filter(|known| args.iter().any(|arg| is(known, arg)));
         Ok(given.copied().collect::<Vec<_>>().join(" "))
     }
 
@@ -91,7 +91,7 @@ impl Kind<String> for AnyOf {
         format!("any of `{}`", self.0.join("`, `"))
     }
 
-    fn takes_words(&self) -> bool {
+    fn takes_many_args(&self) -> bool {
         true
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::{Deref, RangeInclusive};
 
 use super::{Kind, Source, ValueError};
-use crate::base::words::quote_if_needed;
+use crate::base::tokens::quote_if_needed;
 
 /// The arguments of each line. The first argument names the line's subject.
 #[derive(Clone, Debug, Default)]
@@ -41,29 +41,29 @@ impl FromIterator<Vec<Vec<u8>>> for Lines {
 #[derive(Clone, Debug)]
 pub struct KeptLines {
     /// The allowed number of arguments per line.
-    pub words: RangeInclusive<usize>,
+    pub args: RangeInclusive<usize>,
     /// Whether names that differ in case are the same.
     pub any_case: bool,
 }
 
 impl Kind<Lines> for KeptLines {
-    fn read(&self, words: &[&[u8]], current: &Lines, source: Source) -> Result<Lines, ValueError> {
+    fn read(&self, args: &[&[u8]], current: &Lines, source: Source) -> Result<Lines, ValueError> {
         let mut lines = current.clone();
-        self.update(words, &mut lines, source)?;
+        self.update(args, &mut lines, source)?;
         Ok(lines)
     }
 
     /// Updates in place, without cloning: there may be thousands of lines.
-    fn update(&self, words: &[&[u8]], value: &mut Lines, source: Source) -> Result<(), ValueError> {
-        let [name, ..] = words else { return Err(ValueError::BadDirective) };
-        if !self.words.contains(&words.len()) {
+    fn update(&self, args: &[&[u8]], value: &mut Lines, source: Source) -> Result<(), ValueError> {
+        let [name, ..] = args else { return Err(ValueError::BadDirective) };
+        if !self.args.contains(&args.len()) {
             return Err(ValueError::BadDirective);
         }
         if source == Source::FirstLine {
             value.earlier = value.lines.len();
         }
         let name = if self.any_case { name.to_ascii_lowercase() } else { name.to_vec() };
-        let line = words.iter().map(|word| word.to_vec()).collect();
+        let line = args.iter().map(|arg| arg.to_vec()).collect();
         match value.by_name.get(&name) {
             Some(&index) if index < value.earlier => value.lines[index] = line,
             _ => {
@@ -79,9 +79,9 @@ impl Kind<Lines> for KeptLines {
     }
 
     fn lines(&self, value: &Lines) -> Vec<Vec<u8>> {
-        let line = |words: &Vec<Vec<u8>>| {
-            let words: Vec<_> = words.iter().map(|word| quote_if_needed(word)).collect();
-            words.join(&b' ')
+        let line = |args: &Vec<Vec<u8>>| {
+            let args: Vec<_> = args.iter().map(|arg| quote_if_needed(arg)).collect();
+            args.join(&b' ')
         };
         value.iter().map(line).collect()
     }
@@ -90,7 +90,7 @@ impl Kind<Lines> for KeptLines {
         String::new()
     }
 
-    fn takes_words(&self) -> bool {
+    fn takes_many_args(&self) -> bool {
         true
     }
 }

@@ -2,41 +2,41 @@
 
 use super::{Kind, Source, ValueError, parse_memory};
 use crate::base::number;
-use crate::base::words::{quote, quote_if_needed};
+use crate::base::tokens::{quote, quote_if_needed};
 
-/// Words joined by single spaces, as CONFIG GET shows a list.
-fn join<T: AsRef<[u8]>>(words: impl IntoIterator<Item = T>) -> Vec<u8> {
+/// Arguments joined by single spaces, as CONFIG GET shows a list.
+fn join<T: AsRef<[u8]>>(args: impl IntoIterator<Item = T>) -> Vec<u8> {
     let mut out = Vec::new();
-    for (index, word) in words.into_iter().enumerate() {
+    for (index, arg) in args.into_iter().enumerate() {
         if index > 0 {
             out.push(b' ');
         }
-        out.extend_from_slice(word.as_ref());
+        out.extend_from_slice(arg.as_ref());
     }
     out
 }
 
 /// A list of at most `max` addresses. `if_more` is the error text for a longer one.
 #[derive(Clone, Copy, Debug)]
-pub struct Words {
+pub struct ArgList {
     pub max: usize,
     pub if_more: &'static str,
 }
 
-impl Kind<Vec<Vec<u8>>> for Words {
+impl Kind<Vec<Vec<u8>>> for ArgList {
     fn read(
         &self,
-        words: &[&[u8]],
+        args: &[&[u8]],
         _: &Vec<Vec<u8>>,
         _: Source,
     ) -> Result<Vec<Vec<u8>>, ValueError> {
-        if words.len() > self.max {
+        if args.len() > self.max {
             return Err(ValueError::Refused(self.if_more));
         }
-        if words.iter().any(|word| word.starts_with(b"#")) {
+        if args.iter().any(|arg| arg.starts_with(b"#")) {
             return Err(ValueError::Refused("no address begins with #"));
         }
-        Ok(words.iter().map(|word| word.to_vec()).collect())
+        Ok(args.iter().map(|arg| arg.to_vec()).collect())
     }
 
     fn show(&self, value: &Vec<Vec<u8>>) -> Vec<u8> {
@@ -46,7 +46,7 @@ impl Kind<Vec<Vec<u8>>> for Words {
     fn lines(&self, value: &Vec<Vec<u8>>) -> Vec<Vec<u8>> {
         match value.as_slice() {
             [] => vec![quote(b"")],
-            words => vec![join(words.iter().map(|word| quote_if_needed(word)))],
+            args => vec![join(args.iter().map(|arg| quote_if_needed(arg)))],
         }
     }
 
@@ -54,7 +54,7 @@ impl Kind<Vec<Vec<u8>>> for Words {
         format!("up to {} addresses", self.max)
     }
 
-    fn takes_words(&self) -> bool {
+    fn takes_many_args(&self) -> bool {
         true
     }
 }
@@ -71,7 +71,7 @@ pub struct SavePoint {
 pub struct SavePoints;
 
 fn save_point(pair: &[&[u8]]) -> Option<SavePoint> {
-    let int = |word: &[u8]| number::parse_i64(word).and_then(|value| i32::try_from(value).ok());
+    let int = |arg: &[u8]| number::parse_i64(arg).and_then(|value| i32::try_from(value).ok());
     let &[seconds, changes] = pair else { return None };
     let seconds = u32::try_from(int(seconds)?).ok().filter(|seconds| *seconds > 0)?;
     Some(SavePoint { seconds, changes: u32::try_from(int(changes)?).ok()? })
@@ -80,14 +80,14 @@ fn save_point(pair: &[&[u8]]) -> Option<SavePoint> {
 impl Kind<Vec<SavePoint>> for SavePoints {
     fn read(
         &self,
-        words: &[&[u8]],
+        args: &[&[u8]],
         current: &Vec<SavePoint>,
         source: Source,
     ) -> Result<Vec<SavePoint>, ValueError> {
         let invalid = ValueError::Refused("Invalid save parameters");
-        let adds = source == Source::LaterLine && !words.is_empty();
+        let adds = source == Source::LaterLine && !args.is_empty();
         let mut points = if adds { current.clone() } else { Vec::new() };
-        for pair in words.chunks(2) {
+        for pair in args.chunks(2) {
             points.push(save_point(pair).ok_or_else(|| invalid.clone())?);
         }
         Ok(points)
@@ -108,7 +108,7 @@ impl Kind<Vec<SavePoint>> for SavePoints {
         "pairs of seconds and changes, or `\"\"` for none".to_owned()
     }
 
-    fn takes_words(&self) -> bool {
+    fn takes_many_args(&self) -> bool {
         true
     }
 }
@@ -166,12 +166,12 @@ fn buffer_limit(numbers: [&[u8]; 3]) -> Option<BufferLimit> {
 impl Kind<BufferLimits> for PerClass {
     fn read(
         &self,
-        words: &[&[u8]],
+        args: &[&[u8]],
         current: &BufferLimits,
         _: Source,
     ) -> Result<BufferLimits, ValueError> {
         let mut limits = *current;
-        for group in words.chunks(4) {
+        for group in args.chunks(4) {
             let &[class, hard, soft, seconds] = group else {
                 return Err(ValueError::Refused(
                     "Wrong number of arguments in buffer limit configuration.",
@@ -205,7 +205,7 @@ impl Kind<BufferLimits> for PerClass {
         "`normal`, `replica` or `pubsub`, then hard limit, soft limit and seconds".to_owned()
     }
 
-    fn takes_words(&self) -> bool {
+    fn takes_many_args(&self) -> bool {
         true
     }
 }
@@ -215,11 +215,11 @@ impl Kind<BufferLimits> for PerClass {
 pub struct OomScores;
 
 impl Kind<[i32; 3]> for OomScores {
-    fn read(&self, words: &[&[u8]], _: &[i32; 3], _: Source) -> Result<[i32; 3], ValueError> {
-        let words: [&[u8]; 3] = words.try_into().map_err(|_| ValueError::WordCount)?;
+    fn read(&self, args: &[&[u8]], _: &[i32; 3], _: Source) -> Result<[i32; 3], ValueError> {
+        let args: [&[u8]; 3] = args.try_into().map_err(|_| ValueError::ArgCount)?;
         let mut scores = [0; 3];
-        for (score, word) in scores.iter_mut().zip(words) {
-            let value = number::parse_i64(word).and_then(|value| i32::try_from(value).ok());
+        for (score, arg) in scores.iter_mut().zip(args) {
+            let value = number::parse_i64(arg).and_then(|value| i32::try_from(value).ok());
             *score =
                 value.filter(|value| (-2000..=2000).contains(value)).ok_or(ValueError::Refused(
                     "Invalid oom-score-adj-values, elements must be between -2000 and 2000.",
@@ -240,7 +240,7 @@ impl Kind<[i32; 3]> for OomScores {
         "three numbers, -2000 to 2000".to_owned()
     }
 
-    fn takes_words(&self) -> bool {
+    fn takes_many_args(&self) -> bool {
         true
     }
 }
@@ -250,10 +250,10 @@ impl Kind<[i32; 3]> for OomScores {
 pub struct Percentiles;
 
 impl Kind<Vec<f64>> for Percentiles {
-    fn read(&self, words: &[&[u8]], _: &Vec<f64>, _: Source) -> Result<Vec<f64>, ValueError> {
-        let mut values = Vec::with_capacity(words.len());
-        for word in words {
-            let value = std::str::from_utf8(word).ok().and_then(|text| text.parse::<f64>().ok());
+    fn read(&self, args: &[&[u8]], _: &Vec<f64>, _: Source) -> Result<Vec<f64>, ValueError> {
+        let mut values = Vec::with_capacity(args.len());
+        for arg in args {
+            let value = std::str::from_utf8(arg).ok().and_then(|text| text.parse::<f64>().ok());
             let value = value.filter(|value| !value.is_nan()).ok_or(ValueError::Refused(
                 "Invalid latency-tracking-info-percentiles parameters",
             ))?;
@@ -282,7 +282,7 @@ impl Kind<Vec<f64>> for Percentiles {
         "numbers from 0 to 100, or `\"\"` for none".to_owned()
     }
 
-    fn takes_words(&self) -> bool {
+    fn takes_many_args(&self) -> bool {
         true
     }
 }
@@ -301,11 +301,11 @@ pub struct Primary;
 impl Kind<Option<PrimaryAddress>> for Primary {
     fn read(
         &self,
-        words: &[&[u8]],
+        args: &[&[u8]],
         _: &Option<PrimaryAddress>,
         _: Source,
     ) -> Result<Option<PrimaryAddress>, ValueError> {
-        let &[host, port] = words else { return Err(ValueError::WordCount) };
+        let &[host, port] = args else { return Err(ValueError::ArgCount) };
         if host.eq_ignore_ascii_case(b"no") && port.eq_ignore_ascii_case(b"one") {
             return Ok(None);
         }
@@ -334,7 +334,7 @@ impl Kind<Option<PrimaryAddress>> for Primary {
         "a host and a port, or `no one`".to_owned()
     }
 
-    fn takes_words(&self) -> bool {
+    fn takes_many_args(&self) -> bool {
         true
     }
 }
@@ -360,7 +360,7 @@ impl Kind<()> for RefusedLine {
         String::new()
     }
 
-    fn takes_words(&self) -> bool {
+    fn takes_many_args(&self) -> bool {
         true
     }
 }

@@ -16,17 +16,17 @@ pub(crate) use choice::choices;
 pub use choice::{AnyOf, Choice, Choices};
 pub use kept::{KeptLines, Lines};
 pub use lists::{
-    BufferLimit, BufferLimits, OomScores, PerClass, Percentiles, Primary, PrimaryAddress,
-    RefusedLine, SavePoint, SavePoints, Words,
+    ArgList, BufferLimit, BufferLimits, OomScores, PerClass, Percentiles, Primary, PrimaryAddress,
+    RefusedLine, SavePoint, SavePoints,
 };
 pub use notify::Notify;
 pub use number::{
     AtLeast, ClientsMemory, Int, KIB, MIB, Memory, MemoryOrPercent, Octal, Rounded, parse_memory,
 };
-pub use shutdown::{ShutdownOn, ShutdownWords};
+pub use shutdown::{ShutdownKeywords, ShutdownOn};
 pub use text::{FileName, HostName, OptionalText, Text, TitleTemplate};
 
-use crate::base::words::quote_if_needed;
+use crate::base::tokens::quote_if_needed;
 
 /// The source of a value. It matters for settings that accumulate over the lines of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub enum Source {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ValueError {
     #[error("wrong number of arguments")]
-    WordCount,
+    ArgCount,
     #[error("argument must be 'yes' or 'no'")]
     NotYesNo,
     #[error("argument couldn't be parsed into an integer")]
@@ -74,14 +74,14 @@ pub trait Kind<T> {
     ///
     /// # Errors
     /// [`ValueError`] with Redis' text.
-    fn read(&self, words: &[&[u8]], current: &T, source: Source) -> Result<T, ValueError>;
+    fn read(&self, args: &[&[u8]], current: &T, source: Source) -> Result<T, ValueError>;
 
     /// Parses the arguments into `value`, which is unchanged after an error.
     ///
     /// # Errors
     /// As [`Kind::read`].
-    fn update(&self, words: &[&[u8]], value: &mut T, source: Source) -> Result<(), ValueError> {
-        *value = self.read(words, value, source)?;
+    fn update(&self, args: &[&[u8]], value: &mut T, source: Source) -> Result<(), ValueError> {
+        *value = self.read(args, value, source)?;
         Ok(())
     }
 
@@ -98,16 +98,16 @@ pub trait Kind<T> {
 
     /// Whether the kind takes several arguments. If so, a single argument is split at spaces, as
     /// CONFIG SET requires.
-    fn takes_words(&self) -> bool {
+    fn takes_many_args(&self) -> bool {
         false
     }
 }
 
 /// The argument of a setting that takes exactly one.
-fn single<'a>(words: &[&'a [u8]]) -> Result<&'a [u8], ValueError> {
-    match words {
-        [word] => Ok(word),
-        _ => Err(ValueError::WordCount),
+fn single<'a>(args: &[&'a [u8]]) -> Result<&'a [u8], ValueError> {
+    match args {
+        [arg] => Ok(arg),
+        _ => Err(ValueError::ArgCount),
     }
 }
 
@@ -116,11 +116,11 @@ fn single<'a>(words: &[&'a [u8]]) -> Result<&'a [u8], ValueError> {
 pub struct YesNo;
 
 impl Kind<bool> for YesNo {
-    fn read(&self, words: &[&[u8]], _: &bool, _: Source) -> Result<bool, ValueError> {
-        let word = single(words)?;
+    fn read(&self, args: &[&[u8]], _: &bool, _: Source) -> Result<bool, ValueError> {
+        let arg = single(args)?;
         match () {
-            () if word.eq_ignore_ascii_case(b"yes") => Ok(true),
-            () if word.eq_ignore_ascii_case(b"no") => Ok(false),
+            () if arg.eq_ignore_ascii_case(b"yes") => Ok(true),
+            () if arg.eq_ignore_ascii_case(b"no") => Ok(false),
             () => Err(ValueError::NotYesNo),
         }
     }

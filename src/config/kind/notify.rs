@@ -1,7 +1,7 @@
 //! `notify-keyspace-events`: a set of one-letter classes.
 
 use super::{Kind, Source, ValueError, single};
-use crate::base::words::quote;
+use crate::base::tokens::quote;
 use crate::spec::event::EventClass;
 
 /// The letters in the order in which they are printed; the first ten together are `A`.
@@ -53,10 +53,10 @@ fn print(value: EventClass, classes: &[(u8, EventClass)]) -> Vec<u8> {
 pub struct Notify;
 
 impl Kind<EventClass> for Notify {
-    fn read(&self, words: &[&[u8]], _: &EventClass, _: Source) -> Result<EventClass, ValueError> {
+    fn read(&self, args: &[&[u8]], _: &EventClass, _: Source) -> Result<EventClass, ValueError> {
         let class = |letter: &u8| if *letter == b'A' { Some(all()) } else { class_of(*letter) };
         let refusal = "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.";
-        let classes: Option<EventClass> = single(words)?.iter().map(class).collect();
+        let classes: Option<EventClass> = single(args)?.iter().map(class).collect();
         classes.ok_or(ValueError::Refused(refusal))
     }
 

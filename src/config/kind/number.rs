@@ -47,8 +47,8 @@ impl Whole for Millis {
 }
 
 impl<T: Whole> Kind<T> for Int {
-    fn read(&self, words: &[&[u8]], _: &T, _: Source) -> Result<T, ValueError> {
-        let value = number::parse_i64(single(words)?).ok_or(ValueError::NotInteger)?;
+    fn read(&self, args: &[&[u8]], _: &T, _: Source) -> Result<T, ValueError> {
+        let value = number::parse_i64(single(args)?).ok_or(ValueError::NotInteger)?;
         let in_range = self.0.contains(&value).then(|| T::from_i64(value)).flatten();
         in_range.ok_or_else(|| out_of_range(self.0.start(), self.0.end()))
     }
@@ -79,8 +79,8 @@ pub struct Rounded {
 }
 
 impl<T: Whole> Kind<T> for Rounded {
-    fn read(&self, words: &[&[u8]], current: &T, source: Source) -> Result<T, ValueError> {
-        let value: i64 = Int(self.accepts.clone()).read(words, &current.to_i64(), source)?;
+    fn read(&self, args: &[&[u8]], current: &T, source: Source) -> Result<T, ValueError> {
+        let value: i64 = Int(self.accepts.clone()).read(args, &current.to_i64(), source)?;
         let nearest = value.clamp(*self.to.start(), *self.to.end());
         Ok(T::from_i64(nearest).expect("the range it is rounded to fits the field"))
     }
@@ -112,9 +112,9 @@ impl Memory {
 ///
 /// Unlike Redis, a size past 2^64 is refused rather than wrapped around.
 #[must_use]
-pub fn parse_memory(word: &[u8]) -> Option<u64> {
-    let digits = word.iter().take_while(|byte| byte.is_ascii_digit()).count();
-    let (number, unit) = word.split_at(digits);
+pub fn parse_memory(arg: &[u8]) -> Option<u64> {
+    let digits = arg.iter().take_while(|byte| byte.is_ascii_digit()).count();
+    let (number, unit) = arg.split_at(digits);
     let unit = match unit.to_ascii_lowercase().as_slice() {
         b"" | b"b" => 1,
         b"k" => 1000,
@@ -169,8 +169,8 @@ impl ByteCount for usize {
 }
 
 impl<T: ByteCount> Kind<T> for Memory {
-    fn read(&self, words: &[&[u8]], _: &T, _: Source) -> Result<T, ValueError> {
-        let value = parse_memory(single(words)?).ok_or(ValueError::NotMemory)?;
+    fn read(&self, args: &[&[u8]], _: &T, _: Source) -> Result<T, ValueError> {
+        let value = parse_memory(single(args)?).ok_or(ValueError::NotMemory)?;
         let in_range = self.0.contains(&value).then(|| T::from_u64(value)).flatten();
         in_range.ok_or_else(|| out_of_range(self.0.start(), self.0.end()))
     }
@@ -199,8 +199,8 @@ pub struct AtLeast {
 }
 
 impl Kind<u64> for AtLeast {
-    fn read(&self, words: &[&[u8]], current: &u64, source: Source) -> Result<u64, ValueError> {
-        let bytes: u64 = Memory(self.accepts..=i64::MAX as u64).read(words, current, source)?;
+    fn read(&self, args: &[&[u8]], current: &u64, source: Source) -> Result<u64, ValueError> {
+        let bytes: u64 = Memory(self.accepts..=i64::MAX as u64).read(args, current, source)?;
         Ok(bytes.max(self.raised_to))
     }
 
@@ -245,13 +245,13 @@ pub struct MemoryOrPercent;
 impl Kind<ClientsMemory> for MemoryOrPercent {
     fn read(
         &self,
-        words: &[&[u8]],
+        args: &[&[u8]],
         _: &ClientsMemory,
         _: Source,
     ) -> Result<ClientsMemory, ValueError> {
-        let word = single(words)?;
-        let Some(number) = word.strip_suffix(b"%") else {
-            let bytes = parse_memory(word).filter(|bytes| *bytes <= i64::MAX as u64);
+        let arg = single(args)?;
+        let Some(number) = arg.strip_suffix(b"%") else {
+            let bytes = parse_memory(arg).filter(|bytes| *bytes <= i64::MAX as u64);
             return bytes.map(ClientsMemory::Bytes).ok_or(ValueError::NotMemoryOrPercent);
         };
         match number::parse_i64(number) {
@@ -286,11 +286,11 @@ impl Kind<ClientsMemory> for MemoryOrPercent {
 pub struct Octal;
 
 impl Kind<u32> for Octal {
-    fn read(&self, words: &[&[u8]], _: &u32, _: Source) -> Result<u32, ValueError> {
-        let word = single(words)?;
-        let (negative, digits) = match word.strip_prefix(b"-") {
+    fn read(&self, args: &[&[u8]], _: &u32, _: Source) -> Result<u32, ValueError> {
+        let arg = single(args)?;
+        let (negative, digits) = match arg.strip_prefix(b"-") {
             Some(digits) => (true, digits),
-            None => (false, word),
+            None => (false, arg),
         };
         if !digits.iter().all(|digit| (b'0'..=b'7').contains(digit)) {
             return Err(ValueError::NotOctal);

@@ -25,7 +25,7 @@ impl ShutdownOn {
     pub const DEFAULT: ShutdownOn = ShutdownOn::empty();
 }
 
-/// The words of Redis 7.0, which its error lists, and then two of Valkey.
+/// The keywords of Redis 7.0, which its error lists, and then two of Valkey.
 const WORDS: [(&str, ShutdownOn); 7] = [
     ("default", ShutdownOn::DEFAULT),
     ("save", ShutdownOn::SAVE),
@@ -36,19 +36,19 @@ const WORDS: [(&str, ShutdownOn); 7] = [
     ("failover", ShutdownOn::FAILOVER),
 ];
 
-/// Words of [`ShutdownOn`]; the words for saving and for not saving exclude each other.
+/// Keywords of [`ShutdownOn`]; the keywords for saving and for not saving exclude each other.
 #[derive(Clone, Copy, Debug)]
-pub struct ShutdownWords;
+pub struct ShutdownKeywords;
 
-impl Kind<ShutdownOn> for ShutdownWords {
-    fn read(&self, words: &[&[u8]], _: &ShutdownOn, _: Source) -> Result<ShutdownOn, ValueError> {
+impl Kind<ShutdownOn> for ShutdownKeywords {
+    fn read(&self, args: &[&[u8]], _: &ShutdownOn, _: Source) -> Result<ShutdownOn, ValueError> {
         let unknown = || ValueError::NotOneOf(WORDS.map(|(name, _)| name)[..5].join(", "));
-        if words.is_empty() {
+        if args.is_empty() {
             return Err(unknown());
         }
         let mut how = ShutdownOn::DEFAULT;
-        for word in words {
-            let found = WORDS.iter().find(|(name, _)| name.as_bytes().eq_ignore_ascii_case(word));
+        for arg in args {
+            let found = WORDS.iter().find(|(name, _)| name.as_bytes().eq_ignore_ascii_case(arg));
             how |= found.ok_or_else(unknown)?.1;
         }
         if how.contains(ShutdownOn::SAVE | ShutdownOn::NOSAVE) {
@@ -64,8 +64,8 @@ impl Kind<ShutdownOn> for ShutdownWords {
             true => flag.is_empty(),
             false => !flag.is_empty() && value.contains(*flag),
         };
-        let words: Vec<&str> = WORDS.iter().filter(named).map(|(name, _)| *name).collect();
-        words.join(" ").into_bytes()
+        let args: Vec<&str> = WORDS.iter().filter(named).map(|(name, _)| *name).collect();
+        args.join(" ").into_bytes()
     }
 
     fn lines(&self, value: &ShutdownOn) -> Vec<Vec<u8>> {
@@ -76,7 +76,7 @@ impl Kind<ShutdownOn> for ShutdownWords {
         "any of `default`, `save`, `nosave`, `now`, `force`, `safe`, `failover`".to_owned()
     }
 
-    fn takes_words(&self) -> bool {
+    fn takes_many_args(&self) -> bool {
         true
     }
 }

@@ -1,15 +1,15 @@
 //! Text settings. They are byte strings, because paths and passwords need not be UTF-8.
 
 use super::{Kind, Source, ValueError, single};
-use crate::base::words::quote;
+use crate::base::tokens::quote;
 
 /// Any text.
 #[derive(Clone, Copy, Debug)]
 pub struct Text;
 
 impl Kind<Vec<u8>> for Text {
-    fn read(&self, words: &[&[u8]], _: &Vec<u8>, _: Source) -> Result<Vec<u8>, ValueError> {
-        Ok(single(words)?.to_vec())
+    fn read(&self, args: &[&[u8]], _: &Vec<u8>, _: Source) -> Result<Vec<u8>, ValueError> {
+        Ok(single(args)?.to_vec())
     }
 
     fn show(&self, value: &Vec<u8>) -> Vec<u8> {
@@ -32,12 +32,12 @@ pub struct OptionalText;
 impl Kind<Option<Vec<u8>>> for OptionalText {
     fn read(
         &self,
-        words: &[&[u8]],
+        args: &[&[u8]],
         _: &Option<Vec<u8>>,
         _: Source,
     ) -> Result<Option<Vec<u8>>, ValueError> {
-        let word = single(words)?;
-        Ok((!word.is_empty()).then(|| word.to_vec()))
+        let arg = single(args)?;
+        Ok((!arg.is_empty()).then(|| arg.to_vec()))
     }
 
     fn show(&self, value: &Option<Vec<u8>>) -> Vec<u8> {
@@ -61,15 +61,15 @@ pub struct FileName {
 }
 
 impl Kind<Vec<u8>> for FileName {
-    fn read(&self, words: &[&[u8]], _: &Vec<u8>, _: Source) -> Result<Vec<u8>, ValueError> {
-        let word = single(words)?;
-        if let (true, Some(refusal)) = (word.is_empty(), self.if_empty) {
+    fn read(&self, args: &[&[u8]], _: &Vec<u8>, _: Source) -> Result<Vec<u8>, ValueError> {
+        let arg = single(args)?;
+        if let (true, Some(refusal)) = (arg.is_empty(), self.if_empty) {
             return Err(ValueError::Refused(refusal));
         }
-        if word.contains(&b'/') {
+        if arg.contains(&b'/') {
             return Err(ValueError::Refused(self.if_path));
         }
-        Ok(word.to_vec())
+        Ok(arg.to_vec())
     }
 
     fn show(&self, value: &Vec<u8>) -> Vec<u8> {
@@ -95,11 +95,11 @@ const HOST_NAME_MAX: usize = 255;
 impl Kind<Option<Vec<u8>>> for HostName {
     fn read(
         &self,
-        words: &[&[u8]],
+        args: &[&[u8]],
         current: &Option<Vec<u8>>,
         source: Source,
     ) -> Result<Option<Vec<u8>>, ValueError> {
-        let name = single(words)?;
+        let name = single(args)?;
         if name.len() > HOST_NAME_MAX {
             return Err(ValueError::Refused("Hostnames must be less than 256 characters"));
         }
@@ -108,7 +108,7 @@ impl Kind<Option<Vec<u8>>> for HostName {
             let refusal = "Hostnames may only contain alphanumeric characters, hyphens or dots";
             return Err(ValueError::Refused(refusal));
         }
-        OptionalText.read(words, current, source)
+        OptionalText.read(args, current, source)
     }
 
     fn show(&self, value: &Option<Vec<u8>>) -> Vec<u8> {
@@ -145,8 +145,8 @@ fn is_title(mut text: &[u8]) -> bool {
 }
 
 impl Kind<Vec<u8>> for TitleTemplate {
-    fn read(&self, words: &[&[u8]], _: &Vec<u8>, _: Source) -> Result<Vec<u8>, ValueError> {
-        let text = single(words)?;
+    fn read(&self, args: &[&[u8]], _: &Vec<u8>, _: Source) -> Result<Vec<u8>, ValueError> {
+        let text = single(args)?;
         if text.trim_ascii().is_empty() || !is_title(text) {
             let refusal = "template format is invalid or contains unknown variables";
             return Err(ValueError::Refused(refusal));

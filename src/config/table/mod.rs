@@ -54,7 +54,7 @@ fn text(value: &str) -> Vec<u8> {
 }
 
 /// The default of a list setting.
-fn words(values: &[&str]) -> Vec<Vec<u8>> {
+fn to_args(values: &[&str]) -> Vec<Vec<u8>> {
     values.iter().map(|value| text(value)).collect()
 }
 

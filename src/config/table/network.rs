@@ -7,8 +7,8 @@ macro_rules! network {
             ///
             /// `*` is every IPv4 address, `::*` every IPv6 address. An address that begins with `-`
             /// may be missing on this machine; any other that cannot be bound is an error.
-            bind: Vec<Vec<u8>> = words(&["*", "-::*"]),
-                Words { max: 16, if_more: "Too many bind addresses specified." }, AtRuntime;
+            bind: Vec<Vec<u8>> = to_args(&["*", "-::*"]),
+                ArgList { max: 16, if_more: "Too many bind addresses specified." }, AtRuntime;
 
             /// The local address of connections this server opens to other nodes; empty lets the
             /// system choose.

@@ -72,10 +72,10 @@ macro_rules! process {
 
             /// What SIGINT does: `save` or `nosave` a snapshot, `now` without waiting for replicas,
             /// `force` even if saving failed; several may be given.
-            shutdown_on_sigint: ShutdownOn = ShutdownOn::DEFAULT, ShutdownWords, AtRuntime;
+            shutdown_on_sigint: ShutdownOn = ShutdownOn::DEFAULT, ShutdownKeywords, AtRuntime;
 
             /// What SIGTERM does. The options are those of `shutdown-on-sigint`.
-            shutdown_on_sigterm: ShutdownOn = ShutdownOn::DEFAULT, ShutdownWords, AtRuntime;
+            shutdown_on_sigterm: ShutdownOn = ShutdownOn::DEFAULT, ShutdownKeywords, AtRuntime;
         } }
     };
 }

@@ -55,12 +55,12 @@ macro_rules! security {
             sanitize_dump_payload: SanitizeDump = SanitizeDump::No, Choice, AtRuntime;
 
             /// A user: its name, then its rules. One line for each.
-            user: Lines = Lines::default(), KeptLines { words: 1..=usize::MAX, any_case: false },
+            user: Lines = Lines::default(), KeptLines { args: 1..=usize::MAX, any_case: false },
                 AtStart + FILE_ONLY + SENSITIVE;
 
             /// A command and its new name; `""` removes the command. One line for each.
             rename_command: Lines
-                = Lines::default(), KeptLines { words: 2..=2, any_case: true }, AtStart + FILE_ONLY;
+                = Lines::default(), KeptLines { args: 2..=2, any_case: true }, AtStart + FILE_ONLY;
         } }
     };
 }

@@ -156,11 +156,11 @@ fn command_lines_are_parsed_as_redis_server_does() {
         &["--hz", "5", "6"],
         Err("Reading the command line|>>> 'hz \"5\" \"6\"'|wrong number of arguments"),
     );
-    let words =
+    let args =
         ["a.conf", "--requirepass", "--x", "--hz", "5", "--masterauth yz", "--user", "u", "on"];
-    assert_eq!(Arguments::parse(&words).secrets, [(2, 0), (5, 13), (7, 0), (8, 0)]);
-    let words = ["--sentinel", "a.conf", "--sentinel", "--sentinel", "auth-pass", "m", "x y"];
-    let sorted = Arguments::parse(&words);
+    assert_eq!(Arguments::parse(&args).secrets, [(2, 0), (5, 13), (7, 0), (8, 0)]);
+    let args = ["--sentinel", "a.conf", "--sentinel", "--sentinel", "auth-pass", "m", "x y"];
+    let sorted = Arguments::parse(&args);
     assert!(sorted.sentinel && sorted.file.is_some() && sorted.secrets.contains(&(6, 0)));
     assert_eq!(text(&sorted.overrides().text), "\nsentinel\nsentinel auth-pass m \"x y\"");
     assert!(!Arguments::parse(&["--requirepass", "--sentinel"]).sentinel);

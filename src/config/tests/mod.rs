@@ -77,12 +77,12 @@ fn random_settings(rng: &mut Rng) -> Settings {
     for _ in 0..rng.below(40) {
         let setting = &TABLE[rng.index(TABLE.len())];
         let value = VALUES[rng.index(VALUES.len())];
-        let words: Vec<&[u8]> = match rng.below(2) {
+        let args: Vec<&[u8]> = match rng.below(2) {
             0 => vec![value.as_bytes()],
             _ => value.split(' ').map(str::as_bytes).collect(),
         };
         // An invalid value is rejected and leaves the settings unchanged.
-        let _ = setting.read(&mut settings, &words, Source::FirstLine);
+        let _ = setting.read(&mut settings, &args, Source::FirstLine);
     }
     settings
 }

@@ -21,10 +21,10 @@ fn every_name_is_declared_once_and_its_default_is_a_value() {
     for setting in TABLE {
         assert!(!setting.spec.doc[0].trim().is_empty(), "{}", setting.spec.name);
         for line in setting.file_lines(&defaults) {
-            let (_, words) = split_directive(&line).expect("balanced").expect("not blank");
-            let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+            let (_, args) = split_directive(&line).expect("balanced").expect("not blank");
+            let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
             let mut read = Settings::default();
-            setting.read(&mut read, &words, Source::LaterLine).expect("a default is accepted");
+            setting.read(&mut read, &args, Source::LaterLine).expect("a default is accepted");
         }
     }
 }

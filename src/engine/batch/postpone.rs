@@ -53,8 +53,8 @@ fn wait_for_end(
     session.client.set(ClientFlags::POSTPONED, true);
     session.wait_for(Wait::Reservation(until));
     let client = Arc::clone(&session.client.shared);
-    let word = Box::new(move || client.post(Mail::ReservationEnded));
-    if !server.keyspace.keyspace_lock().reservations().notify_on_end(reservation, word) {
+    let wake = Box::new(move || client.post(Mail::ReservationEnded));
+    if !server.keyspace.keyspace_lock().reservations().notify_on_end(reservation, wake) {
         session.stop_waiting();
     }
 }

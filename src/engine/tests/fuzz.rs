@@ -29,17 +29,17 @@ const WORDS: &str = "* $ > - + ( [a (1 inf nan '' LEFT RIGHT BEFORE AFTER COUNT 
     AND OR XOR NOT BIT BYTE ON OFF SKIP YES NO 3 AUTH SETNAME ch c* FULL FIELDS FNX FXX REV BYLEX \
     BYSCORE IDX LEN MINMATCHLEN WITHMATCHLEN RANK 1 field a b c RANDOM";
 
-fn request(rng: &mut Rng, command: &'static Registered, words: &[&str]) -> Vec<String> {
+fn request(rng: &mut Rng, command: &'static Registered, args: &[&str]) -> Vec<String> {
     let name = command.spec.name.to_owned();
     let mut request: Vec<String> = name.split('|').map(str::to_owned).collect();
     for _ in 0..rng.below(ARGS_MAX) {
         let pool = match rng.below(5) {
             0 | 1 => &KEYS[..],
             2 | 3 => &NUMBERS[..],
-            _ => words,
+            _ => args,
         };
-        let word = pool[rng.below(pool.len() as u64) as usize];
-        request.push(if word == "''" { String::new() } else { word.to_owned() });
+        let arg = pool[rng.below(pool.len() as u64) as usize];
+        request.push(if arg == "''" { String::new() } else { arg.to_owned() });
     }
     request
 }
@@ -79,12 +79,12 @@ fn random_arguments_never_panic() {
 
 fn run_all(seed: u64) {
     println!("seed {seed}");
-    let words: Vec<&str> = WORDS.split_whitespace().collect();
+    let args: Vec<&str> = WORDS.split_whitespace().collect();
     let mut rng = Rng::from_seed(seed);
     let mut local = filled();
     for command in Table::get().all() {
         for round in 0..ROUNDS {
-            let request = request(&mut rng, command, &words);
+            let request = request(&mut rng, command, &args);
             let in_transaction = round % 2 == 1;
             // Shown if this fails.
             println!("{in_transaction} {request:?}");
@@ -106,7 +106,7 @@ fn replayed_commands_never_panic() {
 
 fn replay_all(seed: u64) {
     println!("seed {seed}");
-    let words: Vec<&str> = WORDS.split_whitespace().collect();
+    let args: Vec<&str> = WORDS.split_whitespace().collect();
     let mut rng = Rng::from_seed(seed);
     let local = filled();
     let link = || {
@@ -120,7 +120,7 @@ fn replay_all(seed: u64) {
     let mut replay = Replay::new(2, Arc::clone(&local.server));
     for command in Table::get().all() {
         for _ in 0..ROUNDS / 4 {
-            let request = request(&mut rng, command, &words);
+            let request = request(&mut rng, command, &args);
             // Shown if this fails.
             println!("{request:?}");
             let request = encode_command(&request);

@@ -29,8 +29,8 @@ const RUN_ALONE: Command =
     Command::new(CommandSpec { name: "runalone", plan: Plan::Exclusive, ..RUN.spec }, run);
 
 fn run(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let words: Vec<&[u8]> = args.request().args().skip(2).collect();
-    let calls: Vec<_> = words.split(|word| *word == b";").collect();
+    let argv: Vec<&[u8]> = args.request().args().skip(2).collect();
+    let calls: Vec<_> = argv.split(|arg| *arg == b";").collect();
     cx.out.array(calls.len());
     cx.run_nested(CallContext::Script, |cx| {
         let mut checks = AdmissionChecks::all();

@@ -17,10 +17,10 @@ fn local() -> Local {
 /// Sends all of these at once; `L` is a large argument.
 fn sent(local: &mut Local, lines: &[&str]) -> Vec<String> {
     let large = "x".repeat(LARGE);
-    let word = |word| if word == "L" { large.as_str() } else { word };
+    let arg = |arg| if arg == "L" { large.as_str() } else { arg };
     let requests = lines.iter().flat_map(|line| {
-        let words: Vec<&str> = line.split(' ').map(word).collect();
-        encode_command(&words)
+        let args: Vec<&str> = line.split(' ').map(arg).collect();
+        encode_command(&args)
     });
     let replies = local.feed(&requests.collect::<Vec<u8>>());
     replies.iter().map(show).collect()

@@ -12,8 +12,8 @@ use crate::spec::event::EventClass;
 
 fn eval(local: &mut Local, script: &str, keys: &[&str], args: &[&str]) -> String {
     let count = keys.len().to_string();
-    let words = [&["EVAL", script, &count], keys, args].concat();
-    show(&local.run(&words))
+    let argv = [&["EVAL", script, &count], keys, args].concat();
+    show(&local.run(&argv))
 }
 
 /// The commands appended to the replication log since `from`, one per line. Advances `from`.
@@ -22,8 +22,8 @@ fn logged(local: &Local, from: &mut u64) -> Vec<String> {
     *from += bytes.len() as u64;
     let text = String::from_utf8_lossy(&bytes).into_owned();
     let commands = text.split('*').skip(1);
-    let words = |command: &str| command.lines().skip(2).step_by(2).collect::<Vec<_>>().join(" ");
-    commands.map(words).collect()
+    let args = |command: &str| command.lines().skip(2).step_by(2).collect::<Vec<_>>().join(" ");
+    commands.map(args).collect()
 }
 
 #[test]

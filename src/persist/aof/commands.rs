@@ -24,46 +24,46 @@ const PIECE_BYTES: usize = 64 * 1024;
 pub struct CommandEncoder {
     out: Vec<u8>,
     /// The encoded arguments of the current command, without its array header.
-    words: Vec<u8>,
+    args: Vec<u8>,
     count: usize,
 }
 
 impl CommandEncoder {
-    fn word(&mut self, word: &[u8]) -> &mut CommandEncoder {
+    fn arg(&mut self, arg: &[u8]) -> &mut CommandEncoder {
         let mut number = itoa::Buffer::new();
-        self.words.push(b'$');
-        self.words.extend_from_slice(number.format(word.len()).as_bytes());
-        self.words.extend_from_slice(b"\r\n");
-        self.words.extend_from_slice(word);
-        self.words.extend_from_slice(b"\r\n");
+        self.args.push(b'$');
+        self.args.extend_from_slice(number.format(arg.len()).as_bytes());
+        self.args.extend_from_slice(b"\r\n");
+        self.args.extend_from_slice(arg);
+        self.args.extend_from_slice(b"\r\n");
         self.count += 1;
         self
     }
 
-    fn words(&mut self, args: &[&[u8]]) -> &mut CommandEncoder {
-        for word in args {
-            self.word(word);
+    fn args(&mut self, args: &[&[u8]]) -> &mut CommandEncoder {
+        for arg in args {
+            self.arg(arg);
         }
         self
     }
 
     fn value(&mut self, value: ValueRef<'_>) -> &mut CommandEncoder {
-        self.word(value.text(&mut itoa::Buffer::new()))
+        self.arg(value.text(&mut itoa::Buffer::new()))
     }
 
     fn number(&mut self, number: i64) -> &mut CommandEncoder {
-        self.word(itoa::Buffer::new().format(number).as_bytes())
+        self.arg(itoa::Buffer::new().format(number).as_bytes())
     }
 
     fn id(&mut self, id: StreamId) -> &mut CommandEncoder {
-        self.word(&id.text())
+        self.arg(&id.text())
     }
 
     fn end(&mut self, pause: &mut dyn FnMut(&mut Vec<u8>)) {
         self.out.push(b'*');
         self.out.extend_from_slice(itoa::Buffer::new().format(self.count).as_bytes());
         self.out.extend_from_slice(b"\r\n");
-        self.out.append(&mut self.words);
+        self.out.append(&mut self.args);
         self.count = 0;
         if self.out.len() >= PIECE_BYTES {
             pause(&mut self.out);
@@ -81,7 +81,7 @@ impl CommandEncoder {
         let mut in_command = 0;
         for item in items {
             if in_command == 0 {
-                self.words(&head);
+                self.args(&head);
             }
             add(self, item);
             in_command += 1;
@@ -100,8 +100,8 @@ impl CommandEncoder {
             out.value(field).value(value);
         });
         for (field, at) in hash.expiring() {
-            self.words(&[b"HPEXPIREAT", key]).number(at.0 as i64);
-            self.words(&[b"FIELDS", b"1", &field]).end(pause);
+            self.args(&[b"HPEXPIREAT", key]).number(at.0 as i64);
+            self.args(&[b"FIELDS", b"1", &field]).end(pause);
         }
     }
 
@@ -119,7 +119,7 @@ impl CommandEncoder {
             while let Some(id) = placeholders.next_if(|id| *id < entry.id) {
                 self.placeholder(key, id, pause);
             }
-            self.words(&[b"XADD", key]).id(entry.id);
+            self.args(&[b"XADD", key]).id(entry.id);
             for (field, value) in entry.fields {
                 self.value(field).value(value);
             }
@@ -129,12 +129,12 @@ impl CommandEncoder {
         if stream.is_empty() && deleted.is_empty() {
             // An empty stream is created by adding an entry and trimming it.
             let args: [&[u8]; 7] = [b"XADD", key, b"MAXLEN", b"0", b"0-1", b"x", b"y"];
-            self.words(&args).end(pause);
+            self.args(&args).end(pause);
         }
         let ids = stream.ids();
-        self.words(&[b"XSETID", key]).id(ids.last);
-        self.word(b"ENTRIESADDED").number(ids.entries_added as i64);
-        self.word(b"MAXDELETEDID").id(ids.max_deleted).end(pause);
+        self.args(&[b"XSETID", key]).id(ids.last);
+        self.arg(b"ENTRIESADDED").number(ids.entries_added as i64);
+        self.arg(b"MAXDELETEDID").id(ids.max_deleted).end(pause);
         for (name, group) in stream.groups() {
             self.group(key, name, group, pause);
         }
@@ -146,14 +146,14 @@ impl CommandEncoder {
             out.id(*id);
         });
         if deleted.last().is_some_and(|id| *id > ids.max_deleted) {
-            self.words(&[b"XTRIM", key, b"MAXLEN"]).number(stream.len() as i64).end(pause);
+            self.args(&[b"XTRIM", key, b"MAXLEN"]).number(stream.len() as i64).end(pause);
         }
     }
 
     /// Writes a stream as one RESTORE, which replaces any entries that were written before.
     fn restore(&mut self, key: &[u8], stream: &Stream, pause: &mut dyn FnMut(&mut Vec<u8>)) {
         let payload = dump::write(Object::Stream(stream), false);
-        self.words(&[b"RESTORE", key, b"0", &payload, b"REPLACE"]).end(pause);
+        self.args(&[b"RESTORE", key, b"0", &payload, b"REPLACE"]).end(pause);
     }
 
     /// No command sets the counters: as in Redis, they restart from the records that are written.
@@ -164,17 +164,17 @@ impl CommandEncoder {
         pause: &mut dyn FnMut(&mut Vec<u8>),
     ) {
         let limits = state.limits();
-        self.words(&[b"XCFGSET", key, b"IDMP-DURATION"]).number(limits.duration_secs.into());
-        self.word(b"IDMP-MAXSIZE").number(limits.max_size.into()).end(pause);
+        self.args(&[b"XCFGSET", key, b"IDMP-DURATION"]).number(limits.duration_secs.into());
+        self.arg(b"IDMP-MAXSIZE").number(limits.max_size.into()).end(pause);
         for (name, producer) in state.producers() {
             for (iid, id) in producer.records() {
-                self.words(&[b"XIDMPRECORD", key, name, iid]).id(id).end(pause);
+                self.args(&[b"XIDMPRECORD", key, name, iid]).id(id).end(pause);
             }
         }
     }
 
     fn placeholder(&mut self, key: &[u8], id: StreamId, pause: &mut dyn FnMut(&mut Vec<u8>)) {
-        self.words(&[b"XADD", key]).id(id).words(&[b"x", b"y"]).end(pause);
+        self.args(&[b"XADD", key]).id(id).args(&[b"x", b"y"]).end(pause);
     }
 
     fn group(
@@ -185,22 +185,22 @@ impl CommandEncoder {
         pause: &mut dyn FnMut(&mut Vec<u8>),
     ) {
         let read = group.entries_read.map_or(-1, |read| read as i64);
-        self.words(&[b"XGROUP", b"CREATE", key, name]).id(group.last_delivered);
-        self.word(b"ENTRIESREAD").number(read).end(pause);
+        self.args(&[b"XGROUP", b"CREATE", key, name]).id(group.last_delivered);
+        self.arg(b"ENTRIESREAD").number(read).end(pause);
         for consumer in group.consumers().filter(|consumer| consumer.pending_len() == 0) {
-            self.words(&[b"XGROUP", b"CREATECONSUMER", key, name, consumer.name()]).end(pause);
+            self.args(&[b"XGROUP", b"CREATECONSUMER", key, name, consumer.name()]).end(pause);
         }
         for pending in group.pending_in(StreamId::MIN..=StreamId::MAX) {
             let Some(consumer) = pending.consumer else { continue };
-            self.words(&[b"XCLAIM", key, name, consumer, b"0"]).id(pending.id);
-            self.word(b"TIME").number(pending.delivery.at.0 as i64);
-            self.word(b"RETRYCOUNT").number(pending.delivery.count as i64);
-            self.words(&[b"JUSTID", b"FORCE"]).end(pause);
+            self.args(&[b"XCLAIM", key, name, consumer, b"0"]).id(pending.id);
+            self.arg(b"TIME").number(pending.delivery.at.0 as i64);
+            self.arg(b"RETRYCOUNT").number(pending.delivery.count as i64);
+            self.args(&[b"JUSTID", b"FORCE"]).end(pause);
         }
         for released in group.released() {
             let count = released.delivery.count.min(Delivery::COUNT_MAX);
-            self.words(&[b"XNACK", key, name, b"FAIL", b"IDS", b"1"]).id(released.id);
-            self.word(b"RETRYCOUNT").number(count as i64).word(b"FORCE").end(pause);
+            self.args(&[b"XNACK", key, name, b"FAIL", b"IDS", b"1"]).id(released.id);
+            self.arg(b"RETRYCOUNT").number(count as i64).arg(b"FORCE").end(pause);
         }
     }
 }
@@ -234,7 +234,7 @@ impl Encode for CommandEncoder {
     fn encode(&mut self, entry: EntryRef<'_>, pause: &mut dyn FnMut(&mut Vec<u8>)) {
         let key = entry.key();
         match Object::of(entry) {
-            Object::String(text) => self.words(&[b"SET", key]).value(text).end(pause),
+            Object::String(text) => self.args(&[b"SET", key]).value(text).end(pause),
             Object::List(list) => self.chunked([b"RPUSH", key], list.iter(), pause, |out, item| {
                 out.value(item);
             }),
@@ -243,14 +243,14 @@ impl Encode for CommandEncoder {
             }),
             Object::Zset(zset) => {
                 self.chunked([b"ZADD", key], zset.iter(), pause, |out, (member, score)| {
-                    out.word(&format_double(score)).value(member);
+                    out.arg(&format_double(score)).value(member);
                 });
             }
             Object::Hash(hash) => self.hash(key, hash, pause),
             Object::Stream(stream) => self.stream(key, stream, pause),
         }
         if let Some(Millis(at)) = entry.expiry() {
-            self.words(&[b"PEXPIREAT", key]).number(at as i64).end(pause);
+            self.args(&[b"PEXPIREAT", key]).number(at as i64).end(pause);
         }
     }
 

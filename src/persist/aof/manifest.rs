@@ -1,11 +1,11 @@
 //! The AOF manifest: the files that make up the dataset, their order, and the obsolete files.
 
-use crate::base::words;
+use crate::base::tokens;
 
 /// A longer line is refused, its line end included.
 const LINE_MAX: usize = 1024;
 /// The fewest tokens in a line: `file NAME seq NUMBER type LETTER`.
-const WORDS_MIN: usize = 6;
+const TOKENS_MIN: usize = 6;
 
 /// A marker line of redpoll, which other servers read as a comment.
 const OUTDATED: &[u8] = b"#OUTDATED: a snapshot was saved after these files were last written\n";
@@ -123,12 +123,12 @@ impl Manifest {
     }
 
     fn add_line(&mut self, line: &[u8]) -> Result<(), Rule> {
-        let words = words::split(line).map_err(|_| Rule::Format)?;
-        if words.len() < WORDS_MIN || !words.len().is_multiple_of(2) {
+        let tokens = tokens::split(line).map_err(|_| Rule::Format)?;
+        if tokens.len() < TOKENS_MIN || !tokens.len().is_multiple_of(2) {
             return Err(Rule::Format);
         }
         let (mut name, mut seq, mut letter) = (None, 0, None);
-        for pair in words.chunks_exact(2) {
+        for pair in tokens.chunks_exact(2) {
             let [key, value] = pair else { continue };
             match key.to_ascii_lowercase().as_slice() {
                 b"file" if value.contains(&b'/') => return Err(Rule::Path),
@@ -169,7 +169,7 @@ impl Manifest {
         let mut text = if self.is_outdated { OUTDATED.to_vec() } else { Vec::new() };
         for part in self.base.iter().chain(&self.history).chain(&self.increments) {
             text.extend_from_slice(b"file ");
-            text.extend(words::quote_if_needed(&part.name));
+            text.extend(tokens::quote_if_needed(&part.name));
             text.extend(format!(" seq {} type {}\n", part.seq, part.kind.letter()).bytes());
         }
         text
@@ -234,8 +234,8 @@ impl Manifest {
 
 /// The number at the start of a token, parsed as by C's `atoll`. 0 if there is none, or if it is
 /// too large to be incremented.
-fn leading_number(word: &[u8]) -> u64 {
-    let digits = word.iter().take_while(|byte| byte.is_ascii_digit()).count();
-    let number = std::str::from_utf8(&word[..digits]).ok().and_then(|text| text.parse().ok());
+fn leading_number(token: &[u8]) -> u64 {
+    let digits = token.iter().take_while(|byte| byte.is_ascii_digit()).count();
+    let number = std::str::from_utf8(&token[..digits]).ok().and_then(|text| text.parse().ok());
     number.filter(|&number| number < i64::MAX as u64).unwrap_or(0)
 }

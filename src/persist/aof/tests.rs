@@ -109,7 +109,7 @@ fn only_data_goes_into_the_file_with_the_time_before_it() {
     let commands: Vec<Vec<Vec<u8>>> =
         [&["SET", "a", "1"][..], &["ping"], &["REPLCONF", "GETACK", "*"], &["DEL", "a"]]
             .iter()
-            .map(|command| command.iter().map(|word| word.as_bytes().to_vec()).collect())
+            .map(|command| command.iter().map(|arg| arg.as_bytes().to_vec()).collect())
             .collect();
     let bytes = bytes_of(&commands);
     let (mut stream, mut out) = (Stream::default(), Vec::new());
@@ -172,13 +172,13 @@ fn rewrite_turns_replaced_files_into_history() {
 }
 
 fn commands() -> impl Strategy<Value = Vec<Vec<Vec<u8>>>> {
-    let word = prop_oneof![
+    let arg = prop_oneof![
         Just(b"MULTI".to_vec()),
         Just(b"EXEC".to_vec()),
         Just(b"PING".to_vec()),
         vec(any::<u8>(), 0..40),
     ];
-    vec(vec(word, 1..12), 0..20)
+    vec(vec(arg, 1..12), 0..20)
 }
 
 proptest! {

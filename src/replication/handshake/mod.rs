@@ -240,9 +240,9 @@ impl Handshake {
         }
         send(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"redpoll"]);
         send(&[b"REPLCONF", b"version", VALKEY_VERSION]);
-        if let Some((id, word)) = self.params.member {
-            let word = word.map_or("-".to_owned(), |word| word.to_string());
-            send(&[b"REPLCONF", b"shard-member", format!("{id} {word}").as_bytes()]);
+        if let Some((id, voted_term)) = self.params.member {
+            let voted_term = voted_term.map_or("-".to_owned(), |voted_term| voted_term.to_string());
+            send(&[b"REPLCONF", b"shard-member", format!("{id} {voted_term}").as_bytes()]);
         }
         self.stage = Stage::Greeting { left, auth: self.params.auth.is_some() };
         out.push(Action::Send(bytes));

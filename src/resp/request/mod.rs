@@ -21,7 +21,7 @@ use super::error::ProtocolError;
 use super::limits::{BIG_ARG, LINE_MAX, Limits};
 use super::whole::whole_request;
 use crate::base::number::parse_i64;
-use crate::base::words;
+use crate::base::tokens;
 
 /// The input buffer of a connection that sends small requests.
 const INPUT_START: usize = 16 * 1024;
@@ -378,20 +378,20 @@ impl Parser {
         }
         let line = &self.rest()[..len];
         let line = line.strip_suffix(b"\r").unwrap_or(line);
-        let words = words::split(line).map_err(|_| ProtocolError::UnbalancedQuotes)?;
+        let args = tokens::split(line).map_err(|_| ProtocolError::UnbalancedQuotes)?;
         self.at += len + 1;
         self.searched = 0;
-        if words.is_empty() {
+        if args.is_empty() {
             self.skip();
             return Ok(Step::Advanced);
         }
         // Unquoting never makes the arguments longer than the line, so they can overwrite it.
         let mut start = self.begin;
-        for word in words {
+        for arg in args {
             let place = self.start + start;
-            self.input[place..place + word.len()].copy_from_slice(&word);
-            self.parts.get_or_insert_default().push(start - self.begin, word.len());
-            start += word.len();
+            self.input[place..place + arg.len()].copy_from_slice(&arg);
+            self.parts.get_or_insert_default().push(start - self.begin, arg.len());
+            start += arg.len();
         }
         self.finish(batch);
         Ok(Step::Advanced)

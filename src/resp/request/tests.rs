@@ -63,8 +63,8 @@ fn encode(args: &[Vec<u8>]) -> Vec<u8> {
     wire
 }
 
-fn words(line: &str) -> Vec<Vec<u8>> {
-    line.split(' ').map(|word| word.as_bytes().to_vec()).collect()
+fn split_args(line: &str) -> Vec<Vec<u8>> {
+    line.split(' ').map(|arg| arg.as_bytes().to_vec()).collect()
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn well_formed_streams_parse_as_a_redis_server_parses_them() {
     for (stream, requests) in cases {
         let parsed = parse_all(stream, &Limits::default());
         assert_eq!(parsed.error, None, "{}", stream.escape_ascii());
-        let requests: Vec<_> = requests.iter().map(|line| words(line)).collect();
+        let requests: Vec<_> = requests.iter().map(|line| split_args(line)).collect();
         assert_eq!(parsed.requests, requests, "{}", stream.escape_ascii());
     }
 }

@@ -12,10 +12,10 @@ use std::sync::Arc;
 pub use change::{Change, Origin, Policy};
 
 use super::header::ScriptFlags;
-use super::interpreter::{ScriptError, push_words, read_error, write_value};
+use super::interpreter::{ScriptError, push_args, read_error, write_value};
 use super::lua::{BOTTOM_HAS_ROOM, Chunk, Lua};
 use super::{Host, Random, ScriptProfile, sandbox};
-use crate::base::words;
+use crate::base::tokens;
 use crate::resp::{Encoder, RawRequest};
 use crate::spec::{CmdError, CmdResult};
 
@@ -62,7 +62,7 @@ pub fn read_name(code: &[u8]) -> CmdResult<(Vec<u8>, usize)> {
     }
     const INVALID: CmdError = CmdError::text("ERR Invalid library metadata");
     let end = code.iter().position(|&byte| byte == b'\n').ok_or(INVALID)?;
-    let line = words::split(&code[..end]).map_err(|_| INVALID)?;
+    let line = tokens::split(&code[..end]).map_err(|_| INVALID)?;
     let (engine, options) = line.split_first().ok_or(INVALID)?;
     let engine = &engine[2.min(engine.len())..];
     let mut name = None;
@@ -206,8 +206,8 @@ impl Libraries {
         let result = self.lua.with_host(host, |frame| {
             frame.push_chunk(handler)?;
             frame.push_chunk(callback)?;
-            push_words(frame, arguments.keys)?;
-            push_words(frame, arguments.args)?;
+            push_args(frame, arguments.keys)?;
+            push_args(frame, arguments.args)?;
             let result = match frame.call(2, 1, 1) {
                 Ok(()) => write_value(frame, out, on_error),
                 Err(_) => Err(read_error(frame, &String::from_utf8_lossy(&name))),

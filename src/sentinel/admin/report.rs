@@ -134,9 +134,9 @@ impl Machine {
     pub(super) fn report_scripts(&self) -> Value {
         let now = self.cx.now;
         let jobs = self.cx.scripts.jobs.iter().map(|job| {
-            let words = job.words.iter().map(|word| Value::bulk(word.as_bytes())).collect();
+            let args = job.args.iter().map(|arg| Value::bulk(arg.as_bytes())).collect();
             let mut fields = Fields::default();
-            fields.0.push((Value::bulk(b"argv"), Value::Array(words)));
+            fields.0.push((Value::bulk(b"argv"), Value::Array(args)));
             fields.add("flags", if job.is_running { "running" } else { "scheduled" });
             fields.add("pid", job.pid);
             match job.is_running {

@@ -15,9 +15,9 @@ impl Sentinel {
     }
 
     fn ask(&mut self, line: &str) -> Value {
-        let words = line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
+        let args = line.split(' ').map(|arg| arg.as_bytes().to_vec()).collect();
         let mut actions = Vec::new();
-        let input = Input::Request { by: RequesterId(7), request: Request::Sentinel(words) };
+        let input = Input::Request { by: RequesterId(7), request: Request::Sentinel(args) };
         self.0.step(Millis(0), input, &mut actions);
         let answer = actions.into_iter().find_map(|action| match action {
             Action::Reply { to: RequesterId(7), reply, .. } => Some(reply),
@@ -128,9 +128,9 @@ fn scripts_are_changed_only_where_that_is_allowed() {
 fn vote_is_not_sent_until_it_is_saved() {
     let mut sentinel = Sentinel::new("");
     let ask = |sentinel: &mut Sentinel, epoch: &str, saves: bool| {
-        let words = ["is-master-down-by-addr", "127.0.0.1", "6379", epoch, "foo"];
-        let words = words.map(|word| word.as_bytes().to_vec()).to_vec();
-        let input = Input::Request { by: RequesterId(1), request: Request::Sentinel(words) };
+        let args = ["is-master-down-by-addr", "127.0.0.1", "6379", epoch, "foo"];
+        let args = args.map(|arg| arg.as_bytes().to_vec()).to_vec();
+        let input = Input::Request { by: RequesterId(1), request: Request::Sentinel(args) };
         let mut actions = Vec::new();
         sentinel.0.step(Millis(1), input, &mut actions);
         if let Some(at) = actions.iter().position(|a| matches!(a, Action::Persist { .. }))

@@ -26,7 +26,7 @@ enum Pass {
 
 impl Directive {
     fn name(&self) -> Vec<u8> {
-        self.words.first().map(|name| name.to_ascii_lowercase()).unwrap_or_default()
+        self.args.first().map(|name| name.to_ascii_lowercase()).unwrap_or_default()
     }
 
     fn pass(&self) -> Pass {
@@ -60,7 +60,7 @@ impl Machine {
             has_saved_state: false,
         };
         // A bare `sentinel` only selects the mode.
-        let mut ordered: Vec<_> = directives.iter().filter(|it| !it.words.is_empty()).collect();
+        let mut ordered: Vec<_> = directives.iter().filter(|it| !it.args.is_empty()).collect();
         ordered.sort_by_cached_key(|directive| directive.pass());
         for directive in ordered {
             let applied = loading.apply(directive);
@@ -90,8 +90,8 @@ struct Loading {
 impl Loading {
     fn apply(&mut self, directive: &Directive) -> Result<(), DirectiveError> {
         let (name, source) = (directive.name(), directive.source);
-        let words: Vec<&[u8]> = directive.words.iter().skip(1).map(Vec::as_slice).collect();
-        match (directive.pass(), &*words) {
+        let args: Vec<&[u8]> = directive.args.iter().skip(1).map(Vec::as_slice).collect();
+        match (directive.pass(), &*args) {
             (Pass::Globals, [value]) => self.global(&name, value),
             (Pass::Monitor(_), [group, host, port, quorum]) => {
                 let quorum = text(quorum).parse().ok().filter(|quorum| *quorum > 0);
@@ -208,15 +208,15 @@ impl Loading {
         source: Source,
         name: &[u8],
         group_name: String,
-        words: &[&[u8]],
+        args: &[&[u8]],
     ) -> Result<(), DirectiveError> {
         let is_superseded = self.is_saved_before(source, &group_name);
         let group = self.groups.get_mut(&group_name).ok_or(DirectiveError::NoSuchPrimary)?;
-        match (name, words) {
+        match (name, args) {
             // A config epoch belongs to the address in its own file, not to the saved one.
             (b"config-epoch", [_]) if is_superseded => {}
-            (b"config-epoch", [word]) => raise(&mut group.config_epoch, word)?,
-            (b"leader-epoch", [word]) => raise(&mut group.leader_epoch, word)?,
+            (b"config-epoch", [arg]) => raise(&mut group.config_epoch, arg)?,
+            (b"leader-epoch", [arg]) => raise(&mut group.leader_epoch, arg)?,
             (b"needs-words", [b"yes"]) => group.needs_shard_votes = true,
             (b"rename-command", [command, called]) => {
                 let renamed = (source, group_name, Some(command.to_ascii_uppercase()));

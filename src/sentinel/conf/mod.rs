@@ -16,7 +16,7 @@ use super::group::Group;
 use super::instance::Kind;
 use super::machine::Machine;
 use super::options::{GlobalOption, Globals, OPTIONS, Options};
-use crate::base::words::{self, quote_if_needed};
+use crate::base::tokens::{self, quote_if_needed};
 use crate::config::table::LogLevel;
 
 /// Where a directive comes from. If several sources monitor the same group, the first in this order
@@ -37,7 +37,7 @@ pub struct Directive {
     /// The line number, starting at 1.
     pub line: usize,
     pub source: Source,
-    pub words: Vec<Vec<u8>>,
+    pub args: Vec<Vec<u8>>,
 }
 
 /// The error in one directive.
@@ -90,8 +90,8 @@ pub fn directives(text: &[u8]) -> Result<Vec<Directive>, ConfError> {
     for (index, line) in text.split(|byte| *byte == b'\n').enumerate() {
         let line_number = index + 1;
         match split(line) {
-            Some(Ok(words)) => {
-                found.push(Directive { line: line_number, source: Source::ConfigFile, words });
+            Some(Ok(args)) => {
+                found.push(Directive { line: line_number, source: Source::ConfigFile, args });
             }
             Some(Err(mistake)) => return Err(ConfError { line: line_number, mistake }),
             None => {}
@@ -103,7 +103,7 @@ pub fn directives(text: &[u8]) -> Result<Vec<Directive>, ConfError> {
 /// The arguments of a line after `sentinel`; `None` for any other line. A trailing comment is
 /// allowed, except after secrets, which may contain any character.
 fn split(line: &[u8]) -> Option<Result<Vec<Vec<u8>>, DirectiveError>> {
-    let mut bare = line.trim_ascii().split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
+    let mut bare = line.trim_ascii().split(u8::is_ascii_whitespace).filter(|arg| !arg.is_empty());
     if !bare.next()?.eq_ignore_ascii_case(b"sentinel") {
         return None;
     }
@@ -111,13 +111,13 @@ fn split(line: &[u8]) -> Option<Result<Vec<Vec<u8>>, DirectiveError>> {
         let name = name.to_ascii_lowercase();
         name.ends_with(b"-pass") || name.ends_with(b"-user")
     });
-    let comment = if is_secret { None } else { words::find_comment(line) };
-    let words = words::split(&line[..comment.unwrap_or(line.len())]);
-    Some(words.map(|words| words.into_iter().skip(1).collect()).map_err(|_| DirectiveError::Quotes))
+    let comment = if is_secret { None } else { tokens::find_comment(line) };
+    let args = tokens::split(&line[..comment.unwrap_or(line.len())]);
+    Some(args.map(|args| args.into_iter().skip(1).collect()).map_err(|_| DirectiveError::Quotes))
 }
 
-fn text(word: &[u8]) -> String {
-    String::from_utf8_lossy(word).into_owned()
+fn text(arg: &[u8]) -> String {
+    String::from_utf8_lossy(arg).into_owned()
 }
 
 impl Machine {
@@ -158,11 +158,11 @@ impl Machine {
 }
 
 /// Joins arguments into a line, quoted so that it parses back to the same arguments.
-fn line(words: &[&[u8]]) -> String {
+fn line(args: &[&[u8]]) -> String {
     let mut line = String::from("sentinel");
-    for word in words {
+    for arg in args {
         line.push(' ');
-        line.push_str(&text(&quote_if_needed(word)));
+        line.push_str(&text(&quote_if_needed(arg)));
     }
     line
 }

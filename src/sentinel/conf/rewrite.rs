@@ -9,7 +9,7 @@ use super::{Directive, line, split};
 const MARKER: &str = "# Written by the sentinel";
 
 /// The arguments of a line after `sentinel`.
-type Words = Vec<Vec<u8>>;
+type Tokens = Vec<Vec<u8>>;
 
 /// Returns the text with `lines` as its `sentinel` lines. Other `sentinel` lines are removed,
 /// unless they set a default value.
@@ -21,25 +21,25 @@ type Words = Vec<Vec<u8>>;
 /// O(n log n) in the number of lines.
 #[must_use]
 pub fn rewrite(text: &[u8], lines: &[String], given: &[Directive]) -> Vec<u8> {
-    let mut given: BTreeMap<Words, Assignment> = given
+    let mut given: BTreeMap<Tokens, Assignment> = given
         .iter()
-        .filter_map(|directive| Assignment::of(&directive.words))
+        .filter_map(|directive| Assignment::of(&directive.args))
         .map(|assignment| (assignment.option.clone(), assignment))
         .collect();
-    let is_given = |words: &Words| {
-        !given.is_empty() && Assignment::of(words).is_some_and(|it| given.contains_key(&it.option))
+    let is_given = |args: &Tokens| {
+        !given.is_empty() && Assignment::of(args).is_some_and(|it| given.contains_key(&it.option))
     };
     let text = text.strip_suffix(b"\n").unwrap_or(text);
     let old = text.split(|byte| *byte == b'\n').filter(|_| !text.is_empty());
     let old = old.map(|line| (line, words_of(line)));
-    let old: Vec<_> = old.filter(|(_, words)| !words.as_ref().is_some_and(is_given)).collect();
+    let old: Vec<_> = old.filter(|(_, args)| !args.as_ref().is_some_and(is_given)).collect();
 
     let mut wanted = Wanted::default();
     for line in lines {
-        let Some(words) = words_of(line.as_bytes()) else { continue };
-        let assignment = Assignment::of(&words);
+        let Some(args) = words_of(line.as_bytes()) else { continue };
+        let assignment = Assignment::of(&args);
         if !assignment.is_some_and(|it| given.remove(&it.option).as_ref() == Some(&it)) {
-            wanted.add(words, line.clone());
+            wanted.add(args, line.clone());
         }
     }
     // These options have no line because they are back at their defaults.
@@ -54,12 +54,12 @@ pub fn rewrite(text: &[u8], lines: &[String], given: &[Directive]) -> Vec<u8> {
 }
 
 /// Keeps the old lines that are still true, replaces the others, and appends what is left.
-fn merge(old: &[(&[u8], Option<Words>)], mut wanted: Wanted) -> Vec<u8> {
-    let is_true = |words: &Option<Words>| words.as_ref().is_none_or(|it| wanted.take_equal(it));
-    let is_kept: Vec<bool> = old.iter().map(|(_, words)| words).map(is_true).collect();
+fn merge(old: &[(&[u8], Option<Tokens>)], mut wanted: Wanted) -> Vec<u8> {
+    let is_true = |args: &Option<Tokens>| args.as_ref().is_none_or(|it| wanted.take_equal(it));
+    let is_kept: Vec<bool> = old.iter().map(|(_, args)| args).map(is_true).collect();
     let mut out = Vec::new();
-    for ((line, words), is_kept) in old.iter().zip(is_kept) {
-        let Some(stale) = words.as_ref().filter(|_| !is_kept) else {
+    for ((line, args), is_kept) in old.iter().zip(is_kept) {
+        let Some(stale) = args.as_ref().filter(|_| !is_kept) else {
             push(&mut out, line);
             continue;
         };
@@ -91,53 +91,52 @@ fn push(out: &mut Vec<u8>, line: &[u8]) {
 }
 
 /// The arguments of a `sentinel` line, with the name of the directive in lower case.
-fn words_of(line: &[u8]) -> Option<Words> {
-    let mut words = split(line)?.ok()?;
-    words.first_mut()?.make_ascii_lowercase();
-    Some(words)
+fn words_of(line: &[u8]) -> Option<Tokens> {
+    let mut args = split(line)?.ok()?;
+    args.first_mut()?.make_ascii_lowercase();
+    Some(args)
 }
 
 /// The subject of a line: its option, or else its directive and group.
-fn subject(words: &Words) -> Words {
-    let length = if words.len() > 2 { 2 } else { 1 };
-    Assignment::of(words)
-        .map_or_else(|| words.iter().take(length).cloned().collect(), |it| it.option)
+fn subject(args: &Tokens) -> Tokens {
+    let length = if args.len() > 2 { 2 } else { 1 };
+    Assignment::of(args).map_or_else(|| args.iter().take(length).cloned().collect(), |it| it.option)
 }
 
 /// The lines that the new text must have, and that have no position in it yet.
 #[derive(Default)]
 struct Wanted {
     lines: Vec<Option<String>>,
-    by_words: BTreeMap<Words, usize>,
-    by_subject: BTreeMap<Words, VecDeque<usize>>,
+    by_args: BTreeMap<Tokens, usize>,
+    by_subject: BTreeMap<Tokens, VecDeque<usize>>,
     groups: BTreeSet<Vec<u8>>,
 }
 
 impl Wanted {
-    fn add(&mut self, words: Words, line: String) {
-        if let [name, group, ..] = &*words
+    fn add(&mut self, args: Tokens, line: String) {
+        if let [name, group, ..] = &*args
             && name == b"monitor"
         {
             self.groups.insert(group.clone());
         }
-        self.by_subject.entry(subject(&words)).or_default().push_back(self.lines.len());
-        self.by_words.insert(words, self.lines.len());
+        self.by_subject.entry(subject(&args)).or_default().push_back(self.lines.len());
+        self.by_args.insert(args, self.lines.len());
         self.lines.push(Some(line));
     }
 
     /// Whether an option belongs to the whole sentinel or to a group that is still monitored.
-    fn has_group_of(&self, option: &Words) -> bool {
+    fn has_group_of(&self, option: &Tokens) -> bool {
         option.get(1).is_none_or(|group| self.groups.contains(group))
     }
 
     /// Removes the line with these arguments; false if there is none.
-    fn take_equal(&mut self, words: &Words) -> bool {
-        self.by_words.get(words).and_then(|index| self.lines[*index].take()).is_some()
+    fn take_equal(&mut self, args: &Tokens) -> bool {
+        self.by_args.get(args).and_then(|index| self.lines[*index].take()).is_some()
     }
 
     /// Removes the next line with the same subject.
-    fn take_replacement(&mut self, words: &Words) -> Option<String> {
-        let indexes = self.by_subject.get_mut(&subject(words))?;
+    fn take_replacement(&mut self, args: &Tokens) -> Option<String> {
+        let indexes = self.by_subject.get_mut(&subject(args))?;
         std::iter::from_fn(|| indexes.pop_front()).find_map(|index| self.lines[index].take())
     }
 }
@@ -146,14 +145,14 @@ impl Wanted {
 #[derive(PartialEq, Eq)]
 struct Assignment {
     /// The arguments before the value.
-    option: Words,
+    option: Tokens,
     value: Vec<u8>,
     default: Vec<u8>,
 }
 
 impl Assignment {
-    fn of(words: &[Vec<u8>]) -> Option<Assignment> {
-        match words {
+    fn of(args: &[Vec<u8>]) -> Option<Assignment> {
+        match args {
             [name, value] => {
                 let (option, mut globals) = (GlobalOption::find(name)?, Globals::default());
                 let default = (option.show)(&globals);

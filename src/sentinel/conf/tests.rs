@@ -115,8 +115,8 @@ fn rewrite_keeps_comments_and_appends_new_lines() {
 const MARK: &str = "# Written by the sentinel\nsentinel myid ";
 
 /// Runs a SENTINEL subcommand; whether it succeeded.
-fn ask(machine: &mut Machine, words: &[&[u8]]) -> bool {
-    let request = Request::Sentinel(words.iter().map(|word| word.to_vec()).collect());
+fn ask(machine: &mut Machine, args: &[&[u8]]) -> bool {
+    let request = Request::Sentinel(args.iter().map(|arg| arg.to_vec()).collect());
     let mut actions = Vec::new();
     machine.step(Millis(5), Input::Request { by: RequesterId(1), request }, &mut actions);
     let is_success =

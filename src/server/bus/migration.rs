@@ -30,7 +30,7 @@ impl Bus {
             }
             Order::PauseSlots(paused) => hold(&server, paused),
             Order::SendToSource { client, message } => {
-                send_to_source(&server, client, &encode(message))
+                send_to_source(&server, client, &to_command(message))
             }
             Order::Refuse { client, reason } => {
                 let text = format!("ERR {reason}").into_bytes();
@@ -39,7 +39,7 @@ impl Bus {
             Order::Close { client } => {
                 tokio::task::spawn_local(close_soon(server, client));
             }
-            Order::Propagate(words) => propagate(&server, &words),
+            Order::Propagate(args) => propagate(&server, &args),
         }
     }
 
@@ -59,9 +59,9 @@ impl Bus {
     }
 }
 
-fn encode(message: TargetMessage) -> Value {
-    let words = ["CLUSTER", "SYNCSLOTS", message.text()];
-    Value::Array(words.into_iter().map(|message| Value::bulk(message.as_bytes())).collect())
+fn to_command(message: TargetMessage) -> Value {
+    let args = ["CLUSTER", "SYNCSLOTS", message.text()];
+    Value::Array(args.into_iter().map(|arg| Value::bulk(arg.as_bytes())).collect())
 }
 
 fn send_to_source(server: &Server, client: u64, value: &Value) {
@@ -92,12 +92,12 @@ fn hold(server: &Server, paused: PausedSlots) {
 
 /// Appends a command to the replication stream, if any replica understands it. Does nothing while
 /// the stream is paused for a manual failover.
-fn propagate(server: &Server, words: &[String]) {
+fn propagate(server: &Server, args: &[String]) {
     if !server.conditions.load().contains(Condition::MANUAL_FAILOVER)
         && server.count_redpoll_replicas() > 0
     {
         let mut command = Vec::new();
-        encode(&mut command, words.iter().map(String::as_bytes));
+        encode(&mut command, args.iter().map(String::as_bytes));
         server.log.append_if_active(&command);
     }
 }

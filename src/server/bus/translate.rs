@@ -36,11 +36,8 @@ fn announced_ip(settings: &Settings) -> String {
 
 /// Builds the state machine's settings.
 pub(super) fn settings(settings: &Settings, bus_port: u16) -> cluster::Settings {
-    let text = |words: &Option<Vec<u8>>| {
-        words
-            .as_deref()
-            .map(|words| String::from_utf8_lossy(words).into_owned())
-            .unwrap_or_default()
+    let text = |args: &Option<Vec<u8>>| {
+        args.as_deref().map(|args| String::from_utf8_lossy(args).into_owned()).unwrap_or_default()
     };
     cluster::Settings {
         port: settings.port,

@@ -212,8 +212,8 @@ mod tests {
         ConfigHook { prepare, undo, ..ConfigHook::NONE }
     }
 
-    fn record(calls: &mut CallLog, word: &'static str) -> Result<(), SetError> {
-        calls.push(word);
+    fn record(calls: &mut CallLog, arg: &'static str) -> Result<(), SetError> {
+        calls.push(arg);
         Ok(())
     }
 

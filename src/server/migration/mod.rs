@@ -2,7 +2,7 @@
 //! in `cluster::migration` makes the decisions.
 //!
 //! - [`link`]: the connection, and the order of the data on it.
-//! - [`words`]: the handshake and the control messages.
+//! - [`control`]: the handshake and the control messages.
 //! - [`slot_batch`]: the snapshot, one batch of slots at a time.
 //! - [`tail`]: the writes to the slots since their snapshot, filtered from the replication log.
 //! - [`functions`]: the function libraries, if the target asks for them.

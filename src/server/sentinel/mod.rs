@@ -188,8 +188,8 @@ impl SentinelDriver {
                 }
             }
             Action::Event(event) => self.publish_event(&event),
-            Action::RunScript { job, argv: words } => {
-                for input in self.scripts.run(job, &words) {
+            Action::RunScript { job, argv: args } => {
+                for input in self.scripts.run(job, &args) {
                     self.report(input);
                 }
             }

@@ -15,8 +15,8 @@ pub(super) struct Scripts(BTreeMap<JobId, Child>);
 
 impl Scripts {
     /// Starts a script. Returns the inputs that report the outcome to the state machine.
-    pub(super) fn run(&mut self, job: JobId, words: &[String]) -> Vec<Input> {
-        let Some((program, arguments)) = words.split_first() else {
+    pub(super) fn run(&mut self, job: JobId, args: &[String]) -> Vec<Input> {
+        let Some((program, arguments)) = args.split_first() else {
             return vec![Input::ScriptEnded { job, end: ScriptEnd::Failed }];
         };
         let started = Command::new(program).args(arguments).stdin(Stdio::null()).spawn();

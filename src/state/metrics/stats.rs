@@ -152,9 +152,9 @@ impl Stats {
     /// Counts an error reply under its code, the first word of its text; a text without one is an
     /// `ERR`.
     pub fn count_error(&self, text: &str) {
-        let is_code = |word: &&str| {
-            (1..ERROR_CODE_MAX).contains(&word.len())
-                && word.bytes().all(|it| it.is_ascii_graphic())
+        let is_code = |token: &&str| {
+            (1..ERROR_CODE_MAX).contains(&token.len())
+                && token.bytes().all(|it| it.is_ascii_graphic())
         };
         let code = text.split_once(' ').map(|(code, _)| code).filter(is_code).unwrap_or("ERR");
         let mut errors = self.errors.lock();

@@ -124,15 +124,15 @@ impl Checker<'_> {
             self.record_if_unknown(arg(0).unwrap_or_default(), arg(1), at);
             last_read = at + args.last().map_or(0, |last| last.start) as u64;
             let name_at = at + args[0].start as u64;
-            let word = item.name().unwrap_or_default().to_ascii_uppercase();
-            let unexpected = match word.as_slice() {
+            let token = item.name().unwrap_or_default().to_ascii_uppercase();
+            let unexpected = match token.as_slice() {
                 b"MULTI" if was_open => Some("MULTI"),
                 b"EXEC" if !was_open => Some("EXEC"),
                 _ => None,
             };
-            if let Some(word) = unexpected {
+            if let Some(token) = unexpected {
                 self.lines = first_line + scanner.lines();
-                writeln!(self.out, "0x{name_at:16x}: Unexpected {word} in AOF {path}")?;
+                writeln!(self.out, "0x{name_at:16x}: Unexpected {token} in AOF {path}")?;
                 return Ok(End { good: safe, is_time: false });
             }
         }

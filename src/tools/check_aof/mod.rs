@@ -80,8 +80,8 @@ fn check(arguments: &[OsString], input: &mut dyn BufRead, out: &mut dyn Write) -
 }
 
 fn read_arguments(arguments: &[OsString], out: &mut dyn Write) -> Result<(Mode, PathBuf), Stop> {
-    let words: Vec<&[u8]> = arguments.iter().map(|word| word.as_bytes()).collect();
-    let (mode, path) = match words.as_slice() {
+    let args: Vec<&[u8]> = arguments.iter().map(|arg| arg.as_bytes()).collect();
+    let (mode, path) = match args.as_slice() {
         [path] => (Mode::default(), path),
         [b"--fix", path] => (Mode { fix: true, until: None }, path),
         [b"--truncate-to-timestamp", time, path] => {

@@ -126,12 +126,12 @@ fn percent_decode(text: &str) -> Result<String, &'static str> {
     String::from_utf8(decoded).map_err(|_| "the URL's credentials are not UTF-8")
 }
 
-/// A word of the command line for a message, without anything that may be credentials.
-fn redacted(word: &str) -> String {
-    match word.rsplit_once('@') {
+/// An argument of the command line for a message, without anything that may be credentials.
+fn redacted(arg: &str) -> String {
+    match arg.rsplit_once('@') {
         Some((_, server)) => format!("***@{server}"),
-        None if word.contains("://") => "***".to_owned(),
-        None => word.to_owned(),
+        None if arg.contains("://") => "***".to_owned(),
+        None => arg.to_owned(),
     }
 }
 

@@ -10,17 +10,17 @@ use super::error::ToolError;
 use super::show::{self, Show};
 
 /// Parses `redpoll cluster ...` as [`Parser::parse_from`] does, and exits on a usage error.
-pub fn parse<P: Parser>(mut words: Vec<OsString>) -> P {
-    show::hide(words.iter().filter_map(|word| credentials(&word.to_string_lossy())));
+pub fn parse<P: Parser>(mut args: Vec<OsString>) -> P {
+    show::hide(args.iter().filter_map(|arg| credentials(&arg.to_string_lossy())));
     let mut root = P::command();
     root.build();
     if let Some(cluster) = root.find_subcommand("cluster") {
-        let rest = words.split_off(words.len().min(2));
-        words.extend(normalize(cluster, rest));
+        let rest = args.split_off(args.len().min(2));
+        args.extend(normalize(cluster, rest));
     }
-    P::try_parse_from(&words).unwrap_or_else(|error| {
+    P::try_parse_from(&args).unwrap_or_else(|error| {
         let text = error.to_string();
-        let is_json = words.iter().take_while(|word| *word != "--").any(|word| word == "--json");
+        let is_json = args.iter().take_while(|arg| *arg != "--").any(|arg| arg == "--json");
         if !error.use_stderr() || !is_json && show::without_credentials(&text) == text {
             error.exit();
         }
@@ -32,35 +32,33 @@ pub fn parse<P: Parser>(mut words: Vec<OsString>) -> P {
     })
 }
 
-/// The part of a word that may contain a password, with enough context to recognize it.
-fn credentials(word: &str) -> Option<String> {
-    let assigned = word.split_once('=').filter(|(name, _)| name.starts_with("--"));
+/// The part of an argument that may contain a password, with enough context to recognize it.
+fn credentials(arg: &str) -> Option<String> {
+    let assigned = arg.split_once('=').filter(|(name, _)| name.starts_with("--"));
     if let Some((_, value)) = assigned.filter(|(name, _)| name.contains("askpass")) {
         return Some(format!("'{value}'"));
     }
-    let word = assigned.map_or(word, |(_, value)| value);
-    let in_url = word.split_once("://").map(|(_, rest)| rest);
-    match in_url.unwrap_or(word).rsplit_once('@') {
+    let arg = assigned.map_or(arg, |(_, value)| value);
+    let in_url = arg.split_once("://").map(|(_, rest)| rest);
+    match in_url.unwrap_or(arg).rsplit_once('@') {
         Some((login, _)) if in_url.is_some() || login.contains(':') => Some(format!("{login}@")),
         Some(_) => None,
         // The host may be missing, as in `redis://user:password`.
-        None => {
-            in_url.filter(|it| it.contains(':') && word.parse::<Url>().is_err()).map(Into::into)
-        }
+        None => in_url.filter(|it| it.contains(':') && arg.parse::<Url>().is_err()).map(Into::into),
     }
 }
 
-/// Rewrites the words after `redpoll cluster` into a form that clap parses.
-fn normalize(cluster: &Command, words: Vec<OsString>) -> Vec<OsString> {
+/// Rewrites the arguments after `redpoll cluster` into a form that clap parses.
+fn normalize(cluster: &Command, args: Vec<OsString>) -> Vec<OsString> {
     let mut line = Line { command: cluster, rewritten: Vec::new(), call: Vec::new() };
-    let (mut words, mut has_entry) = (words.into_iter(), false);
-    while let Some(word) = words.next() {
-        let text = word.to_str().unwrap_or_default();
+    let (mut args, mut has_entry) = (args.into_iter(), false);
+    while let Some(token) = args.next() {
+        let text = token.to_str().unwrap_or_default();
         if text == "--" {
             if !line.is_call() {
-                line.rewritten.push(word);
+                line.rewritten.push(token);
             }
-            line.call.extend(words.by_ref());
+            line.call.extend(args.by_ref());
             break;
         }
         let option = find_option(line.command, text);
@@ -73,16 +71,16 @@ fn normalize(cluster: &Command, words: Vec<OsString>) -> Vec<OsString> {
         has_entry |= is_entry;
         match option {
             _ if starts_command => {
-                let mut arguments: Vec<OsString> = words.by_ref().collect();
+                let mut arguments: Vec<OsString> = args.by_ref().collect();
                 let options = arguments.split_off(line.start_of_options(&arguments));
-                line.call.extend([word].into_iter().chain(arguments));
+                line.call.extend([token].into_iter().chain(arguments));
                 line.trailing_options(options);
             }
             Some((arg, spelling)) if takes_next(arg, spelling) => {
-                line.option(arg, word, words.next());
+                line.option(arg, token, args.next());
             }
-            _ if text.starts_with('-') => line.rewritten.push(word),
-            _ => line.positional(word),
+            _ if text.starts_with('-') => line.rewritten.push(token),
+            _ => line.positional(token),
         }
     }
     line.finish()
@@ -92,7 +90,7 @@ fn names_entry(arg: &Arg) -> bool {
     matches!(arg.get_long(), Some("host" | "port" | "url"))
 }
 
-/// Whether the next word is the value of this option.
+/// Whether the next argument is the value of this option.
 fn takes_next(arg: &Arg, spelling: Spelling) -> bool {
     let is_required = arg.get_num_args().is_some_and(|count| count.min_values() > 0);
     is_required && matches!(spelling, Spelling::Plain | Spelling::Grouped)
@@ -103,7 +101,7 @@ struct Line<'a> {
     /// `cluster`, or its subcommand once that has been read.
     command: &'a Command,
     rewritten: Vec<OsString>,
-    /// The words that go last: the node and the command of `call`, and everything after `--`.
+    /// The arguments that go last: the node and the command of `call`, and everything after `--`.
     call: Vec<OsString>,
 }
 
@@ -114,8 +112,8 @@ impl Line<'_> {
 
     /// Where the run of long options starts that ends the `arguments` of the command of `call`.
     fn start_of_options(&self, arguments: &[OsString]) -> usize {
-        let length = |word: &OsString| {
-            let text = word.to_str().filter(|text| text.starts_with("--"))?;
+        let length = |token: &OsString| {
+            let text = token.to_str().filter(|text| text.starts_with("--"))?;
             let (arg, spelling) = find_option(self.command, text)?;
             let is_valid = spelling == Spelling::Plain || arg.get_action().takes_values();
             (is_valid && !names_entry(arg) && !arg.is_hide_set())
@@ -123,22 +121,22 @@ impl Line<'_> {
         };
         let is_run = |start: &usize| {
             let mut at = *start;
-            while let Some(words) = arguments.get(at).and_then(length) {
-                at += words;
+            while let Some(args) = arguments.get(at).and_then(length) {
+                at += args;
             }
             at == arguments.len()
         };
         (0..arguments.len()).find(is_run).unwrap_or(arguments.len())
     }
 
-    fn trailing_options(&mut self, words: Vec<OsString>) {
-        let mut words = words.into_iter();
-        while let Some(word) = words.next() {
-            match find_option(self.command, word.to_str().unwrap_or_default()) {
+    fn trailing_options(&mut self, args: Vec<OsString>) {
+        let mut args = args.into_iter();
+        while let Some(token) = args.next() {
+            match find_option(self.command, token.to_str().unwrap_or_default()) {
                 Some((arg, spelling)) if takes_next(arg, spelling) => {
-                    self.option(arg, word, words.next());
+                    self.option(arg, token, args.next());
                 }
-                _ => self.rewritten.push(word),
+                _ => self.rewritten.push(token),
             }
         }
     }
@@ -161,21 +159,21 @@ impl Line<'_> {
         }
     }
 
-    fn positional(&mut self, word: OsString) {
-        let subcommand = self.command.find_subcommand(&word);
+    fn positional(&mut self, arg: OsString) {
+        let subcommand = self.command.find_subcommand(&arg);
         if let Some(subcommand) = subcommand.filter(|_| self.command.get_name() != "help") {
             self.command = subcommand;
-            self.rewritten.push(word);
+            self.rewritten.push(arg);
         } else {
-            let word = self.node(word);
-            if self.is_call() { self.call.push(word) } else { self.rewritten.push(word) }
+            let arg = self.node(arg);
+            if self.is_call() { self.call.push(arg) } else { self.rewritten.push(arg) }
         }
     }
 
     /// Replaces a URL by its `HOST:PORT`, and passes the URL on for its login.
-    fn node(&mut self, word: OsString) -> OsString {
-        let text = word.to_str().filter(|text| text.contains("://")).unwrap_or_default();
-        let Ok(url) = text.parse::<Url>() else { return word };
+    fn node(&mut self, arg: OsString) -> OsString {
+        let text = arg.to_str().filter(|text| text.contains("://")).unwrap_or_default();
+        let Ok(url) = text.parse::<Url>() else { return arg };
         self.rewritten.insert(0, format!("--node-url={text}").into());
         url.address.to_string().into()
     }
@@ -202,9 +200,9 @@ enum Spelling {
     ShortWithValue,
 }
 
-/// The option of `command` that a word names; of grouped short options, the last.
-fn find_option<'a>(command: &'a Command, word: &str) -> Option<(&'a Arg, Spelling)> {
-    if let Some(long) = word.strip_prefix("--") {
+/// The option of `command` that an argument names; of grouped short options, the last.
+fn find_option<'a>(command: &'a Command, token: &str) -> Option<(&'a Arg, Spelling)> {
+    if let Some(long) = token.strip_prefix("--") {
         let (name, spelling) = match long.split_once('=') {
             Some((name, _)) => (name, Spelling::WithValue),
             None => (long, Spelling::Plain),
@@ -215,12 +213,12 @@ fn find_option<'a>(command: &'a Command, word: &str) -> Option<(&'a Arg, Spellin
         };
         return Some((command.get_arguments().find(is_named)?, spelling));
     }
-    let mut letters = word.strip_prefix('-')?.chars().peekable();
+    let mut letters = token.strip_prefix('-')?.chars().peekable();
     loop {
         let letter = letters.next()?;
         let arg = command.get_arguments().find(|arg| arg.get_short() == Some(letter))?;
         match letters.peek() {
-            None if word.len() == 2 => return Some((arg, Spelling::Plain)),
+            None if token.len() == 2 => return Some((arg, Spelling::Plain)),
             None => return Some((arg, Spelling::Grouped)),
             Some(_) if arg.get_action().takes_values() => {
                 return Some((arg, Spelling::ShortWithValue));
@@ -240,8 +238,8 @@ mod tests {
     fn normalized(line: &str) -> String {
         let mut cluster = Arguments::augment_args(Command::new("cluster"));
         cluster.build();
-        let words = normalize(&cluster, line.split(' ').map(OsString::from).collect());
-        words.join(" ".as_ref()).into_string().unwrap()
+        let args = normalize(&cluster, line.split(' ').map(OsString::from).collect());
+        args.join(" ".as_ref()).into_string().unwrap()
     }
 
     #[test]

@@ -23,7 +23,7 @@ pub(super) struct Options {
     /// Any node as HOST:PORT, unless -h, -p or -u names it; then the command. Long options may
     /// end the line, unless `--` comes before the command.
     #[arg(required = true, value_name = "NODE COMMAND")]
-    words: Vec<OsString>,
+    args: Vec<OsString>,
 }
 
 impl Options {
@@ -37,13 +37,13 @@ impl Options {
 /// # Errors
 /// If a node replies with an error or not at all. The other nodes still get the command.
 pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError> {
-    let (entry, command) = match options.words.split_first() {
+    let (entry, command) = match options.args.split_first() {
         Some((first, rest)) if !session.common.has_entry() => {
             (Some(first.to_string_lossy().parse::<Address>().map_err(ToolError::Usage)?), rest)
         }
-        _ => (None, options.words.as_slice()),
+        _ => (None, options.args.as_slice()),
     };
-    let command: Vec<&[u8]> = command.iter().map(|word| word.as_encoded_bytes()).collect();
+    let command: Vec<&[u8]> = command.iter().map(|arg| arg.as_encoded_bytes()).collect();
     if command.first().is_none_or(|name| name.starts_with(b"-")) {
         let what = "expected a known option or a command after the node: call HOST:PORT COMMAND";
         return Err(ToolError::Usage(what.to_owned()));
@@ -78,7 +78,7 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
 /// Masks the tool's password in an error that repeats the arguments of `command`.
 fn without_password(reply: Value, password: Option<&str>, command: &[&[u8]]) -> Value {
     let is_sent = |password: &&str| {
-        !password.is_empty() && command.iter().any(|word| word.ends_with(password.as_bytes()))
+        !password.is_empty() && command.iter().any(|arg| arg.ends_with(password.as_bytes()))
     };
     match reply.error().zip(password.filter(is_sent)) {
         Some((text, password)) => {

@@ -5,7 +5,7 @@ use serde::Serialize;
 use super::address::Address;
 use super::error::ToolError;
 use super::layout::{self, Place};
-use super::link::words;
+use super::link::split_args;
 use super::member::Member;
 use super::operation::Operation;
 use super::status::{self, Info};
@@ -154,8 +154,8 @@ fn join(
     let session = operation.session;
     for shard in plan {
         let mut link = session.link(&candidates[shard.nodes[0]].me.address)?;
-        let mut command = words("CLUSTER ADDSLOTSRANGE");
-        command.extend(ranges::words(&shard.owns));
+        let mut command = split_args("CLUSTER ADDSLOTSRANGE");
+        command.extend(ranges::to_args(&shard.owns));
         link.ask(&command)?;
         operation.record(format!("assigned slots {} to {}", shard.slots, shard.primary));
     }

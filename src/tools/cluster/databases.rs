@@ -2,7 +2,7 @@
 //! slot in all of them, but the commands that list or count its keys see only the selected one.
 
 use super::error::ToolError;
-use super::link::{Link, Words, words};
+use super::link::{Argv, Link, split_args};
 use super::status;
 use crate::base::Slot;
 
@@ -77,8 +77,8 @@ pub(super) fn count_keys_in(
     database: u32,
     slots: &[Slot],
 ) -> Result<Vec<u64>, ToolError> {
-    let count = |slot: &Slot| words(&format!("CLUSTER COUNTKEYSINSLOT {slot}"));
-    let commands: Vec<Words> = slots.iter().map(count).collect();
+    let count = |slot: &Slot| split_args(&format!("CLUSTER COUNTKEYSINSLOT {slot}"));
+    let commands: Vec<Argv> = slots.iter().map(count).collect();
     link.select(database)?;
     let replies = link.ask_all(&commands)?;
     link.select(0)?;

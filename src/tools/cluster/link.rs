@@ -19,11 +19,11 @@ const DIAL_LIMIT: Duration = Duration::from_secs(5);
 const LOADING_LIMIT: Duration = Duration::from_secs(600);
 
 /// A command and its arguments.
-pub(super) type Words = Vec<Vec<u8>>;
+pub(super) type Argv = Vec<Vec<u8>>;
 
-/// The words of a command that is written as one line.
-pub(super) fn words(line: &str) -> Words {
-    line.split_ascii_whitespace().map(|word| word.as_bytes().to_vec()).collect()
+/// The arguments of a command that is written as one line.
+pub(super) fn split_args(line: &str) -> Argv {
+    line.split_ascii_whitespace().map(|arg| arg.as_bytes().to_vec()).collect()
 }
 
 /// The credentials for AUTH.
@@ -131,7 +131,7 @@ impl Link {
     ///
     /// # Errors
     /// If the connection breaks.
-    pub(super) fn call_all(&mut self, commands: &[Words]) -> Result<Vec<Value>, ToolError> {
+    pub(super) fn call_all(&mut self, commands: &[Argv]) -> Result<Vec<Value>, ToolError> {
         /// This many replies fit into the socket buffers, so neither side blocks the other.
         const TOGETHER: usize = 1024;
         let mut replies = Vec::with_capacity(commands.len());
@@ -149,7 +149,7 @@ impl Link {
     ///
     /// # Errors
     /// If the connection breaks, or the node refuses a command.
-    pub(super) fn ask_all(&mut self, commands: &[Words]) -> Result<Vec<Value>, ToolError> {
+    pub(super) fn ask_all(&mut self, commands: &[Argv]) -> Result<Vec<Value>, ToolError> {
         let replies = self.call_all(commands)?;
         let mut pairs = commands.iter().zip(&replies);
         let refusal =
@@ -196,7 +196,7 @@ impl Link {
     /// # Errors
     /// As [`Link::ask`], and if the answer is none.
     pub(super) fn text(&mut self, line: &str) -> Result<String, ToolError> {
-        let reply = self.ask(&words(line))?;
+        let reply = self.ask(&split_args(line))?;
         match reply.text() {
             Some(text) => Ok(String::from_utf8_lossy(text).into_owned()),
             None => Err(self.strange(line)),
@@ -216,7 +216,7 @@ impl Link {
     }
 
     pub(super) fn strange(&self, command: &str) -> ToolError {
-        let command = name(&words(command));
+        let command = name(&split_args(command));
         ToolError::Strange { node: self.address.clone(), command }
     }
 
@@ -321,14 +321,14 @@ fn timed_out(what: &str, after: Duration) -> io::Error {
 
 /// A command's name for messages. Its arguments are left out: they may be passwords.
 fn name<A: AsRef<[u8]>>(command: &[A]) -> String {
-    /// Commands that are named by their first two words, or three.
+    /// Commands that are named by their first two arguments, or three.
     const CONTAINERS: [(&str, usize); 4] =
         [("CLUSTER", 3), ("CONFIG", 3), ("FUNCTION", 2), ("COMMAND", 2)];
-    let first = command.first().map(|word| String::from_utf8_lossy(word.as_ref()).to_uppercase());
+    let first = command.first().map(|arg| String::from_utf8_lossy(arg.as_ref()).to_uppercase());
     let named = |(name, _): &&(&str, usize)| first.as_deref() == Some(*name);
     let count = CONTAINERS.iter().find(named).map_or(1, |(_, count)| *count);
-    let words = command.iter().take(count);
-    words.map(|word| String::from_utf8_lossy(word.as_ref())).collect::<Vec<_>>().join(" ")
+    let args = command.iter().take(count);
+    args.map(|arg| String::from_utf8_lossy(arg.as_ref())).collect::<Vec<_>>().join(" ")
 }
 
 /// The connections of one thread, opened when they are needed.
@@ -369,6 +369,6 @@ mod tests {
     fn commands_are_named_without_their_secrets() {
         assert_eq!(name(&["AUTH", "user", "secret"]), "AUTH");
         assert_eq!(name(&["cluster", "SETSLOT", "7", "STABLE"]), "cluster SETSLOT 7");
-        assert_eq!(name(&words("CLUSTER NODES")), "CLUSTER NODES");
+        assert_eq!(name(&split_args("CLUSTER NODES")), "CLUSTER NODES");
     }
 }

@@ -160,11 +160,11 @@ fn act(
     sources.dedup();
     for (done, source) in sources.into_iter().enumerate() {
         let own = running.iter().filter(is_selected).filter(|line| line.source == *source);
-        let mut words = vec!["CLUSTER", command];
+        let mut args = vec!["CLUSTER", command];
         if !names.is_empty() {
-            words.extend(own.map(|line| line.name.as_str()));
+            args.extend(own.map(|line| line.name.as_str()));
         }
-        session.link(source).and_then(|mut link| link.ask(&words)).map_err(|error| match done {
+        session.link(source).and_then(|mut link| link.ask(&args)).map_err(|error| match done {
             0 => error,
             _ => error.after(format!(
                 "{done} other nodes have accepted {command}; `redpoll cluster migrations` shows \

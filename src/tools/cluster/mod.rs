@@ -184,10 +184,10 @@ impl Session {
         entry.unwrap_or_else(|| Address::new("127.0.0.1", DEFAULT_PORT))
     }
 
-    /// The topology, and the name of the node that a command is about. `words` are the entry node
+    /// The topology, and the name of the node that a command is about. `args` are the entry node
     /// and that node; a single address serves as both.
-    fn topology_for(&self, words: &[String]) -> Result<(Topology, String), ToolError> {
-        let (entry, name) = match words {
+    fn topology_for(&self, args: &[String]) -> Result<(Topology, String), ToolError> {
+        let (entry, name) = match args {
             [entry, name, ..] => (Some(entry), name),
             [name] if self.common.has_entry() => (None, name),
             [name] => (Some(name), name),
@@ -195,7 +195,7 @@ impl Session {
         };
         let entry: Option<Address> =
             entry.map(|entry| entry.parse()).transpose().map_err(ToolError::Usage)?;
-        let alone = words.len() == 1 && !self.common.has_entry();
+        let alone = args.len() == 1 && !self.common.has_entry();
         let topology = self.fetch_topology(entry.as_ref()).map_err(|error| match error {
             ToolError::Unreachable { .. } if alone => {
                 let why = with_causes(&error);
@@ -206,9 +206,9 @@ impl Session {
         Ok((topology, name.clone()))
     }
 
-    /// Splits `words` into the entry node, unless options name it, and one other argument.
-    fn entry_and(&self, words: &[String]) -> Result<(Option<Address>, String), ToolError> {
-        match words {
+    /// Splits `args` into the entry node, unless options name it, and one other argument.
+    fn entry_and(&self, args: &[String]) -> Result<(Option<Address>, String), ToolError> {
+        match args {
             [entry, other] => Ok((Some(entry.parse().map_err(ToolError::Usage)?), other.clone())),
             [other] if self.common.has_entry() => Ok((None, other.clone())),
             _ => Err(ToolError::Usage("name a node of the cluster as HOST:PORT, too".to_owned())),

@@ -6,7 +6,7 @@ use serde::Serialize;
 use super::address::Address;
 use super::error::ToolError;
 use super::health::{Finding, drift};
-use super::link::{Link, Login, words};
+use super::link::{Link, Login, split_args};
 use super::member::{Health, Member};
 use super::operation::Operation;
 use super::status::{self, Info, Status};
@@ -159,8 +159,8 @@ impl NewNode {
     fn without_replicas(&mut self, command: &[&[u8]]) -> Result<(), ToolError> {
         const NAME: &str = "min-replicas-to-write";
         let value = status::settings(&mut self.link, NAME)?.remove(NAME).unwrap_or_default();
-        let set = |value: &str| words(&format!("CONFIG SET {NAME} {value}"));
-        let write = command.iter().map(|word| word.to_vec()).collect();
+        let set = |value: &str| split_args(&format!("CONFIG SET {NAME} {value}"));
+        let write = command.iter().map(|arg| arg.to_vec()).collect();
         let commands = [set("0"), write, set(&value)];
         let replies = self.link.call_all(&commands)?;
         // A failure to restore the setting matters most.

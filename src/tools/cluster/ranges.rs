@@ -45,7 +45,7 @@ pub(super) fn parse(text: &str) -> Result<SlotSet, String> {
 }
 
 /// The ranges as command arguments: the first and last slot of each.
-pub(super) fn words(slots: &SlotSet) -> Vec<Vec<u8>> {
+pub(super) fn to_args(slots: &SlotSet) -> Vec<Vec<u8>> {
     let runs = nodes_conf::ranges(slots).into_iter();
     runs.flat_map(|(first, last)| [first, last]).map(|slot| slot.to_string().into_bytes()).collect()
 }

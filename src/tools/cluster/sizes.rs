@@ -6,7 +6,7 @@ use clap::ValueEnum;
 
 use super::balance::Owned;
 use super::error::ToolError;
-use super::link::{Link, words};
+use super::link::{Link, split_args};
 use super::member::Member;
 use super::topology::Topology;
 use super::{Session, databases};
@@ -83,7 +83,7 @@ fn count_keys(link: &mut Link, primary: &Member) -> Result<Vec<(Slot, u64)>, Too
 
 fn ask(link: &mut Link, measure: Measure) -> Result<Vec<(Slot, u64)>, ToolError> {
     const COMMAND: &str = "CLUSTER SLOT-STATS SLOTSRANGE 0 16383";
-    let reply = link.call(&words(COMMAND))?;
+    let reply = link.call(&split_args(COMMAND))?;
     let unknown = || {
         let (node, what) = (&link.address, measure.name());
         ToolError::Usage(format!(

@@ -7,7 +7,7 @@ use sha1::{Digest, Sha1};
 
 use super::address::Address;
 use super::error::ToolError;
-use super::link::{Link, Login, words};
+use super::link::{Link, Login, split_args};
 use super::mover::Job;
 use super::topology::{Node, Topology};
 use super::{discovery, users};
@@ -259,7 +259,7 @@ pub(super) fn settle(topology: &Topology, login: &Login, statuses: &mut Statuses
 /// # Errors
 /// If the node does not answer or refuses.
 pub(super) fn query(link: &mut Link, line: &str) -> Result<Value, ToolError> {
-    let command = words(line);
+    let command = split_args(line);
     let reply = link.call(&command)?;
     match reply.error() {
         Some(error) => Err(link.refusal(&command, error)),

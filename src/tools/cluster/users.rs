@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use super::error::ToolError;
-use super::link::{Link, Words, words};
+use super::link::{Argv, Link, split_args};
 use super::status::{self, Info, Named};
 use crate::acl::User;
 use crate::commands::Table;
 
 /// The rules of each user, by name. They include password hashes, so they are never printed.
-pub(super) type Users = BTreeMap<Vec<u8>, Words>;
+pub(super) type Users = BTreeMap<Vec<u8>, Argv>;
 
 /// Reads ACL LIST.
 ///
@@ -23,17 +23,17 @@ pub(super) fn list(link: &mut Link) -> Result<Users, ToolError> {
     users.ok_or_else(|| link.strange("ACL LIST"))
 }
 
-fn parse_line(line: &[u8]) -> Option<(Vec<u8>, Words)> {
-    let mut words = line.strip_prefix(b"user ")?.split(|byte| *byte == b' ');
-    let name = words.next()?.to_vec();
+fn parse_line(line: &[u8]) -> Option<(Vec<u8>, Argv)> {
+    let mut tokens = line.strip_prefix(b"user ")?.split(|byte| *byte == b' ');
+    let name = tokens.next()?.to_vec();
     // `alldbs` is Valkey's default, and Redis refuses it.
-    let rules = words.filter(|word| !word.is_empty() && *word != b"alldbs");
+    let rules = tokens.filter(|token| !token.is_empty() && *token != b"alldbs");
     Some((name, rules.map(<[u8]>::to_vec).collect()))
 }
 
 /// Each user's rules in a form that is equal for equal permissions and passwords.
 pub(super) fn comparable(users: &Users) -> Named {
-    let entry = |(name, rules): (&Vec<u8>, &Words)| {
+    let entry = |(name, rules): (&Vec<u8>, &Argv)| {
         (String::from_utf8_lossy(name).into_owned(), canonical(rules))
     };
     users.iter().map(entry).collect()
@@ -41,7 +41,7 @@ pub(super) fn comparable(users: &Users) -> Named {
 
 /// Products describe the same permissions with different rules, so redpoll's ACL engine evaluates
 /// the rules and describes the result. Rules that it does not know are compared as text.
-fn canonical(rules: &Words) -> String {
+fn canonical(rules: &Argv) -> String {
     let mut rules = rules.clone();
     // Products differ in whether they list this default.
     rules.retain(|rule| rule != b"sanitize-payload");
@@ -64,7 +64,7 @@ fn canonical(rules: &Words) -> String {
 
 /// Whether these are the users of a server that was never configured.
 pub(super) fn are_default(users: &Users) -> bool {
-    let default = Users::from([(b"default".to_vec(), words("on nopass ~* &* +@all"))]);
+    let default = Users::from([(b"default".to_vec(), split_args("on nopass ~* &* +@all"))]);
     comparable(users) == comparable(&default)
 }
 
@@ -74,8 +74,8 @@ pub(super) fn to_copy<'a>(
     wanted: &'a Users,
     present: &Users,
     last: &str,
-) -> Vec<(&'a Vec<u8>, &'a Words)> {
-    let differs = |(name, rules): &(&Vec<u8>, &Words)| {
+) -> Vec<(&'a Vec<u8>, &'a Argv)> {
+    let differs = |(name, rules): &(&Vec<u8>, &Argv)| {
         present.get(*name).is_none_or(|known| canonical(known) != canonical(rules))
     };
     let mut users: Vec<_> = wanted.iter().filter(differs).collect();
@@ -88,8 +88,8 @@ pub(super) fn to_copy<'a>(
 ///
 /// # Errors
 /// If the node refuses for another reason. The user is then unchanged.
-pub(super) fn set(link: &mut Link, name: &[u8], rules: &Words) -> Result<Vec<String>, ToolError> {
-    let mut command = words("ACL SETUSER");
+pub(super) fn set(link: &mut Link, name: &[u8], rules: &Argv) -> Result<Vec<String>, ToolError> {
+    let mut command = split_args("ACL SETUSER");
     command.extend([name.to_vec(), b"reset".to_vec()]);
     let first_rule = command.len();
     command.extend(rules.iter().cloned());

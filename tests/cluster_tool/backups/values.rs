@@ -27,10 +27,10 @@ fn all_of(node: &TestServer) -> Contents {
 /// One key of each type above 1 MB, and strings on both sides of that limit.
 fn add_large_keys(node: &TestServer) {
     let (mut client, mut rng) = (node.client(), Rng::from_seed(1));
-    let mut add = |words: &str, length| {
-        let mut command: Vec<Vec<u8>> = words.split(' ').map(Vec::from).collect();
+    let mut add = |args: &str, length| {
+        let mut command: Vec<Vec<u8>> = args.split(' ').map(Vec::from).collect();
         command.push(random_bytes(&mut rng, length));
-        assert!(!client.call(&command).is_error(), "{words}");
+        assert!(!client.call(&command).is_error(), "{args}");
     };
     for number in 1..=12 {
         let (zadd, hset) = (format!("ZADD zset {number}"), format!("HSET hash f{number}"));

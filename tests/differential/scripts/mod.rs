@@ -12,7 +12,7 @@ use support::{Value, grammar};
 use crate::compare::{equal, rule};
 use crate::metadata;
 use crate::pair::Pair;
-use redpoll::base::words;
+use redpoll::base::tokens;
 
 /// The lines of a file without blank lines and comments.
 fn lines(text: &str) -> impl Iterator<Item = &str> {
@@ -41,10 +41,10 @@ fn compare(commands: &[Vec<Vec<u8>>]) -> Vec<String> {
         let (mut reference, mut subject) = (pair.reference.client(), pair.subject.client());
         reference.call(&["HELLO", protocol]);
         subject.call(&["HELLO", protocol]);
-        for words in commands {
-            let (theirs, ours) = (show(&reference.call(words)), show(&subject.call(words)));
+        for args in commands {
+            let (theirs, ours) = (show(&reference.call(args)), show(&subject.call(args)));
             if theirs != ours {
-                let line = words.join(&b' ').escape_ascii().to_string();
+                let line = args.join(&b' ').escape_ascii().to_string();
                 found.push(format!("{line}\n  reference {theirs}\n  redpoll   {ours}"));
             }
         }
@@ -63,8 +63,8 @@ fn listed_scripts_have_equal_replies() {
 
 #[test]
 fn scripting_commands_have_equal_replies() {
-    let words = |line: &str| words::split(line.as_bytes()).expect("balanced quotes");
-    let commands: Vec<_> = lines(include_str!("commands.txt")).map(words).collect();
+    let args = |line: &str| tokens::split(line.as_bytes()).expect("balanced quotes");
+    let commands: Vec<_> = lines(include_str!("commands.txt")).map(args).collect();
     let found = compare(&commands);
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
@@ -77,10 +77,10 @@ const RELAYS: [&str; 3] = [
 ];
 
 /// Whether a command can wait, and is refused in the scripts of Redis 7.0 for that reason.
-fn needs_newer_scripts(words: &[Vec<u8>]) -> bool {
-    let is = |word: &[u8], name: &str| word.eq_ignore_ascii_case(name.as_bytes());
+fn needs_newer_scripts(args: &[Vec<u8>]) -> bool {
+    let is = |arg: &[u8], name: &str| arg.eq_ignore_ascii_case(name.as_bytes());
     let names = ["blpop", "brpop", "brpoplpush", "blmove", "bzpopmin", "bzpopmax", "wait"];
-    names.iter().any(|name| is(&words[0], name)) || words.iter().any(|word| is(word, "block"))
+    names.iter().any(|name| is(&args[0], name)) || args.iter().any(|arg| is(arg, "block"))
 }
 
 #[test]
@@ -98,13 +98,13 @@ fn commands_called_from_scripts_have_equal_replies() {
         let began = Instant::now();
         for (index, step) in generator.script(seed).into_iter().enumerate() {
             let is_random = step.how != How::Once || step.is_lex_range();
-            if is_random || pair.known.covers(&step) || needs_newer_scripts(&step.words) {
+            if is_random || pair.known.covers(&step) || needs_newer_scripts(&step.args) {
                 continue;
             }
             let relay = RELAYS[index % RELAYS.len()].as_bytes().to_vec();
-            let mut words = vec![b"EVAL".to_vec(), relay, b"0".to_vec()];
-            words.extend(step.words.iter().cloned());
-            let (theirs, ours) = (reference.call(&words), subject.call(&words));
+            let mut args = vec![b"EVAL".to_vec(), relay, b"0".to_vec()];
+            args.extend(step.args.iter().cloned());
+            let (theirs, ours) = (reference.call(&args), subject.call(&args));
             if !equal(rule(&step, began.elapsed()), &theirs, &ours, || false) {
                 let line = step.show();
                 found.push(format!("{seed}: {line}\n  reference {theirs}\n  redpoll   {ours}"));

@@ -52,8 +52,8 @@ fn random_scripts_have_equal_replies() {
     let command = |number: usize| {
         let (protocol, value) = (2 + rng.index(2), expression(&mut rng, 1 + number % DEPTH_MAX));
         let script = format!("redis.setresp({protocol}) return {value}");
-        let words = ["EVAL", &script, "2", "string", "hash"].into_iter();
-        words.chain(std::iter::repeat_n("5", rng.index(20))).map(Vec::from).collect()
+        let args = ["EVAL", &script, "2", "string", "hash"].into_iter();
+        args.chain(std::iter::repeat_n("5", rng.index(20))).map(Vec::from).collect()
     };
     let found = compare(&(0..SCRIPTS).map(command).collect::<Vec<_>>());
     assert!(found.is_empty(), "{} differ\n{}", found.len(), found.join("\n"));

@@ -117,9 +117,10 @@ impl Stage<'_> {
             let id = client.run("CLIENT ID").int();
             self.clients.insert(name.to_string(), (client, id));
         }
-        let words: Vec<String> = words(command).into_iter().map(|word| self.named(word)).collect();
+        let args: Vec<String> =
+            split_args(command).into_iter().map(|arg| self.named(arg)).collect();
         let (client, _) = self.clients.get_mut(name).expect("it was just connected");
-        if !words.is_empty() && client.send(&encode(&words)).is_err() {
+        if !args.is_empty() && client.send(&encode(&args)).is_err() {
             return;
         }
         client.set_read_limit(self.moment);
@@ -128,10 +129,10 @@ impl Stage<'_> {
         }
     }
 
-    /// A word with the id of the connection that it names.
-    fn named(&self, word: String) -> String {
-        let named = word.strip_prefix('$').and_then(|name| self.clients.get(name));
-        named.map_or(word.clone(), |(_, id)| id.to_string())
+    /// An argument with the id of the connection that it names.
+    fn named(&self, arg: String) -> String {
+        let named = arg.strip_prefix('$').and_then(|name| self.clients.get(name));
+        named.map_or(arg.clone(), |(_, id)| id.to_string())
     }
 
     /// Reads the pending replies of all connections.
@@ -175,19 +176,19 @@ fn read(client: &mut Client) -> Option<String> {
     })
 }
 
-/// Words between spaces; quotes keep spaces.
-fn words(line: &str) -> Vec<String> {
-    let (mut words, mut quoted, mut word) = (Vec::new(), false, None::<String>);
+/// Arguments between spaces; quotes keep spaces.
+fn split_args(line: &str) -> Vec<String> {
+    let (mut args, mut quoted, mut arg) = (Vec::new(), false, None::<String>);
     for c in line.chars() {
         match c {
             '"' => {
                 quoted = !quoted;
-                word.get_or_insert_default();
+                arg.get_or_insert_default();
             }
-            ' ' if !quoted => words.extend(word.take()),
-            other => word.get_or_insert_default().push(other),
+            ' ' if !quoted => args.extend(arg.take()),
+            other => arg.get_or_insert_default().push(other),
         }
     }
-    words.extend(word);
-    words
+    args.extend(arg);
+    args
 }

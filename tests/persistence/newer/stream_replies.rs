@@ -75,15 +75,15 @@ const TEMPLATES: &[&str] = &[
 ];
 
 fn random_line(rng: &mut Rng) -> String {
-    let words = TEMPLATES[rng.index(TEMPLATES.len())].split(' ').map(|word| {
-        let choices: Vec<_> = word.split('|').collect();
+    let args = TEMPLATES[rng.index(TEMPLATES.len())].split(' ').map(|arg| {
+        let choices: Vec<_> = arg.split('|').collect();
         match choices[rng.index(choices.len())] {
             "#" => (1 + rng.index(13)).to_string(),
             "." => String::new(),
-            word => word.to_owned(),
+            arg => arg.to_owned(),
         }
     });
-    words.collect::<Vec<_>>().join(" ")
+    args.collect::<Vec<_>>().join(" ")
 }
 
 /// Replaces times by their magnitude: recent idle times by 0, Unix times by 1.
@@ -117,8 +117,8 @@ fn compare(clients: &mut [Client; 2], lines: &[String]) {
     let commands = lines.iter().flat_map(|line| line.split(';'));
     let mut history = String::new();
     for command in commands.filter(|command| !command.trim().is_empty()) {
-        let words: Vec<_> = command.split_whitespace().map(|word| word.trim_matches('_')).collect();
-        let [ours, theirs] = clients.each_mut().map(|client| comparable(&client.call(&words)));
+        let args: Vec<_> = command.split_whitespace().map(|arg| arg.trim_matches('_')).collect();
+        let [ours, theirs] = clients.each_mut().map(|client| comparable(&client.call(&args)));
         history = format!("{history}\n{command}");
         assert_eq!(ours, theirs, "{history}");
     }

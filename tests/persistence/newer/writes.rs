@@ -66,19 +66,19 @@ fn run_cases(client: &mut Client) -> BTreeSet<(String, String)> {
     let mut covered = BTreeSet::new();
     let lines = CASES.lines().filter(|line| !line.starts_with('#'));
     for (number, case) in lines.flat_map(expand).enumerate() {
-        let words: Vec<_> = case.split_whitespace().collect();
-        let prefix = format!("{number}:{}:", words.join("_").replace('@', ""));
-        for (name, setup) in KEYS.iter().filter(|(name, _)| words.contains(name)) {
+        let args: Vec<_> = case.split_whitespace().collect();
+        let prefix = format!("{number}:{}:", args.join("_").replace('@', ""));
+        for (name, setup) in KEYS.iter().filter(|(name, _)| args.contains(name)) {
             let key = name.replace('@', &prefix);
             run_all(client, &setup.replace(';', "\n").replace('@', &key));
         }
-        let argument = |word: &&str| {
-            variables.get(word).cloned().unwrap_or_else(|| word.replace('@', &prefix).into())
+        let argument = |arg: &&str| {
+            variables.get(arg).cloned().unwrap_or_else(|| arg.replace('@', &prefix).into())
         };
-        if !client.call(&words.iter().map(argument).collect::<Vec<_>>()).is_error() {
-            for command in [words[0].to_owned(), words[..words.len().min(2)].join("|")] {
+        if !client.call(&args.iter().map(argument).collect::<Vec<_>>()).is_error() {
+            for command in [args[0].to_owned(), args[..args.len().min(2)].join("|")] {
                 covered.extend(
-                    words.iter().chain(&[""]).map(|word| (command.clone(), (*word).to_owned())),
+                    args.iter().chain(&[""]).map(|arg| (command.clone(), (*arg).to_owned())),
                 );
             }
         }

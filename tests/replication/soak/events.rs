@@ -8,7 +8,7 @@ use support::{eventually, until};
 
 use super::load::Load;
 use super::settings::{change_of, eviction_of};
-use super::world::{World, ask, ask_in_words};
+use super::world::{World, ask, ask_with_args};
 use crate::nodes::info;
 
 /// The time limit of a manual failover.
@@ -138,7 +138,7 @@ impl World {
     fn change(&self, at: usize, rng: &mut Rng) -> String {
         let node = &self.nodes[at];
         let (name, value) = change_of(node.server.kind(), rng);
-        let is_set = ask_in_words(node, &["CONFIG", "SET", name, value]);
+        let is_set = ask_with_args(node, &["CONFIG", "SET", name, value]);
         format!("{name} {value}, {is_set}")
     }
 

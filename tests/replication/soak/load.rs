@@ -141,7 +141,7 @@ impl Load {
             let count = rng.usize(1..=left.min(PIPELINE_MAX));
             left -= count;
             let commands = (0..count).map(|_| match script.next() {
-                Some(step) if rng.u32(..3) > 0 => encode(&step.words),
+                Some(step) if rng.u32(..3) > 0 => encode(&step.args),
                 _ => encode(&self.line(&mut rng).split(' ').collect::<Vec<_>>()),
             });
             let mut commands = commands.collect::<Vec<_>>();
@@ -187,15 +187,15 @@ fn restored(client: &mut Client, rng: &mut Rng) -> io::Result<Option<Vec<u8>>> {
     let [from, to] = [(); 2].map(|()| format!("{kind}{}", rng.u32(..5)));
     let Value::Bulk(payload) = client.try_call(&["DUMP", &from])? else { return Ok(None) };
     let (moment, ahead) = (soon(rng).to_string(), rng.u32(..60).to_string());
-    let mut words: Vec<&[u8]> = vec![b"RESTORE", to.as_bytes()];
+    let mut args: Vec<&[u8]> = vec![b"RESTORE", to.as_bytes()];
     match rng.u32(..4) {
-        0 => words.extend([moment.as_bytes(), &payload, b"ABSTTL"]),
-        1 => words.extend([ahead.as_bytes(), &payload]),
-        2 => words.extend([&b"0"[..], &payload, b"IDLETIME", b"1000"]),
-        _ => words.extend([&b"0"[..], &payload]),
+        0 => args.extend([moment.as_bytes(), &payload, b"ABSTTL"]),
+        1 => args.extend([ahead.as_bytes(), &payload]),
+        2 => args.extend([&b"0"[..], &payload, b"IDLETIME", b"1000"]),
+        _ => args.extend([&b"0"[..], &payload]),
     }
     if rng.u32(..4) > 0 {
-        words.push(b"REPLACE");
+        args.push(b"REPLACE");
     }
-    Ok(Some(encode(&words)))
+    Ok(Some(encode(&args)))
 }

@@ -165,8 +165,8 @@ impl World {
         }
         (0..self.nodes.len()).for_each(|at| self.replicate_from_parent(at));
         for node in &self.nodes {
-            for words in healthy(node.server.kind()) {
-                eventually("the setting is accepted", || ask_in_words(node, words));
+            for args in healthy(node.server.kind()) {
+                eventually("the setting is accepted", || ask_with_args(node, args));
             }
         }
     }
@@ -191,10 +191,10 @@ impl World {
 
 /// Sends a command that the node may reject, and returns whether it succeeded.
 pub fn ask(node: &Node, command: &str) -> bool {
-    ask_in_words(node, &command.split(' ').collect::<Vec<_>>())
+    ask_with_args(node, &command.split(' ').collect::<Vec<_>>())
 }
 
-pub fn ask_in_words(node: &Node, words: &[&str]) -> bool {
+pub fn ask_with_args(node: &Node, args: &[&str]) -> bool {
     let Ok(mut client) = Client::try_connect(node.server.port()) else { return false };
-    client.try_call(words).is_ok_and(|reply| !reply.is_error())
+    client.try_call(args).is_ok_and(|reply| !reply.is_error())
 }

@@ -46,8 +46,8 @@ fn start() -> TestServer {
 
 /// Runs Lua source, which may use the prelude unless it runs while its library loads.
 fn run(client: &mut Client, form: Form, body: &str) -> Value {
-    let mut call = |words: &[&str]| {
-        client.try_call(words).unwrap_or_else(|error| panic!("{error}, {form:?}:\n{body}"))
+    let mut call = |args: &[&str]| {
+        client.try_call(args).unwrap_or_else(|error| panic!("{error}, {form:?}:\n{body}"))
     };
     let load = |code: String| format!("#!lua name=lib\n{code}");
     match form {
@@ -271,11 +271,11 @@ fn commands_with_too_few_arguments_are_answered_in_scripts() {
     assert!(commands.len() > 300, "subcommands are among them");
     for (name, least) in commands {
         for count in name.len()..least {
-            let words = name.iter().map(String::as_str).chain(std::iter::repeat("1")).take(count);
+            let args = name.iter().map(String::as_str).chain(std::iter::repeat("1")).take(count);
             for client in [&mut admin, &mut limited] {
                 let mut ask = |function: &str| {
                     let script = format!("return redis.{function}(unpack(ARGV))");
-                    let request = ["EVAL", &script, "0"].into_iter().chain(words.clone());
+                    let request = ["EVAL", &script, "0"].into_iter().chain(args.clone());
                     show(&client.call(&request.collect::<Vec<_>>()))
                 };
                 let refusal = ask("call");

@@ -34,9 +34,9 @@ impl World {
     }
 
     /// Sends a SENTINEL subcommand, as an operator would.
-    pub fn ask(&mut self, place: usize, words: &[&str]) -> Option<Value> {
-        let words = words.iter().map(|word| word.as_bytes().to_vec()).collect();
-        self.request(place, Request::Sentinel(words))
+    pub fn ask(&mut self, place: usize, args: &[&str]) -> Option<Value> {
+        let args = args.iter().map(|arg| arg.as_bytes().to_vec()).collect();
+        self.request(place, Request::Sentinel(args))
     }
 
     /// The primary of the first group, according to the sentinel at `place`.

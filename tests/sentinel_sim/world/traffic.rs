@@ -91,7 +91,7 @@ impl World {
     fn vote_request(&self, command: &[Vec<u8>]) -> Option<(usize, u64, String)> {
         let [_, _, host, _, epoch, candidate] = command else { return None };
         let [host, epoch, candidate] =
-            [host, epoch, candidate].map(|word| String::from_utf8_lossy(word).into_owned());
+            [host, epoch, candidate].map(|arg| String::from_utf8_lossy(arg).into_owned());
         let group = self.group_of(self.hosts.place(&host)?);
         (candidate != "*").then(|| (group, epoch.parse().expect("a number"), candidate))
     }
@@ -226,8 +226,8 @@ impl World {
             .collect();
         for number in numbers {
             if let Some(payload) = &effects.published {
-                let words: [&[u8]; 3] = [b"message", b"__sentinel__:hello", payload];
-                let message = Value::Array(words.map(Value::bulk).to_vec());
+                let args: [&[u8]; 3] = [b"message", b"__sentinel__:hello", payload];
+                let message = Value::Array(args.map(Value::bulk).to_vec());
                 self.send(number, 1, |number| Event::Reply(number, message));
             }
             if effects.kills_subscribers {

@@ -54,7 +54,7 @@ impl Client {
         }
     }
 
-    /// [`Client::call`] with the words of one line.
+    /// [`Client::call`] with the arguments of one line.
     #[track_caller]
     pub fn run(&mut self, line: &str) -> Value {
         self.call(&line.split_whitespace().collect::<Vec<_>>())

@@ -2,7 +2,7 @@
 
 use fastrand::Rng;
 
-use crate::{Client, Value, words};
+use crate::{Client, Value, pools};
 
 /// The type of an argument, as `COMMAND DOCS` names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,8 +78,8 @@ pub fn all(client: &mut Client) -> Vec<Grammar> {
         }
     }
     for grammar in &mut found {
-        let words: Vec<&str> = grammar.name.split('|').collect();
-        let info = client.call(&["COMMAND", "INFO", words[0]]);
+        let args: Vec<&str> = grammar.name.split('|').collect();
+        let info = client.call(&["COMMAND", "INFO", args[0]]);
         grammar.blocking = info.to_string().contains("+blocking");
     }
     found.sort_by(|a, b| a.name.cmp(&b.name));
@@ -140,7 +140,7 @@ impl Grammar {
         now_seconds: u64,
         serial: usize,
     ) -> (Vec<Vec<u8>>, Vec<Parameter>) {
-        let mut out: Vec<Vec<u8>> = self.name.split('|').map(|word| word.into()).collect();
+        let mut out: Vec<Vec<u8>> = self.name.split('|').map(|token| token.into()).collect();
         let group = self.group.as_str();
         let mut choice = Choice {
             rng,
@@ -160,12 +160,12 @@ impl Grammar {
 
 impl Choice<'_> {
     fn emit(&mut self, arg: &Arg, out: &mut Vec<Vec<u8>>) {
-        if arg.optional && !words::chance(self.rng, 40) {
+        if arg.optional && !pools::chance(self.rng, 40) {
             return;
         }
         let count = match self.announced {
             _ if !arg.multiple => 1,
-            Some(count) if words::chance(self.rng, 90) => count,
+            Some(count) if pools::chance(self.rng, 90) => count,
             _ => self.rng.usize(1..=3),
         };
         for turn in 0..count {
@@ -186,15 +186,15 @@ impl Choice<'_> {
         }
         let rng = &mut *self.rng;
         match arg.kind {
-            Kind::Key => out.push(words::key(rng, self.group)),
-            Kind::String => out.push(words::string(rng, self.command, &arg.name, self.serial)),
+            Kind::Key => out.push(pools::key(rng, self.group)),
+            Kind::String => out.push(pools::string(rng, self.command, &arg.name, self.serial)),
             Kind::Double if arg.name == "timeout" => out.push(timeout(rng)),
-            Kind::Double => out.push(words::double(rng, &arg.name)),
+            Kind::Double => out.push(pools::double(rng, &arg.name)),
             Kind::Pattern if self.command.starts_with("sort") => {
-                out.push(words::sort_pattern(rng, &arg.name))
+                out.push(pools::sort_pattern(rng, &arg.name))
             }
-            Kind::Pattern => out.push(words::pattern(rng)),
-            Kind::UnixTime => out.push(words::unix_time(rng, self.now_seconds)),
+            Kind::Pattern => out.push(pools::pattern(rng)),
+            Kind::UnixTime => out.push(pools::unix_time(rng, self.now_seconds)),
             Kind::Integer => self.emit_integer(arg, out),
             Kind::PureToken => {
                 let token = self.in_some_case(arg.token.as_deref().unwrap_or_default());
@@ -216,22 +216,22 @@ impl Choice<'_> {
     fn emit_integer(&mut self, arg: &Arg, out: &mut Vec<Vec<u8>>) {
         let rng = &mut *self.rng;
         match arg.name.as_str() {
-            "numkeys" if words::chance(rng, 92) => {
+            "numkeys" if pools::chance(rng, 92) => {
                 let count = rng.usize(1..=3);
                 self.announced = Some(count);
                 out.push(count.to_string().into());
             }
-            "cursor" => out.push(if words::chance(rng, 95) { b"0".into() } else { b"abc".into() }),
+            "cursor" => out.push(if pools::chance(rng, 95) { b"0".into() } else { b"abc".into() }),
             "milliseconds" if arg.token.as_deref() == Some("BLOCK") => out.push(b"1".into()),
-            name => out.push(words::integer(rng, name)),
+            name => out.push(pools::integer(rng, name)),
         }
     }
 
     fn in_some_case(&mut self, token: &str) -> Vec<u8> {
-        if words::chance(self.rng, 20) { token.to_ascii_lowercase().into() } else { token.into() }
+        if pools::chance(self.rng, 20) { token.to_ascii_lowercase().into() } else { token.into() }
     }
 }
 
 fn timeout(rng: &mut Rng) -> Vec<u8> {
-    words::pick(rng, &[&b"0.01"[..], b"0.001", b"0.01", b"-1", b"abc"]).to_vec()
+    pools::pick(rng, &[&b"0.01"[..], b"0.001", b"0.01", b"-1", b"abc"]).to_vec()
 }

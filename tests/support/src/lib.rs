@@ -12,6 +12,7 @@ mod contents;
 mod dataset;
 pub mod grammar;
 pub mod network;
+mod pools;
 mod ports;
 mod process;
 mod program;
@@ -20,7 +21,6 @@ mod sentinel;
 mod server;
 mod value;
 mod wait;
-mod words;
 mod write_verifier;
 
 pub use client::{Client, encode};

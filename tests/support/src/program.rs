@@ -37,11 +37,11 @@ impl Program {
     /// # Panics
     /// If it cannot be started.
     #[must_use]
-    pub fn start(directory: &Path, words: &[&str]) -> Program {
+    pub fn start(directory: &Path, args: &[&str]) -> Program {
         let output = directory.join("output");
         let file = File::create(&output).expect("a writable directory");
-        let mut command = Command::new(words[0]);
-        command.args(&words[1..]).current_dir(directory).stdin(Stdio::null());
+        let mut command = Command::new(args[0]);
+        command.args(&args[1..]).current_dir(directory).stdin(Stdio::null());
         command.stdout(file.try_clone().expect("a descriptor")).stderr(file);
         Program { child: command.spawn().expect("the program can be started"), output }
     }

@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use fastrand::Rng;
 
 use crate::grammar::Grammar;
-use crate::words;
+use crate::pools;
 
 pub const STEPS: usize = 300;
 
@@ -24,31 +24,30 @@ pub enum How {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    pub words: Vec<Vec<u8>>,
+    pub args: Vec<Vec<u8>>,
     pub how: How,
 }
 
 impl Step {
-    pub fn once(words: &[&[u8]]) -> Step {
-        Step { words: words.iter().map(|word| word.to_vec()).collect(), how: How::Once }
+    pub fn once(args: &[&[u8]]) -> Step {
+        Step { args: args.iter().map(|arg| arg.to_vec()).collect(), how: How::Once }
     }
 
     /// Whether this is a lexicographic range command. Its result is unspecified if the scores
     /// differ.
     #[must_use]
     pub fn is_lex_range(&self) -> bool {
-        let is_lex =
-            |word: &Vec<u8>| word.to_ascii_uppercase().windows(3).any(|part| part == b"LEX");
-        self.words.iter().any(is_lex)
+        let is_lex = |arg: &Vec<u8>| arg.to_ascii_uppercase().windows(3).any(|part| part == b"LEX");
+        self.args.iter().any(is_lex)
     }
 
     pub fn show(&self) -> String {
-        let show = |word: &Vec<u8>| match word.as_slice() {
+        let show = |arg: &Vec<u8>| match arg.as_slice() {
             b"" => "\"\"".to_string(),
-            word if word.contains(&b' ') => format!("\"{}\"", word.escape_ascii()),
-            word => word.escape_ascii().to_string(),
+            arg if arg.contains(&b' ') => format!("\"{}\"", arg.escape_ascii()),
+            arg => arg.escape_ascii().to_string(),
         };
-        let line = self.words.iter().map(show).collect::<Vec<_>>().join(" ");
+        let line = self.args.iter().map(show).collect::<Vec<_>>().join(" ");
         match self.how {
             How::Once => line,
             How::WholeScan => format!("{line}   (to the end)"),
@@ -135,15 +134,15 @@ impl Generator {
             match rng.u32(..100) {
                 0..=2 => {
                     let step = big_value(&mut rng);
-                    let name = String::from_utf8_lossy(&step.words[0]).to_ascii_lowercase();
+                    let name = String::from_utf8_lossy(&step.args[0]).to_ascii_lowercase();
                     steps.extend(self.knows(&name).then_some(step));
                 }
                 3 if self.knows("pexpire") && self.knows("pttl") => {
                     let leave = self.knows("discard").then(|| Step::once(&[b"DISCARD"]));
                     steps.extend(leave);
-                    let key = words::key(&mut rng, "generic");
-                    let words = vec![b"PEXPIRE".to_vec(), key, b"1".to_vec()];
-                    steps.push(Step { words, how: How::UntilExpired });
+                    let key = pools::key(&mut rng, "generic");
+                    let args = vec![b"PEXPIRE".to_vec(), key, b"1".to_vec()];
+                    steps.push(Step { args, how: How::UntilExpired });
                 }
                 10..=11 => self.prepare(&mut rng, serial, &mut steps),
                 4..=5 => self.transaction(&mut rng, now, &mut steps),
@@ -161,23 +160,23 @@ impl Generator {
     /// members.
     fn prepare(&self, rng: &mut Rng, serial: usize, steps: &mut Vec<Step>) {
         let mut lines = Vec::new();
-        let key = words::pick(rng, &["x0", "x1"]);
-        if words::chance(rng, 60) {
-            let group = words::pick(rng, &["g1", "g2"]);
+        let key = pools::pick(rng, &["x0", "x1"]);
+        if pools::chance(rng, 60) {
+            let group = pools::pick(rng, &["g1", "g2"]);
             lines.push(format!("XGROUP CREATE {key} {group} 0 MKSTREAM"));
             lines.extend((0..rng.u32(1..4)).map(|n| format!("XADD {key} {serial}-{n} f {n} g v")));
             lines.push(format!("XREADGROUP GROUP {group} alice COUNT 2 STREAMS {key} >"));
         } else {
-            let key = words::pick(rng, &["g0", "g1"]);
+            let key = pools::pick(rng, &["g0", "g1"]);
             lines.push(format!("GEOADD {key} 13.361389 38.115556 a 15.087269 37.502669 b"));
         }
         let known = |line: &String| {
-            let word = line.split(' ').next().unwrap_or_default().to_ascii_lowercase();
-            word == "xgroup" || self.knows(&word)
+            let arg = line.split(' ').next().unwrap_or_default().to_ascii_lowercase();
+            arg == "xgroup" || self.knows(&arg)
         };
         lines.retain(known);
-        let words = |line: &String| line.split(' ').map(|word| word.into()).collect();
-        steps.extend(lines.iter().map(|line| Step { words: words(line), how: How::Once }));
+        let args = |line: &String| line.split(' ').map(|arg| arg.into()).collect();
+        steps.extend(lines.iter().map(|line| Step { args: args(line), how: How::Once }));
     }
 
     /// Adds a transaction that usually succeeds. The other connection may write to its watched
@@ -186,12 +185,12 @@ impl Generator {
         if !self.knows("watch") {
             return;
         }
-        if words::chance(rng, 60) {
+        if pools::chance(rng, 60) {
             for _ in 0..rng.u32(1..3) {
-                let group = words::pick(rng, GROUPS).0;
-                steps.push(Step::once(&[b"WATCH", &words::key(rng, group)]));
+                let group = pools::pick(rng, GROUPS).0;
+                steps.push(Step::once(&[b"WATCH", &pools::key(rng, group)]));
             }
-            if words::chance(rng, 50) {
+            if pools::chance(rng, 50) {
                 self.command_by_other(rng, now, steps.len(), steps);
             }
         }
@@ -203,7 +202,7 @@ impl Generator {
                 _ => self.command(rng, now, steps.len(), steps),
             }
         }
-        let end: &[u8] = if words::chance(rng, 90) { b"EXEC" } else { b"DISCARD" };
+        let end: &[u8] = if pools::chance(rng, 90) { b"EXEC" } else { b"DISCARD" };
         steps.push(Step::once(&[end]));
     }
 
@@ -212,7 +211,7 @@ impl Generator {
         let mut made = Vec::new();
         self.command(rng, now, serial, &mut made);
         let is_alone = |step: &Step| {
-            let first = step.words[0].to_ascii_uppercase();
+            let first = step.args[0].to_ascii_uppercase();
             let state = [&b"MULTI"[..], b"EXEC", b"DISCARD", b"WATCH", b"SELECT", b"SUBSCRIBE"];
             step.how == How::Once && !state.contains(&first.as_slice())
         };
@@ -239,52 +238,52 @@ impl Generator {
             grammar.name.as_str(),
             "flushall" | "flushdb" | "swapdb" | "select" | "multi" | "watch"
         );
-        if rare && !words::chance(rng, 15) {
+        if rare && !pools::chance(rng, 15) {
             return;
         }
         let mut command = grammar.generate(rng, now, serial);
-        if words::chance(rng, 6) {
+        if pools::chance(rng, 6) {
             corrupt(rng, grammar, &mut command);
         }
-        if grammar.name == "sort" && has_word(&command, b"STORE") && has_unspecified_order(&command)
+        if grammar.name == "sort" && has_arg(&command, b"STORE") && has_unspecified_order(&command)
         {
             return; // A list in an order that is up to the server.
         }
-        if self.in_cluster && has_word(&command, b"STORE") && has_word(&command, b"STOREDIST") {
+        if self.in_cluster && has_arg(&command, b"STORE") && has_arg(&command, b"STOREDIST") {
             return; // Which of the two is a key: see differences.md.
         }
         let scans = grammar.name.ends_with("scan") && is_whole_scan(&command);
         let how = if scans { How::WholeScan } else { How::Once };
         let popped = (grammar.name == "spop").then(|| command.get(1).cloned()).flatten();
-        steps.push(Step { words: command, how });
+        steps.push(Step { args: command, how });
         if let Some(key) = popped {
             // The server chooses which members it pops, so delete the set.
-            steps.push(Step { words: vec![b"DEL".to_vec(), key], how: How::Once });
+            steps.push(Step { args: vec![b"DEL".to_vec(), key], how: How::Once });
         }
     }
 }
 
-fn has_word(command: &[Vec<u8>], word: &[u8]) -> bool {
-    command.iter().any(|own| own.eq_ignore_ascii_case(word))
+fn has_arg(command: &[Vec<u8>], arg: &[u8]) -> bool {
+    command.iter().any(|own| own.eq_ignore_ascii_case(arg))
 }
 
 /// Whether the order of a SORT is unspecified: it does not sort, or sorts by strings that may be
 /// equal.
 pub fn has_unspecified_order(command: &[Vec<u8>]) -> bool {
-    let by = command.iter().rposition(|word| word.eq_ignore_ascii_case(b"BY"));
+    let by = command.iter().rposition(|arg| arg.eq_ignore_ascii_case(b"BY"));
     let pattern = by.and_then(|by| command.get(by + 1));
-    pattern.is_some_and(|by| !by.contains(&b'*') || has_word(command, b"ALPHA"))
+    pattern.is_some_and(|by| !by.contains(&b'*') || has_arg(command, b"ALPHA"))
 }
 
 /// Gives all keys of a step the same tag, with few exceptions.
 fn into_one_slot(rng: &mut Rng, step: &mut Step) {
     // A cleanup step must use the same key as the step before it.
-    let is_cleaned = step.words[0] == b"DEL" || step.words[0].eq_ignore_ascii_case(b"SPOP");
-    if !is_cleaned && words::chance(rng, 6) {
+    let is_cleaned = step.args[0] == b"DEL" || step.args[0].eq_ignore_ascii_case(b"SPOP");
+    if !is_cleaned && pools::chance(rng, 6) {
         return;
     }
-    for word in step.words.iter_mut().skip(1).filter(|word| words::is_key(word)) {
-        *word = [TAG, word].concat();
+    for arg in step.args.iter_mut().skip(1).filter(|arg| pools::is_key(arg)) {
+        *arg = [TAG, arg].concat();
     }
 }
 
@@ -301,19 +300,19 @@ fn corrupt(rng: &mut Rng, grammar: &Grammar, command: &mut Vec<Vec<u8>>) {
     let fixed = grammar.name.split('|').count();
     let at = if command.len() > fixed { rng.usize(fixed..command.len()) } else { fixed };
     match rng.u32(..4) {
-        _ if at == command.len() => command.push(words::odd(rng)),
+        _ if at == command.len() => command.push(pools::odd(rng)),
         0 => drop(command.remove(at)),
         // A corrupted timeout may block forever; a corrupted TTL may expire on one server only.
         _ if grammar.blocking || NEWER.contains(&grammar.name.as_str()) => {}
-        1 => command.push(words::odd(rng)),
-        2 => command.insert(at, words::odd(rng)),
-        _ => command[at] = words::odd(rng),
+        1 => command.push(pools::odd(rng)),
+        2 => command.insert(at, pools::odd(rng)),
+        _ => command[at] = pools::odd(rng),
     }
 }
 
 /// One command that takes a key over a threshold of its encoding.
 fn big_value(rng: &mut Rng) -> Step {
-    let count = words::pick(rng, &[127, 128, 129, 512, 513, 600]);
+    let count = pools::pick(rng, &[127, 128, 129, 512, 513, 600]);
     let each = |prefix: &str, pairs: bool| -> Vec<Vec<u8>> {
         (0..count)
             .flat_map(|n| {
@@ -333,7 +332,7 @@ fn big_value(rng: &mut Rng) -> Step {
         7 => ("HSET", "hash", vec![b"f".to_vec(), vec![b'v'; 20_000]]),
         _ => ("APPEND", "string", vec![vec![b'x'; count]]),
     };
-    let mut words = vec![name.into(), words::key(rng, group)];
-    words.extend(items);
-    Step { words, how: How::Once }
+    let mut args = vec![name.into(), pools::key(rng, group)];
+    args.extend(items);
+    Step { args, how: How::Once }
 }

@@ -45,11 +45,11 @@ impl TestSentinel {
     /// If it does not answer within two minutes.
     #[track_caller]
     pub fn restart(&mut self) {
-        let mut words = command_of(self.kind).into_iter();
-        let mut command = Command::new(words.next().expect("a program"));
+        let mut args = command_of(self.kind).into_iter();
+        let mut command = Command::new(args.next().expect("a program"));
         let log = File::options().create(true).append(true).open(self.directory.path().join("log"));
         let log = log.expect("a log file");
-        command.args(words).arg(self.directory.path().join("sentinel.conf")).arg("--sentinel");
+        command.args(args).arg(self.directory.path().join("sentinel.conf")).arg("--sentinel");
         command.stdin(Stdio::null());
         command.stdout(log.try_clone().expect("a log file")).stderr(log);
         self.child = Some(command.spawn().expect("the program can be run"));

@@ -322,11 +322,11 @@ impl TestServer {
     }
 
     fn launch(&mut self) -> Result<(), Failure> {
-        let mut words = self.wrapper.iter().cloned().chain(command_of(self.kind));
-        let mut command = Command::new(words.next().expect("a program"));
+        let mut args = self.wrapper.iter().cloned().chain(command_of(self.kind));
+        let mut command = Command::new(args.next().expect("a program"));
         let log = File::options().create(true).append(true).open(self.log_path());
         let log = log.expect("a log file");
-        command.args(words);
+        command.args(args);
         let (ip, port) = (self.ip.to_string(), self.port.to_string());
         command.args(["--port", &port, "--bind", &ip, "--save", ""]);
         if !self.ip.is_loopback() {

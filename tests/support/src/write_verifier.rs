@@ -92,7 +92,7 @@ impl WriteVerifier {
             while commands.peek().is_some() {
                 let count = rng.usize(1..=PIPELINE_MAX);
                 let next: Vec<Vec<u8>> =
-                    commands.by_ref().take(count).map(|step| encode(&step.words)).collect();
+                    commands.by_ref().take(count).map(|step| encode(&step.args)).collect();
                 let bytes = next.concat();
                 let count = next.len();
                 sent.commands.extend(next);
@@ -163,8 +163,8 @@ fn everything(client: &mut Client, db: u8) -> Contents {
 
 /// Whether a step is deterministic.
 fn is_deterministic(step: &Step) -> bool {
-    let has = |word: &[u8]| step.words.iter().any(|own| own.eq_ignore_ascii_case(word));
-    let name = step.words[0].to_ascii_uppercase();
+    let has = |arg: &[u8]| step.args.iter().any(|own| own.eq_ignore_ascii_case(arg));
+    let name = step.args[0].to_ascii_uppercase();
     let is_left_out = LEFT_OUT.iter().any(|known| known.as_bytes() == name);
     let leaves = name == b"COPY" && has(b"DB");
     !is_left_out && !leaves && !has(b"~") && step.how != How::UntilExpired && !step.is_lex_range()

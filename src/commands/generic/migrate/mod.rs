@@ -96,12 +96,12 @@ pub const MIGRATE: Command = Command::new(
 fn find_keys(request: RawRequest<'_>, found: &mut Found) -> CmdResult<()> {
     let mut index = OPTIONS_INDEX;
     let flags = KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE);
-    while let Some(word) = request.get(index) {
-        if word.eq_ignore_ascii_case(b"keys") && request.arg(KEY_INDEX).is_empty() {
+    while let Some(arg) = request.get(index) {
+        if arg.eq_ignore_ascii_case(b"keys") && request.arg(KEY_INDEX).is_empty() {
             found.extend((index + 1..request.len()).map(|index| (index as u32, flags)));
             return Ok(());
         }
-        index += 1 + values_of(word);
+        index += 1 + values_of(arg);
     }
     found.push((KEY_INDEX as u32, flags));
     Ok(())
@@ -206,8 +206,8 @@ fn pack<'a>(cx: &mut Ctx<'_>, keys: Vec<Key<'a>>, replace: bool) -> (Vec<Key<'a>
         let ttl = entry.expiry().map_or(0, |at| at.since(now).0.max(1));
         let object = Object::of(entry);
         let (mut digits, payload) = (itoa::Buffer::new(), dump::write(object, compress));
-        let words = [command, key.bytes, digits.format(ttl).as_bytes(), &payload, b"REPLACE"];
-        requests.push(encode_command(&words[..if replace { 5 } else { 4 }]));
+        let args = [command, key.bytes, digits.format(ttl).as_bytes(), &payload, b"REPLACE"];
+        requests.push(encode_command(&args[..if replace { 5 } else { 4 }]));
         present.push(key);
     }
     (present, requests)

@@ -35,7 +35,7 @@ fn with(mock: MockClient) -> (Local, Arc<MockClient>) {
 }
 
 fn run(local: &mut Local, line: &str) -> Value {
-    let args: Vec<&str> = line.split(' ').map(|word| word.trim_matches('_')).collect();
+    let args: Vec<&str> = line.split(' ').map(|arg| arg.trim_matches('_')).collect();
     local.run(&args)
 }
 

@@ -103,13 +103,13 @@ fn stats(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
     cx.out.map(2);
     cx.out.bulk(b"running_script");
     match cx.server.scripts.running_function(cx.now) {
-        Some((words, millis)) => {
+        Some((args, millis)) => {
             cx.out.map(3);
             cx.out.bulk(b"name");
-            cx.out.bulk(words.get(1).map_or(b"", |name| &**name));
+            cx.out.bulk(args.get(1).map_or(b"", |name| &**name));
             cx.out.bulk(b"command");
-            cx.out.array(words.len());
-            words.iter().for_each(|word| cx.out.bulk(word));
+            cx.out.array(args.len());
+            args.iter().for_each(|arg| cx.out.bulk(arg));
             cx.out.bulk(b"duration_ms");
             cx.out.int(millis as i64);
         }

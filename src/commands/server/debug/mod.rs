@@ -79,8 +79,8 @@ pub const DEBUG: Command = Command::new(
 fn debug(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let name = args.bytes()?;
     let left = args.left();
-    let found = ACTIONS.iter().find(|(word, counts, _)| {
-        name.eq_ignore_ascii_case(word.as_bytes()) && counts.contains(&left)
+    let found = ACTIONS.iter().find(|(arg, counts, _)| {
+        name.eq_ignore_ascii_case(arg.as_bytes()) && counts.contains(&left)
     });
     match found {
         Some((_, _, action)) => action(cx, args),
@@ -133,8 +133,8 @@ fn pause_cron(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 
 /// Propagates a command to replicas and the AOF without running it locally.
 fn replicate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let words: CmdResult<Vec<&[u8]>> = (0..args.left()).map(|_| args.bytes()).collect();
-    cx.propagate(&words?);
+    let argv: CmdResult<Vec<&[u8]>> = (0..args.left()).map(|_| args.bytes()).collect();
+    cx.propagate(&argv?);
     cx.propagate_always();
     Ok(Reply::Ok)
 }
@@ -167,8 +167,8 @@ fn populate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 fn packed_threshold(_: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     const TOO_LARGE: CmdError =
         CmdError::text("ERR argument must be a memory value bigger than 1 and smaller than 4gb");
-    let word = args.bytes()?;
-    let bytes = if word.is_empty() { Some(0) } else { parse_memory(word) };
+    let arg = args.bytes()?;
+    let bytes = if arg.is_empty() { Some(0) } else { parse_memory(arg) };
     let fits = bytes.is_some_and(|bytes| bytes < u64::from(u32::MAX));
     if fits { Ok(Reply::Ok) } else { Err(TOO_LARGE) }
 }

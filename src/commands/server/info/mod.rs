@@ -75,24 +75,24 @@ pub const INFO: Command = Command::new(
 );
 
 fn info(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let mut words = Vec::new();
+    let mut argv = Vec::new();
     while args.left() > 0 {
-        words.push(args.bytes()?);
+        argv.push(args.bytes()?);
     }
     let titles: Vec<&str> = SECTIONS.iter().map(|section| section.title).collect();
-    let text = sections(cx, &words, &titles);
+    let text = sections(cx, &argv, &titles);
     cx.out.verbatim(*b"txt", &text);
     Ok(Reply::Written)
 }
 
-/// Renders the sections that `words` selects among those in `titles`. Without arguments, it selects
+/// Renders the sections that `args` selects among those in `titles`. Without arguments, it selects
 /// the default sections.
-pub fn sections(cx: &Ctx<'_>, words: &[&[u8]], titles: &[&str]) -> Vec<u8> {
+pub fn sections(cx: &Ctx<'_>, args: &[&[u8]], titles: &[&str]) -> Vec<u8> {
     let mut wanted: Vec<bool> = SECTIONS.iter().map(|_| false).collect();
-    if words.is_empty() {
+    if args.is_empty() {
         choose(&mut wanted, b"default");
     }
-    words.iter().for_each(|word| choose(&mut wanted, word));
+    args.iter().for_each(|arg| choose(&mut wanted, arg));
     let (mut lines, reading) = (Lines::default(), Reading::new(cx));
     for (section, wanted) in SECTIONS.iter().zip(wanted) {
         if wanted && titles.contains(&section.title) {
@@ -104,10 +104,10 @@ pub fn sections(cx: &Ctx<'_>, words: &[&[u8]], titles: &[&str]) -> Vec<u8> {
 }
 
 /// Marks the sections that an argument selects. An unknown name selects none.
-fn choose(wanted: &mut [bool], word: &[u8]) {
-    let word = word.to_ascii_lowercase();
+fn choose(wanted: &mut [bool], arg: &[u8]) {
+    let arg = arg.to_ascii_lowercase();
     for (section, wanted) in SECTIONS.iter().zip(wanted) {
-        *wanted |= match word.as_slice() {
+        *wanted |= match arg.as_slice() {
             b"all" | b"everything" => true,
             b"default" => section.by_default,
             name => section.title.as_bytes().eq_ignore_ascii_case(name),

@@ -45,7 +45,7 @@ pub(super) const FIELDS: &[Field] = &[
         it.saving().saves.last_saved.as_secs().into()
     }),
     text("rdb_last_bgsave_status", "`ok`, or `err` if the last save failed.", |it| {
-        word(!it.saving().saves.last_failed)
+        status(!it.saving().saves.last_failed)
     }),
     gauge("rdb_last_bgsave_time_sec", "Duration of the last save, or -1.", |it| {
         or_minus_one(it.saving().saves.last_secs)
@@ -86,14 +86,14 @@ pub(super) const FIELDS: &[Field] = &[
         or_minus_one(is_under_way.then(|| it.now.since(began).as_secs()))
     }),
     text("aof_last_bgrewrite_status", "`ok`, or `err` if the last rewrite failed.", |it| {
-        word(!it.server.aof.rewrite_failed.load(Ordering::Relaxed))
+        status(!it.server.aof.rewrite_failed.load(Ordering::Relaxed))
     }),
     counter("aof_rewrites", "Successful AOF rewrites.", |it| &it.aof.rewrites),
     counter("aof_rewrites_consecutive_failures", "Failed rewrites since the last success.", |it| {
         &it.aof.failures
     }),
     text("aof_last_write_status", "`ok`, or `err` while the AOF cannot be written.", |it| {
-        word(it.server.aof.failure().is_none())
+        status(it.server.aof.failure().is_none())
     }),
     always("aof_last_cow_size", "0"),
     always("module_fork_in_progress", "0"),
@@ -201,7 +201,7 @@ fn load(counter: &AtomicU64) -> u64 {
     counter.load(Ordering::Relaxed)
 }
 
-fn word(is_well: bool) -> Value {
+fn status(is_well: bool) -> Value {
     if is_well { "ok" } else { "err" }.into()
 }
 

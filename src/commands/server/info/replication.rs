@@ -19,8 +19,8 @@ pub(super) const FIELDS: &[Field] = &[
         it.replication().upstream.as_ref().map(|primary| primary.port).into()
     }),
     text("master_link_status", "Whether the link to the primary is `up` or `down`.", |it| {
-        let word = |is_up| if is_up { "up" } else { "down" };
-        it.replication().is_linked().map(word).into()
+        let status = |is_up| if is_up { "up" } else { "down" };
+        it.replication().is_linked().map(status).into()
     }),
     gauge(
         "master_last_io_seconds_ago",

@@ -119,8 +119,8 @@ fn read_wanted(args: &mut Args<'_>) -> CmdResult<(References, SmallVec<[StreamId
                     ids.push(ids::read(args.bytes()?)?);
                 }
             }
-            word => {
-                let named = References::named(word).filter(|_| references.is_none());
+            arg => {
+                let named = References::named(arg).filter(|_| references.is_none());
                 references = Some(named.ok_or(CmdError::Syntax)?);
             }
         }

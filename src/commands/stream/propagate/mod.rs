@@ -36,8 +36,8 @@ impl ExactTrim {
         ExactTrim { strategy, threshold: threshold.into() }
     }
 
-    fn push<'a>(&'a self, words: &mut Vec<&'a [u8]>) {
-        words.extend([self.strategy, b"=", &self.threshold]);
+    fn push<'a>(&'a self, args: &mut Vec<&'a [u8]>) {
+        args.extend([self.strategy, b"=", &self.threshold]);
     }
 }
 
@@ -50,20 +50,20 @@ pub fn add(
     fields: &[(&[u8], &[u8])],
 ) {
     let text = id.text();
-    let mut words: Vec<&[u8]> = vec![b"XADD", key.bytes];
+    let mut args: Vec<&[u8]> = vec![b"XADD", key.bytes];
     if let Some(exact) = trim {
-        exact.push(&mut words);
+        exact.push(&mut args);
     }
-    words.push(&text);
-    words.extend(fields.iter().flat_map(|(name, value)| [*name, *value]));
-    cx.propagate(&words);
+    args.push(&text);
+    args.extend(fields.iter().flat_map(|(name, value)| [*name, *value]));
+    cx.propagate(&args);
 }
 
 /// XTRIM that removes exactly what was removed.
 pub fn trim(cx: &mut Ctx<'_>, key: &Key<'_>, exact: &ExactTrim) {
-    let mut words: Vec<&[u8]> = vec![b"XTRIM", key.bytes];
-    exact.push(&mut words);
-    cx.propagate(&words);
+    let mut args: Vec<&[u8]> = vec![b"XTRIM", key.bytes];
+    exact.push(&mut args);
+    cx.propagate(&args);
 }
 
 /// Whether commands are propagated at all. Otherwise the caller need not build them.
@@ -117,7 +117,7 @@ impl Reader<'_> {
     /// Propagates the group's position.
     pub fn moved(self, cx: &mut Ctx<'_>, last: StreamId, entries_read: Option<u64>) {
         let read = entries_read.map_or("-1".to_owned(), |read| read.to_string());
-        let words: [&[u8]; 7] = [
+        let args: [&[u8]; 7] = [
             b"XGROUP",
             b"SETID",
             self.key,
@@ -126,7 +126,7 @@ impl Reader<'_> {
             b"ENTRIESREAD",
             read.as_bytes(),
         ];
-        cx.propagate(&words);
+        cx.propagate(&args);
     }
 }
 

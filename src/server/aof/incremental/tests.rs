@@ -34,12 +34,12 @@ fn content(file: &File) -> Vec<(u8, String)> {
     let mut bytes = vec![0; file.metadata().expect("it is there").len() as usize];
     file.read_exact_at(&mut bytes, 0).expect("it can be read");
     let text = String::from_utf8(bytes).expect("text");
-    let mut words = text.lines().filter(|line| !line.starts_with(['*', '$']));
+    let mut args = text.lines().filter(|line| !line.starts_with(['*', '$']));
     let (mut db, mut found) = (0, Vec::new());
-    while let Some(word) = words.next() {
-        match word {
-            "SELECT" => db = words.next().and_then(|db| db.parse().ok()).expect("a number"),
-            word => found.push((db, word.to_owned())),
+    while let Some(arg) = args.next() {
+        match arg {
+            "SELECT" => db = args.next().and_then(|db| db.parse().ok()).expect("a number"),
+            arg => found.push((db, arg.to_owned())),
         }
     }
     found
@@ -116,7 +116,7 @@ proptest! {
                 Step::Transaction(first, second) if log.is_local() => {
                     let all = [(first, "MULTI"), (first, one), (second, other), (second, "EXEC")];
                     primary.send(&all);
-                    expected.extend(all.map(|(db, word)| (db, word.to_owned())));
+                    expected.extend(all.map(|(db, arg)| (db, arg.to_owned())));
                 }
                 Step::Own(db) | Step::Stream(db) | Step::Transaction(db, _) => {
                     log.append_command(db, &[one.as_bytes()]);
@@ -136,7 +136,8 @@ proptest! {
                 }
                 Step::Switch => {
                     let point = LogPoint::end_of(&log);
-                    open.write(&log, point.position, WriteOptions::default()).expect("it is written");
+                    let options = WriteOptions::default();
+                    open.write(&log, point.position, options).expect("it is written");
                     found.extend(content(open.output.file()));
                     open = Incremental::new(file(), &log, point).expect("it is there");
                 }

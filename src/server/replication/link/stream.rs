@@ -123,12 +123,12 @@ impl PrimaryLink {
             return Ok(());
         }
         let (offset, synced) = (offset.to_string(), self.server.durability.synced_to().to_string());
-        let mut words: Vec<&[u8]> = vec![b"REPLCONF", b"ACK", offset.as_bytes()];
+        let mut args: Vec<&[u8]> = vec![b"REPLCONF", b"ACK", offset.as_bytes()];
         if self.server.settings.load().appendonly {
-            words.extend([&b"FACK"[..], synced.as_bytes()]);
+            args.extend([&b"FACK"[..], synced.as_bytes()]);
         }
         let mut bytes = Vec::new();
-        encode(&mut bytes, words.into_iter());
+        encode(&mut bytes, args.into_iter());
         wire.write(&bytes).await
     }
 }

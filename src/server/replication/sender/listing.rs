@@ -38,8 +38,8 @@ impl ReplicaSender<'_> {
     }
 
     fn handle_request(&self, request: RawRequest<'_>) {
-        let is = |index: usize, word: &[u8]| {
-            request.get(index).is_some_and(|arg| arg.eq_ignore_ascii_case(word))
+        let is = |index: usize, token: &[u8]| {
+            request.get(index).is_some_and(|arg| arg.eq_ignore_ascii_case(token))
         };
         if !is(0, b"REPLCONF") || !is(1, b"ACK") {
             tracing::debug!(client = self.client.id, "a replica's command was ignored");

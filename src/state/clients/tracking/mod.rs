@@ -327,7 +327,7 @@ impl Invalidation {
     }
 
     fn with(&self, head: &[&'static [u8]]) -> Arc<Value> {
-        let head = head.iter().map(|&word| Value::Bulk(Bytes::from_static(word)));
+        let head = head.iter().map(|&arg| Value::Bulk(Bytes::from_static(arg)));
         Arc::new(Value::Push(head.chain([self.keys.clone()]).collect()))
     }
 

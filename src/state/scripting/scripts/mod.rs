@@ -69,9 +69,9 @@ impl Running {
     }
 
     /// Records the request's arguments, unless they are already recorded.
-    pub fn describe<'a>(&self, words: impl Iterator<Item = &'a [u8]>) {
+    pub fn describe<'a>(&self, args: impl Iterator<Item = &'a [u8]>) {
         if self.state.load(Ordering::Relaxed) & DESCRIBED == 0 {
-            *self.call.lock() = words.map(Box::from).collect();
+            *self.call.lock() = args.map(Box::from).collect();
             self.state.fetch_or(DESCRIBED, Ordering::Relaxed);
         }
     }

@@ -45,7 +45,7 @@ pub(super) struct BackupOptions {
     /// Any node of the cluster as HOST:PORT, unless -h or -p name it; then a directory, which is
     /// created.
     #[arg(required = true, num_args = 1..=2, value_names = ["NODE", "DIRECTORY"])]
-    words: Vec<String>,
+    args: Vec<String>,
 }
 
 /// Saves all slots into a directory.
@@ -53,7 +53,7 @@ pub(super) struct BackupOptions {
 /// # Errors
 /// If some slots cannot be saved, or a file cannot be written. The directory has no backup then.
 pub(super) fn backup(session: &Session, options: &BackupOptions) -> Result<(), ToolError> {
-    let (entry, path) = session.entry_and(&options.words)?;
+    let (entry, path) = session.entry_and(&options.args)?;
     let topology = session.fetch_topology(entry.as_ref())?;
     if assigned_slots(&topology).is_empty() {
         return Err(ToolError::Unhealthy("no node owns slots, so there is nothing to save".into()));

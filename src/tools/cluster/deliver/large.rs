@@ -154,8 +154,8 @@ impl<'a> LargeKey<'a> {
     fn push_encoded(&mut self, encoded: &[u8]) -> Result<bool, ToolError> {
         let (mut decoder, mut input) = (ReplyDecoder::new(), BytesMut::from(encoded));
         while let Ok(Some(command)) = decoder.decode(&mut input) {
-            let words = command.items().unwrap_or_default().iter().filter_map(Value::text);
-            for part in split_command(&words.collect::<Vec<_>>(), PIECE_BYTES) {
+            let args = command.items().unwrap_or_default().iter().filter_map(Value::text);
+            for part in split_command(&args.collect::<Vec<_>>(), PIECE_BYTES) {
                 let part = encode_command(&part);
                 if !self.writer.fits(part.len()) {
                     return Ok(false);
@@ -275,15 +275,15 @@ fn temporary_name(key: &[u8]) -> Vec<u8> {
 
 /// Splits a command that adds many elements into commands of at most `limit` bytes of elements,
 /// or of one element.
-fn split_command<'a>(words: &[&'a [u8]], limit: usize) -> Vec<Vec<&'a [u8]>> {
-    let (head, elements, width) = match words {
-        [b"RPUSH" | b"SADD", _, elements @ ..] => (&words[..2], elements, 1),
-        [b"HMSET" | b"ZADD", _, elements @ ..] => (&words[..2], elements, 2),
-        _ => return vec![words.to_vec()],
+fn split_command<'a>(args: &[&'a [u8]], limit: usize) -> Vec<Vec<&'a [u8]>> {
+    let (head, elements, width) = match args {
+        [b"RPUSH" | b"SADD", _, elements @ ..] => (&args[..2], elements, 1),
+        [b"HMSET" | b"ZADD", _, elements @ ..] => (&args[..2], elements, 2),
+        _ => return vec![args.to_vec()],
     };
     let (mut parts, mut bytes) = (Vec::<Vec<&[u8]>>::new(), 0);
     for element in elements.chunks(width) {
-        let size: usize = element.iter().map(|word| word.len()).sum();
+        let size: usize = element.iter().map(|arg| arg.len()).sum();
         match parts.last_mut() {
             Some(part) if bytes + size <= limit => part.extend(element),
             _ => {
@@ -310,8 +310,8 @@ mod tests {
     #[test]
     fn commands_are_split_between_elements() {
         let split = |line: &str, limit| {
-            let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-            let parts = split_command(&words, limit).into_iter().map(|part| part.join(&b' '));
+            let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+            let parts = split_command(&args, limit).into_iter().map(|part| part.join(&b' '));
             parts.map(|part| String::from_utf8(part).unwrap()).collect::<Vec<_>>()
         };
         assert_eq!(split("HMSET k a 1 b 2 c 3", 4), ["HMSET k a 1 b 2", "HMSET k c 3"]);

@@ -377,13 +377,13 @@ enum Redirect {
 
 /// Parses `MOVED slot host:port` or `ASK slot host:port`. An unknown host is that of the sender.
 fn parse_redirect(answer: &str, sender: &Address) -> Option<Redirect> {
-    let mut words = answer.split(' ');
-    let redirect = match words.next()? {
+    let mut tokens = answer.split(' ');
+    let redirect = match tokens.next()? {
         "ASK" => Redirect::Ask,
         "MOVED" => Redirect::Moved,
         _ => return None,
     };
-    let (host, port) = words.nth(1)?.rsplit_once(':')?;
+    let (host, port) = tokens.nth(1)?.rsplit_once(':')?;
     let host = if matches!(host, "" | "?") { &sender.host } else { host.trim_matches(['[', ']']) };
     Some(redirect(Address::new(host, port.parse().ok()?)))
 }

@@ -13,7 +13,7 @@ use super::address::Address;
 use super::discovery::settled;
 use super::error::ToolError;
 use super::failover::Mode;
-use super::link::{Link, Words, words};
+use super::link::{Argv, Link, split_args};
 use super::member::Member;
 use super::mover::{MoveOptions, bring_home, carry_out};
 use super::operation::{Operation, RUN_AGAIN};
@@ -260,8 +260,8 @@ fn apply(
 ) -> Result<(), ToolError> {
     let address = &topology.node(repair.node).expect("it has answered").me.address;
     let mut link = session.link(address)?;
-    let each = |line: &dyn Fn(Slot) -> String| -> Vec<Words> {
-        repair.slots.iter().map(|slot| words(&line(slot))).collect()
+    let each = |line: &dyn Fn(Slot) -> String| -> Vec<Argv> {
+        repair.slots.iter().map(|slot| split_args(&line(slot))).collect()
     };
     let commands = match repair.kind {
         Kind::Claim => {
@@ -270,13 +270,13 @@ fn apply(
             let taken: SlotSet = seen.claims().into_values().flat_map(SlotSet::iter).collect();
             let taken = repair.slots.iter().filter(|slot| taken.contains(*slot)).collect();
             let together = |command: &str, slots: &SlotSet| {
-                let command = words(command).into_iter().chain(ranges::words(slots));
-                (!slots.is_empty()).then(|| command.collect::<Words>())
+                let command = split_args(command).into_iter().chain(ranges::to_args(slots));
+                (!slots.is_empty()).then(|| command.collect::<Argv>())
             };
-            let mut claim: Vec<Words> = Vec::new();
+            let mut claim: Vec<Argv> = Vec::new();
             claim.extend(together("CLUSTER DELSLOTSRANGE", &taken));
             claim.extend(together("CLUSTER ADDSLOTSRANGE", &repair.slots));
-            claim.push(words("CLUSTER BUMPEPOCH"));
+            claim.push(split_args("CLUSTER BUMPEPOCH"));
             claim
         }
         Kind::Yield(owner) => {
@@ -285,7 +285,7 @@ fn apply(
         }
         Kind::Learn(owner) => {
             let unlearned = unlearned(&mut link, owner, &repair.slots)?;
-            let set_owner = |slot| words(&format!("CLUSTER SETSLOT {slot} NODE {owner}"));
+            let set_owner = |slot| split_args(&format!("CLUSTER SETSLOT {slot} NODE {owner}"));
             unlearned.iter().map(set_owner).collect()
         }
         Kind::Close => each(&|slot| format!("CLUSTER SETSLOT {slot} STABLE")),

@@ -67,8 +67,8 @@ pub(super) fn start(address: &Address, login: &Login) -> Result<(Listener, Snaps
     stream.send(&encode_command(&psync))?;
     let line = stream.line()?;
     let position = line.strip_prefix("+FULLRESYNC ").and_then(|rest| {
-        let mut words = rest.split(' ');
-        Some((words.next()?.to_owned(), words.next()?.parse().ok()?))
+        let mut tokens = rest.split(' ');
+        Some((tokens.next()?.to_owned(), tokens.next()?.parse().ok()?))
     });
     let (id, offset) =
         position.ok_or_else(|| stream.refusal(&psync, line.trim_start_matches('-').as_bytes()))?;

@@ -7,7 +7,7 @@ use crate::resp::Value;
 use crate::tools::cluster::address::Address;
 use crate::tools::cluster::discovery;
 use crate::tools::cluster::error::ToolError;
-use crate::tools::cluster::link::{Link, words};
+use crate::tools::cluster::link::{Link, split_args};
 use crate::tools::cluster::member::{Health, Member};
 use crate::tools::cluster::topology::Node;
 
@@ -19,7 +19,7 @@ impl Info {
     /// # Errors
     /// If the node does not answer, refuses INFO, or is loading its dataset.
     pub(super) fn read(link: &mut Link) -> Result<Info, ToolError> {
-        let commands = [words("INFO"), words("INFO commandstats")];
+        let commands = [split_args("INFO"), split_args("INFO commandstats")];
         let replies = link.call_all(&commands)?;
         if let Some(text) = replies.first().and_then(|reply| reply.error()) {
             return Err(link.refusal(&commands[0], text));

@@ -10,7 +10,7 @@ use crate::resp::Value;
 use crate::tools::cluster::address::Address;
 use crate::tools::cluster::balance::{Move, Reason};
 use crate::tools::cluster::error::ToolError;
-use crate::tools::cluster::link::{Link, Links, words};
+use crate::tools::cluster::link::{Link, Links, split_args};
 use crate::tools::cluster::topology::Topology;
 use crate::tools::cluster::wait::{Poll, wait_for};
 use crate::tools::cluster::{Session, discovery, ranges, show};
@@ -132,9 +132,9 @@ pub(super) fn migrate(
     // Another client, or an earlier run of this tool, may have started it.
     let joined = running(links, from, &ends.slots)?.is_some();
     if !joined {
-        let mut command = words("CLUSTER MIGRATESLOTS SLOTSRANGE");
-        command.extend(ranges::words(&slots));
-        command.extend(words(&format!("NODE {}", ends.to.id)));
+        let mut command = split_args("CLUSTER MIGRATESLOTS SLOTSRANGE");
+        command.extend(ranges::to_args(&slots));
+        command.extend(split_args(&format!("NODE {}", ends.to.id)));
         links.to(from)?.ask(&command)?;
     }
     let what = format!("{} to own slots {}", ends.to.address, ranges::show_short(&slots));

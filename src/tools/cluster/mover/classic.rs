@@ -12,7 +12,7 @@ use crate::base::{NodeId, Slot};
 use crate::resp::Value;
 use crate::tools::cluster::address::Address;
 use crate::tools::cluster::error::ToolError;
-use crate::tools::cluster::link::{Links, Words, words};
+use crate::tools::cluster::link::{Argv, Links, split_args};
 use crate::tools::cluster::{databases, show};
 
 /// Names of keys.
@@ -36,8 +36,8 @@ struct Route<'a> {
     migrating_to: Option<NodeId>,
 }
 
-fn setslot(slots: &[Slot], state: &str, node: NodeId) -> Vec<Words> {
-    slots.iter().map(|slot| words(&format!("CLUSTER SETSLOT {slot} {state} {node}"))).collect()
+fn setslot(slots: &[Slot], state: &str, node: NodeId) -> Vec<Argv> {
+    slots.iter().map(|slot| split_args(&format!("CLUSTER SETSLOT {slot} {state} {node}"))).collect()
 }
 
 impl KeyMover<'_> {
@@ -83,14 +83,14 @@ impl KeyMover<'_> {
     ) -> Result<(), ToolError> {
         self.send(from, &setslot(&[slot], "IMPORTING", owner_id), &[])?;
         self.move_keys(from, owner, &[slot], None)?;
-        self.send(from, &[words(&format!("CLUSTER SETSLOT {slot} STABLE"))], &[])
+        self.send(from, &[split_args(&format!("CLUSTER SETSLOT {slot} STABLE"))], &[])
     }
 
     /// Pipelines commands. Each must succeed, or fail with one of the expected errors.
     fn send(
         &mut self,
         to: &Address,
-        commands: &[Words],
+        commands: &[Argv],
         expected: &[&str],
     ) -> Result<(), ToolError> {
         let link = self.links.to(to)?;
@@ -154,7 +154,7 @@ impl KeyMover<'_> {
         let mut commands =
             route.migrating_to.map_or(Vec::new(), |to| setslot(slots, "MIGRATING", to));
         let (skipped, count) = (commands.len(), self.pace.keys());
-        let list = |slot: &Slot| words(&format!("CLUSTER GETKEYSINSLOT {slot} {count}"));
+        let list = |slot: &Slot| split_args(&format!("CLUSTER GETKEYSINSLOT {slot} {count}"));
         commands.extend(slots.iter().map(list));
         let replies = self.links.to(route.from)?.ask_all(&commands)?;
         let keys = replies[skipped..].iter().map(|reply| reply.items().unwrap_or_default());
@@ -165,12 +165,12 @@ impl KeyMover<'_> {
 
     /// Sends each batch, whose keys are in one slot, with one MIGRATE.
     fn send_keys(&mut self, route: Route<'_>, batches: &[Keys]) -> Result<(), ToolError> {
-        let commands: Vec<Words> =
+        let commands: Vec<Argv> =
             batches.iter().map(|keys| self.migrate(route, keys, self.options.replace)).collect();
         let replies = self.links.to(route.from)?.call_all(&commands)?;
         for (keys, reply) in batches.iter().zip(replies) {
             let Some(text) = reply.error() else { continue };
-            if text.windows(7).any(|word| word == b"BUSYKEY") {
+            if text.windows(7).any(|window| window == b"BUSYKEY") {
                 self.send_duplicates(route, keys)?;
                 continue;
             }
@@ -183,7 +183,7 @@ impl KeyMover<'_> {
         Ok(())
     }
 
-    fn migrate(&self, route: Route<'_>, keys: &[Vec<u8>], replace: bool) -> Words {
+    fn migrate(&self, route: Route<'_>, keys: &[Vec<u8>], replace: bool) -> Argv {
         let (port, database) = (route.to.port.to_string(), route.database.to_string());
         let timeout = self.options.timeout_ms.to_string();
         let mut command = vec!["MIGRATE", &route.to.host, &port, "", &database, &timeout];
@@ -197,7 +197,11 @@ impl KeyMover<'_> {
             (_, None) => {}
         }
         command.push("KEYS");
-        command.iter().map(|word| word.as_bytes().to_vec()).chain(keys.iter().cloned()).collect()
+        command
+            .iter()
+            .map(|window| window.as_bytes().to_vec())
+            .chain(keys.iter().cloned())
+            .collect()
     }
 
     /// Sends keys of which the target already has some, as after a MIGRATE that was interrupted
@@ -206,7 +210,7 @@ impl KeyMover<'_> {
         let Route { from, to, database, .. } = route;
         for key in keys {
             // The slot is IMPORTING on the target, or on a node that returns stray keys.
-            let dump = [words("ASKING"), vec![b"DUMP".to_vec(), key.clone()]];
+            let dump = [split_args("ASKING"), vec![b"DUMP".to_vec(), key.clone()]];
             let ours = self.links.to(from)?.call_all(&dump)?.pop().unwrap_or(Value::Null);
             let theirs = self.links.to(to)?.call_all(&dump)?.pop().unwrap_or(Value::Null);
             let is_duplicate = ours.text().is_some() && theirs.text().is_some();

@@ -123,12 +123,12 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
 /// reset, and the new one in the cluster; or only the old one may still know the others.
 fn fetch_topology(
     session: &Session,
-    words: &[String],
+    args: &[String],
     new: &Address,
 ) -> Result<(Topology, String), ToolError> {
-    let name = words.last().cloned().unwrap_or_default();
+    let name = args.last().cloned().unwrap_or_default();
     let is_cluster = |topology: &Topology| topology.all_members().count() > 1;
-    let mut topology = match session.topology_for(words) {
+    let mut topology = match session.topology_for(args) {
         Ok((topology, _)) if is_cluster(&topology) => topology,
         first => match session.fetch_topology(Some(new)) {
             Ok(topology) if is_cluster(&topology) => topology,

@@ -28,7 +28,7 @@ pub(in crate::tools::cluster) struct Options {
     /// Any node of the cluster as HOST:PORT, unless -h or -p name it; then a directory that
     /// `backup` or `redis-cli --cluster backup` made, or a snapshot of any server.
     #[arg(required = true, num_args = 1..=2, value_names = ["NODE", "DIRECTORY"])]
-    words: Vec<String>,
+    args: Vec<String>,
     /// Overwrite keys and function libraries that the cluster has already.
     #[arg(long)]
     replace: bool,
@@ -61,7 +61,7 @@ pub(in crate::tools::cluster) fn run(
     session: &Session,
     options: &Options,
 ) -> Result<(), ToolError> {
-    let (entry, path) = session.entry_and(&options.words)?;
+    let (entry, path) = session.entry_and(&options.args)?;
     let unchanged = |error: ToolError| error.after("nothing was restored");
     let backup = verify(Path::new(&path)).map_err(unchanged)?;
     check_database(options.database, &backup).map_err(unchanged)?;

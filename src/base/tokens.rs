@@ -5,32 +5,32 @@
 #[error("Unbalanced quotes in configuration line")]
 pub struct Unbalanced;
 
-/// Splits a line into words.
+/// Splits a line into tokens.
 ///
-/// Words are separated by blanks. `"…"` keeps blanks and knows `\n \r \t \b \a \xHH` and `\`
-/// before any other byte; `'…'` keeps blanks and knows `\'` alone. A quote may open inside a word.
-/// Vertical tabs and form feeds are blanks between words but do not end a bare one: odd, but that
+/// Tokens are separated by blanks. `"…"` keeps blanks and knows `\n \r \t \b \a \xHH` and `\`
+/// before any other byte; `'…'` keeps blanks and knows `\'` alone. A quote may open inside a token.
+/// Vertical tabs and form feeds are blanks between tokens but do not end a bare one: odd, but that
 /// is how a Redis server reads them. O(length).
 ///
 /// # Errors
 /// When quotes are not balanced.
 pub fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, Unbalanced> {
-    let mut words = Vec::new();
+    let mut tokens = Vec::new();
     let mut rest = line;
     loop {
         let start = rest.iter().position(|byte| !is_blank(*byte)).unwrap_or(rest.len());
         rest = &rest[start..];
         if rest.is_empty() {
-            return Ok(words);
+            return Ok(tokens);
         }
-        let mut word = Vec::new();
-        rest = read_word(rest, &mut word)?;
-        words.push(word);
+        let mut token = Vec::new();
+        rest = read_token(rest, &mut token)?;
+        tokens.push(token);
     }
 }
 
-/// The offset of a trailing comment: the first unquoted word after whitespace that starts with `#`.
-/// The text before it has balanced quotes.
+/// The offset of a trailing comment: the first unquoted token after whitespace that starts with
+/// `#`. The text before it has balanced quotes.
 #[must_use]
 pub fn find_comment(line: &[u8]) -> Option<usize> {
     let mut rest = line;
@@ -40,7 +40,7 @@ pub fn find_comment(line: &[u8]) -> Option<usize> {
         if at > 0 && rest[start] == b'#' {
             return Some(at);
         }
-        rest = read_word(&rest[start..], &mut Vec::new()).ok()?;
+        rest = read_token(&rest[start..], &mut Vec::new()).ok()?;
     }
 }
 
@@ -48,15 +48,15 @@ fn is_blank(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t'..=b'\r')
 }
 
-/// Reads one word from the start of `rest` and returns what follows it.
-fn read_word<'a>(mut rest: &'a [u8], word: &mut Vec<u8>) -> Result<&'a [u8], Unbalanced> {
+/// Reads one token from the start of `rest` and returns what follows it.
+fn read_token<'a>(mut rest: &'a [u8], token: &mut Vec<u8>) -> Result<&'a [u8], Unbalanced> {
     loop {
         match rest {
             [] | [b' ' | b'\t' | b'\n' | b'\r', ..] => return Ok(rest),
             [quote @ (b'"' | b'\''), after @ ..] => {
                 let after = match quote {
-                    b'"' => read_double(after, word)?,
-                    _ => read_single(after, word)?,
+                    b'"' => read_double(after, token)?,
+                    _ => read_single(after, token)?,
                 };
                 return match after {
                     [next, ..] if !is_blank(*next) => Err(Unbalanced),
@@ -64,14 +64,14 @@ fn read_word<'a>(mut rest: &'a [u8], word: &mut Vec<u8>) -> Result<&'a [u8], Unb
                 };
             }
             [byte, after @ ..] => {
-                word.push(*byte);
+                token.push(*byte);
                 rest = after;
             }
         }
     }
 }
 
-fn read_double<'a>(mut rest: &'a [u8], word: &mut Vec<u8>) -> Result<&'a [u8], Unbalanced> {
+fn read_double<'a>(mut rest: &'a [u8], token: &mut Vec<u8>) -> Result<&'a [u8], Unbalanced> {
     loop {
         let (byte, after) = match rest {
             [] => return Err(Unbalanced),
@@ -84,12 +84,12 @@ fn read_double<'a>(mut rest: &'a [u8], word: &mut Vec<u8>) -> Result<&'a [u8], U
             [b'\\', escaped, after @ ..] => (unescape(*escaped), after),
             [byte, after @ ..] => (*byte, after),
         };
-        word.push(byte);
+        token.push(byte);
         rest = after;
     }
 }
 
-fn read_single<'a>(mut rest: &'a [u8], word: &mut Vec<u8>) -> Result<&'a [u8], Unbalanced> {
+fn read_single<'a>(mut rest: &'a [u8], token: &mut Vec<u8>) -> Result<&'a [u8], Unbalanced> {
     loop {
         let (byte, after) = match rest {
             [] => return Err(Unbalanced),
@@ -97,7 +97,7 @@ fn read_single<'a>(mut rest: &'a [u8], word: &mut Vec<u8>) -> Result<&'a [u8], U
             [b'\\', b'\'', after @ ..] => (b'\'', after),
             [byte, after @ ..] => (*byte, after),
         };
-        word.push(byte);
+        token.push(byte);
         rest = after;
     }
 }
@@ -120,12 +120,12 @@ fn unescape(escaped: u8) -> u8 {
     }
 }
 
-/// The word in double quotes; [`split`] reads it back unchanged.
+/// The token in double quotes; [`split`] reads it back unchanged.
 #[must_use]
-pub fn quote(word: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(word.len() + 2);
+pub fn quote(token: &[u8]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(token.len() + 2);
     out.push(b'"');
-    for byte in word {
+    for byte in token {
         match byte {
             b'\\' | b'"' => out.extend([b'\\', *byte]),
             b'\n' => out.extend(b"\\n"),
@@ -141,12 +141,12 @@ pub fn quote(word: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The word as it is if [`split`] reads it back unchanged, and in quotes otherwise.
+/// The token as it is if [`split`] reads it back unchanged, and in quotes otherwise.
 #[must_use]
-pub fn quote_if_needed(word: &[u8]) -> Vec<u8> {
+pub fn quote_if_needed(token: &[u8]) -> Vec<u8> {
     let plain = |byte: &u8| (b'!'..=b'~').contains(byte) && !matches!(byte, b'"' | b'\'' | b'\\');
-    let bare = !word.is_empty() && word[0] != b'#' && word.iter().all(plain);
-    if bare { word.to_vec() } else { quote(word) }
+    let bare = !token.is_empty() && token[0] != b'#' && token.iter().all(plain);
+    if bare { token.to_vec() } else { quote(token) }
 }
 
 #[cfg(test)]
@@ -172,10 +172,10 @@ mod tests {
             ("PING \"a\rb\"", &["PING", "a\rb"]),
             ("a\0b", &["a\0b"]),
         ];
-        for (line, words) in cases {
+        for (line, tokens) in cases {
             let found = split(line.as_bytes()).expect("balanced");
             assert!(
-                found.iter().map(Vec::as_slice).eq(words.iter().map(|w| w.as_bytes())),
+                found.iter().map(Vec::as_slice).eq(tokens.iter().map(|w| w.as_bytes())),
                 "{line:?}"
             );
         }
@@ -193,9 +193,9 @@ mod tests {
     #[test]
     fn quoting_is_undone_by_splitting() {
         let all: Vec<u8> = (0..=255).collect();
-        for word in [all.as_slice(), b"", b"#x", b"a b", b"plain", b"'", b"\\n"] {
-            for quoted in [quote(word), quote_if_needed(word)] {
-                assert_eq!(split(&quoted), Ok(vec![word.to_vec()]), "{}", quoted.escape_ascii());
+        for token in [all.as_slice(), b"", b"#x", b"a b", b"plain", b"'", b"\\n"] {
+            for quoted in [quote(token), quote_if_needed(token)] {
+                assert_eq!(split(&quoted), Ok(vec![token.to_vec()]), "{}", quoted.escape_ascii());
             }
         }
         assert_eq!(quote_if_needed(b"127.0.0.1"), b"127.0.0.1");

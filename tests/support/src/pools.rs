@@ -144,8 +144,8 @@ pub fn key(rng: &mut Rng, group: &str) -> Vec<u8> {
 }
 
 /// Whether this is one of the shared keys.
-pub fn is_key(word: &[u8]) -> bool {
-    KEYS_OF_GROUPS.iter().any(|(_, keys)| keys.iter().any(|key| key.as_bytes() == word))
+pub fn is_key(arg: &[u8]) -> bool {
+    KEYS_OF_GROUPS.iter().any(|(_, keys)| keys.iter().any(|key| key.as_bytes() == arg))
 }
 
 pub fn double(rng: &mut Rng, name: &str) -> Vec<u8> {
