@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_are_split_as_a_redis_server_splits_them() {
+    fn tokens_are_split_as_a_redis_server_splits_them() {
         let cases: &[(&str, &[&str])] = &[
             ("", &[]),
             ("  \t\x0b\x0c ", &[]),

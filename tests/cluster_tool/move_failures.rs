@@ -88,7 +88,7 @@ fn interrupt(tool: &Child) {
 }
 
 #[test]
-fn interrupt_says_what_it_waits_for_and_what_is_still_running() {
+fn interrupt_reports_what_it_waits_for_and_what_is_still_running() {
     for is_repeated in [true, false] {
         let cluster = TestCluster::start(2);
         let nodes = cluster.addresses();

@@ -76,7 +76,7 @@ fn fix_gives_up_only_nodes_that_are_lost() {
 }
 
 #[test]
-fn a_replica_without_a_copy_is_an_error_and_is_not_promoted_unasked() {
+fn unsynced_replica_is_an_error_and_is_not_promoted_by_default() {
     let cluster = TestCluster::start(3);
     let spare = TestCluster::unjoined(&[Redpoll]);
     let (nodes, name, replica) = (cluster.addresses(), &spare.addresses()[0], &spare.nodes[0]);

@@ -145,7 +145,7 @@ fn keys_do_not_move_if_the_databases_in_use_are_unknown() {
 }
 
 #[test]
-fn reshard_closes_a_slot_whose_source_was_not_told_of_its_new_owner() {
+fn reshard_closes_a_slot_whose_source_missed_the_ownership_change() {
     if !has_redis() {
         return;
     }

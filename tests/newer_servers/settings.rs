@@ -28,7 +28,7 @@ fn legal_values(peer: &mut Client, name: &str, default: &str) -> Vec<String> {
 }
 
 #[test]
-fn every_setting_of_the_peers_is_read_with_each_legal_word() {
+fn every_setting_of_the_peers_is_read_with_each_legal_keyword() {
     for peer in &servers(&[Kind::Redis88, Kind::Valkey91], &[])[1..] {
         let mut client = peer.client();
         let mut lines = Vec::new();

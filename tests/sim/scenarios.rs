@@ -309,7 +309,7 @@ fn a_slot_move_waits_only_for_the_targets_fsync() {
 }
 
 #[test]
-fn a_source_that_missed_the_last_step_hears_of_it_from_the_target() {
+fn a_source_that_missed_the_last_step_learns_of_it_from_the_target() {
     let mut world = created(3, 0);
     let (source, target) = (world.id(0).to_string(), world.id(2));
     world.admin(2, &Admin::SetSlot(slot(5), SetSlot::Importing(source))).expect("allowed");

@@ -213,7 +213,7 @@ fn a_transaction_may_scan_all_keys() {
 /// WAIT returns the number of replicas that have the connection's writes, once there are enough or
 /// the timeout expires.
 #[test]
-fn wait_tells_how_many_replicas_acknowledged() {
+fn wait_reports_how_many_replicas_acknowledged() {
     let mut local = Local::default();
     local.server.log.set_logging(Logging::On);
     local.check("WAIT 0 0 => :0\nSET k v => +OK");

@@ -199,7 +199,7 @@ fn queued_commands_stop_counting_as_client_memory() {
 }
 
 #[test]
-fn monitoring_ends_for_one_and_goes_on_for_the_other() {
+fn monitoring_ends_for_one_client_and_continues_for_the_other() {
     let mut local = Local::default();
     let mut other = local.another(1);
     let mut third = local.another(2);

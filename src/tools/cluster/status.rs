@@ -328,7 +328,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_replica_that_completed_a_sync_has_a_copy() {
+    fn only_a_replica_that_completed_a_sync_has_the_data() {
         let replica =
             |fields: &str| Info::parse(&format!("role:slave {fields}").replace(' ', "\n"));
         let lost_link = "master_link_down_since_seconds:9 slave_repl_offset:70";

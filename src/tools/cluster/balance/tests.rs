@@ -96,7 +96,7 @@ fn ranges_after(slots: &[Owned], moves: &[Move]) -> usize {
 }
 
 #[test]
-fn other_nodes_are_balanced_beside_heavy_slots() {
+fn other_nodes_are_balanced_despite_heavy_slots() {
     let precision = Precision { threshold: 2.0, target: 1.0 };
     // The first node has the heavy slots and 100 light ones, the second 300 light ones.
     for (heavy, expected) in [(1, [600, 200, 200]), (2, [600, 400, 600])] {

@@ -36,7 +36,7 @@ fn stray(node: char, slot: u16, keys: u64) -> (NodeId, std::collections::BTreeMa
 }
 
 #[test]
-fn a_sound_cluster_needs_nothing() {
+fn healthy_cluster_needs_no_repair() {
     let healthy = topology(&[('a', 1, "0-8000"), ('b', 2, "8001-16383")]);
     assert_eq!(shown(&healthy, &Strays::new()), []);
 }

@@ -34,7 +34,7 @@ fn problems(topology: &Topology) -> Vec<String> {
 }
 
 #[test]
-fn a_sound_cluster_has_no_troubles() {
+fn healthy_cluster_has_no_findings() {
     assert_eq!(problems(&all_see("0-5000", "5001-10000", "10001-16383")), [""; 0]);
 }
 

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_number_of_keys_follows_what_they_take() {
+    fn batch_size_adapts_to_the_cost_of_the_keys() {
         let mut pace = Pace::new(None);
         let mut run = |per_key: Duration| {
             for _ in 0..12 {

@@ -75,7 +75,7 @@ fn each_stage_of_a_replacement_resumes_and_unsafe_ones_are_refused() {
 }
 
 #[test]
-fn a_dead_primary_is_succeeded_only_by_a_replica_with_a_copy() {
+fn dead_primary_is_replaced_only_by_a_synced_replica() {
     let mut topology = cluster(&[('a', '-', "1"), ('b', 'a', "")], "a");
     let replica = node(('b', 'a', ""), false);
     let inputs =
