@@ -58,7 +58,7 @@ impl ConnectionOptions {
     pub(super) fn login(&self) -> Result<Login, ToolError> {
         let from_url = self.url_login()?;
         let mut password = self.password.clone().or(from_url.password);
-        // Scripts that capture the standard error are not disturbed.
+        // Only warn on a terminal, so that scripts that capture the standard error see no warning.
         let warns = !self.no_auth_warning && io::stderr().is_terminal();
         if warns && password.as_ref().is_some_and(|password| !password.is_empty()) {
             show::notice(&format!(

@@ -1,4 +1,5 @@
-//! Fetching the topology: CLUSTER NODES of every node.
+//! Topology discovery: CLUSTER NODES of every node, starting at the *entry node*, which is the one
+//! that the user named.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

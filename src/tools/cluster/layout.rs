@@ -1,10 +1,10 @@
-//! Which nodes of a new cluster lead, who copies whom, and who gets which slots. Pure.
+//! The layout of a new cluster: its shards, their primaries and their slots. No I/O.
 
 use std::collections::BTreeMap;
 
 use crate::base::{Slot, SlotSet};
 
-/// Where a node is: what fails together.
+/// The failure domains of a node: its availability zone and its host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place {
     /// Empty if none is set.
@@ -12,14 +12,14 @@ pub(super) struct Place {
     pub host: String,
 }
 
-/// The nodes that hold the same slots, by their index; the first leads.
+/// The indexes of a shard's nodes. The first is the primary.
 pub(super) type Shard = Vec<usize>;
 
 /// Divides nodes into shards with `replicas` each, the rest going to the first shards.
 ///
 /// No two nodes of a shard share a zone if no zone has more nodes than there are shards; the same
-/// holds for hosts. Both follow from dealing the nodes out in the order of their places: those of
-/// one place stand together, and go to different shards as long as there are as many.
+/// holds for hosts. The nodes are sorted by zone and host and assigned to the shards round-robin,
+/// so consecutive nodes go to different shards.
 pub(super) fn shards(places: &[Place], replicas: usize) -> Vec<Shard> {
     let count = places.len() / (replicas + 1);
     let mut order: Vec<usize> = (0..places.len()).collect();
@@ -30,30 +30,31 @@ pub(super) fn shards(places: &[Place], replicas: usize) -> Vec<Shard> {
             shard.push(node);
         }
     }
-    choose_leaders(places, &mut shards);
-    // The first nodes that were named get the first slots, as far as they lead.
+    choose_primaries(places, &mut shards);
+    // The primaries get their slot ranges in the order of the command line.
     shards.sort_by_key(|shard| shard[0]);
     shards
 }
 
-/// Puts the node first that leads its shard: as few leaders as can be in one zone, and on one host.
-fn choose_leaders(places: &[Place], shards: &mut [Shard]) {
+/// Moves each shard's primary to the front. The primaries are spread over zones, then over hosts,
+/// so that one outage causes few failovers.
+fn choose_primaries(places: &[Place], shards: &mut [Shard]) {
     let mut zones: BTreeMap<&str, usize> = BTreeMap::new();
     let mut hosts: BTreeMap<&Place, usize> = BTreeMap::new();
     for shard in shards.iter() {
         *zones.entry(&places[shard[0]].zone).or_default() += 1;
         *hosts.entry(&places[shard[0]]).or_default() += 1;
     }
-    // Each exchange evens the leaders out a little; it ends when none does.
+    // Each swap moves a primary to a less loaded zone or host, so the loop ends.
     loop {
         let mut changed = false;
         for shard in shards.iter_mut() {
-            let led = &places[shard[0]];
+            let current = &places[shard[0]];
             let load = |place: &Place, own: usize| {
                 let zone = zones.get(place.zone.as_str()).copied().unwrap_or(0);
                 (zone + own, hosts.get(place).copied().unwrap_or(0) + own)
             };
-            let own = |place: &Place| (usize::from(place.zone != led.zone), place != led);
+            let own = |place: &Place| (usize::from(place.zone != current.zone), place != current);
             let after = |member: usize| {
                 let place = &places[member];
                 let (zone, host) = load(place, 0);
@@ -62,10 +63,10 @@ fn choose_leaders(places: &[Place], shards: &mut [Shard]) {
             };
             let best = (0..shard.len()).min_by_key(|at| (after(shard[*at]), shard[*at]));
             let best = best.expect("a shard has members");
-            if after(shard[best]) < load(led, 0) {
+            if after(shard[best]) < load(current, 0) {
                 let new = &places[shard[best]];
-                *zones.entry(&led.zone).or_default() -= 1;
-                *hosts.entry(led).or_default() -= 1;
+                *zones.entry(&current.zone).or_default() -= 1;
+                *hosts.entry(current).or_default() -= 1;
                 *zones.entry(&new.zone).or_default() += 1;
                 *hosts.entry(new).or_default() += 1;
                 shard.swap(0, best);
@@ -131,14 +132,14 @@ mod tests {
     }
 
     #[test]
-    fn three_machines_with_two_nodes_lead_a_shard_each() {
+    fn three_hosts_with_two_nodes_get_one_primary_each() {
         let places = [1, 1, 2, 2, 3, 3].map(|host| place(0, host));
         let shards = shards(&places, 1);
         assert_eq!(most(shards.iter().map(|shard| &places[shard[0]])), 1, "{shards:?}");
     }
 
     #[test]
-    fn on_one_machine_the_first_nodes_lead() {
+    fn on_one_host_the_first_nodes_become_primaries() {
         assert_eq!(shards(&vec![place(0, 0); 6], 1), [[0, 3], [1, 4], [2, 5]]);
     }
 

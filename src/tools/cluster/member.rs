@@ -34,13 +34,14 @@ pub(super) enum Health {
     Handshake,
 }
 
-/// A slot in migrating or importing state.
+/// An *open* slot, as redis-cli calls it: one in MIGRATING or IMPORTING state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct OpenSlot {
     pub slot: Slot,
     pub mark: Mark,
 }
 
+/// The state of an open slot, with the other node of its migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mark {
     /// Migrating to this node.

@@ -233,7 +233,8 @@ impl NewNode {
         all.silent.retain(|silent| silent.seen.id != me.id);
         let is_linked = |node: &&Node| node.sees(me.id) && self.node.sees(node.me.id);
         let unlinked: Vec<&Node> = all.nodes.iter().filter(|node| !is_linked(node)).collect();
-        // One MEET would be enough, but gossip is slower.
+        // One MEET would be enough, but the other nodes would learn of the new one only by gossip,
+        // which is slower.
         for (index, node) in unlinked.iter().enumerate() {
             meet(&mut self.link, &node.me)?;
             if index == 0 {

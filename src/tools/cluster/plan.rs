@@ -169,7 +169,8 @@ impl File {
             // or was removed does not name its successor, so the current owner is accepted instead.
             let source = line.from.parse().ok().and_then(|id| topology.primary_of(id));
             let source = source.filter(|source| topology.is_reached(source.id));
-            // A move that had started when the plan was made may have been cancelled since.
+            // A move that had started when the plan was made may have been cancelled since, so it
+            // is planned as an ordinary move.
             let reason = if line.reason < Reason::Asked { Reason::Balance } else { line.reason };
             for slot in ranges::parse(&line.slots).map_err(invalid)?.iter() {
                 if seen.contains(slot) {

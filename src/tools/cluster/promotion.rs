@@ -29,8 +29,9 @@ pub(super) fn has_copy(topology: &Topology, replica: &Member, info: &Info) -> bo
     info.has_copy() && !has_foreign_data(topology, replica, info)
 }
 
-/// Why the shard of the replica that reported `info` cannot elect a primary, as a predicate. `None`
-/// if it can, or has no `min-replicas-to-ack`. `info_of` is called for the members that answer.
+/// Why the shard of the replica that reported `info` cannot elect a primary, as a sentence without
+/// its subject. `None` if it can, or has no `min-replicas-to-ack`. `info_of` is called for the
+/// members that answer.
 pub(super) fn missing_quorum(
     topology: &Topology,
     info: &Info,

@@ -138,7 +138,8 @@ impl Info {
         self.is_linked() || !(self.never_synced() || self.is_loading() || was_flushed)
     }
 
-    /// Describes a replica whose link is down, as a predicate: "has never synced ...".
+    /// Describes a replica whose link is down, as text that follows its name: "has never synced
+    /// ...".
     pub(super) fn link_problem(&self, primary: &str) -> Option<String> {
         let state = match () {
             () if self.is_linked() => return None,

@@ -24,7 +24,7 @@ pub(super) struct Node {
     pub others: Vec<Member>,
 }
 
-/// A node that did not answer.
+/// A *silent* node: one that its peers list, but that did not answer the tool.
 #[derive(Clone, Debug)]
 pub(super) struct Silent {
     /// As another node sees it.
@@ -130,7 +130,8 @@ impl Topology {
                 };
                 let one = one.filter(|(_, to)| self.primaries().any(|known| known.id == *to));
                 let one = one.map(|(from, to)| UnfinishedMove { slot: open.slot, from, to });
-                // Marks that contradict each other are for `fix`.
+                // If the nodes disagree about a slot's source and target, only `fix` can resolve
+                // it.
                 let known = unfinished.entry(open.slot).or_insert(one);
                 if *known != one {
                     *known = None;

@@ -136,8 +136,8 @@ impl Reading {
         Ok(())
     }
 
-    /// Gives up the slots of which a node has keys that clients cannot reach. They may be the only
-    /// copies, or outdated ones.
+    /// Skips the slots of which a bystander (see [`Holders::bystanders`]) has keys. Clients cannot
+    /// reach those keys, and the backup cannot tell whether they are the only copies or outdated.
     fn check_bystander(&mut self, link: &mut Link) -> Result<(), ToolError> {
         for database in databases::in_use(link)? {
             link.select(database)?;
@@ -160,7 +160,8 @@ impl Reading {
         database: u32,
         slot: Slot,
     ) -> Result<Vec<Bytes>, ToolError> {
-        // A longer list is an error of the reply decoder, so the list is never cut short.
+        // Request one key more than the reply decoder accepts: a slot with too many keys then
+        // causes an error, instead of a truncated list and an incomplete backup.
         let count = (ELEMENTS_MAX + 1).to_string();
         let reply = link.ask(&["CLUSTER", "GETKEYSINSLOT", &slot.to_string(), &count])?;
         let keys = reply.items().ok_or_else(|| link.strange("CLUSTER GETKEYSINSLOT"))?.iter();

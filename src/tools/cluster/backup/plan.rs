@@ -8,7 +8,8 @@ use crate::tools::cluster::deliver::router::STALL_LIMIT;
 use crate::tools::cluster::member::{Health, Mark};
 use crate::tools::cluster::topology::Topology;
 
-/// Migration marks that disagree for so long are not in the middle of a change.
+/// MIGRATING and IMPORTING states disagree briefly while a slot is opened or closed. After this
+/// long, the migration counts as broken.
 const BROKEN_MIGRATION_LIMIT: Duration = Duration::from_secs(5);
 /// The pause between rounds doubles up to a limit, because a snapshot may cost the node a fork.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);

@@ -12,7 +12,7 @@ pub(super) fn level(accounts: &mut [Account], precision: Precision) {
     if !accounts.iter().any(|account| account.is_off_by(precision.threshold)) {
         return;
     }
-    // The targets change when a heavy slot gets another owner.
+    // A slot that is larger than every share changes the targets when it moves, so repeat.
     for _ in 0..accounts.len() {
         // Each transfer lowers the sum of the squared surpluses, so this loop ends.
         while transfer(accounts, precision.target) {}
@@ -85,10 +85,10 @@ fn neighbours(account: &Account, slot: Slot) -> usize {
     slots.filter(|slot| account.slots.contains_key(slot)).count()
 }
 
-/// Slots, in few ranges, that fit into both the giver's surplus and the taker's deficit.
+/// Slots, in few ranges, that fit into both the donor's surplus and the recipient's deficit.
 ///
-/// Ranges next to the taker's come first, then short ones, and each is taken from one end. A slot
-/// that does not fit is skipped, unless the result is within `percent` without it.
+/// Ranges next to the recipient's come first, then short ones, and each is taken from one end. A
+/// slot that does not fit is skipped, unless the result is within `percent` without it.
 fn fitting_ranges(donor: &Account, recipient: &Account, percent: f64) -> Vec<SizedSlot> {
     let mut room = donor.surplus().min(-recipient.surplus()) as u64;
     let tolerance = (donor.wants.min(recipient.wants) * percent / 100.0) as u64;
@@ -126,8 +126,9 @@ fn slots_to_fill<'a>(slots: impl Iterator<Item = &'a SizedSlot>, room: u64) -> u
     slots.scan(room, |room, (_, size)| room.checked_sub(*size).map(|left| *room = left)).count()
 }
 
-/// Drops the empty slots at the ends of a piece, which move only to keep a range whole: the first
-/// ones are worth it if they are the minority, and the last ones if they also end the range.
+/// Drops empty slots from the ends of `piece`. Moving them balances nothing, and only avoids
+/// splitting a range. So the leading ones move only if they do not outnumber the rest, and the
+/// trailing ones only if, in addition, they end the range.
 fn trim_empty(piece: &[SizedSlot], ends_range: bool) -> &[SizedSlot] {
     let is_used = |(_, size): &SizedSlot| *size > 0;
     let Some((first, last)) = piece.iter().position(is_used).zip(piece.iter().rposition(is_used))

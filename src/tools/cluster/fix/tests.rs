@@ -12,7 +12,7 @@ fn topology(lines: &[(char, u64, &str)]) -> Topology {
     let view = |me: char| {
         let line = |(letter, epoch, slots): &(char, u64, &str)| {
             let flags = if *letter == me { "myself,master" } else { "master" };
-            // Marks stand on a node's own line alone.
+            // CLUSTER NODES shows MIGRATING and IMPORTING states only on the node's own line.
             let slots = slots.split(' ').filter(|part| *letter == me || !part.starts_with('['));
             let slots = slots.collect::<Vec<_>>().join(" ");
             let id = id(*letter);

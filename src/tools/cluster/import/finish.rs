@@ -19,7 +19,8 @@ const QUIET_FOR_CUT_OVER: Duration = Duration::from_secs(3);
 const QUIET_LIMIT: Duration = Duration::from_secs(3);
 /// A verification that is faster than this is repeated while writes are paused.
 const SHORT_VERIFICATION: Duration = Duration::from_secs(2);
-/// The verifications in which a source that reports no changes must be unchanged once.
+/// If the source sends no change notifications, only a verification without differences proves the
+/// copy. The import fails after this many verifications that found some.
 const BLIND_ATTEMPTS: usize = 3;
 /// How long the import waits for the replicas of the target.
 const REPLICA_LIMIT: Duration = Duration::from_secs(5);

@@ -220,7 +220,8 @@ impl<'a> Follower<'a> {
             self.libraries.forget_target();
             self.lose_track(reason);
         }
-        // The fence's lease has to be renewed in time.
+        // The delay after a slow check is capped, because the fence's short pause must be renewed
+        // before it ends.
         self.next_check = Schedule::after(started.max(Instant::now() - Duration::from_millis(300)));
         Ok(())
     }

@@ -37,7 +37,8 @@ impl Pending {
             if self.all.is_none() && self.keys.insert(key.to_vec()) {
                 self.bytes += key.len() + NAME_OVERHEAD;
             }
-            // A single name of any length is kept.
+            // One name is kept whatever its length: a key with a huge name would otherwise cause a
+            // full scan on each of its changes.
             if self.bytes > PENDING_BYTES && self.keys.len() > 1 {
                 self.mark_all_changed("keys change faster than they are copied");
             }

@@ -71,7 +71,7 @@ pub(super) struct Options {
     /// Leave out and list keys of types that redpoll lacks: arrays, vector sets, module types.
     #[arg(long)]
     skip_unsupported: bool,
-    /// Accepted for redis-cli's sake: keys are never removed from the source.
+    /// Accepted for compatibility with redis-cli: keys are never removed from the source.
     #[arg(long, alias = "cluster-copy", hide = true)]
     copy: bool,
 }

@@ -184,7 +184,7 @@ impl Topology {
                 claims.push((node.me.config_epoch, primary));
             }
         }
-        // As among the nodes, the claim with the highest epoch wins.
+        // As in the cluster protocol, the slot claim with the highest config epoch wins.
         claims.sort_by(|(a, one), (b, other)| b.cmp(a).then_with(|| one.id.cmp(&other.id)));
         for (_, mut primary) in claims {
             if topology.primaries.iter().all(|other| other.id != primary.id) {

@@ -1,6 +1,7 @@
-//! Key-by-key slot moves, which every version supports: the tool opens the slots on both nodes,
-//! sends their keys with MIGRATE, and announces the new owner. Each command is idempotent, so an
-//! unfinished move is simply started again.
+//! Key-by-key slot moves, which every version supports. The tool *opens* the slots (sets them to
+//! IMPORTING on the target and MIGRATING on the source), sends their keys with MIGRATE, and
+//! announces the new owner. Each command is idempotent, so an unfinished move is simply started
+//! again.
 
 use std::time::Instant;
 

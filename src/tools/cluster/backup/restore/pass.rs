@@ -65,7 +65,7 @@ pub(super) struct Pass<'a> {
     /// The position of the current key, and of the key at which the last batch was written.
     position: u64,
     batch_start: u64,
-    /// The stray keys that this pass has not met yet.
+    /// The stray keys (see `verify::Strays`) that this pass has not met yet.
     strays: BTreeSet<u128>,
     /// The database that the writer has selected.
     database: Option<u8>,
