@@ -43,8 +43,7 @@ impl<'a> Args<'a> {
         self.command
     }
 
-    /// The command's declared plan, which
-    /// [`LockedSlots::all_slots`](crate::keyspace::Held::all_slots) asks for.
+    /// The command's declared plan, which [`crate::keyspace::LockedSlots::all_slots`] requires.
     #[must_use]
     pub fn plan(&self) -> Plan {
         self.command.spec.plan

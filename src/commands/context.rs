@@ -177,7 +177,7 @@ impl Ctx<'_> {
         &mut self,
         find: impl FnOnce(&Reservations) -> Option<Reservation>,
     ) -> bool {
-        // The other threads block on the slot locks instead.
+        // Only some threads check reservations. The others block on the slot locks.
         let looks = self.lane < Lane::checking_reservations(self.server.identity.worker_threads);
         let reservations = self.server.keyspace.keyspace_lock().reservations();
         // A reservation that the holder of the exclusive lock sees is still pending.

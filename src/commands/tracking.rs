@@ -49,7 +49,8 @@ impl Ctx<'_> {
         self.invalidate_for_readers(key, self.server.tracking.take_readers(key), by);
         if self.server.tracking.broadcasts() {
             let changed = &mut self.effects.broadcast;
-            // A script can change one key any number of times. Duplicates go before the list grows.
+            // A script can change one key any number of times. To bound the memory, remove
+            // duplicates before the list grows.
             if changed.len() == changed.capacity() {
                 changed.sort_unstable();
                 changed.dedup();

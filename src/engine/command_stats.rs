@@ -49,8 +49,8 @@ fn of_transaction(execution: &Execution) -> Traffic {
     for queued in &execution.transaction.queued {
         let args: Vec<&[u8]> = queued.request.as_raw().args().collect();
         let digits = |number: usize| number.max(1).ilog10() as u64 + 1;
-        let arg = |arg: &&[u8]| 5 + digits(arg.len()) + arg.len() as u64;
-        traffic.bytes_in += 3 + digits(args.len()) + args.iter().map(arg).sum::<u64>();
+        let arg_bytes = |arg: &&[u8]| 5 + digits(arg.len()) + arg.len() as u64;
+        traffic.bytes_in += 3 + digits(args.len()) + args.iter().map(arg_bytes).sum::<u64>();
         traffic.bytes_out += b"+QUEUED\r\n".len() as u64;
     }
     traffic

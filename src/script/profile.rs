@@ -1,4 +1,8 @@
 //! Script profiles: the observed behaviour of a script, which decides how it runs the next time.
+//!
+//! A run is *long* if it has to be offloaded to a long-script thread, and *short* if it could have
+//! stayed on its worker. It is *quick* if it is as fast as an ordinary command, so that the script
+//! may share a batch.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;

@@ -17,7 +17,7 @@ fn rebalance_follows_weights_and_resumes_its_plan() {
 
     let directory = tempfile::tempdir().expect("a directory");
     let plan = directory.path().join("plan.json").to_string_lossy().into_owned();
-    // 16384 parts of which the first node gives up 61.
+    // With this weight, the first node gives up 61 of its 5461 slots.
     let weight = format!("{}={}", nodes[0], 5400.0 / 5492.0);
     let mut rebalance = vec!["rebalance", &nodes[1], "--weight", &weight, "--threshold", "0.1"];
     rebalance.extend(["--plan", &plan]);

@@ -161,7 +161,7 @@ impl Case {
         };
         let mut texts = of_kind(&[Kind::String, Kind::Pattern]);
         let is_payload = |it: &&Parameter| PAYLOADS.contains(&it.name.as_str());
-        // Any other text, such as an ID or a bound, is then mostly refused.
+        // Prefer payload arguments: commands mostly refuse arbitrary text as an ID or a bound.
         if rng.u8(..if self.keys.is_empty() { 2 } else { 10 }) > 0 {
             texts.retain(is_payload);
         }

@@ -112,7 +112,8 @@ impl Nodes {
         let syncs = info(&mut self.client, "sync_full");
         assert!(syncs == "0" || syncs == "1", "the replica needed another full sync");
         expect_ok(&mut self.client, "FLUSHALL");
-        // The next reload then reads only the next cases. A rewrite that a case began does as well.
+        // Rewrite the AOF, so that the next reload reads only the next cases. BGREWRITEAOF may fail
+        // because a case has started a rewrite, which serves as well.
         self.client.run("BGREWRITEAOF");
         eventually("the rewrite ends", || {
             let fields = ["aof_rewrite_in_progress", "aof_rewrite_scheduled"];

@@ -185,7 +185,7 @@ fn an_endless_script_before_the_first_base_is_killed_or_fails_the_shutdown() {
         let (mut client, mut scripted) = (populate(&server, 0), server.client());
         let call = if *writes { "'SET', 'half', 1" } else { "'GET', 'half'" };
         let script = format!("redis.call({call}) while true do end");
-        // The snapshot keeps the first base from beginning before the script does.
+        // The slow BGSAVE delays the first AOF base until the script has started.
         run_all(
             &mut client,
             &["CONFIG SET rdb-key-save-delay 50000", "BGSAVE", "CONFIG SET appendonly yes"],

@@ -240,7 +240,7 @@ fn add_key<'a, A>(bytes: &'a [u8], keyspace: &Keyspace, keys: &mut SmallVec<A>)
 where
     A: smallvec::Array<Item = Key<'a>>,
 {
-    // Pipelines often work on one collection.
+    // Pipelines often repeat one key, so reuse the previous hash and slot.
     let (hash, slot) = match keys.last() {
         Some(latest) if same_bytes(latest.bytes, bytes) => (latest.hash, latest.slot),
         _ => (keyspace.hash(bytes), Slot::of(bytes)),

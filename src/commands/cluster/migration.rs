@@ -267,22 +267,23 @@ fn empty_foreign(cx: &mut Ctx<'_>, plan: Plan, slots: impl Iterator<Item = Slot>
 }
 
 /// Forwards a control message to the cluster machine once the writes before it are durable enough.
-fn forward_control_message(cx: &mut Ctx<'_>, arg: SourceMessage) -> CmdResult<Reply> {
+fn forward_control_message(cx: &mut Ctx<'_>, message: SourceMessage) -> CmdResult<Reply> {
     let client = cx.client.shared.id;
     let mut need = Requirement { position: cx.client.logged_to, ..Requirement::default() };
-    match arg {
+    match message {
         SourceMessage::SnapshotEof | SourceMessage::Paused => {
             need.position = cx.server.log.write_position();
-            // Clients are paused for the last step, so it needs no more durability than a normal
-            // write.
+            // The source's clients are paused during the last step, so it waits only for the
+            // durability of a normal write.
             let fsync = cx.settings.appendfsync;
-            let is_last = arg == SourceMessage::Paused;
+            let is_last = message == SourceMessage::Paused;
             let is_synced = if is_last { fsync == Fsync::Always } else { fsync != Fsync::No };
             need.on_disk = is_synced && cx.server.aof.phase() == Phase::On;
             need.replicas = cx.settings.min_replicas_to_ack as usize;
             need.is_committed = need.replicas > 0;
             if !is_last {
-                // The replicas that must learn of the grant should not lag far behind by then.
+                // Let the replicas catch up now: the grant will wait for them while clients are
+                // paused.
                 need.replicas = need.replicas.max(cx.server.count_redpoll_replicas());
             }
         }
@@ -296,13 +297,12 @@ fn forward_control_message(cx: &mut Ctx<'_>, arg: SourceMessage) -> CmdResult<Re
             }
         }
         SourceMessage::Ack | SourceMessage::Epoch(_) | SourceMessage::Broken(_) => {
-            let request = request(Wanted::FromSource { client, message: arg });
+            let request = request(Wanted::FromSource { client, message });
             cx.server.control.post(ControlRequest { request, from: None });
             return Ok(Reply::Written);
         }
     }
-    let report =
-        Report::ControlRequest(Box::new(request(Wanted::FromSource { client, message: arg })));
+    let report = Report::ControlRequest(Box::new(request(Wanted::FromSource { client, message })));
     cx.wait_durable(need, None, report)
 }
 
@@ -384,9 +384,9 @@ impl Ctx<'_> {
 impl crate::state::Server {
     /// Reports that an import's source connection has closed.
     pub fn on_import_source_closed(&self, client: u64, reason: &str) {
-        let arg = SourceMessage::Broken(reason.to_owned());
+        let message = SourceMessage::Broken(reason.to_owned());
         self.control.post(ControlRequest {
-            request: request(Wanted::FromSource { client, message: arg }),
+            request: request(Wanted::FromSource { client, message }),
             from: None,
         });
     }

@@ -202,7 +202,7 @@ pub const CLIENT_NO_EVICT: Command = Command::new(
 fn client_no_evict(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let on = on_or_off(args)?;
     cx.client.set(ClientFlags::NO_EVICT, on);
-    // The rest of a transaction has the new limit, too.
+    // Set the limit now, so that it also applies to the rest of a running transaction.
     cx.out.set_limit(reply_limit::bytes_max(cx.server, cx.settings, cx.client.flags));
     Ok(Reply::Ok)
 }

@@ -73,7 +73,7 @@ fn client_list(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     for client in listed {
         text.extend(describe(cx.table, &client, cx.now));
         text.push(b'\n');
-        // CLIENT LIST ID can repeat a client any number of times.
+        // CLIENT LIST ID can repeat a client any number of times, so stop at the output limit.
         if !cx.out.fits(text.len()) {
             break;
         }
@@ -287,7 +287,8 @@ fn kill(cx: &mut Ctx<'_>, mut victims: Vec<Arc<ClientShared>>, reply: Value) -> 
     let waiting = ReplyHandle { client: Arc::clone(&cx.client.shared), ticket: *cx.tickets };
     cx.effects.awaiting = Some(waiting.ticket);
     cx.server.kill(&victims, Some(waiting), reply);
-    // The rest of a transaction runs before the victims are closed.
+    // The rest of a transaction runs before the victims are closed. Unsubscribe them now, so that a
+    // later PUBLISH in it does not reach them.
     let subscribes = |victim: &Arc<ClientShared>| victim.flags().contains(ClientFlags::SUBSCRIBED);
     if cx.within == CallContext::Transaction && victims.iter().any(subscribes) {
         cx.server.pubsub.drop_killed();

@@ -25,8 +25,8 @@ fn logged(local: &Local, from: u64) -> Vec<String> {
     let mut lines = Vec::new();
     while let Some(command) = decoder.decode(&mut bytes).expect("well-formed commands") {
         let args = command.items().expect("a command is an array").iter();
-        let arg = |text: String| if text.len() == 13 { "<at>".to_owned() } else { text };
-        let text = args.map(|item| arg(show(item).trim_matches('"').to_owned()));
+        let masked = |text: String| if text.len() == 13 { "<at>".to_owned() } else { text };
+        let text = args.map(|item| masked(show(item).trim_matches('"').to_owned()));
         lines.push(text.collect::<Vec<_>>().join(" "));
     }
     lines

@@ -30,7 +30,8 @@ fn psync(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let takes_over = args.left() > 0 && args.take_word("FAILOVER");
     let id = ReplId::from_text(&id.to_ascii_lowercase()).ok();
     if takes_over {
-        // It would promote a replica without the cluster's knowledge, and end its acknowledgements.
+        // PSYNC FAILOVER would promote this replica without the cluster's knowledge, and it would
+        // stop acknowledging its primary's writes.
         if cx.view.is_some() {
             return Err(CmdError::text("ERR PSYNC FAILOVER not allowed in cluster mode."));
         }

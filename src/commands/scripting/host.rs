@@ -313,7 +313,8 @@ impl<'r, 'a> Run<'r, 'a> {
             self.running.record_write();
         }
         let is_logged = self.cx.observers.contains(Observers::LOGGED);
-        // A slot export reads the writes to its slots from the replication log.
+        // A slot export reads the writes to its slots from the replication log. While one runs,
+        // writes are logged even if the script has turned propagation off.
         if self.propagation == NO_PROPAGATION && self.cx.server.exports.load(Ordering::Acquire) == 0
         {
             self.cx.observers.remove(Observers::LOGGED);

@@ -90,7 +90,8 @@ pub(super) fn run(
     work: impl FnOnce(&mut dyn Host, &mut Encoder, OnError<'_>) -> Result<(), ScriptError>,
 ) -> CmdResult<Reply> {
     check_flags(cx, program.flags, program.only_reads)?;
-    // While waiting for the exclusive lock, the client could not be sent a BUSY error.
+    // This script needs the exclusive lock. Wait for a running long script first: a client that
+    // waits for the lock cannot be sent a BUSY error.
     if program.profile.uses_undeclared_keys() && cx.waits_for_reservation(Reservations::first) {
         return Ok(Reply::Written);
     }

@@ -69,7 +69,7 @@ struct Options<'a> {
     may_create: bool,
     trim: Option<Trim>,
     id: Wanted,
-    /// Whether replicas and the append-only file may get it as it was sent, if the trim is exact.
+    /// Whether the request can be propagated unchanged, provided that its trim is exact.
     is_plain: bool,
 }
 
@@ -150,7 +150,8 @@ fn xadd(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             if is_first_message {
                 idempotency::propagate_limits(cx, &key, limits.stream_idmp);
             }
-            // The record needs its entry, which the trim may remove.
+            // Propagate the idempotency record before the trim: XIDMPRECORD needs the entry, which
+            // the trim may remove.
             message.propagate_record(cx, &key, id);
             exact.into_iter().for_each(|exact| propagate::trim(cx, &key, exact));
         }

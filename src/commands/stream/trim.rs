@@ -78,7 +78,8 @@ impl Trim {
                 let before = stream.ids();
                 let (count, others) = stream.trim_acknowledged(self.how);
                 if self.is_replayed {
-                    // Only Redis propagates ACKED, and its trims leave the highest deleted ID.
+                    // Only Redis propagates ACKED. Its trims do not change the highest deleted ID,
+                    // so restore that ID to stay equal to the primary.
                     stream.set_ids(before.last, None, Some(before.max_deleted));
                 }
                 losses.deleted = others;

@@ -75,7 +75,8 @@ pub const SET: Command = Command::new(
 )
 .with_keys(find_set_key);
 
-/// The key, which is read only with GET, and with IFEQ, which tells whether a value is right.
+/// Finds the key. SET needs read permission for it only with GET, and with IFEQ, whose result
+/// reveals whether a guessed value is right.
 fn find_set_key(request: RawRequest<'_>, found: &mut Found) -> CmdResult<()> {
     let reads = |arg: &[u8]| arg.eq_ignore_ascii_case(b"get") || arg.eq_ignore_ascii_case(b"ifeq");
     let reads = request.args().skip(3).any(reads);

@@ -131,8 +131,7 @@ mod tests {
 
     use super::*;
 
-    /// The textbook table, and the walk back that prefers to drop a byte of `b` when it is all the
-    /// same.
+    /// The textbook dynamic-programming table. On a tie, the backtracking drops a byte of `b`.
     fn by_table(a: &[u8], b: &[u8]) -> (usize, Vec<u8>) {
         let mut table = vec![vec![0; b.len() + 1]; a.len() + 1];
         for (i, x) in a.iter().enumerate() {

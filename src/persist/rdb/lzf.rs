@@ -76,7 +76,7 @@ pub struct Compressor {
 impl Compressor {
     /// `text` compressed, if that takes at most `bytes_max` bytes.
     pub fn compress(&mut self, text: &[u8], bytes_max: usize) -> Option<Vec<u8>> {
-        // Positions are kept in 32 bits.
+        // The table stores positions in 32 bits, so a longer text stays uncompressed.
         u32::try_from(text.len()).ok()?;
         let bits = text.len().max(1).ilog2().clamp(TABLE_BITS_MIN, TABLE_BITS_MAX);
         self.table.clear();

@@ -5,7 +5,7 @@ use super::{Dialect, special};
 use crate::base::number::parse_i64;
 use crate::types::ValueRef;
 
-/// Shorter strings are never compressed.
+/// Strings up to this length are not compressed, as in Redis: LZF would save too little.
 const COMPRESS_ABOVE_BYTES: usize = 20;
 
 /// Output of this length may be flushed before a value is complete.

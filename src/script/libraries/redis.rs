@@ -94,7 +94,8 @@ fn read_command(frame: &mut Frame<'_>, request: &mut OwnedRequest) -> Result<(),
         return Err(raise(frame, NO_COMMAND));
     }
     request.clear();
-    // One string may be passed thousands of times.
+    // One string may be passed thousands of times, so the script's memory limit does not bound the
+    // command's size.
     let mut bytes_left = frame.transfer_bytes_max();
     for index in 1..=arguments {
         if let Some(bytes) = frame.bytes(index) {

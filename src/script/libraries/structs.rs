@@ -132,7 +132,7 @@ fn pack(frame: &mut Frame<'_>) -> Outcome {
     frame.push_nil()?;
     let (mut format, mut packed, mut argument) = (Format::new(frame.text(1)), frame.buffer(), 1);
     while let Some(item) = format.next()? {
-        // Padding and a number, or the zero behind a string.
+        // Reserve space for the padding and one number, or for the NUL that ends a string.
         let out = packed.room(2 * INT_BYTES_MAX)?;
         out.resize(out.len() + format.padding(out.len(), &item), 0);
         match item.letter {

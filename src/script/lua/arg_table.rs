@@ -10,7 +10,7 @@ use super::native::Raise;
 use super::state::{BOTTOM_HAS_ROOM, Chunk};
 use crate::resp::RawRequest;
 
-/// A table that held more arguments than this is not reused.
+/// A table that held more arguments than this is not reused, because it would keep its memory.
 const KEPT_MAX: usize = 16;
 
 /// A reusable global table of a script's keys or arguments.

@@ -132,7 +132,8 @@ impl Lua {
     pub fn forget(&mut self, chunk: Chunk) {
         // SAFETY: the number is one that `keep` gave.
         unsafe { ffi::luaL_unref(self.state, ffi::LUA_REGISTRYINDEX, chunk.0) };
-        // The value may have been most of what was in use.
+        // The value may have held most of the live memory, so the size after the last collection no
+        // longer applies.
         self.settled = 0;
     }
 

@@ -40,7 +40,7 @@ fn a_live_import_is_exact_after_reshards_and_failovers_on_both_sides_and_a_kill(
         options.extend(["--replace", "--delete-extra"]);
         let mut import = Import::start(sides[1].primary(1), sides[0].primary(1), &options);
         import.wait_for("in step", 1);
-        // Applications that have switched early.
+        // The new writers stand for applications that use the target before the cut-over.
         let writers = [old, Writers::start(seed, &sides[1].ports(), "new", 60)];
         let mut events: Vec<_> = DISTURBANCES.iter().flat_map(|it| [(0, *it), (1, *it)]).collect();
         while !events.is_empty() {

@@ -261,7 +261,7 @@ impl SyncProgress {
         };
         let total = total.unwrap_or(0);
         let percent = if total == 0 { 0.0 } else { received as f64 / total as f64 * 100.0 };
-        // The primary may announce any size.
+        // The primary may announce any size, so the arithmetic saturates.
         let total = i64::try_from(total).unwrap_or(i64::MAX);
         let left = total.saturating_sub_unsigned(received);
         let idle_secs = idle_secs(last_io);

@@ -191,7 +191,8 @@ pub fn ending<F: Read + Seek>(file: &mut F, size: u64) -> Result<Option<Ending>,
     match (is_blank, ends_with_space) {
         (true, _) => Ok(Some(Ending { sealed, is_torn: false })),
         (false, false) => Ok(None),
-        // Only the last write can be torn.
+        // Only the last write can be torn. A valid seal after the damage means that synced data is
+        // corrupt.
         (false, true) if has_seal(&tail) => Err(error),
         (false, true) => Ok(Some(Ending { sealed, is_torn: true })),
     }

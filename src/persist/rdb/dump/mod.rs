@@ -79,7 +79,8 @@ pub fn read_unchecked(payload: &[u8], limits: &Limits) -> Result<Loaded, DumpErr
     reader.dialect = dialect;
     let loaded = reader.byte().and_then(|kind| read_object(&mut reader, kind, limits));
     loaded.map_err(|error| match error.fault {
-        // Damaged bytes can look like the start of such a value.
+        // Corrupt bytes can look like the start of an unsupported value. Report that type only if
+        // the value ends where the payload does.
         Fault::UnsupportedType(_) if error.at < value.len() as u64 => {
             DumpError::Value(reader.error(Fault::Malformed("value")))
         }

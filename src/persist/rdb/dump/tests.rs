@@ -452,7 +452,7 @@ proptest! {
         let mut body = hex(which.get::<&str>(&all));
         body.truncate(body.len() - VERSION_BYTES - CHECKSUM_BYTES);
         for (at, near, damage) in &damages {
-            // Lengths stand at the start.
+            // The first bytes hold the lengths, where damage has the most effect.
             let span = if *near { body.len().min(12) } else { body.len() };
             damaged(&mut body, at.index(span), damage);
         }
@@ -462,7 +462,8 @@ proptest! {
             prop_assert_eq!(again.kind(), loaded.kind());
             match loaded {
                 Loaded::String(_) => {}
-                // When consumers were active has no place in the form we write.
+                // The layout that redpoll writes omits the consumers' active times, so streams
+                // cannot be compared.
                 Loaded::Stream(stream) => stream.check(),
                 loaded => {
                     let (mut one, mut other) = (elements(&loaded), elements(&again));

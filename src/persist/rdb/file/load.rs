@@ -219,7 +219,8 @@ impl<R: Read> FileReader<'_, R> {
         let mut listed = 0;
         for _ in 0..reader.length()? {
             let (first, last) = (reader.length()?, reader.length()?);
-            // The ranges do not overlap, which bounds the work.
+            // Valid ranges do not overlap, so they list each slot at most once. The check of
+            // `listed` bounds the work for a corrupt file.
             if first > last || last >= Slot::COUNT as u64 || listed >= Slot::COUNT as u64 {
                 return Err(reader.error(Fault::Malformed("slot import")));
             }
