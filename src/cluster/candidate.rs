@@ -189,9 +189,9 @@ impl Machine {
     /// This replica's rank: the number of siblings with a higher offset, or the same offset and a
     /// lower ID.
     fn rank(&self, primary: NodeId) -> usize {
-        let standing = |node: &Node| (node.replication_offset, std::cmp::Reverse(node.id));
-        let mine = standing(self.table.me());
-        self.siblings(primary).filter(|node| standing(node) > mine).count()
+        let position = |node: &Node| (node.replication_offset, std::cmp::Reverse(node.id));
+        let mine = position(self.table.me());
+        self.siblings(primary).filter(|node| position(node) > mine).count()
     }
 
     /// Whether every sibling has reported its offset since the primary's stream stopped.

@@ -47,8 +47,8 @@ impl Machine {
             node.drop_old_reports(now, validity);
         }
         let pong = Millis::from_secs(u64::from(entry.pong_received_s));
-        let is_news = pong <= now + CLOCK_TOLERANCE && pong > node.pong_received;
-        if is_news && node.ping_sent.is_none() && node.failure_reports.is_empty() {
+        let is_new = pong <= now + CLOCK_TOLERANCE && pong > node.pong_received;
+        if is_new && node.ping_sent.is_none() && node.failure_reports.is_empty() {
             node.pong_received = pong; // that saves a ping
         }
         if node.outbound.is_none() || node.has(NodeFlags::FAILING | NodeFlags::NOADDR) {

@@ -74,9 +74,9 @@ pub enum Decision {
 
 /// Chooses between a partial and a full sync.
 #[must_use]
-pub fn decide(backlog: &BacklogState, ask: &SyncRequest) -> Decision {
+pub fn decide(backlog: &BacklogState, request: &SyncRequest) -> Decision {
     let (SyncRequest::From { id: Some(id), next, .. }, Some(kept_after)) =
-        (ask, backlog.kept_after)
+        (request, backlog.kept_after)
     else {
         return Decision::Full;
     };
@@ -186,20 +186,20 @@ mod tests {
             kept_after: Some(100),
             end: 200,
         };
-        let ask = |id, next| {
+        let request = |id, next| {
             decide(&backlog, &SyncRequest::From { id: Some(id), next, takes_over: false })
         };
         let resume = |after| Decision::Partial { after };
-        assert_eq!(ask(id, 101), resume(100));
-        assert_eq!(ask(id, 201), resume(200), "nothing is missing");
-        assert_eq!(ask(id, 100), Decision::Full, "the byte is gone");
-        assert_eq!(ask(id, 202), Decision::Full, "the byte was never written");
-        assert_eq!(ask(other, 150), Decision::Full);
-        assert_eq!(ask(id, -1), Decision::Full);
+        assert_eq!(request(id, 101), resume(100));
+        assert_eq!(request(id, 201), resume(200), "nothing is missing");
+        assert_eq!(request(id, 100), Decision::Full, "the byte is gone");
+        assert_eq!(request(id, 202), Decision::Full, "the byte was never written");
+        assert_eq!(request(other, 150), Decision::Full);
+        assert_eq!(request(id, -1), Decision::Full);
         assert_eq!(decide(&backlog, &SyncRequest::Legacy), Decision::Full);
         let nothing_kept = BacklogState { kept_after: None, ..backlog };
-        let ask = SyncRequest::From { id: Some(id), next: 201, takes_over: false };
-        assert_eq!(decide(&nothing_kept, &ask), Decision::Full);
+        let request = SyncRequest::From { id: Some(id), next: 201, takes_over: false };
+        assert_eq!(decide(&nothing_kept, &request), Decision::Full);
     }
 
     #[test]
@@ -209,10 +209,10 @@ mod tests {
         let mut identity = ReplicationIds::of_primary(old);
         identity.shift(new, 150);
         let backlog = BacklogState { identity, kept_after: Some(100), end: 200 };
-        let ask =
+        let request =
             |next| decide(&backlog, &SyncRequest::From { id: Some(old), next, takes_over: false });
-        assert_eq!(ask(151), Decision::Partial { after: 150 });
-        assert_eq!(ask(152), Decision::Full);
+        assert_eq!(request(151), Decision::Partial { after: 150 });
+        assert_eq!(request(152), Decision::Full);
     }
 
     #[test]

@@ -30,30 +30,31 @@ fn nodes_come_and_go() {
     let other = if has_redis() { Redis } else { Redpoll };
     let cluster = TestCluster::start(3);
     let new = TestCluster::unjoined(&[Redpoll, other]);
-    let (nodes, news) = (cluster.addresses(), new.addresses());
+    let (nodes, new_nodes) = (cluster.addresses(), new.addresses());
     for number in 0..100 {
         let reply = cluster.nodes[0].client().run(&format!("SET {{b}}{number} {number}"));
         assert!(reply.is_ok(), "slot 3300 is the first node's: {reply}");
     }
 
-    let added = done(&["add-node", &news[0], &nodes[0]]);
+    let added = done(&["add-node", &new_nodes[0], &nodes[0]]);
     assert!(added.contains("rebalance"), "it says what comes next: {added}");
-    let replica = done(&["add-node", &news[1], &nodes[0], "--replica-of", &nodes[0], "--json"]);
+    let replica =
+        done(&["add-node", &new_nodes[1], &nodes[0], "--replica-of", &nodes[0], "--json"]);
     assert!(replica.contains("\"replica_of\":\""), "{replica}");
     eventually("the replica has the data", || {
         new.nodes[1].client().run("DBSIZE") == Value::Int(100)
     });
 
     // Only some slots, so that it is quick: they are moved back when the node leaves.
-    done(&["reshard", &nodes[0], "--to", &news[0], "--range", "3290-3310", "--yes"]);
+    done(&["reshard", &nodes[0], "--to", &new_nodes[0], "--range", "3290-3310", "--yes"]);
     assert_eq!(new.nodes[0].client().run("DBSIZE"), Value::Int(100));
     let slots = done(&["slots", &nodes[1]]);
     assert!(slots.contains("3290-3310") && slots.contains("3300"), "{slots}");
 
-    done(&["failover", &news[1]]);
+    done(&["failover", &new_nodes[1]]);
     eventually("it leads", || new.nodes[1].client().run("ROLE").items()[0].text() == "master");
 
-    let left = done(&["del-node", &nodes[1], &news[0], "--yes"]);
+    let left = done(&["del-node", &nodes[1], &new_nodes[0], "--yes"]);
     assert!(left.contains("has left the cluster"), "{left}");
     assert_eq!(new.nodes[0].client().run("DBSIZE"), Value::Int(0));
     let keys = done(&["call", "--only-primaries", &nodes[1], "DBSIZE"]);
@@ -185,20 +186,20 @@ fn live_primaries_of_each_product_are_replaced_without_losing_a_write() {
     let kinds = [Redis, Valkey91, Redpoll].map(|it| if it.is_installed() { it } else { Redpoll });
     let cluster = TestCluster::of(&kinds);
     let mut spare = TestCluster::unjoined(&[Redpoll; 3]);
-    let (nodes, news) = (cluster.addresses(), spare.addresses());
-    assert_eq!(run(&["replace-node", &nodes[0], &news[0]]).code, 4, "it asks first");
+    let (nodes, new_nodes) = (cluster.addresses(), spare.addresses());
+    assert_eq!(run(&["replace-node", &nodes[0], &new_nodes[0]]).code, 4, "it asks first");
     replace_under_writes(&cluster.nodes[0], &spare.nodes[0]);
-    assert!(done(&["replace-node", &nodes[0], &news[0]]).contains("nothing to do"));
+    assert!(done(&["replace-node", &nodes[0], &new_nodes[0]]).contains("nothing to do"));
 
     // The state of a run that was interrupted after the failover.
-    done(&["add-node", &news[1], &nodes[2], "--replica-of", &nodes[1]]);
-    done(&["failover", &news[1]]);
-    let json = done(&["replace-node", &nodes[1], &news[1], "--yes", "--json"]);
+    done(&["add-node", &new_nodes[1], &nodes[2], "--replica-of", &nodes[1]]);
+    done(&["failover", &new_nodes[1]]);
+    let json = done(&["replace-node", &nodes[1], &new_nodes[1], "--yes", "--json"]);
     assert!(json.contains(r#""replica_of":null"#), "{json}");
     assert!(done(&["info", &nodes[2]]).contains("1 keys in 3 shards of 3 nodes"));
 
     spare.nodes[0].kill();
-    let lost = run(&["replace-node", &nodes[2], &news[0], &news[2], "--yes"]);
+    let lost = run(&["replace-node", &nodes[2], &new_nodes[0], &new_nodes[2], "--yes"]);
     assert!(lost.code == 3 && lost.err.contains("would be lost"), "{lost:?}");
     assert_eq!(spare.nodes[2].client().run("CLUSTER NODES").text().lines().count(), 1);
 }
@@ -207,17 +208,17 @@ fn live_primaries_of_each_product_are_replaced_without_losing_a_write() {
 fn every_kind_of_member_is_replaced_in_a_shard_with_min_replicas_to_ack() {
     let mut cluster = TestCluster::start(3);
     let mut spare = TestCluster::unjoined(&[Redpoll; 5]);
-    let (nodes, news) = (cluster.addresses(), spare.addresses());
+    let (nodes, new_nodes) = (cluster.addresses(), spare.addresses());
     let port = cluster.nodes[2].port().to_string();
     let replace = |old: &str, new: &str| run(&["replace-node", old, new, "-p", &port, "--yes"]);
     let require_ack = |node: &TestServer| ok(node, "CONFIG SET min-replicas-to-ack 1");
     [&cluster.nodes[0], &spare.nodes[0]].into_iter().for_each(require_ack);
-    done(&["add-node", &news[0], &nodes[0], "--replica-of", &nodes[0]]);
+    done(&["add-node", &new_nodes[0], &nodes[0], "--replica-of", &nodes[0]]);
     eventually("the guarantee starts", || {
         replication(&cluster.nodes[0], "shard_promise") == "kept"
     });
 
-    let weaker = replace(&nodes[0], &news[1]);
+    let weaker = replace(&nodes[0], &new_nodes[1]);
     assert!(weaker.code == 1 && weaker.err.contains("min-replicas-to-ack"), "{weaker:?}");
     spare.nodes.iter().for_each(require_ack);
     replace_under_writes(&cluster.nodes[0], &spare.nodes[1]);
@@ -228,9 +229,9 @@ fn every_kind_of_member_is_replaced_in_a_shard_with_min_replicas_to_ack() {
     for (old, new, primary) in [(0, 2, 1), (1, 3, 2), (2, 4, 3)] {
         spare.nodes[old].kill();
         if old == 2 {
-            done(&["failover", &news[primary], "--force"]);
+            done(&["failover", &new_nodes[primary], "--force"]);
         }
-        let replaced = replace(&news[old], &news[new]);
+        let replaced = replace(&new_nodes[old], &new_nodes[new]);
         assert_eq!(replaced.code, 0, "{replaced:?}");
         let (primary, new) = (&spare.nodes[primary], &spare.nodes[new]);
         assert_eq!(replication(new, "master_port"), primary.port().to_string());

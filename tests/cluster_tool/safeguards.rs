@@ -74,11 +74,11 @@ fn replica_that_synced_with_another_node_is_not_promoted() {
 #[test]
 fn shard_without_a_quorum_is_diagnosed_and_repaired_only_by_giving_up_data() {
     let (mut cluster, mut spare) = (TestCluster::start(3), TestCluster::unjoined(&[Redpoll; 3]));
-    let (nodes, news) = (cluster.addresses(), spare.addresses());
+    let (nodes, new_nodes) = (cluster.addresses(), spare.addresses());
     for node in spare.nodes.iter().chain(&cluster.nodes[..1]) {
         ok(node, "CONFIG SET min-replicas-to-ack 1");
     }
-    for replica in &news[..2] {
+    for replica in &new_nodes[..2] {
         done(&["add-node", replica, &nodes[0], "--replica-of", &nodes[0]]);
     }
     eventually("the shard has three members", || {
@@ -89,8 +89,8 @@ fn shard_without_a_quorum_is_diagnosed_and_repaired_only_by_giving_up_data() {
     cluster.nodes[0].kill();
 
     fails(&["check", &nodes[1]], 3, "has no quorum");
-    fails(&["failover", &news[1], "--force"], 3, "--give-up-lost");
-    fails(&["replace-node", &nodes[1], &nodes[0], &news[2], "--yes"], 3, "has no quorum");
+    fails(&["failover", &new_nodes[1], "--force"], 3, "--give-up-lost");
+    fails(&["replace-node", &nodes[1], &nodes[0], &new_nodes[2], "--yes"], 3, "has no quorum");
     fails(&["fix", &nodes[1], "--give-up-lost"], 4, "may lose acknowledged writes");
     done(&["fix", &nodes[1], "--give-up-lost", "--yes"]);
     assert_eq!(replication(&spare.nodes[1], "role"), "master");

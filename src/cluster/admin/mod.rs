@@ -177,10 +177,10 @@ impl Machine {
         out: &mut Vec<Action>,
     ) -> Result<Value, AdminError> {
         self.begin(now);
-        let owed = std::mem::take(&mut self.pending.sync);
+        let needs_sync = std::mem::take(&mut self.pending.sync);
         let answer = self.run_admin(command, cx);
         self.record_awaited_save();
-        self.pending.sync |= owed;
+        self.pending.sync |= needs_sync;
         self.finish(out);
         answer
     }

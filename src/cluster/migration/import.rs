@@ -211,10 +211,10 @@ impl Machine {
         let Some(primary) = self.table.me().primary else { return };
         match record {
             ImportEvent::Establish { job, source, slots } => {
-                let is_news = !self.table.arriving.contains_key(&job);
+                let is_new = !self.table.arriving.contains_key(&job);
                 // Imports do not overlap, so there cannot be more of them than slots.
                 let is_possible = !slots.is_empty() && self.table.arriving.len() < Slot::COUNT;
-                if is_news && is_possible && source != primary {
+                if is_new && is_possible && source != primary {
                     self.table
                         .arriving
                         .insert(job, ImportState { peer: source, slots, granted: None });

@@ -220,8 +220,8 @@ fn xread(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         }
         // This lookup is counted in the statistics a second time, as in Redis.
         let Some(stream) = cx.db.get::<Stream>(key)? else { continue };
-        let news = has_new_entries(stream, position, cx.woken_by.is_some());
-        let Some(start) = position.next().filter(|_| news) else { continue };
+        let has_entries = has_new_entries(stream, position, cx.woken_by.is_some());
+        let Some(start) = position.next().filter(|_| has_entries) else { continue };
         reply.push(cx.out, key.bytes);
         write_entries(cx.out, stream.range(start, StreamId::MAX).take(reading.count));
     }

@@ -131,8 +131,8 @@ fn xreadgroup(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         let position = stream.and_then(|stream| stream.group(name));
         let position = position.map_or(StreamId::MAX, |group| group.last_delivered);
         let has_news = |stream| has_new_entries(stream, position, has_waited);
-        let news = from != From::New || !idle.is_empty() || stream.is_some_and(has_news);
-        if news {
+        let has_entries = from != From::New || !idle.is_empty() || stream.is_some_and(has_news);
+        if has_entries {
             reply.push(cx.out, key.bytes);
             serve(cx, &reading, key, from, idle)?;
         }

@@ -140,8 +140,8 @@ impl<R: Read> Scanner<R> {
             match grammar::piece(rest) {
                 Ok(piece) => break piece,
                 Err(flaw) => {
-                    let held = self.offset + rest.len() as u64;
-                    let may_come = self.size.max(held) - held >= flaw.missing;
+                    let buffered = self.offset + rest.len() as u64;
+                    let may_come = self.size.max(buffered) - buffered >= flaw.missing;
                     // Double the amount each time, so that a long command is not parsed over and
                     // over.
                     let wanted = flaw.missing.max(rest.len() as u64);
@@ -261,15 +261,15 @@ impl<R: Read> Scanner<R> {
     fn fill(&mut self, wanted: u64) -> Result<usize, ScanError> {
         self.buffer.drain(..self.at);
         self.at = 0;
-        let held = self.buffer.len();
+        let buffered = self.buffer.len();
         let wanted = usize::try_from(wanted).unwrap_or(CHUNK_BYTES).max(CHUNK_BYTES);
         let mut limited = self.source.by_ref().take(wanted as u64);
         match limited.read_to_end(&mut self.buffer) {
             Ok(read) => Ok(read),
             // Return the bytes read before the error, which the next read will report again.
-            Err(_) if self.buffer.len() > held => Ok(self.buffer.len() - held),
+            Err(_) if self.buffer.len() > buffered => Ok(self.buffer.len() - buffered),
             Err(cause) if cause.kind() == ErrorKind::UnexpectedEof => Ok(0),
-            Err(cause) => Err(ScanError::Read { offset: self.offset + held as u64, cause }),
+            Err(cause) => Err(ScanError::Read { offset: self.offset + buffered as u64, cause }),
         }
     }
 }

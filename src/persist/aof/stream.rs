@@ -35,7 +35,7 @@ impl Stream {
 
     /// The number of buffered bytes of an incomplete command.
     #[must_use]
-    pub fn held(&self) -> usize {
+    pub fn buffered_len(&self) -> usize {
         self.partial.len()
     }
 

@@ -235,7 +235,7 @@ proptest! {
             from = cut;
         }
         prop_assert_eq!(&pieces, &whole);
-        prop_assert_eq!(stream.held(), 0);
+        prop_assert_eq!(stream.buffered_len(), 0);
     }
 
     #[test]

@@ -439,8 +439,8 @@ impl Parser {
     /// An unfinished request must fit the query buffer limit.
     fn check_size(&mut self, limits: &Limits) {
         let input = self.input.len() - self.start;
-        let held = input + self.big.len() + self.parts_bytes();
-        if held > limits.max_query_buffer || input > INPUT_MAX {
+        let buffered = input + self.big.len() + self.parts_bytes();
+        if buffered > limits.max_query_buffer || input > INPUT_MAX {
             self.failed = Some(ProtocolError::QueryBufferLimit);
         }
     }

@@ -78,9 +78,9 @@ impl Writer {
             return;
         }
         let is_walking = aof.is_rewriting() || self.server.keyspace.has_snapshot();
-        let held_back = settings.no_appendfsync_on_rewrite && is_walking;
+        let is_suspended = settings.no_appendfsync_on_rewrite && is_walking;
         if settings.appendfsync == Fsync::Always {
-            if !held_back {
+            if !is_suspended {
                 self.sync_now();
             }
             // Count the clients released now, and those that arrived during the fsync.
@@ -92,7 +92,7 @@ impl Writer {
         // A client that waits for the disk gets an fsync whatever the policy.
         let is_wanted =
             settings.appendfsync == Fsync::EverySecond || self.server.durability.waiting() > 0;
-        if !is_wanted || held_back || now.saturating_sub(self.synced_at) < SYNC_EVERY {
+        if !is_wanted || is_suspended || now.saturating_sub(self.synced_at) < SYNC_EVERY {
             return;
         }
         if !aof.is_syncing.swap(true, Ordering::AcqRel) {

@@ -184,10 +184,10 @@ impl NodesFile {
     /// Whether the held lock is still the file that another process would find at the lock path.
     fn has_lock(&self) -> bool {
         let found = fs::metadata(lock_path(&self.path));
-        let same = |found: &Metadata, held: &Metadata| {
-            (found.dev(), found.ino()) == (held.dev(), held.ino())
+        let same = |found: &Metadata, locked: &Metadata| {
+            (found.dev(), found.ino()) == (locked.dev(), locked.ino())
         };
-        matches!((&found, &self.lock.metadata()), (Ok(found), Ok(held)) if same(found, held))
+        matches!((&found, &self.lock.metadata()), (Ok(found), Ok(locked)) if same(found, locked))
     }
 }
 

@@ -298,10 +298,10 @@ impl Connection {
     /// then happen back to back, and a client with several connections is woken once instead of for
     /// each.
     fn postpones_write(&mut self, cx: &Context<'_>) -> bool {
-        let news = !self.session.out().is_empty() && self.backlog.is_none();
+        let has_output = !self.session.out().is_empty() && self.backlog.is_none();
         let waits = self.released || self.session.holds_output();
         self.is_write_postponed =
-            news && !waits && self.progress != Progress::Closing && !self.is_write_postponed;
+            has_output && !waits && self.progress != Progress::Closing && !self.is_write_postponed;
         if self.is_write_postponed {
             cx.waker().wake_by_ref();
         }

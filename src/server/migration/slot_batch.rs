@@ -66,10 +66,10 @@ pub(super) fn spawn_snapshot(server: &Arc<Server>, slots: SlotSet) -> Receiver<P
 fn emit_snapshot(server: &Arc<Server>, slots: SlotSet, pieces: &Sender<Piece>) {
     let wanted = SnapshotOptions { form: Form::Commands, slots: Some(slots), functions: false };
     let waits = || !pieces.is_closed();
-    let begun = begin_when_possible(server, &wanted, Urgency::Waits, waits, |_| {
+    let started = begin_when_possible(server, &wanted, Urgency::Waits, waits, |_| {
         server.log.reader(server.log.end()).expect("the log's end is always readable")
     });
-    let Some((mut dataset, reader)) = begun else { return };
+    let Some((mut dataset, reader)) = started else { return };
     if pieces.blocking_send(Piece::Begin(reader)).is_err() {
         return;
     }

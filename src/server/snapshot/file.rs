@@ -101,9 +101,9 @@ fn save_with(
         }
         LockMode::Takes(urgency) => {
             let waits = || !stop.load(Ordering::Relaxed);
-            let begun =
+            let started =
                 snapshot_iter::begin_when_possible(server, &wanted, urgency, waits, |_| capture());
-            (Some(Lane::Saver), begun.ok_or(SaveError::Stopped)?)
+            (Some(Lane::Saver), started.ok_or(SaveError::Stopped)?)
         }
     };
     let written = write(server, &replacement, point, (&mut dataset, lane, stop));

@@ -103,7 +103,7 @@ impl Incremental {
             let is_last = !self.has_more(end);
             self.output.put(&mut self.pending, form.ahead)?;
             self.pending.shrink_to(2 * WRITE_BYTES);
-            self.reader.advance_to(self.read.offset - self.stream.held() as u64);
+            self.reader.advance_to(self.read.offset - self.stream.buffered_len() as u64);
             self.written_local = self.read.local;
             if is_last {
                 return Ok(());
@@ -152,7 +152,7 @@ impl Incremental {
 
     /// Takes the next chunk of replica-local writes, which belongs at the current log offset.
     fn fill_from_local(&mut self, log: &Log, second: Option<u64>) -> io::Result<()> {
-        debug_assert_eq!(self.stream.held(), 0, "local writes lie between commands");
+        debug_assert_eq!(self.stream.buffered_len(), 0, "local writes lie between commands");
         let piece = log.take_local();
         if !self.follows(log) {
             return Err(log_restarted());

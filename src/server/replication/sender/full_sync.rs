@@ -31,8 +31,8 @@ impl ReplicaSender<'_> {
         self.enter(Phase::WaitStart);
         let (waiting, mut events) = Waiting::new(&self.announced, unix_millis());
         self.replicator.full_syncs().enroll(waiting);
-        let begun = self.next_event(write, &mut events, true).await?;
-        let Some(Event::Begin { line, reader, generation: era, mark }) = begun else {
+        let started = self.next_event(write, &mut events, true).await?;
+        let Some(Event::Begin { line, reader, generation: era, mark }) = started else {
             self.write(write, BGSAVE_FAILED).await?;
             return Err(End::FullSyncFailed);
         };
