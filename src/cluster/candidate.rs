@@ -189,9 +189,9 @@ impl Machine {
     /// This replica's rank: the number of siblings with a higher offset, or the same offset and a
     /// lower ID.
     fn rank(&self, primary: NodeId) -> usize {
-        let position = |node: &Node| (node.replication_offset, std::cmp::Reverse(node.id));
-        let mine = position(self.table.me());
-        self.siblings(primary).filter(|node| position(node) > mine).count()
+        let rank_key = |node: &Node| (node.replication_offset, std::cmp::Reverse(node.id));
+        let mine = rank_key(self.table.me());
+        self.siblings(primary).filter(|node| rank_key(node) > mine).count()
     }
 
     /// Whether every sibling has reported its offset since the primary's stream stopped.

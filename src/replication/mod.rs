@@ -8,7 +8,7 @@
 //! - [`failover`]: which replica a coordinated failover promotes.
 //! - [`replid`]: replication IDs.
 //! - [`sync`]: the primary's choice between partial and full sync.
-//! - [`room`]: how far a replica may lag.
+//! - [`lag_limits`]: how far a replica may lag.
 //! - [`handshake`]: the replica's side of the handshake.
 //! - [`transfer`]: the framing of a full sync's snapshot.
 

@@ -4,7 +4,8 @@
 //! - [`link`]: the connection, and the order of the data on it.
 //! - [`control`]: the handshake and the control messages.
 //! - [`slot_batch`]: the snapshot, one batch of slots at a time.
-//! - [`tail`]: the writes to the slots since their snapshot, filtered from the replication log.
+//! - [`change_stream`]: the writes to the slots since their snapshot, filtered from the replication
+//!   log.
 //! - [`functions`]: the function libraries, if the target asks for them.
 
 mod change_stream;

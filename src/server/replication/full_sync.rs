@@ -38,8 +38,8 @@ const CHUNKS_MAX: usize = 16;
 #[derive(Debug)]
 pub(super) enum Event {
     /// The snapshot has started. `line` is the `+FULLRESYNC` reply. `reader` reads the replication
-    /// log from that offset, and is valid while the log's restart count is `era`. `mark` is the EOF
-    /// marker of a diskless sync.
+    /// log from that offset, and is valid while the log's restart count is `generation`. `mark` is
+    /// the EOF marker of a diskless sync.
     Begin {
         line: Bytes,
         reader: LogReader,
@@ -201,8 +201,8 @@ impl FullSyncs {
             let line = Bytes::from(format!("+FULLRESYNC {id} {offset}\r\n"));
             for one in events {
                 let reader = server.log.reader(offset).expect("the end can be read");
-                let era = server.log.restarts();
-                let begin = Event::Begin { line: line.clone(), reader, generation: era, mark };
+                let generation = server.log.restarts();
+                let begin = Event::Begin { line: line.clone(), reader, generation, mark };
                 // The channel is empty, so this fails only if the sender has ended.
                 drop(one.try_send(begin));
             }

@@ -3,7 +3,7 @@
 //! - [`thread`] is the replication thread. It changes the role, maintains the link to the primary
 //!   and applies its stream.
 //! - [`sender`] is the replica sender. It runs on the worker that had the replica's connection.
-//! - [`copy`] runs a thread per full sync, with one snapshot for all waiting replicas.
+//! - [`full_sync`] runs a thread per full sync, with one snapshot for all waiting replicas.
 //!
 //! Roles change under the exclusive lock, so each batch runs entirely on a primary or on a replica.
 

@@ -1,6 +1,6 @@
 //! The replica's link to its primary: connection, handshake, sync, streaming and reconnection.
 
-mod copy;
+mod full_sync;
 mod identity;
 mod shard;
 mod stream;

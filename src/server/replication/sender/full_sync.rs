@@ -32,7 +32,7 @@ impl ReplicaSender<'_> {
         let (waiting, mut events) = Waiting::new(&self.announced, unix_millis());
         self.replicator.full_syncs().enroll(waiting);
         let started = self.next_event(write, &mut events, true).await?;
-        let Some(Event::Begin { line, reader, generation: era, mark }) = started else {
+        let Some(Event::Begin { line, reader, generation, mark }) = started else {
             self.write(write, BGSAVE_FAILED).await?;
             return Err(End::FullSyncFailed);
         };
@@ -58,7 +58,7 @@ impl ReplicaSender<'_> {
         }
         let (replica, offset) = (self.name(), reader.offset());
         tracing::info!(%replica, offset, "Synchronization with replica succeeded (full resync)");
-        Ok((reader, era))
+        Ok((reader, generation))
     }
 
     /// Waits for the next event of the full sync, or `None` if it failed. With `sends_keepalives`,

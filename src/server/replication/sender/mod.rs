@@ -3,7 +3,7 @@
 //!
 //! Four futures run concurrently, and the first to end disconnects the replica. They watch the
 //! connection's mailbox, check its limits ([`limits`]), read its acknowledgements ([`listing`]),
-//! and send it data ([`copy`], then [`stream`]).
+//! and send it data ([`full_sync`], then [`stream`]).
 
 mod full_sync;
 mod limits;
@@ -166,8 +166,8 @@ impl ReplicaSender<'_> {
             self.replicator.promote().await;
         }
         // Read this first, so that any later restart of the log is detected.
-        let era = self.server.log.restarts();
-        let (reader, era) = match self.partial_resync() {
+        let generation = self.server.log.restarts();
+        let (reader, generation) = match self.partial_resync() {
             Some(reader) => {
                 let id = self.server.replication.lock().identity.id;
                 let line = match self.announced.psync2 {
@@ -181,14 +181,14 @@ impl ReplicaSender<'_> {
                 "Partial resynchronization request accepted"
                                 );
                 self.write(write, line.as_bytes()).await?;
-                (reader, era)
+                (reader, generation)
             }
             None => {
                 tracing::info!(replica = %self.name(), "Full resync requested by replica");
                 self.full_sync(write).await?
             }
         };
-        self.stream(write, &reader, era).await
+        self.stream(write, &reader, generation).await
     }
 
     /// A log reader at the replica's offset, if a partial resync is possible.

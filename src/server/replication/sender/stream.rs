@@ -23,7 +23,7 @@ impl ReplicaSender<'_> {
         &self,
         write: &mut WriteHalf<Stream>,
         reader: &LogReader,
-        era: u64,
+        generation: u64,
     ) -> Result<Infallible, End> {
         let log = &self.server.log;
         let mut at = reader.offset();
@@ -39,12 +39,12 @@ impl ReplicaSender<'_> {
         loop {
             // A restarted log may end before `at`, so also wake on a restart.
             let more = |cx: &mut Context<'_>| {
-                let is_there = log.poll_beyond(at, cx.waker()) || log.restarts() != era;
+                let is_there = log.poll_beyond(at, cx.waker()) || log.restarts() != generation;
                 if is_there { Poll::Ready(()) } else { Poll::Pending }
             };
             poll_fn(more).await;
             let pieces = log.read(at, CHUNK_BYTES);
-            if log.restarts() != era {
+            if log.restarts() != generation {
                 return Err(End::Replaced);
             }
             let pieces = pieces.map_err(|_| End::Behind)?;

@@ -43,8 +43,8 @@ impl PrimaryLink {
             }
         };
         if let Some(while_loading) = async_load::is_wanted(&server, id) {
-            let copy = AsyncLoad::start(&server, while_loading, total.unwrap_or(0))?;
-            let (loaded, shown) = copy.receive(wire, framing, on_progress).await?;
+            let loader = AsyncLoad::start(&server, while_loading, total.unwrap_or(0))?;
+            let (loaded, shown) = loader.receive(wire, framing, on_progress).await?;
             if loaded.copied.keys == 0 {
                 self.refuse_empty_primary()?;
             }
