@@ -7,6 +7,7 @@
 mod bench;
 mod docs;
 mod source;
+mod stale_rules;
 mod terms;
 
 use std::fs;
@@ -18,7 +19,7 @@ use source::{Source, block_end, words};
 /// needed fails the test too.
 const EXCEPTIONS: &[(&str, &str)] = &[];
 
-/// Who may import whom: a module imports modules of lower layers, and itself.
+/// The layers: a module imports modules of lower layers, and itself.
 const LAYERS: &[(&str, u8)] = &[
     ("base", 0),
     ("spec", 1),
@@ -41,10 +42,10 @@ const LAYERS: &[(&str, u8)] = &[
 ];
 
 /// The directories that may read clocks, start threads and ask the system for randomness.
-const SHELL: &[&str] = &["src/engine", "src/server", "src/tools", "src/main.rs"];
+const DRIVERS: &[&str] = &["src/engine", "src/server", "src/tools", "src/main.rs"];
 
 /// Calls that make a run impossible to replay, and what to use instead.
-const SHELL_ONLY: &[(&str, &str)] = &[
+const DRIVERS_ONLY: &[(&str, &str)] = &[
     ("Instant::now", "take the time as an argument"),
     ("SystemTime", "take the time as an argument"),
     ("thread::spawn", "return an action and let the server perform it"),
@@ -56,7 +57,12 @@ const SHELL_ONLY: &[(&str, &str)] = &[
 ];
 
 /// Ways to lock slots that ignore the locks that a command holds already.
-const NOT_IN_COMMANDS: &[&str] = &["Held::new", "Held::lock", "Held::whole", "Held::in_background"];
+const NOT_IN_COMMANDS: &[&str] = &[
+    "LockedSlots::new",
+    "LockedSlots::lock",
+    "LockedSlots::exclusive",
+    "LockedSlots::in_background",
+];
 
 /// Where `unsafe` may be written.
 const UNSAFE_FILES: &[&str] = &[
@@ -76,7 +82,7 @@ const UNSAFE_FILES: &[&str] = &[
     "src/types/packed",
 ];
 
-/// Connections are a matter of one room: what they run over is nobody else's business.
+/// The only directory that may name socket types, so that other code works on any transport.
 const TRANSPORT: &str = "src/server/net/";
 const SOCKETS: &[&str] = &[
     "TcpStream",
@@ -96,10 +102,11 @@ const ENGINE: &[&str] = &[
     "requests",
     "clients",
     "eviction",
+    "expiry",
     "stage",
     "worker",
     "plan",
-    "account",
+    "command_stats",
     "session",
     "serve",
     "batch",
@@ -112,7 +119,7 @@ const FILE_LINES_MAX: usize = 500;
 const FUNCTION_LINES_MAX: usize = 70;
 const COLUMNS_MAX: usize = 100;
 
-/// Whatever is new passes through these directories: they keep room for it.
+/// Most features add code to these directories, so their size limits are lower.
 const CENTRAL: &[&str] = &["src/cluster", "src/engine", "src/server", "src/state"];
 const CENTRAL_FILE_LINES_MAX: usize = 400;
 const CENTRAL_FUNCTION_LINES_MAX: usize = 60;
@@ -212,8 +219,8 @@ fn check_engine(source: &Source) -> Vec<Breach> {
     let Some(own_place) = place(own) else { return Vec::new() };
     let mut breaches = Vec::new();
     for (number, line) in source.product_lines() {
-        let beside = line.strip_prefix("use super").filter(|_| deeper.is_empty());
-        let Some(path) = line.strip_prefix("use crate::engine").or(beside) else { continue };
+        let sibling = line.strip_prefix("use super").filter(|_| deeper.is_empty());
+        let Some(path) = line.strip_prefix("use crate::engine").or(sibling) else { continue };
         for name in roots(path).into_iter().filter(|name| place(name) > Some(own_place)) {
             let what = format!("{own} may not import {name}, which comes after it in ENGINE");
             breaches.push(source.breach("engine", number, what));
@@ -263,9 +270,9 @@ fn check_sizes(source: &Source) -> Vec<Breach> {
 
 fn check_calls(source: &Source) -> Vec<Breach> {
     let mut breaches = Vec::new();
-    let in_shell = source.is_under(SHELL);
+    let in_driver = source.is_under(DRIVERS);
     for (number, line) in source.product_lines() {
-        for (call, instead) in SHELL_ONLY.iter().filter(|_| !in_shell) {
+        for (call, instead) in DRIVERS_ONLY.iter().filter(|_| !in_driver) {
             if contains_word(line, call) {
                 let what = format!("{call} outside the shell: {instead}");
                 breaches.push(source.breach("banned call", number, what));
