@@ -53,7 +53,7 @@ fn encodings(list: Listpack<'_>) -> impl Iterator<Item = &[u8]> {
 pub(super) fn previous(list: Listpack<'_>, at: usize) -> Option<usize> {
     let mut here = HEADER;
     loop {
-        let (_, next) = list.entry(here)?;
+        let next = here + decode(list.0, here)?.1;
         if next >= at {
             return Some(here);
         }

@@ -13,8 +13,7 @@
 //! [`Listpack::dump`] restores Redis' bytes exactly.
 //!
 //! An entry is identified by its offset, `at`. An offset stays valid until an earlier part changes.
-//! Untrusted bytes must pass [`Listpack::parse`] first; after that a malformed entry is a broken
-//! invariant.
+//! Untrusted bytes must pass [`Listpack::parse`] first; after that every entry is well formed.
 
 mod encoding;
 mod forward;
@@ -129,13 +128,11 @@ impl<'a> Listpack<'a> {
     }
 
     /// The entry at `at` and where the next one is; None at the end.
-    #[inline]
+    #[inline(always)]
     #[must_use]
     pub fn entry(&self, at: usize) -> Option<(ValueRef<'a>, usize)> {
-        if at >= self.end() {
-            return None;
-        }
-        let (value, size) = decode(self.0, at).expect("a listpack's entries are complete");
+        // The terminator is no valid entry, so the end needs no test of its own.
+        let (value, size) = decode(self.0, at)?;
         Some((value, at + size + if self.is_forward() { 0 } else { back_length_size(size) }))
     }
 

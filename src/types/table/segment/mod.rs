@@ -354,6 +354,8 @@ impl Segment {
     /// Moves every element to one of `targets`, which `choose` picks by its hash.
     fn pour(self, hasher: &KeyHasher, targets: &mut [Segment], choose: impl Fn(u64) -> usize) {
         let Segment { heads, arena, mut larges, .. } = self;
+        // The chains visit the arena in no order, so each element would be a cache miss.
+        arena.iter().step_by(64).for_each(|byte| prefetch(byte));
         for head in heads {
             let mut link = head;
             while link != 0 {
