@@ -216,32 +216,29 @@ fn defragmentation_moves_every_unshared_allocation_in_short_steps() {
 }
 
 #[test]
-fn a_thinned_table_is_about_as_small_as_a_new_one() {
-    for (value, kept, percent) in [(8, 10, 220), (300, 10, 150), (8, 1000, 220)] {
-        let value = vec![7; value];
-        let mut table = filled(20_000, &value);
-        for number in (0..20_000_u32).filter(|number| number % kept != 0) {
+fn a_table_shrinks_with_its_elements() {
+    // The most bytes per element, which takes 16 or 309 in an arena.
+    for (value, most) in [(8, 50), (300, 520)] {
+        let mut table = filled(20_000, &vec![7; value]);
+        for number in 0..19_900_u32 {
             table.remove(&number.to_le_bytes());
+            let (bytes, len) = (table.heap_bytes(), table.len());
+            assert!(bytes <= 8192 + len * most, "{bytes} bytes for {len} elements");
         }
         table.check();
-        let (bytes, new) = (table.heap_bytes(), filled(20_000 / kept, &value).heap_bytes());
-        assert!(bytes * 100 <= new * percent, "{bytes} against {new}");
     }
 }
 
-/// No removal follows in a segment that has become empty.
+/// No removal follows in a segment that has become empty, so one removal must merge them all.
 #[test]
 fn segments_merge_after_removals_in_scan_order() {
     let mut table = filled(20_000, b"");
     let keys: Vec<_> = table.iter().map(|(key, _)| key.to_vec()).collect();
-    for key in keys[..19_800].iter().rev() {
-        table.remove(key);
+    for key in &keys[..=20_000 - MERGE_COUNT] {
+        assert!(table.depth > 3 && table.remove(key));
     }
     table.check();
-    let segments = table.segments.iter().flatten().count();
-    assert!(segments <= table.depth as usize + 1, "{segments} segments");
-    keys[19_800..19_999].iter().for_each(|key| assert!(table.remove(key)));
-    assert_eq!(table.depth, 0);
+    assert_eq!((table.len(), table.depth), (MERGE_COUNT - 1, 0));
 }
 
 #[test]

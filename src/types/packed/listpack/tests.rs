@@ -140,6 +140,18 @@ fn apply(op: Op, pack: &mut Pack, model: &mut Vec<Vec<u8>>) {
     }
 }
 
+#[test]
+fn a_dump_restores_back_lengths_of_every_size() {
+    for len in [0, 125, 126, 16_377, 16_378] {
+        let (mut pack, mut forward) = (Pack::empty_listpack(), Pack::empty_forward_listpack());
+        for pack in [&mut pack, &mut forward] {
+            push(pack, &[ValueRef::Bytes(&vec![b'x'; len]), ValueRef::Int(-5000)]);
+        }
+        assert_eq!(Listpack::of(&forward).dump(), pack.bytes(), "{len}");
+        assert_eq!(to_forward(Listpack::of(&pack), Form::Listpack).bytes(), forward.bytes());
+    }
+}
+
 proptest! {
     #[test]
     fn a_listpack_agrees_with_a_vec(ops in vec(op(), 0..60), needle in text()) {
