@@ -16,20 +16,31 @@ pub(super) fn bind_worker(index: usize) {
 
 #[cfg(target_os = "linux")]
 mod startup {
-    use std::ffi::{CStr, c_char};
+    use std::ffi::c_char;
+
+    /// An entry of [`OPTIONS`]. A thread cache holds at most one slab's worth of blocks of a size,
+    /// or eight blocks. The defaults, two slabs and 20 blocks, make every thread reserve far more.
+    macro_rules! options {
+        ($arenas:literal) => {
+            (
+                $arenas,
+                concat!("narenas:", $arenas, ",lg_tcache_nslots_mul:0,tcache_nslots_small_min:8\0"),
+            )
+        };
+    }
 
     /// jemalloc's options, by the maximum number of processors. They are constants because nothing
     /// may allocate before they are set. `_RJEM_MALLOC_CONF` overrides them.
-    const OPTIONS: [(i32, &CStr); 9] = [
-        (1, c"narenas:1"),
-        (2, c"narenas:2"),
-        (4, c"narenas:4"),
-        (8, c"narenas:8"),
-        (16, c"narenas:16"),
-        (32, c"narenas:32"),
-        (64, c"narenas:64"),
-        (128, c"narenas:128"),
-        (256, c"narenas:256"),
+    const OPTIONS: [(i32, &str); 9] = [
+        options!(1),
+        options!(2),
+        options!(4),
+        options!(8),
+        options!(16),
+        options!(32),
+        options!(64),
+        options!(128),
+        options!(256),
     ];
 
     unsafe extern "C" {
@@ -51,8 +62,8 @@ mod startup {
             libc::CPU_COUNT(&set)
         };
         if let Some((_, options)) = OPTIONS.iter().find(|(max, _)| processors <= *max) {
-            // SAFETY: the process has one thread, and the string is static.
-            unsafe { _rjem_malloc_conf = options.as_ptr() };
+            // SAFETY: the process has one thread, and the string is static and ends with NUL.
+            unsafe { _rjem_malloc_conf = options.as_ptr().cast() };
         }
     }
 }

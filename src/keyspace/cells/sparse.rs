@@ -27,6 +27,9 @@ pub(super) type Array = [Cell; Slot::COUNT];
 /// The size of the pool at which the slots move to an [`Array`]. Tests use lower limits so that
 /// they cover every representation.
 pub(super) const CELLS_MAX: usize = if cfg!(test) { 256 } else { 4096 };
+/// The slots also move to the array after this many waits for the directory mutex. Otherwise the
+/// mutex would limit many threads that read missing keys, or that create and delete keys.
+const WAITS_MAX: u32 = if cfg!(test) { 256 } else { 1 << 16 };
 /// The number of hash chains at first. A pool with more than half as many cells gets one chain for
 /// each slot.
 const CHAINS: usize = if cfg!(test) { 32 } else { 512 };
@@ -107,6 +110,8 @@ pub(super) struct Sparse {
     narrow: [AtomicU16; CHAINS],
     chunks: [OnceLock<Box<Chunk>>; CELLS_MAX.div_ceil(CHUNK_CELLS)],
     count: AtomicU16,
+    /// How often a thread that needed a cell found the directory locked.
+    waits: AtomicU32,
     /// The cells that may be empty, oldest first. Once there is an array: the cells that may not
     /// have moved yet.
     directory: Mutex<VecDeque<u16>>,
@@ -120,6 +125,7 @@ impl Default for Sparse {
             narrow: [const { AtomicU16::new(END) }; CHAINS],
             chunks: [const { OnceLock::new() }; CELLS_MAX.div_ceil(CHUNK_CELLS)],
             count: AtomicU16::new(0),
+            waits: AtomicU32::new(0),
             directory: Mutex::default(),
         }
     }
@@ -196,7 +202,7 @@ impl Sparse {
 
     fn lock_slowly(&self, slot: Slot) -> MutexGuard<'_, SlotStore> {
         loop {
-            let mut listed = self.directory.lock();
+            let mut listed = self.directory.try_lock().unwrap_or_else(|| self.wait_for_directory());
             if let Some(cell) = self.find(slot) {
                 drop(listed);
                 let Some(mut store) = cell.lock(slot) else { continue };
@@ -215,6 +221,16 @@ impl Sparse {
                 None => self.start_move(&mut listed),
             }
         }
+    }
+
+    #[cold]
+    fn wait_for_directory(&self) -> MutexGuard<'_, VecDeque<u16>> {
+        let waits = self.waits.fetch_add(1, Ordering::Relaxed);
+        let mut listed = self.directory.lock();
+        if waits >= WAITS_MAX && !self.has_array() {
+            self.start_move(&mut listed);
+        }
+        listed
     }
 
     /// Locks a slot, unless that would wait or the slot has no cell.
@@ -346,4 +362,27 @@ fn move_cell<'a>(
     std::mem::swap(&mut *moved, store);
     cell.header.state.fetch_or(MOVED, Ordering::AcqRel);
     moved
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn contention_for_the_directory_moves_the_slots_to_the_array() {
+        let sparse = Sparse::default();
+        sparse.waits.store(WAITS_MAX - 1, Ordering::Relaxed);
+        for (slot, waits) in Slot::all().zip([WAITS_MAX, WAITS_MAX + 1]) {
+            assert!(!sparse.has_array());
+            std::thread::scope(|scope| {
+                let _directory = sparse.directory.lock();
+                let sparse = &sparse;
+                scope.spawn(move || drop(sparse.lock(slot)));
+                while sparse.waits.load(Ordering::Relaxed) < waits {
+                    std::thread::yield_now();
+                }
+            });
+        }
+        assert!(sparse.continue_move().is_some());
+    }
 }
