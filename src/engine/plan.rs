@@ -300,6 +300,9 @@ impl Batch<'_> {
             return;
         }
         let WorkerRefs { lane, server, settings, clock, .. } = *refs;
+        if settings.maxmemory > 0 && refs.stay == LockDuration::Short {
+            server.defrag.help(server, lane);
+        }
         let turn = EvictionContext { server, settings, lane, clock, rng: refs.rng };
         let room = driver.evict_for(turn, || self.bytes_wanted());
         if settings.maxmemory > 0 && refs.stay == LockDuration::Short {

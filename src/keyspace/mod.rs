@@ -9,6 +9,7 @@ pub mod access;
 mod accounting;
 mod cells;
 mod database;
+mod defrag;
 mod elements;
 pub mod entry;
 pub mod evict;
@@ -39,6 +40,7 @@ pub use access::{
 };
 pub use accounting::MemoryAccounting;
 pub use cells::Shrinker;
+pub use defrag::{DefragPass, DefragStep};
 pub use entry::{Entry, EntryMut, EntryRef};
 pub use evict::{Criteria, Eviction, Evictor, Order};
 pub use keyspace::{Keyspace, Place};

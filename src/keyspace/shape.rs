@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 
 use super::entry::{Entry, EntryMut, EntryRef, Payload};
 use crate::base::Millis;
-use crate::types::{Collection, Kind};
+use crate::types::{Collection, Defrag, Kind};
 
 /// Removes up to a number of elements that have expired by a time, and calls back for each.
 type Expire = fn(EntryMut<'_>, Millis, usize, &mut dyn FnMut(&[u8]));
@@ -24,6 +24,7 @@ pub(super) struct Shape {
     pub(super) next_expiry: fn(EntryRef<'_>) -> Millis,
     pub(super) prefetch: fn(EntryRef<'_>, usize, &[u64]) -> bool,
     pub(super) expire: Expire,
+    pub(super) defragment: fn(EntryMut<'_>, u64, &mut Defrag) -> u64,
 }
 
 static SHAPES: [OnceLock<Shape>; Kind::ALL.len()] = [const { OnceLock::new() }; Kind::ALL.len()];
@@ -41,6 +42,10 @@ impl Shape {
             drop_payload: Payload::drop_as::<T>,
             next_expiry: |entry| value::<T>(entry).next_expiry(),
             prefetch: |entry, step, hashes| value::<T>(entry).prefetch(step, hashes),
+            defragment: |entry, cursor, defrag| {
+                let value = entry.get_mut::<T>();
+                value.expect("a shape is asked about its own kind").defragment(cursor, defrag)
+            },
             expire: |entry, now, max, gone| {
                 let value = entry.get_mut::<T>();
                 value.expect("a shape is asked about its own kind").expire(now, max, gone);

@@ -225,6 +225,12 @@ impl SlotStore {
         self.table.insert(hash, entry, hasher)
     }
 
+    /// Runs `work`, which may move and compact allocations but changes no key, value or expiry. It
+    /// returns the change in the entries' size.
+    pub(super) fn rearrange(&mut self, work: impl FnOnce(&mut Table) -> i64) {
+        self.tally.bytes = self.tally.bytes.saturating_add_signed(work(&mut self.table));
+    }
+
     /// Reserves room for `keys` keys in an empty slot.
     pub(super) fn reserve(&mut self, keys: usize) {
         self.table.reserve(keys);

@@ -19,6 +19,7 @@ use super::connection::clients_cron::ClientsCron;
 use super::control::turns::Scheduler;
 use super::control::{ControlError, ControlLoop};
 use super::cron::Cron;
+use super::defrag::DefragThread;
 use super::file_writer::FileWriter;
 use super::listeners::Listeners;
 use super::membership::{HardStateError, HardStateFile, StandaloneMember};
@@ -141,7 +142,7 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     server.persistence.saves.lock().last_saved = server.identity.started;
     let (workers, threads) = start_workers(&server, replication.replicator())?;
     let aof = AppendOnly::start(&server, loads_aof).map_err(StartError::Thread)?;
-    let background = BackgroundThread::start(Arc::clone(&server)).map_err(StartError::Thread)?;
+    let (background, defrag) = start_maintenance(&server).map_err(StartError::Thread)?;
     let listeners = Listeners::start(Arc::clone(&server), Arc::clone(&workers), listeners);
     log_listening(&server, workers.len(), &where_to);
     let control = ControlLoop {
@@ -164,9 +165,9 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     };
     let result = run_control(control);
     replication.stop();
-    workers.iter().for_each(|worker| worker.order(Order::Stop));
-    threads.into_iter().for_each(|thread| drop(thread.join()));
+    stop_workers(&workers, threads);
     background.stop();
+    defrag.stop();
     let flushed = aof.stop();
     clean_up(&server.settings.load());
     tracing::info!("bye");
@@ -292,6 +293,15 @@ fn os_name() -> String {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default().trim().to_owned();
     let (kind, release) = (read("/proc/sys/kernel/ostype"), read("/proc/sys/kernel/osrelease"));
     format!("{kind} {release} {}", std::env::consts::ARCH)
+}
+
+fn start_maintenance(server: &Arc<Server>) -> io::Result<(BackgroundThread, DefragThread)> {
+    Ok((BackgroundThread::start(Arc::clone(server))?, DefragThread::start(server)?))
+}
+
+fn stop_workers(workers: &[WorkerHandle], threads: Vec<JoinHandle<()>>) {
+    workers.iter().for_each(|worker| worker.order(Order::Stop));
+    threads.into_iter().for_each(|thread| drop(thread.join()));
 }
 
 /// The workers' handles and their threads.

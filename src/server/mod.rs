@@ -16,6 +16,7 @@ mod control;
 mod crash;
 mod cron;
 mod data_file;
+mod defrag;
 mod dir;
 mod file_writer;
 mod listeners;

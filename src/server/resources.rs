@@ -103,7 +103,7 @@ fn purge_for(waiting: Option<ReplyHandle>) -> io::Result<()> {
 }
 
 /// Returns the allocator's free pages to the system.
-fn purge() {
+pub(super) fn purge() {
     let failed = command(c"arena.4096.purge"); // 4096 stands for all arenas.
     if failed != 0 {
         tracing::warn!(failed, "the allocator did not purge");
@@ -138,8 +138,10 @@ pub(super) struct ThreadCache {
 }
 
 impl ThreadCache {
-    /// Called by the owning thread ten times a second. Flushes nothing while the thread is busy.
+    /// Called by the owning thread ten times a second. A busy thread flushes only its slab blocks,
+    /// once per defragmentation pass.
     pub(super) fn tick(&mut self) {
+        blocks::flush_thread_cache_for_pass();
         self.ticks = self.ticks.wrapping_add(1);
         if self.ticks.is_multiple_of(TICKS_PER_LOOK) {
             self.check();

@@ -11,6 +11,7 @@ pub const SCRIPTS_MAX: usize = 4;
 pub enum Lane {
     Replication,
     Background,
+    Defrag,
     FullSync,
     /// The AOF thread, and the thread that iterates over the snapshot for a rewrite.
     AppendOnly,
@@ -31,12 +32,13 @@ impl Lane {
             + match self {
                 Lane::Replication => 0,
                 Lane::Background => 1,
-                Lane::FullSync => 2,
-                Lane::AppendOnly => 3,
-                Lane::Saver => 4,
-                Lane::Export => 5,
-                Lane::Script(index) => 6 + index,
-                Lane::Loader(index) => 6 + SCRIPTS_MAX + index,
+                Lane::Defrag => 2,
+                Lane::FullSync => 3,
+                Lane::AppendOnly => 4,
+                Lane::Saver => 5,
+                Lane::Export => 6,
+                Lane::Script(index) => 7 + index,
+                Lane::Loader(index) => 7 + SCRIPTS_MAX + index,
             }
     }
 
@@ -71,6 +73,7 @@ mod tests {
             [
                 Lane::Replication,
                 Lane::Background,
+                Lane::Defrag,
                 Lane::FullSync,
                 Lane::AppendOnly,
                 Lane::Saver,

@@ -8,6 +8,7 @@ pub mod acl;
 pub mod clients;
 pub mod conditions;
 pub mod control;
+pub mod defrag;
 pub mod lanes;
 pub mod lazyfree;
 pub mod metrics;

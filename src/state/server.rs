@@ -8,6 +8,7 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
 use super::control::migrate_client::MigrateClient;
+use super::defrag::Defragmentation;
 use super::metrics::memory::{MemorySampler, Resources};
 use super::replication::own_expiries::OwnExpiries;
 use super::{
@@ -84,6 +85,7 @@ pub struct Server {
     /// MIGRATE's client for other nodes. Set once sockets may be opened.
     pub migrate_client: OnceLock<Box<dyn MigrateClient>>,
     pub memory: MemorySampler,
+    pub defrag: Defragmentation,
     /// What the data plane knows of the cluster; `None` when cluster mode is off.
     pub cluster: Option<Arc<ArcSwap<ClusterView>>>,
     /// The slots paused for an ownership transfer, while
@@ -152,6 +154,7 @@ impl Server {
             watches: Watches::default(),
             migrate_client: OnceLock::new(),
             memory: MemorySampler::default(),
+            defrag: Defragmentation::default(),
             cluster: cluster.map(|view| Arc::new(ArcSwap::from_pointee(view))),
             paused_slots: ArcSwap::default(),
             exports: AtomicUsize::new(0),

@@ -35,6 +35,12 @@ const NOT_CHANGED: [(&str, &str); 17] = [
     ("watchdog-period", "the oracle's watchdog interrupts it"),
 ];
 
+/// Redis' defaults where ours differ, because defragmentation is on by default.
+const OTHER_DEFAULTS: &str = "activedefrag no
+    active-defrag-ignore-bytes 100mb
+    active-defrag-threshold-lower 10
+    active-defrag-cycle-min 1";
+
 /// Settings and values about which the two disagree, and why.
 const DIFFERENCES: [(&str, &str, &str); 6] = [
     ("notify-keyspace-events", "local", "`o`, `c` and `a` are classes of Redis 8"),
@@ -129,7 +135,8 @@ impl Pair {
             server.port(),
             server.directory().display()
         );
-        let part = Part { origin: Origin::StandardInput, text: output_text.into_bytes() };
+        let text = format!("{output_text}\n{OTHER_DEFAULTS}").into_bytes();
+        let part = Part { origin: Origin::StandardInput, text };
         let loaded = load(&[part], &mut |_| Ok(Vec::new())).expect("valid directives");
         Some(Pair { client: server.client(), ours: loaded.settings, server })
     }

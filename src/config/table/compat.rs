@@ -42,28 +42,6 @@ macro_rules! compat {
             /// Rehash in the background. redpoll's tables always grow incrementally.
             activerehashing: bool = true, YesNo, AtRuntime + NO_EFFECT;
 
-            /// Enable active defragmentation.
-            activedefrag: bool = false, YesNo, AtRuntime + NO_EFFECT;
-
-            /// The minimum CPU share of defragmentation, in percent.
-            active_defrag_cycle_min: u32 = 1, Int(1..=99), AtRuntime + NO_EFFECT;
-
-            /// The maximum CPU share of defragmentation, in percent.
-            active_defrag_cycle_max: u32 = 25, Int(1..=99), AtRuntime + NO_EFFECT;
-
-            /// The fragmentation at which defragmentation starts, in bytes.
-            active_defrag_ignore_bytes: u64
-                = 100 * MIB, Memory(1..=i64::MAX as u64), AtRuntime + NO_EFFECT;
-
-            /// The fragmentation at which defragmentation starts, in percent.
-            active_defrag_threshold_lower: u32 = 10, Int(0..=1_000), AtRuntime + NO_EFFECT;
-
-            /// The fragmentation at which defragmentation uses its maximum effort, in percent.
-            active_defrag_threshold_upper: u32 = 100, Int(0..=1_000), AtRuntime + NO_EFFECT;
-
-            /// The most fields of a collection that defragmentation processes at a time.
-            active_defrag_max_scan_fields: u64 = 1_000, Int(1..=i64::MAX), AtRuntime + NO_EFFECT;
-
             /// Switch off transparent huge pages, which hurt when a process forks. redpoll does not
             /// fork.
             disable_thp: bool = true, YesNo, AtStart + NO_EFFECT;

@@ -101,6 +101,39 @@ macro_rules! memory {
             /// setting.
             lazyfree_lazy_user_flush: bool = false, YesNo, AtRuntime;
 
+            /// Move data out of sparsely used pages, and return those pages to the system.
+            ///
+            /// Without it, resident memory can stay far above `maxmemory`.
+            activedefrag: bool = true, YesNo, AtRuntime;
+
+            /// The fragmented bytes below which no defragmentation starts.
+            ///
+            /// This threshold and `active-defrag-threshold-lower` must both be reached, unless
+            /// resident memory exceeds `maxmemory` by more than 5% and 10 MB.
+            active_defrag_ignore_bytes: u64 = 4 << 20, Memory(1..=i64::MAX as u64), AtRuntime;
+
+            /// The fragmentation below which no defragmentation starts, in percent of used memory.
+            active_defrag_threshold_lower: u32 = 5, Int(0..=1_000), AtRuntime;
+
+            /// The fragmentation at which defragmentation uses its maximum CPU share, in percent of
+            /// used memory.
+            active_defrag_threshold_upper: u32 = 100, Int(0..=1_000), AtRuntime;
+
+            /// The defragmentation thread's share of one core at the lower threshold, in percent.
+            active_defrag_cycle_min: u32 = 5, Int(1..=99), AtRuntime;
+
+            /// The defragmentation thread's largest share of one core, in percent.
+            ///
+            /// If that is too little to keep resident memory near `maxmemory`, writers help.
+            active_defrag_cycle_max: u32 = 25, Int(1..=99), AtRuntime;
+
+            /// How long the defragmentation thread works between two pauses, in microseconds.
+            active_defrag_cycle_us: u32 = 500, Int(0..=100_000), AtRuntime + NEWER;
+
+            /// About how many allocations defragmentation examines in one step, during which it
+            /// holds a slot's lock. Values above 100,000 act as 100,000.
+            active_defrag_max_scan_fields: u64 = 1_000, Int(1..=i64::MAX), AtRuntime;
+
             /// Let background threads of the allocator return free memory to the system, within
             /// about ten seconds. Without them it is returned only during allocations, so an idle
             /// node keeps it until MEMORY PURGE.

@@ -165,9 +165,6 @@ macro_rules! newer {
             /// How many commands Redis 8 parses ahead for prefetching.
             lookahead: u32 = 16, Int(1..=INT_MAX), AtRuntime + NO_EFFECT + NEWER + HIDDEN;
 
-            /// How long the defragmentation may take at a time, in microseconds.
-            active_defrag_cycle_us: u32 = 500, Int(0..=100_000), AtRuntime + NO_EFFECT + NEWER;
-
             /// Use Multipath TCP for clients.
             mptcp: bool = false, YesNo, AtStart + NO_EFFECT + NEWER;
 

@@ -7,6 +7,7 @@
 #![expect(unsafe_code, reason = "one block behind a thin pointer: 96 bytes instead of 160 per key")]
 
 mod block;
+mod defrag;
 mod out_of_line;
 mod word;
 

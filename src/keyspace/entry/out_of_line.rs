@@ -9,6 +9,7 @@ use std::ptr::{self, NonNull};
 
 use super::block::{BOXED_FIXED, EXPIRY_LEN, INLINE_FIXED, prefix_len};
 use crate::keyspace::string::{INLINE_MAX, Stored};
+use crate::types::Defrag;
 use crate::types::blocks::{self, SMALL_MAX, rounded};
 
 /// Shorter values are never stored out of line, because that form does not record whether the
@@ -133,6 +134,14 @@ impl OutOfLine {
         // SAFETY: the block holds `len` bytes now.
         unsafe { block.add(old).write_bytes(0, len - old) };
         self.0 = OutOfLine::of(block, len).into_word();
+    }
+
+    /// Offers the block to `defrag`.
+    pub fn defragment(&mut self, defrag: &mut Defrag) {
+        let block = NonNull::new(self.block()).expect("a block's address is not zero");
+        // SAFETY: as in `free`; the pointer gets the new address at once.
+        let block = unsafe { defrag.block(block, self.len()) };
+        self.0 = OutOfLine::of(block.as_ptr(), self.len()).into_word();
     }
 
     /// Frees the block. The pointer must not be used afterwards.

@@ -6,10 +6,10 @@ use super::*;
 use crate::base::{KeyHasher, Rng};
 use crate::keyspace::sweep::Removed;
 use crate::keyspace::{
-    Criteria, Eviction, Evictor, Garbage, Key, Lifetime, LockedSlots, NewStr, Order,
+    Criteria, DefragPass, Eviction, Evictor, Garbage, Key, Lifetime, LockedSlots, NewStr, Order,
     SideEffectKind, Sweeper,
 };
-use crate::types::{Hash, Limits};
+use crate::types::{Defrag, Hash, Limits};
 
 const NOW: Millis = Millis(1_000_000);
 const DATABASES: u8 = 3;
@@ -136,6 +136,7 @@ enum Step {
     Swap { one: u8, other: u8 },
     Replace { db: u8, count: u16 },
     Sweep { visits: usize },
+    Defragment { budget: usize },
     Evict,
     Pass { millis: u64 },
     Begin,
@@ -160,6 +161,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         1 => (0..DATABASES, 0..DATABASES).prop_map(|(one, other)| Step::Swap { one, other }),
         1 => (0..DATABASES, 0..300_u16).prop_map(|(db, count)| Step::Replace { db, count }),
         2 => (0..300_usize).prop_map(|visits| Step::Sweep { visits }),
+        6 => (0..2000_usize).prop_map(|budget| Step::Defragment { budget }),
         2 => Just(Step::Evict),
         2 => (0..30_u64).prop_map(|millis| Step::Pass { millis }),
         5 => Just(Step::Begin),
@@ -175,6 +177,7 @@ struct World {
     now: Millis,
     model: Dataset,
     sweeper: Sweeper,
+    defrag: DefragPass,
     rng: Rng,
     walk: Option<(SnapshotIter, Dataset, Reader)>,
     walks: usize,
@@ -185,6 +188,14 @@ fn name(key: u16) -> Vec<u8> {
     if key < 300 { format!("{{a}}{key}").into_bytes() } else { key.to_string().into_bytes() }
 }
 
+/// Runs one step of a defragmentation pass that moves everything.
+fn defragment(keyspace: &Keyspace, pass: &mut DefragPass, budget: usize) {
+    let _lane = keyspace.keyspace_lock().enter(3, false);
+    if pass.step(keyspace, &mut Defrag::moving_everything(budget)).is_finished {
+        *pass = DefragPass::default();
+    }
+}
+
 impl World {
     fn new() -> World {
         World {
@@ -192,6 +203,7 @@ impl World {
             now: NOW,
             model: Dataset::new(),
             sweeper: Sweeper::default(),
+            defrag: DefragPass::default(),
             rng: Rng::from_seed(3),
             walk: None,
             walks: 0,
@@ -392,6 +404,7 @@ impl World {
             Step::Swap { one, other } => self.swap(one, other),
             Step::Replace { db, count } => self.replace(db, count),
             Step::Sweep { visits } => self.sweep(visits),
+            Step::Defragment { budget } => defragment(&self.keyspace, &mut self.defrag, budget),
             Step::Evict => self.evict(),
             Step::Pass { millis } => self.now = Millis(self.now.0 + millis),
             Step::Begin => self.begin(),
@@ -469,6 +482,12 @@ fn snapshot_is_consistent_under_concurrent_writes() {
                 }
             });
         }
+        scope.spawn(|| {
+            let mut pass = DefragPass::default();
+            while !done.load(Ordering::Relaxed) {
+                defragment(&keyspace, &mut pass, 100);
+            }
+        });
         for _ in 0..60 {
             let guard = keyspace.keyspace_lock().exclusive();
             let mut walk =

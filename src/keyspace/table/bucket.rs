@@ -10,6 +10,7 @@ use std::{iter, ptr};
 
 use super::super::entry::{Entry, EntryMut, EntryRef, Word};
 use crate::base::same_bytes;
+use crate::types::Defrag;
 use crate::types::compact::prefetch;
 
 pub(super) const WORDS: usize = 7;
@@ -325,6 +326,24 @@ impl Bucket {
             freed += 1;
         }
         freed
+    }
+
+    /// Offers the chain's tails to `defrag`, and calls `each` for its entries.
+    pub(super) fn defragment(
+        &mut self,
+        defrag: &mut Defrag,
+        mut each: impl FnMut(EntryMut<'_>, &mut Defrag),
+    ) {
+        let (mut words, mut link) = (&mut self.words[..], &mut self.link);
+        loop {
+            words.iter_mut().filter_map(Word::entry_mut).for_each(|entry| each(entry, defrag));
+            let Some(mut tail) = link.take() else { return };
+            tail.words.iter().for_each(Word::prefetch);
+            defrag.boxed(&mut tail);
+            link.set(tail);
+            let tail = link.get_mut().expect("just set");
+            (words, link) = (&mut tail.words[..], &mut tail.link);
+        }
     }
 
     /// Prefetches the bucket's entries, without those of its tails.

@@ -24,6 +24,7 @@
 mod big;
 mod bucket;
 mod capture;
+mod defrag;
 
 use big::Big;
 use bucket::Bucket;

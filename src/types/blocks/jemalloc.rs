@@ -11,13 +11,12 @@ use std::sync::LazyLock;
 
 use tikv_jemalloc_ctl::thread;
 use tikv_jemalloc_sys::{
-    MALLOCX_ARENA, MALLOCX_TCACHE_NONE, dallocx, mallctlbymib, mallctlnametomib, mallocx,
+    MALLOCX_ALIGN, MALLOCX_ARENA, MALLOCX_TCACHE_NONE, dallocx, mallctlbymib, mallctlnametomib,
+    mallocx,
 };
 
 /// jemalloc's largest small size class. A larger allocation has its own pages.
 pub(super) const SLAB_CLASS_MAX: usize = 14 << 10;
-/// The alignment that every allocation of at least this size has.
-const NATURAL_ALIGN: usize = 16;
 
 /// The result of `experimental.utilization.query`.
 #[repr(C)]
@@ -102,22 +101,26 @@ static QUERIES: LazyLock<Option<Queries>> = LazyLock::new(|| {
 /// `block` must come from the global allocator with this layout. If it is moved, the old address
 /// must not be used again.
 pub(super) unsafe fn relocate(block: NonNull<u8>, layout: Layout) -> Option<NonNull<u8>> {
-    if layout.size() > SLAB_CLASS_MAX || layout.align() > NATURAL_ALIGN.min(layout.size()) {
+    if layout.size() > SLAB_CLASS_MAX {
         return None;
     }
     let queries = QUERIES.as_ref()?;
     // SAFETY: the global allocator is jemalloc, and these are the result types of its queries.
-    let arena = unsafe {
+    let (arena, utilization) = unsafe {
         let utilization = queries.utilization.ask::<Utilization>(block)?;
         if !utilization.is_sparse(block.addr().get()) {
             return None;
         }
-        queries.arena.ask::<c_uint>(block)?
+        (queries.arena.ask::<c_uint>(block)?, utilization)
     };
-    // SAFETY: the global allocator makes the same call for such a layout, apart from the choice of
-    // arena and cache, so it can free the result. The two allocations do not overlap.
+    if utilization.free + 1 == utilization.regions {
+        super::count_reclaimed(utilization.slab_bytes);
+    }
+    // SAFETY: the new allocation has the size class that the global allocator uses for this layout,
+    // so that allocator can free it. The two allocations do not overlap.
     unsafe {
-        let flags = MALLOCX_ARENA(arena as usize) | MALLOCX_TCACHE_NONE;
+        let flags =
+            MALLOCX_ALIGN(layout.align()) | MALLOCX_ARENA(arena as usize) | MALLOCX_TCACHE_NONE;
         let moved = NonNull::new(mallocx(layout.size(), flags).cast::<u8>())?;
         ptr::copy_nonoverlapping(block.as_ptr(), moved.as_ptr(), layout.size());
         dallocx(block.as_ptr().cast(), MALLOCX_TCACHE_NONE);

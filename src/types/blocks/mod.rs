@@ -92,6 +92,8 @@ struct Pass {
 }
 
 static HEAP: Heap = Heap::new();
+/// See [`reclaimed_bytes`].
+static RECLAIMED: AtomicU64 = AtomicU64::new(0);
 
 impl Heap {
     const fn new() -> Heap {
@@ -337,6 +339,16 @@ pub fn stop_draining() {
 #[must_use]
 pub fn reclaimable_bytes() -> u64 {
     HEAP.reclaimable_bytes()
+}
+
+/// The total bytes of the slabs, of both allocators, that defragmentation has emptied.
+#[must_use]
+pub fn reclaimed_bytes() -> u64 {
+    RECLAIMED.load(Ordering::Relaxed)
+}
+
+fn count_reclaimed(bytes: usize) {
+    RECLAIMED.fetch_add(bytes as u64, Ordering::Relaxed);
 }
 
 /// The bytes of free blocks that the global allocator counts as allocated.

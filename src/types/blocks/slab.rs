@@ -200,7 +200,12 @@ impl Partial {
         if slab.free_count() == 1 {
             self.open.insert(slab);
         } else if slab.free_count() == class.count {
-            if slab.is_draining() { &mut self.draining } else { &mut self.open }.remove(&slab);
+            if slab.is_draining() {
+                self.draining.remove(&slab);
+                super::count_reclaimed(SLAB);
+            } else {
+                self.open.remove(&slab);
+            }
             slab.free();
             self.free -= class.count;
         }

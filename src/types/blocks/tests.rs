@@ -40,6 +40,10 @@ enum Op {
     /// Frees the allocated block at this index, on one of two threads.
     Give(prop::sample::Index, bool),
     Flush,
+    /// Starts or ends a defragmentation pass.
+    Drain(bool),
+    /// Offers the allocated block at this index for relocation, which may be forced.
+    Relocate(prop::sample::Index, bool),
 }
 
 fn op() -> impl Strategy<Value = Op> {
@@ -49,6 +53,10 @@ fn op() -> impl Strategy<Value = Op> {
         6 => size.prop_map(Op::Take),
         5 => (any::<prop::sample::Index>(), any::<bool>()).prop_map(|(at, by)| Op::Give(at, by)),
         1 => Just(Op::Flush),
+        1 => any::<bool>().prop_map(Op::Drain),
+        3 => (any::<prop::sample::Index>(), any::<bool>()).prop_map(|(at, is_forced)| {
+            Op::Relocate(at, is_forced)
+        }),
     ]
 }
 
@@ -72,7 +80,16 @@ proptest! {
                     // SAFETY: one of the caches allocated the block with this size.
                     unsafe { caches[usize::from(by)].give(block, size) };
                 }
-                Op::Give(..) => {}
+                Op::Relocate(at, is_forced) if !taken.is_empty() => {
+                    let at = at.index(taken.len());
+                    let (block, size, _) = &mut taken[at];
+                    // SAFETY: as above; the new address replaces the old one.
+                    let moved = unsafe { heap.relocate(class_of(*size), *block, is_forced) };
+                    *block = moved.unwrap_or(*block);
+                }
+                Op::Give(..) | Op::Relocate(..) => {}
+                Op::Drain(true) => heap.start_draining(),
+                Op::Drain(false) => heap.stop_draining(),
                 Op::Flush => caches[0].put_all_back(),
             }
         }
@@ -132,6 +149,56 @@ fn idle_bytes_are_counted() {
     assert_eq!(heap.idle.load(Ordering::Relaxed), (slabs * 681 - 100) as u64 * 96);
     // SAFETY: as above.
     blocks[900..].iter().for_each(|&block| unsafe { cache.give(block, 96) });
+}
+
+#[test]
+fn one_pass_packs_a_class_and_moves_only_the_sparsest_slabs() {
+    let (heap, size, per_slab) = (heap(), 2048, 31);
+    let mut cache = ThreadCache::new(&heap);
+    let mut blocks: Vec<_> = (0..600 * per_slab).map(|_| cache.take(size)).collect();
+    blocks.sort_unstable();
+    // Every other slab keeps 30 blocks, and the rest keep one. The cache retains some freed ones.
+    let is_kept = |at: usize| at % per_slab < if at / per_slab % 2 == 1 { 30 } else { 1 };
+    let mut kept = Vec::new();
+    for (at, block) in blocks.into_iter().enumerate() {
+        // SAFETY: the cache allocated the block with this size.
+        if is_kept(at) { kept.push(block) } else { unsafe { cache.give(block, size) } }
+    }
+    kept.iter().enumerate().for_each(|(at, &block)| mark(block, size, at as u8));
+    let pass = |kept: &mut [NonNull<u8>], cache: &mut ThreadCache<'_>| {
+        heap.start_draining();
+        cache.flush_for_pass();
+        let moves = kept.iter_mut().filter_map(|block| {
+            // SAFETY: as above; the new address replaces the old one.
+            unsafe { heap.relocate(class_of(size), *block, false) }.map(|moved| *block = moved)
+        });
+        let moves = moves.count();
+        heap.stop_draining();
+        moves
+    };
+    let moves = [(); 3].map(|()| pass(&mut kept, &mut cache));
+    assert_eq!(moves, [299, 1, 0], "the cached blocks counted as used at first");
+    assert_eq!((open(&heap), heap.reclaimable_bytes()), (0, 0));
+    for (at, block) in kept.into_iter().enumerate() {
+        assert!(is_marked(block, size, at as u8));
+        // SAFETY: as above.
+        unsafe { cache.give(block, size) };
+    }
+}
+
+#[test]
+fn a_block_of_a_draining_slab_is_not_cached() {
+    let (heap, size) = (heap(), 2048);
+    let mut blocks = Vec::new();
+    heap.take(class_of(size), 62, &mut blocks);
+    blocks.sort_unstable();
+    // SAFETY: the heap allocated the blocks in this class.
+    unsafe { heap.give(class_of(size), &blocks[1..60]) };
+    heap.start_draining();
+    let mut cache = ThreadCache::new(&heap);
+    // SAFETY: as above.
+    [0, 60, 61].into_iter().for_each(|at| unsafe { cache.give(blocks[at], size) });
+    assert_eq!((open(&heap), &cache.blocks[class_of(size)][..]), (1, &blocks[60..]));
 }
 
 #[test]

@@ -119,7 +119,9 @@ pub(super) const FIELDS: &[Field] = &[
     always("mem_cluster_links", "0"),
     always("mem_aof_buffer", "0"),
     always("mem_allocator", "jemalloc-5.3.0"),
-    always("active_defrag_running", "0"),
+    gauge("active_defrag_running", "CPU share of the running defragmentation pass, or 0.", |it| {
+        it.server.defrag.running.load(Ordering::Relaxed).into()
+    }),
     gauge("lazyfree_pending_objects", "Values waiting to be freed in the background.", |it| {
         it.server.garbage.pending().into()
     }),

@@ -79,12 +79,32 @@ pub(super) const FIELDS: &[Field] = &[
         "Keys with a TTL that clients have written to this replica.",
         |it| it.server.own_expiries.len().into(),
     ),
-    always("active_defrag_hits", "0"),
-    always("active_defrag_misses", "0"),
-    always("active_defrag_key_hits", "0"),
-    always("active_defrag_key_misses", "0"),
-    always("total_active_defrag_time", "0"),
-    always("current_active_defrag_time", "0"),
+    counter(
+        "active_defrag_hits",
+        "Allocations that defragmentation has moved or compacted.",
+        |it| &it.defrag.hits,
+    ),
+    counter("active_defrag_misses", "Allocations that defragmentation has left in place.", |it| {
+        &it.defrag.misses
+    }),
+    counter(
+        "active_defrag_key_hits",
+        "Keys of which defragmentation has moved some allocation.",
+        |it| &it.defrag.key_hits,
+    ),
+    counter("active_defrag_key_misses", "Keys that defragmentation has left in place.", |it| {
+        &it.defrag.key_misses
+    }),
+    counter(
+        "total_active_defrag_time",
+        "Milliseconds for which defragmentation passes have run.",
+        |it| &it.defrag.total_millis,
+    ),
+    counter(
+        "current_active_defrag_time",
+        "Milliseconds for which the current pass has run.",
+        |it| &it.defrag.current_millis,
+    ),
     gauge("tracking_total_keys", "Keys in the CLIENT TRACKING table.", |it| {
         it.server.tracking.totals().0.into()
     }),

@@ -1,0 +1,162 @@
+//! Active defragmentation: the `defrag` thread, and the help of writers when it falls behind.
+//!
+//! `policy.rs` decides, `driver.rs` performs one action at a time, and this file says which thread
+//! does so and when. The driver's mutex is taken before the keyspace lock.
+//!
+//! Resident memory grows only when a thread allocates. Under `maxmemory`, writers therefore share
+//! an allowance: the bytes that they may allocate before the next watermark can be reached. The
+//! writer that uses it up reads the resident size, and wakes the thread or helps.
+
+mod driver;
+mod policy;
+mod probe;
+
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::thread::{self, JoinHandle, Thread};
+use std::time::{Duration, Instant};
+
+use driver::Driver;
+use parking_lot::{Mutex, MutexGuard};
+use policy::{Action, Watermarks};
+use probe::ResidentSize;
+
+use super::resources::ThreadCache;
+use crate::state::defrag::DefragHelper;
+use crate::state::{Lane, Server};
+
+/// The interval between samples while no pass runs.
+const IDLE_INTERVAL: Duration = Duration::from_millis(100);
+/// A writer charges its allocations to the allowance in amounts of at least one slab.
+const CHARGE_MIN: u64 = 64 << 10;
+/// The most allocated bytes for which a writer helps at one time.
+const CHARGE_MAX: u64 = 4 << 20;
+/// The smallest allowance, which also applies when there is nothing to reclaim.
+const ALLOWANCE_MIN: u64 = 512 << 10;
+/// The largest allowance, so that writers soon notice a lower `maxmemory`.
+const ALLOWANCE_MAX: u64 = 8 << 20;
+/// How long a writer waits for its turn. The thread that has the driver may itself be waiting for a
+/// slow command.
+const TURN_TIMEOUT: Duration = Duration::from_millis(20);
+
+/// The state that the thread shares with writers.
+#[derive(Debug)]
+struct Shared {
+    driver: Mutex<Driver>,
+    resident: ResidentSize,
+    allowance: AtomicI64,
+    thread: OnceLock<Thread>,
+    is_stopped: AtomicBool,
+}
+
+/// A handle to the defragmentation thread.
+pub(super) struct DefragThread {
+    shared: Arc<Shared>,
+    thread: JoinHandle<()>,
+}
+
+impl DefragThread {
+    /// Starts the thread, and installs the hook for writers.
+    ///
+    /// # Errors
+    /// If the thread cannot be created.
+    pub(super) fn start(server: &Arc<Server>) -> io::Result<DefragThread> {
+        let shared = Arc::new(Shared {
+            driver: Mutex::new(Driver::new()),
+            resident: ResidentSize::open(),
+            allowance: AtomicI64::new(0),
+            thread: OnceLock::new(),
+            is_stopped: AtomicBool::new(false),
+        });
+        let (own, own_server) = (Arc::clone(&shared), Arc::clone(server));
+        let thread =
+            thread::Builder::new().name("defrag".to_owned()).spawn(move || own.run(&own_server))?;
+        shared.thread.get_or_init(|| thread.thread().clone());
+        server.defrag.helper.get_or_init(|| Arc::<Shared>::clone(&shared));
+        Ok(DefragThread { shared, thread })
+    }
+
+    /// Ends the thread.
+    pub(super) fn stop(self) {
+        self.shared.is_stopped.store(true, Ordering::Release);
+        self.thread.thread().unpark();
+        drop(self.thread.join());
+    }
+}
+
+impl Shared {
+    fn run(&self, server: &Server) {
+        let mut thread_cache = ThreadCache::default();
+        while !self.is_stopped.load(Ordering::Acquire) {
+            let started = Instant::now();
+            let Some(effort) = self.cycle(server, started) else {
+                thread_cache.tick();
+                thread::park_timeout(IDLE_INTERVAL);
+                continue;
+            };
+            // The cycle may have waited for a lock, which took no CPU time.
+            let pause = started.elapsed() * (100 - effort) / effort;
+            thread::sleep(pause.min(IDLE_INTERVAL));
+        }
+    }
+
+    /// Works for one `active-defrag-cycle-us`. Returns the CPU share in percent if a pass is
+    /// running, and `None` if there is nothing to do.
+    fn cycle(&self, server: &Server, started: Instant) -> Option<u32> {
+        let duration = Duration::from_micros(server.settings.load().active_defrag_cycle_us.into());
+        loop {
+            let mut driver = self.driver.lock();
+            let action = driver.turn(server, server.lane(Lane::Defrag), &self.resident);
+            MutexGuard::unlock_fair(driver);
+            match action {
+                Action::Wait => return None,
+                Action::Continue { effort } if started.elapsed() >= duration => {
+                    return Some(effort);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Runs on a writer that has used up the allowance by allocating `allocated` bytes. Returns the
+    /// next allowance.
+    #[cold]
+    fn check_resident(&self, server: &Server, lane: usize, allocated: u64) -> u64 {
+        let settings = server.settings.load();
+        let (marks, resident) = (Watermarks::of(settings.maxmemory), self.resident.read());
+        if resident <= marks.low {
+            return (marks.low - resident).clamp(ALLOWANCE_MIN, ALLOWANCE_MAX);
+        }
+        self.thread.get().inspect(|thread| thread.unpark());
+        if resident <= marks.high {
+            return ALLOWANCE_MIN;
+        }
+        let debt = marks.debt(resident, allocated.min(CHARGE_MAX));
+        for _ in 0..debt.div_ceil(driver::step_units(&settings)) {
+            let Some(mut driver) = self.driver.try_lock_for(TURN_TIMEOUT) else { break };
+            match driver.turn(server, lane, &self.resident) {
+                Action::Wait => return ALLOWANCE_MIN,
+                Action::Purge if self.resident.read() <= marks.high => break,
+                _ => {}
+            }
+        }
+        0
+    }
+}
+
+impl DefragHelper for Shared {
+    fn help(&self, server: &Server, lane: usize) {
+        let Some(allocated) = probe::take_allocated(CHARGE_MIN) else { return };
+        let charge = allocated.min(ALLOWANCE_MAX) as i64;
+        if self.allowance.fetch_sub(charge, Ordering::Relaxed) <= charge {
+            let allowance = self.check_resident(server, lane, allocated);
+            self.allowance.store(allowance as i64, Ordering::Relaxed);
+            // The moves have allocated too, but no new memory.
+            probe::take_allocated(0);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
