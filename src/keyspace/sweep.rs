@@ -180,7 +180,13 @@ impl BlockSweep {
         if keyspace.index_of(self.place.db) != self.index {
             return true; // SWAPDB has marked all blocks of both databases as due.
         }
+        let end = (self.place.slot.index() + 1).next_multiple_of(BLOCK);
         while step.has_visits_left() {
+            let slots = self.place.slot.index()..end;
+            let Some(slot) = keyspace.next_in_use(self.place.db, slots) else { return true };
+            if slot != self.place.slot {
+                self.move_to(slot);
+            }
             let place = self.place;
             let ended = if keyspace.is_hidden(place.slot) || keyspace.is_reserved(place) {
                 // A slot that cannot be visited now is scheduled for the next round.
@@ -192,14 +198,17 @@ impl BlockSweep {
             step.swept.visited += 1;
             if ended {
                 step.swept.progress.scanned += SLOT_BYTES;
-                let next = place.slot.index() + 1;
-                let next = Slot::new(next as u16).filter(|_| !next.is_multiple_of(BLOCK));
+                let next = Slot::new(slot.number() + 1).filter(|next| next.index() < end);
                 let Some(next) = next else { return true };
-                (self.place.slot, self.walk, self.walk_ended) = (next, SlotSweep::default(), false);
-                self.due.clear();
+                self.move_to(next);
             }
         }
         false
+    }
+
+    fn move_to(&mut self, slot: Slot) {
+        (self.place.slot, self.walk, self.walk_ended) = (slot, SlotSweep::default(), false);
+        self.due.clear();
     }
 
     /// Like [`BlockSweep::visit`], and records the bytes that were freed and scanned.

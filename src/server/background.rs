@@ -53,10 +53,8 @@ impl BackgroundThread {
                 let mut round = sweep.clock().read();
                 while !stopped.load(Ordering::Acquire) {
                     let left = round.saturating_duration_since(sweep.clock().read());
-                    run_lazy_free(
-                        &server,
-                        if is_full || is_behind { Duration::ZERO } else { left },
-                    );
+                    let is_busy = is_full || is_behind;
+                    run_lazy_free(&server, if is_busy { Duration::ZERO } else { left });
                     // Lazy-free work may wake this thread often, which must not add expiry cycles.
                     let now = sweep.clock().read();
                     if now >= round {

@@ -35,8 +35,7 @@ pub fn expire_step(server: &Server, lane: usize, clock: &Clock) -> Option<Swept>
     const STOPPED: Condition =
         Condition::NO_EXPIRY.union(Condition::FROZEN).union(Condition::REPLICA);
     let guard = server.keyspace.keyspace_lock().enter(lane, false);
-    // Roles change and pauses begin under the exclusive lock, so this check must follow the
-    // locking.
+    // Roles change under the exclusive lock, so this check must follow the locking.
     if server.conditions.load().intersects(STOPPED) {
         return None;
     }

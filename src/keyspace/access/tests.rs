@@ -465,6 +465,10 @@ fn the_sweep_locks_no_slot_before_its_time_and_forgets_none() {
     };
     (0..2).for_each(|db| put(db, b"stays", Lifetime::Forever));
     put(0, b"goes", Lifetime::Until(NOW + Millis(5)));
+    let is_neighbour =
+        |name: &String| Slot::of(name.as_bytes()).index() + 1 == Slot::of(b"goes").index();
+    let neighbour = (0_u32..).map(|number| number.to_string()).find(is_neighbour);
+    put(0, neighbour.expect("every slot has a key").as_bytes(), Lifetime::Forever);
     let (sweeper, mut garbage) = (Sweeper::default(), Vec::new());
     let mut run = |after, visits| {
         sweeper.run(&keyspace, NOW + Millis(after), visits, &mut garbage, |_, _| ())

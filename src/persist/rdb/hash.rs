@@ -27,7 +27,7 @@ pub(super) fn write(writer: &mut Writer, hash: &Hash, pause: &mut Pause<'_>) {
         };
     }
     if let Some(listpack) = hash.as_listpack() {
-        writer.string(listpack);
+        writer.string(&listpack);
         return;
     }
     writer.length(hash.len() as u64);

@@ -218,7 +218,7 @@ fn value_type(object: Object<'_>, dialect: Dialect) -> ValueType {
             (Dialect::Redis, "hashtable") => ValueType::HashTimed,
             (Dialect::Redis, _) => ValueType::HashListpackTimed,
         },
-        Object::Hash(hash) if hash.as_listpack().is_some() => ValueType::HashListpack,
+        Object::Hash(hash) if hash.encoding() == "listpack" => ValueType::HashListpack,
         Object::Hash(_) => ValueType::Hash,
         Object::Stream(stream) if stream.is_extended() => ValueType::Stream5,
         Object::Stream(_) => ValueType::Stream2,

@@ -7,6 +7,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::base::{KeyHasher, Rng};
+use crate::types::resume::testing::{self, Step};
 
 fn limits() -> Limits {
     Limits::new(KeyHasher::seeded(&mut Rng::from_seed(1)))
@@ -37,6 +38,32 @@ fn expiring_fields_stay_packed_up_to_the_limit_and_take_little_memory() {
         assert!(hash.heap_bytes() as u64 <= fields * bytes_per_field, "{}", hash.heap_bytes());
         assert_eq!(hash.expiring().count() as u64, fields);
     }
+}
+
+#[test]
+fn a_big_hash_is_packed_again_when_few_fields_are_left() {
+    let mut hash = expiring(3000);
+    hash.set_expiry(b"f0", None);
+    hash.expire(Millis(1_800_002_997_500), usize::MAX, &mut |_| ());
+    hash.check();
+    assert_eq!((is_packed(&hash), hash.encoding(), hash.len()), (true, "hashtable", 3));
+    assert_eq!(hash.expiry(b"f0"), Some(None));
+    assert_eq!(hash.expiry(b"f2999"), Some(Some(Millis(1_800_002_999_000))));
+
+    let mut hash = expiring(600);
+    (0..600).for_each(|number| assert!(hash.set_expiry(format!("f{number}").as_bytes(), None)));
+    (2..600).for_each(|number| assert!(hash.remove(format!("f{number}").as_bytes())));
+    assert_eq!((is_packed(&hash), hash.encoding(), hash.len()), (true, "hashtable", 2));
+}
+
+#[test]
+fn defragmentation_moves_every_part_in_short_steps() {
+    assert_eq!(testing::assert_short_steps(&mut expiring(10)), 1);
+    let mut hash = expiring(3000);
+    let moves = testing::assert_short_steps(&mut hash);
+    assert!(moves > 3000 / 8, "the index has a chunk for every eight fields in tests: {moves}");
+    assert!(testing::moves_while_shared(&mut hash) < 20);
+    hash.check();
 }
 
 #[test]
@@ -108,6 +135,7 @@ enum Op {
     Remove(u8),
     SetExpiry(u8, Option<u64>),
     Expire(u64, usize),
+    Defragment(Step),
 }
 
 /// Times are far enough apart to need several widths in a packed hash.
@@ -124,6 +152,7 @@ fn op() -> impl Strategy<Value = Op> {
         6 => (field(), prop::option::weighted(0.8, time()))
             .prop_map(|(field, at)| Op::SetExpiry(field, at)),
         1 => (0..50_u64, 0..6_usize).prop_map(|(now, max)| Op::Expire(now, max)),
+        1 => testing::step().prop_map(Op::Defragment),
     ]
 }
 
@@ -200,7 +229,7 @@ proptest! {
         longest in prop::sample::select(vec![8, 100, 700, 9000]),
     ) {
         let limits = limits();
-        let (mut hash, mut model) = (Hash::default(), Model::default());
+        let (mut hash, mut model, mut cursor) = (Hash::default(), Model::default(), 0);
         let name = |field: u8| format!("{}{field}", &"f"[usize::from(field % 2)..]).into_bytes();
         for op in ops {
             match op {
@@ -226,6 +255,7 @@ proptest! {
                     model.fields.entry(field).and_modify(|(_, old)| *old = at);
                 }
                 Op::Expire(now, max) => model.expire(&mut hash, now, max),
+                Op::Defragment(step) => step.run_on(&mut cursor, &mut hash),
             }
             hash.check();
             prop_assert_eq!(hash.len(), model.fields.len());

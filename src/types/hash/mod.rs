@@ -1,9 +1,9 @@
 //! Hashes: unique fields, each with a value.
 //!
-//! A small hash is one listpack of alternating fields and values, in insertion order. Past the
-//! limits it becomes a [`Table`] permanently. In between, it may stay a listpack although Redis
-//! would have converted it. It is then reported as "hashtable" but uses less memory (see
-//! [`admission`]).
+//! A small hash is one forward listpack of alternating fields and values, in insertion order. Past
+//! the limits it becomes a [`Table`]. In between, and after a table has shrunk to a few fields, it
+//! is a listpack although Redis would have a table. It is then reported as "hashtable" but uses
+//! less memory (see [`admission`]).
 //!
 //! Fields may expire. A listpack then has an extra entry with the times (`packed.rs`), and a table
 //! gets a second table and an index (`timed.rs`). Both go with the last expiry, so a hash without
@@ -16,6 +16,7 @@ mod iter;
 mod packed;
 mod timed;
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use super::compact::{PackOr, Shape, ShapeMut};
@@ -24,7 +25,7 @@ use super::packed::listpack::{self, Listpack};
 use super::packed::{Form, Malformed, Pack, admission};
 use super::sample::Selection;
 use super::table::Table;
-use super::{Collection, Kind, Limits, ValueRef};
+use super::{Collection, Defrag, Kind, Limits, ValueRef};
 use crate::base::{Millis, Rng};
 pub use iter::{Iter, Pairs, TimedIter};
 use packed::{Times, find};
@@ -54,7 +55,7 @@ enum Big {
 
 impl Default for Hash {
     fn default() -> Hash {
-        Hash(PackOr::pack(Pack::empty_listpack()))
+        Hash(PackOr::pack(Pack::empty_forward_listpack()))
     }
 }
 
@@ -80,6 +81,18 @@ impl Collection for Hash {
                 allocated(size_of::<Big>()) + allocated(size_of::<Timed>()) + timed.heap_bytes()
             }
         }
+    }
+
+    fn defragment(&mut self, cursor: u64, defrag: &mut Defrag) -> u64 {
+        self.0.defragment(cursor, defrag, |big, cursor, defrag| match big {
+            Big::Table(table) => table.defragment(cursor, defrag),
+            Big::Timed(timed) => {
+                if cursor == 0 {
+                    defrag.boxed(timed);
+                }
+                timed.defragment(cursor, defrag)
+            }
+        })
     }
 
     fn encoding(&self) -> &'static str {
@@ -115,7 +128,10 @@ impl Collection for Hash {
     fn expire(&mut self, now: Millis, max: usize, gone: &mut dyn FnMut(&[u8])) {
         match self.0.shape_mut() {
             ShapeMut::Pack(pack) => packed::expire(pack, now, gone),
-            _ => _ = self.edit_timed(|timed| timed.expire(now, max, gone)),
+            ShapeMut::Big(_) => {
+                self.edit_timed(|timed| timed.expire(now, max, gone));
+                self.repack_if_tiny();
+            }
         }
     }
 }
@@ -194,13 +210,40 @@ impl Hash {
 
     /// Removes the field; true if it was there.
     pub fn remove(&mut self, field: &[u8]) -> bool {
-        match self.0.shape_mut() {
-            ShapeMut::Pack(pack) => packed::remove(pack, field),
+        let removed = match self.0.shape_mut() {
+            ShapeMut::Pack(pack) => return packed::remove(pack, field),
             ShapeMut::Big(Big::Table(table)) => table.remove(field),
             ShapeMut::Big(Big::Timed(_)) => {
                 self.edit_timed(|timed| !timed.hides(field) && timed.remove(field)) == Some(true)
             }
+        };
+        if removed {
+            self.repack_if_tiny();
         }
+        removed
+    }
+
+    /// Converts a big hash that has shrunk to a few fields to a wide pack.
+    #[inline]
+    fn repack_if_tiny(&mut self) {
+        match self.0.shape() {
+            Shape::Big(Big::Table(table)) if table.is_tiny() => self.repack(),
+            Shape::Big(Big::Timed(timed)) if timed.is_tiny() => self.repack(),
+            Shape::Big(_) | Shape::Pack(_) => {}
+        }
+    }
+
+    #[cold]
+    fn repack(&mut self) {
+        let (mut pack, mut digits) = (Pack::empty_forward_listpack(), [itoa::Buffer::new(); 2]);
+        pack.set_form(Form::Wide);
+        for (field, value, at) in self.fields() {
+            let [one, other] = &mut digits;
+            let field = field.text(one);
+            packed::push(&mut pack, field, value.text(other));
+            packed::set_expiry(&mut pack, field, at);
+        }
+        self.0 = PackOr::pack(pack);
     }
 
     /// Converts the listpack to a table with capacity for `fields` fields and `added` more bytes.
@@ -302,9 +345,9 @@ impl Hash {
 
     /// The listpack bytes to dump, if the hash is reported as a listpack.
     #[must_use]
-    pub fn as_listpack(&self) -> Option<&[u8]> {
+    pub fn as_listpack(&self) -> Option<Cow<'_, [u8]>> {
         match self.0.shape() {
-            Shape::Pack(pack) if self.encoding() == "listpack" => Some(pack.bytes()),
+            Shape::Pack(pack) if self.encoding() == "listpack" => Some(Listpack::of(pack).dump()),
             Shape::Pack(_) | Shape::Big(_) => None,
         }
     }
@@ -322,7 +365,7 @@ impl Hash {
         if fields.len() != list.len() / 2 {
             return Err(Malformed);
         }
-        let pack = Pack::from_bytes(Form::Listpack, bytes);
+        let pack = listpack::to_forward(list, Form::Listpack);
         let longest = list.iter().map(|value| value.len()).max().unwrap_or(0);
         let form = admission::admit(&pack, fields.len(), longest, 0, limits.hash);
         let mut hash = Hash(PackOr::pack(pack));

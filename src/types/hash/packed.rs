@@ -15,7 +15,7 @@ use smallvec::{SmallVec, smallvec};
 use super::iter::Pairs;
 use crate::base::Millis;
 use crate::types::packed::Pack;
-use crate::types::packed::listpack::{self, Listpack, Values, Visitor};
+use crate::types::packed::listpack::{self, Listpack};
 use crate::types::{Needle, ValueRef};
 
 const TIME_BYTES: usize = 6;
@@ -203,40 +203,27 @@ pub(super) fn entries(list: Listpack<'_>) -> impl Iterator<Item = super::Field<'
     pairs(list).enumerate().map(move |(index, (name, value))| (name, value, time(index)))
 }
 
-/// The entries of a packed hash without the fields that have expired by `now`.
-struct Unexpired<'a> {
-    list: Listpack<'a>,
-    now: Millis,
-    times: Option<Encoded>,
-}
-
-impl Values for Unexpired<'_> {
-    fn visit(&self, visitor: &mut impl Visitor) {
-        if let Some(times) = &self.times {
-            visitor.value(ValueRef::Bytes(times));
-        }
-        for (name, value, at) in entries(self.list) {
-            if !at.is_some_and(|at| at.is_over(self.now)) {
-                visitor.value(name);
-                visitor.value(value);
-            }
-        }
-    }
-}
-
-/// Removes all fields that have expired by `now` in one pass, and reports them in order of time.
+/// Removes all fields that have expired by `now`, and reports them in order of time.
 pub(super) fn expire(pack: &mut Pack, now: Millis, gone: &mut dyn FnMut(&[u8])) {
     let list = Listpack::of(pack);
     let Some(times) = Times::of(list).filter(|times| times.first().is_over(now)) else { return };
-    let expired =
-        |(name, _, at): (_, _, Option<Millis>)| Some((at.filter(|at| at.is_over(now))?, name));
-    let mut expired: SmallVec<[(Millis, ValueRef<'_>); 8]> =
-        entries(list).filter_map(expired).collect();
-    expired.sort_by_key(|&(at, _)| at);
-    expired.into_iter().for_each(|(_, name)| gone(name.text(&mut itoa::Buffer::new())));
-    let times = encode(times.iter().filter(|at| !at.is_some_and(|at| at.is_over(now))));
-    let mut rest = Pack::empty_listpack();
-    rest.set_form(pack.form());
-    listpack::append(&mut rest, &Unexpired { list, now, times });
-    *pack = rest;
+    // The time and the listpack offset of each expired field.
+    let mut expired: SmallVec<[(Millis, usize); 8]> = SmallVec::new();
+    let mut fields = pairs(list);
+    for time in times.iter() {
+        expired.extend(time.filter(|time| time.is_over(now)).map(|time| (time, fields.0.at())));
+        fields.next();
+    }
+    expired.sort_unstable();
+    for &(_, at) in &expired {
+        let (name, _) = list.entry(at).expect("the offset is that of a field");
+        gone(name.text(&mut itoa::Buffer::new()));
+    }
+    let times = encode(times.iter().filter(|time| !time.is_some_and(|time| time.is_over(now))));
+    // Removing from the back keeps the other offsets valid.
+    expired.sort_unstable_by_key(|&(_, at)| at);
+    for &(_, at) in expired.iter().rev() {
+        listpack::remove(pack, at, 2);
+    }
+    store(pack, times);
 }

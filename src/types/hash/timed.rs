@@ -10,6 +10,8 @@
 use smallvec::SmallVec;
 
 use crate::base::{Millis, Rng};
+use crate::types::Defrag;
+use crate::types::resume::each_part;
 use crate::types::sorted::SortedMap;
 use crate::types::table::Table;
 
@@ -20,6 +22,8 @@ const TIME_MAX: Millis = Millis((1 << (8 * TIME_BYTES)) - 1);
 const OMITTED_BITS: u32 = Table::POSITION_BITS - u32::BITS;
 /// The approximate size of an index key, including its share of the free space in its chunk.
 const INDEX_KEY_BYTES: usize = 18;
+/// The most heap bytes of a [tiny](Timed::is_tiny) hash. Its fields then fit a wide pack.
+const TINY_BYTES: usize = 3584;
 
 /// A key of the index: a time (48 bits), the high bits of a field's scan position (32), and a
 /// serial number (16) that distinguishes fields for which both are equal.
@@ -98,6 +102,23 @@ impl Timed {
 
     pub fn heap_bytes(&self) -> usize {
         self.lasting.heap_bytes() + self.expiring.heap_bytes() + self.index.len() * INDEX_KEY_BYTES
+    }
+
+    /// Whether the hash has shrunk so far that a wide pack should replace it.
+    pub fn is_tiny(&self) -> bool {
+        self.hidden == 0
+            && self.lasting.is_tiny()
+            && self.expiring.is_tiny()
+            && self.heap_bytes() <= TINY_BYTES
+    }
+
+    /// A step of defragmentation: the two tables, then the index.
+    pub fn defragment(&mut self, cursor: u64, defrag: &mut Defrag) -> u64 {
+        each_part(cursor, 60, 3, defrag, |part, cursor, defrag| match part {
+            0 => self.lasting.defragment(cursor, defrag),
+            1 => self.expiring.defragment(cursor, defrag),
+            _ => self.index.defragment(cursor, defrag),
+        })
     }
 
     /// The earliest expiry time, even if its field is hidden.
