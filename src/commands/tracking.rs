@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{Ctx, Observers, Registered};
 use crate::keyspace::Key;
 use crate::spec::Flags;
-use crate::state::clients::tracking::{self, Ids, Invalidation, NO_CLIENT};
+use crate::state::clients::tracking::{self, Deliver, Ids, Invalidation, NO_CLIENT};
 use crate::state::{ClientFlags, ClientShared, Mail, Server};
 
 impl Ctx<'_> {
@@ -108,15 +108,15 @@ impl Ctx<'_> {
 }
 
 /// Invalidates a key that changed outside any command.
-pub(super) fn invalidate(server: &Server, key: &[u8]) {
+pub(super) fn invalidate(server: &Server, key: &[u8], deliver: Deliver<'_>) {
     let readers = server.tracking.take_readers(key);
     if !readers.is_empty() {
         let notice = Invalidation::of([key].into_iter());
         let listeners = tracking::listeners(&server.clients, readers);
-        listeners.for_each(|client| notice.send(&server.clients, &client));
+        listeners.for_each(|client| notice.send_with(&server.clients, &client, deliver));
     }
     if server.tracking.broadcasts() {
-        server.tracking.broadcast(&server.clients, vec![(key.into(), NO_CLIENT)]);
+        server.tracking.broadcast_with(&server.clients, vec![(key.into(), NO_CLIENT)], deliver);
     }
 }
 

@@ -13,7 +13,8 @@
 //! ```
 //!
 //! `as` is only needed when the directive is not the field with dashes. The kind says how the value
-//! is read, bounded and printed (`kind/`); the flags are those of `ConfigFlags`.
+//! is read, bounded and printed (`kind/`); the flags are those of `ConfigFlags`. A final
+//! `=> function` adapts the row, for a setting that is stored in more than its own field.
 
 /// Appends one page's entries to those collected so far, and invokes the next page.
 macro_rules! collect {
@@ -30,22 +31,25 @@ macro_rules! declare {
     ($($section:literal { $(
         $(#[doc = $doc:literal])+
         $field:ident $(as $name:literal)? $(also $alias:literal)* :
-            $type:ty = $default:expr, $kind:expr, $when:ident $(+ $flag:ident)*;
+            $type:ty = $default:expr, $kind:expr, $when:ident $(+ $flag:ident)*
+            $(=> $adapt:path)?;
     )* })*) => {
         /// An immutable snapshot of all settings. A change creates a new snapshot.
         #[derive(Clone, PartialEq)]
         pub struct Settings {
             $($( $(#[doc = $doc])+ pub $field: $type, )*)*
+            /// The values from which a relative `maxmemory` is computed.
+            pub memory_base: $crate::config::MemoryBase,
         }
 
         impl Default for Settings {
             fn default() -> Settings {
-                Settings { $($( $field: $default, )*)* }
+                Settings { $($( $field: $default, )*)* memory_base: Default::default() }
             }
         }
 
         /// All settings in the order of the reference page.
-        pub static TABLE: &[Setting] = &[$($( Setting {
+        pub static TABLE: &[Setting] = &[$($( $($adapt)?(Setting {
             spec: ConfigSpec {
                 name: $crate::config::declare::directive!($field $($name)?),
                 aliases: &[$($alias),*],
@@ -61,7 +65,7 @@ macro_rules! declare {
             },
             describe: || Kind::<$type>::describe(&$kind),
             takes_many_args: || Kind::<$type>::takes_many_args(&$kind),
-        }, )*)*];
+        }), )*)*];
     };
 }
 

@@ -15,12 +15,14 @@ pub mod disk;
 pub mod docs;
 pub mod file;
 pub mod kind;
+mod maxmemory;
 pub mod rewrite;
 mod set;
 pub mod table;
 #[cfg(test)]
 mod tests;
 
+pub use maxmemory::MemoryBase;
 pub use set::{Caller, SetError};
 pub use table::{Settings, TABLE};
 

@@ -10,8 +10,9 @@ use crate::commands::{CommandRecorder, Registered};
 use crate::keyspace::Key;
 use crate::resp::OwnedRequest;
 use crate::spec::Flags;
-use crate::state::ClientShared;
 use crate::state::clients::transaction::Execution;
+use crate::state::metrics::stats::Counter;
+use crate::state::{BySlot, ClientShared};
 
 /// A command that waits for the control plane. Its duration is recorded when the reply arrives.
 #[derive(Debug)]
@@ -71,12 +72,19 @@ pub(super) fn record_slots(
     let called = steps.iter().filter(|step| step.called).count();
     let nanos = elapsed.as_nanos() as u64 / called.max(1) as u64;
     let before = execution.as_ref().map(of_transaction).unwrap_or_default();
+    let CommandRecorder { server, settings, stats, .. } = account;
+    let is_shared = BySlot::should_share(server.identity.worker_threads, settings.maxmemory);
+    let table = if is_shared { &server.stats.shared_by_slot } else { &stats.by_slot };
+    let add = |counter: &Counter, amount| match is_shared {
+        true => counter.add_shared(amount),
+        false => counter.add(amount),
+    };
     for (index, step) in steps.iter().enumerate().filter(|(_, step)| step.called) {
         let Some(key) = keys[..step.routed_end].get(step.first_key) else { continue };
-        let slot = account.stats.by_slot.of(key.slot);
-        slot.nanos.add(nanos);
-        slot.bytes_in.add(requests.wire_len_of(index) + before.bytes_in);
-        slot.bytes_out.add(u64::from(step.reply_len) + before.bytes_out);
+        let slot = table.of(key.slot);
+        add(&slot.nanos, nanos);
+        add(&slot.bytes_in, requests.wire_len_of(index) + before.bytes_in);
+        add(&slot.bytes_out, u64::from(step.reply_len) + before.bytes_out);
     }
 }
 

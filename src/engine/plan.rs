@@ -284,6 +284,9 @@ fn all_flags(
     command.flags.with(transaction.flags)
 }
 
+/// A longer argument already counts toward `maxmemory`, as its connection's input buffer.
+const COUNTED_ARG: usize = 64 * 1024;
+
 /// Enforcement of `maxmemory` for a batch.
 impl Batch<'_> {
     /// Evicts keys for the batch, and shortens the batch if memory is still short. Commands from
@@ -304,7 +307,14 @@ impl Batch<'_> {
             server.defrag.help(server, lane);
         }
         let turn = EvictionContext { server, settings, lane, clock, rng: refs.rng };
-        let room = driver.evict_for(turn, || self.bytes_wanted());
+        let room = driver.evict_for(turn, |bytes_max| {
+            let wanted = self.bytes_wanted();
+            if wanted <= bytes_max {
+                return wanted;
+            }
+            self.shorten();
+            self.bytes_wanted()
+        });
         if settings.maxmemory > 0 && refs.stay == LockDuration::Short {
             write_eviction_notices(client, out);
         }
@@ -320,7 +330,9 @@ impl Batch<'_> {
     fn bytes_wanted(&self) -> u64 {
         let grows = |step: &&Step<'_>| step.flags.contains(Flags::DENY_OOM);
         let transaction = self.transaction_bytes;
-        let bytes = |step: &Step<'_>| step.request.bytes_total() + transaction;
+        let uncounted = |arg: &[u8]| if arg.len() > COUNTED_ARG { 0 } else { arg.len() };
+        let bytes =
+            |step: &Step<'_>| step.request.args().map(uncounted).sum::<usize>() + transaction;
         self.steps.iter().filter(grows).map(|step| bytes(step) as u64).sum()
     }
 

@@ -99,7 +99,10 @@ impl Worker {
     /// Updates a connection's memory usage, and evicts clients if `maxmemory-clients` is exceeded.
     pub fn update_client_memory(&mut self, client: &ClientShared) {
         let grown = self.server.clients.update_memory(client);
-        self.server.keyspace.accounting().add_external(grown);
+        // Eviction notices are exempt. The next sample accounts for the rest of such output.
+        if !self.server.clients.eviction_notices.settle(client) {
+            self.server.keyspace.accounting().add_external(grown);
+        }
         evict_clients(&self.server, self.settings.load());
     }
 }

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 pub struct MemoryAccounting {
     on: AtomicBool,
     used: AtomicI64,
+    removed: AtomicI64,
 }
 
 impl MemoryAccounting {
@@ -35,6 +36,16 @@ impl MemoryAccounting {
         if grown != 0 {
             self.used.fetch_add(grown, Ordering::Relaxed);
         }
+    }
+
+    pub(super) fn add_removed(&self, bytes: i64) {
+        self.removed.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// The bytes of the large values that running batches have removed and not yet freed or queued.
+    #[must_use]
+    pub fn removed(&self) -> u64 {
+        self.removed.load(Ordering::Relaxed).max(0) as u64
     }
 
     /// Adds the growth of memory outside the keyspace.

@@ -38,6 +38,11 @@ impl Journal {
         self.entries.is_empty()
     }
 
+    /// The size of the commands, without the shared arguments.
+    pub(super) fn copied_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
     /// Adds a command to the current unit.
     pub fn add<'a>(&mut self, db: u8, args: impl ExactSizeIterator<Item = &'a [u8]>) {
         let start = self.bytes.len();

@@ -27,6 +27,13 @@ pub struct BufferPool {
 }
 
 impl BufferPool {
+    /// The capacity of all pooled buffers, in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        let inputs: usize = self.inputs.iter().map(Vec::capacity).sum();
+        inputs + self.batches.iter().map(Batch::heap_bytes).sum::<usize>() + self.output_bytes
+    }
+
     /// An input buffer. It has no capacity if the pool is empty.
     #[inline]
     pub(super) fn take_input(&mut self) -> Vec<u8> {

@@ -14,6 +14,7 @@ use super::acl::{self, UsersError};
 use super::aof::{AppendOnly, Incomplete};
 use super::background::BackgroundThread;
 use super::bus::{Bus, BusError};
+use super::cgroup::MemoryLimit;
 use super::config_file::{self, ConfigFile, Loaded};
 use super::connection::clients_cron::ClientsCron;
 use super::control::turns::Scheduler;
@@ -31,7 +32,7 @@ use super::snapshot::{self, Saver};
 use super::supervisor::Supervisor;
 use super::unsupported::{self, Unsupported};
 use super::workers::{self, Order, WorkerHandle};
-use super::{crash, dir, logging, long_scripts, process, resources};
+use super::{crash, dir, logging, long_scripts, process, thread_caches};
 use crate::base::error::with_causes;
 use crate::base::{KeyHasher, ReplId, Rng};
 use crate::cluster::state::State;
@@ -124,6 +125,7 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     let listeners = listen::open_all(&settings)?;
     let where_to = listen::describe(&listeners);
     unsupported::log_ineffective(&settings);
+    let cron = Cron::new((!is_sentinel).then(|| MemoryLimit::open(&mut settings)));
     let watch =
         watched.map(|lines| SentinelDriver::open(&settings, file.as_ref(), &lines)).transpose()?;
     detach(&settings, mode)?;
@@ -145,12 +147,12 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     let (background, defrag) = start_maintenance(&server).map_err(StartError::Thread)?;
     let listeners = Listeners::start(Arc::clone(&server), Arc::clone(&workers), listeners);
     log_listening(&server, workers.len(), &where_to);
-    let control = ControlLoop {
+    let result = run_control(ControlLoop {
         server: Arc::clone(&server),
         turns: Scheduler::default(),
         logging,
         listeners,
-        cron: Cron::default(),
+        cron,
         clients_cron: ClientsCron::default(),
         file_writer: FileWriter::start().map_err(StartError::Thread)?,
         file,
@@ -162,8 +164,7 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
         saver: Saver::new(),
         ending: None,
         supervisor: Supervisor::find(&server.settings.load()),
-    };
-    let result = run_control(control);
+    });
     replication.stop();
     stop_workers(&workers, threads);
     background.stop();
@@ -282,7 +283,7 @@ fn build(
     if let Some(bus) = bus {
         drop(server.shard.set(bus.member()));
     }
-    server.memory.set_probe(resources::allocated);
+    server.memory.set_probe(thread_caches::used_bytes);
     let installed = server.migrate_client.set(Box::new(ConnectionPool::default()));
     installed.expect("a new server has no MIGRATE client");
     server

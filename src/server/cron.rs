@@ -2,7 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
+use super::cgroup::MemoryLimit;
 use super::resources::ThreadCache;
+use super::thread_caches::{self, CacheBudget};
 use super::{aof, resources};
 use crate::base::Millis;
 use crate::engine::evict_clients;
@@ -22,12 +24,22 @@ pub(super) struct Cron {
     /// tick.
     frees_in_background: Option<bool>,
     thread_cache: ThreadCache,
+    cache_budget: CacheBudget,
+    /// `None` in a sentinel, which holds no data.
+    memory_limit: Option<MemoryLimit>,
 }
 
 impl Cron {
+    pub(super) fn new(memory_limit: Option<MemoryLimit>) -> Cron {
+        Cron { memory_limit, ..Cron::default() }
+    }
+
     pub(super) fn tick(&mut self, server: &Server, now: Millis) {
         sample_rates(server, now);
+        self.memory_limit.iter_mut().for_each(|limit| limit.tick(server));
+        server.log.release_unneeded();
         self.watch_memory(server, now);
+        self.cache_budget.tick(server);
         self.direct_allocator(server);
         aof::watch(server);
         server.clients.retry_evictions();
@@ -52,9 +64,8 @@ impl Cron {
 
     /// Samples memory usage, and records the peak and whether `maxmemory` is exceeded.
     fn watch_memory(&mut self, server: &Server, now: Millis) {
-        let read = |_: &Resources| resources::read(self.startup_bytes);
-        let resources =
-            server.memory.update(now, &server.keyspace, (&server.garbage, &server.log), read);
+        let read = |_: &Resources| thread_caches::set_apart(resources::read(self.startup_bytes));
+        let resources = server.memory.update(now, server, read);
         if self.startup_bytes == 0 {
             self.startup_bytes = resources.allocated;
         }

@@ -10,6 +10,7 @@ mod argv;
 mod background;
 mod boot;
 mod bus;
+mod cgroup;
 mod config_file;
 mod connection;
 mod control;
@@ -35,6 +36,7 @@ mod shutdown;
 mod snapshot;
 mod snapshot_iter;
 mod supervisor;
+mod thread_caches;
 mod unsupported;
 mod workers;
 

@@ -21,6 +21,7 @@ use crate::persist::aof::CommandEncoder;
 use crate::persist::rdb::file::{Hints, RecordEncoder, RequiredVersion};
 use crate::persist::rdb::{Dialect, VERSION, VERSION_EXTENDED_STREAM, VERSION_TIMED};
 use crate::state::conditions::Condition;
+use crate::state::metrics::memory::SnapshotExemption;
 use crate::state::scripting::functions::Sources;
 use crate::state::{Lane, Server};
 use crate::types::stream::any_extended;
@@ -71,6 +72,8 @@ pub(super) struct Dataset {
     /// Whether a stream may have been extended when the snapshot began.
     has_extended_streams: bool,
     functions: Arc<Sources>,
+    /// Last, so that it is dropped after the values that the iterator holds.
+    _exemption: SnapshotExemption,
 }
 
 /// Starts a snapshot. Returns `None` if another is running, or the dataset is only partly loaded.
@@ -101,7 +104,8 @@ pub(super) fn begin(
     progress.captured_bytes.store(0, Ordering::Relaxed);
     let functions = if wanted.functions { server.functions.sources() } else { Arc::default() };
     let has_extended_streams = any_extended();
-    Some(Dataset { server: Arc::clone(server), walk, needs, has_extended_streams, functions })
+    let (_exemption, server) = (server.memory.exempt_snapshot(), Arc::clone(server));
+    Some(Dataset { server, walk, needs, has_extended_streams, functions, _exemption })
 }
 
 /// Like [`begin`], but blocks until a snapshot can start. `capture` runs under the exclusive lock,

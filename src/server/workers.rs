@@ -83,6 +83,8 @@ async fn run(context: Rc<WorkerContext>, mut orders: UnboundedReceiver<Order>) {
             ticks.tick().await;
             clock.worker.borrow_mut().clock.resync();
             thread_cache.tick();
+            let server = &clock.worker.borrow().server;
+            clock.caches.borrow_mut().tick(server, &mut clock.buffers.borrow_mut());
         }
     });
     tokio::task::spawn_local(notify_durable(Rc::clone(&context)));

@@ -61,6 +61,19 @@ impl LazyFree {
         self.arrived.notify_one();
     }
 
+    /// Frees values on the calling thread. They count as pending meanwhile, so that a memory sample
+    /// does not take them for part of the dataset.
+    pub fn free_now(&self, garbage: Vec<Garbage>) {
+        let mut held = self.hold();
+        garbage.into_iter().for_each(|garbage| held.push(garbage));
+    }
+
+    /// An empty list of removed values that count as pending while the caller holds them.
+    #[must_use]
+    pub fn hold(&self) -> HeldGarbage<'_> {
+        HeldGarbage { queue: self, garbage: Vec::new(), bytes: 0 }
+    }
+
     /// Queues slots to be emptied.
     pub fn drop_slots(&self, slots: impl Iterator<Item = Slot>) {
         self.waiting.lock().lost_slots.extend(slots);
@@ -116,6 +129,38 @@ impl LazyFree {
     }
 }
 
+/// Removed values that one thread holds. Dropping the list frees them on that thread.
+pub struct HeldGarbage<'a> {
+    queue: &'a LazyFree,
+    garbage: Vec<Garbage>,
+    bytes: u64,
+}
+
+impl HeldGarbage<'_> {
+    pub fn push(&mut self, garbage: Garbage) {
+        let bytes = garbage.bytes() as u64;
+        self.queue.pending_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.bytes += bytes;
+        self.garbage.push(garbage);
+    }
+
+    /// Leaves the values to the background thread.
+    pub fn enqueue(mut self) {
+        if !self.garbage.is_empty() {
+            self.queue.enqueue(std::mem::take(&mut self.garbage));
+        }
+    }
+}
+
+impl Drop for HeldGarbage<'_> {
+    fn drop(&mut self) {
+        if self.bytes > 0 {
+            self.garbage.clear();
+            self.queue.pending_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        }
+    }
+}
+
 impl std::fmt::Debug for LazyFree {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "LazyFree({} pending)", self.pending())
@@ -150,6 +195,21 @@ mod tests {
         while queue.free_one() {}
         assert_eq!((queue.pending(), queue.pending_bytes()), (0, 0));
         assert_eq!((queue.take_freed(), queue.take_freed()), (1, 0));
+    }
+
+    #[test]
+    fn held_values_are_pending_until_they_are_freed() {
+        let entry = || Garbage::Entry(Entry::string(b"key", NewStr::Int(1), None, 0));
+        let (queue, bytes) = (LazyFree::default(), entry().bytes() as u64);
+        let (mut freed, mut queued) = (queue.hold(), queue.hold());
+        freed.push(entry());
+        queued.push(entry());
+        assert_eq!(queue.pending_bytes(), 2 * bytes);
+        drop(freed);
+        queued.enqueue();
+        assert_eq!(queue.pending_bytes(), bytes);
+        assert!(queue.free_one());
+        assert_eq!(queue.pending_bytes(), 0);
     }
 
     #[test]

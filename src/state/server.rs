@@ -199,8 +199,7 @@ impl Server {
     #[must_use]
     pub fn read_memory(&self, now: Millis) -> Resources {
         // Costs less than the rest of the report it is made for.
-        let uncounted = (&self.garbage, &self.log);
-        self.memory.read_if_older(Millis(1), now, &self.keyspace, uncounted);
+        self.memory.read_if_older(Millis(1), now, self);
         self.memory.load()
     }
 

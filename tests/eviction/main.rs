@@ -1,7 +1,10 @@
 //! `maxmemory` on a live server: the limit holds while several connections write, whatever the
 //! policy, and refusals are those of redis-server.
 
+mod containers;
+mod exempt;
 mod expiry;
+mod many_workers;
 mod memory_release;
 mod small_databases;
 

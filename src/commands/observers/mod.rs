@@ -5,6 +5,8 @@
 //! test of a few bits. These bits are read under the batch's locks, so every observer that
 //! registered earlier for one of its keys is seen.
 
+use std::sync::Arc;
+
 use bitflags::bitflags;
 use bytes::Bytes;
 
@@ -13,13 +15,13 @@ use crate::base::Millis;
 use crate::base::Slot;
 use crate::config::Settings;
 use crate::keyspace::{AllSlots, Key, LockedSlots, Place, SideEffectKind};
-use crate::resp::OwnedRequest;
+use crate::resp::{OwnedRequest, Value};
 use crate::spec::event::EventClass;
 use crate::spec::{Event, Flags};
 use crate::state::clients::pubsub;
 use crate::state::clients::tracking::NO_CLIENT;
 use crate::state::clients::watches::Name;
-use crate::state::{Mail, Server};
+use crate::state::{ClientShared, Mail, Server};
 
 bitflags! {
     /// The kinds of observers that must be notified of changes.
@@ -276,7 +278,7 @@ fn report_slot_key_deleted(server: &Server, observers: Observers, place: Place, 
         server.log.append_command(place.db, &[b"DEL", key]);
     }
     if observers.contains(Observers::TRACKED) {
-        tracking::invalidate(server, key);
+        tracking::invalidate(server, key, &pubsub::post);
     }
     if observers.contains(Observers::WATCHED) {
         server.watches.touch(place.db, key);
@@ -338,11 +340,23 @@ fn report_background_change(
         server.log.append_command(place.db, command);
     }
     if observers.contains(Observers::TRACKED) {
-        tracking::invalidate(server, key);
+        tracking::invalidate(server, key, &delivery(server, key, event));
     }
     if observers.notify(server, settings, &name, event) {
         // A deleted key has no data to serve, but clients blocked on a consumer group get an error.
         server.waiters.groups(&name).iter().for_each(|waiter| waiter.client.post(Mail::Recheck));
+    }
+}
+
+/// The function that sends the messages about an event on `key`.
+fn delivery(
+    server: &Server,
+    key: &[u8],
+    event: Event,
+) -> impl Fn(&Arc<ClientShared>, Arc<Value>) + Copy {
+    move |client, message| match event {
+        Event::EVICTED => server.clients.eviction_notices.post(client, message, key),
+        _ => pubsub::post(client, message),
     }
 }
 
@@ -357,12 +371,13 @@ pub(super) fn notify(server: &Server, settings: &Settings, name: &Name, event: E
     let channel = |space: &str, name: &[u8]| {
         Bytes::from([format!("__{space}@{db}__:").as_bytes(), name].concat())
     };
+    let deliver = delivery(server, key, event);
     let (name, key) = (Bytes::from_static(event.name.as_bytes()), Bytes::copy_from_slice(key));
     if classes.contains(EventClass::KEYSPACE) {
-        server.pubsub.publish(&channel("keyspace", &key), &name, pubsub::post);
+        server.pubsub.publish(&channel("keyspace", &key), &name, deliver);
     }
     if classes.contains(EventClass::KEYEVENT) {
-        server.pubsub.publish(&channel("keyevent", &name), &key, pubsub::post);
+        server.pubsub.publish(&channel("keyevent", &name), &key, deliver);
     }
 }
 

@@ -45,8 +45,14 @@ macro_rules! memory {
         $crate::config::declare::collect! { $done $later "Memory" {
             /// How much memory the data may use; beyond it keys are evicted or writes refused.
             ///
-            /// Zero is no limit.
-            maxmemory: u64 = 0, Memory::ANY, AtRuntime;
+            /// Zero is no limit. A percentage, such as `75%`, is of the cgroup memory limit or of
+            /// the machine's memory, whichever is lower, and follows changes of that limit. CONFIG
+            /// GET returns bytes.
+            maxmemory: u64 = 0, Memory::ANY, AtRuntime => $crate::config::maxmemory::or_percent;
+
+            /// The directory in which to look for the cgroup memory limit, in place of
+            /// `/sys/fs/cgroup`. If it is empty, the node finds the cgroup mounts itself.
+            cgroup_dir: Option<Vec<u8>> = None, OptionalText, AtStart + OURS;
 
             /// Which keys are evicted when `maxmemory` is reached.
             ///

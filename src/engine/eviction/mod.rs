@@ -12,7 +12,7 @@ use crate::base::{Millis, Rng};
 use crate::commands::observers;
 use crate::config::Settings;
 use crate::config::table::MaxmemoryPolicy;
-use crate::keyspace::{Criteria, Eviction, Evictor, Garbage, Order};
+use crate::keyspace::{Criteria, Eviction, Evictor, Order};
 use crate::resp::Encoder;
 use crate::spec::Event;
 use crate::state::conditions::Condition;
@@ -29,6 +29,9 @@ const READ_SHARE: u32 = 100;
 const READ_BEFORE_REFUSAL: Millis = Millis(1);
 /// The limit is near when less than `1 / NEAR` of it is free.
 const NEAR: u64 = 32;
+/// The most that is evicted in advance for several requests. Their size overstates what they need
+/// if they also delete or overwrite values.
+const EVICTED_AHEAD_MAX: u64 = 128 * 1024;
 /// The number of keys evicted between two clock readings.
 const STRIDE: usize = 16;
 /// The number of unsuccessful searches for a victim that ends a round.
@@ -76,20 +79,21 @@ pub struct EvictionContext<'a> {
 
 impl EvictionDriver {
     /// Evicts keys until `needed` more bytes fit. Costs three atomic loads if they already fit.
+    /// `needed` gets the size above which the batch should be cut down to one request.
     #[inline]
     pub(super) fn evict_for(
         &mut self,
         turn: EvictionContext<'_>,
-        needed: impl FnOnce() -> u64,
+        needed: impl FnOnce(u64) -> u64,
     ) -> Headroom {
         let limit = turn.settings.maxmemory;
         if limit == 0 || !may_evict(turn.server, turn.settings) {
             return Headroom::Enough;
         }
-        let needed = needed();
         let Server { keyspace, garbage, .. } = turn.server;
-        let locked = keyspace.accounting().used() + garbage.pending_bytes();
-        if locked + needed + limit / NEAR <= limit {
+        let used = keyspace.accounting().used();
+        let needed = needed(limit.saturating_sub(used).max(EVICTED_AHEAD_MAX));
+        if used + garbage.pending_bytes() + needed + limit / NEAR <= limit {
             return Headroom::Enough;
         }
         self.near_limit(turn, limit, needed)
@@ -127,9 +131,9 @@ impl EvictionDriver {
 
     /// Samples the allocator if the latest sample is older than `age`.
     fn read_memory(&self, turn: &EvictionContext<'_>, age: Millis) {
-        let Server { memory, keyspace, garbage, log, .. } = turn.server;
+        let memory = &turn.server.memory;
         let started = turn.clock.read();
-        if memory.read_if_older(age, turn.clock.unix(started), keyspace, (garbage, log)) {
+        if memory.read_if_older(age, turn.clock.unix(started), turn.server) {
             memory.note_cost(turn.clock.read() - started);
         }
     }
@@ -168,7 +172,7 @@ impl EvictionDriver {
         if !may_evict(server, settings) {
             return RoundOutcome::NothingLeft; // the role changed meanwhile
         }
-        let (mut garbage, mut count, mut misses) = (Vec::new(), 0, 0);
+        let (mut garbage, mut count, mut misses) = (server.garbage.hold(), 0, 0);
         let ended = loop {
             if fits() {
                 break RoundOutcome::Sufficed;
@@ -178,7 +182,7 @@ impl EvictionDriver {
             match self.evictor.evict(&server.keyspace, criteria, now, turn.rng, evicted) {
                 Eviction::Done(heavy) => {
                     count += 1;
-                    garbage.extend(heavy);
+                    heavy.into_iter().for_each(|value| garbage.push(value));
                 }
                 Eviction::NotFound => misses += 1,
                 Eviction::NothingLeft => break RoundOutcome::NothingLeft,
@@ -190,7 +194,10 @@ impl EvictionDriver {
         };
         drop(guard);
         server.stats.evicted_keys.fetch_add(count as u64, std::sync::atomic::Ordering::Relaxed);
-        dispose(server, settings, garbage);
+        // Otherwise this thread frees the large values, because the memory is needed now.
+        if settings.lazyfree_lazy_eviction {
+            garbage.enqueue();
+        }
         ended
     }
 }
@@ -202,14 +209,6 @@ pub(super) fn write_eviction_notices(client: &Client, out: &mut Encoder) {
     let mode = client.flags.intersection(ClientFlags::TRACKING.union(ClientFlags::BROADCAST));
     if mode == ClientFlags::TRACKING {
         client.shared.take_pushes().iter().for_each(|push| out.value(push));
-    }
-}
-
-/// Frees large evicted values. This happens inline, because the memory is needed now, unless
-/// `lazyfree-lazy-eviction` is set.
-fn dispose(server: &Server, settings: &Settings, garbage: Vec<Garbage>) {
-    if settings.lazyfree_lazy_eviction && !garbage.is_empty() {
-        server.garbage.enqueue(garbage);
     }
 }
 

@@ -84,9 +84,9 @@ fn stale_memory_sample_does_not_cause_oom() {
         let mut local = local(policy);
         local.server.memory.set_probe(|| 1000);
         let wrong = |_: &Resources| Resources { allocated: 2 * LIMIT, ..Resources::default() };
-        let Server { memory, keyspace, garbage, log, .. } = &*local.server;
+        let memory = &local.server.memory;
         let now = unix_millis();
-        memory.update(now, keyspace, (garbage, log), wrong);
+        memory.update(now, &local.server, wrong);
         // With so slow a sample, the next regular one would be due only after a hundred seconds.
         memory.note_cost(Duration::from_secs(1));
         local.advance_clock(Millis::from_secs(50));
@@ -135,6 +135,17 @@ fn a_pipeline_of_large_values_stays_within_the_limit() {
         assert_eq!(local.feed(pipeline.as_bytes()).len(), 40);
         assert!(local.server.keyspace.accounting().used() <= LIMIT + 70_000, "one value at most");
     }
+}
+
+#[test]
+fn pipeline_that_deletes_as_much_as_it_writes_evicts_nothing() {
+    let mut local = local(MaxmemoryPolicy::AllkeysLru);
+    let value = "v".repeat(20_000);
+    (0..40).for_each(|n| drop(local.run(&["SET", &format!("old{n}"), &value])));
+    let pipeline: String =
+        (0..30).map(|n| format!("DEL old{n}\r\nSET new{n} {value}\r\n")).collect();
+    assert_eq!(local.feed(pipeline.as_bytes()).len(), 60);
+    assert_eq!((evicted(&local), local.server.keyspace.counts(0).0), (0, 40));
 }
 
 #[test]

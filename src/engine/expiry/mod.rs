@@ -54,7 +54,7 @@ pub fn expire_step(server: &Server, lane: usize, clock: &Clock) -> Option<Swept>
     if !lazy.is_empty() {
         server.garbage.enqueue(lazy);
     }
-    drop(inline);
+    server.garbage.free_now(inline);
     let stats = server.stats.worker(lane);
     stats.expired_keys.add(swept.removed as u64);
     stats.expiry_nanos.add(clock.read().saturating_duration_since(began).as_nanos() as u64);

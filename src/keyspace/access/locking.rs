@@ -74,6 +74,8 @@ pub struct LockedSlots<'k> {
     metered: bool,
     pub(super) queues: Option<Guard<Option<Arc<Queues>>>>,
     grown: i64,
+    /// The bytes of the large removed values, as reported to the memory accounting.
+    removed: i64,
     pub counters: Counters,
     /// The side effects of lookups and insertions, in order.
     pub side_effects: Vec<SideEffect>,
@@ -105,6 +107,7 @@ impl<'k> LockedSlots<'k> {
             metered: keyspace.accounting().is_on(),
             queues: None,
             grown: 0,
+            removed: 0,
             counters: Counters::default(),
             side_effects: Vec::new(),
             report_created: false,
@@ -436,6 +439,16 @@ impl<'k> LockedSlots<'k> {
         usize::try_from(keys).unwrap_or(0)
     }
 
+    /// Exempts a removed value from `maxmemory` until the batch has ended.
+    #[cold]
+    pub(super) fn note_removed(&mut self, garbage: &Garbage) {
+        if self.metered {
+            let bytes = garbage.bytes() as i64;
+            self.removed += bytes;
+            self.keyspace.accounting().add_removed(bytes);
+        }
+    }
+
     /// Unlocks all slots. Call it after the batch's commands have been appended to the replication
     /// log.
     pub fn release(mut self) -> Counters {
@@ -479,6 +492,9 @@ impl Drop for LockedSlots<'_> {
     fn drop(&mut self) {
         if !self.guards.is_empty() {
             self.unlock();
+        }
+        if self.removed > 0 {
+            self.keyspace.accounting().add_removed(-self.removed);
         }
     }
 }

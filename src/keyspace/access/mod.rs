@@ -213,7 +213,10 @@ impl LockedSlots<'_> {
     }
 
     fn free_lazily(&mut self, entry: Entry) {
-        self.garbage.extend(Garbage::if_heavy(entry));
+        if let Some(garbage) = Garbage::if_heavy(entry) {
+            self.note_removed(&garbage);
+            self.garbage.push(garbage);
+        }
     }
 
     /// Frees the values that were removed since [`LockedSlots::garbage`] had `since` items, if many

@@ -28,7 +28,10 @@ impl Stream {
             let mut all = std::mem::take(&mut self.partial);
             all.extend_from_slice(bytes);
             let taken = self.copy(&all, second, out);
-            all.drain(..taken);
+            if taken > 0 {
+                // A new buffer, so that the size of a large command is not kept.
+                all = all.split_off(taken);
+            }
             self.partial = all;
         }
     }

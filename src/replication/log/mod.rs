@@ -16,22 +16,24 @@
 mod readers;
 mod retained;
 
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::task::Waker;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use parking_lot::{Condvar, Mutex};
 
 pub use self::readers::{Gap, LogReader};
 use self::retained::Retained;
 use super::journal::{Commands, Journal, SHARED_MIN, encode};
 use super::local_writes::{LocalChunk, WritePosition};
+use crate::types::memory::allocated;
 
-/// Nominal size of a block. One append is never split, so a block may be larger.
+/// Nominal size of a block. A block may be larger, because commands are not split to fit.
 const BLOCK_BYTES: usize = 64 * 1024;
-/// Blocks by which the log outgrows its bound before it is trimmed.
-const TRIM_EVERY_BLOCKS: usize = 4;
+/// Commands of this size are copied into a block of their own before the lock is taken.
+const OWN_BLOCK_MIN: usize = BLOCK_BYTES / 2;
 
 /// Where propagated commands go.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -97,7 +99,21 @@ impl Log {
     pub fn set_backlog(&self, backlog: u64) {
         let mut inner = self.inner.lock();
         inner.backlog = backlog;
-        inner.trim();
+        let trimmed = inner.trim();
+        drop((inner, trimmed));
+    }
+
+    /// Frees blocks that the readers have passed since the last append.
+    pub fn release_unneeded(&self) {
+        let trimmed = self.inner.lock().trim_if_long();
+        drop(trimmed);
+    }
+
+    /// The bounds of the memory that the log takes beyond the backlog's size. They differ by the
+    /// large arguments, which the dataset may hold too, and by the AOF's write buffer.
+    #[must_use]
+    pub fn memory_beyond_backlog(&self) -> RangeInclusive<u64> {
+        self.inner.lock().memory_beyond_backlog()
     }
 
     /// Bytes retained beyond the backlog, for lagging readers.
@@ -109,17 +125,12 @@ impl Log {
     /// Discards the log and starts a new stream at `offset`. Wakes the readers that wait for more
     /// of the old stream.
     pub fn restart(&self, offset: u64) {
-        {
-            let mut inner = self.inner.lock();
-            inner.blocks.clear();
-            inner.tail = Vec::new();
-            (inner.first, inner.tail_start, inner.db) = (offset, offset, None);
-            inner.restarts += 1;
-            // The replica-local writes applied to the discarded dataset.
-            inner.local.forget(u64::MAX);
-            self.end.store(offset, Ordering::SeqCst);
-        }
+        let mut inner = self.inner.lock();
+        let discarded = inner.restart(offset);
+        self.end.store(offset, Ordering::SeqCst);
+        drop(inner);
         self.wake();
+        drop(discarded);
     }
 
     /// The end offset: the number of bytes since the start of the stream.
@@ -164,12 +175,25 @@ impl Log {
         if self.is_local() {
             return self.append_local(journal.commands());
         }
+        let large = journal.commands().filter_map(|(_, commands)| match commands {
+            Commands::Copied(bytes) if bytes.len() >= OWN_BLOCK_MIN => {
+                Some(Bytes::copy_from_slice(bytes))
+            }
+            _ => None,
+        });
+        let copies: Vec<Bytes> =
+            if journal.copied_bytes() >= OWN_BLOCK_MIN { large.collect() } else { Vec::new() };
+        let mut copies = copies.into_iter();
         WritePosition::in_log(self.write(|inner| {
             for (db, commands) in journal.commands() {
                 inner.select(db);
                 match commands {
+                    Commands::Copied(bytes) if bytes.len() >= OWN_BLOCK_MIN => {
+                        let copy = copies.next().expect("each large piece was copied");
+                        inner.push(copy, Some(allocated(bytes.len())));
+                    }
                     Commands::Copied(bytes) => inner.tail.extend_from_slice(bytes),
-                    Commands::Shared(block) => inner.push(block.clone()),
+                    Commands::Shared(block) => inner.push(block.clone(), None),
                 }
             }
         }))
@@ -194,7 +218,10 @@ impl Log {
         self.write(|inner| {
             match bytes.len() < SHARED_MIN {
                 true => inner.tail.extend_from_slice(&bytes),
-                false => inner.push(bytes.freeze()),
+                false => {
+                    let allocation = allocated(bytes.capacity());
+                    inner.push(bytes.freeze(), Some(allocation));
+                }
             }
             inner.db = Some(db);
         })
@@ -211,7 +238,7 @@ impl Log {
     }
 
     fn write(&self, append: impl FnOnce(&mut Retained)) -> u64 {
-        let end = {
+        let (end, trimmed) = {
             let mut inner = self.inner.lock();
             let before = inner.tail_start;
             append(&mut inner);
@@ -220,13 +247,10 @@ impl Log {
             if inner.tail.len() >= BLOCK_BYTES {
                 inner.seal();
             }
-            let excess = if inner.tail_start == before { 0 } else { inner.excess() };
-            if excess > (TRIM_EVERY_BLOCKS * BLOCK_BYTES) as u64 {
-                inner.trim();
-            }
-            end
+            (end, if inner.tail_start == before { Vec::new() } else { inner.trim_if_long() })
         };
         self.wake();
+        drop(trimmed);
         end
     }
 
@@ -249,7 +273,8 @@ impl Log {
 
     /// Wakes all waiting tasks and threads.
     fn wake(&self) {
-        if self.has_wakers.swap(false, Ordering::SeqCst) {
+        // The load keeps the cache line shared while no task waits.
+        if self.has_wakers.load(Ordering::SeqCst) && self.has_wakers.swap(false, Ordering::SeqCst) {
             std::mem::take(&mut *self.wakers.lock()).into_iter().for_each(Waker::wake);
         }
         self.wake_sleepers();

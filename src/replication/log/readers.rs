@@ -21,11 +21,14 @@ pub enum Gap {
 pub(super) struct ReaderPosition {
     at: AtomicU64,
     allowance: AtomicU64,
+    /// The most memory that the reader's copies of the log take.
+    pub copied: AtomicU64,
 }
 
 impl ReaderPosition {
     pub(super) fn new(offset: u64) -> Arc<ReaderPosition> {
-        Arc::new(ReaderPosition { at: AtomicU64::new(offset), allowance: AtomicU64::new(u64::MAX) })
+        let (at, allowance) = (AtomicU64::new(offset), AtomicU64::new(u64::MAX));
+        Arc::new(ReaderPosition { at, allowance, copied: AtomicU64::new(0) })
     }
 
     /// The number of bytes that the reader has consumed.
@@ -57,6 +60,11 @@ impl LogReader {
     /// Releases the bytes before `offset`.
     pub fn advance_to(&self, offset: u64) {
         self.place.at.store(offset, Ordering::Release);
+    }
+
+    /// Reports the most memory that the AOF's copies of the log take, which `maxmemory` exempts.
+    pub fn note_copied(&self, bytes: usize) {
+        self.place.copied.store(bytes as u64, Ordering::Relaxed);
     }
 
     /// Limits the bytes that are retained for this reader beyond the backlog.
@@ -99,18 +107,15 @@ impl Log {
     pub fn read(&self, offset: u64, max: usize) -> Result<Vec<Bytes>, Gap> {
         let inner = self.inner.lock();
         inner.check(offset)?;
-        let (mut start, mut had, mut pieces) = (inner.first, 0, Vec::new());
-        for block in &inner.blocks {
-            let end = start + block.len() as u64;
+        let (mut had, mut pieces) = (0, Vec::new());
+        let first = inner.blocks.partition_point(|block| block.end() <= offset);
+        for block in inner.blocks.range(first..) {
             if had >= max {
                 return Ok(pieces);
             }
-            if offset < end {
-                let piece = block.slice(offset.saturating_sub(start) as usize..);
-                had += piece.len();
-                pieces.push(piece);
-            }
-            start = end;
+            let piece = block.bytes.slice(offset.saturating_sub(block.start) as usize..);
+            had += piece.len();
+            pieces.push(piece);
         }
         let rest = &inner.tail[offset.saturating_sub(inner.tail_start) as usize..];
         if had < max && !rest.is_empty() {

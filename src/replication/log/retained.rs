@@ -1,6 +1,8 @@
 //! The retained part of the replication log, and its trimming.
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -9,17 +11,44 @@ use super::BLOCK_BYTES;
 use super::readers::{Gap, ReaderPosition};
 use crate::replication::journal::put_select;
 use crate::replication::local_writes::LocalWrites;
+use crate::types::memory::allocated;
 
 /// Extra capacity of a block, so that an append of typical size to an almost full block does not
 /// reallocate.
 const BLOCK_SLACK: usize = 16 * 1024;
+
+/// The memory of a block's place in the queue and of its reference count.
+const BLOCK_OVERHEAD: usize = 128;
+/// Blocks by which the log outgrows its bound before it is trimmed.
+const TRIM_EVERY_BLOCKS: usize = 4;
+/// The most blocks that one trim releases, which bounds the time for which it holds the lock.
+const TRIMMED_MAX: usize = 1024;
+
+/// An immutable part of the log.
+#[derive(Debug)]
+pub(super) struct Block {
+    /// The offset of its first byte.
+    pub start: u64,
+    pub bytes: Bytes,
+    /// The size of its allocation, or `None` for a large argument that the dataset may hold too.
+    allocation: Option<usize>,
+}
+
+impl Block {
+    pub(super) fn end(&self) -> u64 {
+        self.start + self.bytes.len() as u64
+    }
+}
 
 /// The bytes that the log retains, and the readers that it retains them for.
 #[derive(Debug, Default)]
 pub(super) struct Retained {
     /// Offset of the first retained byte.
     pub first: u64,
-    pub blocks: VecDeque<Bytes>,
+    pub blocks: VecDeque<Block>,
+    /// The memory of the blocks that only the log holds, and of those that it may share.
+    own_bytes: u64,
+    shared_bytes: u64,
     /// Offset of the first byte of `tail`.
     pub tail_start: u64,
     pub tail: Vec<u8>,
@@ -55,21 +84,62 @@ impl Retained {
         }
     }
 
-    /// Appends a block without copying it.
-    pub(super) fn push(&mut self, block: Bytes) {
+    /// Appends a block without copying it. `allocation` is as in [`Block`].
+    pub(super) fn push(&mut self, bytes: Bytes, allocation: Option<usize>) {
         if !self.tail.is_empty() {
             self.seal();
         }
-        self.tail_start += block.len() as u64;
-        self.blocks.push_back(block);
+        self.add_block(bytes, allocation);
     }
 
     /// Turns the tail into an immutable block, which readers share rather than copy.
     pub(super) fn seal(&mut self) {
-        let block =
-            std::mem::replace(&mut self.tail, Vec::with_capacity(BLOCK_BYTES + BLOCK_SLACK));
-        self.tail_start += block.len() as u64;
-        self.blocks.push_back(Bytes::from(block));
+        let block = if self.tail.len() < BLOCK_BYTES / 2 {
+            // A few bytes between two large arguments must not occupy a whole buffer.
+            let copy = self.tail.clone();
+            self.tail.clear();
+            copy
+        } else {
+            std::mem::replace(&mut self.tail, Vec::with_capacity(BLOCK_BYTES + BLOCK_SLACK))
+        };
+        let allocation = allocated(block.capacity());
+        self.add_block(block.into(), Some(allocation));
+    }
+
+    fn add_block(&mut self, bytes: Bytes, allocation: Option<usize>) {
+        let block = Block { start: self.tail_start, bytes, allocation };
+        self.tail_start = block.end();
+        let (total, size) = self.total_for(&block);
+        *total += size;
+        self.blocks.push_back(block);
+    }
+
+    /// The total that a block's memory belongs to, and its part of that total.
+    fn total_for(&mut self, block: &Block) -> (&mut u64, u64) {
+        match block.allocation {
+            Some(size) => (&mut self.own_bytes, (size + BLOCK_OVERHEAD) as u64),
+            None => {
+                (&mut self.shared_bytes, (allocated(block.bytes.len()) + BLOCK_OVERHEAD) as u64)
+            }
+        }
+    }
+
+    /// Discards all bytes, and continues at `offset`. Returns the blocks for the caller to free.
+    pub(super) fn restart(&mut self, offset: u64) -> VecDeque<Block> {
+        self.tail = Vec::new();
+        (self.first, self.tail_start, self.db) = (offset, offset, None);
+        (self.own_bytes, self.shared_bytes) = (0, 0);
+        self.restarts += 1;
+        // The replica-local writes applied to the discarded dataset.
+        self.local.forget(u64::MAX);
+        std::mem::take(&mut self.blocks)
+    }
+
+    /// The bounds of the memory that the blocks take in addition to the backlog's size.
+    pub(super) fn memory_beyond_backlog(&self) -> RangeInclusive<u64> {
+        let beyond = |bytes: u64| bytes.saturating_sub(self.backlog);
+        let copied = self.aof_reader.upgrade().map_or(0, |aof| aof.copied.load(Ordering::Relaxed));
+        beyond(self.own_bytes)..=beyond(self.own_bytes + self.shared_bytes) + copied
     }
 
     /// Bytes retained beyond the backlog.
@@ -77,8 +147,10 @@ impl Retained {
         (self.tail_start - self.first).saturating_sub(self.backlog)
     }
 
-    /// Drops the blocks that neither the backlog nor any reader needs.
-    pub(super) fn trim(&mut self) {
+    /// Removes the blocks that neither the backlog nor any reader needs. Returns them, so that the
+    /// caller can free them after it has released the lock.
+    #[must_use]
+    pub(super) fn trim(&mut self) -> Vec<Block> {
         self.readers.retain(|reader| reader.strong_count() > 0);
         let (end, backlog) = (self.end(), self.backlog);
         let needed = |place: Arc<ReaderPosition>| place.needed_from(end, backlog);
@@ -86,12 +158,20 @@ impl Retained {
         let aof_reader = self.aof_reader.upgrade().map(|place| place.offset());
         let keep_from = [slowest, aof_reader].into_iter().flatten().min().unwrap_or(end);
         let keep_from = keep_from.min(end.saturating_sub(backlog));
-        while let Some(block) = self.blocks.front() {
-            if self.first + block.len() as u64 > keep_from {
-                break;
-            }
-            self.first += block.len() as u64;
-            self.blocks.pop_front();
+        let count = self.blocks.partition_point(|block| block.end() <= keep_from);
+        let trimmed: Vec<Block> = self.blocks.drain(..count.min(TRIMMED_MAX)).collect();
+        for block in &trimmed {
+            self.first = block.end();
+            let (total, size) = self.total_for(block);
+            *total -= size;
         }
+        trimmed
+    }
+
+    /// Like [`Retained::trim`], if the log has outgrown the backlog by several blocks.
+    #[must_use]
+    pub(super) fn trim_if_long(&mut self) -> Vec<Block> {
+        let is_long = self.excess() > (TRIM_EVERY_BLOCKS * BLOCK_BYTES) as u64;
+        if is_long { self.trim() } else { Vec::new() }
     }
 }

@@ -65,6 +65,41 @@ fn log_is_trimmed_except_for_bytes_that_readers_need() {
 }
 
 #[test]
+fn memory_beyond_the_backlog_includes_unused_capacity_and_is_released() {
+    let log = Log::default();
+    let reader = log.reader(0).expect("the beginning");
+    for _ in 0..1000 {
+        log.append_command(0, &[&[b'x'; 1000]]);
+    }
+    let (min, max) = log.memory_beyond_backlog().into_inner();
+    assert!(min == max && min > log.beyond_backlog() * 6 / 5, "{min} {max}");
+    log.release_unneeded();
+    assert_eq!(log.memory_beyond_backlog(), min..=max, "the reader needs it");
+    reader.advance_to(log.end());
+    log.release_unneeded();
+    assert_eq!(log.memory_beyond_backlog(), 0..=0);
+}
+
+#[test]
+fn large_and_small_commands_of_a_journal_keep_their_order() {
+    let (log, expected, mut journal) = (Log::default(), Log::default(), Journal::default());
+    [&log, &expected].iter().for_each(|log| log.set_backlog(1 << 30));
+    for (db, size) in
+        [10, OWN_BLOCK_MIN, OWN_BLOCK_MIN - 100, 3 * BLOCK_BYTES, 5].iter().enumerate()
+    {
+        let argument = vec![db as u8; *size];
+        journal.add(db as u8, [&argument[..]].into_iter());
+        journal.end_unit();
+        expected.append_command(db as u8, &[&argument]);
+    }
+    log.append(&journal);
+    let all = text(&expected.read(0, usize::MAX).expect("all is kept"));
+    for offset in (0..all.len()).step_by(4099) {
+        assert!(text(&log.read(offset as u64, usize::MAX).expect("all is kept")) == all[offset..]);
+    }
+}
+
+#[test]
 fn restart_wakes_waiting_readers() {
     struct Woken(AtomicBool);
     impl std::task::Wake for Woken {

@@ -22,6 +22,7 @@ use tokio::time::Sleep;
 use self::limit::SoftLimitTimer;
 use super::net::Stream;
 use super::replication::{self, Replicator};
+use super::thread_caches::WorkerCaches;
 use crate::base::Millis;
 use crate::engine::{Progress, Session, Worker};
 use crate::resp::{BufferPool, OutputQueue};
@@ -33,6 +34,8 @@ const READ_AHEAD_MAX: usize = 1024 * 1024;
 const LARGE_OUTPUT: usize = 64 * 1024;
 /// A query buffer above this size is larger than those in the worker's pool.
 const USUAL_INPUT: usize = 64 * 1024;
+/// The number of messages for which a worker keeps room after a burst.
+const MAIL_KEPT: usize = 256;
 /// The longest timer. A longer wait rechecks the clock and sets another.
 const ALARM_MAX: Duration = Duration::from_secs(3600);
 
@@ -41,15 +44,17 @@ pub(super) struct WorkerContext {
     pub worker: RefCell<Worker>,
     pub replicator: Replicator,
     pub buffers: RefCell<BufferPool>,
+    pub caches: RefCell<WorkerCaches>,
     /// Messages on their way from a mailbox to its session; empty in between.
     mail: RefCell<VecDeque<Mail>>,
 }
 
 impl WorkerContext {
     pub(super) fn new(worker: Worker, replicator: Replicator) -> WorkerContext {
+        let caches = RefCell::new(WorkerCaches::new(worker.index));
         let (worker, buffers, mail) =
             (RefCell::new(worker), RefCell::default(), RefCell::default());
-        WorkerContext { worker, replicator, buffers, mail }
+        WorkerContext { worker, replicator, buffers, caches, mail }
     }
 }
 
@@ -239,6 +244,7 @@ impl Connection {
         self.session.borrow_buffers(&mut buffers);
         self.progress = self.session.run(&mut self.context.worker.borrow_mut());
         self.session.give_buffers_back(&mut buffers);
+        self.context.caches.borrow_mut().after_turn(&mut buffers);
         drop(buffers);
         if self.progress == Progress::Closing {
             self.stream.cork();
@@ -259,6 +265,7 @@ impl Connection {
             self.released |= self.session.holds_output();
             self.session.deliver(mail);
         }
+        mail.shrink_to(MAIL_KEPT);
         (self.runnable, self.held_up) = (true, false);
         if self.session.out().len() > before {
             self.record_activity();

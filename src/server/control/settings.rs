@@ -87,6 +87,10 @@ const HOOKS: &[ConfigHook<ControlLoop>] = &[
     // From here on, the data plane uses the new settings.
     ConfigHook {
         apply: |node, change| {
+            if change.before.maxmemory == 0 && change.after.maxmemory > 0 {
+                // Memory accounting starts from this sample.
+                let _ = node.server.read_memory(unix_millis());
+            }
             node.server.apply_settings(Arc::clone(&change.after));
             node.server.refresh_role(unix_millis());
             Ok(())

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use dashmap::DashMap;
 use parking_lot::{Mutex, MutexGuard};
 
+use super::client::EvictionNotices;
 use super::kill::DeferredReply;
 use crate::state::{ClientFlags, ClientShared};
 
@@ -24,6 +25,7 @@ pub struct Registry {
     per_worker: Box<[AtomicUsize]>,
     /// The total memory usage of all connections, in bytes.
     memory: AtomicU64,
+    pub eviction_notices: EvictionNotices,
     evictions: Mutex<()>,
     /// Client eviction found no victim. Cleared on the next tick.
     evictions_suspended: AtomicBool,
@@ -40,6 +42,7 @@ impl Registry {
             count: AtomicUsize::default(),
             per_worker: (0..workers).map(|_| AtomicUsize::default()).collect(),
             memory: AtomicU64::default(),
+            eviction_notices: EvictionNotices::default(),
             evictions: Mutex::default(),
             evictions_suspended: AtomicBool::default(),
         }
@@ -109,6 +112,7 @@ impl Registry {
 
     fn forget(&self, client: &ClientShared, uncount: impl FnOnce()) {
         self.stop_counting(client);
+        self.eviction_notices.forget(client);
         let was_killed = self.by_id.remove(&client.id).is_none();
         let closing = was_killed.then(|| self.closing.lock());
         uncount();

@@ -1,15 +1,14 @@
 //! Memory and CPU usage of the process: the latest sample, and how long `maxmemory` was exceeded.
 
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::exempt::{Corrector, Exempt, Sample};
 use crate::base::Millis;
-use crate::keyspace::Keyspace;
-use crate::replication::Log;
-use crate::state::LazyFree;
+use crate::state::Server;
 
 /// A sample is unreliable if more bytes than this were allocated or freed while it was taken,
 /// because it may or may not include them.
@@ -20,7 +19,12 @@ const ATTEMPTS: usize = 5;
 /// Resource usage as reported by the allocator and the system, in bytes and seconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Resources {
+    /// Allocated and in use.
     pub allocated: u64,
+    /// The part of `allocated` that does not count toward `maxmemory`.
+    pub not_counted: u64,
+    /// Free memory in the threads' caches and buffer pools. It is not part of `allocated`.
+    pub cached: u64,
     pub active: u64,
     pub resident: u64,
     pub rss: u64,
@@ -37,6 +41,9 @@ pub struct Resources {
 #[derive(Debug, Default)]
 pub struct MemorySampler {
     latest: Mutex<Resources>,
+    corrector: Mutex<Corrector>,
+    /// Each snapshot that still holds memory has a clone.
+    snapshots: Arc<()>,
     /// Queries the allocator for the allocated bytes. Unset if no such query is available.
     probe: OnceLock<fn() -> u64>,
     read_at: AtomicU64,
@@ -45,6 +52,12 @@ pub struct MemorySampler {
     exceeded: Exceeded,
     /// [`Resources::system`] of the latest sample, readable without the mutex.
     system: AtomicU64,
+}
+
+/// The proof that a snapshot holds old values. They are exempt from `maxmemory` while it exists.
+#[derive(Debug)]
+pub struct SnapshotExemption {
+    _shared: Arc<()>,
 }
 
 /// When and for how long more than `maxmemory` was used, in milliseconds.
@@ -61,32 +74,43 @@ impl MemorySampler {
         *self.latest.lock()
     }
 
-    /// Takes a sample with `read` and corrects the memory accounting. Garbage that awaits freeing
-    /// and log data retained for readers do not count as used. Evicting keys would not free them
-    /// any sooner, and would add to the log.
+    /// Takes a sample with `read` and corrects the memory accounting.
     pub fn update(
         &self,
         now: Millis,
-        keyspace: &Keyspace,
-        (garbage, log): (&LazyFree, &Log),
+        server: &Server,
         mut read: impl FnMut(&Resources) -> Resources,
     ) -> Resources {
         let mut latest = self.latest.lock();
-        let meter = keyspace.accounting();
+        let accounting = server.keyspace.accounting();
         for attempt in 1..=ATTEMPTS {
-            let (believed, pending) = (meter.raw_estimate(), garbage.pending_bytes());
+            let (exempt, estimate) = (Exempt::of(server, now), accounting.raw_estimate());
             *latest = read(&latest);
-            let (believed_now, pending_now) = (meter.raw_estimate(), garbage.pending_bytes());
-            let moved = believed.abs_diff(believed_now) + pending.abs_diff(pending_now);
-            if moved <= MOVED_MAX || attempt == ATTEMPTS {
-                let uncounted = pending_now + log.beyond_backlog();
-                meter.correct(believed, latest.allocated.saturating_sub(uncounted));
+            if estimate.abs_diff(accounting.raw_estimate()) <= MOVED_MAX || attempt == ATTEMPTS {
+                let sample = Sample {
+                    allocated: latest.allocated,
+                    exempt: exempt.or(Exempt::of(server, now)),
+                    estimate: accounting.is_on().then_some(estimate.max(0) as u64),
+                };
+                let correction = self.corrector.lock().step(now, sample);
+                accounting.correct(estimate, correction.estimate);
+                latest.not_counted = correction.not_counted;
                 break;
             }
         }
         self.read_at.store(now.0, Ordering::Relaxed);
         self.system.store(latest.system, Ordering::Relaxed);
         *latest
+    }
+
+    /// Exempts the memory of a snapshot. Drop the result after the snapshot's values.
+    #[must_use]
+    pub fn exempt_snapshot(&self) -> SnapshotExemption {
+        SnapshotExemption { _shared: Arc::clone(&self.snapshots) }
+    }
+
+    pub(super) fn has_snapshot(&self) -> bool {
+        Arc::strong_count(&self.snapshots) > 1
     }
 
     /// The most that one client's replies may take whatever the settings say: a quarter of the
@@ -104,13 +128,7 @@ impl MemorySampler {
 
     /// Queries the allocator unless the latest sample is younger than `age`. Returns whether it
     /// did.
-    pub fn read_if_older(
-        &self,
-        age: Millis,
-        now: Millis,
-        keyspace: &Keyspace,
-        (garbage, log): (&LazyFree, &Log),
-    ) -> bool {
+    pub fn read_if_older(&self, age: Millis, now: Millis, server: &Server) -> bool {
         let read_at = self.read_at.load(Ordering::Relaxed);
         let Some(probe) = self.probe.get().filter(|_| now.since(Millis(read_at)) >= age) else {
             return false;
@@ -121,7 +139,7 @@ impl MemorySampler {
             self.read_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, reservation).is_ok();
         if is_claimed {
             let read = |latest: &Resources| Resources { allocated: probe(), ..*latest };
-            self.update(now, keyspace, (garbage, log), read);
+            self.update(now, server, read);
         }
         is_claimed
     }

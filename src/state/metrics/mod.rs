@@ -1,5 +1,6 @@
 //! Statistics and diagnostics: what INFO, SLOWLOG, LATENCY and crash reports show.
 
+mod exempt;
 pub mod histogram;
 pub mod latency;
 pub mod memory;

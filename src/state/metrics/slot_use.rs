@@ -34,7 +34,16 @@ impl BySlot {
         BySlot((0..Slot::COUNT / SLOTS_TOGETHER).map(|_| OnceLock::new()).collect())
     }
 
-    /// The counters of a slot. Only the owning worker calls this.
+    /// Whether this many workers should share one table, because a table for each would take more
+    /// than 1/32 of `maxmemory`.
+    #[inline]
+    #[must_use]
+    pub fn should_share(workers: usize, maxmemory: u64) -> bool {
+        let bytes = (workers * Slot::COUNT * size_of::<SlotStats>()) as u64;
+        workers > 2 && maxmemory > 0 && bytes > maxmemory / 32
+    }
+
+    /// The counters of a slot.
     #[inline]
     #[must_use]
     pub fn of(&self, slot: Slot) -> &SlotStats {
@@ -49,11 +58,16 @@ impl BySlot {
 }
 
 impl Stats {
+    fn counters_of(&self, slot: Slot) -> impl Iterator<Item = &SlotStats> {
+        let own = self.workers().iter().map(|worker| &worker.by_slot);
+        own.chain([&self.shared_by_slot]).filter_map(move |table| table.known(slot))
+    }
+
     /// The statistics of a slot.
     #[must_use]
     pub fn slot(&self, slot: Slot) -> SlotUse {
         let mut all = SlotUse::default();
-        for one in self.workers().iter().filter_map(|worker| worker.by_slot.known(slot)) {
+        for one in self.counters_of(slot) {
             all.nanos += one.nanos.get();
             all.bytes_in += one.bytes_in.get();
             all.bytes_out += one.bytes_out.get();
@@ -63,7 +77,7 @@ impl Stats {
 
     /// Resets the statistics of a slot.
     pub fn reset_slot(&self, slot: Slot) {
-        for one in self.workers().iter().filter_map(|worker| worker.by_slot.known(slot)) {
+        for one in self.counters_of(slot) {
             [&one.nanos, &one.bytes_in, &one.bytes_out].into_iter().for_each(Counter::reset);
         }
     }

@@ -24,6 +24,12 @@ impl Counter {
         self.0.store(self.0.load(Ordering::Relaxed).wrapping_add(amount), Ordering::Relaxed);
     }
 
+    /// Like [`Counter::add`], for a counter that several threads write.
+    #[inline]
+    pub fn add_shared(&self, amount: u64) {
+        self.0.fetch_add(amount, Ordering::Relaxed);
+    }
+
     #[inline]
     #[must_use]
     pub fn get(&self) -> u64 {
@@ -100,6 +106,8 @@ impl WorkerStats {
 #[derive(Debug, Default)]
 pub struct Stats {
     workers: Box<[WorkerStats]>,
+    /// The per-slot counters that all workers use if their own would take too much memory.
+    pub shared_by_slot: BySlot,
     pub connections_received: AtomicU64,
     pub connections_rejected: AtomicU64,
     pub client_query_buffer_limit_disconnections: AtomicU64,
@@ -129,7 +137,7 @@ impl Stats {
     #[must_use]
     pub fn new(workers: usize, commands: usize) -> Stats {
         let workers = (0..workers).map(|_| WorkerStats::new(commands)).collect();
-        Stats { workers, ..Stats::default() }
+        Stats { workers, shared_by_slot: BySlot::new(), ..Stats::default() }
     }
 
     #[inline]

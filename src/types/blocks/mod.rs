@@ -313,6 +313,13 @@ pub unsafe fn give(block: NonNull<u8>, bytes: usize) {
         .unwrap_or_else(|_| unsafe { ThreadCache::new(&HEAP).give(block, size) });
 }
 
+/// The bytes of the free blocks in the calling thread's cache.
+#[must_use]
+pub fn thread_cache_bytes() -> usize {
+    let bytes = |(class, blocks): (usize, &Vec<_>)| blocks.len() * size_of_class(class);
+    CACHE.try_with(|cache| cache.borrow().blocks.iter().enumerate().map(bytes).sum()).unwrap_or(0)
+}
+
 /// Flushes the calling thread's cache to the shared heap.
 pub fn flush_thread_cache() {
     // An exiting thread has already flushed its cache.

@@ -38,6 +38,9 @@ pub(super) const FIELDS: &[Field] = &[
         it.resources().resident.into()
     }),
     bytes("total_system_memory", "The machine's memory.", |it| it.resources().system),
+    bytes("cgroup_memory_limit", "The container's memory limit, or 0 if there is none.", |it| {
+        it.settings.memory_base.cgroup_limit.unwrap_or(0)
+    }),
     gauge("used_memory_lua", "Bytes used by the Lua interpreters for scripts.", |it| {
         it.server.scripts.interpreter_bytes().into()
     }),
@@ -71,7 +74,7 @@ pub(super) const FIELDS: &[Field] = &[
     bytes("used_memory_scripts", "Bytes of cached scripts and functions.", |it| {
         (it.server.scripts.text_bytes() + it.server.functions.source_bytes()) as u64
     }),
-    bytes("maxmemory", "The setting `maxmemory`.", |it| it.settings.maxmemory),
+    bytes("maxmemory", "The setting `maxmemory`, in bytes.", |it| it.settings.maxmemory),
     text("maxmemory_policy", "The setting `maxmemory-policy`.", |it| {
         it.settings.maxmemory_policy.word().into()
     }),
@@ -101,8 +104,13 @@ pub(super) const FIELDS: &[Field] = &[
     }),
     gauge(
         "mem_not_counted_for_evict",
-        "Replication log bytes beyond the backlog, which do not cause eviction.",
-        |it| it.memory().beyond_backlog.into(),
+        "Bytes of `used_memory` that are exempt from `maxmemory`.",
+        |it| it.resources().not_counted.into(),
+    ),
+    gauge(
+        "mem_thread_caches",
+        "Free bytes in the threads' allocator caches and buffer pools; not in `used_memory`.",
+        |it| it.resources().cached.into(),
     ),
     gauge("mem_replication_backlog", "Bytes of the replication backlog.", |it| {
         it.memory().log.saturating_sub(it.memory().beyond_backlog).into()

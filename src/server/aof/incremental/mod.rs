@@ -103,6 +103,7 @@ impl Incremental {
             let is_last = !self.has_more(end);
             self.output.put(&mut self.pending, form.ahead)?;
             self.pending.shrink_to(2 * WRITE_BYTES);
+            self.reader.note_copied(self.pending.capacity() + 2 * self.stream.buffered_len());
             self.reader.advance_to(self.read.offset - self.stream.buffered_len() as u64);
             self.written_local = self.read.local;
             if is_last {
@@ -141,6 +142,10 @@ impl Incremental {
         if !self.follows(log) {
             return Err(log_restarted());
         }
+        let bytes =
+            pieces.iter().map(|piece| piece.len()).sum::<usize>() + self.stream.buffered_len();
+        // A large command is in two growing buffers at once.
+        self.reader.note_copied(self.pending.capacity() + 4 * bytes);
         for piece in pieces {
             let left = usize::try_from(until - self.read.offset).unwrap_or(usize::MAX);
             let piece = &piece[..piece.len().min(left)];

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Waker;
 
 use bytes::Bytes;
@@ -50,6 +50,8 @@ pub enum Mail {
 pub(super) struct Mailbox {
     /// No mail has come since the box was emptied and its waker registered.
     quiet: AtomicBool,
+    /// The estimated memory of the eviction notices that were collected and may be unsent.
+    pub collected_notices: AtomicU64,
     inner: Mutex<Inner>,
 }
 
@@ -57,24 +59,35 @@ pub(super) struct Mailbox {
 struct Inner {
     mail: VecDeque<Mail>,
     waker: Option<Waker>,
+    /// The estimated memory of the eviction notices in `mail`.
+    notices: u64,
     closed: bool,
 }
 
 impl Mailbox {
     /// Leaves a message and wakes the connection's task; a closed connection drops it.
     pub fn post(&self, mail: Mail) {
+        self.post_counting(mail, 0);
+    }
+
+    /// Like [`Mailbox::post`], and counts `notices` bytes as eviction notices. Returns false if the
+    /// message was dropped.
+    #[inline]
+    pub fn post_counting(&self, mail: Mail, notices: u64) -> bool {
         let waker = {
             let mut inner = self.inner.lock();
             if inner.closed {
-                return;
+                return false;
             }
             inner.mail.push_back(mail);
+            inner.notices += notices;
             self.quiet.store(false, Ordering::Release);
             inner.waker.take()
         };
         if let Some(waker) = waker {
             waker.wake();
         }
+        true
     }
 
     /// Moves the pending messages into `mail`, which must be empty, and registers `waker` for the
@@ -93,6 +106,15 @@ impl Mailbox {
         // Two buffers take turns, so that a message needs no allocation.
         std::mem::swap(&mut inner.mail, mail);
         inner.mail.shrink_to(MAIL_KEPT);
+        if inner.notices > 0 {
+            self.collected_notices.fetch_add(std::mem::take(&mut inner.notices), Ordering::Relaxed);
+        }
+    }
+
+    /// Stops counting the eviction notices so far, and returns their bytes.
+    pub fn forget_notices(&self) -> u64 {
+        let mut inner = self.inner.lock();
+        std::mem::take(&mut inner.notices) + self.collected_notices.swap(0, Ordering::Relaxed)
     }
 
     /// Takes the pushes that have arrived, and leaves other mail.

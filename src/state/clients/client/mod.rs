@@ -1,6 +1,7 @@
 //! Client state: the part that only the connection's own thread uses, and the part that is shared
 //! with other threads.
 
+mod eviction_notices;
 mod flags;
 mod mail;
 mod shared;
@@ -9,6 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+pub use eviction_notices::EvictionNotices;
 pub use flags::ClientFlags;
 pub use mail::Mail;
 pub use shared::{ClientDetails, ClientShared, Origin};

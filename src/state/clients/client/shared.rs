@@ -47,7 +47,7 @@ pub struct ClientShared {
     pub(in crate::state) is_uncounted: AtomicBool,
     killed: AtomicBool,
     pub details: Mutex<ClientDetails>,
-    mailbox: Mailbox,
+    pub(super) mailbox: Mailbox,
 }
 
 /// Details that change rarely.

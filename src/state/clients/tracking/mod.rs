@@ -60,6 +60,9 @@ pub struct TrackingOptions {
     pub prefixes: Vec<Box<[u8]>>,
 }
 
+/// A function that sends a message to a client.
+pub type Deliver<'a> = &'a dyn Fn(&Arc<ClientShared>, Arc<Value>);
+
 /// What CLIENT TRACKING can set.
 const FLAGS: ClientFlags = ClientFlags::TRACKING
     .union(ClientFlags::BROADCAST)
@@ -221,7 +224,17 @@ impl Tracking {
     }
 
     /// Sends invalidations for the changed keys to the clients that track their prefixes.
-    pub fn broadcast(&self, clients: &Registry, mut changed: Vec<Changed>) {
+    pub fn broadcast(&self, clients: &Registry, changed: Vec<Changed>) {
+        self.broadcast_with(clients, changed, &super::pubsub::post);
+    }
+
+    /// Like [`Tracking::broadcast`], but `deliver` sends each message.
+    pub fn broadcast_with(
+        &self,
+        clients: &Registry,
+        mut changed: Vec<Changed>,
+        deliver: Deliver<'_>,
+    ) {
         changed.sort_unstable();
         // Changes by `NO_CLIENT` sort first and survive, so that NOLOOP does not suppress them.
         changed.dedup_by(|one, other| one.0 == other.0);
@@ -238,13 +251,13 @@ impl Tracking {
             let notice = Invalidation::of(changes.iter().map(|(key, _)| &**key));
             for client in listeners.values() {
                 if !changes.iter().any(|(_, by)| is_own_echo(client, *by)) {
-                    notice.send(clients, client);
+                    notice.send_with(clients, client, deliver);
                     continue;
                 }
                 let others = changes.iter().filter(|(_, by)| !is_own_echo(client, *by));
                 let others: Vec<&[u8]> = others.map(|(key, _)| &**key).collect();
                 if !others.is_empty() {
-                    Invalidation::of(others.into_iter()).send(clients, client);
+                    Invalidation::of(others.into_iter()).send_with(clients, client, deliver);
                 }
             }
         }
@@ -333,8 +346,13 @@ impl Invalidation {
 
     /// Sends the invalidation to a tracking client, or to its redirect target.
     pub fn send(&self, clients: &Registry, client: &Arc<ClientShared>) {
+        self.send_with(clients, client, &super::pubsub::post);
+    }
+
+    /// Like [`Invalidation::send`], but `deliver` sends the message.
+    pub fn send_with(&self, clients: &Registry, client: &Arc<ClientShared>, deliver: Deliver<'_>) {
         if let Some((target, message)) = self.address(clients, client) {
-            target.post(Mail::Push(message));
+            deliver(&target, message);
         }
     }
 }

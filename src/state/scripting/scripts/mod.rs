@@ -127,6 +127,8 @@ pub struct Lease {
     /// repeat the same script, which then touches no memory that other threads write.
     pub latest: Option<([u8; 40], Arc<CachedScript>)>,
     flushes: u64,
+    /// Whether it has run a script since the last check for idleness.
+    was_used: bool,
 }
 
 impl Scripts {
@@ -243,8 +245,9 @@ impl Scripts {
         let memory_max = usize::try_from(memory_max).unwrap_or(usize::MAX);
         let mut lease = kept.unwrap_or_else(|| {
             let interpreter = Interpreter::new(memory_max, Arc::clone(&self.random));
-            Box::new(Lease { interpreter, latest: None, flushes })
+            Box::new(Lease { interpreter, latest: None, flushes, was_used: true })
         });
+        lease.was_used = true;
         lease.interpreter.set_memory_max(memory_max);
         lease
     }
@@ -257,6 +260,26 @@ impl Scripts {
             lane.memory.store(lease.interpreter.memory(), Ordering::Relaxed);
             *interpreter = Some(lease);
         }
+    }
+
+    /// Frees a thread's interpreter if it is larger than `bytes_max` and has not run since the
+    /// previous call.
+    pub fn free_idle_interpreter(&self, lane: usize, bytes_max: usize) {
+        let lane = &self.lanes[lane];
+        let idle = lane.interpreter.lock().take_if(|lease| {
+            !std::mem::take(&mut lease.was_used) && lease.interpreter.memory() > bytes_max
+        });
+        if let Some(lease) = idle {
+            drop(lease);
+            lane.memory.store(0, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether a script or function has been running for at least `duration`.
+    #[must_use]
+    pub fn any_has_run_for(&self, duration: Millis, now: Millis) -> bool {
+        let mut starts = self.lanes.iter().map(|lane| lane.running.since.load(Ordering::Relaxed));
+        starts.any(|since| since > 0 && now.since(Millis(since)) >= duration)
     }
 
     /// The random numbers that scripts get.

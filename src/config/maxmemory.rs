@@ -1,0 +1,89 @@
+//! `maxmemory` as a percentage of the memory that the process may use.
+//!
+//! [`Settings::maxmemory`] is always in bytes, and so is the reply to CONFIG GET, which clients
+//! parse as a number. The percentage is kept next to it, for CONFIG REWRITE and for a change of the
+//! container's limit.
+
+use super::kind::{ClientsMemory, Kind, Memory, MemoryOrPercent, Source, ValueError};
+use super::{Setting, Settings};
+
+/// The values from which a relative `maxmemory` is computed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MemoryBase {
+    /// The percentage, or zero if `maxmemory` was given in bytes.
+    pub percent: u8,
+    pub cgroup_limit: Option<u64>,
+    /// The lower of the cgroup limit and the machine's memory, or zero if neither is known.
+    available: u64,
+}
+
+impl Settings {
+    /// Records the cgroup limit and the machine's memory (zero if unknown), and recomputes a
+    /// relative `maxmemory`.
+    pub fn set_memory_limits(&mut self, cgroup_limit: Option<u64>, system: u64) {
+        let limits = cgroup_limit.into_iter().chain((system > 0).then_some(system));
+        let available = limits.min().unwrap_or(0);
+        self.memory_base = MemoryBase { cgroup_limit, available, ..self.memory_base };
+        self.apply_percent();
+    }
+
+    fn apply_percent(&mut self) {
+        let MemoryBase { percent, available, .. } = self.memory_base;
+        if percent > 0 {
+            let bytes = (u128::from(available) * u128::from(percent) / 100) as u64;
+            // Rounding down to zero would remove the limit.
+            self.maxmemory = bytes.max(available.min(1));
+        }
+    }
+}
+
+/// Extends the table's row for `maxmemory` to percentages.
+pub(super) const fn or_percent(row: Setting) -> Setting {
+    Setting { read, lines, describe: || MemoryOrPercent.describe(), ..row }
+}
+
+fn read(settings: &mut Settings, args: &[&[u8]], source: Source) -> Result<(), ValueError> {
+    let value = match args {
+        [arg] if arg.ends_with(b"%") => {
+            MemoryOrPercent.read(args, &ClientsMemory::Bytes(0), source)?
+        }
+        _ => ClientsMemory::Bytes(Memory::ANY.read(args, &0, source)?),
+    };
+    (settings.maxmemory, settings.memory_base.percent) = match value {
+        ClientsMemory::Bytes(bytes) => (bytes, 0),
+        ClientsMemory::Percent(percent) => (0, percent),
+    };
+    settings.apply_percent();
+    Ok(())
+}
+
+fn lines(settings: &Settings) -> Vec<Vec<u8>> {
+    MemoryOrPercent.lines(&match settings.memory_base.percent {
+        0 => ClientsMemory::Bytes(settings.maxmemory),
+        percent => ClientsMemory::Percent(percent),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Caller;
+
+    fn bytes(value: &str, cgroup_limit: Option<u64>, system: u64) -> u64 {
+        let mut settings = Settings::default();
+        settings.set(&[(b"maxmemory", value.as_bytes())], Caller::Local).expect("a valid value");
+        settings.set_memory_limits(cgroup_limit, system);
+        settings.maxmemory
+    }
+
+    #[test]
+    fn percentage_is_of_the_lower_known_limit() {
+        assert_eq!(bytes("75%", Some(1000), 2000), 750);
+        assert_eq!(bytes("75%", Some(4000), 2000), 1500);
+        assert_eq!(bytes("75%", Some(4000), 0), 3000);
+        assert_eq!(bytes("100%", None, u64::MAX), u64::MAX);
+        assert_eq!(bytes("1%", Some(50), 2000), 1);
+        assert_eq!(bytes("0%", Some(1000), 2000), 0);
+        assert_eq!(bytes("5000", Some(1000), 2000), 5000);
+    }
+}

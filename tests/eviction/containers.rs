@@ -1,0 +1,96 @@
+//! The cgroup memory limit and a relative `maxmemory`, with a directory in place of the mount.
+
+use std::fs;
+
+use support::{Client, Kind, TestServer, eventually};
+
+use crate::{MIB, info_field};
+
+/// Starts a server whose cgroup directory has one file.
+fn start(file: &str, text: &str, directives: &[&str]) -> TestServer {
+    let directives = [&["--cgroup-dir", "cgroup"], directives].concat();
+    let mut server = TestServer::stopped(Kind::Redpoll, &directives);
+    write_limit(&server, file, text);
+    server.restart();
+    server
+}
+
+fn write_limit(server: &TestServer, file: &str, text: &str) {
+    let dir = server.directory().join("cgroup");
+    fs::create_dir_all(dir.join("memory")).expect("the directory is created");
+    fs::write(dir.join(file), text).expect("the file is written");
+}
+
+/// The cgroup limit and `maxmemory`.
+fn limits(client: &mut Client) -> [u64; 2] {
+    ["cgroup_memory_limit", "maxmemory"].map(|name| info_field(client, "memory", name))
+}
+
+#[test]
+fn start_warns_unless_maxmemory_fits_the_limit() {
+    const UNSET: &str = "maxmemory is not set";
+    const ABOVE: &str = "maxmemory is above the cgroup memory limit";
+    const INVALID: &str = "ignoring an invalid cgroup memory limit";
+    let v1 = "memory/memory.limit_in_bytes";
+    for (file, text, maxmemory, limit, warning) in [
+        ("memory.max", "104857600\n", "0", 100 * MIB, Some(UNSET)),
+        ("memory.max", "104857600\n", "104857600", 100 * MIB, None),
+        (v1, "104857600\n", "104857601", 100 * MIB, Some(ABOVE)),
+        ("memory.max", "max\n", "0", 0, None),
+        (v1, "9223372036854771712\n", "0", 0, None),
+        ("memory.max", "plenty", "0", 0, Some(INVALID)),
+    ] {
+        let server = start(file, text, &["--maxmemory", maxmemory]);
+        assert_eq!(limits(&mut server.client())[0], limit, "{text}");
+        let log = server.log();
+        let found: Vec<_> =
+            [UNSET, ABOVE, INVALID].into_iter().filter(|it| log.contains(it)).collect();
+        assert_eq!(found, warning.as_slice(), "{text} {maxmemory}");
+    }
+}
+
+#[test]
+fn percentage_follows_the_limit_and_bytes_do_not() {
+    let server = start("memory.max", "104857600", &["--maxmemory", "75%"]);
+    let client = &mut server.client();
+    assert_eq!(limits(client), [100 * MIB, 75 * MIB]);
+    assert_eq!(client.run("CONFIG GET maxmemory").items()[1].text(), (75 * MIB).to_string());
+    write_limit(&server, "memory.max", "209715200");
+    eventually("maxmemory has doubled", || limits(client) == [200 * MIB, 150 * MIB]);
+
+    // An invalid file keeps its previous limit, which the second file is above.
+    write_limit(&server, "memory.max", "");
+    write_limit(&server, "memory/memory.limit_in_bytes", "104857600");
+    eventually("the lower limit applies", || limits(client)[0] == 100 * MIB);
+    write_limit(&server, "memory/memory.limit_in_bytes", "419430400");
+    eventually("the previous limit applies", || limits(client)[0] == 200 * MIB);
+
+    for refused in ["101%", "-1%", "%", "7.5%", "1mb%"] {
+        assert!(client.call(&["CONFIG", "SET", "maxmemory", refused]).is_error(), "{refused}");
+    }
+    assert!(client.run("CONFIG SET maxmemory 100%").is_ok());
+    assert_eq!(limits(client), [200 * MIB, 200 * MIB]);
+    assert!(client.run("CONFIG SET maxmemory 150mb").is_ok());
+    write_limit(&server, "memory.max", "104857600");
+    eventually("only the limit has changed", || limits(client) == [100 * MIB, 150 * MIB]);
+    eventually("the log warns", || server.log().contains("maxmemory is above"));
+}
+
+#[test]
+fn percentage_without_a_cgroup_is_of_the_machine_and_survives_a_rewrite() {
+    // The file must come before the directives that every test server gets.
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("redpoll.conf");
+    fs::write(&file, "maxmemory 50%\n").expect("the file is written");
+    let script = "file=$1 program=$2 verb=$3; shift 3; exec \"$program\" $verb \"$file\" \"$@\"";
+    let wrapper = ["sh", "-c", script, "sh", file.to_str().expect("a UTF-8 path")];
+    let server = TestServer::start_under(&wrapper, &["--cgroup-dir", "."]);
+    let client = &mut server.client();
+    assert_eq!(limits(client), [0, info_field(client, "memory", "total_system_memory") / 2]);
+    for (value, line) in [("50%", "50%"), ("25%", "25%"), ("1048576000", "1000mb"), ("0%", "0")] {
+        assert!(client.call(&["CONFIG", "SET", "maxmemory", value]).is_ok());
+        assert!(client.run("CONFIG REWRITE").is_ok());
+        let text = fs::read_to_string(&file).expect("the file is read");
+        assert_eq!(text.lines().next(), Some(&*format!("maxmemory {line}")));
+    }
+}
