@@ -303,7 +303,7 @@ impl Batch<'_> {
             return;
         }
         let WorkerRefs { lane, server, settings, clock, .. } = *refs;
-        if settings.maxmemory > 0 && refs.stay == LockDuration::Short {
+        if settings.maxmemory > 0 {
             server.defrag.help(server, lane);
         }
         let turn = EvictionContext { server, settings, lane, clock, rng: refs.rng };

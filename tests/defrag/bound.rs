@@ -2,7 +2,7 @@
 
 use support::{TestServer, encode};
 
-use crate::{MIB, info};
+use crate::{MIB, each, info};
 
 const LIMIT: u64 = 48 * MIB;
 const WRITERS: usize = 3;
@@ -68,5 +68,21 @@ fn writers_help_when_the_thread_is_too_slow() {
     let slow = ["--active-defrag-cycle-min", "1", "--active-defrag-cycle-max", "1"];
     let server = start("allkeys-random", &slow);
     shift_sizes(&server, &[1200, 1900, 100_000]);
+    assert_bounded(&server);
+}
+
+#[test]
+fn resident_memory_is_bounded_without_eviction() {
+    let server = start("noeviction", &["--active-defrag-ignore-bytes", "1gb"]);
+    let mut client = server.client();
+    for size in [1300usize, 1600, 1900] {
+        let count = 30 * MIB as usize / size;
+        each(&mut client, count, &format!("redis.call('SET', '{size}:'..i, ('x'):rep({size}))"));
+        each(
+            &mut client,
+            count,
+            &format!("if i % 10 > 0 then redis.call('DEL', '{size}:'..i) end"),
+        );
+    }
     assert_bounded(&server);
 }

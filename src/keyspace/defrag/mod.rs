@@ -46,27 +46,37 @@ pub struct DefragStep {
     /// The keys of which some allocation was moved, and those of which none was.
     pub key_hits: u64,
     pub key_misses: u64,
+    /// The next slot is reserved. One skipped slot pins many slabs, so the pass waits there until
+    /// the reservation ends or the caller calls [`DefragPass::skip_slot`].
+    pub is_blocked: bool,
     pub is_finished: bool,
 }
 
 impl DefragPass {
-    /// Continues the pass until the budget of `defrag` is spent, and always makes progress. The
-    /// caller must hold a lane that checks for reservations, and no slot lock.
+    /// Continues the pass until the budget of `defrag` is spent. It makes progress unless it is
+    /// blocked. The caller must hold its lane, and no slot lock.
     pub fn step(&mut self, keyspace: &Keyspace, defrag: &mut Defrag) -> DefragStep {
         let mut step = DefragStep::default();
         loop {
             let Some(place) = self.next_place(keyspace) else {
                 return DefragStep { is_finished: true, ..step };
             };
+            if keyspace.is_reserved(place) {
+                return DefragStep { is_blocked: true, ..step };
+            }
             defrag.spend(2);
-            if keyspace.is_reserved(place) || self.within.visit(keyspace, place, defrag, &mut step)
-            {
-                self.go_to(self.db, self.slot + 1);
+            if self.within.visit(keyspace, place, defrag, &mut step) {
+                self.skip_slot();
             }
             if defrag.is_exhausted() {
                 return step;
             }
         }
+    }
+
+    /// Leaves the current slot.
+    pub fn skip_slot(&mut self) {
+        self.go_to(self.db, self.slot + 1);
     }
 
     /// Skips to the next slot that has keys, which may be the current one.

@@ -6,7 +6,9 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::base::{Millis, Rng, Slot};
-use crate::keyspace::{Entry, EntryRef, NewStr, StrRef};
+use crate::keyspace::{
+    Entry, EntryRef, NewStr, ReservationRequest, ReservationScope, StrRef, Work,
+};
 use crate::types::{Hash, Limits};
 
 fn keyspace() -> Keyspace {
@@ -190,4 +192,23 @@ fn a_half_empty_table_shrinks_once() {
         run_pass(&keyspace, 100);
         assert_eq!(bytes(), dense);
     }
+}
+
+#[test]
+fn a_pass_waits_at_a_reserved_slot_until_it_is_told_to_skip_it() {
+    let keyspace = keyspace();
+    [0, 1].into_iter().for_each(|key| put(&keyspace, key, Some(string(key, 9))));
+    let request = ReservationRequest {
+        extent: ReservationScope::Places(vec![place(0)]),
+        work: Work::Scripts,
+        now: &|| Millis::ZERO,
+        is_too_long: &|_| true,
+    };
+    let _reserved = keyspace.keyspace_lock().reserve((1, 1), &request).expect("it is free");
+    let (mut pass, mut defrag) = (DefragPass::default(), Defrag::moving_everything(1000));
+    let blocked = DefragStep { is_blocked: true, ..DefragStep::default() };
+    assert_eq!([(); 2].map(|()| pass.step(&keyspace, &mut defrag)), [blocked; 2]);
+    pass.skip_slot();
+    let step = pass.step(&keyspace, &mut defrag);
+    assert!(step.is_finished && step.key_hits == 1, "{step:?}");
 }

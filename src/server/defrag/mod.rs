@@ -15,11 +15,11 @@ use std::io;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle, Thread};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use driver::Driver;
+use driver::{Driver, Turn};
 use parking_lot::{Mutex, MutexGuard};
-use policy::{Action, Watermarks};
+use policy::Watermarks;
 use probe::ResidentSize;
 
 use super::resources::ThreadCache;
@@ -28,6 +28,10 @@ use crate::state::{Lane, Server};
 
 /// The interval between samples while no pass runs.
 const IDLE_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval between attempts while a pass waits for a slot reservation to end.
+const BLOCKED_INTERVAL: Duration = Duration::from_millis(1);
+/// The longest pause between two cycles. A cycle may seem long because it waited for a slot's lock.
+const PAUSE_MAX: Duration = Duration::from_millis(300);
 /// A writer charges its allocations to the allowance in amounts of at least one slab.
 const CHARGE_MIN: u64 = 64 << 10;
 /// The most allocated bytes for which a writer helps at one time.
@@ -87,34 +91,26 @@ impl DefragThread {
 
 impl Shared {
     fn run(&self, server: &Server) {
-        let mut thread_cache = ThreadCache::default();
+        let (mut thread_cache, mut worked) = (ThreadCache::default(), Duration::ZERO);
         while !self.is_stopped.load(Ordering::Acquire) {
-            let started = Instant::now();
-            let Some(effort) = self.cycle(server, started) else {
-                thread_cache.tick();
-                thread::park_timeout(IDLE_INTERVAL);
-                continue;
-            };
-            // The cycle may have waited for a lock, which took no CPU time.
-            let pause = started.elapsed() * (100 - effort) / effort;
-            thread::sleep(pause.min(IDLE_INTERVAL));
-        }
-    }
-
-    /// Works for one `active-defrag-cycle-us`. Returns the CPU share in percent if a pass is
-    /// running, and `None` if there is nothing to do.
-    fn cycle(&self, server: &Server, started: Instant) -> Option<u32> {
-        let duration = Duration::from_micros(server.settings.load().active_defrag_cycle_us.into());
-        loop {
             let mut driver = self.driver.lock();
-            let action = driver.turn(server, server.lane(Lane::Defrag), &self.resident);
+            let turn = driver.turn(server, server.lane(Lane::Defrag), &self.resident);
             MutexGuard::unlock_fair(driver);
-            match action {
-                Action::Wait => return None,
-                Action::Continue { effort } if started.elapsed() >= duration => {
-                    return Some(effort);
+            match turn {
+                Turn::Idle => {
+                    thread_cache.tick();
+                    thread::park_timeout(IDLE_INTERVAL);
                 }
-                _ => {}
+                Turn::Blocked => thread::sleep(BLOCKED_INTERVAL),
+                Turn::Purged | Turn::Started => {}
+                Turn::Stepped { took, effort } => {
+                    worked += took;
+                    let cycle = server.settings.load().active_defrag_cycle_us;
+                    if worked >= Duration::from_micros(cycle.into()) {
+                        let pause = std::mem::take(&mut worked) * (100 - effort) / effort;
+                        thread::sleep(pause.min(PAUSE_MAX));
+                    }
+                }
             }
         }
     }
@@ -136,8 +132,8 @@ impl Shared {
         for _ in 0..debt.div_ceil(driver::step_units(&settings)) {
             let Some(mut driver) = self.driver.try_lock_for(TURN_TIMEOUT) else { break };
             match driver.turn(server, lane, &self.resident) {
-                Action::Wait => return ALLOWANCE_MIN,
-                Action::Purge if self.resident.read() <= marks.high => break,
+                Turn::Idle | Turn::Blocked => return ALLOWANCE_MIN,
+                Turn::Purged if self.resident.read() <= marks.high => break,
                 _ => {}
             }
         }
