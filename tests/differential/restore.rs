@@ -1,5 +1,5 @@
 //! RESTORE of corrupted payloads with a valid checksum. The server may reject or accept them, but
-//! must not crash.
+//! must not crash. Also RESTORE in Redis of a payload that Redis itself would not write.
 
 use std::time::{Duration, Instant};
 
@@ -73,6 +73,27 @@ fn damaged_payloads_do_no_harm() {
          {theirs}, only redpoll read {mine}",
         seed - first
     );
+}
+
+/// Redis keeps a deleted entry until its whole node is deleted; redpoll purges it sooner.
+#[test]
+fn redis_restores_a_stream_whose_deleted_entries_were_purged() {
+    let Some(reference) = start_oracle(&["--sanitize-dump-payload", "yes"]) else { return };
+    let subject = TestServer::start(&["--rdbcompression", "no"]);
+    let (mut mine, mut theirs) = (subject.client(), reference.client());
+    for ms in 1..=500 {
+        let field = if ms % 7 == 0 { "other" } else { "f" };
+        mine.run(&format!("XADD k {ms}-0 {field} {}", "v".repeat(100)));
+    }
+    for ms in (1..=500).filter(|ms| ms % 10 != 3) {
+        assert_eq!(mine.run(&format!("XDEL k {ms}-0")).int(), 1);
+    }
+    let Value::Bulk(payload) = mine.run("DUMP k") else { panic!("the stream exists") };
+    assert!(payload.len() < 500 * 100 / 3, "{} bytes", payload.len());
+    assert!(theirs.call(&[b"RESTORE", &b"k"[..], b"0", &payload]).is_ok());
+    for line in ["XRANGE k - +", "XTRIM k MINID 155", "XTRIM k MAXLEN ~ 9", "XREVRANGE k + -"] {
+        assert_eq!(mine.run(line), theirs.run(line), "{line}");
+    }
 }
 
 /// Restores and reads a value; `None` if the server died of it.
