@@ -86,6 +86,9 @@ fn percentage_without_a_cgroup_is_of_the_machine_and_survives_a_rewrite() {
     let wrapper = ["sh", "-c", script, "sh", file.to_str().expect("a UTF-8 path")];
     let server = TestServer::start_under(&wrapper, &["--cgroup-dir", "."]);
     let client = &mut server.client();
+    eventually("the first sample is taken", || {
+        info_field(client, "memory", "total_system_memory") > 0
+    });
     assert_eq!(limits(client), [0, info_field(client, "memory", "total_system_memory") / 2]);
     for (value, line) in [("50%", "50%"), ("25%", "25%"), ("1048576000", "1000mb"), ("0%", "0")] {
         assert!(client.call(&["CONFIG", "SET", "maxmemory", value]).is_ok());
