@@ -71,6 +71,7 @@ fn packed_times_survive_every_width_of_their_offsets() {
     for bits in [8, 16, 24, 32, 40] {
         for distance in [(1 << bits) - 2, (1 << bits) - 1, 1 << bits] {
             let mut hash = expiring(2);
+            hash.set_expiry(b"f1", None);
             hash.set_expiry(b"f0", Some(Millis(0)));
             hash.set_expiry(b"f1", Some(Millis(1)));
             hash.set_expiry(b"f1", Some(Millis(distance)));
