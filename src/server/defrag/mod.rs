@@ -125,15 +125,17 @@ impl Shared {
             return (marks.low - resident).clamp(ALLOWANCE_MIN, ALLOWANCE_MAX);
         }
         self.thread.get().inspect(|thread| thread.unpark());
-        if resident <= marks.high {
+        // Writers do not pay for memory that is exempt, such as the log for a lagging replica.
+        let exempt = server.memory.load().not_counted;
+        let debt = marks.debt(resident.saturating_sub(exempt), allocated.min(CHARGE_MAX));
+        if debt == 0 {
             return ALLOWANCE_MIN;
         }
-        let debt = marks.debt(resident, allocated.min(CHARGE_MAX));
         for _ in 0..debt.div_ceil(driver::step_units(&settings)) {
             let Some(mut driver) = self.driver.try_lock_for(TURN_TIMEOUT) else { break };
             match driver.turn(server, lane, &self.resident) {
                 Turn::Idle | Turn::Blocked => return ALLOWANCE_MIN,
-                Turn::Purged if self.resident.read() <= marks.high => break,
+                Turn::Purged if self.resident.read().saturating_sub(exempt) <= marks.high => break,
                 _ => {}
             }
         }
