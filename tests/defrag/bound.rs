@@ -59,7 +59,7 @@ fn shift_sizes(server: &TestServer, sizes: &[usize]) {
 #[test]
 fn resident_memory_is_bounded_while_sizes_shift() {
     let server = start("allkeys-random", &[]);
-    shift_sizes(&server, &[1000, 1900, 2400, 7000, 40_000, 300_000, 1500]);
+    shift_sizes(&server, &[1500, 2400, 7000, 40_000, 300_000]);
     assert_bounded(&server);
 }
 

@@ -34,7 +34,7 @@ fn a_save_has_the_data_of_its_start() {
     let mut client = server.client();
     fill(&mut client);
     let data = digest(&mut client);
-    ok(&mut client, "CONFIG SET rdb-key-save-delay 20000");
+    ok(&mut client, "CONFIG SET rdb-key-save-delay 10000");
     ok(&mut client, "BGSAVE");
     // The snapshot now shares the large collections, whose later changes it must not see.
     eventually("the save has started", || info(&mut client, "rdb_bgsave_in_progress") == 1);
@@ -57,7 +57,7 @@ fn a_full_sync_copies_the_data() {
     let (mut client, mut other) = (primary.client(), replica.client());
     fill(&mut client);
     let data = digest(&mut client);
-    ok(&mut client, "CONFIG SET rdb-key-save-delay 20000 repl-diskless-sync-delay 0");
+    ok(&mut client, "CONFIG SET rdb-key-save-delay 10000 repl-diskless-sync-delay 0");
     ok(&mut other, EAGER);
     ok(&mut other, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
     eventually("the sync has started", || info(&mut client, "sync_full") == 1);
@@ -77,7 +77,7 @@ fn a_slot_migration_moves_the_data() {
     let data = source.run("DEBUG DIGEST");
     let id = target.run("CLUSTER MYID").text();
     ok(&mut target, EAGER);
-    ok(&mut source, "CONFIG SET rdb-key-save-delay 20000");
+    ok(&mut source, "CONFIG SET rdb-key-save-delay 10000");
     ok(&mut source, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {id}"));
     defragment(&mut source);
     assert!(target.run("EXISTS {b}s0").is_error_of("MOVED"));
