@@ -135,13 +135,19 @@ pub(super) struct ThreadCache {
     /// The thread's total of allocated and freed bytes at the last check, and at the last flush.
     seen: u64,
     flushed_at: u64,
+    /// The latest defragmentation pass for which the caches were flushed.
+    pass: u64,
 }
 
 impl ThreadCache {
-    /// Called by the owning thread ten times a second. A busy thread flushes only its slab blocks,
-    /// once per defragmentation pass.
+    /// Called by the owning thread ten times a second. A busy thread flushes only once per
+    /// defragmentation pass, because its cached blocks pin the slabs that the pass should free.
     pub(super) fn tick(&mut self) {
-        blocks::flush_thread_cache_for_pass();
+        let pass = blocks::passes_started();
+        if std::mem::replace(&mut self.pass, pass) != pass {
+            blocks::flush_thread_cache();
+            command(c"thread.tcache.flush");
+        }
         self.ticks = self.ticks.wrapping_add(1);
         if self.ticks.is_multiple_of(TICKS_PER_LOOK) {
             self.check();

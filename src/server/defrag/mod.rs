@@ -40,9 +40,9 @@ const CHARGE_MAX: u64 = 4 << 20;
 const ALLOWANCE_MIN: u64 = 512 << 10;
 /// The largest allowance, so that writers soon notice a lower `maxmemory`.
 const ALLOWANCE_MAX: u64 = 8 << 20;
-/// How long a writer waits for its turn. The thread that has the driver may itself be waiting for a
-/// slow command.
-const TURN_TIMEOUT: Duration = Duration::from_millis(20);
+/// How long a writer waits for its turn: long enough for a queue of a hundred writers. There is a
+/// limit because the thread that has the driver may itself be waiting for a slow command.
+const TURN_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The state that the thread shares with writers.
 #[derive(Debug)]

@@ -326,10 +326,10 @@ pub fn flush_thread_cache() {
     let _ = CACHE.try_with(|cache| cache.borrow_mut().put_all_back());
 }
 
-/// Flushes the calling thread's cache once per defragmentation pass. A thread that frees blocks
-/// does this by itself; one that may be idle calls it periodically.
-pub fn flush_thread_cache_for_pass() {
-    let _ = CACHE.try_with(|cache| cache.borrow_mut().flush_for_pass());
+/// The number of defragmentation passes that have started.
+#[must_use]
+pub fn passes_started() -> u64 {
+    HEAP.pass.started.load(Ordering::Relaxed)
 }
 
 /// Chooses the slabs that a defragmentation pass will empty. O(slabs with free blocks).
