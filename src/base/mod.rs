@@ -14,6 +14,7 @@ pub mod longdouble;
 pub mod number;
 pub mod rng;
 pub mod shared;
+pub mod simd;
 pub mod slot;
 pub mod text;
 pub mod time;

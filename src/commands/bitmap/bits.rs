@@ -1,17 +1,29 @@
 //! Bit algorithms on strings. Bit 0 is the highest bit of the first byte.
 //!
-//! They all process one machine word at a time. Ranges are half-open, count bits, and lie within
-//! the string.
+//! The loops over whole strings use vector instructions. Ranges are half-open, count bits, and lie
+//! within the string.
 
 use std::ops::Range;
 
-/// Counts the set bits. The compiler vectorizes this loop: 16 GB/s.
+use crate::base::simd::vectorized;
+
+/// Counts the set bits.
 #[must_use]
 pub fn count(bytes: &[u8]) -> u64 {
-    let (words, rest) = bytes.as_chunks::<8>();
-    let words = words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones()));
-    let rest = rest.iter().map(|byte| u64::from(byte.count_ones()));
-    words.sum::<u64>() + rest.sum::<u64>()
+    vectorized(
+        #[inline(always)]
+        || {
+            let (words, rest) = bytes.as_chunks::<8>();
+            let mut total = 0_u64;
+            for word in words {
+                total = total.wrapping_add(u64::from_ne_bytes(*word).count_ones().into());
+            }
+            for byte in rest {
+                total = total.wrapping_add(byte.count_ones().into());
+            }
+            total
+        },
+    )
 }
 
 /// How many bits are set within `range`.
@@ -49,12 +61,26 @@ pub fn find_in(bytes: &[u8], range: Range<usize>, bit: bool) -> Option<usize> {
 
 /// The first set bit of `bytes` after each byte is XORed with `flip`.
 fn find_set(bytes: &[u8], flip: u8) -> Option<usize> {
+    const BLOCK_WORDS: usize = 32;
     let flip_word = u64::from_ne_bytes([flip; 8]);
     let (words, rest) = bytes.as_chunks::<8>();
-    let (blocks, _) = words.as_chunks::<16>();
+    let (blocks, _) = words.as_chunks::<BLOCK_WORDS>();
     // Skip long runs without a match in blocks, whose words are ORed together without branches.
-    let differs = |so_far: u64, word: &[u8; 8]| so_far | (u64::from_ne_bytes(*word) ^ flip_word);
-    let skipped = blocks.iter().take_while(|block| block.iter().fold(0, differs) == 0).count() * 16;
+    let skipped = vectorized(
+        #[inline(always)]
+        || {
+            for (index, block) in blocks.iter().enumerate() {
+                let mut differences = 0;
+                for word in block {
+                    differences |= u64::from_ne_bytes(*word) ^ flip_word;
+                }
+                if differences != 0 {
+                    return index;
+                }
+            }
+            blocks.len()
+        },
+    ) * BLOCK_WORDS;
     for (index, word) in words.iter().enumerate().skip(skipped) {
         let word = u64::from_be_bytes(*word) ^ flip_word;
         if word != 0 {
@@ -101,21 +127,63 @@ pub enum Join {
 pub fn join(target: &mut [u8], source: &[u8], how: Join) {
     let (shared, tail) = target.split_at_mut(source.len());
     let pairs = shared.iter_mut().zip(source);
-    match how {
-        Join::And => {
-            pairs.for_each(|(byte, other)| *byte &= other);
-            tail.fill(0);
-        }
-        Join::AndNot => pairs.for_each(|(byte, other)| *byte &= !other),
-        Join::Or => pairs.for_each(|(byte, other)| *byte |= other),
-        Join::Xor => pairs.for_each(|(byte, other)| *byte ^= other),
+    vectorized(
+        #[inline(always)]
+        || match how {
+            Join::And => pairs.for_each(|(byte, other)| *byte &= other),
+            Join::AndNot => pairs.for_each(|(byte, other)| *byte &= !other),
+            Join::Or => pairs.for_each(|(byte, other)| *byte |= other),
+            Join::Xor => pairs.for_each(|(byte, other)| *byte ^= other),
+        },
+    );
+    if how == Join::And {
+        tail.fill(0);
     }
+}
+
+/// Combines two strings into a new one of `len` bytes, and writes each byte only once. Both are
+/// treated as padded with zeros, and neither may be longer than `len`.
+#[must_use]
+pub fn joined(first: &[u8], second: &[u8], how: Join, len: usize) -> Vec<u8> {
+    let mut result = Vec::with_capacity(len);
+    let pairs = first.iter().zip(second);
+    vectorized(
+        #[inline(always)]
+        || match how {
+            Join::And => result.extend(pairs.map(|(one, other)| one & other)),
+            Join::AndNot => result.extend(pairs.map(|(one, other)| one & !other)),
+            Join::Or => result.extend(pairs.map(|(one, other)| one | other)),
+            Join::Xor => result.extend(pairs.map(|(one, other)| one ^ other)),
+        },
+    );
+    let longer = match how {
+        Join::And => &[],
+        Join::Or | Join::Xor if second.len() > first.len() => second,
+        _ => first,
+    };
+    result.extend_from_slice(longer.get(result.len()..).unwrap_or_default());
+    result.resize(len, 0);
+    result
+}
+
+/// The string with every bit inverted.
+#[must_use]
+pub fn inverted(bytes: &[u8]) -> Vec<u8> {
+    let mut result = Vec::with_capacity(bytes.len());
+    vectorized(
+        #[inline(always)]
+        || result.extend(bytes.iter().map(|byte| !byte)),
+    );
+    result
 }
 
 /// Sets in `common` the bits that are set in both strings.
 pub fn accumulate_common(common: &mut [u8], one: &[u8], other: &[u8]) {
-    let pairs = one.iter().zip(other);
-    common.iter_mut().zip(pairs).for_each(|(byte, (one, other))| *byte |= one & other);
+    let triples = common.iter_mut().zip(one.iter().zip(other));
+    vectorized(
+        #[inline(always)]
+        || triples.for_each(|(byte, (one, other))| *byte |= one & other),
+    );
 }
 
 #[cfg(test)]
@@ -124,10 +192,11 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::base::simd::with_each_level;
 
     /// Long runs of equal bytes with some noise, to cover every branch of the word-wise paths.
     fn strings() -> impl Strategy<Value = Vec<u8>> {
-        let run = (prop_oneof![Just(0u8), Just(0xFF), any::<u8>()], 0..200usize);
+        let run = (prop_oneof![Just(0u8), Just(0xFF), any::<u8>()], 0..700usize);
         vec(run, 0..6).prop_map(|runs| {
             runs.into_iter().flat_map(|(byte, len)| std::iter::repeat_n(byte, len)).collect()
         })
@@ -146,9 +215,11 @@ mod tests {
         ) {
             let range = range_of(&bytes, a, b);
             let expected = range.clone().filter(|&bit| get(&bytes, bit)).count() as u64;
-            prop_assert_eq!(count_in(&bytes, range), expected);
             let all = (0..bytes.len() * 8).filter(|&bit| get(&bytes, bit)).count() as u64;
-            prop_assert_eq!(count(&bytes), all);
+            with_each_level(|| {
+                assert_eq!(count_in(&bytes, range.clone()), expected);
+                assert_eq!(count(&bytes), all);
+            });
         }
 
         #[test]
@@ -157,26 +228,41 @@ mod tests {
         ) {
             let range = range_of(&bytes, a, b);
             let expected = range.clone().find(|&at| get(&bytes, at) == bit);
-            prop_assert_eq!(find_in(&bytes, range, bit), expected);
+            with_each_level(|| assert_eq!(find_in(&bytes, range.clone(), bit), expected));
         }
 
         #[test]
         fn joining_agrees_with_joining_each_bit(a in strings(), b in strings()) {
-            let bits = a.len().max(b.len()) * 8;
-            let join_bits = |how: Join, at: usize| match how {
-                Join::And => get(&a, at) & get(&b, at),
-                Join::AndNot => get(&a, at) & !get(&b, at),
-                Join::Or => get(&a, at) | get(&b, at),
-                Join::Xor => get(&a, at) ^ get(&b, at),
+            let len = a.len().max(b.len()) + 3;
+            let bit_by_bit = |len: usize, join: &dyn Fn(bool, bool) -> bool| {
+                let mut bytes = vec![0; len];
+                for at in 0..len * 8 {
+                    set(&mut bytes, at, join(get(&a, at), get(&b, at)));
+                }
+                bytes
             };
             for how in [Join::And, Join::AndNot, Join::Or, Join::Xor] {
-                let mut joined = a.clone();
-                joined.resize(bits / 8, 0);
-                join(&mut joined, &b, how);
-                for at in 0..bits {
-                    prop_assert_eq!(get(&joined, at), join_bits(how, at));
-                }
+                let expected = bit_by_bit(len, &|a, b| match how {
+                    Join::And => a & b,
+                    Join::AndNot => a & !b,
+                    Join::Or => a | b,
+                    Join::Xor => a ^ b,
+                });
+                with_each_level(|| {
+                    let mut target = a.clone();
+                    target.resize(len, 0);
+                    join(&mut target, &b, how);
+                    assert_eq!(target, expected);
+                    assert_eq!(joined(&a, &b, how, len), expected);
+                });
             }
+            let (not, both) = (bit_by_bit(a.len(), &|a, _| !a), bit_by_bit(len, &|a, b| a & b));
+            with_each_level(|| {
+                assert_eq!(inverted(&a), not);
+                let mut common = vec![0; len];
+                accumulate_common(&mut common, &a, &b);
+                assert_eq!(common, both);
+            });
         }
 
         #[test]

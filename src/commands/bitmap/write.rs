@@ -1,5 +1,7 @@
 //! Commands that write bits.
 
+use std::borrow::Cow;
+
 use smallvec::SmallVec;
 
 use super::bit_offset;
@@ -191,23 +193,26 @@ fn combine(
     if operation.meets_the_others() {
         sources.rotate_left(1);
     }
-    let mut result = vec![0; len];
-    let mut common = vec![0; if operation == Operation::One { len } else { 0 }];
-    for (index, key) in sources.iter().enumerate() {
-        let value = cx.db.view_string(key)?;
-        let mut digits = itoa::Buffer::new();
-        let bytes = value.as_ref().map_or(&b""[..], |value| value.text(&mut digits));
-        if index == 0 {
-            result[..bytes.len()].copy_from_slice(bytes);
-            continue;
-        }
-        bits::accumulate_common(&mut common, &result, bytes);
-        bits::join(&mut result, bytes, operation.join(index + 1 == sources.len()));
+    let source = |key: &Key<'_>| -> CmdResult<Cow<'_, [u8]>> {
+        Ok(cx.db.view_string(key)?.map(|value| value.to_cow()).unwrap_or_default())
+    };
+    let (first, second, others) = match &*sources {
+        [first, second, others @ ..] => (source(first)?, source(second)?, others),
+        [only] if operation == Operation::Not => return Ok(bits::inverted(&source(only)?)),
+        [only] => return Ok(source(only)?.into_owned()),
+        [] => return Ok(Vec::new()),
+    };
+    let mut result = bits::joined(&first, &second, operation.join(others.is_empty()), len);
+    // ONE is the union without the bits that several sources have.
+    let mut common = Vec::new();
+    if operation == Operation::One {
+        common = bits::joined(&first, &second, Join::And, len);
     }
-    match operation {
-        Operation::Not => result.iter_mut().for_each(|byte| *byte = !*byte),
-        Operation::One => bits::join(&mut result, &common, Join::AndNot),
-        _ => {}
+    for (index, key) in others.iter().enumerate() {
+        let bytes = source(key)?;
+        bits::accumulate_common(&mut common, &result, &bytes);
+        bits::join(&mut result, &bytes, operation.join(index + 1 == others.len()));
     }
+    bits::join(&mut result, &common, Join::AndNot);
     Ok(result)
 }

@@ -1,6 +1,7 @@
 //! HyperLogLog hashing and cardinality estimation.
 
 use super::{COUNTED_BITS, INDEX_BITS, REGISTERS, Registers};
+use crate::base::simd::vectorized;
 
 /// The seed of the hash: part of the format, since merged HyperLogLogs must agree.
 const SEED: u64 = 0xadc8_3b19;
@@ -42,7 +43,16 @@ fn murmur64(bytes: &[u8], seed: u64) -> u64 {
 /// counts.
 #[must_use]
 pub fn count_registers(registers: &Registers) -> u64 {
-    let mut histogram = [0_u32; 64];
+    let (zeros, sum) = exact_sum(registers).unwrap_or_else(|| sum_by_histogram(registers));
+    let total = REGISTERS as f64;
+    let sum = sum + total * sigma(f64::from(zeros) / total);
+    (ALPHA * total * total / sum).round() as u64
+}
+
+/// The number of zero registers, and the sum of 2^-value over the others, with the estimator's
+/// correction for registers that have the highest possible value.
+fn sum_by_histogram(registers: &Registers) -> (u16, f64) {
+    let mut histogram = [0_u16; 64];
     for &value in registers {
         histogram[usize::from(value & 63)] += 1;
     }
@@ -52,8 +62,36 @@ pub fn count_registers(registers: &Registers) -> u64 {
     for &registers in histogram[1..=highest].iter().rev() {
         sum = (sum + f64::from(registers)) * 0.5;
     }
-    sum += total * sigma(f64::from(histogram[0]) / total);
-    (ALPHA * total * total / sum).round() as u64
+    (histogram[0], sum)
+}
+
+/// Up to this register value, the sum fits into the mantissa of an `f64`. It is then exact in any
+/// order of addition, so the estimate equals that of Redis.
+const EXACT_MAX: u32 = f64::MANTISSA_DIGITS - INDEX_BITS;
+
+/// As [`sum_by_histogram`], in fixed point and with vector instructions. `None` if a register
+/// exceeds [`EXACT_MAX`], which takes about 500 billion elements.
+fn exact_sum(registers: &Registers) -> Option<(u16, f64)> {
+    const ONE: u64 = 1 << EXACT_MAX;
+    let (highest, zeros, sum) = vectorized(
+        #[inline(always)]
+        || {
+            // Separate loops, so that each uses the narrowest lanes that it can.
+            let (mut highest, mut zeros, mut sum) = (0, 0_u16, 0_u64);
+            for &value in registers {
+                highest = value.max(highest);
+            }
+            for &value in registers {
+                zeros = zeros.wrapping_add(u16::from(value == 0));
+            }
+            for &value in registers {
+                sum = sum.wrapping_add(ONE.wrapping_shr(value.into()));
+            }
+            (highest, zeros, sum)
+        },
+    );
+    let sum = sum - u64::from(zeros) * ONE;
+    (u32::from(highest) <= EXACT_MAX).then_some((zeros, sum as f64 / ONE as f64))
 }
 
 fn tau(mut share: f64) -> f64 {
@@ -85,5 +123,43 @@ fn sigma(mut share: f64) -> f64 {
         if sum == last {
             return sum;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::dense;
+    use super::*;
+    use crate::base::simd::with_each_level;
+
+    /// Random registers of which the last has the highest value.
+    fn registers_up_to(highest: u8) -> Registers {
+        let mut rng = crate::base::Rng::from_seed(highest.into());
+        let mut registers = [0; REGISTERS].map(|_| rng.below(u64::from(highest) + 1) as u8);
+        registers[REGISTERS - 1] = highest;
+        registers
+    }
+
+    #[test]
+    fn vectorized_sum_equals_the_scalar_sum_up_to_its_limit() {
+        for highest in 0..64 {
+            let registers = registers_up_to(highest);
+            let expected = (u32::from(highest) <= EXACT_MAX).then(|| sum_by_histogram(&registers));
+            with_each_level(|| assert_eq!(exact_sum(&registers), expected, "{highest}"));
+        }
+    }
+
+    #[test]
+    fn vectorized_packing_and_merging_equal_access_by_index() {
+        let (packed, other) = (registers_up_to(63), registers_up_to(20));
+        let mut expected = vec![0; dense::BYTES];
+        (0..REGISTERS).for_each(|index| dense::set(&mut expected, index, packed[index]));
+        with_each_level(|| {
+            let (mut bytes, mut merged) = (vec![0xFF; dense::BYTES], other);
+            dense::pack(&mut bytes, &packed);
+            assert_eq!(bytes, expected);
+            dense::merge_into(&mut merged, &bytes);
+            assert!((0..REGISTERS).all(|index| merged[index] == packed[index].max(other[index])));
+        });
     }
 }

@@ -129,13 +129,15 @@ pub fn to_dense(hll: &mut Vec<u8>) -> Result<(), HllError> {
         return Ok(());
     }
     let registers = registers(hll)?;
-    hll.truncate(HEADER);
+    store_dense(hll, &registers);
+    Ok(())
+}
+
+/// Replaces the registers with `registers`, in the dense encoding.
+fn store_dense(hll: &mut Vec<u8>, registers: &Registers) {
     hll.resize(HEADER + dense::BYTES, 0);
     hll[ENCODING] = DENSE;
-    for (index, &value) in registers.iter().enumerate() {
-        dense::set(&mut hll[HEADER..], index, value);
-    }
-    Ok(())
+    dense::pack(&mut hll[HEADER..], registers);
 }
 
 /// Unpacks the registers.
@@ -154,14 +156,15 @@ pub fn registers(hll: &[u8]) -> Result<Box<Registers>, HllError> {
 /// If the bytes are not a valid HyperLogLog; `registers` may have changed.
 pub fn merge_into(registers: &mut Registers, hll: &[u8]) -> Result<(), HllError> {
     validate(hll)?;
-    let mut raise = |index: usize, value: u8| registers[index] = registers[index].max(value);
     if is_dense(hll) {
-        (0..REGISTERS).for_each(|index| raise(index, dense::get(&hll[HEADER..], index)));
+        dense::merge_into(registers, &hll[HEADER..]);
         return Ok(());
     }
     for run in sparse::runs(&hll[HEADER..]) {
         let run = run?;
-        run.registers().for_each(|index| raise(index, run.value));
+        if run.value > 0 {
+            registers[run.registers()].iter_mut().for_each(|old| *old = run.value.max(*old));
+        }
     }
     Ok(())
 }
@@ -177,11 +180,14 @@ pub fn raise_all(
     sparse_max_bytes: usize,
 ) -> Result<(), HllError> {
     validate(hll)?;
-    if dense {
-        to_dense(hll)?;
-    }
-    for (index, &value) in registers.iter().enumerate().filter(|(_, value)| **value > 0) {
-        raise(hll, index, value, sparse_max_bytes)?;
+    if dense || is_dense(hll) {
+        let mut merged = *registers;
+        merge_into(&mut merged, hll)?;
+        store_dense(hll, &merged);
+    } else {
+        for (index, &value) in registers.iter().enumerate().filter(|(_, value)| **value > 0) {
+            raise(hll, index, value, sparse_max_bytes)?;
+        }
     }
     hll[STALE.0] |= STALE.1;
     Ok(())
