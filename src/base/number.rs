@@ -89,16 +89,20 @@ pub fn format_double(value: f64) -> DoubleText {
     if value.is_infinite() {
         return DoubleText::of(if value > 0.0 { b"inf" } else { b"-inf" });
     }
-    // Integers this small are printed in full; the comparison leaves -0 to the slow path.
-    if value.abs() < 1e17 && (value as i64 as f64).to_bits() == value.to_bits() {
-        return DoubleText::of(itoa::Buffer::new().format(value as i64).as_bytes());
-    }
     format_significant(value, DOUBLE_DIGITS)
 }
 
 /// Formats a finite double like C's `%.*g`, with `digits` significant digits (at most 17).
 #[must_use]
 pub fn format_significant(value: f64, digits: usize) -> DoubleText {
+    // An integer that has at most `digits` digits is printed in full. The comparison of bits
+    // leaves -0 to the slow path.
+    let integer = value as i64;
+    if (integer as f64).to_bits() == value.to_bits()
+        && integer.unsigned_abs() < 10_u64.pow(digits as u32)
+    {
+        return DoubleText::of_int(integer);
+    }
     let mut scientific = [0; 32];
     let mut unused = &mut scientific[..];
     write!(unused, "{value:.*e}", digits - 1).expect("24 bytes at most");
@@ -217,6 +221,21 @@ mod tests {
         ];
         for (value, text) in cases {
             assert_eq!(format_double(value).escape_ascii().to_string(), text);
+        }
+    }
+
+    #[test]
+    fn integers_are_printed_in_full_only_up_to_the_precision() {
+        for (value, digits, expected) in [
+            (999.0, 3, "999"),
+            (1000.0, 3, "1e+03"),
+            (-1234.0, 3, "-1.23e+03"),
+            (99_999_999_999_999.0, 14, "99999999999999"),
+            (1e14, 14, "1e+14"),
+            (-0.0, 14, "-0"),
+            (1e19, 17, "1e+19"),
+        ] {
+            assert_eq!(&*format_significant(value, digits), expected.as_bytes(), "{value}");
         }
     }
 
