@@ -1,6 +1,7 @@
 //! A stored element of a collection: an integer or a byte string.
 
 use crate::base::number::parse_i64;
+use crate::base::same_bytes;
 
 /// A stored field, member or value. An `Int` stands for its decimal text.
 #[derive(Clone, Copy, Debug)]
@@ -86,7 +87,7 @@ impl<'a> Needle<'a> {
     pub fn is(&self, value: ValueRef<'_>) -> bool {
         match value {
             ValueRef::Int(number) => self.number == Some(number),
-            ValueRef::Bytes(bytes) => self.text == bytes,
+            ValueRef::Bytes(bytes) => same_bytes(self.text, bytes),
         }
     }
 
