@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use dashmap::DashMap;
@@ -117,6 +118,9 @@ pub struct PubSub {
     channels: DashMap<Bytes, Subscribers>,
     shard_channels: DashMap<Bytes, Subscribers>,
     patterns: RwLock<BTreeMap<Bytes, Subscribers>>,
+    /// The number of subscriptions to channels and patterns. Asking the tables instead would lock
+    /// each of their shards, of which there are four per processor.
+    global_count: AtomicUsize,
     /// The version of the cluster's view that all shard channels were compared with.
     dropped_for: Mutex<Option<u64>>,
 }
@@ -139,6 +143,8 @@ impl PubSub {
         }
         if kind == SubscriptionKind::ShardChannel {
             *self.dropped_for.lock() = None;
+        } else {
+            self.global_count.fetch_add(1, Ordering::SeqCst);
         }
         true
     }
@@ -164,6 +170,9 @@ impl PubSub {
                     patterns.remove(name);
                 }
             }
+        }
+        if kind != SubscriptionKind::ShardChannel {
+            self.global_count.fetch_sub(1, Ordering::SeqCst);
         }
         true
     }
@@ -204,7 +213,7 @@ impl PubSub {
     /// Whether there are no subscriptions other than to shard channels.
     #[must_use]
     pub fn is_quiet(&self) -> bool {
-        self.channels.is_empty() && self.patterns.read().is_empty()
+        self.global_count.load(Ordering::SeqCst) == 0
     }
 
     /// Calls `deliver` for each subscriber of the channel or of a matching pattern. Returns the
