@@ -3,6 +3,7 @@
 //! BY and GET derive key names from the elements, and these keys may be in any slot. Both commands
 //! therefore take the exclusive lock, and cluster mode refuses these options.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -248,9 +249,6 @@ fn run(cx: &mut Ctx<'_>, key: &Key<'_>, mut query: Query<'_>) -> CmdResult<Reply
     };
     if query.sorted {
         elements = arrange(cx, elements, &query)?;
-        let window = query.window(elements.len());
-        elements.truncate(window.end);
-        elements.drain(..window.start);
     }
     match query.store {
         None => Ok(reply(cx, &elements, &query.get)),
@@ -292,12 +290,13 @@ enum Weight {
     Text(Option<Rc<[u8]>>),
 }
 
-/// Sorts the elements. Equal numeric weights are ordered by the elements' bytes.
+/// Returns the LIMIT range of the sorted elements. Equal numeric weights are ordered by the
+/// elements' bytes.
 fn arrange(cx: &mut Ctx<'_>, elements: Vec<Vec<u8>>, query: &Query<'_>) -> CmdResult<Vec<Vec<u8>>> {
     let mut weighed = Vec::with_capacity(elements.len());
     // Duplicate elements share one copy of a long weight, to bound memory.
     let mut long_weights: BTreeSet<Rc<[u8]>> = BTreeSet::new();
-    let mut share = |text: Vec<u8>| {
+    let mut share = |text: Cow<'_, [u8]>| {
         if query.by.is_none() || text.len() <= COPIED_WEIGHT_MAX {
             return Rc::from(text);
         }
@@ -309,27 +308,37 @@ fn arrange(cx: &mut Ctx<'_>, elements: Vec<Vec<u8>>, query: &Query<'_>) -> CmdRe
     };
     for element in elements {
         let by = match &query.by {
-            Some(pattern) => pattern.look_up(cx, &element),
-            None => Some(element.clone()),
+            Some(pattern) => pattern.look_up(cx, &element).map(Cow::Owned),
+            None => Some(Cow::Borrowed(&element[..])),
         };
         let weight = match by {
             text if query.alpha => Weight::Text(text.map(&mut share)),
             None => Weight::Number(0.0),
             Some(text) => Weight::Number(score(&text).ok_or(NOT_A_SCORE)?),
         };
-        weighed.push((weight, element));
+        weighed.push((weight, element, weighed.len()));
     }
-    weighed.sort_by(|(weight, element), (other, other_element)| {
+    type Weighed = (Weight, Vec<u8>, usize);
+    let compare = |(weight, element, index): &Weighed,
+                   (other, other_element, other_index): &Weighed| {
         let order = match (weight, other) {
-            (Weight::Number(one), Weight::Number(other)) => {
-                one.partial_cmp(other).unwrap_or(Ordering::Equal).then(element.cmp(other_element))
-            }
+            (Weight::Number(one), Weight::Number(other)) => one
+                .partial_cmp(other)
+                .unwrap_or(Ordering::Equal)
+                .then_with(|| element.cmp(other_element)),
             (Weight::Text(one), Weight::Text(other)) => one.cmp(other),
             _ => unreachable!("all weights are of one kind"),
         };
-        if query.descending { order.reverse() } else { order }
-    });
-    Ok(weighed.into_iter().map(|(_, element)| element).collect())
+        // Elements that compare as equal keep their stored order.
+        (if query.descending { order.reverse() } else { order }).then(index.cmp(other_index))
+    };
+    let window = query.window(weighed.len());
+    if window.end < weighed.len() {
+        weighed.select_nth_unstable_by(window.end, compare);
+        weighed.truncate(window.end);
+    }
+    weighed.sort_unstable_by(compare);
+    Ok(weighed.drain(window).map(|(_, element, _)| element).collect())
 }
 
 /// Parses a score like C's `strtod`: leading whitespace is skipped, a NUL ends it, and the empty
