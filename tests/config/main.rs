@@ -269,7 +269,9 @@ fn the_oracle_reads_rewritten_files() {
     let path = path.to_str().expect("a plain path");
     for value in VALUES {
         let mut settings = Settings::default();
-        let is_newer = |name: &&str| (*name, value) == ("notify-keyspace-events", "local");
+        let is_newer = |name: &&str| {
+            matches!((*name, value), ("notify-keyspace-events", "local") | ("maxmemory", "5%"))
+        };
         for name in comparable_names().filter(|name| !is_newer(name)) {
             // Most values are invalid for most settings.
             let _ = settings.set(&[(name.as_bytes(), value.as_bytes())], Caller::Local);
