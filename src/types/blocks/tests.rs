@@ -204,8 +204,9 @@ fn a_block_of_a_draining_slab_is_not_cached() {
 #[test]
 #[should_panic(expected = "given back once")]
 fn a_block_given_back_twice_is_noticed() {
-    let heap = heap();
-    let mut blocks = Vec::new();
+    // The panic leaves a slab allocated. A static keeps it reachable for LeakSanitizer.
+    static HEAP: Heap = Heap::new();
+    let (heap, mut blocks) = (&HEAP, Vec::new());
     heap.take(3, 2, &mut blocks);
     // SAFETY: this double free breaks the contract on purpose. It is harmless, because free blocks
     // are never accessed.
