@@ -5,19 +5,16 @@
 
 use smallvec::SmallVec;
 
-use super::eviction::{EvictionContext, EvictionDriver, Headroom, write_eviction_notices};
 use super::requests::Requests;
-use super::stage::{LockDuration, WorkerRefs};
 use crate::base::{Millis, Slot, same_bytes};
 use crate::commands::admission::{self, Latest};
 use crate::commands::{Registered, Table, scripting};
 use crate::config::Settings;
 use crate::keyspace::{Key, LockedSlots};
-use crate::resp::{Encoder, RawRequest};
+use crate::resp::RawRequest;
 use crate::spec::{CmdError, CmdResult, Flags, Plan};
 use crate::state::clients::transaction::Execution;
 use crate::state::clients::watches::Name;
-use crate::state::conditions::Condition;
 use crate::state::{Client, ClientFlags, Server};
 
 /// The maximum number of requests in a batch.
@@ -64,7 +61,7 @@ pub(super) struct Batch<'a> {
     /// The next request is HTTP. The connection closes without running it.
     pub hostile: bool,
     /// The size in bytes of the commands queued for EXEC.
-    transaction_bytes: usize,
+    pub transaction_bytes: usize,
 }
 
 /// A command whose count has this many digits runs alone. A batch keeps its keys locked until it
@@ -282,67 +279,6 @@ fn all_flags(
     }
     let transaction = execution.map_or(&client.transaction, |execution| &execution.transaction);
     command.flags.with(transaction.flags)
-}
-
-/// A longer argument already counts toward `maxmemory`, as its connection's input buffer.
-const COUNTED_ARG: usize = 64 * 1024;
-
-/// Enforcement of `maxmemory` for a batch.
-impl Batch<'_> {
-    /// Evicts keys for the batch, and shortens the batch if memory is still short. Commands from
-    /// the primary are exempt, because the primary has already admitted them.
-    #[inline]
-    pub(super) fn enforce_maxmemory(
-        &mut self,
-        client: &Client,
-        out: &mut Encoder,
-        driver: &mut EvictionDriver,
-        refs: &mut WorkerRefs<'_>,
-    ) {
-        if client.is_trusted() {
-            return;
-        }
-        let WorkerRefs { lane, server, settings, clock, .. } = *refs;
-        if settings.maxmemory > 0 {
-            server.defrag.help(server, lane);
-        }
-        let turn = EvictionContext { server, settings, lane, clock, rng: refs.rng };
-        let room = driver.evict_for(turn, |bytes_max| {
-            let wanted = self.bytes_wanted();
-            if wanted <= bytes_max {
-                return wanted;
-            }
-            self.shorten();
-            self.bytes_wanted()
-        });
-        if settings.maxmemory > 0 && refs.stay == LockDuration::Short {
-            write_eviction_notices(client, out);
-        }
-        if room != Headroom::Enough {
-            self.shorten();
-        }
-        if room == Headroom::None {
-            refs.conditions |= Condition::OUT_OF_MEMORY;
-        }
-    }
-
-    /// The size of the requests that may allocate: an estimate of how much the dataset will grow.
-    fn bytes_wanted(&self) -> u64 {
-        let grows = |step: &&Step<'_>| step.flags.contains(Flags::DENY_OOM);
-        let transaction = self.transaction_bytes;
-        let uncounted = |arg: &[u8]| if arg.len() > COUNTED_ARG { 0 } else { arg.len() };
-        let bytes =
-            |step: &Step<'_>| step.request.args().map(uncounted).sum::<usize>() + transaction;
-        self.steps.iter().filter(grows).map(|step| bytes(step) as u64).sum()
-    }
-
-    /// Leaves all but the first request to later batches, if the batch may allocate.
-    #[cold]
-    fn shorten(&mut self) {
-        if self.bytes_wanted() > 0 && !self.hostile {
-            self.keep_first();
-        }
-    }
 }
 
 /// Takes the queued transaction out of the connection if the next request is EXEC.

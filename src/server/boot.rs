@@ -283,7 +283,7 @@ fn build(
     if let Some(bus) = bus {
         drop(server.shard.set(bus.member()));
     }
-    server.memory.set_probe(thread_caches::used_bytes);
+    server.memory.set_probe(thread_caches::refresh_sample);
     let installed = server.migrate_client.set(Box::new(ConnectionPool::default()));
     installed.expect("a new server has no MIGRATE client");
     server

@@ -31,22 +31,8 @@ static SYSTEM_BYTES: LazyLock<u64> = LazyLock::new(|| {
 
 /// Takes a sample, in about 100 microseconds. Values that cannot be read stay zero.
 pub(super) fn read(startup: u64) -> Resources {
-    let mut resources = Resources { startup, system: *SYSTEM_BYTES, ..Resources::default() };
-    let allocator = || -> Result<(usize, usize, usize), tikv_jemalloc_ctl::Error> {
-        epoch::advance()?;
-        Ok((stats::allocated::read()?, stats::active::read()?, stats::resident::read()?))
-    };
-    if let Ok((allocated, active, resident)) = allocator() {
-        resources.allocated = (allocated as u64).saturating_sub(blocks::idle_bytes());
-        resources.active = active as u64;
-        resources.resident = resident as u64;
-    }
-    let numbers = |text: &str| -> Vec<u64> {
-        text.split_whitespace().map(|word| word.parse().unwrap_or_default()).collect()
-    };
-    if let Ok(statm) = fs::read_to_string("/proc/self/statm") {
-        resources.rss = numbers(&statm).get(1).copied().unwrap_or_default() * PAGE_BYTES;
-    }
+    let mut resources =
+        refresh_memory(Resources { startup, system: *SYSTEM_BYTES, ..Resources::default() });
     // The fields after the executable's name, which may hold spaces, begin behind its parenthesis.
     if let Ok(stat) = fs::read_to_string("/proc/self/stat")
         && let Some((_, fields)) = stat.rsplit_once(')')
@@ -60,10 +46,25 @@ pub(super) fn read(startup: u64) -> Resources {
     resources
 }
 
-/// The allocated bytes that are in use, or zero if unknown. Takes about 20 microseconds.
-pub(super) fn allocated() -> u64 {
-    let figure = epoch::advance().and_then(|_| stats::allocated::read());
-    figure.map_or(0, |bytes| (bytes as u64).saturating_sub(blocks::idle_bytes()))
+/// Reads all memory sizes of a sample again, so that they are consistent with each other. Takes
+/// about 30 microseconds.
+pub(super) fn refresh_memory(mut resources: Resources) -> Resources {
+    let allocator = || -> Result<(usize, usize, usize), tikv_jemalloc_ctl::Error> {
+        epoch::advance()?;
+        Ok((stats::allocated::read()?, stats::active::read()?, stats::resident::read()?))
+    };
+    let (allocated, active, resident) = allocator().unwrap_or_default();
+    resources.allocated = (allocated as u64).saturating_sub(blocks::idle_bytes());
+    resources.active = active as u64;
+    resources.resident = resident as u64;
+    if let Ok(statm) = fs::read_to_string("/proc/self/statm") {
+        resources.rss = numbers(&statm).get(1).copied().unwrap_or_default() * PAGE_BYTES;
+    }
+    resources
+}
+
+fn numbers(text: &str) -> Vec<u64> {
+    text.split_whitespace().map(|field| field.parse().unwrap_or_default()).collect()
 }
 
 /// Serves MEMORY MALLOC-STATS and MEMORY PURGE.

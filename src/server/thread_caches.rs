@@ -20,6 +20,8 @@ use crate::types::blocks;
 const MIB: u64 = 1 << 20;
 /// About the most that one tcache can hold.
 const TCACHE_BYTES_MAX: u64 = 4 * MIB;
+/// About the resident memory of a worker that the allocator does not report, mostly its stack.
+const UNCOUNTED_PER_WORKER: u64 = 40 * 1024;
 /// This many workers always keep their tcache.
 const TCACHES_MIN: usize = 2;
 /// A worker measures its caches once for each of these in its share, counted in turns of its
@@ -35,9 +37,10 @@ static SHARE: AtomicUsize = AtomicUsize::new(usize::MAX);
 /// The bytes in all slab caches and buffer pools, as the workers last measured them.
 static POOLED: AtomicU64 = AtomicU64::new(0);
 
-/// The budget for all tcaches. The slab caches and buffer pools get half as much again.
-fn tcache_budget(maxmemory: u64) -> u64 {
-    4 * MIB + maxmemory / 32
+/// The budget for all tcaches. The slab caches and buffer pools get half as much again. The
+/// workers' stacks come out of the same margin above `maxmemory`, so they reduce the budget.
+fn tcache_budget(maxmemory: u64, workers: usize) -> u64 {
+    (4 * MIB + maxmemory / 32).saturating_sub(workers as u64 * UNCOUNTED_PER_WORKER).max(MIB)
 }
 
 /// The bytes in all tcaches as of jemalloc's latest statistics, or zero if unknown.
@@ -51,9 +54,9 @@ fn cached_bytes() -> u64 {
     tcache_bytes() + POOLED.load(Ordering::Relaxed)
 }
 
-/// Like [`resources::allocated`], without the cached bytes.
-pub(super) fn used_bytes() -> u64 {
-    resources::allocated().saturating_sub(cached_bytes())
+/// Like [`resources::refresh_memory`], with the cached bytes set apart.
+pub(super) fn refresh_sample(sample: Resources) -> Resources {
+    set_apart(resources::refresh_memory(sample))
 }
 
 /// Moves the cached bytes of a fresh sample out of its allocated bytes.
@@ -76,7 +79,8 @@ impl CacheBudget {
             (server.settings.load().maxmemory, server.identity.worker_threads);
         let (mut tcaches, mut share) = (usize::MAX, usize::MAX);
         if maxmemory > 0 {
-            let (budget, before) = (tcache_budget(maxmemory), TCACHES.load(Ordering::Relaxed));
+            let (budget, before) =
+                (tcache_budget(maxmemory, workers), TCACHES.load(Ordering::Relaxed));
             let may_grow = self.ticks.is_multiple_of(TICKS_PER_SECOND);
             tcaches = next_tcaches(before.min(workers), tcache_bytes(), budget, may_grow);
             share = usize::try_from(budget / 2).unwrap_or(usize::MAX) / workers;
@@ -189,6 +193,6 @@ mod tests {
         assert_eq!(next_tcaches(40, 0, BUDGET, false), 40);
         assert_eq!(next_tcaches(40, 0, BUDGET, true), 51);
         assert_eq!(next_tcaches(40, BUDGET / 4 * 3, BUDGET, true), 46);
-        assert!(next_tcaches(96, 0, tcache_budget(u64::MAX), true) >= 96);
+        assert!(next_tcaches(96, 0, tcache_budget(u64::MAX, 96), true) >= 96);
     }
 }

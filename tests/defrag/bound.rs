@@ -1,8 +1,8 @@
 //! The bound on resident memory under `maxmemory`, while the sizes of the values shift.
 
-use support::{TestServer, encode};
+use support::{TestServer, encode, eventually};
 
-use crate::{MIB, each, info};
+use crate::{MIB, each, info, ok};
 
 const LIMIT: u64 = 48 * MIB;
 const WRITERS: usize = 3;
@@ -85,4 +85,60 @@ fn resident_memory_is_bounded_without_eviction() {
         );
     }
     assert_bounded(&server);
+}
+
+#[test]
+fn pipeline_of_short_requests_that_allocate_much_is_bounded() {
+    let script = "redis.call('SETRANGE', KEYS[1], 1000000, 'x')";
+    let commands: [&[&str]; 4] = [
+        &["SETRANGE", "KEY", "1000000", "x"],
+        &["SETBIT", "KEY", "8000000", "1"],
+        &["COPY", "source", "KEY"],
+        &["EVAL", script, "1", "KEY"],
+    ];
+    for (policy, command) in
+        commands.into_iter().flat_map(|it| [("allkeys-lru", it), ("noeviction", it)])
+    {
+        let server = start(policy, &[]);
+        let mut client = server.client();
+        ok(&mut client, "SETRANGE source 1000000 x");
+        let request = |at: usize| {
+            let key = at.to_string();
+            let args = command.iter().map(|&arg| if arg == "KEY" { key.as_str() } else { arg });
+            encode(&args.collect::<Vec<_>>())
+        };
+        client.send(&(0..200).flat_map(request).collect::<Vec<u8>>()).expect("the server reads");
+        let refused = (0..200).filter(|_| client.read().expect("a reply").is_error()).count();
+        assert!(refused == 0 || policy == "noeviction", "{command:?}: {refused} were refused");
+        let peak = info(&mut client, "used_memory").max(info(&mut client, "used_memory_peak"));
+        assert!(peak < LIMIT + 4 * MIB, "{command:?}, {policy}: {peak} bytes were used");
+        assert_bounded(&server);
+    }
+}
+
+#[test]
+fn eviction_of_small_keys_keeps_up_with_large_values() {
+    let server = start("allkeys-lru", &["--maxmemory-eviction-tenacity", "0"]);
+    let mut client = server.client();
+    each(&mut client, 40_000, "redis.call('SET', 'small'..i, ('x'):rep(1000))");
+    for at in 0..60 {
+        ok(&mut client, &format!("SETRANGE large{at} 1000000 x"));
+        let used = info(&mut client, "used_memory");
+        assert!(used < LIMIT + 4 * MIB, "{used} bytes are used");
+    }
+    assert_bounded(&server);
+}
+
+#[test]
+fn replica_helps_when_the_thread_is_too_slow() {
+    let primary = start("allkeys-random", &["--repl-diskless-sync-delay", "0"]);
+    let slow = ["--active-defrag-cycle-min", "1", "--active-defrag-cycle-max", "1"];
+    let replica = start("allkeys-random", &slow);
+    let (mut client, mut other) = (primary.client(), replica.client());
+    ok(&mut other, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+    eventually("the replica is online", || client.run("INFO").text().contains("state=online"));
+    shift_sizes(&primary, &[1200, 1900, 100_000]);
+    let end = info(&mut client, "master_repl_offset");
+    eventually("the replica has caught up", || info(&mut other, "master_repl_offset") >= end);
+    assert_bounded(&replica);
 }

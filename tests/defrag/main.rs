@@ -108,3 +108,16 @@ fn values_move_while_clients_read_them() {
         });
     });
 }
+
+#[test]
+fn info_reports_one_consistent_sample() {
+    let server = TestServer::start(&[]);
+    let mut client = server.client();
+    for at in 0..5 {
+        ok(&mut client, &format!("SETRANGE {at} 20000000 x"));
+        let report = client.run("INFO memory").text();
+        let ratio = report.lines().find_map(|line| line.strip_prefix("allocator_frag_ratio:"));
+        let ratio: f64 = ratio.and_then(|ratio| ratio.parse().ok()).expect("a ratio");
+        assert!(ratio >= 1.0, "{report}");
+    }
+}

@@ -77,6 +77,20 @@ fn percentage_follows_the_limit_and_bytes_do_not() {
 }
 
 #[test]
+fn removed_file_keeps_its_limit() {
+    let v1 = "memory/memory.limit_in_bytes";
+    let server = start("memory.max", "209715200", &["--maxmemory", "50%"]);
+    let client = &mut server.client();
+    fs::remove_file(server.directory().join("cgroup/memory.max")).expect("the file is removed");
+    write_limit(&server, v1, "104857600");
+    eventually("the files are read again", || limits(client)[0] == 100 * MIB);
+    write_limit(&server, v1, "419430400");
+    eventually("the previous limit applies", || limits(client) == [200 * MIB, 100 * MIB]);
+    write_limit(&server, "memory.max", "max");
+    eventually("the limit is lifted", || limits(client)[0] == 400 * MIB);
+}
+
+#[test]
 fn percentage_without_a_cgroup_is_of_the_machine_and_survives_a_rewrite() {
     // The file must come before the directives that every test server gets.
     let dir = tempfile::tempdir().expect("a directory");

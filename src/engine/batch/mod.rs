@@ -11,6 +11,7 @@
 //! keyspace lock, one lock per slot and two clock readings.
 
 mod logins;
+mod maxmemory;
 mod postpone;
 mod steps;
 
@@ -106,7 +107,7 @@ fn run_once(
             return Ok(0);
         }
         options.apply(&mut group);
-        group.enforce_maxmemory(client, out, driver, &mut refs);
+        let allowance = group.enforce_maxmemory(client, out, driver, &mut refs);
 
         let Batch { steps, keys, exclusive, has_elements, .. } = &mut group;
         let caller = Caller { client, out, tickets, execution: execution.as_ref(), effects };
@@ -115,7 +116,7 @@ fn run_once(
             if *has_elements {
                 prefetch_elements(steps, keys, &cx.db);
             }
-            let ran = steps::run(cx, steps, keys, clock);
+            let ran = steps::run(cx, steps, keys, clock, allowance);
             if let Some(stream) = pending_stream {
                 stream.record(requests, ran.taken, cx);
             }

@@ -8,6 +8,7 @@ use crate::cluster::ClusterView;
 use crate::commands::admission::{self, AdmissionRequest, Refusal};
 use crate::commands::{Ctx, Observers, Registered, reply_limit};
 use crate::engine::clock::Clock;
+use crate::engine::eviction::Allowance;
 use crate::engine::plan::Step;
 use crate::engine::serve;
 use crate::engine::wait::{KeyWait, Replies, need_of_writes};
@@ -58,13 +59,14 @@ impl BatchOutcome {
 }
 
 /// Runs the requests in order. After each one, serves the clients blocked on keys that it made
-/// ready.
+/// ready. Stops early when the requests have used up the `allowance`.
 #[inline]
 pub(super) fn run(
     cx: &mut Ctx<'_>,
     steps: &mut [Step<'_>],
     keys: &[Key<'_>],
     clock: &Clock,
+    allowance: Option<Allowance>,
 ) -> BatchOutcome {
     let mut ran = BatchOutcome::new(cx);
     // Checked under the locks: no command of a killed client follows the kill.
@@ -106,10 +108,10 @@ pub(super) fn run(
         // Serving a replica's own clients is not part of the replication stream, so it happens
         // after the batch.
         let is_trusted = cx.client.is_trusted();
-        if is_trusted && cx.effects.unsupported {
-            break;
-        }
-        if !cx.effects.ready.is_empty() && (is_trusted || !serve::under_locks(cx, clock)) {
+        if (is_trusted && cx.effects.unsupported)
+            || (!cx.effects.ready.is_empty() && (is_trusted || !serve::under_locks(cx, clock)))
+            || allowance.is_some_and(Allowance::is_used_up)
+        {
             break;
         }
     }

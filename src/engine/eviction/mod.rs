@@ -4,8 +4,13 @@
 //! Workers see each other's memory growth at once (see [`crate::keyspace::MemoryAccounting`]). Near
 //! the limit they also sample the allocator periodically. `maxmemory-eviction-tenacity` bounds the
 //! duration of one eviction round. The next batch or the background thread evicts the remainder.
+//! Writers that outpace eviction ignore that bound: see [`EvictionDriver::ceiling`].
+
+mod allowance;
 
 use std::time::{Duration, Instant};
+
+pub(super) use allowance::Allowance;
 
 use super::Clock;
 use crate::base::{Millis, Rng};
@@ -32,6 +37,10 @@ const NEAR: u64 = 32;
 /// The most that is evicted in advance for several requests. Their size overstates what they need
 /// if they also delete or overwrite values.
 const EVICTED_AHEAD_MAX: u64 = 128 * 1024;
+/// Usage may exceed the limit by `1 / SLACK` of it before writers ignore a round's time limit.
+const SLACK: u64 = 64;
+/// The most keys that a round evicts past its time limit. Even small ones take about 16 MB.
+const OVERTIME_KEYS_MAX: usize = 256 * 1024;
 /// The number of keys evicted between two clock readings.
 const STRIDE: usize = 16;
 /// The number of unsuccessful searches for a victim that ends a round.
@@ -57,6 +66,10 @@ pub(super) enum Headroom {
 #[derive(Default)]
 pub struct EvictionDriver {
     evictor: Evictor,
+    /// The limit that this thread last enforced, or zero.
+    limit: u64,
+    /// The lowest usage that this thread has seen under that limit.
+    lowest: u64,
 }
 
 /// The reason why an eviction round ended.
@@ -78,29 +91,46 @@ pub struct EvictionContext<'a> {
 }
 
 impl EvictionDriver {
-    /// Evicts keys until `needed` more bytes fit. Costs three atomic loads if they already fit.
-    /// `needed` gets the size above which the batch should be cut down to one request.
+    /// Evicts keys until a batch fits. Costs three atomic loads if it already fits. `needed` gets
+    /// the size above which the batch should be cut down to one request. It returns the bytes that
+    /// the batch needs, or `None` if the batch does not write.
     #[inline]
     pub(super) fn evict_for(
         &mut self,
         turn: EvictionContext<'_>,
-        needed: impl FnOnce(u64) -> u64,
+        needed: impl FnOnce(u64) -> Option<u64>,
     ) -> Headroom {
         let limit = turn.settings.maxmemory;
         if limit == 0 || !may_evict(turn.server, turn.settings) {
+            self.limit = 0;
             return Headroom::Enough;
         }
         let Server { keyspace, garbage, .. } = turn.server;
         let used = keyspace.accounting().used();
+        self.lowest = if self.limit == limit { self.lowest.min(used) } else { used };
+        self.limit = limit;
         let needed = needed(limit.saturating_sub(used).max(EVICTED_AHEAD_MAX));
-        if used + garbage.pending_bytes() + needed + limit / NEAR <= limit {
+        if used + garbage.pending_bytes() + needed.unwrap_or(0) + limit / NEAR <= limit {
             return Headroom::Enough;
         }
         self.near_limit(turn, limit, needed)
     }
 
+    /// The usage above which a writer evicts past the round's time limit. One large value displaces
+    /// more small keys than a round evicts, so usage would otherwise grow without bound. After the
+    /// limit was lowered, writers only keep usage from rising again, so they do not stall.
+    fn ceiling(&self) -> u64 {
+        self.lowest.max(self.limit).saturating_add(self.limit / SLACK)
+    }
+
     #[cold]
-    fn near_limit(&mut self, mut turn: EvictionContext<'_>, limit: u64, needed: u64) -> Headroom {
+    fn near_limit(
+        &mut self,
+        mut turn: EvictionContext<'_>,
+        limit: u64,
+        needed: Option<u64>,
+    ) -> Headroom {
+        let (ceiling, needed) = needed.map_or((u64::MAX, 0), |bytes| (self.ceiling(), bytes));
         let EvictionContext { server, settings, .. } = turn;
         let started = turn.clock.read();
         let now = turn.clock.unix(started);
@@ -110,7 +140,8 @@ impl EvictionDriver {
         let fits = || meter.used() + needed <= limit;
         if !fits() {
             let until = started + round_duration(settings.maxmemory_eviction_tenacity);
-            let ended = self.evict(&mut turn, now, until, fits);
+            let is_urgent = || meter.used() + needed > ceiling;
+            let ended = self.evict(&mut turn, now, until, fits, is_urgent);
             server.memory.note_exceeded(meter.used() > limit, now);
             let is_full = || ended == RoundOutcome::NothingLeft && meter.used() > limit;
             if is_full() {
@@ -152,17 +183,18 @@ impl EvictionDriver {
         }
         let started = turn.clock.read();
         let now = turn.clock.unix(started);
-        self.evict(&mut turn, now, started + BACKGROUND_ROUND, fits) == RoundOutcome::OutOfTime
-            || is_more
+        let ended = self.evict(&mut turn, now, started + BACKGROUND_ROUND, fits, || false);
+        ended == RoundOutcome::OutOfTime || is_more
     }
 
-    /// Deletes keys until enough are gone, none are left or time is up.
+    /// Deletes keys until enough are gone, none are left, or time is up and `is_urgent` is false.
     fn evict(
         &mut self,
         turn: &mut EvictionContext<'_>,
         now: Millis,
         until: Instant,
         fits: impl Fn() -> bool,
+        is_urgent: impl Fn() -> bool,
     ) -> RoundOutcome {
         let EvictionContext { server, settings, .. } = *turn;
         let Some(criteria) = criteria(settings).filter(|_| may_evict(server, settings)) else {
@@ -188,7 +220,8 @@ impl EvictionDriver {
                 Eviction::NothingLeft => break RoundOutcome::NothingLeft,
             }
             let is_checked = count % STRIDE == 0 || misses > 0;
-            if misses == MISSES_MAX || (is_checked && turn.clock.read() >= until) {
+            let may_stop = is_checked && (count >= OVERTIME_KEYS_MAX || !is_urgent());
+            if misses == MISSES_MAX || (may_stop && turn.clock.read() >= until) {
                 break RoundOutcome::OutOfTime;
             }
         };
@@ -199,6 +232,16 @@ impl EvictionDriver {
             garbage.enqueue();
         }
         ended
+    }
+}
+
+/// Lets the thread that applies the primary's stream help defragmentation, as other writers do. A
+/// replica whose dataset is well above its own limit cannot keep the bound, and would only lag.
+#[cold]
+pub(super) fn help_defragment_stream(server: &Server, limit: u64, lane: usize) {
+    let is_loading = server.conditions.load().contains(Condition::LOADING);
+    if !is_loading && server.keyspace.accounting().used() <= limit.saturating_add(limit / 8) {
+        server.defrag.help(server, lane);
     }
 }
 

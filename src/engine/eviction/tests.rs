@@ -82,7 +82,7 @@ fn without_eviction_writes_are_refused_until_there_is_room() {
 fn stale_memory_sample_does_not_cause_oom() {
     for policy in [MaxmemoryPolicy::AllkeysRandom, MaxmemoryPolicy::NoEviction] {
         let mut local = local(policy);
-        local.server.memory.set_probe(|| 1000);
+        local.server.memory.set_probe(|latest| Resources { allocated: 1000, ..latest });
         let wrong = |_: &Resources| Resources { allocated: 2 * LIMIT, ..Resources::default() };
         let memory = &local.server.memory;
         let now = unix_millis();
@@ -190,4 +190,18 @@ fn nothing_is_evicted_while_the_dataset_is_loaded() {
     local.server.conditions.set(Condition::LOADING, false);
     help(&local);
     assert!(evicted(&local) > before);
+}
+
+#[test]
+fn writes_do_not_stall_after_the_limit_is_lowered() {
+    let mut local = local(MaxmemoryPolicy::AllkeysRandom);
+    overfill(&mut local, &[]);
+    let before = Settings::clone(&local.server.settings());
+    let after = Settings { maxmemory: LIMIT / 8, maxmemory_eviction_tenacity: 0, ..before };
+    local.server.apply_settings(std::sync::Arc::new(after));
+    local.check("SET k v => +OK");
+    let used = local.server.keyspace.accounting().used();
+    assert!(used > LIMIT * 9 / 10, "one write has evicted down to {used}");
+    local.check("SETRANGE large 200000 x => :200001\nSET k v => +OK");
+    assert!(local.server.keyspace.accounting().used() <= used + LIMIT / 100, "usage has risen");
 }

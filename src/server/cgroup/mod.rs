@@ -25,8 +25,10 @@ const TICKS_PER_READ: u32 = 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Limit {
     Bytes(u64),
-    /// The file says that there is no limit, or does not exist.
+    /// The file says that there is no limit.
     Unlimited,
+    /// The file does not exist. Most candidates never do.
+    Missing,
     /// The file cannot be read or understood.
     Invalid,
 }
@@ -89,13 +91,15 @@ impl MemoryLimit {
         self.warn(&server.settings.load());
     }
 
-    /// Reads the wanted files, and returns the invalid ones. Those keep their previous limit.
+    /// Reads the wanted files, and returns the invalid ones. An invalid or missing file keeps its
+    /// previous limit.
     fn read(&mut self, is_wanted: fn(&Path) -> bool) -> Vec<&Path> {
         let mut invalid = Vec::new();
         for (file, latest) in self.files.iter_mut().filter(|(file, _)| is_wanted(file)) {
             match read_limit(file) {
                 Limit::Bytes(bytes) => *latest = Some(bytes),
                 Limit::Unlimited => *latest = None,
+                Limit::Missing => {}
                 Limit::Invalid => invalid.push(file.as_path()),
             }
         }
@@ -142,7 +146,7 @@ fn read_limit(file: &Path) -> Limit {
         }
         Ok(_) => parse_limit(&text),
         Err(error) => match error.kind() {
-            io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => Limit::Unlimited,
+            io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => Limit::Missing,
             _ => Limit::Invalid,
         },
     }

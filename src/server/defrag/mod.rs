@@ -32,8 +32,10 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 const BLOCKED_INTERVAL: Duration = Duration::from_millis(1);
 /// The longest pause between two cycles. A cycle may seem long because it waited for a slot's lock.
 const PAUSE_MAX: Duration = Duration::from_millis(300);
-/// A writer charges its allocations to the allowance in amounts of at least one slab.
-const CHARGE_MIN: u64 = 64 << 10;
+/// The most that all workers together allocate before they charge it to the allowance.
+const UNCHARGED_MAX: u64 = 1 << 20;
+/// The most that one writer allocates before it charges it: one slab.
+const UNCHARGED_PER_WRITER_MAX: u64 = 64 << 10;
 /// The most allocated bytes for which a writer helps at one time.
 const CHARGE_MAX: u64 = 4 << 20;
 /// The smallest allowance, which also applies when there is nothing to reclaim.
@@ -50,6 +52,8 @@ struct Shared {
     driver: Mutex<Driver>,
     resident: ResidentSize,
     allowance: AtomicI64,
+    /// A writer charges its allocations to the allowance in amounts of at least this.
+    charge_min: u64,
     thread: OnceLock<Thread>,
     is_stopped: AtomicBool,
 }
@@ -70,6 +74,8 @@ impl DefragThread {
             driver: Mutex::new(Driver::new()),
             resident: ResidentSize::open(),
             allowance: AtomicI64::new(0),
+            charge_min: (UNCHARGED_MAX / server.identity.worker_threads.max(1) as u64)
+                .min(UNCHARGED_PER_WRITER_MAX),
             thread: OnceLock::new(),
             is_stopped: AtomicBool::new(false),
         });
@@ -145,7 +151,7 @@ impl Shared {
 
 impl DefragHelper for Shared {
     fn help(&self, server: &Server, lane: usize) {
-        let Some(allocated) = probe::take_allocated(CHARGE_MIN) else { return };
+        let Some(allocated) = probe::take_allocated(self.charge_min) else { return };
         let charge = allocated.min(ALLOWANCE_MAX) as i64;
         if self.allowance.fetch_sub(charge, Ordering::Relaxed) <= charge {
             let allowance = self.check_resident(server, lane, allocated);

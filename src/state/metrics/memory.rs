@@ -44,8 +44,8 @@ pub struct MemorySampler {
     corrector: Mutex<Corrector>,
     /// Each snapshot that still holds memory has a clone.
     snapshots: Arc<()>,
-    /// Queries the allocator for the allocated bytes. Unset if no such query is available.
-    probe: OnceLock<fn() -> u64>,
+    /// Refreshes all memory sizes of a sample. Unset if no such query is available.
+    probe: OnceLock<fn(Resources) -> Resources>,
     read_at: AtomicU64,
     /// The duration of the latest sample between ticks, in microseconds.
     cost_micros: AtomicU64,
@@ -122,7 +122,7 @@ impl MemorySampler {
     }
 
     /// Installs the function that queries the allocator between ticks.
-    pub fn set_probe(&self, probe: fn() -> u64) {
+    pub fn set_probe(&self, probe: fn(Resources) -> Resources) {
         self.probe.get_or_init(|| probe);
     }
 
@@ -138,8 +138,7 @@ impl MemorySampler {
         let is_claimed =
             self.read_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, reservation).is_ok();
         if is_claimed {
-            let read = |latest: &Resources| Resources { allocated: probe(), ..*latest };
-            self.update(now, server, read);
+            self.update(now, server, |latest| probe(*latest));
         }
         is_claimed
     }

@@ -1,0 +1,81 @@
+//! Enforcement of `maxmemory` for a planned batch.
+
+use crate::engine::eviction::{self, Allowance, EvictionContext, EvictionDriver, Headroom};
+use crate::engine::plan::{Batch, Step};
+use crate::engine::stage::{LockDuration, WorkerRefs};
+use crate::resp::Encoder;
+use crate::spec::Flags;
+use crate::state::Client;
+use crate::state::conditions::Condition;
+
+/// A longer argument already counts toward `maxmemory`, as its connection's input buffer.
+const COUNTED_ARG: usize = 64 * 1024;
+
+impl Batch<'_> {
+    /// Evicts keys for the batch, and shortens the batch if memory is still short. Commands from
+    /// the primary are exempt, because the primary has already admitted them. Returns what the
+    /// batch may allocate, if that is limited.
+    #[inline]
+    pub(super) fn enforce_maxmemory(
+        &mut self,
+        client: &Client,
+        out: &mut Encoder,
+        driver: &mut EvictionDriver,
+        refs: &mut WorkerRefs<'_>,
+    ) -> Option<Allowance> {
+        let WorkerRefs { lane, server, settings, clock, .. } = *refs;
+        if client.is_trusted() {
+            if settings.maxmemory > 0 {
+                eviction::help_defragment_stream(server, settings.maxmemory, lane);
+            }
+            return None;
+        }
+        if settings.maxmemory > 0 {
+            server.defrag.help(server, lane);
+        }
+        let turn = EvictionContext { server, settings, lane, clock, rng: refs.rng };
+        let mut wanted = None;
+        let room = driver.evict_for(turn, |bytes_max| {
+            wanted = self.growth();
+            if wanted.is_some_and(|bytes| bytes > bytes_max) {
+                self.shorten();
+                wanted = self.growth();
+            }
+            wanted
+        });
+        if settings.maxmemory > 0 && refs.stay == LockDuration::Short {
+            eviction::write_eviction_notices(client, out);
+        }
+        if room != Headroom::Enough {
+            self.shorten();
+        }
+        if room == Headroom::None {
+            refs.conditions |= Condition::OUT_OF_MEMORY;
+        }
+        wanted.map(Allowance::new)
+    }
+
+    /// [`Batch::bytes_wanted`], or `None` if no request can write.
+    fn growth(&self) -> Option<u64> {
+        let writes = Flags::WRITE.union(Flags::DENY_OOM).union(Flags::MAY_REPLICATE);
+        self.steps.iter().any(|step| step.flags.intersects(writes)).then(|| self.bytes_wanted())
+    }
+
+    /// The size of the requests that may allocate: an estimate of how much the dataset will grow.
+    fn bytes_wanted(&self) -> u64 {
+        let grows = |step: &&Step<'_>| step.flags.contains(Flags::DENY_OOM);
+        let transaction = self.transaction_bytes;
+        let uncounted = |arg: &[u8]| if arg.len() > COUNTED_ARG { 0 } else { arg.len() };
+        let bytes =
+            |step: &Step<'_>| step.request.args().map(uncounted).sum::<usize>() + transaction;
+        self.steps.iter().filter(grows).map(|step| bytes(step) as u64).sum()
+    }
+
+    /// Leaves all but the first request to later batches, if the batch may allocate.
+    #[cold]
+    fn shorten(&mut self) {
+        if self.bytes_wanted() > 0 && !self.hostile {
+            self.keep_first();
+        }
+    }
+}
