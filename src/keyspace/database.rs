@@ -1,8 +1,8 @@
 //! One numbered database: 16384 slots, each with its lock, and the key counts.
 
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
-use super::cells::Cells;
+use super::cells::{Cells, needed_bytes};
 use super::occupancy::Occupancy;
 use super::schedule::ExpirySchedule;
 use crate::base::{Rng, Slot};
@@ -21,6 +21,12 @@ struct Shard {
     expires: AtomicI64,
 }
 
+/// The numbers of slots that have keys, and keys with an expiry. They have their own cache lines,
+/// because every request reads the fields around them.
+#[repr(align(128))]
+#[derive(Default)]
+struct SlotCounts([AtomicUsize; 2]);
+
 /// The slots of one database, with its key counts and expiry schedule.
 #[derive(Default)]
 pub(super) struct Database {
@@ -29,21 +35,53 @@ pub(super) struct Database {
     /// The slots that have keys. `expiring` is those that have keys with an expiry.
     occupied: Occupancy,
     expiring: Occupancy,
+    slot_counts: SlotCounts,
     pub schedule: ExpirySchedule,
 }
 
 impl Database {
     /// Records whether a slot has keys, and keys with an expiry. The caller holds the slot's lock.
-    pub(super) fn occupy(&self, slot: Slot, keys: bool, expires: bool) {
-        self.occupied.set(slot, keys);
-        self.expiring.set(slot, expires);
+    /// Returns the change in the memory that the database needs for cells.
+    pub(super) fn occupy(&self, slot: Slot, keys: bool, expires: bool) -> i64 {
+        let counts = self.mark(slot, false, keys);
+        self.mark(slot, true, expires);
         if !keys {
             self.cells.emptied(slot);
         }
+        counts.map_or(0, |(old, new)| needed_bytes(new) as i64 - needed_bytes(old) as i64)
+    }
+
+    /// Sets a slot's bit in one bitmap. Returns the old and new number of slots if the bit changed.
+    fn mark(&self, slot: Slot, expiring: bool, on: bool) -> Option<(usize, usize)> {
+        let (slots, count) = (self.occupancy(expiring), &self.slot_counts.0[usize::from(expiring)]);
+        if slots.contains(slot) == on {
+            return None;
+        }
+        slots.set(slot, on);
+        Some(if on {
+            let old = count.fetch_add(1, Ordering::Relaxed);
+            (old, old + 1)
+        } else {
+            let old = count.fetch_sub(1, Ordering::Relaxed);
+            (old, old - 1)
+        })
+    }
+
+    /// The number of slots that have keys or, with `expiring`, keys with an expiry.
+    pub(super) fn slot_count(&self, expiring: bool) -> usize {
+        self.slot_counts.0[usize::from(expiring)].load(Ordering::Relaxed)
+    }
+
+    /// The memory of the cells that no key needs.
+    pub(super) fn spare_bytes(&self) -> usize {
+        self.cells.spare_bytes(self.slot_count(false))
     }
 
     /// A uniformly random slot that has keys or, with `expiring`, keys with an expiry.
     pub(super) fn random_slot(&self, expiring: bool, rng: &mut Rng) -> Option<Slot> {
+        if self.slot_count(expiring) == 0 {
+            return None;
+        }
         let slots = self.occupancy(expiring);
         let drawn = (0..DRAWS).find_map(|_| self.cells.draw(rng).filter(|it| slots.contains(*it)));
         drawn.or_else(|| slots.random(rng))
@@ -51,7 +89,7 @@ impl Database {
 
     /// Whether the database has far more cells than it needs.
     pub(super) fn is_oversized(&self) -> bool {
-        self.cells.is_oversized(self.occupied.len())
+        self.cells.is_oversized(self.slot_count(false))
     }
 
     /// The slots that have keys or, with `expiring`, keys with an expiry.

@@ -146,6 +146,18 @@ impl Keyspace {
         self.cell(db).get().map(|database| &**database)
     }
 
+    /// The databases that have been used.
+    pub(super) fn allocated_databases(&self) -> impl Iterator<Item = &Database> {
+        (0..self.databases()).filter_map(|index| self.by_index(index))
+    }
+
+    /// The memory of the cells of empty slots. Eviction cannot free it; [`super::Shrinker`] does.
+    /// It takes no lock.
+    #[must_use]
+    pub fn spare_cell_bytes(&self) -> u64 {
+        self.allocated_databases().map(Database::spare_bytes).sum::<usize>() as u64
+    }
+
     /// Whether a slot is reserved for long work. Active expiry and eviction skip such slots.
     #[inline]
     #[must_use]
@@ -176,7 +188,8 @@ impl Keyspace {
     pub(super) fn note_changes(&self, place: Place, before: (usize, usize), store: &SlotStore) {
         let has = (!store.is_empty(), store.expires() > 0);
         if (before.0 > 0, before.1 > 0) != has {
-            self.database(place.db).occupy(place.slot, has.0, has.1);
+            let cell_bytes = self.database(place.db).occupy(place.slot, has.0, has.1);
+            self.accounting.add_external(cell_bytes);
         }
         if self.hidden.contains(place.slot) {
             self.hidden.record(place.slot, store);
@@ -197,7 +210,7 @@ impl Keyspace {
     pub(super) fn mean_of_slots(&self, db: u8, expiring: bool) -> usize {
         let (keys, expires) = self.counts(db);
         let all = if expiring { expires } else { keys };
-        let slots = self.cell(db).get().map_or(0, |database| database.occupancy(expiring).len());
+        let slots = self.cell(db).get().map_or(0, |database| database.slot_count(expiring));
         all / slots.max(1)
     }
 

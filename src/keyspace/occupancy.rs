@@ -65,19 +65,19 @@ impl Occupancy {
     pub(super) fn random(&self, rng: &mut Rng) -> Option<Slot> {
         let total = self.len();
         let mut skipped = if total > 0 { rng.index(total) } else { return None };
-        let mut last = None;
         for (index, word) in self.0.iter().enumerate() {
             let mut bits = word.load(Ordering::Relaxed);
-            while bits != 0 {
-                last = Slot::new((index * 64) as u16 + bits.trailing_zeros() as u16);
-                if skipped == 0 {
-                    return last;
-                }
-                skipped -= 1;
+            let count = bits.count_ones() as usize;
+            if skipped >= count {
+                skipped -= count;
+                continue;
+            }
+            for _ in 0..skipped {
                 bits &= bits - 1;
             }
+            return Slot::new((index * 64) as u16 + bits.trailing_zeros() as u16);
         }
-        last // some were emptied meanwhile
+        self.next(0) // some were emptied meanwhile
     }
 }
 

@@ -2,7 +2,7 @@
 
 use support::{Client, TestServer, eventually};
 
-use super::{MIB, used};
+use super::{MIB, info_field, used};
 
 const DATABASES: u64 = 64;
 /// The limit for a database with ten keys. An array of all slots takes 1 MiB.
@@ -48,7 +48,8 @@ fn databases_shrink_after_a_flush_and_after_many_misses() {
     for db in 0..16 {
         assert!(client.run(&format!("SELECT {db}")).is_ok());
         if db % 2 == 0 {
-            repeat(&mut client, 6000, "redis.call('SET', 'key' .. i, i)");
+            let count = if db == 0 { 25_000 } else { 6000 };
+            repeat(&mut client, count, "redis.call('SET', 'key' .. i, i)");
             assert!(client.run("FLUSHDB").is_ok());
         }
         assert!(client.run("SET key7 kept").is_ok());
@@ -58,6 +59,33 @@ fn databases_shrink_after_a_flush_and_after_many_misses() {
     for db in 0..16 {
         assert!(client.run(&format!("SELECT {db}")).is_ok());
         assert_eq!(text(&mut client, "KEYS *"), "[\"key7\"]");
+    }
+}
+
+/// Eviction frees no cell at once, so it must not remove keys to pay for the cells of empty slots.
+#[test]
+fn medium_databases_are_evicted_in_proportion_to_the_excess() {
+    const KEYS: u64 = 8 * 5000;
+    for policy in ["allkeys-random", "allkeys-lru", "allkeys-s3fifo"] {
+        let flags = ["--worker-threads", "1", "--save", "", "--maxmemory-policy", policy];
+        let server = TestServer::start(&flags);
+        let mut client = server.client();
+        repeat(&mut client, 1, "redis.call('PING')");
+        let empty = used(&mut client);
+        for db in 0..8 {
+            assert!(client.run(&format!("SELECT {db}")).is_ok());
+            repeat(&mut client, 5000, "redis.call('SET', 'key:' .. i, 'value')");
+        }
+        let dataset = used(&mut client) - empty;
+        assert!(dataset < KEYS * 200, "{dataset} bytes");
+        let limit = empty + dataset / 2;
+        let line = format!("CONFIG SET maxmemory-eviction-tenacity 100 maxmemory {limit}");
+        assert!(client.run(&line).is_ok());
+        assert!(client.run("SET a 1").is_ok(), "{policy}");
+        // Eviction leaves 1.4 MB of spare cells, of which the databases may keep 0.5 MB.
+        eventually("the spare cells are freed", || used(&mut client) < limit + MIB);
+        let evicted = info_field(&mut client, "stats", "evicted_keys");
+        assert!(evicted < KEYS * 3 / 4, "{policy}: {evicted} keys were evicted");
     }
 }
 

@@ -4,6 +4,9 @@
 //! needs more than [`sparse::CELLS_MAX`], it moves to an array with a cell for every slot, which
 //! takes 1 MB and needs no lookup. No thread waits for that move: a cell that is locked at the time
 //! moves later. [`Cells::shrink`] frees the cells that a database no longer needs.
+//!
+//! Removing a key frees no cell. So only [`needed_bytes`] counts toward `maxmemory`, and the
+//! remainder ([`Cells::spare_bytes`]) is exempt until the database is shrunk.
 #![expect(unsafe_code, reason = "the exclusive keyspace lock guards the freeing of cells")]
 
 mod sparse;
@@ -11,7 +14,7 @@ mod sparse;
 use std::cell::UnsafeCell;
 use std::ops::Range;
 use std::ptr;
-use std::sync::atomic::{AtomicPtr, Ordering};
+use std::sync::atomic::{AtomicPtr, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 use sparse::{Array, Sparse};
@@ -22,9 +25,14 @@ use crate::types::compact::prefetch;
 
 /// The array is freed when at most this many slots have keys. The distance to the size at which it
 /// is allocated keeps a database from moving back and forth.
-const OCCUPIED_MIN: usize = sparse::CELLS_MAX / 4;
-/// A small database keeps this many spare cells, and one more for each slot that has keys.
+const OCCUPIED_MIN: usize = sparse::CELLS_MAX / 6 * 5;
+/// A small database keeps this many spare cells, and one more for four slots that have keys.
 const SPARE_CELLS: usize = if cfg!(test) { 8 } else { 128 };
+
+/// The memory that the cells of `occupied` slots take in the smaller of the two forms.
+pub(super) fn needed_bytes(occupied: usize) -> usize {
+    sparse::pool_bytes(occupied).min(size_of::<Array>())
+}
 
 /// A slot with its lock. It fills exactly one cache line, which avoids false sharing.
 #[repr(align(64))]
@@ -39,6 +47,8 @@ pub(super) struct Cells {
     /// The array that `sparse` owns, once every slot has moved there. Null until then.
     dense: AtomicPtr<Array>,
     sparse: UnsafeCell<Sparse>,
+    /// A copy of [`Sparse::bytes`] that can be read without the keyspace lock.
+    bytes: AtomicUsize,
 }
 
 // SAFETY: `Sparse` is `Sync`. Only `shrink` mutates it, and its caller excludes all other access.
@@ -71,6 +81,10 @@ impl Cells {
     fn lock_sparse(&self, slot: Slot) -> MutexGuard<'_, SlotStore> {
         let sparse = self.sparse();
         let store = sparse.lock(slot);
+        let bytes = sparse.bytes();
+        if bytes > self.bytes.load(Ordering::Relaxed) {
+            self.bytes.fetch_max(bytes, Ordering::Relaxed);
+        }
         if let Some(array) = sparse.continue_move() {
             self.dense.store(ptr::from_ref(array).cast_mut(), Ordering::Release);
         }
@@ -123,12 +137,19 @@ impl Cells {
         }
     }
 
+    /// The memory beyond what `occupied` slots and the permanent spare cells need. It needs no
+    /// keyspace lock.
+    pub(super) fn spare_bytes(&self, occupied: usize) -> usize {
+        let kept = needed_bytes(occupied) + sparse::pool_bytes(SPARE_CELLS);
+        self.bytes.load(Ordering::Relaxed).saturating_sub(kept)
+    }
+
     /// Whether [`Cells::shrink`] would free enough, given the number of slots that have keys.
     pub(super) fn is_oversized(&self, occupied: usize) -> bool {
         let sparse = self.sparse();
         match sparse.has_array() {
             true => occupied <= OCCUPIED_MIN || sparse.count() > 0,
-            false => sparse.count() > 2 * occupied + SPARE_CELLS,
+            false => sparse.count() > occupied + occupied / 4 + SPARE_CELLS,
         }
     }
 
@@ -136,7 +157,7 @@ impl Cells {
     ///
     /// # Safety
     /// No guard of a cell exists, and no other thread calls any method but [`Cells::prefetch`]
-    /// meanwhile.
+    /// and [`Cells::spare_bytes`] meanwhile.
     pub(super) unsafe fn shrink(&self, occupied: &[Slot]) {
         self.dense.store(ptr::null_mut(), Ordering::Release);
         // SAFETY: the caller guarantees that no other reference exists.
@@ -149,6 +170,7 @@ impl Cells {
                 *sparse.lock(slot) = std::mem::take(&mut *old.lock(slot));
             }
         }
+        self.bytes.store(self.sparse().bytes(), Ordering::Relaxed);
         if let Some(array) = self.sparse().continue_move() {
             self.dense.store(ptr::from_ref(array).cast_mut(), Ordering::Release);
         }

@@ -24,17 +24,17 @@ use crate::keyspace::slot_store::SlotStore;
 /// A cell for every slot.
 pub(super) type Array = [Cell; Slot::COUNT];
 
-/// The size of the pool at which the slots move to an [`Array`]. Tests use lower limits so that
-/// they cover every representation.
-pub(super) const CELLS_MAX: usize = if cfg!(test) { 256 } else { 4096 };
+/// The size of the pool at which the slots move to an [`Array`], which is then hardly larger. Tests
+/// use lower limits so that they cover every representation.
+pub(super) const CELLS_MAX: usize = if cfg!(test) { 256 } else { 12_288 };
 /// The slots also move to the array after this many waits for the directory mutex. Otherwise the
 /// mutex would limit many threads that read missing keys, or that create and delete keys.
 const WAITS_MAX: u32 = if cfg!(test) { 256 } else { 1 << 16 };
 /// The number of hash chains at first. A pool with more than half as many cells gets one chain for
 /// each slot.
 const CHAINS: usize = if cfg!(test) { 32 } else { 512 };
-/// Cells are allocated in chunks of this many, which take 2 KB.
-const CHUNK_CELLS: usize = 28;
+/// Cells are allocated in chunks of this many, which take 4 KB.
+const CHUNK_CELLS: usize = 56;
 /// The number of locked cells after which the search for a reusable one gives up.
 const REUSE_TRIES: usize = 4;
 /// The number of remaining cells that each lock tries to move to the array.
@@ -70,10 +70,24 @@ impl Header {
     }
 }
 
-#[derive(Default)]
 struct Chunk {
     cells: [Cell; CHUNK_CELLS],
     headers: [Header; CHUNK_CELLS],
+}
+
+impl Default for Chunk {
+    fn default() -> Chunk {
+        Chunk {
+            cells: std::array::from_fn(|_| Cell::default()),
+            headers: std::array::from_fn(|_| Header::default()),
+        }
+    }
+}
+
+/// The memory of a pool with `cells` cells, without the part that every database has.
+pub(super) fn pool_bytes(cells: usize) -> usize {
+    let index = if cells > CHAINS / 2 { Slot::COUNT * size_of::<AtomicU16>() } else { 0 };
+    cells * (size_of::<Chunk>() / CHUNK_CELLS) + index
 }
 
 /// A cell of the pool.
@@ -139,6 +153,12 @@ impl Sparse {
 
     pub(super) fn has_array(&self) -> bool {
         self.array.get().is_some()
+    }
+
+    /// The memory of the pool and the array.
+    #[inline]
+    pub(super) fn bytes(&self) -> usize {
+        pool_bytes(self.count()) + if self.has_array() { size_of::<Array>() } else { 0 }
     }
 
     /// The slot of the cell with this index.

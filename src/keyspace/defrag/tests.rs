@@ -6,6 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::base::{Millis, Rng, Slot};
+use crate::keyspace::cells::needed_bytes;
 use crate::keyspace::{
     Entry, EntryRef, NewStr, ReservationRequest, ReservationScope, StrRef, Work,
 };
@@ -121,7 +122,8 @@ proptest! {
         for (&key, &op) in &model {
             with_entry(&keyspace, key, |entry| assert_is(entry, op));
         }
-        let mut bytes = 0;
+        let cells = (0..3).map(|db| needed_bytes(keyspace.occupied(db).count()) as u64);
+        let mut bytes: u64 = cells.sum();
         for place in (0..600).map(place).collect::<std::collections::BTreeSet<_>>() {
             keyspace.with_slot(place, |store| store.check(keyspace.hasher()));
             bytes += keyspace.with_slot(place, |store| store.bytes());

@@ -1,16 +1,22 @@
 //! Eviction: choosing keys to delete when memory runs out, by sampling.
 //!
-//! A round samples keys of every database. It picks a random non-empty slot and a random bucket in
-//! it, and reads on until it has seen enough keys. The best candidates of all rounds are kept in a
-//! small pool. The best of them is deleted, if it still exists and has not been used since. Only
-//! one slot is locked at a time.
+//! A round samples keys of at most two databases, so its cost does not grow with their number. One
+//! is drawn in proportion to its keys. The other is the next in turn, so that the old keys of a
+//! small database are found too.
+//!
+//! In each database, the round picks a random non-empty slot and a random bucket in that slot, and
+//! reads on until it has seen enough keys. The best candidates of all rounds are kept in a small
+//! pool. The best of them is deleted, if it still exists and has not been used since. Only one
+//! slot is locked at a time.
 //!
 //! The keys of a bucket have nothing in common but their hash, so a bucket is as good a sample as
 //! independent keys. It costs one cache miss instead of one per key.
 
 mod oversized;
+mod weights;
 
 use oversized::OversizedSlots;
+use weights::DatabaseWeights;
 
 use super::access::Garbage;
 use super::entry::EntryRef;
@@ -95,12 +101,13 @@ pub struct Evictor {
     pool: Vec<Candidate>,
     /// Key buffers of former candidates, for reuse.
     spare: Vec<Vec<u8>>,
-    /// The next database for random eviction, which takes them in turn.
+    /// The next database in turn.
     next_db: u8,
     /// A slot that has keys with an expiry, and the position up to which it was searched without
     /// finding one.
     unfinished: Option<(Place, u64)>,
     oversized: OversizedSlots,
+    weights: DatabaseWeights,
 }
 
 impl Evictor {
@@ -118,6 +125,7 @@ impl Evictor {
             self.criteria = Some(criteria);
             self.unfinished = None;
             self.oversized = OversizedSlots::default();
+            self.weights = DatabaseWeights::default();
             self.clear_pool();
         }
         if criteria.order == Order::Queued
@@ -148,32 +156,47 @@ impl Evictor {
         Eviction::NotFound
     }
 
-    /// Samples every database into the pool. Returns false if there are no eligible keys.
+    /// Samples two databases into the pool. Returns false if there are no eligible keys.
     fn sample(&mut self, search: &mut Search<'_>) -> bool {
-        let mut any = false;
-        for db in search.keyspace.database_numbers() {
-            let mut seen = 0;
-            // Each slot yields at least one key, so this many slots suffice unless other threads
-            // delete keys meanwhile.
-            for _ in 0..search.criteria.samples {
-                let wanted = search.criteria.samples - seen;
-                let Some((place, start)) = self.next_slot(search, db) else { break };
-                any = true;
-                seen += self.visit(search, place, start, wanted);
-                if seen >= search.criteria.samples {
-                    break;
-                }
+        let drawn = self.weights.draw(search.keyspace, search.criteria.volatile_only, search.rng);
+        let any = drawn.is_some_and(|db| self.sample_database(search, db));
+        for _ in 0..search.keyspace.databases() {
+            let db = self.next_database(search.keyspace);
+            if Some(db) != drawn && self.sample_database(search, db) {
+                return true;
             }
         }
         any
     }
 
+    /// Samples one database into the pool. Returns false if it has no eligible keys.
+    fn sample_database(&mut self, search: &mut Search<'_>, db: u8) -> bool {
+        let (mut any, mut seen) = (false, 0);
+        // Each slot yields at least one key, so this many slots suffice unless other threads
+        // delete keys meanwhile.
+        for _ in 0..search.criteria.samples {
+            let wanted = search.criteria.samples - seen;
+            let Some((place, start)) = self.next_slot(search, db) else { break };
+            any = true;
+            seen += self.visit(search, place, start, wanted);
+            if seen >= search.criteria.samples {
+                break;
+            }
+        }
+        any
+    }
+
+    /// Returns each database in turn.
+    fn next_database(&mut self, keyspace: &Keyspace) -> u8 {
+        let db = self.next_db;
+        self.next_db = if usize::from(db) + 1 < keyspace.databases() { db + 1 } else { 0 };
+        db
+    }
+
     /// Puts one random key into the pool, from each database in turn.
     fn pick(&mut self, search: &mut Search<'_>) -> bool {
-        let databases = search.keyspace.databases();
-        for _ in 0..databases {
-            let db = self.next_db;
-            self.next_db = ((usize::from(db) + 1) % databases) as u8;
+        for _ in 0..search.keyspace.databases() {
+            let db = self.next_database(search.keyspace);
             if let Some((place, start)) = self.next_slot(search, db) {
                 self.clear_pool();
                 self.visit(search, place, start, 1);

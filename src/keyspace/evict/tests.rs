@@ -2,6 +2,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::base::{KeyHasher, Slot};
+use crate::keyspace::cells::needed_bytes;
 use crate::keyspace::{Key, Lifetime, LockedSlots, LruMode, NewStr};
 
 const START: Millis = Millis(1_700_000_000_000);
@@ -160,6 +161,27 @@ fn databases_take_turns() {
 }
 
 #[test]
+fn large_old_database_is_evicted_before_many_small_new_ones() {
+    let keyspace = keyspace(64);
+    (0..4000).for_each(|n| set(&keyspace, 9, &format!("k{n}"), Lifetime::Forever, START));
+    for db in 10..64 {
+        (0..10).for_each(|n| set(&keyspace, db, &format!("k{n}"), Lifetime::Forever, at(100)));
+    }
+    let names = evict_all(&keyspace, criteria(Order::LeastRecent, false), at(200));
+    assert_eq!(names.len(), 4540);
+    assert!(names[..2000].iter().filter(|(db, _)| *db != 9).count() < 10);
+}
+
+#[test]
+fn round_samples_two_databases() {
+    let keyspace = keyspace(64);
+    (0..64).for_each(|db| set(&keyspace, db, "k", Lifetime::Forever, START));
+    let (mut evictor, mut rng) = (Evictor::default(), Rng::from_seed(1));
+    evictor.evict(&keyspace, criteria(Order::LeastRecent, false), START, &mut rng, |_, _| {});
+    assert_eq!(evictor.pool.len(), 1, "one of two candidates is left");
+}
+
+#[test]
 fn a_key_that_was_used_meanwhile_stays() {
     let keyspace = keyspace(1);
     (0..10).for_each(|n| set(&keyspace, 0, &format!("k{n}"), Lifetime::Forever, at(n)));
@@ -202,7 +224,8 @@ fn memory_accounting_tracks_insertions_and_evictions() {
     keyspace.accounting().set_on(true);
     let measured = || -> u64 {
         let places = (0..2).flat_map(|db| Slot::all().map(move |slot| Place { db, slot }));
-        places.map(|place| keyspace.slot(place).lock().bytes()).sum()
+        let cells = (0..2).map(|db| needed_bytes(keyspace.occupied(db).count()) as u64);
+        places.map(|place| keyspace.slot(place).lock().bytes()).chain(cells).sum()
     };
     for n in 0..3000 {
         set(&keyspace, (n % 2) as u8, &format!("k{}", n / 2), Lifetime::Forever, START);

@@ -33,10 +33,11 @@ impl Exempt {
         // In this order, a value that moves to the lazy-free queue is not missed.
         let removed = server.keyspace.accounting().removed() + server.garbage.pending_bytes();
         let departing = removed + server.clients.eviction_notices.bytes();
+        let cells = server.keyspace.spare_cell_bytes();
         Exempt {
-            min: log.start() + interpreters,
+            min: log.start() + interpreters + cells,
             // The allocator rounds Lua's blocks up.
-            max: log.end() + interpreters + interpreters / 4 + departing,
+            max: log.end() + interpreters + interpreters / 4 + departing + cells,
             is_open_ended: server.memory.has_snapshot()
                 || server.scripts.any_has_run_for(LONG_SCRIPT, now),
         }
