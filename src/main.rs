@@ -51,6 +51,7 @@ enum Command {
     },
     /// Check that an RDB file can be loaded, and summarize its content.
     CheckRdb {
+        /// The RDB file to check.
         file: std::path::PathBuf,
     },
     /// Run a small cluster on this machine.
@@ -61,10 +62,12 @@ enum Command {
     Cluster(Box<redpoll::tools::cluster::Arguments>),
     /// Print completions for a shell.
     Completions {
+        /// The shell for which to print completions.
         shell: clap_complete::Shell,
     },
     /// Write manual pages into a directory.
     Manual {
+        /// The output directory.
         directory: std::path::PathBuf,
     },
 }

@@ -201,7 +201,8 @@ impl Machine {
         if overdue && !node.has(NodeFlags::FAILING) {
             node.flags |= NodeFlags::PFAIL;
             self.suspects = true;
-            info!(node = %id, "marking node as possibly failing (PFAIL): ping timed out");
+            let addr = self.table.addr(id);
+            info!(node = %id, %addr, "marking node as possibly failing (PFAIL): ping timed out");
             self.pending.state = true;
             // Its replicas count failure reports, so send them this one now instead of with the
             // next ping.

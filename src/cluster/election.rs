@@ -87,7 +87,7 @@ impl Machine {
         let primary = replica.and_then(|node| self.table.get(node.primary?));
         let primary = primary.ok_or(Refusal::NotAReplica)?;
         let forced = header.message_flags.contains(MessageFlags::FORCE_ACK);
-        let steps_down = primary.is_me() && self.awaits_successor();
+        let steps_down = primary.is_me() && self.awaits_failover();
         if !self.needs_failover(primary) && !forced && !steps_down {
             return Err(Refusal::PrimaryIsFine);
         }
@@ -122,7 +122,8 @@ impl Machine {
             (primary.voted_at, primary.voted_for) = (Some(now), Some(candidate));
         }
         self.grant_lease(primary, candidate);
-        info!(node = %candidate, epoch = epoch.0, "failover vote granted");
+        let addr = self.table.addr(candidate);
+        info!(node = %candidate, %addr, epoch = epoch.0, "failover vote granted");
         self.pending.save = true;
         self.send_to(candidate, Body::AuthAck);
     }

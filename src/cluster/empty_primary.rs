@@ -61,7 +61,7 @@ fn has_eligible_replica(table: &NodeTable) -> bool {
 
 impl Machine {
     /// Whether this node refuses to serve its dataset because a replica may have a better one.
-    pub(super) fn awaits_successor(&self) -> bool {
+    pub(super) fn awaits_failover(&self) -> bool {
         self.takeover_wait != TakeoverWait::Done && self.takeover_timeout() > Millis::ZERO
     }
 
@@ -95,9 +95,7 @@ impl Machine {
     /// Handles the end of loading. `slots` are the slots that contain keys.
     pub(super) fn loaded(&mut self, slots: &SlotSet) {
         self.has_loaded = !slots.is_empty();
-        if self.takeover_wait == TakeoverWait::Loading
-            && slots.is_empty()
-            && self.awaits_successor()
+        if self.takeover_wait == TakeoverWait::Loading && slots.is_empty() && self.awaits_failover()
         {
             let wait_ms = self.takeover_timeout().0;
             warn!(wait_ms, "primary restarted without data: waiting for a replica to take over");

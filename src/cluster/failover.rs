@@ -124,6 +124,7 @@ impl Machine {
 
     pub(super) fn end_manual_failover(&mut self) {
         if self.manual.replica.is_some() {
+            info!("manual failover ended: clients unpaused");
             self.outbox.push(Action::ResumeWrites);
         }
         self.manual = ManualFailover::default();

@@ -55,11 +55,12 @@ impl Machine {
         if node.failure_reports.len() + mine < majority {
             return; // the common case, which needs no scan for expired reports
         }
-        let suspects = self.live_reports(id) + mine;
-        if suspects < majority {
+        let reports = self.live_reports(id) + mine;
+        if reports < majority {
             return;
         }
-        warn!(node = %id, reports = suspects, "marking node as failing (FAIL): quorum reached");
+        let addr = self.table.addr(id);
+        warn!(node = %id, %addr, reports, "marking node as failing (FAIL): quorum reached");
         self.mark_failed(id);
         // In a large cluster a replica broadcasts only its own primary's failure. After a mass
         // failure, all replicas detect all failures at once. If each broadcast each one, 250
@@ -80,7 +81,8 @@ impl Machine {
         }
         let is_reachable = |node: &&Node| node.is_voter() && !node.has(NodeFlags::FAILING);
         if self.table.iter().filter(is_reachable).count() >= self.table.majority() {
-            warn!(node = %id, "marking node as failing (FAIL): another node has its address");
+            let addr = self.table.addr(id);
+            warn!(node = %id, %addr, "marking node as failing (FAIL): its address was reused");
             self.mark_failed(id);
             self.broadcast(Body::Fail(id));
         }
@@ -100,7 +102,8 @@ impl Machine {
             debug!(node = %id, by = %sender, "ignoring FAIL message about a reachable node");
             return;
         }
-        info!(node = %id, by = %sender, "FAIL message received: marking node as failing");
+        let addr = self.table.addr(id);
+        info!(node = %id, %addr, by = %sender, "FAIL message received: marking node as failing");
         self.mark_failed(id);
     }
 
@@ -128,7 +131,8 @@ impl Machine {
         }
         let Some(node) = self.table.get_mut(id) else { return };
         node.flags -= NodeFlags::FAIL;
-        info!(node = %id, "clearing FAIL state: node is reachable again");
+        let addr = self.table.addr(id);
+        info!(node = %id, %addr, "clearing FAIL state: node is reachable again");
         self.save();
         self.pending.state = true;
     }

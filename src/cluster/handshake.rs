@@ -122,7 +122,8 @@ impl Machine {
             self.remove_node(temporary);
             return true;
         }
-        info!(node = %header.sender, "handshake completed");
+        let addr = self.table.addr(temporary);
+        info!(node = %header.sender, %addr, "handshake completed");
         self.table.rename(temporary, header.sender);
         if let Some(link) = self.links.get_mut(&link_id) {
             link.node = Some(header.sender);

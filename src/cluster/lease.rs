@@ -223,15 +223,16 @@ impl Machine {
     /// whose answer granted no lease. A node without a link is pinged when it connects.
     fn ping_after_expiry(&mut self) {
         let now = self.now;
+        const CONFIRMED: &str = "a majority of the primaries confirms this node as primary";
         let is_due = |expired: &&mut LeaseExpired| {
             expired.asked_at.is_none_or(|at| now.since(at) >= CRON_PERIOD)
         };
         let Some(expired) = self.lease.expired.as_mut().filter(is_due) else { return };
         if expired.asked_at.replace(now).is_none() {
             if self.lease.was_granted {
-                warn!("lease expired: writes paused until a majority responds");
+                warn!("lease expired: writes paused until {CONFIRMED}");
             } else {
-                info!("requesting the first lease: writes paused until a majority responds");
+                info!("requesting the first lease: writes paused until {CONFIRMED}");
             }
         }
         let since = expired.since;

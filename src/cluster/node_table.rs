@@ -38,6 +38,12 @@ pub struct NodeTable {
 }
 
 impl NodeTable {
+    /// The node's `ip:port` for a log line. Empty if the node is unknown.
+    pub(super) fn addr(&self, id: NodeId) -> String {
+        let address = self.get(id).map(|node| &node.address);
+        address.map(|it| format!("{}:{}", it.ip, it.client_port(false))).unwrap_or_default()
+    }
+
     /// Creates a table that contains only `me`, as a primary without slots.
     #[must_use]
     pub fn new(me: NodeId, now: Millis) -> NodeTable {

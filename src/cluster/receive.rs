@@ -190,7 +190,8 @@ impl Machine {
         }
         if node.has(NodeFlags::PFAIL) {
             node.flags -= NodeFlags::PFAIL;
-            info!(node = %sender, "clearing PFAIL state: node is reachable again");
+            let addr = self.table.addr(sender);
+            info!(node = %sender, %addr, "clearing PFAIL state: node is reachable again");
             self.pending.state = true;
         } else if node.has(NodeFlags::FAIL) {
             self.clear_failure(sender);

@@ -21,7 +21,8 @@ impl Machine {
             return;
         };
         if !node.is_replica() {
-            info!(node = %sender, primary = %primary, "node changed role to replica");
+            let addr = self.table.addr(sender);
+            info!(node = %sender, %addr, primary = %primary, "node changed role to replica");
             self.table.unassign_all(sender);
             self.release_lease_grants(sender);
             let node = self.table.get_mut(sender).expect("looked up above");
@@ -59,8 +60,9 @@ impl Machine {
 
     /// Records that another node has become a primary.
     pub(super) fn becomes_primary(&mut self, id: NodeId) {
+        let addr = self.table.addr(id);
         let Some(node) = self.table.get_mut(id) else { return };
-        info!(node = %id, "node changed role to primary");
+        info!(node = %id, %addr, "node changed role to primary");
         node.flags -= NodeFlags::REPLICA;
         node.flags |= NodeFlags::PRIMARY;
         let before = node.primary;

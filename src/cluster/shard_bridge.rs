@@ -239,11 +239,16 @@ impl Machine {
         self.bridge.output.eligibility == LeaderEligibility::Unrestricted
     }
 
-    /// Handles a leadership transfer from a less up-to-date member by starting a forced failover.
+    /// Starts a forced failover, after GIVE-UP-DATA or a leadership transfer from a less
+    /// up-to-date member.
     pub(super) fn on_leadership_transfer(&mut self) {
         let primary = self.table.me().primary.filter(|_| !super::failover::is_manual(self));
         if let Some(primary) = primary {
-            warn!(%primary, "leadership transfer: this node is more up to date, starting failover");
+            let reason = match self.bridge.output.has_pending_transfer {
+                true => "leadership transfer, this node is more up to date",
+                false => "GIVE-UP-DATA",
+            };
+            warn!(%primary, %reason, "starting failover");
             self.start_manual_failover(primary, true);
         }
     }

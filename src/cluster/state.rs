@@ -96,7 +96,7 @@ impl Machine {
     fn judge_state(&mut self) -> State {
         let first = *self.health.first.get_or_insert(self.now);
         let is_primary = self.table.me().is_primary();
-        if self.awaits_successor() {
+        if self.awaits_failover() {
             return State::Down(Why::TakeoverWait);
         }
         if self.lacks_shard_votes() {

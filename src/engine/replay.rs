@@ -21,7 +21,7 @@ pub struct Replay {
 #[derive(Debug, thiserror::Error)]
 pub enum ReplayError {
     /// A command would have to wait, for the control plane or for a key, which a replay cannot do.
-    #[error("a command that waits")]
+    #[error("a blocking command cannot be replayed")]
     Waits,
     #[error(
         "{0} does not take such arguments here: a newer server wrote it, or a server with more \

@@ -69,23 +69,45 @@ pub enum Decision {
     /// Partial resync from the byte after this offset.
     Partial { after: u64 },
     /// Full sync.
-    Full,
+    Full(FullSyncReason),
+}
+
+/// The reason why a replica gets a full sync.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum FullSyncReason {
+    #[error("the replica requested a full sync")]
+    Requested,
+    #[error("this node has no backlog")]
+    NoBacklog,
+    #[error("replication ID mismatch")]
+    IdMismatch,
+    #[error("the replica is past the point of divergence")]
+    Diverged,
+    #[error("offset outside the backlog")]
+    OutsideBacklog,
 }
 
 /// Chooses between a partial and a full sync.
 #[must_use]
 pub fn decide(backlog: &BacklogState, request: &SyncRequest) -> Decision {
-    let (SyncRequest::From { id: Some(id), next, .. }, Some(kept_after)) =
-        (request, backlog.kept_after)
-    else {
-        return Decision::Full;
+    let SyncRequest::From { id: Some(id), next, .. } = request else {
+        return Decision::Full(FullSyncReason::Requested);
     };
-    let Ok(next) = u64::try_from(*next) else { return Decision::Full };
-    let kept = kept_after + 1..=backlog.end + 1;
-    if backlog.identity.shares(*id, next) && kept.contains(&next) {
+    let Some(kept_after) = backlog.kept_after else {
+        return Decision::Full(FullSyncReason::NoBacklog);
+    };
+    // No backlog contains offset 0.
+    let next = u64::try_from(*next).unwrap_or(0);
+    if !backlog.identity.shares(*id, next) {
+        let is_previous = backlog.identity.previous.is_some_and(|previous| previous.id == *id);
+        let reason =
+            if is_previous { FullSyncReason::Diverged } else { FullSyncReason::IdMismatch };
+        return Decision::Full(reason);
+    }
+    if (kept_after + 1..=backlog.end + 1).contains(&next) {
         Decision::Partial { after: next - 1 }
     } else {
-        Decision::Full
+        Decision::Full(FullSyncReason::OutsideBacklog)
     }
 }
 
@@ -192,14 +214,25 @@ mod tests {
         let resume = |after| Decision::Partial { after };
         assert_eq!(request(id, 101), resume(100));
         assert_eq!(request(id, 201), resume(200), "nothing is missing");
-        assert_eq!(request(id, 100), Decision::Full, "the byte is gone");
-        assert_eq!(request(id, 202), Decision::Full, "the byte was never written");
-        assert_eq!(request(other, 150), Decision::Full);
-        assert_eq!(request(id, -1), Decision::Full);
-        assert_eq!(decide(&backlog, &SyncRequest::Legacy), Decision::Full);
+        assert_eq!(
+            request(id, 100),
+            Decision::Full(FullSyncReason::OutsideBacklog),
+            "the byte is gone"
+        );
+        assert_eq!(
+            request(id, 202),
+            Decision::Full(FullSyncReason::OutsideBacklog),
+            "the byte was never written"
+        );
+        assert_eq!(request(other, 150), Decision::Full(FullSyncReason::IdMismatch));
+        assert_eq!(request(id, -1), Decision::Full(FullSyncReason::OutsideBacklog));
+        assert_eq!(
+            decide(&backlog, &SyncRequest::Legacy),
+            Decision::Full(FullSyncReason::Requested)
+        );
         let nothing_kept = BacklogState { kept_after: None, ..backlog };
         let request = SyncRequest::From { id: Some(id), next: 201, takes_over: false };
-        assert_eq!(decide(&nothing_kept, &request), Decision::Full);
+        assert_eq!(decide(&nothing_kept, &request), Decision::Full(FullSyncReason::NoBacklog));
     }
 
     #[test]
@@ -212,7 +245,7 @@ mod tests {
         let request =
             |next| decide(&backlog, &SyncRequest::From { id: Some(old), next, takes_over: false });
         assert_eq!(request(151), Decision::Partial { after: 150 });
-        assert_eq!(request(152), Decision::Full);
+        assert_eq!(request(152), Decision::Full(FullSyncReason::Diverged));
     }
 
     #[test]

@@ -281,7 +281,7 @@ const GLOBALS: &[GlobalOption] = &[
         read: |globals, value| {
             Choice.update(&[value], &mut globals.log_level, Source::Runtime).ok()
         },
-        show: |globals| globals.log_level.word().into(),
+        show: |globals| globals.log_level.keyword().into(),
     },
 ];
 

@@ -272,9 +272,13 @@ impl Group {
         };
         let there = self.servers().filter(counts).count();
         (there < wanted).then(|| {
+            let is_missing = |server: &&Instance| server.id != self.primary && !counts(server);
+            let name = |it: &Instance| format!("{}:{}", it.address.host, it.address.port);
+            let missing: Vec<String> = self.servers().filter(is_missing).map(name).collect();
+            let missing = if missing.is_empty() { "unknown".into() } else { missing.join(", ") };
             format!(
                 "Not enough intact replicas to elect one that has every acknowledged write: \
-                 {there} of {wanted}"
+                 {there} reachable and intact, {wanted} needed; missing: {missing}"
             )
         })
     }

@@ -47,7 +47,7 @@ use crate::state::{Control, Identity, Lane, Server, Stats};
 /// Why a node could not start. Each leaves the machine as it was.
 #[derive(Debug, thiserror::Error)]
 enum StartError {
-    #[error("there is no directory {0}: make it first, or name another with `dir`")]
+    #[error("directory {0} does not exist: create it, or change `dir`")]
     NoDir(String),
     #[error("could not change to the directory {dir}")]
     Dir {
@@ -67,15 +67,15 @@ enum StartError {
     Users(#[from] UsersError),
     #[error(transparent)]
     Rename(#[from] RenameError),
-    #[error("could not listen")]
+    #[error(transparent)]
     Listen(#[from] ListenError),
-    #[error("could not join the cluster")]
+    #[error("could not start in cluster mode")]
     Bus(#[from] BusError),
     #[error(transparent)]
     HardState(#[from] HardStateError),
     #[error("could not start the sentinel")]
     Watch(#[from] FileError),
-    #[error("the control plane ended")]
+    #[error(transparent)]
     Control(#[from] ControlError),
     #[error(transparent)]
     Aof(#[from] Incomplete),
@@ -171,8 +171,8 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     defrag.stop();
     let flushed = aof.stop();
     clean_up(&server.settings.load());
-    tracing::info!("bye");
-    result.and(flushed.map_err(StartError::from))
+    let result = result.and(flushed.map_err(StartError::from));
+    result.inspect(|()| tracing::info!("shutdown complete, ready to exit"))
 }
 
 /// Moves to the background if `daemonize` applies, and writes the pid file. The ports are already

@@ -55,7 +55,7 @@ const PARTLY_FOLLOWED: &[Rule] = &[
 const NO_FAILOVER: &str = "a signal starts no failover: run CLUSTER FAILOVER on a replica first";
 const NO_TLS: &str = "there is no TLS in this version";
 const ONE_ADDRESS: &str =
-    "clients are told the address that nodes are told, see cluster-announce-ip";
+    "the same address is announced to clients and nodes, see cluster-announce-ip";
 
 /// Rejects unsupported features that `settings` request, unless `before` already did.
 ///

@@ -95,7 +95,7 @@ impl Arg {
 
     /// A pure token: a keyword without a value.
     #[must_use]
-    pub const fn word(name: &'static str, token: &'static str) -> Arg {
+    pub const fn pure_token(name: &'static str, token: &'static str) -> Arg {
         Arg::new(name, ArgKind::PureToken).token(token)
     }
 

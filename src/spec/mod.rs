@@ -1,5 +1,5 @@
-//! L1: the types for declaring commands and settings. They are plain data, with only derived
-//! properties.
+//! L1: the types for declaring commands and settings. They are plain data: their methods only
+//! compute values from the fields.
 
 pub mod argument;
 pub mod command;

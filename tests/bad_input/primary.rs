@@ -216,7 +216,7 @@ fn replica_does_not_skip_a_write_that_it_cannot_apply() {
 fn unreadable_full_sync_leaves_the_dataset_unchanged() {
     let answer = format!("+FULLRESYNC {ID} 7\r\n").into_bytes();
     for (content, reason) in [
-        (&b"\x00\x01a\x01b\x7f\x01v\x01x"[..], "value type 127 is not known here"),
+        (&b"\x00\x01a\x01b\x7f\x01v\x01x"[..], "unknown value type 127"),
         (b"\x00\x01a\x01b\x07\x01k\x44\x00", "key 'k' in database 0 has the type AAAAAAAAB"),
         (b"\xfe\x14\x00\x01a\x01b", "there is no database 20 here"),
     ] {

@@ -19,6 +19,7 @@ fn a_clean_failover_logs_one_promotion_and_no_warning() {
         assert!(!log[before..].contains("WARN") && !log.contains("REPLICAOF"), "{log}");
     }
     assert_eq!(replica.log().matches("promoted to primary").count(), 1);
+    assert!(primary.log().contains("clients unpaused"), "{}", primary.log());
     let log = cluster.nodes[1].log();
     assert!(log.contains("slots=5461 ranges=0-5460") && !log.contains("node removed"), "{log}");
 }

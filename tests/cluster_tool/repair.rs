@@ -25,7 +25,7 @@ fn fix_completes_an_interrupted_migration() {
     send(1, &format!("CLUSTER SETSLOT 3300 IMPORTING {}", ids[0]));
     send(0, &format!("CLUSTER SETSLOT 3300 MIGRATING {}", ids[1]));
     send(0, &format!("MIGRATE 127.0.0.1 {} {{{TAG}}}1 0 5000", cluster.nodes[1].port()));
-    // A mark that no move has left, and slots that nobody owns.
+    // A mark that no move has left, and unassigned slots.
     send(2, &format!("CLUSTER SETSLOT 5 IMPORTING {}", ids[1]));
     // The owner first: the others hear from it.
     send(2, "CLUSTER DELSLOTSRANGE 16000 16010");
@@ -35,7 +35,7 @@ fn fix_completes_an_interrupted_migration() {
 
     let check = run(&["check", &nodes[0]]);
     assert_eq!(check.code, 3, "{}", check.out);
-    for fault in ["nobody owns the slots 16000-16010", "slots 3300 are on their way", "importing"] {
+    for fault in ["no node owns the slots 16000-16010", "slots 3300 are migrating", "importing"] {
         assert!(check.out.contains(fault), "{fault}: {}", check.out);
     }
     assert_eq!(run(&["fix", &nodes[0]]).code, 4, "it asks first");
@@ -66,7 +66,7 @@ fn fix_gives_up_only_nodes_that_are_lost() {
     cluster.nodes[1].kill();
     set_node_timeout(1000, cluster.nodes[2..].iter().chain(&replica.nodes));
     let plan = done(&[&give_up[..3], &["--dry-run"]].concat());
-    assert!(plan.contains("takes the place of") && plan.contains("nobody owns"), "{plan}");
+    assert!(plan.contains("takes the place of") && plan.contains("unassigned slots"), "{plan}");
     done(&give_up);
     eventually("a replica serves the keys", || {
         replica.nodes[0].client().run("GET {b}") == Value::Bulk("kept".into())

@@ -99,6 +99,31 @@ fn paused_primary_loses_no_write() {
     });
 }
 
+#[test]
+fn shard_election_and_membership_changes_are_logged() {
+    let mut cluster = Cluster::start(&[]);
+    cluster.wait_until_guaranteed();
+    for node in &cluster.shard {
+        eventually("the start is logged", || node.log().contains("durability guarantee active"));
+    }
+    let mut old = cluster.shard.remove(cluster.primary().expect("a primary"));
+    let removed = format!("removed={}", old.client().run("CLUSTER MYID").text());
+    let before: Vec<usize> = cluster.shard.iter().map(|node| node.log().len()).collect();
+    old.kill();
+    let logs = || -> String {
+        cluster.shard.iter().zip(&before).map(|(node, at)| node.log().split_off(*at)).collect()
+    };
+    for line in ["starting a shard election", "shard vote granted", "shard election won", &removed]
+    {
+        eventually(line, || logs().contains(line));
+    }
+    assert!(!logs().contains("redpoll-shard/") && !logs().contains("guarantee"), "{}", logs());
+    for node in &cluster.shard {
+        assert!(node.client().run("CONFIG SET min-replicas-to-ack 0").is_ok());
+    }
+    eventually("both log the end", || logs().matches("durability guarantee ended").count() == 2);
+}
+
 /// Sets a key on the current primary.
 fn set(cluster: &Cluster, key: &str) {
     eventually("a write is acknowledged", || {

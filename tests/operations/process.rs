@@ -63,7 +63,7 @@ fn renamed_log_file_is_reopened() {
     let protected = server.client().run(&set);
     assert!(protected.is_error_of("ERR"), "{protected}");
     server.stop();
-    assert!(fs::read_to_string(&log).is_ok_and(|text| text.contains("bye")));
+    assert!(fs::read_to_string(&log).is_ok_and(|text| text.contains("shutdown complete")));
     assert_eq!(fs::read(&old).expect("it is there"), before);
 }
 
@@ -78,7 +78,7 @@ fn missing_directory_is_named_in_the_error() {
     let port = free_port().to_string();
     let args = ["server", "--port", &port, "--dir", "/nowhere/node1"];
     let (ok, output) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &args);
-    assert!(!ok && output.contains("no directory /nowhere/node1"), "{output}");
+    assert!(!ok && output.contains("directory /nowhere/node1 does not exist"), "{output}");
 }
 
 #[test]

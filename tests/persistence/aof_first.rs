@@ -62,7 +62,8 @@ fn unreadable_snapshot_is_neither_skipped_nor_replaced() {
     let path = snapshot(&server);
     let whole = fs::read(&path).expect("the snapshot");
     let newer = [b"REDIS0099", &whole[9..]].concat();
-    for (bytes, expected) in [(&whole[..whole.len() / 2], "too early"), (&newer, "version 99")] {
+    for (bytes, expected) in [(&whole[..whole.len() / 2], "unexpected end"), (&newer, "version 99")]
+    {
         fs::write(&path, bytes).expect("our own file");
         let output = refusal(&server, &["--save", "1 1"]);
         assert!(output.contains("dump.rdb") && output.contains(expected), "{output}");

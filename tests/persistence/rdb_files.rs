@@ -93,8 +93,8 @@ fn corrupt_snapshot_prevents_startup() {
     let path = directory.path().join("dump.rdb");
     let good = b"REDIS0010\xfe\x00\x00\x01k\x01v\xff\0\0\0\0\0\0\0\0";
     for (bytes, reason) in [
-        (&good[..14], "the data ends too early"),
-        (b"REDIS0099".as_slice(), "version 99 of the format is not known here"),
+        (&good[..14], "unexpected end of data"),
+        (b"REDIS0099".as_slice(), "unsupported RDB version 99"),
         (b"something else entirely", "not an RDB file"),
     ] {
         fs::write(&path, bytes).expect("a file");

@@ -5,8 +5,8 @@ use support::{TestServer, eventually};
 
 use crate::nodes::{expect_ok, info, replicate_from, start, wait_until_in_sync};
 
-const REFUSAL: &str =
-    "NOACK The write was applied here, but not acknowledged by enough replicas in time";
+const REFUSAL: &str = "NOACK The write was applied on the primary, but not \
+     acknowledged by min-replicas-to-ack replicas within min-replicas-ack-timeout";
 
 /// A connection that waits for its write to be acknowledged.
 fn writer(node: &TestServer, request: &[u8]) -> support::Client {

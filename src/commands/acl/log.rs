@@ -16,9 +16,8 @@ pub const ACL_LOG: Command = Command::new(
         group: Group::Server,
         arity: Arity::AtLeast(2),
         flags: FLAGS,
-        args: &[
-            Arg::one_of("operation", &[Arg::int("count"), Arg::word("reset", "RESET")]).optional()
-        ],
+        args: &[Arg::one_of("operation", &[Arg::int("count"), Arg::pure_token("reset", "RESET")])
+            .optional()],
         ..CommandSpec::BASE
     },
     acl_log,

@@ -49,9 +49,9 @@ pub const BITFIELD: Command = Command::new(
                             Arg::one_of(
                                 "wrap_sat_fail",
                                 &[
-                                    Arg::word("wrap", "WRAP"),
-                                    Arg::word("sat", "SAT"),
-                                    Arg::word("fail", "FAIL"),
+                                    Arg::pure_token("wrap", "WRAP"),
+                                    Arg::pure_token("sat", "SAT"),
+                                    Arg::pure_token("fail", "FAIL"),
                                 ],
                             )
                             .token("OVERFLOW")

@@ -65,7 +65,7 @@ pub const BITCOUNT: Command = Command::new(
                     Arg::int("end"),
                     Arg::one_of(
                         "index_unit",
-                        &[Arg::word("byte", "BYTE"), Arg::word("bit", "BIT")],
+                        &[Arg::pure_token("byte", "BYTE"), Arg::pure_token("bit", "BIT")],
                     )
                     .since("7.0.0")
                     .optional(),
@@ -124,7 +124,7 @@ pub const BITPOS: Command = Command::new(
                             Arg::int("end"),
                             Arg::one_of(
                                 "index_unit",
-                                &[Arg::word("byte", "BYTE"), Arg::word("bit", "BIT")],
+                                &[Arg::pure_token("byte", "BYTE"), Arg::pure_token("bit", "BIT")],
                             )
                             .since("7.0.0")
                             .optional(),

@@ -87,8 +87,11 @@ pub const CLUSTER_FLUSHSLOT: Command = Command::new(
         categories: Some(Categories::KEYSPACE),
         args: &[
             Arg::int("slot"),
-            Arg::one_of("flush-type", &[Arg::word("async", "ASYNC"), Arg::word("sync", "SYNC")])
-                .optional(),
+            Arg::one_of(
+                "flush-type",
+                &[Arg::pure_token("async", "ASYNC"), Arg::pure_token("sync", "SYNC")],
+            )
+            .optional(),
         ],
         plan: Plan::Exclusive,
         databases: DatabaseUse::All,

@@ -36,7 +36,11 @@ pub const CLUSTER_FAILOVER: Command = Command::new(
         flags: Flags::ADMIN.union(Flags::STALE).union(Flags::NO_ASYNC_LOADING),
         args: &[Arg::one_of(
             "options",
-            &[Arg::word("force", "FORCE"), Arg::word("takeover", "TAKEOVER"), GIVE_UP_DATA],
+            &[
+                Arg::pure_token("force", "FORCE"),
+                Arg::pure_token("takeover", "TAKEOVER"),
+                GIVE_UP_DATA,
+            ],
         )
         .optional()],
         ..CommandSpec::BASE
@@ -128,8 +132,11 @@ pub const CLUSTER_RESET: Command = Command::new(
         group: Group::Cluster,
         arity: Arity::AtLeast(2),
         flags: Flags::ADMIN.union(Flags::NO_SCRIPT).union(Flags::STALE),
-        args: &[Arg::one_of("hard_soft", &[Arg::word("hard", "HARD"), Arg::word("soft", "SOFT")])
-            .optional()],
+        args: &[Arg::one_of(
+            "hard_soft",
+            &[Arg::pure_token("hard", "HARD"), Arg::pure_token("soft", "SOFT")],
+        )
+        .optional()],
         ..CommandSpec::BASE
     },
     cluster_reset,

@@ -166,7 +166,7 @@ pub const CLUSTER_MIGRATION: Command = Command::new(
 );
 
 const WHICH: &[Arg] =
-    &[Arg::one_of("which", &[Arg::string("task-id").token("ID"), Arg::word("all", "ALL")])];
+    &[Arg::one_of("which", &[Arg::string("task-id").token("ID"), Arg::pure_token("all", "ALL")])];
 
 fn cluster_migration(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     forward(cx, args, |argv| Wanted::parse_migration(argv).map(Admin::Migration))

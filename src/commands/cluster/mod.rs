@@ -84,6 +84,8 @@ const HELP: &[&str] = &[
     "    Delete slots information which are between <start-slot> and <end-slot> from current node.",
     "FAILOVER [FORCE|TAKEOVER]",
     "    Promote current replica node to being a master.",
+    "FAILOVER GIVE-UP-DATA",
+    "    Make this node primary without a quorum of shard votes. Acknowledged writes may be lost.",
     "FORGET <node-id>",
     "    Remove a node from the cluster.",
     "GETKEYSINSLOT <slot> <count>",

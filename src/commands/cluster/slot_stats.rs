@@ -29,8 +29,11 @@ pub const CLUSTER_SLOT_STATS: Command = Command::new(
                     &[
                         Arg::string("metric"),
                         Arg::int("limit").token("LIMIT").optional(),
-                        Arg::one_of("order", &[Arg::word("asc", "ASC"), Arg::word("desc", "DESC")])
-                            .optional(),
+                        Arg::one_of(
+                            "order",
+                            &[Arg::pure_token("asc", "ASC"), Arg::pure_token("desc", "DESC")],
+                        )
+                        .optional(),
                     ],
                 )
                 .token("ORDERBY"),

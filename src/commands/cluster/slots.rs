@@ -137,7 +137,7 @@ pub const CLUSTER_SETSLOT: Command = Command::new(
                     Arg::string("node-id").token("IMPORTING"),
                     Arg::string("node-id").token("MIGRATING"),
                     Arg::string("node-id").token("NODE"),
-                    Arg::word("stable", "STABLE"),
+                    Arg::pure_token("stable", "STABLE"),
                 ],
             ),
             Arg::int("timeout").token("TIMEOUT").since("8.0.0").optional(),

@@ -157,7 +157,11 @@ pub const CLIENT_REPLY: Command = Command::new(
         flags: Flags::NO_SCRIPT.union(Flags::LOADING).union(Flags::STALE),
         args: &[Arg::one_of(
             "on_off_skip",
-            &[Arg::word("on", "ON"), Arg::word("off", "OFF"), Arg::word("skip", "SKIP")],
+            &[
+                Arg::pure_token("on", "ON"),
+                Arg::pure_token("off", "OFF"),
+                Arg::pure_token("skip", "SKIP"),
+            ],
         )],
         ..CommandSpec::BASE
     },
@@ -193,7 +197,10 @@ pub const CLIENT_NO_EVICT: Command = Command::new(
         group: Group::Connection,
         arity: Arity::Exact(3),
         flags: Flags::ADMIN.union(Flags::NO_SCRIPT).union(Flags::LOADING).union(Flags::STALE),
-        args: &[Arg::one_of("enabled", &[Arg::word("on", "ON"), Arg::word("off", "OFF")])],
+        args: &[Arg::one_of(
+            "enabled",
+            &[Arg::pure_token("on", "ON"), Arg::pure_token("off", "OFF")],
+        )],
         ..CommandSpec::BASE
     },
     client_no_evict,
@@ -217,7 +224,10 @@ pub const CLIENT_NO_TOUCH: Command = Command::new(
         group: Group::Connection,
         arity: Arity::Exact(3),
         flags: Flags::NO_SCRIPT.union(Flags::LOADING).union(Flags::STALE),
-        args: &[Arg::one_of("enabled", &[Arg::word("on", "ON"), Arg::word("off", "OFF")])],
+        args: &[Arg::one_of(
+            "enabled",
+            &[Arg::pure_token("on", "ON"), Arg::pure_token("off", "OFF")],
+        )],
         ..CommandSpec::BASE
     },
     client_no_touch,

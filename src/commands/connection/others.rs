@@ -24,10 +24,10 @@ pub const CLIENT_LIST: Command = Command::new(
             Arg::one_of(
                 "normal_master_replica_pubsub",
                 &[
-                    Arg::word("normal", "NORMAL"),
-                    Arg::word("master", "MASTER"),
-                    Arg::word("replica", "REPLICA"),
-                    Arg::word("pubsub", "PUBSUB"),
+                    Arg::pure_token("normal", "NORMAL"),
+                    Arg::pure_token("master", "MASTER"),
+                    Arg::pure_token("replica", "REPLICA"),
+                    Arg::pure_token("pubsub", "PUBSUB"),
                 ],
             )
             .token("TYPE")
@@ -147,11 +147,11 @@ pub const CLIENT_KILL: Command = Command::new(
                         Arg::one_of(
                             "normal_master_slave_pubsub",
                             &[
-                                Arg::word("normal", "NORMAL"),
-                                Arg::word("master", "MASTER").since("3.2.0"),
-                                Arg::word("slave", "SLAVE"),
-                                Arg::word("replica", "REPLICA").since("5.0.0"),
-                                Arg::word("pubsub", "PUBSUB"),
+                                Arg::pure_token("normal", "NORMAL"),
+                                Arg::pure_token("master", "MASTER").since("3.2.0"),
+                                Arg::pure_token("slave", "SLAVE"),
+                                Arg::pure_token("replica", "REPLICA").since("5.0.0"),
+                                Arg::pure_token("pubsub", "PUBSUB"),
                             ],
                         )
                         .token("TYPE")
@@ -307,9 +307,12 @@ pub const CLIENT_PAUSE: Command = Command::new(
         flags: Flags::ADMIN.union(Flags::NO_SCRIPT).union(Flags::LOADING).union(Flags::STALE),
         args: &[
             Arg::int("timeout"),
-            Arg::one_of("mode", &[Arg::word("write", "WRITE"), Arg::word("all", "ALL")])
-                .since("6.2.0")
-                .optional(),
+            Arg::one_of(
+                "mode",
+                &[Arg::pure_token("write", "WRITE"), Arg::pure_token("all", "ALL")],
+            )
+            .since("6.2.0")
+            .optional(),
         ],
         history: &[("6.2.0", "`CLIENT PAUSE WRITE` mode added along with the `mode` option.")],
         ..CommandSpec::BASE
@@ -368,7 +371,7 @@ pub const CLIENT_UNBLOCK: Command = Command::new(
             Arg::int("client-id"),
             Arg::one_of(
                 "timeout_error",
-                &[Arg::word("timeout", "TIMEOUT"), Arg::word("error", "ERROR")],
+                &[Arg::pure_token("timeout", "TIMEOUT"), Arg::pure_token("error", "ERROR")],
             )
             .optional(),
         ],

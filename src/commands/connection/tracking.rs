@@ -20,13 +20,13 @@ pub const CLIENT_TRACKING: Command = Command::new(
         arity: Arity::AtLeast(3),
         flags: FLAGS,
         args: &[
-            Arg::one_of("status", &[Arg::word("on", "ON"), Arg::word("off", "OFF")]),
+            Arg::one_of("status", &[Arg::pure_token("on", "ON"), Arg::pure_token("off", "OFF")]),
             Arg::int("client-id").token("REDIRECT").optional(),
             Arg::string("prefix").token("PREFIX").optional().multiple_token(),
-            Arg::word("bcast", "BCAST").optional(),
-            Arg::word("optin", "OPTIN").optional(),
-            Arg::word("optout", "OPTOUT").optional(),
-            Arg::word("noloop", "NOLOOP").optional(),
+            Arg::pure_token("bcast", "BCAST").optional(),
+            Arg::pure_token("optin", "OPTIN").optional(),
+            Arg::pure_token("optout", "OPTOUT").optional(),
+            Arg::pure_token("noloop", "NOLOOP").optional(),
         ],
         ..CommandSpec::BASE
     },
@@ -128,7 +128,7 @@ pub const CLIENT_CACHING: Command = Command::new(
         group: Group::Connection,
         arity: Arity::Exact(3),
         flags: FLAGS,
-        args: &[Arg::one_of("mode", &[Arg::word("yes", "YES"), Arg::word("no", "NO")])],
+        args: &[Arg::one_of("mode", &[Arg::pure_token("yes", "YES"), Arg::pure_token("no", "NO")])],
         ..CommandSpec::BASE
     },
     client_caching,

@@ -72,10 +72,10 @@ pub const EXPIRE: Command = Command::new(
             Arg::one_of(
                 "condition",
                 &[
-                    Arg::word("nx", "NX"),
-                    Arg::word("xx", "XX"),
-                    Arg::word("gt", "GT"),
-                    Arg::word("lt", "LT"),
+                    Arg::pure_token("nx", "NX"),
+                    Arg::pure_token("xx", "XX"),
+                    Arg::pure_token("gt", "GT"),
+                    Arg::pure_token("lt", "LT"),
                 ],
             )
             .since("7.0.0")
@@ -108,10 +108,10 @@ pub const PEXPIRE: Command = Command::new(
             Arg::one_of(
                 "condition",
                 &[
-                    Arg::word("nx", "NX"),
-                    Arg::word("xx", "XX"),
-                    Arg::word("gt", "GT"),
-                    Arg::word("lt", "LT"),
+                    Arg::pure_token("nx", "NX"),
+                    Arg::pure_token("xx", "XX"),
+                    Arg::pure_token("gt", "GT"),
+                    Arg::pure_token("lt", "LT"),
                 ],
             )
             .since("7.0.0")
@@ -144,10 +144,10 @@ pub const EXPIREAT: Command = Command::new(
             Arg::one_of(
                 "condition",
                 &[
-                    Arg::word("nx", "NX"),
-                    Arg::word("xx", "XX"),
-                    Arg::word("gt", "GT"),
-                    Arg::word("lt", "LT"),
+                    Arg::pure_token("nx", "NX"),
+                    Arg::pure_token("xx", "XX"),
+                    Arg::pure_token("gt", "GT"),
+                    Arg::pure_token("lt", "LT"),
                 ],
             )
             .since("7.0.0")
@@ -181,10 +181,10 @@ pub const PEXPIREAT: Command = Command::new(
             Arg::one_of(
                 "condition",
                 &[
-                    Arg::word("nx", "NX"),
-                    Arg::word("xx", "XX"),
-                    Arg::word("gt", "GT"),
-                    Arg::word("lt", "LT"),
+                    Arg::pure_token("nx", "NX"),
+                    Arg::pure_token("xx", "XX"),
+                    Arg::pure_token("gt", "GT"),
+                    Arg::pure_token("lt", "LT"),
                 ],
             )
             .since("7.0.0")

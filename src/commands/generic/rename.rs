@@ -103,7 +103,7 @@ pub const COPY: Command = Command::new(
             Arg::key("source"),
             Arg::new("destination", ArgKind::Key(1)),
             Arg::int("destination-db").token("DB").optional(),
-            Arg::word("replace", "REPLACE").optional(),
+            Arg::pure_token("replace", "REPLACE").optional(),
         ],
         plan: Plan::Exclusive,
         databases: DatabaseUse::DbOptionFrom(3),

@@ -72,8 +72,9 @@ pub const SORT: Command = Command::new(
                 .token("LIMIT")
                 .optional(),
             Arg::new("pattern", ArgKind::KeyPattern(1)).token("GET").optional().multiple_token(),
-            Arg::one_of("order", &[Arg::word("asc", "ASC"), Arg::word("desc", "DESC")]).optional(),
-            Arg::word("sorting", "ALPHA").optional(),
+            Arg::one_of("order", &[Arg::pure_token("asc", "ASC"), Arg::pure_token("desc", "DESC")])
+                .optional(),
+            Arg::pure_token("sorting", "ALPHA").optional(),
             Arg::new("destination", ArgKind::Key(2)).token("STORE").optional(),
         ],
         plan: Plan::Exclusive,
@@ -124,8 +125,9 @@ pub const SORT_RO: Command = Command::new(
                 .token("LIMIT")
                 .optional(),
             Arg::new("pattern", ArgKind::KeyPattern(1)).token("GET").optional().multiple_token(),
-            Arg::one_of("order", &[Arg::word("asc", "ASC"), Arg::word("desc", "DESC")]).optional(),
-            Arg::word("sorting", "ALPHA").optional(),
+            Arg::one_of("order", &[Arg::pure_token("asc", "ASC"), Arg::pure_token("desc", "DESC")])
+                .optional(),
+            Arg::pure_token("sorting", "ALPHA").optional(),
         ],
         plan: Plan::Exclusive,
         ..CommandSpec::BASE

@@ -24,10 +24,10 @@ pub const GEOADD: Command = Command::new(
         keys: &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
         args: &[
             Arg::key("key"),
-            Arg::one_of("condition", &[Arg::word("nx", "NX"), Arg::word("xx", "XX")])
+            Arg::one_of("condition", &[Arg::pure_token("nx", "NX"), Arg::pure_token("xx", "XX")])
                 .since("6.2.0")
                 .optional(),
-            Arg::word("change", "CH").since("6.2.0").optional(),
+            Arg::pure_token("change", "CH").since("6.2.0").optional(),
             Arg::block(
                 "longitude_latitude_member",
                 &[

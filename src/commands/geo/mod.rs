@@ -27,7 +27,12 @@ const READ: &[KeySpec] = &[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS))
 
 const UNIT: Arg = Arg::one_of(
     "unit",
-    &[Arg::word("m", "M"), Arg::word("km", "KM"), Arg::word("ft", "FT"), Arg::word("mi", "MI")],
+    &[
+        Arg::pure_token("m", "M"),
+        Arg::pure_token("km", "KM"),
+        Arg::pure_token("ft", "FT"),
+        Arg::pure_token("mi", "MI"),
+    ],
 );
 
 /// The number of metres in a unit of length.

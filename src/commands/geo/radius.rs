@@ -13,20 +13,23 @@ use crate::spec::{
 use crate::types::Zset;
 
 const ORDER: Arg =
-    Arg::one_of("order", &[Arg::word("asc", "ASC"), Arg::word("desc", "DESC")]).optional();
-const COUNT: Arg =
-    Arg::block("count", &[Arg::int("count").token("COUNT"), Arg::word("any", "ANY").optional()])
+    Arg::one_of("order", &[Arg::pure_token("asc", "ASC"), Arg::pure_token("desc", "DESC")])
         .optional();
+const COUNT: Arg = Arg::block(
+    "count",
+    &[Arg::int("count").token("COUNT"), Arg::pure_token("any", "ANY").optional()],
+)
+.optional();
 const COUNT_OR_ANY: Arg = Arg::block(
     "count",
-    &[Arg::int("count").token("COUNT"), Arg::word("any", "ANY").since("6.2.0").optional()],
+    &[Arg::int("count").token("COUNT"), Arg::pure_token("any", "ANY").since("6.2.0").optional()],
 )
 .optional();
 
 const RADIUS: Arg = Arg::new("radius", ArgKind::Double);
-const WITH_COORD: Arg = Arg::word("withcoord", "WITHCOORD").optional();
-const WITH_DIST: Arg = Arg::word("withdist", "WITHDIST").optional();
-const WITH_HASH: Arg = Arg::word("withhash", "WITHHASH").optional();
+const WITH_COORD: Arg = Arg::pure_token("withcoord", "WITHCOORD").optional();
+const WITH_DIST: Arg = Arg::pure_token("withdist", "WITHDIST").optional();
+const WITH_HASH: Arg = Arg::pure_token("withhash", "WITHHASH").optional();
 const STORE: Arg = Arg::new("key", ArgKind::Key(1)).token("STORE").optional();
 const STORE_DIST: Arg = Arg::new("key", ArgKind::Key(2)).token("STOREDIST").optional();
 

@@ -49,10 +49,13 @@ const BY: Arg = Arg::one_of(
     ],
 );
 const ORDER: Arg =
-    Arg::one_of("order", &[Arg::word("asc", "ASC"), Arg::word("desc", "DESC")]).optional();
-const COUNT: Arg =
-    Arg::block("count", &[Arg::int("count").token("COUNT"), Arg::word("any", "ANY").optional()])
+    Arg::one_of("order", &[Arg::pure_token("asc", "ASC"), Arg::pure_token("desc", "DESC")])
         .optional();
+const COUNT: Arg = Arg::block(
+    "count",
+    &[Arg::int("count").token("COUNT"), Arg::pure_token("any", "ANY").optional()],
+)
+.optional();
 
 pub const GEOSEARCH: Command = Command::new(
     CommandSpec {
@@ -73,9 +76,9 @@ pub const GEOSEARCH: Command = Command::new(
             BY,
             ORDER,
             COUNT,
-            Arg::word("withcoord", "WITHCOORD").optional(),
-            Arg::word("withdist", "WITHDIST").optional(),
-            Arg::word("withhash", "WITHHASH").optional(),
+            Arg::pure_token("withcoord", "WITHCOORD").optional(),
+            Arg::pure_token("withdist", "WITHDIST").optional(),
+            Arg::pure_token("withhash", "WITHHASH").optional(),
         ],
         history: &[("7.0.0", "Added support for uppercase unit names.")],
         ..CommandSpec::BASE
@@ -114,7 +117,7 @@ pub const GEOSEARCHSTORE: Command = Command::new(
             BY,
             ORDER,
             COUNT,
-            Arg::word("storedist", "STOREDIST").optional(),
+            Arg::pure_token("storedist", "STOREDIST").optional(),
         ],
         history: &[("7.0.0", "Added support for uppercase unit names.")],
         ..CommandSpec::BASE

@@ -117,7 +117,7 @@ pub const HGETEX: Command = Command::new(
                     MILLISECONDS,
                     AT_SECONDS,
                     AT_MILLISECONDS,
-                    Arg::word("persist", "PERSIST"),
+                    Arg::pure_token("persist", "PERSIST"),
                 ],
             )
             .optional(),
@@ -238,11 +238,17 @@ pub const HSETEX: Command = Command::new(
         keys: &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
         args: &[
             Arg::key("key"),
-            Arg::one_of("key-condition", &[Arg::word("nx", "NX"), Arg::word("xx", "XX")])
-                .since("9.1.0")
-                .optional(),
-            Arg::one_of("condition", &[Arg::word("fnx", "FNX"), Arg::word("fxx", "FXX")])
-                .optional(),
+            Arg::one_of(
+                "key-condition",
+                &[Arg::pure_token("nx", "NX"), Arg::pure_token("xx", "XX")],
+            )
+            .since("9.1.0")
+            .optional(),
+            Arg::one_of(
+                "condition",
+                &[Arg::pure_token("fnx", "FNX"), Arg::pure_token("fxx", "FXX")],
+            )
+            .optional(),
             Arg::one_of(
                 "expiration",
                 &[
@@ -250,7 +256,7 @@ pub const HSETEX: Command = Command::new(
                     MILLISECONDS,
                     AT_SECONDS,
                     AT_MILLISECONDS,
-                    Arg::word("keepttl", "KEEPTTL"),
+                    Arg::pure_token("keepttl", "KEEPTTL"),
                 ],
             )
             .optional(),

@@ -23,7 +23,7 @@ pub const HRANDFIELD: Command = Command::new(
             Arg::key("key"),
             Arg::block(
                 "options",
-                &[Arg::int("count"), Arg::word("withvalues", "WITHVALUES").optional()],
+                &[Arg::int("count"), Arg::pure_token("withvalues", "WITHVALUES").optional()],
             )
             .optional(),
         ],

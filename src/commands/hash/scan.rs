@@ -11,7 +11,7 @@ pub const HSCAN: Command = Command::new(
         summary: "Incrementally iterate hash fields and associated values",
         group: Group::Hash,
         keys: &[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        args: &scan::args_with(Arg::word("novalues", "NOVALUES").since("7.4.0")),
+        args: &scan::args_with(Arg::pure_token("novalues", "NOVALUES").since("7.4.0")),
         ..scan::COLLECTION
     },
     hscan,

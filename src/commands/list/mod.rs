@@ -41,7 +41,7 @@ pub const COMMANDS: &[&Command] = &[
 ];
 
 /// The tokens for the two ends, as [`read_end`] parses them.
-const ENDS: &[Arg] = &[Arg::word("left", "LEFT"), Arg::word("right", "RIGHT")];
+const ENDS: &[Arg] = &[Arg::pure_token("left", "LEFT"), Arg::pure_token("right", "RIGHT")];
 
 fn read_end(args: &mut Args<'_>) -> CmdResult<End> {
     match args.token().ok_or(CmdError::Syntax)?.upper() {

@@ -117,7 +117,10 @@ pub const LINSERT: Command = Command::new(
         keys: &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::INSERT))],
         args: &[
             Arg::key("key"),
-            Arg::one_of("where", &[Arg::word("before", "BEFORE"), Arg::word("after", "AFTER")]),
+            Arg::one_of(
+                "where",
+                &[Arg::pure_token("before", "BEFORE"), Arg::pure_token("after", "AFTER")],
+            ),
             Arg::string("pivot"),
             Arg::string("element"),
         ],

@@ -10,8 +10,8 @@ use crate::state::Request;
 use crate::state::control::{FailoverRequest, ReplicationRequest};
 
 /// The option of FAILOVER and CLUSTER FAILOVER that forces a failover with data loss.
-pub const GIVE_UP_DATA: Arg = Arg::word("give-up-data", "GIVE-UP-DATA").extension(
-    "takes no other options, and makes this node lead its shard without a quorum of votes. \
+pub const GIVE_UP_DATA: Arg = Arg::pure_token("give-up-data", "GIVE-UP-DATA").extension(
+    "takes no other options, and makes this node primary without a quorum of votes. \
      Acknowledged writes may be lost: see [shards.md](shards.md)",
 );
 
@@ -27,11 +27,15 @@ pub const FAILOVER: Command = Command::new(
         args: &[
             Arg::block(
                 "target",
-                &[Arg::string("host"), Arg::int("port"), Arg::word("force", "FORCE").optional()],
+                &[
+                    Arg::string("host"),
+                    Arg::int("port"),
+                    Arg::pure_token("force", "FORCE").optional(),
+                ],
             )
             .token("TO")
             .optional(),
-            Arg::word("abort", "ABORT").optional(),
+            Arg::pure_token("abort", "ABORT").optional(),
             Arg::int("milliseconds").token("TIMEOUT").optional(),
             GIVE_UP_DATA.optional(),
         ],

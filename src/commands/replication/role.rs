@@ -14,7 +14,7 @@ const ARGS: &[Arg] = &[Arg::one_of(
     "args",
     &[
         Arg::block("host-port", &[Arg::string("host"), Arg::int("port")]),
-        Arg::block("no-one", &[Arg::word("no", "NO"), Arg::word("one", "ONE")]),
+        Arg::block("no-one", &[Arg::pure_token("no", "NO"), Arg::pure_token("one", "ONE")]),
     ],
 )];
 

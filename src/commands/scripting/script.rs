@@ -101,9 +101,12 @@ pub const SCRIPT_FLUSH: Command = Command::new(
         summary: "Remove all the scripts from the script cache.",
         complexity: "O(N) with N being the number of scripts in cache",
         arity: Arity::AtLeast(2),
-        args: &[Arg::one_of("async", &[Arg::word("async", "ASYNC"), Arg::word("sync", "SYNC")])
-            .since("6.2.0")
-            .optional()],
+        args: &[Arg::one_of(
+            "async",
+            &[Arg::pure_token("async", "ASYNC"), Arg::pure_token("sync", "SYNC")],
+        )
+        .since("6.2.0")
+        .optional()],
         history: &[("6.2.0", "Added the `ASYNC` and `SYNC` flushing mode modifiers.")],
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         ..BASE
@@ -179,7 +182,11 @@ pub const SCRIPT_DEBUG: Command = Command::new(
         arity: Arity::Exact(3),
         args: &[Arg::one_of(
             "mode",
-            &[Arg::word("yes", "YES"), Arg::word("sync", "SYNC"), Arg::word("no", "NO")],
+            &[
+                Arg::pure_token("yes", "YES"),
+                Arg::pure_token("sync", "SYNC"),
+                Arg::pure_token("no", "NO"),
+            ],
         )],
         ..BASE
     },

@@ -129,9 +129,9 @@ pub const SENTINEL_SIMULATE_FAILURE: Command = Command::new(
         args: &[Arg::one_of(
             "mode",
             &[
-                Arg::word("crash-after-election", "CRASH-AFTER-ELECTION"),
-                Arg::word("crash-after-promotion", "CRASH-AFTER-PROMOTION"),
-                Arg::word("help", "HELP"),
+                Arg::pure_token("crash-after-election", "CRASH-AFTER-ELECTION"),
+                Arg::pure_token("crash-after-promotion", "CRASH-AFTER-PROMOTION"),
+                Arg::pure_token("help", "HELP"),
             ],
         )
         .optional()

@@ -2,8 +2,8 @@
 //!
 //! The control plane, which drives the sentinel state machine, executes all of them.
 
-mod ask;
 mod change;
+mod queries;
 
 use super::table::Family;
 use super::{Args, Command, Ctx, Reply, acl, connection, help, pubsub, replication, server};
@@ -13,30 +13,30 @@ use crate::state::Request;
 
 const COMMANDS: &[&Command] = &[
     &SENTINEL,
-    &ask::SENTINEL_CKQUORUM,
+    &queries::SENTINEL_CKQUORUM,
     &change::SENTINEL_CONFIG,
     &change::SENTINEL_DEBUG,
     &change::SENTINEL_FAILOVER,
     &change::SENTINEL_FLUSHCONFIG,
-    &ask::SENTINEL_GET_MASTER_ADDR_BY_NAME,
-    &ask::SENTINEL_GET_PRIMARY_ADDR_BY_NAME,
-    &ask::SENTINEL_INFO_CACHE,
-    &ask::SENTINEL_IS_MASTER_DOWN_BY_ADDR,
-    &ask::SENTINEL_IS_PRIMARY_DOWN_BY_ADDR,
-    &ask::SENTINEL_MASTER,
-    &ask::SENTINEL_MASTERS,
+    &queries::SENTINEL_GET_MASTER_ADDR_BY_NAME,
+    &queries::SENTINEL_GET_PRIMARY_ADDR_BY_NAME,
+    &queries::SENTINEL_INFO_CACHE,
+    &queries::SENTINEL_IS_MASTER_DOWN_BY_ADDR,
+    &queries::SENTINEL_IS_PRIMARY_DOWN_BY_ADDR,
+    &queries::SENTINEL_MASTER,
+    &queries::SENTINEL_MASTERS,
     &change::SENTINEL_MONITOR,
-    &ask::SENTINEL_MYID,
-    &ask::SENTINEL_PENDING_SCRIPTS,
-    &ask::SENTINEL_PRIMARIES,
-    &ask::SENTINEL_PRIMARY,
+    &queries::SENTINEL_MYID,
+    &queries::SENTINEL_PENDING_SCRIPTS,
+    &queries::SENTINEL_PRIMARIES,
+    &queries::SENTINEL_PRIMARY,
     &change::SENTINEL_REMOVE,
-    &ask::SENTINEL_REPLICAS,
+    &queries::SENTINEL_REPLICAS,
     &change::SENTINEL_RESET,
-    &ask::SENTINEL_SENTINELS,
+    &queries::SENTINEL_SENTINELS,
     &change::SENTINEL_SET,
     &change::SENTINEL_SIMULATE_FAILURE,
-    &ask::SENTINEL_SLAVES,
+    &queries::SENTINEL_SLAVES,
     &SENTINEL_HELP,
     &PUBLISH,
     &INFO,

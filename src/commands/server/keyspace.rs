@@ -43,7 +43,10 @@ pub const FLUSHDB: Command = Command::new(
         categories: Some(Categories::KEYSPACE.union(Categories::DANGEROUS)),
         args: &[Arg::one_of(
             "async",
-            &[Arg::word("async", "ASYNC").since("4.0.0"), Arg::word("sync", "SYNC").since("6.2.0")],
+            &[
+                Arg::pure_token("async", "ASYNC").since("4.0.0"),
+                Arg::pure_token("sync", "SYNC").since("6.2.0"),
+            ],
         )
         .optional()],
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
@@ -76,7 +79,10 @@ pub const FLUSHALL: Command = Command::new(
         categories: Some(Categories::KEYSPACE.union(Categories::DANGEROUS)),
         args: &[Arg::one_of(
             "async",
-            &[Arg::word("async", "ASYNC").since("4.0.0"), Arg::word("sync", "SYNC").since("6.2.0")],
+            &[
+                Arg::pure_token("async", "ASYNC").since("4.0.0"),
+                Arg::pure_token("sync", "SYNC").since("6.2.0"),
+            ],
         )
         .optional()],
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],

@@ -96,11 +96,14 @@ pub const SHUTDOWN: Command = Command::new(
             .union(Flags::NO_MULTI)
             .union(Flags::ALLOW_BUSY),
         args: &[
-            Arg::one_of("nosave_save", &[Arg::word("nosave", "NOSAVE"), Arg::word("save", "SAVE")])
-                .optional(),
-            Arg::word("now", "NOW").since("7.0.0").optional(),
-            Arg::word("force", "FORCE").since("7.0.0").optional(),
-            Arg::word("abort", "ABORT").since("7.0.0").optional(),
+            Arg::one_of(
+                "nosave_save",
+                &[Arg::pure_token("nosave", "NOSAVE"), Arg::pure_token("save", "SAVE")],
+            )
+            .optional(),
+            Arg::pure_token("now", "NOW").since("7.0.0").optional(),
+            Arg::pure_token("force", "FORCE").since("7.0.0").optional(),
+            Arg::pure_token("abort", "ABORT").since("7.0.0").optional(),
         ],
         history: &[("7.0.0", "Added the `NOW`, `FORCE` and `ABORT` modifiers.")],
         ..CommandSpec::BASE

@@ -36,7 +36,7 @@ pub const BGSAVE: Command = Command::new(
         group: Group::Server,
         arity: Arity::AtLeast(1),
         flags: Flags::ADMIN.union(Flags::NO_SCRIPT).union(Flags::NO_ASYNC_LOADING),
-        args: &[Arg::word("schedule", "SCHEDULE").since("3.2.2").optional()],
+        args: &[Arg::pure_token("schedule", "SCHEDULE").since("3.2.2").optional()],
         history: &[("3.2.2", "Added the `SCHEDULE` option.")],
         plan: Plan::Alone,
         ..CommandSpec::BASE

@@ -41,11 +41,11 @@ pub const XADD: Command = Command::new(
             .notes("UPDATE instead of INSERT because of the optional trimming feature")],
         args: &[
             Arg::key("key"),
-            Arg::word("nomkstream", "NOMKSTREAM").since("6.2.0").optional(),
+            Arg::pure_token("nomkstream", "NOMKSTREAM").since("6.2.0").optional(),
             REFERENCES_ARG,
             IDMP_ARG,
             Arg::block("trim", TRIM_ARGS).optional(),
-            Arg::one_of("id_or_auto", &[Arg::word("auto_id", "*"), Arg::string("id")]),
+            Arg::one_of("id_or_auto", &[Arg::pure_token("auto_id", "*"), Arg::string("id")]),
             Arg::block("field_value", &[Arg::string("field"), Arg::string("value")]).multiple(),
         ],
         tips: &["nondeterministic_output"],

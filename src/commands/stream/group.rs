@@ -24,7 +24,7 @@ const BELOW_UNKNOWN: CmdError = CmdError::text("ERR value for ENTRIESREAD must b
 const CREATE_ARGS_MAX: usize = 8;
 const SETID_ARGS_MAX: usize = 7;
 
-const ID_ARG: Arg = Arg::one_of("id", &[Arg::string("id"), Arg::word("new_id", "$")]);
+const ID_ARG: Arg = Arg::one_of("id", &[Arg::string("id"), Arg::pure_token("new_id", "$")]);
 const ENTRIES_READ_ARG: Arg = Arg::int("entries_read").token("ENTRIESREAD").optional();
 const CONSUMER_ARGS: &[Arg] =
     &[Arg::key("key"), Arg::string("groupname"), Arg::string("consumername")];
@@ -117,7 +117,7 @@ pub const XGROUP_CREATE: Command = Command::new(
             Arg::key("key"),
             Arg::string("groupname"),
             ID_ARG,
-            Arg::word("mkstream", "MKSTREAM").optional(),
+            Arg::pure_token("mkstream", "MKSTREAM").optional(),
             ENTRIES_READ_ARG,
         ],
         history: &[("7.0.0", "Added the `entries_read` named argument.")],

@@ -30,14 +30,14 @@ pub const XNACK: Command = Command::new(
             Arg::one_of(
                 "mode",
                 &[
-                    Arg::word("silent", "SILENT"),
-                    Arg::word("fail", "FAIL"),
-                    Arg::word("fatal", "FATAL"),
+                    Arg::pure_token("silent", "SILENT"),
+                    Arg::pure_token("fail", "FAIL"),
+                    Arg::pure_token("fatal", "FATAL"),
                 ],
             ),
             Arg::block("ids", &[Arg::int("numids"), Arg::string("id").multiple()]).token("IDS"),
             Arg::int("count").token("RETRYCOUNT").optional(),
-            Arg::word("force", "FORCE").optional(),
+            Arg::pure_token("force", "FORCE").optional(),
         ],
         plan: Plan::BySize,
         ..CommandSpec::BASE

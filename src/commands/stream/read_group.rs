@@ -79,7 +79,7 @@ pub const XREADGROUP: Command = Command::new(
             Arg::int("count").token("COUNT").optional(),
             Arg::int("milliseconds").token("BLOCK").optional(),
             Arg::int("min-idle-time").token("CLAIM").since("8.4.0").optional(),
-            Arg::word("noack", "NOACK").optional(),
+            Arg::pure_token("noack", "NOACK").optional(),
             STREAMS_ARG,
         ],
         ..CommandSpec::BASE

@@ -12,7 +12,11 @@ use crate::types::{Stream, StreamId};
 
 pub const REFERENCES_ARG: Arg = Arg::one_of(
     "condition",
-    &[Arg::word("keepref", "KEEPREF"), Arg::word("delref", "DELREF"), Arg::word("acked", "ACKED")],
+    &[
+        Arg::pure_token("keepref", "KEEPREF"),
+        Arg::pure_token("delref", "DELREF"),
+        Arg::pure_token("acked", "ACKED"),
+    ],
 )
 .since("8.2.0")
 .optional();

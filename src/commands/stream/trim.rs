@@ -33,9 +33,13 @@ const ENTRIES_MAX: usize = 1_000_000;
 pub const TRIM_ARGS: &[Arg] = &[
     Arg::one_of(
         "strategy",
-        &[Arg::word("maxlen", "MAXLEN"), Arg::word("minid", "MINID").since("6.2.0")],
+        &[Arg::pure_token("maxlen", "MAXLEN"), Arg::pure_token("minid", "MINID").since("6.2.0")],
     ),
-    Arg::one_of("operator", &[Arg::word("equal", "="), Arg::word("approximately", "~")]).optional(),
+    Arg::one_of(
+        "operator",
+        &[Arg::pure_token("equal", "="), Arg::pure_token("approximately", "~")],
+    )
+    .optional(),
     Arg::string("threshold"),
     Arg::int("count").token("LIMIT").since("6.2.0").optional(),
 ];

@@ -34,7 +34,7 @@ pub const INCREX: Command = Command::new(
                 ],
             )
             .optional(),
-            Arg::word("saturate", "SATURATE").optional(),
+            Arg::pure_token("saturate", "SATURATE").optional(),
             Arg::string("lowerbound").token("LBOUND").optional(),
             Arg::string("upperbound").token("UBOUND").optional(),
             Arg::one_of(
@@ -44,11 +44,11 @@ pub const INCREX: Command = Command::new(
                     Arg::int("milliseconds").token("PX"),
                     Arg::new("unix-time-seconds", ArgKind::UnixTime).token("EXAT"),
                     Arg::new("unix-time-milliseconds", ArgKind::UnixTime).token("PXAT"),
-                    Arg::word("persist", "PERSIST"),
+                    Arg::pure_token("persist", "PERSIST"),
                 ],
             )
             .optional(),
-            Arg::word("enx", "ENX").optional(),
+            Arg::pure_token("enx", "ENX").optional(),
         ],
         plan: Plan::Batch,
         ..CommandSpec::BASE

@@ -27,10 +27,10 @@ pub const LCS: Command = Command::new(
         args: &[
             Arg::key("key1"),
             Arg::key("key2"),
-            Arg::word("len", "LEN").optional(),
-            Arg::word("idx", "IDX").optional(),
+            Arg::pure_token("len", "LEN").optional(),
+            Arg::pure_token("idx", "IDX").optional(),
             Arg::int("len").token("MINMATCHLEN").optional(),
-            Arg::word("withmatchlen", "WITHMATCHLEN").optional(),
+            Arg::pure_token("withmatchlen", "WITHMATCHLEN").optional(),
         ],
         ..CommandSpec::BASE
     },

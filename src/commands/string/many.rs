@@ -100,7 +100,8 @@ pub const MSETEX: Command = Command::new(
         args: &[
             Arg::int("numkeys"),
             Arg::block("data", &[Arg::key("key"), Arg::string("value")]).multiple(),
-            Arg::one_of("condition", &[Arg::word("nx", "NX"), Arg::word("xx", "XX")]).optional(),
+            Arg::one_of("condition", &[Arg::pure_token("nx", "NX"), Arg::pure_token("xx", "XX")])
+                .optional(),
             Arg::one_of(
                 "expiration",
                 &[
@@ -108,7 +109,7 @@ pub const MSETEX: Command = Command::new(
                     Arg::int("milliseconds").token("PX"),
                     Arg::new("unix-time-seconds", ArgKind::UnixTime).token("EXAT"),
                     Arg::new("unix-time-milliseconds", ArgKind::UnixTime).token("PXAT"),
-                    Arg::word("keepttl", "KEEPTTL"),
+                    Arg::pure_token("keepttl", "KEEPTTL"),
                 ],
             )
             .optional(),

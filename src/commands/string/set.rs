@@ -37,8 +37,8 @@ pub const SET: Command = Command::new(
             Arg::one_of(
                 "condition",
                 &[
-                    Arg::word("nx", "NX"),
-                    Arg::word("xx", "XX"),
+                    Arg::pure_token("nx", "NX"),
+                    Arg::pure_token("xx", "XX"),
                     Arg::string("ifeq-value").token("IFEQ").since("8.4.0"),
                     Arg::string("ifne-value").token("IFNE").since("8.4.0"),
                     Arg::string("ifdeq-digest").token("IFDEQ").since("8.4.0"),
@@ -47,7 +47,7 @@ pub const SET: Command = Command::new(
             )
             .since("2.6.12")
             .optional(),
-            Arg::word("get", "GET").since("6.2.0").optional(),
+            Arg::pure_token("get", "GET").since("6.2.0").optional(),
             Arg::one_of(
                 "expiration",
                 &[
@@ -57,7 +57,7 @@ pub const SET: Command = Command::new(
                     Arg::new("unix-time-milliseconds", ArgKind::UnixTime)
                         .token("PXAT")
                         .since("6.2.0"),
-                    Arg::word("keepttl", "KEEPTTL").since("6.0.0"),
+                    Arg::pure_token("keepttl", "KEEPTTL").since("6.0.0"),
                 ],
             )
             .optional(),
@@ -349,7 +349,7 @@ pub const GETEX: Command = Command::new(
                     Arg::int("milliseconds").token("PX"),
                     Arg::new("unix-time-seconds", ArgKind::UnixTime).token("EXAT"),
                     Arg::new("unix-time-milliseconds", ArgKind::UnixTime).token("PXAT"),
-                    Arg::word("persist", "PERSIST"),
+                    Arg::pure_token("persist", "PERSIST"),
                 ],
             )
             .optional(),

@@ -33,14 +33,14 @@ pub const ZADD: Command = Command::new(
         keys: &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
         args: &[
             Arg::key("key"),
-            Arg::one_of("condition", &[Arg::word("nx", "NX"), Arg::word("xx", "XX")])
+            Arg::one_of("condition", &[Arg::pure_token("nx", "NX"), Arg::pure_token("xx", "XX")])
                 .since("3.0.2")
                 .optional(),
-            Arg::one_of("comparison", &[Arg::word("gt", "GT"), Arg::word("lt", "LT")])
+            Arg::one_of("comparison", &[Arg::pure_token("gt", "GT"), Arg::pure_token("lt", "LT")])
                 .since("6.2.0")
                 .optional(),
-            Arg::word("change", "CH").since("3.0.2").optional(),
-            Arg::word("increment", "INCR").since("3.0.2").optional(),
+            Arg::pure_token("change", "CH").since("3.0.2").optional(),
+            Arg::pure_token("increment", "INCR").since("3.0.2").optional(),
             Arg::block(
                 "score_member",
                 &[Arg::new("score", ArgKind::Double), Arg::string("member")],

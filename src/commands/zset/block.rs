@@ -102,7 +102,7 @@ pub const BZMPOP: Command = Command::new(
             Arg::new("timeout", ArgKind::Double),
             Arg::int("numkeys"),
             Arg::key("key").multiple(),
-            Arg::one_of("where", &[Arg::word("min", "MIN"), Arg::word("max", "MAX")]),
+            Arg::one_of("where", &[Arg::pure_token("min", "MIN"), Arg::pure_token("max", "MAX")]),
             Arg::int("count").token("COUNT").optional(),
         ],
         ..CommandSpec::BASE

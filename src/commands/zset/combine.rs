@@ -23,15 +23,15 @@ pub const WEIGHTS: Arg = Arg::int("weight").token("WEIGHTS").optional().multiple
 pub const AGGREGATE: Arg = Arg::one_of(
     "aggregate",
     &[
-        Arg::word("sum", "SUM"),
-        Arg::word("min", "MIN"),
-        Arg::word("max", "MAX"),
-        Arg::word("count", "COUNT").since("8.8.0"),
+        Arg::pure_token("sum", "SUM"),
+        Arg::pure_token("min", "MIN"),
+        Arg::pure_token("max", "MAX"),
+        Arg::pure_token("count", "COUNT").since("8.8.0"),
     ],
 )
 .token("AGGREGATE")
 .optional();
-const WITH_SCORES: Arg = Arg::word("withscores", "WITHSCORES").optional();
+const WITH_SCORES: Arg = Arg::pure_token("withscores", "WITHSCORES").optional();
 
 /// A set operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -159,7 +159,7 @@ pub const ZMPOP: Command = Command::new(
         args: &[
             Arg::int("numkeys"),
             Arg::key("key").multiple(),
-            Arg::one_of("where", &[Arg::word("min", "MIN"), Arg::word("max", "MAX")]),
+            Arg::one_of("where", &[Arg::pure_token("min", "MIN"), Arg::pure_token("max", "MAX")]),
             Arg::int("count").token("COUNT").optional(),
         ],
         ..CommandSpec::BASE

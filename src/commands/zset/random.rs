@@ -23,7 +23,7 @@ pub const ZRANDMEMBER: Command = Command::new(
             Arg::key("key"),
             Arg::block(
                 "options",
-                &[Arg::int("count"), Arg::word("withscores", "WITHSCORES").optional()],
+                &[Arg::int("count"), Arg::pure_token("withscores", "WITHSCORES").optional()],
             )
             .optional(),
         ],

@@ -34,15 +34,18 @@ pub const ZRANGE: Command = Command::new(
             Arg::key("key"),
             Arg::string("start"),
             Arg::string("stop"),
-            Arg::one_of("sortby", &[Arg::word("byscore", "BYSCORE"), Arg::word("bylex", "BYLEX")])
-                .since("6.2.0")
-                .optional(),
-            Arg::word("rev", "REV").since("6.2.0").optional(),
+            Arg::one_of(
+                "sortby",
+                &[Arg::pure_token("byscore", "BYSCORE"), Arg::pure_token("bylex", "BYLEX")],
+            )
+            .since("6.2.0")
+            .optional(),
+            Arg::pure_token("rev", "REV").since("6.2.0").optional(),
             Arg::block("offset_count", &[Arg::int("offset"), Arg::int("count")])
                 .token("LIMIT")
                 .since("6.2.0")
                 .optional(),
-            Arg::word("withscores", "WITHSCORES").optional(),
+            Arg::pure_token("withscores", "WITHSCORES").optional(),
         ],
         history: &[("6.2.0", "Added the `REV`, `BYSCORE`, `BYLEX` and `LIMIT` options.")],
         ..READS
@@ -79,9 +82,12 @@ pub const ZRANGESTORE: Command = Command::new(
             Arg::new("src", ArgKind::Key(1)),
             Arg::string("min"),
             Arg::string("max"),
-            Arg::one_of("sortby", &[Arg::word("byscore", "BYSCORE"), Arg::word("bylex", "BYLEX")])
-                .optional(),
-            Arg::word("rev", "REV").optional(),
+            Arg::one_of(
+                "sortby",
+                &[Arg::pure_token("byscore", "BYSCORE"), Arg::pure_token("bylex", "BYLEX")],
+            )
+            .optional(),
+            Arg::pure_token("rev", "REV").optional(),
             LIMIT,
         ],
         ..CommandSpec::BASE
@@ -108,7 +114,7 @@ pub const ZREVRANGE: Command = Command::new(
             Arg::key("key"),
             Arg::int("start"),
             Arg::int("stop"),
-            Arg::word("withscores", "WITHSCORES").optional(),
+            Arg::pure_token("withscores", "WITHSCORES").optional(),
         ],
         deprecated: Some(Deprecated {
             since: "6.2.0",
@@ -133,7 +139,7 @@ pub const ZRANGEBYSCORE: Command = Command::new(
             Arg::key("key"),
             Arg::new("min", ArgKind::Double),
             Arg::new("max", ArgKind::Double),
-            Arg::word("withscores", "WITHSCORES").since("2.0.0").optional(),
+            Arg::pure_token("withscores", "WITHSCORES").since("2.0.0").optional(),
             LIMIT,
         ],
         history: &[("2.0.0", "Added the `WITHSCORES` modifier.")],
@@ -161,7 +167,7 @@ pub const ZREVRANGEBYSCORE: Command = Command::new(
             Arg::key("key"),
             Arg::new("max", ArgKind::Double),
             Arg::new("min", ArgKind::Double),
-            Arg::word("withscores", "WITHSCORES").optional(),
+            Arg::pure_token("withscores", "WITHSCORES").optional(),
             LIMIT,
         ],
         history: &[("2.1.6", "`min` and `max` can be exclusive.")],

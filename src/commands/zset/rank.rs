@@ -9,7 +9,7 @@ use crate::types::{Collection, Zset};
 const RANK_ARGS: &[Arg] = &[
     Arg::key("key"),
     Arg::string("member"),
-    Arg::word("withscore", "WITHSCORE").since("7.2.0").optional(),
+    Arg::pure_token("withscore", "WITHSCORE").since("7.2.0").optional(),
 ];
 const RANK_HISTORY: &[(&str, &str)] = &[("7.2.0", "Added the optional `WITHSCORE` argument.")];
 

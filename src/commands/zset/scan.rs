@@ -12,7 +12,7 @@ pub const ZSCAN: Command = Command::new(
         summary: "Incrementally iterate sorted sets elements and associated scores",
         group: Group::SortedSet,
         keys: READ,
-        args: &scan::args_with(Arg::word("noscores", "NOSCORES").since("8.0.0")),
+        args: &scan::args_with(Arg::pure_token("noscores", "NOSCORES").since("8.0.0")),
         ..scan::COLLECTION
     },
     zscan,

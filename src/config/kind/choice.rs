@@ -6,22 +6,22 @@ use super::{Kind, Source, ValueError, single};
 pub trait Choices: Copy + PartialEq + 'static {
     /// Every value with its keyword, in the order in which the error lists them. A value's own
     /// keyword may be followed by an alias that other servers use.
-    const WORDS: &'static [(&'static str, Self)];
+    const KEYWORDS: &'static [(&'static str, Self)];
 
     /// The keyword for this value.
-    fn word(self) -> &'static str {
-        let found = Self::WORDS.iter().find(|(_, value)| *value == self);
-        found.expect("every value of a choice has a word").0
+    fn keyword(self) -> &'static str {
+        let found = Self::KEYWORDS.iter().find(|(_, value)| *value == self);
+        found.expect("every value of a choice has a keyword").0
     }
 }
 
-/// Declares an enum of keywords: `choices! { /// doc  pub enum Name { Value = "word", … } }`.
-/// `Value = "word" | "another"` adds an alias.
+/// Declares an enum of keywords: `choices! { /// doc  pub enum Name { Value = "keyword", … } }`.
+/// `Value = "keyword" | "another"` adds an alias.
 macro_rules! choices {
     ($(
         $(#[doc = $doc:literal])+
         pub enum $name:ident { $(
-            $(#[doc = $value_doc:literal])* $value:ident = $word:literal $(| $also:literal)*,
+            $(#[doc = $value_doc:literal])* $value:ident = $keyword:literal $(| $also:literal)*,
         )+ }
     )+) => { $(
         $(#[doc = $doc])+
@@ -29,8 +29,8 @@ macro_rules! choices {
         pub enum $name { $( $(#[doc = $value_doc])* $value, )+ }
 
         impl $crate::config::kind::Choices for $name {
-            const WORDS: &'static [(&'static str, $name)] = &[$(
-                ($word, $name::$value),
+            const KEYWORDS: &'static [(&'static str, $name)] = &[$(
+                ($keyword, $name::$value),
                 $( ($also, $name::$value), )*
             )+];
         }
@@ -43,24 +43,24 @@ pub(crate) use choices;
 #[derive(Clone, Copy, Debug)]
 pub struct Choice;
 
-fn words_of<T: Choices>(separator: &str) -> String {
-    let own = T::WORDS.iter().filter(|(arg, value)| value.word() == *arg);
+fn keywords_of<T: Choices>(separator: &str) -> String {
+    let own = T::KEYWORDS.iter().filter(|(arg, value)| value.keyword() == *arg);
     own.map(|(arg, _)| *arg).collect::<Vec<_>>().join(separator)
 }
 
 impl<T: Choices> Kind<T> for Choice {
     fn read(&self, args: &[&[u8]], _: &T, _: Source) -> Result<T, ValueError> {
         let arg = single(args)?;
-        let found = T::WORDS.iter().find(|(name, _)| name.as_bytes().eq_ignore_ascii_case(arg));
-        found.map(|(_, value)| *value).ok_or_else(|| ValueError::NotOneOf(words_of::<T>(", ")))
+        let found = T::KEYWORDS.iter().find(|(name, _)| name.as_bytes().eq_ignore_ascii_case(arg));
+        found.map(|(_, value)| *value).ok_or_else(|| ValueError::NotOneOf(keywords_of::<T>(", ")))
     }
 
     fn show(&self, value: &T) -> Vec<u8> {
-        value.word().as_bytes().to_vec()
+        value.keyword().as_bytes().to_vec()
     }
 
     fn describe(&self) -> String {
-        format!("one of `{}`", words_of::<T>("`, `"))
+        format!("one of `{}`", keywords_of::<T>("`, `"))
     }
 }
 

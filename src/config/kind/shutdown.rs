@@ -26,7 +26,7 @@ impl ShutdownOn {
 }
 
 /// The keywords of Redis 7.0, which its error lists, and then two of Valkey.
-const WORDS: [(&str, ShutdownOn); 7] = [
+const KEYWORDS: [(&str, ShutdownOn); 7] = [
     ("default", ShutdownOn::DEFAULT),
     ("save", ShutdownOn::SAVE),
     ("nosave", ShutdownOn::NOSAVE),
@@ -42,13 +42,13 @@ pub struct ShutdownKeywords;
 
 impl Kind<ShutdownOn> for ShutdownKeywords {
     fn read(&self, args: &[&[u8]], _: &ShutdownOn, _: Source) -> Result<ShutdownOn, ValueError> {
-        let unknown = || ValueError::NotOneOf(WORDS.map(|(name, _)| name)[..5].join(", "));
+        let unknown = || ValueError::NotOneOf(KEYWORDS.map(|(name, _)| name)[..5].join(", "));
         if args.is_empty() {
             return Err(unknown());
         }
         let mut how = ShutdownOn::DEFAULT;
         for arg in args {
-            let found = WORDS.iter().find(|(name, _)| name.as_bytes().eq_ignore_ascii_case(arg));
+            let found = KEYWORDS.iter().find(|(name, _)| name.as_bytes().eq_ignore_ascii_case(arg));
             how |= found.ok_or_else(unknown)?.1;
         }
         if how.contains(ShutdownOn::SAVE | ShutdownOn::NOSAVE) {
@@ -64,7 +64,7 @@ impl Kind<ShutdownOn> for ShutdownKeywords {
             true => flag.is_empty(),
             false => !flag.is_empty() && value.contains(*flag),
         };
-        let args: Vec<&str> = WORDS.iter().filter(named).map(|(name, _)| *name).collect();
+        let args: Vec<&str> = KEYWORDS.iter().filter(named).map(|(name, _)| *name).collect();
         args.join(" ").into_bytes()
     }
 

@@ -12,8 +12,8 @@ macro_rules! types {
             hash_max_listpack_value also "hash-max-ziplist-value": usize
                 = 64, Memory::SIGNED, AtRuntime;
 
-            /// The size of a list's listpack nodes: the most elements or, if negative, the most
-            /// bytes.
+            /// If positive, the maximum number of elements in each listpack node of a list. -1 to
+            /// -5 select a maximum size instead.
             ///
             /// -1 is 4 KiB, -2 is 8 KiB, -3 is 16 KiB, -4 is 32 KiB, -5 is 64 KiB.
             list_max_listpack_size also "list-max-ziplist-size": i32

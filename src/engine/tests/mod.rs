@@ -257,8 +257,8 @@ fn a_write_that_is_not_acknowledged_in_time_is_an_error() {
     local.advance_clock(Millis(1));
     replies.extend(local.collect());
     let shown: Vec<String> = replies.iter().map(show).collect();
-    let refused = "-NOACK The write was applied here, but not acknowledged by enough replicas in \
-                   time";
+    let refused = "-NOACK The write was applied on the primary, but not acknowledged by \
+                   min-replicas-to-ack replicas within min-replicas-ack-timeout";
     assert_eq!(shown, ["nil", refused, "\"v\""]);
 }
 

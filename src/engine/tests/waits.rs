@@ -348,8 +348,8 @@ fn a_write_waits_for_the_first_replica() {
     assert_eq!(shown(&local.collect()), ["+OK"]);
 }
 
-const NOT_ACKNOWLEDGED: &str =
-    "-NOACK The write was applied here, but not acknowledged by enough replicas in time";
+const NOT_ACKNOWLEDGED: &str = "-NOACK The write was applied on the primary, but not \
+     acknowledged by min-replicas-to-ack replicas within min-replicas-ack-timeout";
 
 #[test]
 fn demotion_ends_durability_waits_with_an_error() {

@@ -20,11 +20,11 @@ use crate::state::persistence::aof::Phase;
 use crate::state::replication::durability::{Durability, Requirement};
 
 /// The reply to a write that was not acknowledged in time.
-const NOT_ACKNOWLEDGED: &str =
-    "NOACK The write was applied here, but not acknowledged by enough replicas in time";
+const NOT_ACKNOWLEDGED: &str = "NOACK The write was applied on the primary, but not \
+     acknowledged by min-replicas-to-ack replicas within min-replicas-ack-timeout";
 /// The reply that replaces a redirect if the key's migration was not acknowledged in time.
 const MOVE_NOT_ACKNOWLEDGED: &str =
-    "TRYAGAIN The key has been moved, which not enough replicas have acknowledged in time";
+    "TRYAGAIN The key has been moved, but too few replicas acknowledged the move in time";
 
 /// A connection's wait for its writes to become durable.
 #[derive(Debug)]

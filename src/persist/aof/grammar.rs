@@ -48,7 +48,7 @@ pub enum Fault {
     Short { wanted: u64, got: u64 },
     #[error("an annotation that is too long")]
     LongAnnotation,
-    #[error("a seal that is not of the bytes before it")]
+    #[error("the checksum record (#SEAL) does not match the bytes before it")]
     Seal,
     #[error("nothing but zero bytes up to the end of the file")]
     Unwritten,

@@ -12,9 +12,9 @@ pub struct RdbError {
 
 #[derive(Debug, thiserror::Error)]
 pub enum Fault {
-    #[error("the data ends too early")]
+    #[error("unexpected end of data")]
     Truncated,
-    #[error("value type {0} is not known here")]
+    #[error("unknown value type {0}")]
     UnknownType(u8),
     #[error("unknown string encoding {0}")]
     UnknownEncoding(u8),
@@ -31,7 +31,7 @@ pub enum Fault {
     Empty,
     #[error("not an RDB file")]
     NotAFile,
-    #[error("version {0} of the format is not known here")]
+    #[error("unsupported RDB version {0}")]
     Version(u16),
     #[error("there is no database {0} here: see the setting databases (cluster mode has only 0)")]
     Database(u64),
@@ -45,7 +45,7 @@ pub enum Fault {
     UnsupportedKey { db: u8, key: Vec<u8>, type_name: String },
     #[error("a function of a release candidate of 7.0")]
     OldFunction,
-    #[error("the checksum is {computed:016x}, but {stored:016x} is noted")]
+    #[error("wrong checksum: computed {computed:016x}, stored {stored:016x}")]
     Checksum { stored: u64, computed: u64 },
     /// An error from a sink, with its own message.
     #[error("{0}")]

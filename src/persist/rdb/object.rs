@@ -71,7 +71,8 @@ impl ValueType {
         ValueType::Stream5,
     ];
 
-    /// The oldest version of the format that has a type.
+    /// The RDB version to declare for a value of type `byte`: [`VERSION`], unless the type needs a
+    /// newer one.
     pub(super) fn version(byte: u8) -> u16 {
         match ValueType::from_byte(byte, Dialect::Redis) {
             Some(ValueType::HashTimed | ValueType::HashListpackTimed) => VERSION_TIMED,

@@ -88,7 +88,7 @@ pub enum Failure {
     Standalone,
     #[error("the cluster bus has not confirmed that the primary still has this address")]
     Unconfirmed,
-    #[error("the primary has not won its shard's election")]
+    #[error("the primary is not the leader of the current term (an election may be running)")]
     NotLeading,
     #[error("the primary is currently unable to PSYNC: {0}")]
     TryLater(String),

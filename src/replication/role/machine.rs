@@ -71,9 +71,11 @@ impl Role {
     /// Handles one input and appends the resulting actions to `out`.
     pub fn step(&mut self, now: Millis, input: Input, out: &mut Vec<Action>) {
         match input {
-            Input::ReplicateFrom { host, port, end } => self.follow(now, host, port, end, out),
+            Input::ReplicateFrom { host, port, end } => {
+                self.replicate_from(now, host, port, end, out)
+            }
             Input::Promote { name, end } => {
-                if self.lead(now, out) {
+                if self.promote(now, out) {
                     self.identity.shift(name, end);
                     self.disconnect_all(out);
                 }
@@ -88,7 +90,7 @@ impl Role {
             }
             Input::FailOverTo { host, port, end } => {
                 self.failover = Failover::InProgress;
-                self.follow(now, host, port, end, out);
+                self.replicate_from(now, host, port, end, out);
             }
             Input::FailoverDone => {
                 self.failover = Failover::None;
@@ -96,7 +98,7 @@ impl Role {
             }
             Input::AbortFailover => {
                 if std::mem::take(&mut self.failover) == Failover::InProgress {
-                    self.lead(now, out);
+                    self.promote(now, out);
                 }
                 out.push(Action::ResumeWrites);
             }
@@ -121,7 +123,14 @@ impl Role {
         }
     }
 
-    fn follow(&mut self, now: Millis, host: String, port: u16, end: u64, out: &mut Vec<Action>) {
+    fn replicate_from(
+        &mut self,
+        now: Millis,
+        host: String,
+        port: u16,
+        end: u64,
+        out: &mut Vec<Action>,
+    ) {
         let was_primary = !self.is_replica();
         // The new primary may continue this primary's stream, which allows a partial resync.
         self.can_partial_resync |= was_primary && self.backlog_after.is_some();
@@ -135,7 +144,7 @@ impl Role {
     }
 
     /// Makes this node a primary. Returns false if it already is one.
-    fn lead(&mut self, now: Millis, out: &mut Vec<Action>) -> bool {
+    fn promote(&mut self, now: Millis, out: &mut Vec<Action>) -> bool {
         if self.upstream.take().is_none() {
             return false;
         }

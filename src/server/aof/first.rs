@@ -29,10 +29,11 @@ use crate::state::Server;
 /// Bytes of a snapshot that are copied, and synced, in one go.
 const STEP_BYTES: u64 = 32 << 20;
 
-/// Loads the snapshot if there is one, and creates the AOF from the loaded dataset.
+/// Loads the snapshot and copies its file as the AOF's base. Without a snapshot the base is empty.
 ///
 /// # Errors
-/// If the snapshot cannot be loaded or the files cannot be created. Nothing has changed then.
+/// If the snapshot cannot be loaded or the files cannot be created. No manifest is written
+/// then, but the AOF directory may remain.
 pub(super) fn begin(
     server: &Server,
     directory: &AofDir,

@@ -68,8 +68,9 @@ impl Writer {
             server.aof.reschedule_rewrite();
             return;
         }
+        let reason = if self.is_rewrite_due() { "growth" } else { "BGREWRITEAOF" };
         server.aof.rewrite_begins(unix_millis());
-        if let Err(error) = self.start_rewrite() {
+        if let Err(error) = self.start_rewrite(reason) {
             tracing::error!(error = %with_causes(&error), "Background AOF rewrite failed to start");
             server.aof.rewrite_ends(unix_millis(), false);
         }
@@ -112,7 +113,7 @@ impl Writer {
         Some(RewriteStart { dataset, form, point: LogPoint::end_of(&server.log) })
     }
 
-    fn start_rewrite(&mut self) -> Result<(), AofDirError> {
+    fn start_rewrite(&mut self, reason: &str) -> Result<(), AofDirError> {
         let settings = self.server.settings.load_full();
         if self.open.is_none() {
             self.resolve_dir(&settings)?;
@@ -127,7 +128,7 @@ impl Writer {
             // With the AOF turned off, no incremental file follows the base.
             None => u64::MAX,
         };
-        self.spawn(moment, first)
+        self.spawn(moment, first, reason)
     }
 
     /// Switches to a new incremental file at `point`. Returns the new file's sequence number.
@@ -157,7 +158,7 @@ impl Writer {
         Ok(part.seq)
     }
 
-    fn spawn(&mut self, moment: RewriteStart, first: u64) -> Result<(), AofDirError> {
+    fn spawn(&mut self, moment: RewriteStart, first: u64, reason: &str) -> Result<(), AofDirError> {
         let stop = Arc::new(AtomicBool::new(false));
         let temporary = self.dir.temporary("base");
         let job = Job {
@@ -174,7 +175,7 @@ impl Writer {
         let thread = std::thread::Builder::new().name("aof-rewrite".to_owned()).spawn(work);
         let thread = thread.map_err(AofDirError::io("start a thread for", &temporary))?;
         self.rewrite = Some(Rewrite { number, stop, thread, temporary, form: moment.form, first });
-        tracing::info!("Background append only file rewriting started");
+        tracing::info!(%reason, "Background append only file rewriting started");
         Ok(())
     }
 
@@ -223,7 +224,7 @@ impl Writer {
             .map_err(AofDirError::io("write the replication log to", &path))?;
         self.open = Some(Open { manifest, incremental, other_bytes: 0, temporary: Some(path) });
         self.server.aof.set_phase(Phase::WritingFirstBase);
-        self.spawn(moment, u64::MAX)
+        self.spawn(moment, u64::MAX, "first base file, after enabling the AOF or a full sync")
     }
 
     /// Installs the base of a finished rewrite, or leaves the AOF unchanged if the rewrite failed.

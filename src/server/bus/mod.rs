@@ -57,11 +57,11 @@ const BACKLOG: i32 = 511;
 pub(super) enum BusError {
     #[error(transparent)]
     NodesFile(#[from] NodesFileError),
-    #[error("could not listen on the cluster bus")]
+    #[error("could not open the cluster bus port")]
     Listen(#[from] ListenError),
     #[error("could not start a thread")]
     Thread(#[source] std::io::Error),
-    #[error("port {0} leaves no room for the bus port 10000 above it: set cluster-port")]
+    #[error("the default bus port, {0} + 10000, is out of range: set cluster-port")]
     Port(u16),
 }
 

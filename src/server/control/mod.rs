@@ -47,7 +47,7 @@ pub(super) enum ControlError {
     Signals(#[source] std::io::Error),
     #[error("could not start the cluster bus")]
     Bus(#[from] BusError),
-    #[error("the dataset cannot be loaded")]
+    #[error(transparent)]
     Load(#[from] LoadError),
     #[error("could not start a thread")]
     Thread(#[source] std::io::Error),

@@ -117,8 +117,7 @@ impl Storage for HardStateFile {
     }
 }
 
-const HEAD: &str =
-    "# What this server remembers as a member of its group. It is this server's alone.";
+const HEAD: &str = "# Shard vote state of this server. Do not copy this file to another server.";
 
 fn write(path: &Path, me: NodeId, hard_state: &HardState) -> io::Result<()> {
     let text = format!("{HEAD}\nmember {me}\nnotes {hard_state}\n");

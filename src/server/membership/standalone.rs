@@ -65,6 +65,12 @@ impl StandaloneMember {
 
     /// Forces this server to lead with the data that it has, accepting data loss.
     pub(in crate::server) fn give_up_data(&mut self) {
+        tracing::warn!(
+            "GIVE-UP-DATA: forcing leadership without a quorum, acknowledged writes may be lost"
+        );
+        if self.server.replication.is_replica() {
+            tracing::warn!("GIVE-UP-DATA does not promote a replica: run REPLICAOF NO ONE first");
+        }
         self.step(Some(Input::ForceLead));
     }
 
@@ -92,9 +98,10 @@ impl StandaloneMember {
             server.conditions.set(Condition::LEADERLESS, refuses);
             match refuses {
                 true => tracing::warn!("primary refuses commands until it wins the shard vote"),
-                false => tracing::info!(
-                    "accepting commands again: won the shard vote or became a replica"
-                ),
+                false if server.replication.is_replica() => {
+                    tracing::info!("accepting commands again: this node is now a replica");
+                }
+                false => tracing::info!("accepting commands again: this node may serve as primary"),
             }
         }
     }

@@ -18,7 +18,7 @@ pub(in crate::server) fn serve(
 ) {
     match request {
         ReplicationRequest::ReplicaOf(primary) => {
-            if primary.is_some() && primary != followed(server) {
+            if primary.is_some() && primary != primary_address(server) {
                 server.notify_member(MemberEvent::PrimaryNamed);
             }
             record_primary(server, primary.as_ref());
@@ -37,7 +37,8 @@ pub(in crate::server) fn serve(
     }
 }
 
-fn followed(server: &Server) -> Option<(String, u16)> {
+/// The host and port of this node's primary, if it is a replica.
+pub(super) fn primary_address(server: &Server) -> Option<(String, u16)> {
     let role = server.replication.lock();
     role.upstream.as_ref().map(|upstream| (upstream.host.clone(), upstream.port))
 }

@@ -1,5 +1,6 @@
 //! The driver of role changes: steps `replication/role/machine.rs` and performs its actions.
 
+use super::requests::primary_address;
 use crate::base::{Millis, ReplId};
 use crate::engine::unix_millis;
 use crate::keyspace::KeyspaceGuard;
@@ -52,7 +53,7 @@ fn perform(server: &Server, action: Action) {
         }
         Action::Disconnect(replicas) => {
             let clients = replicas.iter().filter_map(|&id| server.clients.get(id));
-            clients.for_each(|client| client.post(Mail::Kill));
+            clients.for_each(|client| client.post(Mail::StreamChanged));
         }
         Action::PauseWrites => server.conditions.set(Condition::MANUAL_FAILOVER, true),
         Action::ResumeWrites => release_writes(server),
@@ -60,15 +61,22 @@ fn perform(server: &Server, action: Action) {
 }
 
 /// Promotes this node to primary. If it has won a shard election, the first entry under the new
-/// replication ID is the membership entry of its term.
-pub(super) fn promote(server: &Server, name: ReplId) {
+/// replication ID is the membership entry of its term. `client` is the address of the client that
+/// asked for the promotion, if one did.
+pub(super) fn promote(server: &Server, name: ReplId, client: Option<&str>) {
     let guard = lock_exclusively(server);
     let was_replica = server.replication.is_replica();
     let end = server.log.end();
     if was_replica {
         // The cluster state machine logs its own promotions.
         if server.cluster.is_none() {
-            tracing::info!(offset = end, "MASTER MODE enabled: promoted to primary");
+            let old = primary_address(server).map(|(host, port)| format!("{host}:{port}"));
+            tracing::info!(
+                old_primary = old.map(tracing::field::display),
+                client = client.map(tracing::field::display),
+                offset = end,
+                "MASTER MODE enabled: promoted to primary"
+            );
         }
         change_within(server, &guard, Input::Promote { name, end });
     }

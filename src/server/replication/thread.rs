@@ -146,7 +146,8 @@ impl ReplicationLoop {
                 None
             }
             Order::Promote { done, waiting } => {
-                promote(&self.server, ReplId::random(self.link.rng()));
+                let client = waiting.as_ref().map(|handle| handle.client.peer.as_str());
+                promote(&self.server, ReplId::random(self.link.rng()), client);
                 if done.is_some_and(|done| done.send(()).is_err()) {
                     tracing::debug!("the requester of the promotion no longer waits");
                 }

@@ -32,12 +32,8 @@ pub(in crate::server) enum LoadError {
         #[source]
         cause: io::Error,
     },
-    #[error("{path} cannot be loaded")]
-    Content {
-        path: String,
-        #[source]
-        cause: RdbError,
-    },
+    #[error("could not load {path}: {cause}; `redpoll check-rdb` examines the file")]
+    Content { path: String, cause: RdbError },
 }
 
 /// Loads `dbfilename` into an empty keyspace; without such a file it stays empty. Blocks.
@@ -255,7 +251,7 @@ impl Host for FileHost<'_> {
             _ => {}
         }
         if matches!(&*name, "redis-ver" | "valkey-ver" | "ctime" | "used-mem") {
-            tracing::info!(%name, %value, "loading");
+            tracing::info!(%name, %value, "RDB aux field");
         }
     }
 

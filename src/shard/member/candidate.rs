@@ -122,6 +122,9 @@ impl Member {
         // for itself.
         if lists.is_some() {
             self.hard_state.voted_term = Some(term);
+            if !needs_no_votes {
+                tracing::info!(term = term.number, "starting a shard election");
+            }
         }
         self.hard_state.requires_quorum = true;
         self.state = State::Candidate(Candidacy {

@@ -83,6 +83,11 @@ impl Member {
             return false;
         };
         let (term, is_first) = (candidacy.term, candidacy.needs_no_votes);
+        if is_first {
+            tracing::info!(term = term.number, "shard term started without an election");
+        } else {
+            tracing::info!(term = term.number, votes = candidacy.votes.len(), "shard election won");
+        }
         self.state = State::Leader(Leadership {
             term,
             first_entry_end: None,

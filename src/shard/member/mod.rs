@@ -10,6 +10,7 @@ mod follower;
 mod handshake;
 mod io;
 mod leader;
+mod logging;
 mod report;
 mod shutdown;
 #[cfg(test)]
@@ -24,6 +25,7 @@ pub use self::io::{
     Environment, FailoverAuthority, Input, LeaderEligibility, MemberEvent, Output, Peer,
 };
 use self::leader::{Leadership, Link};
+use self::logging::Logged;
 pub use self::report::Report;
 use self::shutdown::ShuttingDown;
 use super::{CleanShutdown, HardState, Log, LogPosition, MembershipEntry, ShardMessage, Term};
@@ -91,6 +93,7 @@ pub struct Member {
     /// On a primary: the members that replicate from it.
     links: BTreeMap<NodeId, Link>,
     shutdown: Option<ShuttingDown>,
+    logged: Logged,
 }
 
 impl Member {
@@ -122,6 +125,7 @@ impl Member {
             has_pending_transfer: false,
             links: BTreeMap::new(),
             shutdown: None,
+            logged: Logged::default(),
         }
     }
 
@@ -153,6 +157,7 @@ impl Member {
                 }
             }
         }
+        self.log_changes();
         Output {
             hard_state: self.hard_state.clone(),
             is_persisted: self.is_persisted(),
@@ -171,7 +176,10 @@ impl Member {
             MemberEvent::ConnectingAsNonMember => self.follow_without_guarantee(),
             MemberEvent::PartialResync => self.term_end = None,
             MemberEvent::FullSync => self.on_full_sync(),
-            MemberEvent::EntryReceived(entry) => self.apply_entry(entry),
+            MemberEvent::EntryReceived(entry) => {
+                self.apply_entry(entry);
+                self.log_changes();
+            }
             MemberEvent::ReplicaConnected => self.append_entry(log),
             MemberEvent::Acknowledged { from, term, offset } => {
                 self.on_acknowledged(from, term, offset)
@@ -262,6 +270,7 @@ impl Member {
         if self.hard_state.voted_term == Some(term) {
             return;
         }
+        tracing::info!(candidate = %term.leader, term = term.number, "shard vote granted");
         self.hard_state.voted_term = Some(term);
         self.leave(out);
         self.back_off(now);

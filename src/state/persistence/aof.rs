@@ -61,7 +61,8 @@ pub struct Aof {
     pub off_since: AtomicU64,
     /// A snapshot has been saved since the AOF stopped being written, so it is newer.
     pub has_newer_snapshot: AtomicBool,
-    /// The process exits after a snapshot of its final dataset.
+    /// Set when shutdown has saved the final snapshot. An incomplete AOF then does not block the
+    /// exit.
     pub has_final_snapshot: AtomicBool,
     flush: Mutex<Flush>,
     pub is_syncing: AtomicBool,

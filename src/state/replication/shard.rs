@@ -172,7 +172,7 @@ impl Log for ServerLog<'_> {
         let (mut command, text) = (Vec::new(), entry.to_string());
         encode(&mut command, [&b"PING"[..], text.as_bytes()].into_iter());
         let end = self.0.log.append_if_active(&command);
-        tracing::info!(%entry, end, "shard membership entry appended");
+        tracing::debug!(%entry, end, "shard membership entry appended");
         end
     }
 }

@@ -75,7 +75,7 @@ impl Checker<'_> {
             writeln!(self.out, "0x{limit:16x}: a write that was torn by a crash")?;
         }
         if end.is_time {
-            return self.cut_to_time(name, &file, end.good);
+            return self.truncate_to_timestamp(name, &file, end.good);
         }
         let diff = size - end.good;
         if let (Some(time), 0) = (self.mode.until, diff) {
@@ -91,7 +91,7 @@ impl Checker<'_> {
         match (diff, self.mode.fix) {
             (0, _) => Ok(Verdict::Valid),
             (_, false) => Ok(Verdict::Corrupt),
-            (_, true) => self.cut_off(name, &file, size, good),
+            (_, true) => self.truncate(name, &file, size, good),
         }
     }
 
@@ -191,7 +191,7 @@ impl Checker<'_> {
         Ok(())
     }
 
-    fn cut_off(
+    fn truncate(
         &mut self,
         name: &Name<'_>,
         file: &File,
@@ -220,7 +220,12 @@ impl Checker<'_> {
         Ok(Verdict::Truncated)
     }
 
-    fn cut_to_time(&mut self, name: &Name<'_>, file: &File, good: u64) -> Result<Verdict, Stop> {
+    fn truncate_to_timestamp(
+        &mut self,
+        name: &Name<'_>,
+        file: &File,
+        good: u64,
+    ) -> Result<Verdict, Stop> {
         let (path, time) = (name.path.display(), self.mode.until.unwrap_or_default());
         if good == 0 {
             let what = format!("has nothing before timestamp {time}, aborting...");

@@ -20,8 +20,8 @@ pub(super) struct Options {
     /// Send the command to replicas only.
     #[arg(long, alias = "cluster-only-replicas", conflicts_with = "only_primaries")]
     only_replicas: bool,
-    /// Any node as HOST:PORT, unless -h, -p or -u names it; then the command. Long options may
-    /// end the line, unless `--` comes before the command.
+    /// Any node as HOST:PORT, unless -h, -p or -u names it; then the command. Options such as
+    /// --json may follow the command, unless `--` comes before the command.
     #[arg(required = true, value_name = "NODE COMMAND")]
     args: Vec<OsString>,
 }

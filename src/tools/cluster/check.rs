@@ -115,6 +115,16 @@ fn describe(topology: &Topology, statuses: &Statuses, member: &Member) -> Line {
     }
 }
 
+/// The state of the durability guarantee, from the value of `shard_promise`.
+fn guarantee(promise: &str) -> &str {
+    match promise {
+        "kept" => "active",
+        "acknowledged" => "inactive",
+        "waiting" => "waiting for shard votes",
+        other => other,
+    }
+}
+
 fn row(line: &Line) -> Vec<String> {
     let indent = if line.role == PRIMARY { "" } else { "  " };
     let known = |text: String| if line.trouble.is_some() { String::new() } else { text };
@@ -122,7 +132,7 @@ fn row(line: &Line) -> Vec<String> {
     let replication = match (line.link, line.lag_bytes, &line.shard_promise) {
         (Some(link), Some(lag), _) => format!("{link}, lag {}", show::bytes(lag)),
         (Some(link), None, _) => link.to_owned(),
-        (None, _, Some(promise)) => format!("guarantee {promise}"),
+        (None, _, Some(promise)) => format!("durability guarantee {}", guarantee(promise)),
         (None, _, None) => String::new(),
     };
     vec![

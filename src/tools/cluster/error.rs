@@ -48,7 +48,7 @@ pub(super) const EXIT_CODES: &str = "\
 Exit codes:
   0    done, or nothing to do
   1    a node refused something or could not be reached
-  2    the command line is invalid
+  2    the command line is invalid, or does not fit the cluster's state
   3    the cluster is unhealthy: `check` found problems, or they block the command
   4    a question was not answered with yes
   130  stopped by Ctrl-C";
@@ -97,6 +97,11 @@ impl ToolError {
         match self {
             ToolError::Refused { answer, .. } if answer.starts_with("NOAUTH") => {
                 Some("give the password with -a, --askpass or the variable REDISCLI_AUTH")
+            }
+            ToolError::Refused { command, answer, .. }
+                if command == "CLUSTER NODES" && answer.starts_with("ERR unknown command") =>
+            {
+                Some("this server is not a cluster node; it may be a sentinel")
             }
             ToolError::Partial { error, .. } => error.hint(),
             _ => None,

@@ -12,9 +12,11 @@ use super::topology::{Node, Topology};
 use super::{Session, discovery, member, promotion, show, sync};
 
 #[derive(clap::Args)]
+#[command(override_usage = "redpoll cluster failover [OPTIONS] [NODE] REPLICA")]
 pub(super) struct Options {
     /// Any node of the cluster, as HOST:PORT, and the replica to promote (or a primary, to promote
-    /// its most up-to-date replica) by address, ID or ID prefix. An address alone is enough.
+    /// its most up-to-date replica) by address, ID or ID prefix. If that node is reachable,
+    /// its address is the only argument needed.
     #[arg(required = true, num_args = 1..=2, value_names = ["NODE", "REPLICA"])]
     nodes: Vec<String>,
     /// The primary is down: elect the replica without it. Writes that the replica has not received

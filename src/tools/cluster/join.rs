@@ -20,7 +20,7 @@ pub(super) struct Options {
     /// Make it a replica of this primary, given by address, ID or ID prefix.
     #[arg(long, alias = "cluster-master-id", value_name = "PRIMARY")]
     replica_of: Option<String>,
-    /// Make it a replica of the primary that has the fewest.
+    /// Make it a replica of the primary that has the fewest replicas.
     #[arg(long, alias = "cluster-slave")]
     replica: bool,
     #[command(flatten)]
@@ -57,7 +57,12 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         _ => new.is_replica || !new.slots.is_empty(),
     };
     if has_other_role {
-        let what = format!("{} is part of this cluster already, in another role", new.address);
+        let role = match new.primary.filter(|_| new.is_replica) {
+            Some(id) => format!("a replica of {}", topology.name(id)),
+            None if new.is_replica => "a replica".to_owned(),
+            None => format!("a primary with {} slots", new.slots.len()),
+        };
+        let what = format!("{} is already in this cluster, as {role}", new.address);
         return Err(ToolError::Failed(what));
     }
     primary.map(|primary| new_node.check_credentials(primary)).transpose()?;

@@ -16,9 +16,10 @@ use super::{Session, discovery, join, new_node, plan, reshard, show, sync};
 use crate::base::NodeId;
 
 #[derive(clap::Args)]
+#[command(override_usage = "redpoll cluster del-node [OPTIONS] [NODE] LEAVING")]
 pub(super) struct Options {
     /// Any node of the cluster, as HOST:PORT, and the node to remove, by address, ID or ID prefix.
-    /// The address of a node that answers is enough alone.
+    /// If the node to remove is reachable, its address is the only argument needed.
     #[arg(required = true, num_args = 1..=2, value_names = ["NODE", "LEAVING"])]
     nodes: Vec<String>,
     #[command(flatten)]
@@ -73,7 +74,7 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
 pub(super) fn check_others(topology: &Topology, leaving: NodeId) -> Result<(), ToolError> {
     match topology.silent.iter().find(|silent| silent.refused && silent.seen.id != leaving) {
         Some(silent) => Err(ToolError::Unhealthy(format!(
-            "{} {}, so it cannot be told to forget a node",
+            "{} {}, so it cannot receive CLUSTER FORGET",
             silent.seen.name(),
             silent.why
         ))),

@@ -113,7 +113,7 @@ enum Action {
     AddNode(join::Options),
     /// Move a node's slots to the others, and remove it from the cluster.
     DelNode(leave::Options),
-    /// Give a new node the role of a live or dead one, and remove that one.
+    /// Replace a running or failed node with a new node.
     ReplaceNode(replace::Options),
     /// Promote a replica in place of its primary.
     Failover(failover::Options),

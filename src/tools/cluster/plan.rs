@@ -87,7 +87,7 @@ pub(super) fn print_plan(session: &Session, topology: &Topology, moves: &[Move],
         let slots = ranges::parse(&line.slots).unwrap_or_default();
         let reason = match line.reason {
             Reason::Begun | Reason::Travels => "already started",
-            Reason::Asked => "as asked",
+            Reason::Asked => "requested",
             Reason::Drain => "the node is being emptied",
             Reason::Balance => "more than its share",
         };
@@ -96,7 +96,7 @@ pub(super) fn print_plan(session: &Session, topology: &Topology, moves: &[Move],
         vec![from, to, count, size, reason.to_owned(), ranges::show_short(&slots)]
     };
     let mut rows: Vec<Vec<String>> = lines.iter().map(row).collect();
-    let mut head = vec!["from", "to", "slots", what, "why", "which"];
+    let mut head = vec!["from", "to", "slots", what, "reason", "ranges"];
     if what == "slots" {
         head.remove(3);
         rows.iter_mut().for_each(|row| drop(row.remove(3)));

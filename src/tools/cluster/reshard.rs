@@ -91,7 +91,7 @@ pub(super) fn reshard(session: &Session, options: &Options) -> Result<(), ToolEr
     let mut moves = unfinished_moves(session, &topology)?;
     let rest = without(&slots, &moves);
     let sources = sources(&topology, &options.from)?;
-    let asked = match &options.range {
+    let asked: Vec<Move> = match &options.range {
         Some(range) => {
             let wanted =
                 rest.iter().filter(|owned| range.contains(owned.slot) && owned.owner != target.id);
@@ -106,6 +106,10 @@ pub(super) fn reshard(session: &Session, options: &Options) -> Result<(), ToolEr
         }
         None => balance::take(&rest, &sources, target.id, options.count.unwrap_or(0)),
     };
+    if let Some(count) = options.count.filter(|count| asked.len() < *count) {
+        let text = format!("only {} of the {count} requested slots are available", asked.len());
+        session.show.say(show::warning(&text));
+    }
     moves.extend(asked);
     let mut outcome = Outcome::new(&topology, &moves);
     if propose(session, &topology, &moves, Measure::Slots, options.dry_run)? {

@@ -57,11 +57,14 @@ pub const MIGRATE: Command = Command::new(
         args: &[
             Arg::string("host"),
             Arg::int("port"),
-            Arg::one_of("key_or_empty_string", &[Arg::key("key"), Arg::word("empty_string", "")]),
+            Arg::one_of(
+                "key_or_empty_string",
+                &[Arg::key("key"), Arg::pure_token("empty_string", "")],
+            ),
             Arg::int("destination-db"),
             Arg::int("timeout"),
-            Arg::word("copy", "COPY").since("3.0.0").optional(),
-            Arg::word("replace", "REPLACE").since("3.0.0").optional(),
+            Arg::pure_token("copy", "COPY").since("3.0.0").optional(),
+            Arg::pure_token("replace", "REPLACE").since("3.0.0").optional(),
             Arg::one_of(
                 "authentication",
                 &[

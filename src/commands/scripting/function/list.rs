@@ -16,7 +16,7 @@ pub const FUNCTION_LIST: Command = Command::new(
         arity: Arity::AtLeast(2),
         args: &[
             Arg::string("library-name-pattern").token("LIBRARYNAME").optional(),
-            Arg::word("withcode", "WITHCODE").optional(),
+            Arg::pure_token("withcode", "WITHCODE").optional(),
         ],
         tips: &["nondeterministic_output_order"],
         ..BASE

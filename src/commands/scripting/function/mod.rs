@@ -137,7 +137,7 @@ pub const FUNCTION_LOAD: Command = Command::new(
         complexity: "O(1) (considering compilation time is redundant)",
         arity: Arity::AtLeast(3),
         flags: CHANGE.flags.union(Flags::DENY_OOM),
-        args: &[Arg::word("replace", "REPLACE").optional(), Arg::string("function-code")],
+        args: &[Arg::pure_token("replace", "REPLACE").optional(), Arg::string("function-code")],
         ..CHANGE
     },
     load,
@@ -188,8 +188,11 @@ pub const FUNCTION_FLUSH: Command = Command::new(
         summary: "Deleting all functions",
         complexity: "O(N) where N is the number of functions deleted",
         arity: Arity::AtLeast(2),
-        args: &[Arg::one_of("async", &[Arg::word("async", "ASYNC"), Arg::word("sync", "SYNC")])
-            .optional()],
+        args: &[Arg::one_of(
+            "async",
+            &[Arg::pure_token("async", "ASYNC"), Arg::pure_token("sync", "SYNC")],
+        )
+        .optional()],
         ..CHANGE
     },
     flush,

@@ -33,9 +33,9 @@ pub const FUNCTION_RESTORE: Command = Command::new(
             Arg::one_of(
                 "policy",
                 &[
-                    Arg::word("flush", "FLUSH"),
-                    Arg::word("append", "APPEND"),
-                    Arg::word("replace", "REPLACE"),
+                    Arg::pure_token("flush", "FLUSH"),
+                    Arg::pure_token("append", "APPEND"),
+                    Arg::pure_token("replace", "REPLACE"),
                 ],
             )
             .optional(),

@@ -76,7 +76,7 @@ pub(super) const FIELDS: &[Field] = &[
     }),
     bytes("maxmemory", "The setting `maxmemory`, in bytes.", |it| it.settings.maxmemory),
     text("maxmemory_policy", "The setting `maxmemory-policy`.", |it| {
-        it.settings.maxmemory_policy.word().into()
+        it.settings.maxmemory_policy.keyword().into()
     }),
     gauge("allocator_frag_ratio", "`allocator_active` / `allocator_allocated`.", |it| {
         ratio(it.resources().active, it.resources().allocated)

@@ -137,7 +137,7 @@ pub(super) const FIELDS: &[Field] = &[
          node has not won its shard's election.",
         |it| it.replication().shard.as_ref().map(|shard| shard.guarantee).into(),
     ),
-    text("shard_lacks", "What this node is waiting for before it can lead its shard.", |it| {
+    text("shard_lacks", "The shard votes that this node still needs to serve as primary.", |it| {
         it.replication().shard.as_ref().and_then(|shard| shard.waiting_for.clone()).into()
     }),
     text("shard_awaits", "Replicas that must catch up before the guarantee starts.", |it| {

@@ -26,7 +26,7 @@ pub(super) const FIELDS: &[Field] = &[
     always("gcc_version", "0.0.0"),
     gauge("process_id", "The process ID.", |it| it.server.identity.pid.into()),
     text("process_supervised", "The setting `supervised`.", |it| {
-        it.settings.supervised.word().into()
+        it.settings.supervised.keyword().into()
     }),
     text("run_id", "A random ID, generated at each start.", |it| {
         it.server.identity.run_id.to_string().into()

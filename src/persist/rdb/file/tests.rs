@@ -180,23 +180,23 @@ fn bytes_after_the_file_are_returned() {
 fn errors_name_the_kind_of_corruption() {
     let good = hex(FROM_REDIS);
     for end in 0..good.len() {
-        assert_eq!(fault(&good[..end]), "the data ends too early", "{end}");
+        assert_eq!(fault(&good[..end]), "unexpected end of data", "{end}");
     }
     let mut flipped = good.clone();
     let at = good.windows(2).position(|pair| pair == b"\x01x").unwrap() + 1;
     flipped[at] ^= 1;
     let output = fault(&flipped);
-    assert!(output.starts_with("the checksum is"), "{output}");
+    assert!(output.starts_with("wrong checksum"), "{output}");
     let mut unchecked = good.clone();
     unchecked.truncate(good.len() - 8);
     unchecked.extend([0; 8]);
     assert!(!read(&unchecked).unwrap().1.is_checked);
     assert_eq!(fault(b"RIDES0010\xff00000000"), "not an RDB file");
     assert_eq!(fault(b"VALKEY08_\xff"), "not an RDB file");
-    assert_eq!(fault(b"VALKEY081\xff"), "version 81 of the format is not known here");
-    assert_eq!(fault(b"VALKEY010\xff"), "version 10 of the format is not known here");
-    assert_eq!(fault(b"REDIS0015\xff"), "version 15 of the format is not known here");
-    assert_eq!(fault(b"REDIS0000\xff"), "version 0 of the format is not known here");
+    assert_eq!(fault(b"VALKEY081\xff"), "unsupported RDB version 81");
+    assert_eq!(fault(b"VALKEY010\xff"), "unsupported RDB version 10");
+    assert_eq!(fault(b"REDIS0015\xff"), "unsupported RDB version 15");
+    assert_eq!(fault(b"REDIS0000\xff"), "unsupported RDB version 0");
     let body = |body: &[u8]| [b"REDIS0011", body, b"\xff", &[0; 8]].concat();
     assert_eq!(fault(&body(b"")), "accepted");
     assert_eq!(
@@ -204,8 +204,8 @@ fn errors_name_the_kind_of_corruption() {
         "there is no database 16 here: see the setting databases (cluster mode has only 0)"
     );
     assert_eq!(fault(&body(b"\x00\x01k\x01v\x00\x01k\x01v")), "an element occurs twice");
-    assert_eq!(fault(&body(b"\x16\x01k")), "value type 22 is not known here");
-    assert_eq!(fault(&body(b"\xf2")), "value type 242 is not known here");
+    assert_eq!(fault(&body(b"\x16\x01k")), "unknown value type 22");
+    assert_eq!(fault(&body(b"\xf2")), "unknown value type 242");
     let module = "key 'k' in database 0 has the type AAAAAAAAB, which redpoll does not support";
     assert_eq!(fault(&body(b"\x07\x01k\x44\x00")), module);
 }

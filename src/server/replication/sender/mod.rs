@@ -29,7 +29,7 @@ use crate::acl::User;
 use crate::base::Millis;
 use crate::engine::{Session, unix_millis};
 use crate::replication::lag_limits::Lag;
-use crate::replication::sync::{Decision, Phase, SyncRequest, decide};
+use crate::replication::sync::{Decision, FullSyncReason, Phase, SyncRequest, decide};
 use crate::replication::{Announced, LogReader};
 use crate::server::net::Stream;
 use crate::state::{ClientShared, Mail, Server};
@@ -50,8 +50,10 @@ enum End {
     Closed,
     #[error("protocol error from the replica")]
     ProtocolError,
-    #[error("the connection was killed")]
+    #[error("closed by CLIENT KILL or a client limit")]
     Killed,
+    #[error("closed by this node, whose replication ID or dataset has changed")]
+    StreamChanged,
     #[error("the replica's ACL user was deleted")]
     NoUser,
     #[error("replica timeout (repl-timeout)")]
@@ -141,6 +143,7 @@ impl ReplicaSender<'_> {
             self.client.collect(cx.waker(), &mut mail);
             let end = mail.iter().find_map(|mail| match mail {
                 Mail::Kill => Some(End::Killed),
+                Mail::StreamChanged => Some(End::StreamChanged),
                 Mail::UserChanged if self.user_is_gone() => Some(End::NoUser),
                 _ => None,
             });
@@ -168,49 +171,55 @@ impl ReplicaSender<'_> {
         // Read this first, so that any later restart of the log is detected.
         let generation = self.server.log.restarts();
         let (reader, generation) = match self.partial_resync() {
-            Some(reader) => {
+            Ok(reader) => {
                 let id = self.server.replication.lock().identity.id;
                 let line = match self.announced.psync2 {
                     true => format!("+CONTINUE {id}\r\n"),
                     false => "+CONTINUE\r\n".to_owned(),
                 };
                 self.enter(Phase::Online);
-                tracing::info!(
-                                    replica = %self.name(),
-                offset = reader.offset(),
-                "Partial resynchronization request accepted"
-                                );
+                let (replica, offset) = (self.name(), reader.offset());
+                tracing::info!(%replica, offset, "Partial resynchronization request accepted");
                 self.write(write, line.as_bytes()).await?;
                 (reader, generation)
             }
-            None => {
-                tracing::info!(replica = %self.name(), "Full resync requested by replica");
+            Err(reason) => {
+                let replica = self.name();
+                if reason == FullSyncReason::Requested {
+                    tracing::info!(%replica, "Full resync requested by replica");
+                } else {
+                    tracing::info!(%replica, %reason, "Starting full resync");
+                }
                 self.full_sync(write).await?
             }
         };
         self.stream(write, &reader, generation).await
     }
 
-    /// A log reader at the replica's offset, if a partial resync is possible.
-    fn partial_resync(&self) -> Option<LogReader> {
+    /// A log reader at the replica's offset, or the reason why a partial resync is impossible.
+    fn partial_resync(&self) -> Result<LogReader, FullSyncReason> {
         let stats = &self.server.stats;
         let backlog = self.server.backlog_state();
         let reader = match decide(&backlog, &self.ask) {
-            Decision::Partial { after } => self.server.log.reader(after).ok(),
-            Decision::Full => None,
+            Decision::Partial { after } => {
+                self.server.log.reader(after).map_err(|_| FullSyncReason::OutsideBacklog)
+            }
+            Decision::Full(reason) => Err(reason),
         };
-        if reader.is_some() {
+        if reader.is_ok() {
             stats.sync_partial_ok.fetch_add(1, Ordering::Relaxed);
-        } else if let SyncRequest::From { id: Some(asked), next, .. } = &self.ask {
+        } else if let (Err(reason), SyncRequest::From { id: Some(asked), next, .. }) =
+            (&reader, &self.ask)
+        {
             tracing::info!(
-                            replica = %self.name(),
-            requested_replid = %asked,
-            requested_offset = next,
-            replid = %backlog.identity.id,
-            backlog_start = backlog.kept_after,
-            offset = backlog.end,
-            "Partial resynchronization not accepted: unknown ID or offset outside the backlog"
-                        );
+                replica = %self.name(),
+                requested_replid = %asked,
+                requested_offset = next,
+                replid = %backlog.identity.id,
+                backlog_start = backlog.kept_after,
+                offset = backlog.end,
+                "Partial resynchronization not accepted: {reason}"
+            );
             stats.sync_partial_err.fetch_add(1, Ordering::Relaxed);
         }
         reader

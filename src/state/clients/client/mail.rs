@@ -39,6 +39,8 @@ pub enum Mail {
     ShardChannelGone(Bytes),
     /// Close now.
     Kill,
+    /// The replica must reconnect, because this node's replication ID or dataset has changed.
+    StreamChanged,
     /// This node has become a replica, so clients can no longer wait for writes.
     Demoted,
     /// CLIENT UNBLOCK has ended the wait with this ticket, optionally with an error.

@@ -22,7 +22,7 @@ const EVAL_SCRIPTS_MAX: usize = 500;
 
 /// One thread's scripting state.
 #[repr(align(128))]
-struct Lane {
+struct ThreadScriptState {
     interpreter: Mutex<Option<Box<Lease>>>,
     running: Running,
     /// The interpreter's memory usage in bytes.
@@ -106,7 +106,7 @@ pub struct Scripts {
     known: RwLock<BTreeMap<Sha, Arc<CachedScript>>>,
     /// Bytes of the scripts' texts.
     text_bytes: AtomicUsize,
-    lanes: Box<[Lane]>,
+    lanes: Box<[ThreadScriptState]>,
     random: Arc<Random>,
     /// The number of SCRIPT FLUSH calls. Interpreters from before the latest are discarded.
     flushes: AtomicU64,
@@ -135,7 +135,7 @@ impl Scripts {
     /// Creates the state for `threads` threads.
     #[must_use]
     pub fn new(threads: usize) -> Scripts {
-        let lane = || Lane {
+        let lane = || ThreadScriptState {
             interpreter: Mutex::new(None),
             running: Running::default(),
             memory: AtomicUsize::new(0),
@@ -313,7 +313,7 @@ impl Scripts {
     /// The request of a long-running function, and its run time in milliseconds.
     #[must_use]
     pub fn running_function(&self, now: Millis) -> Option<(Vec<Box<[u8]>>, u64)> {
-        self.lanes.iter().find_map(|Lane { running, .. }| {
+        self.lanes.iter().find_map(|ThreadScriptState { running, .. }| {
             let since = running.since.load(Ordering::Relaxed);
             let call = running.call.lock();
             let is_function = since > 0 && !call.is_empty() && running.form() == Form::Function;
@@ -351,7 +351,7 @@ impl Scripts {
     /// If there is none, or none may be killed.
     pub fn kill(&self, now: Millis, threshold: Millis, form: Form) -> Result<(), Unkillable> {
         let mut outcome = Err(Unkillable::NotBusy);
-        for Lane { running, .. } in &self.lanes {
+        for ThreadScriptState { running, .. } in &self.lanes {
             let since = running.since.load(Ordering::Relaxed);
             if since == 0 || threshold == Millis::ZERO || now.0 < since + threshold.0 {
                 continue;

@@ -41,6 +41,7 @@ use crate::base::{NodeId, Slot, SlotSet};
 const BY_KEY_SLOTS_MAX: usize = 64;
 
 #[derive(clap::Args)]
+#[command(override_usage = "redpoll cluster backup [OPTIONS] [NODE] DIRECTORY")]
 pub(super) struct BackupOptions {
     /// Any node of the cluster as HOST:PORT, unless -h or -p name it; then a directory, which is
     /// created.

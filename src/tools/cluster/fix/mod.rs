@@ -228,11 +228,11 @@ fn strays(session: &Session, topology: &Topology) -> Result<Strays, ToolError> {
 fn line(topology: &Topology, repair: &Repair) -> Line {
     let name = |id: NodeId| topology.name(id);
     let what = match repair.kind {
-        Kind::Claim => "takes slots that nobody owns".to_owned(),
+        Kind::Claim => "takes unassigned slots".to_owned(),
         Kind::Yield(owner) => format!("gives up its older claim in favour of {}", name(owner)),
-        Kind::Learn(owner) => format!("is told that {} owns them", name(owner)),
-        Kind::Close => "closes what a move left open".to_owned(),
-        Kind::Bring(owner) => format!("brings keys that it has to {}", name(owner)),
+        Kind::Learn(owner) => format!("updates their owner to {}", name(owner)),
+        Kind::Close => "clears a leftover MIGRATING or IMPORTING state".to_owned(),
+        Kind::Bring(owner) => format!("moves its keys to {}", name(owner)),
     };
     Line { node: name(repair.node), what, slots: ranges::show_short(&repair.slots) }
 }

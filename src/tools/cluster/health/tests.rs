@@ -41,7 +41,7 @@ fn healthy_cluster_has_no_findings() {
 #[test]
 fn each_problem_is_reported() {
     let found = problems(&all_see("0-5000", "5003-10000", "10001-16383"));
-    assert_eq!(found, ["nobody owns the slots 5001-5002"]);
+    assert_eq!(found, ["no node owns the slots 5001-5002"]);
 
     let mut lost = all_see("0-5000", "5001-10000", "10001-16383");
     let seen = lost.nodes.pop().expect("three").me;
@@ -55,7 +55,7 @@ fn each_problem_is_reported() {
 
     let unfinished = [format!("0-5000 [7->-{B}]"), format!("5001-10000 [7-<-{A}]")];
     let found = problems(&all_see(&unfinished[0], &unfinished[1], "10001-16383"));
-    assert_eq!(found, ["slots 7 are on their way from h:97 to h:98"]);
+    assert_eq!(found, ["slots 7 are migrating from h:97 to h:98"]);
 
     let stale = format!("5001-10000 [10001-<-{A}]");
     let found = problems(&all_see("0-5000", &stale, "10001-16383"));

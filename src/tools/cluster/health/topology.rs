@@ -26,7 +26,7 @@ pub(super) fn examine(topology: &Topology, statuses: &Statuses) -> Vec<Finding> 
 fn uncovered(topology: &Topology, found: &mut Vec<Finding>) {
     let slots = topology.uncovered();
     if !slots.is_empty() {
-        let what = format!("nobody owns the slots {}", ranges::show_short(&slots));
+        let what = format!("no node owns the slots {}", ranges::show_short(&slots));
         found.push(Finding::blocker(
             what,
             "`fix` assigns them, preferably to the nodes that have their keys",
@@ -104,7 +104,7 @@ fn open_slots(topology: &Topology, found: &mut Vec<Finding>) {
     }
     for ((from, to), slots) in by_pair {
         let (from, to) = (topology.name(from), topology.name(to));
-        let what = format!("{} are on their way from {from} to {to}", ranges::show_short(&slots));
+        let what = format!("{} are migrating from {from} to {to}", ranges::show_short(&slots));
         found.push(Finding::error(
             format!("slots {what}"),
             "if no tool is moving them, `fix`, `reshard` or `rebalance` completes the migration",

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use super::copier::Names;
+use super::driver::{ChangeSource, ImportDriver};
 use super::fence::{self, Fence, Writes};
-use super::follower::{Feed, Follower};
 use super::report;
 use super::target::Checkpoint;
 use crate::tools::cluster::error::ToolError;
@@ -36,31 +36,31 @@ pub(super) struct Ending {
 }
 
 /// Compares all keys. Returns whether the source was written to meanwhile.
-fn verify(follower: &mut Follower<'_>) -> Result<bool, ToolError> {
-    follower.copier.is_verifying = true;
-    follower.misplaced = Names::default();
-    follower.compare_all_again();
-    catch_up(follower)
+fn verify(driver: &mut ImportDriver<'_>) -> Result<bool, ToolError> {
+    driver.copier.is_verifying = true;
+    driver.misplaced = Names::default();
+    driver.compare_all_again();
+    catch_up(driver)
 }
 
 /// Returns whether the source had been written to.
-fn catch_up(follower: &mut Follower<'_>) -> Result<bool, ToolError> {
-    let before = follower.source_writes();
-    follower.catch_up()?;
-    Ok(follower.source_writes() != before)
+fn catch_up(driver: &mut ImportDriver<'_>) -> Result<bool, ToolError> {
+    let before = driver.source_writes();
+    driver.catch_up()?;
+    Ok(driver.source_writes() != before)
 }
 
-fn is_quiet(follower: &Follower<'_>, length: Duration) -> bool {
-    follower.last_write.is_none_or(|at| at.elapsed() >= length)
+fn is_quiet(driver: &ImportDriver<'_>, length: Duration) -> bool {
+    driver.last_write.is_none_or(|at| at.elapsed() >= length)
 }
 
 /// Ends an import without changing the source.
 ///
 /// # Errors
 /// If a node fails, or a source that reports no changes keeps changing.
-pub(super) fn without_cut_over(follower: &mut Follower<'_>) -> Result<Ending, ToolError> {
+pub(super) fn without_cut_over(driver: &mut ImportDriver<'_>) -> Result<Ending, ToolError> {
     let mut attempts = 1;
-    while verify(follower)? && follower.feed == Feed::None {
+    while verify(driver)? && driver.change_source == ChangeSource::None {
         if attempts == BLIND_ATTEMPTS {
             return Err(ToolError::Failed(
                 "the source is being written to and does not report which keys change: stop its \
@@ -70,14 +70,15 @@ pub(super) fn without_cut_over(follower: &mut Follower<'_>) -> Result<Ending, To
         }
         attempts += 1;
     }
-    let (started, before) = (Instant::now(), follower.source_writes());
-    let must_wait = |it: &Follower<'_>| it.feed != Feed::None && !is_quiet(it, QUIET);
-    while must_wait(follower) && started.elapsed() < QUIET_LIMIT {
+    let (started, before) = (Instant::now(), driver.source_writes());
+    let must_wait =
+        |it: &ImportDriver<'_>| it.change_source != ChangeSource::None && !is_quiet(it, QUIET);
+    while must_wait(driver) && started.elapsed() < QUIET_LIMIT {
         std::thread::sleep(POLL_PAUSE);
-        follower.catch_up()?;
+        driver.catch_up()?;
     }
-    let is_replicated = wait_for_replicas(follower)?;
-    let restless = if must_wait(follower) { (follower.source_writes() - before).max(1) } else { 0 };
+    let is_replicated = wait_for_replicas(driver)?;
+    let restless = if must_wait(driver) { (driver.source_writes() - before).max(1) } else { 0 };
     Ok(Ending { restless, source_writes: Writes::Accepted, is_replicated })
 }
 
@@ -86,71 +87,74 @@ pub(super) fn without_cut_over(follower: &mut Follower<'_>) -> Result<Ending, To
 ///
 /// # Errors
 /// If a node fails. The caller then releases the fence.
-pub(super) fn cut_over(follower: &mut Follower<'_>, stop: &Interrupt) -> Result<Ending, ToolError> {
+pub(super) fn cut_over(
+    driver: &mut ImportDriver<'_>,
+    stop: &Interrupt,
+) -> Result<Ending, ToolError> {
     // Verifying before the pause keeps the pause short, however large the dataset is.
     let started = Instant::now();
-    verify(follower)?;
+    verify(driver)?;
     let is_short = started.elapsed() < SHORT_VERIFICATION;
     let abandoned = Ending { restless: 0, source_writes: Writes::Accepted, is_replicated: true };
-    if report::problem(follower, true).is_some() {
+    if report::problem(driver, true).is_some() {
         return Ok(abandoned);
     }
 
     let lease = fence::LEASE.as_secs();
-    follower.show.say(format!("Pausing writes at the source; they resume {lease} s after a crash"));
-    follower.fence = Some(Fence::default());
-    follower.retry(Follower::check)?;
+    driver.show.say(format!("Pausing writes at the source; they resume {lease} s after a crash"));
+    driver.fence = Some(Fence::default());
+    driver.retry(ImportDriver::check)?;
     // The quiet period begins now at the earliest: the import may have just started to listen.
-    follower.last_write = Some(Instant::now());
-    let refusal = follower.fence.as_ref().and_then(|fence| fence.refusal.as_ref());
+    driver.last_write = Some(Instant::now());
+    let refusal = driver.fence.as_ref().and_then(|fence| fence.refusal.as_ref());
     if let Some(refusal) = refusal {
-        follower.show.say(show::warning(&format!(
+        driver.show.say(show::warning(&format!(
             "writes cannot be paused ({refusal}): waiting until the applications stop writing"
         )));
     }
-    wait_until_fenced_or_quiet(follower)?;
+    wait_until_fenced_or_quiet(driver)?;
     if is_short {
-        verify(follower)?;
+        verify(driver)?;
     }
-    wait_until_fenced_or_quiet(follower)?;
-    let is_replicated = wait_for_replicas(follower)?;
-    if report::problem(follower, true).is_some() {
+    wait_until_fenced_or_quiet(driver)?;
+    let is_replicated = wait_for_replicas(driver)?;
+    if report::problem(driver, true).is_some() {
         return Ok(abandoned);
     }
 
-    if let Some(fence) = &mut follower.fence {
+    if let Some(fence) = &mut driver.fence {
         let undo = format!("to undo that, run {} on each of its nodes", fence.undo_commands());
         if fence.has_effect() {
-            follower.show.say(format!("Closing the source to writes; {undo}"));
+            driver.show.say(format!("Closing the source to writes; {undo}"));
         }
         stop.on_exit(format!("the cut-over is not verified, and the source may be closed; {undo}"));
         fence.is_final = true;
     }
-    follower.retry(Follower::check)?;
+    driver.retry(ImportDriver::check)?;
     // The short pause may have lapsed unnoticed. Only this last round proves the result.
-    wait_until_fenced_or_quiet(follower)?;
-    if report::problem(follower, true).is_some() {
+    wait_until_fenced_or_quiet(driver)?;
+    if report::problem(driver, true).is_some() {
         return Ok(abandoned);
     }
-    let source_writes = writes(follower);
-    if let Some(fence) = &mut follower.fence {
-        fence.complete(&mut follower.copier.source);
+    let source_writes = writes(driver);
+    if let Some(fence) = &mut driver.fence {
+        fence.complete(&mut driver.copier.source);
     }
     Ok(Ending { restless: 0, source_writes, is_replicated })
 }
 
-fn writes(follower: &Follower<'_>) -> Writes {
-    follower.fence.as_ref().map_or(Writes::Accepted, |it| it.writes(&follower.copier.source))
+fn writes(driver: &ImportDriver<'_>) -> Writes {
+    driver.fence.as_ref().map_or(Writes::Accepted, |it| it.writes(&driver.copier.source))
 }
 
 /// Catches up until a round finds no write, on a source that is fenced or has long been quiet.
-fn wait_until_fenced_or_quiet(follower: &mut Follower<'_>) -> Result<(), ToolError> {
-    let _spinner = follower.show.waiting("waiting for the last writes to the source");
+fn wait_until_fenced_or_quiet(driver: &mut ImportDriver<'_>) -> Result<(), ToolError> {
+    let _spinner = driver.show.waiting("waiting for the last writes to the source");
     loop {
-        let was_fenced = writes(follower) != Writes::Accepted;
-        let has_changed = catch_up(follower)?;
-        let is_fenced = was_fenced && writes(follower) != Writes::Accepted;
-        if !has_changed && (is_fenced || is_quiet(follower, QUIET_FOR_CUT_OVER)) {
+        let was_fenced = writes(driver) != Writes::Accepted;
+        let has_changed = catch_up(driver)?;
+        let is_fenced = was_fenced && writes(driver) != Writes::Accepted;
+        if !has_changed && (is_fenced || is_quiet(driver, QUIET_FOR_CUT_OVER)) {
             return Ok(());
         }
         if !is_fenced {
@@ -160,19 +164,19 @@ fn wait_until_fenced_or_quiet(follower: &mut Follower<'_>) -> Result<(), ToolErr
 }
 
 /// Waits until a failover of the target would lose no imported key; returns false if in vain.
-fn wait_for_replicas(follower: &mut Follower<'_>) -> Result<bool, ToolError> {
+fn wait_for_replicas(driver: &mut ImportDriver<'_>) -> Result<bool, ToolError> {
     let (mut started, mut checkpoint) =
-        (Instant::now(), Checkpoint::of(&follower.copier.target.topology));
-    while !checkpoint.is_replicated(&follower.copier.target.topology) {
+        (Instant::now(), Checkpoint::of(&driver.copier.target.topology));
+    while !checkpoint.is_replicated(&driver.copier.target.topology) {
         if started.elapsed() > REPLICA_LIMIT {
             return Ok(false);
         }
         std::thread::sleep(POLL_PAUSE);
-        follower.retry(Follower::check)?;
-        if !follower.stale.is_empty() {
-            follower.catch_up()?;
+        driver.retry(ImportDriver::check)?;
+        if !driver.stale.is_empty() {
+            driver.catch_up()?;
             (started, checkpoint) =
-                (Instant::now(), Checkpoint::of(&follower.copier.target.topology));
+                (Instant::now(), Checkpoint::of(&driver.copier.target.topology));
         }
     }
     Ok(true)

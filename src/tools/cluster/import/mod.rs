@@ -1,15 +1,15 @@
 //! `import`: copies the keys and functions of a server or cluster that is in use.
 //!
-//! The [`follower`] scans the source and receives the names of changed keys from [`listener`]s.
+//! The [`driver`] scans the source and receives the names of changed keys from [`listener`]s.
 //! The [`copier`] reads such keys on both sides, and the [`merge_state`] decides which may be
 //! overwritten. [`finish`] verifies the result and, for a cut-over, [`fence`]s the source.
 
 mod copier;
+mod driver;
 mod endpoint;
 mod fence;
 mod fingerprint;
 mod finish;
-mod follower;
 mod libraries;
 mod listener;
 mod merge_state;
@@ -23,9 +23,9 @@ mod values;
 use std::time::Duration;
 
 use self::copier::Copier;
+use self::driver::{ChangeSource, ImportDriver, Side};
 use self::endpoint::{Endpoint, is_transient};
 use self::finish::Ending;
-use self::follower::{Feed, Follower, Side};
 use self::merge_state::MergeState;
 use super::Session;
 use super::address::{Address, Url};
@@ -56,16 +56,17 @@ pub(super) struct Options {
     /// Keep copying changes until Ctrl-C or SIGTERM, then finish.
     #[arg(long)]
     live: bool,
-    /// Finish by stopping writes at the source, so that no write is lost. The source stays closed.
+    /// Finish by stopping writes at the source, so that no write is lost. The source keeps
+    /// rejecting writes afterwards.
     #[arg(long)]
     cut_over: bool,
-    /// Take a snapshot and follow the source as its replica, instead of scanning it.
+    /// Take a snapshot and replicate from the source, instead of scanning it.
     #[arg(long)]
     as_replica: bool,
     /// Overwrite keys that the cluster has before the import starts.
     #[arg(long, alias = "cluster-replace")]
     replace: bool,
-    /// With --replace: also delete those of them that the source does not have.
+    /// With --replace: also delete existing keys that the source does not have.
     #[arg(long, requires = "replace")]
     delete_extra: bool,
     /// Leave out and list keys of types that redpoll lacks: arrays, vector sets, module types.
@@ -93,11 +94,11 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     }
     let merge_state = MergeState::new(options.delete_extra);
     let copier = Copier::new(session, (source, target), merge_state, options.skip_unsupported);
-    let mut follower = Follower::new(session.show, copier);
-    follower.wants_cut_over = options.cut_over;
-    match import(&mut follower, options) {
-        Ok(ending) => report::finished(&mut follower, &ending, options.live || options.cut_over),
-        Err(error) => Err(report::failed(&mut follower, error)),
+    let mut driver = ImportDriver::new(session.show, copier);
+    driver.wants_cut_over = options.cut_over;
+    match import(&mut driver, options) {
+        Ok(ending) => report::finished(&mut driver, &ending, options.live || options.cut_over),
+        Err(error) => Err(report::failed(&mut driver, error)),
     }
 }
 
@@ -159,29 +160,29 @@ fn refuse_overlap(source: &Endpoint, target: &Endpoint) -> Result<(), ToolError>
     }
 }
 
-fn import(follower: &mut Follower<'_>, options: &Options) -> Result<Ending, ToolError> {
+fn import(driver: &mut ImportDriver<'_>, options: &Options) -> Result<Ending, ToolError> {
     // Ctrl-C is the regular end of a live import, but starts no cut-over during the first copy.
     let completes_copy = options.live && !options.cut_over;
     let stop = defer_interrupt(match completes_copy {
         true => "the copy and its verification",
         false => "the current batch of keys",
     })?;
-    follower.abort = (!completes_copy).then(|| stop.clone());
-    prepare(follower, options)?;
-    follower.sync_libraries()?;
+    driver.abort = (!completes_copy).then(|| stop.clone());
+    prepare(driver, options)?;
+    driver.sync_libraries()?;
     if options.as_replica {
-        snapshot::copy(follower)?;
-        follower.copier.is_first_copy = false;
-        follower.feed = Feed::Replication;
+        snapshot::copy(driver)?;
+        driver.copier.is_first_copy = false;
+        driver.change_source = ChangeSource::Replication;
     } else {
-        follower.compare_all_again();
+        driver.compare_all_again();
     }
-    follower.catch_up()?;
-    follower.last_write = None;
-    let stop = if options.live { follow(follower, options)? } else { stop };
+    driver.catch_up()?;
+    driver.last_write = None;
+    let stop = if options.live { copy_changes(driver, options)? } else { stop };
     match options.cut_over {
-        true => finish::cut_over(follower, &stop),
-        false => finish::without_cut_over(follower),
+        true => finish::cut_over(driver, &stop),
+        false => finish::without_cut_over(driver),
     }
 }
 
@@ -196,10 +197,10 @@ fn defer_interrupt(waits_for: &str) -> Result<Interrupt, ToolError> {
 }
 
 /// Finds the reasons to refuse an import before its first write, and records the target's keys.
-fn prepare(follower: &mut Follower<'_>, options: &Options) -> Result<(), ToolError> {
+fn prepare(driver: &mut ImportDriver<'_>, options: &Options) -> Result<(), ToolError> {
     if !options.as_replica {
-        follower.feed = Feed::Tracking;
-        match follower.start_listeners() {
+        driver.change_source = ChangeSource::Tracking;
+        match driver.start_listeners() {
             Err(error) if is_transient(&error) => {}
             Err(error) if options.live || options.cut_over => {
                 return Err(ToolError::Failed(format!(
@@ -207,26 +208,26 @@ fn prepare(follower: &mut Follower<'_>, options: &Options) -> Result<(), ToolErr
                      CLIENT TRACKING, or use --as-replica"
                 )));
             }
-            Err(_) => follower.feed = Feed::None,
+            Err(_) => driver.change_source = ChangeSource::None,
             Ok(()) => {}
         }
     }
     if !options.skip_unsupported {
-        follower.scan(Side::Source, "checking types", |follower, keys| {
-            let found = follower.retry(|it| values::unsupported(&mut it.copier.source, &keys))?;
-            found.into_iter().try_for_each(|(key, kind)| follower.copier.skip(key, kind))
+        driver.scan(Side::Source, "checking types", |driver, keys| {
+            let found = driver.retry(|it| values::unsupported(&mut it.copier.source, &keys))?;
+            found.into_iter().try_for_each(|(key, kind)| driver.copier.skip(key, kind))
         })?;
     }
     if options.replace {
-        follower.scan(Side::Target, "reading existing keys", |follower, keys| {
-            follower.retry(|follower| follower.copier.adopt(&keys))
+        driver.scan(Side::Target, "reading existing keys", |driver, keys| {
+            driver.retry(|driver| driver.copier.adopt(&keys))
         })?;
     }
     Ok(())
 }
 
 /// Copies changes until Ctrl-C. Returns the guard that defers the next one.
-fn follow(follower: &mut Follower<'_>, options: &Options) -> Result<Interrupt, ToolError> {
+fn copy_changes(driver: &mut ImportDriver<'_>, options: &Options) -> Result<Interrupt, ToolError> {
     let (waits_for, advice) = match options.cut_over {
         true => ("the verification and the cut-over", "press Ctrl-C to cut over"),
         false => (
@@ -234,19 +235,19 @@ fn follow(follower: &mut Follower<'_>, options: &Options) -> Result<Interrupt, T
             "stop the writers, press Ctrl-C, then point them to the cluster",
         ),
     };
-    follower.stop_if_interrupted()?;
-    follower.abort = None;
+    driver.stop_if_interrupted()?;
+    driver.abort = None;
     let stop = defer_interrupt(waits_for)?;
-    let _spinner = follower.show.waiting("following");
+    let _spinner = driver.show.waiting("copying changes");
     while !stop.is_set() {
-        if !follower.has_claimed_sync {
-            follower.catch_up()?;
-            follower.show.say(format!("in step with the source; {advice}"));
-            follower.has_claimed_sync = true;
+        if !driver.has_claimed_sync {
+            driver.catch_up()?;
+            driver.show.say(format!("in step with the source (caught up); {advice}"));
+            driver.has_claimed_sync = true;
         }
-        follower.follow()?;
+        driver.copy_changes()?;
         std::thread::sleep(FOLLOW_PAUSE);
     }
-    follower.has_claimed_sync = false;
+    driver.has_claimed_sync = false;
     Ok(stop)
 }

@@ -6,9 +6,9 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::copier::{listed, quoted};
+use super::driver::ImportDriver;
 use super::fence::{FINAL_PAUSE, Fence, Writes};
 use super::finish::Ending;
-use super::follower::Follower;
 use super::merge_state::Origin;
 use crate::engine::unix_millis;
 use crate::tools::cluster::error::ToolError;
@@ -45,17 +45,17 @@ struct Imported {
 }
 
 impl Imported {
-    fn new(follower: &Follower<'_>, ending: &Ending) -> Imported {
-        let (copier, now) = (&follower.copier, unix_millis());
+    fn new(driver: &ImportDriver<'_>, ending: &Ending) -> Imported {
+        let (copier, now) = (&driver.copier, unix_millis());
         let mut other_databases = copier.source.topology.databases();
         other_databases.remove(&copier.source.database());
-        let libraries = follower.libraries.conflicts.iter();
+        let libraries = driver.libraries.conflicts.iter();
         let skipped = copier.skipped.iter();
         Imported {
             keys: copier.target.keys(),
             verified: copier.merge_state.count(Origin::Copied, now),
             restless: ending.restless,
-            libraries: follower.libraries.count(),
+            libraries: driver.libraries.count(),
             sources: copier.source.topology.primaries.len(),
             deleted: copier.deleted,
             changed_in_cluster: copier.merge_state.count(Origin::Changed, now),
@@ -69,7 +69,7 @@ impl Imported {
             source_writes: ending.source_writes,
             rewritten_keys: copier.rewritten.iter().map(show::json_bytes).collect(),
             coinciding_keys: copier.coinciding.iter().map(show::json_bytes).collect(),
-            misplaced_keys: follower.misplaced.iter().map(show::json_bytes).collect(),
+            misplaced_keys: driver.misplaced.iter().map(show::json_bytes).collect(),
             error: None,
         }
     }
@@ -80,15 +80,15 @@ impl Imported {
 /// # Errors
 /// If there is a [`problem`]. The source then accepts writes.
 pub(super) fn finished(
-    follower: &mut Follower<'_>,
+    driver: &mut ImportDriver<'_>,
     ending: &Ending,
     expects_writers: bool,
 ) -> Result<(), ToolError> {
-    let (mut result, show) = (Imported::new(follower, ending), follower.show);
+    let (mut result, show) = (Imported::new(driver, ending), driver.show);
     let warn = |text: String| show.say(show::warning(&text));
-    warnings(follower, ending).into_iter().for_each(warn);
-    if let Some(problem) = problem(follower, expects_writers) {
-        let error = problem + &release_fence(follower);
+    warnings(driver, ending).into_iter().for_each(warn);
+    if let Some(problem) = problem(driver, expects_writers) {
+        let error = problem + &release_fence(driver);
         result.error = Some(show::without_credentials(&error));
         show.result(&result)?;
         return Err(ToolError::Failed(error));
@@ -97,7 +97,7 @@ pub(super) fn finished(
         warn(format!(
             "{} keys were changed in the cluster after they were copied, and were kept: {}",
             result.changed_in_cluster,
-            listed(follower.copier.kept(Origin::Changed))
+            listed(driver.copier.kept(Origin::Changed))
         ));
     }
     let Imported { keys, verified, .. } = result;
@@ -109,7 +109,7 @@ pub(super) fn finished(
              writes: --cut-over stops them first"
         )),
     }
-    if let Some(fence) = &follower.fence {
+    if let Some(fence) = &driver.fence {
         show.say(fence_state(fence, ending.source_writes));
     }
     for (database, keys) in &result.other_databases {
@@ -119,15 +119,15 @@ pub(super) fn finished(
 }
 
 /// What the import has left out, or cannot vouch for.
-fn warnings(follower: &Follower<'_>, ending: &Ending) -> Vec<String> {
-    let (copier, mut warnings) = (&follower.copier, Vec::new());
+fn warnings(driver: &ImportDriver<'_>, ending: &Ending) -> Vec<String> {
+    let (copier, mut warnings) = (&driver.copier, Vec::new());
     for (key, kind) in &copier.skipped {
         let kind = show::escaped(kind.as_bytes());
         warnings.push(format!("skipped key {} of type {kind}", quoted(key)));
     }
     let lists = [
         (
-            &follower.misplaced,
+            &driver.misplaced,
             "keys were not imported, because they are on a node of the source that does not own \
              their slot",
         ),
@@ -158,8 +158,8 @@ fn warnings(follower: &Follower<'_>, ending: &Ending) -> Vec<String> {
 }
 
 /// Why the import fails, if writes of applications to the target make it fail.
-pub(super) fn problem(follower: &Follower<'_>, expects_writers: bool) -> Option<String> {
-    let copier = &follower.copier;
+pub(super) fn problem(driver: &ImportDriver<'_>, expects_writers: bool) -> Option<String> {
+    let copier = &driver.copier;
     // Counting takes long, and the source may be paused.
     let count = |origin| match copier.merge_state.has_differed {
         true => copier.merge_state.count(origin, unix_millis()),
@@ -179,7 +179,7 @@ pub(super) fn problem(follower: &Follower<'_>, expects_writers: bool) -> Option<
             listed(copier.kept(Origin::Changed))
         ));
     }
-    let libraries = &follower.libraries.conflicts;
+    let libraries = &driver.libraries.conflicts;
     (!libraries.is_empty()).then(|| {
         format!(
             "function libraries were changed both in the source and in the cluster, which keeps \
@@ -208,15 +208,15 @@ fn fence_state(fence: &Fence, writes: Writes) -> String {
 }
 
 /// Releases the fence, and adds to an error what the import has changed and how to continue.
-pub(super) fn failed(follower: &mut Follower<'_>, error: ToolError) -> ToolError {
-    let mut state = match follower.copier.sent + follower.libraries.sent {
+pub(super) fn failed(driver: &mut ImportDriver<'_>, error: ToolError) -> ToolError {
+    let mut state = match driver.copier.sent + driver.libraries.sent {
         0 => "the cluster was not changed".to_owned(),
         writes => format!(
             "the cluster holds an incomplete copy (up to {writes} writes were made); \
              {HOW_TO_CONTINUE}"
         ),
     };
-    state += &release_fence(follower);
+    state += &release_fence(driver);
     match error {
         ToolError::Interrupted(_) => ToolError::Interrupted(state),
         error => error.after(state),
@@ -224,12 +224,12 @@ pub(super) fn failed(follower: &mut Follower<'_>, error: ToolError) -> ToolError
 }
 
 /// Returns the end of an error message: the state of the source after a failed cut-over.
-fn release_fence(follower: &mut Follower<'_>) -> String {
-    let Some(fence) = &follower.fence else {
+fn release_fence(driver: &mut ImportDriver<'_>) -> String {
+    let Some(fence) = &driver.fence else {
         let text = "; the cut-over was not made, and the source still accepts writes";
-        return if follower.wants_cut_over { text.to_owned() } else { String::new() };
+        return if driver.wants_cut_over { text.to_owned() } else { String::new() };
     };
-    let fenced = fence.release(&mut follower.copier.source);
+    let fenced = fence.release(&mut driver.copier.source);
     let fenced: Vec<String> = fenced.iter().map(ToString::to_string).collect();
     match fenced.is_empty() {
         true => "; the cut-over was not made, and the source accepts writes again".to_owned(),

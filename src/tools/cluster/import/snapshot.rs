@@ -2,9 +2,9 @@
 
 use indicatif::ProgressBar;
 
+use super::driver::ImportDriver;
 use super::endpoint::{BATCH_KEYS, is_transient};
 use super::fingerprint::Fingerprint;
-use super::follower::Follower;
 use super::replica;
 use super::topology::Primary;
 use super::values::{BATCH_BYTES, Reading};
@@ -18,11 +18,11 @@ use crate::tools::cluster::snapshot;
 ///
 /// # Errors
 /// If a node refuses, or a snapshot cannot be decoded.
-pub(super) fn copy(follower: &mut Follower<'_>) -> Result<(), ToolError> {
-    let bar = follower.show.progress("copying", follower.copier.source.keys());
-    for primary in follower.copier.source.topology.primaries.clone() {
-        match copy_one(follower, &primary, &bar) {
-            Err(error) if is_transient(&error) => follower.compare_all_again(),
+pub(super) fn copy(driver: &mut ImportDriver<'_>) -> Result<(), ToolError> {
+    let bar = driver.show.progress("copying", driver.copier.source.keys());
+    for primary in driver.copier.source.topology.primaries.clone() {
+        match copy_one(driver, &primary, &bar) {
+            Err(error) if is_transient(&error) => driver.compare_all_again(),
             result => result?,
         }
     }
@@ -30,14 +30,14 @@ pub(super) fn copy(follower: &mut Follower<'_>) -> Result<(), ToolError> {
 }
 
 fn copy_one(
-    follower: &mut Follower<'_>,
+    driver: &mut ImportDriver<'_>,
     primary: &Primary,
     bar: &ProgressBar,
 ) -> Result<(), ToolError> {
     let (listener, bytes) =
-        replica::start(&primary.address, &follower.copier.source.connections.login)?;
+        replica::start(&primary.address, &driver.copier.source.connections.login)?;
     let (keys, readings) = (Vec::new(), Vec::new());
-    let mut sink = Batcher { follower, primary, bar, keys, readings, bytes: 0, failure: None };
+    let mut sink = Batcher { driver, primary, bar, keys, readings, bytes: 0, failure: None };
     let read = snapshot::read(bytes, format!("the snapshot of {}", primary.address), &mut sink);
     // The cause says more than the fact that the snapshot ended early.
     let result = match sink.failure.take() {
@@ -46,13 +46,13 @@ fn copy_one(
             read.map_err(|it| listener.take_failure().unwrap_or(it)).and_then(|()| sink.flush())
         }
     };
-    follower.listeners.insert(primary.id.clone(), listener);
+    driver.listeners.insert(primary.id.clone(), listener);
     result
 }
 
 /// Collects the keys of a snapshot into batches, and writes those.
 struct Batcher<'a, 's> {
-    follower: &'a mut Follower<'s>,
+    driver: &'a mut ImportDriver<'s>,
     primary: &'a Primary,
     bar: &'a ProgressBar,
     keys: Vec<Vec<u8>>,
@@ -71,8 +71,8 @@ impl Batcher<'_, '_> {
     }
 
     fn flush(&mut self) -> Result<(), ToolError> {
-        self.follower.stop_if_interrupted()?;
-        self.follower.copier.apply(&self.keys, &self.readings)?;
+        self.driver.stop_if_interrupted()?;
+        self.driver.copier.apply(&self.keys, &self.readings)?;
         self.bar.inc(self.keys.len() as u64);
         self.keys.clear();
         self.readings.clear();
@@ -83,13 +83,13 @@ impl Batcher<'_, '_> {
 
 impl Sink for Batcher<'_, '_> {
     fn key(&mut self, record: Record) -> Result<(), Fault> {
-        let source = &self.follower.copier.source;
+        let source = &self.driver.copier.source;
         if u32::from(record.db) != source.database() {
             return Ok(());
         }
         if !self.primary.slots.contains(Slot::of(&record.key)) {
             // The slot is being migrated, and this may not be the current value.
-            self.follower.stale.insert(Slot::of(&record.key));
+            self.driver.stale.insert(Slot::of(&record.key));
             return Ok(());
         }
         let fingerprint =
@@ -109,10 +109,10 @@ impl Sink for Batcher<'_, '_> {
     }
 
     fn unsupported(&mut self, db: u8, key: &[u8], type_name: &str) -> Result<(), Fault> {
-        if u32::from(db) != self.follower.copier.source.database() {
+        if u32::from(db) != self.driver.copier.source.database() {
             return Ok(());
         }
-        let skipped = self.follower.copier.skip(key.to_vec(), type_name.to_owned());
+        let skipped = self.driver.copier.skip(key.to_vec(), type_name.to_owned());
         self.end_on_error(skipped)
     }
 

@@ -223,7 +223,7 @@ fn gather<'a>(
     if !old.slots.is_empty() {
         inputs.best_replica = failover::best_replica(session, topology, old).ok();
     } else if let Some(name) = &options.replica_of {
-        inputs.successor = Some(topology.find(name)?);
+        inputs.new_primary = Some(topology.find(name)?);
     } else {
         let (mut shard, mut promoted) = (Vec::new(), Vec::new());
         for primary in topology.primaries() {
@@ -234,7 +234,7 @@ fn gather<'a>(
                 promoted.push(primary.id);
             }
         }
-        inputs.successor = plan::successor(topology, new, &shard, &promoted);
+        inputs.new_primary = plan::new_primary(topology, new, &shard, &promoted);
     }
     Ok(inputs)
 }
@@ -326,7 +326,7 @@ impl Replacement<'_> {
                 let counts_evictions =
                     self.plan == Plan::Failover && !verify::is_full_cache(&self.before);
                 let baseline = counts_evictions.then_some(self.baseline);
-                verify::successor(operation, new, old, baseline)?;
+                verify::promoted_replica(operation, new, old, baseline)?;
             }
         } else if primary.id != new.id {
             is_restarted = membership::restart_if_stuck(operation, topology, primary, may_restart)?;

@@ -13,7 +13,7 @@ pub(super) struct PlanInputs<'a> {
     /// For a dead owner of slots: its best replica, and whether that has a copy of its data.
     pub best_replica: Option<(&'a Member, bool)>,
     /// For a dead primary without slots: the primary that took them over, if one did.
-    pub successor: Option<&'a Member>,
+    pub new_primary: Option<&'a Member>,
 }
 
 /// How the new node gets its role. The old node is removed afterwards.
@@ -43,19 +43,19 @@ pub(super) fn plan<'a>(
         false => join::check_primary(topology, primary).map(|()| Plan::Replica(primary)),
     };
     let is_alive = topology.node(old.id).is_some();
-    let plan = match inputs.successor {
+    let plan = match inputs.new_primary {
         _ if old.is_replica => follow(primary_of(topology, old)?)?,
         _ if !old.slots.is_empty() && is_alive => {
             failover::check_majority(topology)?;
             Plan::Failover
         }
         _ if !old.slots.is_empty() => Plan::Promote(replica_to_promote(topology, old, inputs)?),
-        Some(successor) => follow(successor)?,
+        Some(new_primary) => follow(new_primary)?,
         None => Plan::Primary,
     };
     let is_unused = new.is_primary() && new.slots.is_empty();
     let is_resumed = match plan {
-        Plan::Primary => old.primary == Some(new.id) || inputs.successor.is_some(),
+        Plan::Primary => old.primary == Some(new.id) || inputs.new_primary.is_some(),
         Plan::Replica(primary) => new.primary == Some(primary.id),
         Plan::Failover | Plan::Promote(_) => new.primary == Some(old.id),
     };
@@ -143,7 +143,7 @@ fn replica_to_promote<'a>(
 /// The primary that took over from a dead one. `shard`: the nodes that CLUSTER SHARDS lists with
 /// the dead one. Redis 7.0 lists none, so the fallback is one of the `promoted` primaries: the new
 /// node or its primary, else the one with the fewest replicas.
-pub(super) fn successor<'a>(
+pub(super) fn new_primary<'a>(
     topology: &'a Topology,
     new: &Member,
     shard: &[NodeId],

@@ -1,4 +1,4 @@
-use super::plan::{Plan, PlanInputs, plan, successor};
+use super::plan::{Plan, PlanInputs, new_primary, plan};
 use crate::base::NodeId;
 use crate::tools::cluster::member::{self, Member};
 use crate::tools::cluster::topology::{Node, Silent, Topology};
@@ -79,7 +79,7 @@ fn dead_primary_is_replaced_only_by_a_synced_replica() {
     let mut topology = cluster(&[('a', '-', "1"), ('b', 'a', "")], "a");
     let replica = node(('b', 'a', ""), false);
     let inputs =
-        |has_copy| PlanInputs { best_replica: Some((&replica, has_copy)), successor: None };
+        |has_copy| PlanInputs { best_replica: Some((&replica, has_copy)), new_primary: None };
     assert_eq!(outcome(&topology, &inputs(true)), "Promote b");
     assert!(outcome(&topology, &inputs(false)).contains("has not synced"));
     topology.nodes[0].others[0] = node(('a', '-', "1"), false);
@@ -87,10 +87,10 @@ fn dead_primary_is_replaced_only_by_a_synced_replica() {
 }
 
 #[test]
-fn the_successor_is_taken_from_the_shard_or_else_from_the_promoted_primaries() {
+fn new_primary_is_taken_from_the_shard_or_else_from_the_promoted_primaries() {
     let topology = cluster(&[('a', '-', ""), ('b', 'e', "")], "a");
     let find = |new, shard: &[NodeId], promoted: &[NodeId]| {
-        successor(&topology, &node(new, false), shard, promoted).map(|primary| primary.id)
+        new_primary(&topology, &node(new, false), shard, promoted).map(|primary| primary.id)
     };
     let (fresh, both) = (('d', '-', ""), [id('e'), id('f')]);
     assert_eq!(find(fresh, &[id('a'), id('e')], &both), Some(id('e')));

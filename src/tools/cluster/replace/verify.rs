@@ -101,7 +101,7 @@ pub(super) fn replica(
 ///
 /// # Errors
 /// If it has not, or the two cannot be compared.
-pub(super) fn successor(
+pub(super) fn promoted_replica(
     operation: &Operation<'_>,
     new: &Member,
     old: &Member,

@@ -24,6 +24,7 @@ use crate::tools::cluster::{Session, databases, functions, show};
 const PASSES_MAX: usize = 5;
 
 #[derive(clap::Args)]
+#[command(override_usage = "redpoll cluster restore [OPTIONS] [NODE] DIRECTORY")]
 pub(in crate::tools::cluster) struct Options {
     /// Any node of the cluster as HOST:PORT, unless -h or -p name it; then a directory that
     /// `backup` or `redis-cli --cluster backup` made, or a snapshot of any server.
@@ -41,8 +42,8 @@ pub(in crate::tools::cluster) struct Options {
     /// Skip and list arrays, vector sets and module values instead of refusing the backup.
     #[arg(long)]
     skip_unsupported: bool,
-    /// What to do with keys that only a node without their slot had, for example after an
-    /// aborted migration.
+    /// What to do with keys found only on a node that did not own their slot, for example after
+    /// an aborted migration.
     #[arg(long, value_name = "ACTION")]
     stray_keys: Option<StrayKeys>,
 }

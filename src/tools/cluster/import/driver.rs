@@ -34,7 +34,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// How the import learns which keys change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Feed {
+pub(super) enum ChangeSource {
     /// No listeners: before the first copy, or if the source has no client tracking.
     None,
     Tracking,
@@ -61,12 +61,12 @@ impl Schedule {
 }
 
 /// The driver of an import.
-pub(super) struct Follower<'a> {
+pub(super) struct ImportDriver<'a> {
     pub show: Show,
     pub copier: Copier<'a>,
     pub libraries: LibraryCopier,
     pub health: TargetHealth,
-    pub feed: Feed,
+    pub change_source: ChangeSource,
     /// By the node ID of the source's primary.
     pub listeners: BTreeMap<String, Listener>,
     /// Slots whose keys may differ without a notification.
@@ -88,14 +88,14 @@ pub(super) struct Follower<'a> {
     next_poll: Schedule,
 }
 
-impl<'a> Follower<'a> {
-    pub(super) fn new(show: Show, copier: Copier<'a>) -> Follower<'a> {
-        Follower {
+impl<'a> ImportDriver<'a> {
+    pub(super) fn new(show: Show, copier: Copier<'a>) -> ImportDriver<'a> {
+        ImportDriver {
             show,
             health: TargetHealth::new(&copier.target.topology),
             copier,
             libraries: LibraryCopier::default(),
-            feed: Feed::None,
+            change_source: ChangeSource::None,
             listeners: BTreeMap::new(),
             stale: SlotSet::empty(),
             misplaced: Names::default(),
@@ -242,10 +242,10 @@ impl<'a> Follower<'a> {
         }
         for Primary { id, address, .. } in without_listener {
             let login = &self.copier.source.connections.login;
-            let listener = match self.feed {
-                Feed::None => return Ok(()),
-                Feed::Tracking => Listener::track(&address, login)?,
-                Feed::Replication => replica::start(&address, login)?.0,
+            let listener = match self.change_source {
+                ChangeSource::None => return Ok(()),
+                ChangeSource::Tracking => Listener::track(&address, login)?,
+                ChangeSource::Replication => replica::start(&address, login)?.0,
             };
             self.listeners.insert(id, listener);
             self.lose_track("the source has a new primary");
@@ -263,7 +263,7 @@ impl<'a> Follower<'a> {
     /// Calls `visit` for every page of keys of one side, under a progress bar named `label`.
     ///
     /// # Errors
-    /// As [`Follower::retry`], or if `visit` fails.
+    /// As [`ImportDriver::retry`], or if `visit` fails.
     pub(super) fn scan(
         &mut self,
         side: Side,
@@ -386,7 +386,7 @@ impl<'a> Follower<'a> {
     fn poll(&mut self) -> Result<(), ToolError> {
         let started = Instant::now();
         self.sync_libraries()?;
-        if self.feed == Feed::Tracking {
+        if self.change_source == ChangeSource::Tracking {
             self.sync(&self.copier.streams.iter().cloned().collect::<Vec<_>>())?;
         }
         self.next_poll = Schedule::after(started);
@@ -394,7 +394,7 @@ impl<'a> Follower<'a> {
     }
 
     /// # Errors
-    /// As [`Follower::retry`].
+    /// As [`ImportDriver::retry`].
     pub(super) fn sync_libraries(&mut self) -> Result<(), ToolError> {
         self.retry(|this| this.libraries.sync(&mut this.copier.source, &mut this.copier.target))
     }
@@ -402,7 +402,7 @@ impl<'a> Follower<'a> {
     /// Returns when the target has every write that the source acknowledged before this call.
     ///
     /// # Errors
-    /// As [`Follower::retry`], or if the target has lost keys.
+    /// As [`ImportDriver::retry`], or if the target has lost keys.
     pub(super) fn catch_up(&mut self) -> Result<(), ToolError> {
         loop {
             if !self.stale.is_empty() {
@@ -422,8 +422,8 @@ impl<'a> Follower<'a> {
     /// One step of a live import.
     ///
     /// # Errors
-    /// As [`Follower::retry`].
-    pub(super) fn follow(&mut self) -> Result<(), ToolError> {
+    /// As [`ImportDriver::retry`].
+    pub(super) fn copy_changes(&mut self) -> Result<(), ToolError> {
         if self.listeners.values().any(Listener::has_failed) {
             self.report_lag("a connection on which the source reports changes was lost");
         }

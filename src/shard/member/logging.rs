@@ -1,0 +1,63 @@
+//! Server log lines for changes of the member list and of the durability guarantee.
+
+use std::collections::BTreeSet;
+
+use tracing::{Level, info};
+
+use super::Member;
+use crate::base::NodeId;
+use crate::shard::Membership;
+
+/// The state that the server log last reported, so that each change is logged once.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Logged {
+    list: Membership,
+    is_active: bool,
+}
+
+impl Member {
+    /// Logs what has changed since the previous call.
+    pub(super) fn log_changes(&mut self) {
+        if !tracing::enabled!(Level::INFO) {
+            return;
+        }
+        if !self.hard_state.requires_quorum {
+            if std::mem::take(&mut self.logged).is_active {
+                info!("durability guarantee ended");
+            }
+            return;
+        }
+        let Some(entry) = &self.entry else { return };
+        let (term, list) = (entry.term.number, &entry.lists.current);
+        if list.members.is_empty() {
+            return; // the guarantee is still starting
+        }
+        if *list != self.logged.list {
+            let before = &self.logged.list.members;
+            let (added, removed) = (only_in(&list.members, before), only_in(before, &list.members));
+            info!(
+                term,
+                members = list.members.len(),
+                acks = list.needed,
+                added = added.map(tracing::field::display),
+                removed = removed.map(tracing::field::display),
+                "shard membership changed"
+            );
+            self.logged.list = list.clone();
+        }
+        match (self.report().map(|report| report.guarantee), self.logged.is_active) {
+            (Some("kept"), false) => info!(term, "durability guarantee active"),
+            (Some("acknowledged"), true) => {
+                info!("durability guarantee suspended: a node may be promoted without shard votes");
+            }
+            _ => return,
+        }
+        self.logged.is_active = !self.logged.is_active;
+    }
+}
+
+/// The nodes that are in `list` but not in `other`, separated by commas. `None` if there are none.
+fn only_in(list: &BTreeSet<NodeId>, other: &BTreeSet<NodeId>) -> Option<String> {
+    let ids: Vec<String> = list.difference(other).map(ToString::to_string).collect();
+    (!ids.is_empty()).then(|| ids.join(","))
+}
