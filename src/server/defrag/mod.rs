@@ -25,6 +25,7 @@ use probe::ResidentSize;
 use super::resources::ThreadCache;
 use crate::state::defrag::DefragHelper;
 use crate::state::{Lane, Server};
+use crate::types::blocks;
 
 /// The interval between samples while no pass runs.
 const IDLE_INTERVAL: Duration = Duration::from_millis(100);
@@ -137,6 +138,8 @@ impl Shared {
         if debt == 0 {
             return ALLOWANCE_MIN;
         }
+        // A waiting writer does not tick, and each block in its cache would pin a draining slab.
+        blocks::flush_thread_cache();
         for _ in 0..debt.div_ceil(driver::step_units(&settings)) {
             let Some(mut driver) = self.driver.try_lock_for(TURN_TIMEOUT) else { break };
             match driver.turn(server, lane, &self.resident) {
