@@ -13,14 +13,22 @@ use crate::replication::WritePosition;
 use crate::replication::journal::encode;
 use crate::resp::Limits;
 use crate::state::{LongCall, Mail, Server};
+use crate::types::blocks;
 
 /// How often a paused call checks whether the pause has ended.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// Runs queued calls until the queue is closed. `lane` is this thread's shard of the keyspace lock.
-pub fn run_long_scripts(lane: usize, server: &Arc<Server>) {
+///
+/// Cached blocks pin their slabs, so the thread calls `flush_caches` when it becomes idle, and once
+/// per defragmentation pass while it is busy.
+pub fn run_long_scripts(lane: usize, server: &Arc<Server>, flush_caches: fn()) {
     let mut worker = Worker::new(lane, Arc::clone(server), Rng::from_entropy());
-    while let Some(call) = server.long_scripts.take() {
+    let mut pass = blocks::passes_started();
+    while let Some(call) = server.long_scripts.take(flush_caches) {
+        if std::mem::replace(&mut pass, blocks::passes_started()) != pass {
+            flush_caches();
+        }
         worker.clock.resync();
         run(&mut worker, call);
     }

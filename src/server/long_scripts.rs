@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use super::resources::flush_thread_caches;
 use crate::engine::run_long_scripts;
 use crate::state::lanes::SCRIPTS_MAX;
 use crate::state::{Lane, Server};
@@ -16,7 +17,7 @@ pub(super) fn start(server: &Arc<Server>) -> io::Result<()> {
     for index in 0..SCRIPTS_MAX {
         let (lane, server) = (server.lane(Lane::Script(index)), Arc::clone(server));
         let thread = std::thread::Builder::new().name(format!("script-{index}"));
-        thread.spawn(move || run_long_scripts(lane, &server))?;
+        thread.spawn(move || run_long_scripts(lane, &server, flush_thread_caches))?;
     }
     Ok(())
 }

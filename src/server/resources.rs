@@ -128,6 +128,12 @@ fn command(name: &CStr) -> i32 {
     unsafe { tikv_jemalloc_sys::mallctl(name.as_ptr(), none, std::ptr::null_mut(), none, 0) }
 }
 
+/// Flushes the calling thread's tcache and slab cache.
+pub(super) fn flush_thread_caches() {
+    blocks::flush_thread_cache();
+    command(c"thread.tcache.flush");
+}
+
 /// Flushes a quiet thread's allocator caches (tcache and slab blocks). They hold up to several
 /// megabytes, and keep the surrounding pages from being returned to the system.
 #[derive(Default)]
@@ -146,8 +152,7 @@ impl ThreadCache {
     pub(super) fn tick(&mut self) {
         let pass = blocks::passes_started();
         if std::mem::replace(&mut self.pass, pass) != pass {
-            blocks::flush_thread_cache();
-            command(c"thread.tcache.flush");
+            flush_thread_caches();
         }
         self.ticks = self.ticks.wrapping_add(1);
         if self.ticks.is_multiple_of(TICKS_PER_LOOK) {

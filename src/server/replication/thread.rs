@@ -20,6 +20,7 @@ use crate::engine::unix_millis;
 use crate::replication::failover::{CoordinatedFailover, Next};
 use crate::replication::role::Input;
 use crate::resp::Value;
+use crate::server::resources::ThreadCache;
 use crate::state::Server;
 use crate::state::conditions::Condition;
 use crate::state::control::{FailoverRequest, ReplyHandle};
@@ -94,7 +95,7 @@ impl ReplicationLoop {
     async fn run(mut self, mut orders: UnboundedReceiver<Order>) {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let server = Arc::clone(&self.server);
+        let (server, mut thread_cache) = (Arc::clone(&self.server), ThreadCache::default());
         loop {
             let turn = if server.replication.is_replica() {
                 let mut kept = std::pin::pin!(self.link.maintain());
@@ -106,7 +107,10 @@ impl ReplicationLoop {
                             None => {}
                             Some(order) => break LoopEvent::Order(order),
                         },
-                        _ = ticks.tick() => self.copies.start_if_due(unix_millis()),
+                        _ = ticks.tick() => {
+                            thread_cache.tick();
+                            self.copies.start_if_due(unix_millis());
+                        }
                         () = &mut kept => break LoopEvent::LinkEnded,
                     }
                     server.refresh_role(unix_millis());
@@ -125,7 +129,10 @@ impl ReplicationLoop {
             match turn {
                 LoopEvent::Order(Order::Stop) => return,
                 LoopEvent::Order(order) => self.perform(order),
-                LoopEvent::Tick => self.tick(unix_millis()),
+                LoopEvent::Tick => {
+                    thread_cache.tick();
+                    self.tick(unix_millis());
+                }
                 LoopEvent::LinkEnded => {}
             }
         }

@@ -11,6 +11,9 @@ use crate::keyspace::Work;
 use crate::resp::OwnedRequest;
 use crate::state::Client;
 
+/// A thread that has waited this long for a call counts as idle.
+const IDLE_AFTER: Duration = Duration::from_millis(100);
+
 /// A request that is offloaded to a long-script thread.
 #[derive(Debug)]
 pub struct LongCall {
@@ -62,10 +65,11 @@ impl LongScripts {
         }
     }
 
-    /// Waits for the next call. Returns `None` once the queue is closed.
+    /// Waits for the next call. Returns `None` once the queue is closed. Calls `on_idle` once
+    /// if the wait is long.
     #[must_use]
-    pub fn take(&self) -> Option<LongCall> {
-        let me = thread::current();
+    pub fn take(&self, on_idle: fn()) -> Option<LongCall> {
+        let (me, mut waits) = (thread::current(), 0_u8);
         loop {
             let mut queue = self.queue.lock();
             // Wake-ups may be spurious.
@@ -78,7 +82,12 @@ impl LongScripts {
             }
             queue.idle.push(me.clone());
             drop(queue);
-            thread::park();
+            match waits {
+                0 => thread::park_timeout(IDLE_AFTER),
+                1 => on_idle(),
+                _ => thread::park(),
+            }
+            waits = waits.saturating_add(1);
         }
     }
 
