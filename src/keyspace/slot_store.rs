@@ -55,6 +55,12 @@ pub(super) struct Tally {
 }
 
 impl Tally {
+    /// Records when active expiry should clean up a collection.
+    #[inline]
+    pub fn note_cleanup(&mut self, next: Millis) {
+        self.added_expiry = self.added_expiry.min(next);
+    }
+
     /// Records the earliest expiry of a collection's elements.
     #[inline]
     pub fn note_elements(&mut self, next: Millis) {
@@ -204,12 +210,17 @@ impl SlotStore {
     }
 
     #[inline]
-    fn footprint(entry: EntryRef<'_>) -> (u64, Option<Millis>, Millis) {
-        (entry.total_bytes() as u64, entry.expiry(), entry.next_element_expiry())
+    fn footprint(entry: EntryRef<'_>) -> (u64, Option<Millis>, Millis, Millis) {
+        (
+            entry.total_bytes() as u64,
+            entry.expiry(),
+            entry.next_element_expiry(),
+            entry.next_cleanup(),
+        )
     }
 
     #[inline]
-    fn add(&mut self, (bytes, expiry, elements): (u64, Option<Millis>, Millis)) {
+    fn add(&mut self, (bytes, expiry, elements, cleanup): (u64, Option<Millis>, Millis, Millis)) {
         let tally = &mut self.tally;
         tally.bytes += bytes;
         if let Some(at) = expiry {
@@ -217,6 +228,7 @@ impl SlotStore {
             tally.added_expiry = tally.added_expiry.min(at);
         }
         tally.note_elements(elements);
+        tally.note_cleanup(cleanup);
     }
 
     /// Adds an entry. Its key must not be present.
@@ -329,6 +341,7 @@ impl SlotStore {
         let elements_expire = tally.elements_expire;
         let gone = |entry: EntryRef<'_>| {
             let elements = if elements_expire { entry.next_element_expiry() } else { Millis::MAX };
+            let elements = elements.min(entry.next_cleanup());
             let expiry = entry.expiry().unwrap_or(Millis::MAX);
             if expiry.is_over(now) {
                 return true;

@@ -1,4 +1,5 @@
-//! Active expiry: deleting expired keys and elements that no command looks up.
+//! Active expiry: deleting expired keys and elements that no command looks up, and freeing
+//! the expired idempotency records of streams.
 //!
 //! A *round* visits the slots of all databases, and skips the blocks of slots that the expiry
 //! schedule ([`super::schedule`]) shows as not due. Each slot has a lower bound for its expiries,
@@ -13,13 +14,14 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 
 use super::access::Garbage;
-use super::entry::Entry;
+use super::entry::{Entry, EntryMut, EntryRef};
 use super::keyspace::{Keyspace, Place};
 use super::pacer::{Pacer, Progress};
 use super::schedule::BLOCK;
 use super::slot_store::{SlotStore, SlotSweep};
 use super::table::POSITION_BITS;
 use crate::base::{Millis, Slot};
+use crate::types::{Collection, Stream};
 
 /// The longest wait for another thread to leave the last blocks of a round.
 const WAIT_MAX: Duration = Duration::from_micros(200);
@@ -253,8 +255,9 @@ impl BlockSweep {
         let mut report = |what: Removed<'_>| removed(place, what);
         while swept.visited < *visits {
             if let Some(key) = self.due.last() {
-                let (count, is_more) =
-                    expire_elements(store, (keyspace, place), key, now, garbage, &mut report);
+                let at = (keyspace, place);
+                let (count, is_more) = expire_records(store, at, key, now)
+                    .unwrap_or_else(|| expire_elements(store, at, key, now, garbage, &mut report));
                 swept.visited += count.div_ceil(ELEMENTS_PER_VISIT);
                 if !is_more {
                     self.due.pop();
@@ -276,6 +279,30 @@ impl BlockSweep {
         }
         false
     }
+}
+
+impl EntryRef<'_> {
+    /// See [`Collection::next_cleanup`]. Only streams have such state.
+    #[inline]
+    pub(super) fn next_cleanup(self) -> Millis {
+        self.get::<Stream>().map_or(Millis::MAX, Stream::next_cleanup)
+    }
+}
+
+/// Frees some expired idempotency records, if `key` is a stream that is due. Returns the number
+/// freed, and whether more are due. Commands ignore such records, so nothing is reported.
+fn expire_records(
+    store: &mut SlotStore,
+    (keyspace, place): (&Keyspace, Place),
+    key: &[u8],
+    now: Millis,
+) -> Option<(usize, bool)> {
+    let hash = keyspace.hash(key);
+    let is_due = |store: &SlotStore, spot| store.at(hash, spot).next_cleanup().is_over(now);
+    let spot = store.locate(hash, key).filter(|&spot| is_due(store, spot))?;
+    keyspace.before_change(place, store, hash);
+    let expire = |entry: EntryMut<'_>| entry.get_mut::<Stream>().map(|it| it.expire_records(now));
+    Some((store.edit(hash, spot, expire)?, is_due(store, spot)))
 }
 
 /// Removes expired elements of a collection, and the key if none remain. Returns the number

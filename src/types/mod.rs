@@ -98,6 +98,13 @@ pub trait Collection: Clone + Send + 'static {
         Millis::MAX
     }
 
+    /// When active expiry should free expired state that no command sees; [`Millis::MAX`] if there
+    /// is none. O(1).
+    #[inline]
+    fn next_cleanup(&self) -> Millis {
+        Millis::MAX
+    }
+
     /// Prefetches the memory that element lookups will read. Each `step` follows one more pointer,
     /// reading what the previous step prefetched. Returns whether there are more steps. `hashes`
     /// must come from the big collections' hasher; otherwise the prefetch is harmless but useless.

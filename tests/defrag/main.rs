@@ -2,6 +2,7 @@
 //! does not change.
 
 mod bound;
+mod leftovers;
 mod transfers;
 
 use std::sync::atomic::{AtomicBool, Ordering};

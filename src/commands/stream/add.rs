@@ -131,7 +131,7 @@ fn xadd(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if !stream.append(id, &fields, &limits) {
         return Err(NOT_GREATER);
     }
-    idempotency::expire_records(&mut stream, now);
+    stream.expire_records(now);
     let is_first_message = message.is_some() && stream.idempotency().is_none();
     if let Some(message) = &message {
         message.record(&mut stream, id, limits.stream_idmp);

@@ -26,9 +26,6 @@ const NO_ENTRY: CmdError = CmdError::text("ERR No such message in stream");
 const CONFLICT: CmdError =
     CmdError::text("ERR IID already exists for this producer with a different stream ID");
 
-/// One XADD frees the expired records of at most so many producers. It adds at most one producer.
-const PRODUCERS_PER_ADD: usize = 8;
-
 pub const IDMP_ARG: Arg = Arg::one_of(
     "idmp",
     &[
@@ -110,14 +107,6 @@ impl<'a> Message<'a> {
     pub fn propagate_duplicate(&self, cx: &mut Ctx<'_>, key: &Key<'_>, id: StreamId) {
         let id = id.text();
         cx.propagate(&[b"XADD", key.bytes, b"IDMP", self.producer, &self.iid, &id, b"", b""]);
-    }
-}
-
-/// Frees some of the stream's expired records.
-#[inline]
-pub fn expire_records(stream: &mut Stream, now: Millis) {
-    if let Some(limits) = stream.idempotency().map(Idempotency::limits) {
-        stream.change_idempotency(limits, |state| state.expire(now, PRODUCERS_PER_ADD));
     }
 }
 

@@ -158,6 +158,7 @@ impl<T: Collection> Drop for CollectionMut<'_, T> {
     #[inline]
     fn drop(&mut self) {
         self.tally.bytes += self.value.heap_bytes() as u64;
+        self.tally.note_cleanup(self.value.next_cleanup());
         if T::ELEMENTS_EXPIRE {
             self.tally.note_elements(self.value.next_expiry());
         }

@@ -6,13 +6,14 @@ use super::claim_order::ClaimOrder;
 use super::{Ids, StreamId};
 use crate::base::Millis;
 use crate::types::Defrag;
+use crate::types::memory::allocated;
 use crate::types::resume::each_part;
 use crate::types::sorted::SortedMap;
 
 /// The approximate size of a pending entry in the two maps that index it.
 const PENDING_BYTES: usize = 80;
-/// The approximate size of a consumer, without its name.
-const CONSUMER_BYTES: usize = 160;
+/// The approximate size of a consumer in the two maps that index it, without its name.
+const CONSUMER_BYTES: usize = 128;
 /// The bits of a defragmentation cursor within one map.
 const MAP_BITS: u32 = 24;
 /// [`Slot::consumer`] of an entry that XNACK has released.
@@ -30,11 +31,14 @@ pub struct Group {
     /// How many entries the group has read, counted from the stream's first ever; None if unknown.
     pub entries_read: Option<u64>,
     pending: SortedMap<StreamId, Slot>,
-    consumers: Vec<Option<Consumer>>,
-    /// The unused indexes of `consumers`.
-    free: Vec<usize>,
-    /// The indexes in `consumers` by name, in the order that replies list them.
-    names: SortedMap<Box<[u8]>, usize>,
+    /// The consumers by number.
+    consumers: SortedMap<u32, Consumer>,
+    /// The consumers' numbers by name, in the order that replies list them.
+    names: SortedMap<Box<[u8]>, u32>,
+    /// The number to try first for a new consumer. It wraps around.
+    next_number: u32,
+    /// The size of the consumers and their names.
+    consumer_bytes: usize,
     claim_order: Option<Box<ClaimOrder>>,
 }
 
@@ -52,7 +56,7 @@ pub struct Consumer {
 /// The state of a pending entry.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Slot {
-    /// The owner's index in `consumers`, or [`RELEASED`].
+    /// The owner's number, or [`RELEASED`].
     pub consumer: u32,
     /// Orders deliveries within one millisecond, once the group has a claim order.
     pub tie_breaker: u32,
@@ -117,10 +121,22 @@ impl Consumer {
     pub fn pending_len(&self) -> usize {
         self.pending.len()
     }
+
+    /// The approximate size without the pending entries. The group holds the name twice.
+    fn heap_bytes(&self) -> usize {
+        CONSUMER_BYTES + 2 * allocated(self.name.len())
+    }
+
+    fn defragment(&mut self, cursor: u64, defrag: &mut Defrag) -> u64 {
+        if cursor == 0 {
+            defrag.boxed_slice(&mut self.name);
+        }
+        self.pending.defragment(cursor, defrag)
+    }
 }
 
 impl Group {
-    /// The bits of a defragmentation cursor: a map or a consumer, and a position in it.
+    /// The bits of a defragmentation cursor: one of four maps, and a position in it.
     pub(super) const CURSOR_BITS: u32 = 20 + MAP_BITS;
 
     #[must_use]
@@ -144,25 +160,25 @@ impl Group {
 
     /// Consumers in the order of their names.
     pub fn consumers(&self) -> impl ExactSizeIterator<Item = &Consumer> {
-        self.names.counted().map(|(_, &place)| self.at(place))
+        self.names.counted().map(|(_, &number)| self.at(number))
     }
 
-    fn at(&self, place: usize) -> &Consumer {
-        self.consumers[place].as_ref().expect("a name leads to a consumer")
+    fn at(&self, number: u32) -> &Consumer {
+        self.consumers.get(&number).expect("a number leads to a consumer")
     }
 
-    fn at_mut(&mut self, place: usize) -> &mut Consumer {
-        self.consumers[place].as_mut().expect("a name leads to a consumer")
+    fn at_mut(&mut self, number: u32) -> &mut Consumer {
+        self.consumers.get_mut(&number).expect("a number leads to a consumer")
     }
 
     #[must_use]
     pub fn consumer(&self, name: &[u8]) -> Option<&Consumer> {
-        self.names.get(name).map(|&place| self.at(place))
+        self.names.get(name).map(|&number| self.at(number))
     }
 
     pub fn consumer_mut(&mut self, name: &[u8]) -> Option<&mut Consumer> {
-        let place = *self.names.get(name)?;
-        Some(self.at_mut(place))
+        let number = *self.names.get(name)?;
+        Some(self.at_mut(number))
     }
 
     /// Adds a consumer, seen `now`; false if there is one of that name.
@@ -172,23 +188,20 @@ impl Group {
         }
         let consumer =
             Consumer { name: name.into(), seen: now, active: None, pending: SortedMap::default() };
-        let place = self.free.pop().unwrap_or_else(|| {
-            self.consumers.push(None);
-            self.consumers.len() - 1
-        });
-        self.consumers[place] = Some(consumer);
-        self.names.insert(name.into(), place);
+        while self.next_number == RELEASED || self.consumers.get(&self.next_number).is_some() {
+            self.next_number = self.next_number.wrapping_add(1);
+        }
+        self.consumer_bytes += consumer.heap_bytes();
+        self.consumers.insert(self.next_number, consumer);
+        self.names.insert(name.into(), self.next_number);
         true
     }
 
     /// Removes a consumer and its pending entries. Returns the number of those entries.
     pub fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
-        let (_, place) = self.names.remove(name)?;
-        let consumer = self.consumers[place].take()?;
-        self.free.push(place);
-        if self.names.len() == 0 {
-            (self.consumers, self.free) = Default::default();
-        }
+        let (_, number) = self.names.remove(name)?;
+        let (_, consumer) = self.consumers.remove(&number)?;
+        self.consumer_bytes -= consumer.heap_bytes();
         for id in consumer.pending() {
             if let Some((_, slot)) = self.pending.remove(&id)
                 && let Some(order) = &mut self.claim_order
@@ -204,15 +217,15 @@ impl Group {
     /// # Panics
     /// If there is no such consumer.
     pub fn assign(&mut self, id: StreamId, consumer: &[u8], delivery: Delivery) {
-        let place = *self.names.get(consumer).expect("an entry is given to a known consumer");
-        self.deliver_to(place, id, delivery);
+        let number = *self.names.get(consumer).expect("an entry is given to a known consumer");
+        self.deliver_to(number, id, delivery);
     }
 
     #[inline]
-    fn deliver_to(&mut self, place: usize, id: StreamId, delivery: Delivery) {
+    fn deliver_to(&mut self, number: u32, id: StreamId, delivery: Delivery) {
         let Delivery { at, count } = delivery;
         let tie_breaker = self.claim_order.as_mut().map_or(0, |order| order.next_sequence() as u32);
-        self.put(id, Slot { consumer: place as u32, tie_breaker, stamp: at.0, count });
+        self.put(id, Slot { consumer: number, tie_breaker, stamp: at.0, count });
     }
 
     /// Makes an entry pending without an owner, and the last of the released entries.
@@ -234,10 +247,10 @@ impl Group {
             return;
         }
         if previous != RELEASED {
-            self.at_mut(previous as usize).pending.remove(&id);
+            self.at_mut(previous).pending.remove(&id);
         }
         if slot.consumer != RELEASED {
-            self.at_mut(slot.consumer as usize).pending.insert(id, ());
+            self.at_mut(slot.consumer).pending.insert(id, ());
         }
     }
 
@@ -275,8 +288,8 @@ impl Group {
     /// Changes when and how often a pending entry was delivered; false if no consumer owns it.
     pub fn set_delivery(&mut self, id: StreamId, delivery: Delivery) -> bool {
         let slot = self.pending.get(&id).filter(|slot| slot.consumer != RELEASED);
-        let Some(place) = slot.map(|slot| slot.consumer as usize) else { return false };
-        self.deliver_to(place, id, delivery);
+        let Some(number) = slot.map(|slot| slot.consumer) else { return false };
+        self.deliver_to(number, id, delivery);
         true
     }
 
@@ -287,7 +300,7 @@ impl Group {
             order.remove(id, slot);
         }
         if slot.consumer != RELEASED {
-            self.at_mut(slot.consumer as usize).pending.remove(&id);
+            self.at_mut(slot.consumer).pending.remove(&id);
         }
         true
     }
@@ -320,7 +333,7 @@ impl Group {
     fn describe(&self, id: StreamId, slot: &Slot) -> Pending<'_> {
         let (consumer, at) = match slot.consumer {
             RELEASED => (None, Millis::ZERO),
-            place => (Some(self.at(place as usize).name()), Millis(slot.stamp)),
+            number => (Some(self.at(number).name()), Millis(slot.stamp)),
         };
         Pending { id, consumer, delivery: Delivery { at, count: slot.count } }
     }
@@ -329,49 +342,60 @@ impl Group {
     #[must_use]
     pub fn heap_bytes(&self) -> usize {
         self.pending.len() * PENDING_BYTES
-            + self.consumers.len() * CONSUMER_BYTES
+            + self.consumer_bytes
             + self.claim_order.as_ref().map_or(0, |order| order.heap_bytes())
     }
 
-    /// A step of defragmentation: the group's three indexes, then each consumer.
+    /// A step of defragmentation: the group's three indexes, then its consumers.
     pub(super) fn defragment(&mut self, cursor: u64, defrag: &mut Defrag) -> u64 {
         if cursor == 0 {
-            defrag.vec(&mut self.consumers);
-            defrag.vec(&mut self.free);
             self.claim_order.iter_mut().for_each(|order| defrag.boxed(order));
         }
         let name = |name: &mut Box<[u8]>, defrag: &mut Defrag| defrag.boxed_slice(name);
-        let parts = 3 + self.consumers.len();
-        each_part(cursor, MAP_BITS, parts, defrag, |part, cursor, defrag| match part {
+        each_part(cursor, Group::CURSOR_BITS - 2, 4, defrag, |part, cursor, defrag| match part {
             0 => self.pending.defragment(cursor, defrag),
             1 => self.names.defragment_with((cursor, 0), defrag, name, |_, _, _| 0),
             2 => self.claim_order.as_mut().map_or(0, |order| order.defragment(cursor, defrag)),
             _ => {
-                defrag.spend(1);
-                let Some(consumer) = &mut self.consumers[part - 3] else { return 0 };
-                if cursor == 0 {
-                    name(&mut consumer.name, defrag);
-                }
-                consumer.pending.defragment(cursor, defrag)
+                let cursor = (cursor, MAP_BITS);
+                self.consumers.defragment_with(cursor, defrag, |_, _| {}, Consumer::defragment)
             }
         })
     }
 
     /// Asserts the invariants.
     pub fn check(&self) {
-        for (name, &place) in self.names.iter() {
-            assert_eq!(*name, self.at(place).name);
+        for (name, &number) in self.names.iter() {
+            assert_eq!(*name, self.at(number).name);
         }
-        assert_eq!(self.names.len(), self.consumers.iter().flatten().count());
-        assert!(self.free.iter().all(|&place| self.consumers[place].is_none()));
-        assert_eq!(self.names.len() + self.free.len(), self.consumers.len());
+        assert_eq!(self.names.len(), self.consumers.len());
+        assert_eq!(self.consumer_bytes, self.consumers().map(Consumer::heap_bytes).sum::<usize>());
         let of_consumers: usize = self.consumers().map(|consumer| consumer.pending.len()).sum();
         assert_eq!(of_consumers + self.released_len(), self.pending.len());
         for (id, slot) in self.pending.iter().filter(|(_, slot)| slot.consumer != RELEASED) {
-            let consumer = self.at(slot.consumer as usize);
+            let consumer = self.at(slot.consumer);
             assert!(consumer.pending.get(id).is_some(), "{id} is its consumer's");
         }
         self.claim_order.iter().for_each(|order| order.check(&self.pending));
         self.pending.check();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn consumer_numbers_wrap_around_and_skip_those_in_use() {
+        let mut group = Group::default();
+        group.add_consumer(b"first", Millis(1));
+        group.next_number = RELEASED - 1;
+        for (ms, name) in [(1, &b"last"[..]), (2, b"wrapped"), (3, b"first")] {
+            group.add_consumer(name, Millis(1));
+            let id = StreamId::new(ms, 0);
+            group.assign(id, name, Delivery { at: Millis(1), count: 1 });
+            assert_eq!(group.pending_entry(id).and_then(|entry| entry.consumer), Some(name));
+        }
+        group.check();
     }
 }

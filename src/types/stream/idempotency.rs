@@ -2,24 +2,27 @@
 //!
 //! A record expires `duration_secs` after the time in its entry's ID, or when its producer has
 //! `max_size` newer records. Records leave in the order in which they were added. Lookups ignore
-//! expired records; the next XADD frees them.
+//! expired records; the next XADD or active expiry frees them.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use super::extended::Token;
+use super::producer::Producer;
 use super::{Added, StreamId};
 use crate::base::Millis;
 use crate::types::Defrag;
+use crate::types::memory::allocated;
 use crate::types::resume::each_part;
 use crate::types::sorted::SortedMap;
 
-/// Approximate sizes, without the names.
-const RECORD_BYTES: usize = 112;
-const PRODUCER_BYTES: usize = 480;
+/// The approximate size of a producer in the two maps that index it, without its name.
+const PRODUCER_BYTES: usize = 64;
+/// Active expiry leaves expired records to XADD for this long, so that it seldom visits a busy
+/// stream's slot.
+const CLEANUP_DELAY_MS: u64 = 1000;
 
 /// How long and how many records a stream keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,32 +42,11 @@ impl IdmpLimits {
     }
 }
 
-type Name = Arc<[u8]>;
+type Name = Box<[u8]>;
 
-/// The records of one producer. It has at least one.
-#[derive(Clone, Debug, Default)]
-pub struct Producer {
-    /// Idempotent IDs with their entries, oldest first.
-    queue: VecDeque<(Name, StreamId)>,
-    entries: BTreeMap<Name, StreamId>,
-}
-
-impl Producer {
-    /// Idempotent IDs with their entries, oldest first.
-    pub fn records(&self) -> impl ExactSizeIterator<Item = (&[u8], StreamId)> {
-        self.queue.iter().map(|(iid, id)| (&**iid, *id))
-    }
-
-    fn oldest_ms(&self) -> Option<u64> {
-        self.queue.front().map(|(_, id)| id.ms)
-    }
-
-    /// Removes the record at a position of the queue; returns the bytes that it took.
-    fn remove(&mut self, position: usize) -> usize {
-        let Some((iid, _)) = self.queue.remove(position) else { return 0 };
-        self.entries.remove(&iid);
-        RECORD_BYTES + iid.len()
-    }
+/// The bytes that a producer takes, with the two copies of its name.
+fn footprint(name: &[u8], producer: &Producer) -> usize {
+    PRODUCER_BYTES + 2 * allocated(name.len()) + producer.heap_bytes()
 }
 
 /// A stream's idempotency limits, records and counters.
@@ -75,7 +57,7 @@ pub struct Idempotency {
     pub added: u64,
     /// Messages that were recognized as duplicates.
     pub duplicates: u64,
-    /// Clones share a producer until one of them changes it.
+    /// Each has a record. Clones share a producer until one of them changes it.
     producers: SortedMap<Name, Arc<Producer>>,
     /// Producers by the time of their oldest record.
     by_age: SortedMap<(u64, Name), ()>,
@@ -121,7 +103,7 @@ impl Idempotency {
     /// The entry that a message became, unless its record has expired.
     #[must_use]
     pub fn find(&self, producer: &[u8], iid: &[u8], now: Millis) -> Option<StreamId> {
-        let id = self.producers.get(producer)?.entries.get(iid).copied();
+        let id = self.producers.get(producer)?.get(iid);
         id.filter(|id| !self.limits.is_expired(id.ms, now))
     }
 
@@ -129,64 +111,50 @@ impl Idempotency {
     pub fn record(&mut self, producer: &[u8], iid: &[u8], id: StreamId) {
         let max_size = self.limits.max_size as usize;
         self.added = self.added.saturating_add(1);
-        self.bytes += RECORD_BYTES + iid.len();
-        self.edit(producer, |producer| {
-            let mut freed = 0;
-            if producer.entries.contains_key(iid) {
-                let position = producer.queue.iter().position(|(known, _)| **known == *iid);
-                freed += position.map_or(0, |position| producer.remove(position));
-            }
-            if producer.queue.len() >= max_size {
-                freed += producer.remove(0);
-            }
-            let iid = Name::from(iid);
-            producer.entries.insert(Arc::clone(&iid), id);
-            producer.queue.push_back((iid, id));
-            freed
-        });
+        self.edit(producer, |producer| producer.push(iid, id, max_size));
     }
 
-    /// Frees the expired records of at most `max_producers` producers.
-    pub fn expire(&mut self, now: Millis, max_producers: usize) {
-        let limits = self.limits;
+    /// Frees the expired records of at most `max_producers` producers. Returns their number.
+    pub fn expire(&mut self, now: Millis, max_producers: usize) -> usize {
+        let (limits, before) = (self.limits, self.records);
         for _ in 0..max_producers {
             let due = self.by_age.first().filter(|((ms, _), ())| limits.is_expired(*ms, now));
-            let Some(name) = due.map(|((_, name), ())| Arc::clone(name)) else { return };
-            self.edit(&name, |producer| {
-                let mut freed = 0;
-                while producer.oldest_ms().is_some_and(|ms| limits.is_expired(ms, now)) {
-                    freed += producer.remove(0);
-                }
-                freed
-            });
+            let Some(name) = due.map(|((_, name), ())| name.clone()) else { break };
+            self.edit(&name, |producer| producer.expire(|ms| limits.is_expired(ms, now)));
         }
+        before - self.records
+    }
+
+    /// When active expiry should next call [`Idempotency::expire`].
+    pub(super) fn next_cleanup(&self) -> Millis {
+        let delay = u64::from(self.limits.duration_secs) * 1000 + CLEANUP_DELAY_MS;
+        self.by_age.first().map_or(Millis::MAX, |((ms, _), ())| Millis(ms.saturating_add(delay)))
     }
 
     /// Changes a producer, which is created if it is missing and dropped if it becomes empty.
-    /// `change` returns the bytes of the records that it removed.
-    fn edit(&mut self, name: &[u8], change: impl FnOnce(&mut Producer) -> usize) {
-        if self.producers.get(name).is_none() {
-            self.producers.insert(name.into(), Arc::default());
-            self.bytes += PRODUCER_BYTES + name.len();
+    fn edit(&mut self, name: &[u8], change: impl FnOnce(&mut Producer)) {
+        match self.producers.get(name) {
+            // This precedes the copy of a shared producer, which has a different capacity.
+            Some(producer) => self.bytes -= footprint(name, producer),
+            None => drop(self.producers.insert(name.into(), Arc::default())),
         }
         let producer = Arc::make_mut(self.producers.get_mut(name).expect("it was just added"));
         let before = producer.oldest_ms();
-        self.records -= producer.queue.len();
-        self.bytes -= change(producer);
-        self.records += producer.queue.len();
+        self.records -= producer.len();
+        change(producer);
+        self.records += producer.len();
         let after = producer.oldest_ms();
-        if after != before {
-            let name = Name::from(name);
-            if let Some(ms) = before {
-                self.by_age.remove(&(ms, Arc::clone(&name)));
-            }
-            if let Some(ms) = after {
-                self.by_age.insert((ms, name), ());
-            }
-        }
-        if after.is_none() {
+        if after.is_some() {
+            self.bytes += footprint(name, producer);
+        } else {
             self.producers.remove(name);
-            self.bytes -= PRODUCER_BYTES + name.len();
+        }
+        if after != before {
+            let key = (before.unwrap_or(0), Name::from(name));
+            self.by_age.remove(&key);
+            if let Some(ms) = after {
+                self.by_age.insert((ms, key.1), ());
+            }
         }
     }
 
@@ -199,7 +167,7 @@ impl Idempotency {
         for producer in due.filter_map(|((_, name), ())| self.producers.get(&**name)) {
             let expired = producer.records().take_while(|(_, id)| is_expired(id.ms)).count();
             records -= expired;
-            producers -= usize::from(expired == producer.queue.len());
+            producers -= usize::from(expired == producer.len());
         }
         (producers, records)
     }
@@ -218,18 +186,20 @@ impl Idempotency {
         size_of::<Idempotency>() + self.bytes
     }
 
-    /// A step of defragmentation. It leaves the records, which are short-lived, where they are.
+    /// A step of defragmentation.
     pub(super) fn defragment(self: &mut Box<Self>, cursor: u64, defrag: &mut Defrag) -> u64 {
         if cursor == 0 {
             defrag.boxed(self);
         }
         let offer = |producer: &mut Arc<Producer>, _, defrag: &mut Defrag| {
-            defrag.arc(producer).into_iter().for_each(|it| defrag.deque(&mut it.queue));
+            defrag.arc(producer).into_iter().for_each(|it| it.defragment(defrag));
             0
         };
+        let name = |name: &mut Name, defrag: &mut Defrag| defrag.boxed_slice(name);
+        let aged = |key: &mut (u64, Name), defrag: &mut Defrag| name(&mut key.1, defrag);
         each_part(cursor, 48, 2, defrag, |part, cursor, defrag| match part {
-            0 => self.producers.defragment_with((cursor, 0), defrag, |_, _| {}, offer),
-            _ => self.by_age.defragment(cursor, defrag),
+            0 => self.producers.defragment_with((cursor, 0), defrag, name, offer),
+            _ => self.by_age.defragment_with((cursor, 0), defrag, aged, |(), _, _| 0),
         })
     }
 
@@ -238,12 +208,11 @@ impl Idempotency {
         let (mut records, mut bytes) = (0, 0);
         for (name, producer) in self.producers.iter() {
             let oldest = producer.oldest_ms().expect("a producer has a record");
-            assert!(self.by_age.get(&(oldest, Arc::clone(name))).is_some());
-            assert_eq!(producer.entries.len(), producer.queue.len());
-            assert!(producer.queue.len() <= self.limits.max_size as usize);
-            records += producer.queue.len();
-            bytes += PRODUCER_BYTES + name.len();
-            bytes += producer.records().map(|(iid, _)| RECORD_BYTES + iid.len()).sum::<usize>();
+            assert!(self.by_age.get(&(oldest, name.clone())).is_some());
+            assert!(producer.len() <= self.limits.max_size as usize);
+            producer.check();
+            records += producer.len();
+            bytes += footprint(name, producer);
         }
         assert_eq!((records, bytes), (self.records, self.bytes));
         assert_eq!(self.by_age.len(), self.producers.len());

@@ -10,6 +10,7 @@ mod id;
 mod idempotency;
 mod node;
 mod nodes;
+mod producer;
 mod range;
 mod trim;
 
@@ -88,6 +89,11 @@ impl Collection for Stream {
     fn prefetch(&self, _step: usize, _hashes: &[u64]) -> bool {
         prefetch(&*self.0);
         false
+    }
+
+    #[inline]
+    fn next_cleanup(&self) -> Millis {
+        self.idempotency().map_or(Millis::MAX, Idempotency::next_cleanup)
     }
 
     fn defragment(&mut self, cursor: u64, defrag: &mut Defrag) -> u64 {
@@ -320,6 +326,18 @@ impl Stream {
         let state = inner.idempotency.get_or_insert_with(|| Box::new(Idempotency::new(limits)));
         change(state);
         inner.bytes += state.heap_bytes();
+    }
+
+    /// Frees the expired idempotency records of a few producers. Returns their number.
+    #[inline]
+    pub fn expire_records(&mut self, now: Millis) -> usize {
+        /// More than one, because an XADD may add a producer.
+        const PRODUCERS: usize = 8;
+        let mut freed = 0;
+        if let Some(limits) = self.idempotency().map(Idempotency::limits) {
+            self.change_idempotency(limits, |state| freed = state.expire(now, PRODUCERS));
+        }
+        freed
     }
 
     /// Whether the stream has state that only Redis 8.8 and later can read: idempotency state or
