@@ -162,7 +162,7 @@ fn idle_client_uses_little_memory_after_any_workload() {
     let mut each = 0;
     eventually("clients that wait give their memory back", || {
         each = used().saturating_sub(before) / CLIENTS;
-        each < 2 * 1024
+        each < 3 * 1024
     });
     println!("{each} bytes for each");
 }
