@@ -55,8 +55,15 @@ const NOT_COMPARED_NAMES: &[&str] = &[
 ];
 /// Parts of the names of settings whose defaults depend on the product. They are compared only
 /// between nodes of one product.
-const PRODUCT_SPECIFIC: &[&str] =
-    &["lazy", "log-format", "hide-user-data", "repl-backlog-size", "jemalloc", "locale-collate"];
+const PRODUCT_SPECIFIC: &[&str] = &[
+    "lazy",
+    "log-format",
+    "hide-user-data",
+    "repl-backlog-size",
+    "jemalloc",
+    "locale-collate",
+    "defrag",
+];
 /// Parts of the names of settings whose values are never printed, including those of modules.
 const SECRET: &[&str] = &["auth", "pass", "secret", "token", "seed", "credential"];
 
