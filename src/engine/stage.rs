@@ -239,6 +239,7 @@ fn count(stats: &WorkerStats, counters: &Counters, effects: &Effects) {
     stats.hits.add(counters.hits);
     stats.misses.add(counters.misses);
     stats.expired_keys.add(counters.expired);
+    stats.expired_subkeys.add(counters.expired_fields);
     stats.expiring_growth.add(counters.expiring_growth as u64);
     stats.dirty.add(effects.changes);
     stats.commands.add(effects.calls);

@@ -62,3 +62,15 @@ fn idle_script_and_replication_threads_pin_no_slabs() {
         eventually("the slabs are freed", || info(client, "allocator_frag_bytes") < 3 * MIB);
     }
 }
+
+#[test]
+fn expired_fields_are_counted() {
+    let server = TestServer::start(&["--enable-debug-command", "yes"]);
+    let mut client = server.client();
+    ok(&mut client, "HSETEX swept PX 50 FIELDS 2 a 1 b 2");
+    eventually("active expiry counts", || info(&mut client, "expired_subkeys") == 2);
+    ok(&mut client, "DEBUG SET-ACTIVE-EXPIRE 0");
+    ok(&mut client, "HSETEX read PX 50 FIELDS 3 a 1 b 2 c 3");
+    eventually("a lookup removes the fields", || client.run("HLEN read").int() == 0);
+    assert_eq!(info(&mut client, "expired_subkeys"), 5);
+}

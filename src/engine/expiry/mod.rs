@@ -42,6 +42,7 @@ pub fn expire_step(server: &Server, lane: usize, clock: &Clock) -> Option<Swept>
     let report = |place: Place, removed: Removed<'_>| match removed {
         Removed::Key(key) => observers::removed(server, place, key, Event::EXPIRED),
         Removed::Elements { key, elements } => {
+            server.stats.worker(lane).expired_subkeys.add(elements.len() as u64);
             observers::elements_expired(server, place, key, elements);
         }
         Removed::Emptied(key) => observers::emptied(server, place, key),

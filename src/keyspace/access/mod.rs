@@ -120,6 +120,8 @@ pub struct Counters {
     pub misses: u64,
     /// Keys deleted because they had expired.
     pub expired: u64,
+    /// Hash fields deleted because they had expired.
+    pub expired_fields: u64,
     /// The bytes by which the slots that have expiries grew.
     pub expiring_growth: i64,
 }

@@ -34,6 +34,7 @@ impl LockedSlots<'_> {
             self.note(SideEffectKind::Expired, key);
             return true;
         }
+        self.counters.expired_fields += elements.len() as u64;
         self.note(SideEffectKind::ElementsExpired(elements), key);
         if left == 0 {
             self.discard(key, spot);
@@ -64,6 +65,7 @@ impl LockedSlots<'_> {
         let gone: Vec<Box<[u8]>> = gone.collect();
         drop(hash);
         if !gone.is_empty() {
+            self.counters.expired_fields += gone.len() as u64;
             self.note(SideEffectKind::ElementsExpired(gone), key);
         }
     }

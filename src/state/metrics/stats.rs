@@ -73,6 +73,7 @@ pub struct WorkerStats {
     pub hits: Counter,
     pub misses: Counter,
     pub expired_keys: Counter,
+    pub expired_subkeys: Counter,
     /// The bytes by which this thread's writes grew the slots that have expiries, as a wrapping
     /// signed sum. It paces active expiry, and is never reset.
     pub expiring_growth: Counter,

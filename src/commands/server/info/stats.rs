@@ -33,6 +33,11 @@ pub(super) const FIELDS: &[Field] = &[
         &it.stats.sync_partial_err
     }),
     by_workers("expired_keys", "Keys deleted because they expired.", |it| &it.expired_keys),
+    by_workers(
+        "expired_subkeys",
+        "Hash fields deleted because they expired, unless a large hash expired as a whole.",
+        |it| &it.expired_subkeys,
+    ),
     always("expired_stale_perc", "0.00"),
     always("expired_time_cap_reached_count", "0"),
     Field {
