@@ -16,6 +16,8 @@ async function main() {
     retryStrategy: () => 50,
   });
   client.on("error", () => {});
+  // ioredis stops reconnecting if +switch-master arrives while it asks a sentinel for the primary.
+  client.on("end", () => client.connect().catch(() => {}));
   await again(() => client.set("ioredis", "before"));
   console.log("ready");
   const lines = readline.createInterface({ input: process.stdin });
