@@ -171,7 +171,8 @@ def render_shapes(data: Any) -> list[str]:
         process of a new server. *Thinned* means that nine in ten keys or elements were deleted.
         After deletions or expiry the servers are idle for {REST_SECONDS} seconds. redpoll has its
         default settings. In the cases with deletions, expiry or eviction, the peers get
-        `CONFIG SET {PEER_DEFRAG}`.""")
+        `CONFIG SET {PEER_DEFRAG}`. Every executable is first dropped from the page cache; one that
+        was just built or copied can take 2 MB more.""")
 
 
 def headline_shapes(data: Any) -> str:

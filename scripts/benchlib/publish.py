@@ -47,6 +47,17 @@ def peer_templates() -> list[str]:
     return list(peers.fetch())
 
 
+def drop_from_page_cache(program: str) -> None:
+    """Makes a server load its executable from disk, as after a reboot.
+
+    The kernel maps more pages of a file that was just written, which adds up to 2 MB to the
+    resident size of a fresh build.
+    """
+    with open(shutil.which(program) or program, "rb") as file:
+        os.fsync(file.fileno())
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
 def prepare(options: argparse.Namespace) -> Run:
     for tool in ("redis-benchmark", "taskset"):
         if not shutil.which(tool):
@@ -58,6 +69,8 @@ def prepare(options: argparse.Namespace) -> Run:
     templates = {OURS: options.ours}
     templates |= {peers.label(it): it for it in [*peer_templates(), *options.against]}
     templates = {name: f"{it} {LOOPBACK}" for name, it in templates.items()}
+    for template in templates.values():
+        drop_from_page_cache(shlex.split(template)[0])
     return Run(templates, options.rounds or published.MIN_ROUNDS, options.scale, options.only)
 
 
