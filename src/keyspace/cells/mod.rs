@@ -3,12 +3,14 @@
 //! A small database has cells only for the slots that have keys or are locked ([`sparse`]). When it
 //! needs more than [`sparse::CELLS_MAX`], it moves to an array with a cell for every slot, which
 //! takes 1 MB and needs no lookup. No thread waits for that move: a cell that is locked at the time
-//! moves later. [`Cells::shrink`] frees the cells that a database no longer needs.
+//! moves later. A busy database also moves there ([`activity`]). [`Cells::shrink`] frees the cells
+//! that a database no longer needs.
 //!
 //! Removing a key frees no cell. So only [`needed_bytes`] counts toward `maxmemory`, and the
 //! remainder ([`Cells::spare_bytes`]) is exempt until the database is shrunk.
 #![expect(unsafe_code, reason = "the exclusive keyspace lock guards the freeing of cells")]
 
+mod activity;
 mod sparse;
 
 use std::cell::UnsafeCell;
@@ -16,6 +18,7 @@ use std::ops::Range;
 use std::ptr;
 use std::sync::atomic::{AtomicPtr, AtomicUsize, Ordering};
 
+use activity::Activity;
 use parking_lot::{Mutex, MutexGuard};
 use sparse::{Array, Sparse};
 
@@ -49,6 +52,7 @@ pub(super) struct Cells {
     sparse: UnsafeCell<Sparse>,
     /// A copy of [`Sparse::bytes`] that can be read without the keyspace lock.
     bytes: AtomicUsize,
+    activity: Activity,
 }
 
 // SAFETY: `Sparse` is `Sync`. Only `shrink` mutates it, and its caller excludes all other access.
@@ -71,6 +75,7 @@ impl Cells {
     /// Locks a slot, whether or not it has keys.
     #[inline(always)]
     pub(super) fn lock(&self, slot: Slot) -> MutexGuard<'_, SlotStore> {
+        self.activity.count_lock();
         match self.dense() {
             Some(array) => array[slot.index()].0.lock(),
             None => self.lock_sparse(slot),
@@ -79,8 +84,20 @@ impl Cells {
 
     #[inline(never)]
     fn lock_sparse(&self, slot: Slot) -> MutexGuard<'_, SlotStore> {
+        let store = self.sparse().lock(slot);
+        self.publish_growth();
+        store
+    }
+
+    /// Moves the slots to the array although the pool has room.
+    fn expand(&self) {
+        self.sparse().expand();
+        self.publish_growth();
+    }
+
+    #[inline]
+    fn publish_growth(&self) {
         let sparse = self.sparse();
-        let store = sparse.lock(slot);
         let bytes = sparse.bytes();
         if bytes > self.bytes.load(Ordering::Relaxed) {
             self.bytes.fetch_max(bytes, Ordering::Relaxed);
@@ -88,7 +105,6 @@ impl Cells {
         if let Some(array) = sparse.continue_move() {
             self.dense.store(ptr::from_ref(array).cast_mut(), Ordering::Release);
         }
-        store
     }
 
     /// Locks a slot, unless that would wait or the slot has no cell.
@@ -148,9 +164,13 @@ impl Cells {
     pub(super) fn is_oversized(&self, occupied: usize) -> bool {
         let sparse = self.sparse();
         match sparse.has_array() {
-            true => occupied <= OCCUPIED_MIN || sparse.count() > 0,
+            true => !self.needs_array(occupied) || sparse.count() > 0,
             false => sparse.count() > occupied + occupied / 4 + SPARE_CELLS,
         }
+    }
+
+    fn needs_array(&self, occupied: usize) -> bool {
+        occupied > OCCUPIED_MIN || self.activity.keeps_array()
     }
 
     /// Frees the cells that are not needed. `occupied` lists all slots that have keys.
@@ -163,7 +183,7 @@ impl Cells {
         // SAFETY: the caller guarantees that no other reference exists.
         let sparse = unsafe { &mut *self.sparse.get() };
         let old = std::mem::take(sparse);
-        if old.has_array() && occupied.len() > OCCUPIED_MIN {
+        if old.has_array() && self.needs_array(occupied.len()) {
             *sparse = old.without_cells();
         } else {
             for &slot in occupied {

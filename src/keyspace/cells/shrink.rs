@@ -30,10 +30,11 @@ pub struct Shrinker {
 }
 
 impl Shrinker {
-    /// Shrinks some oversized databases. Call it about ten times a second, without the keyspace
-    /// lock. It takes the exclusive lock only if there is work.
+    /// Expands busy databases, and shrinks some oversized ones. Call it about ten times a second,
+    /// without the keyspace lock. It takes the exclusive lock only to shrink.
     pub fn tick(&mut self, keyspace: &Keyspace) {
         keyspace.expect_shrinking();
+        super::activity::expand_busy(keyspace);
         for _ in 0..URGENT_LOCKS_PER_TICK {
             if !is_urgent(keyspace) {
                 break;

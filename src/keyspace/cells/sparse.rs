@@ -326,6 +326,14 @@ impl Sparse {
         Some(store)
     }
 
+    /// Starts the move to the array, unless it has started.
+    pub(super) fn expand(&self) {
+        let mut listed = self.directory.lock();
+        if !self.has_array() {
+            self.start_move(&mut listed);
+        }
+    }
+
     /// Allocates the array, and moves the slots that are not locked.
     #[cold]
     fn start_move(&self, listed: &mut VecDeque<u16>) {

@@ -111,6 +111,53 @@ fn array_is_freed_when_few_slots_have_keys() {
     assert_eq!(sum(&keyspace, &names), OCCUPIED_MIN as i64);
 }
 
+/// Reads one key until the database has at least this many samples more.
+fn read_often(keyspace: &Keyspace, names: &[String], samples: u32) {
+    for _ in 0..samples * activity::LOCKS_PER_SAMPLE {
+        sum(keyspace, &names[..1]);
+    }
+}
+
+#[test]
+fn busy_database_has_the_array_until_it_is_idle() {
+    let (keyspace, names) = (keyspace(), names(activity::OCCUPIED_MIN));
+    let has_array_after_tick = || {
+        Shrinker::default().tick(&keyspace);
+        cells(&keyspace).dense().is_some()
+    };
+    add_each(&keyspace, &names[1..], 1);
+    read_often(&keyspace, &names[1..], activity::BUSY_SAMPLES * 2);
+    assert!(!has_array_after_tick(), "too few slots have keys");
+    add_each(&keyspace, &names[..1], 1);
+    assert!(has_array_after_tick());
+    for _ in 0..100 {
+        read_often(&keyspace, &names, 1);
+        assert!(has_array_after_tick(), "a little load keeps the array");
+    }
+    assert!((0..100).any(|_| !has_array_after_tick()));
+    read_often(&keyspace, &names, activity::BUSY_SAMPLES / 2);
+    assert!(!has_array_after_tick(), "too few requests");
+    assert_eq!(sum(&keyspace, &names), names.len() as i64);
+}
+
+#[test]
+fn only_a_few_busy_databases_have_the_array() {
+    let count = activity::ARRAYS_MAX as u8 + 2;
+    let keyspace = Keyspace::new(count.into(), KeyHasher::seeded(&mut Rng::from_seed(1)), 4);
+    for database in (0..count).map(|db| keyspace.database(db)) {
+        for slot in Slot::all().take(activity::OCCUPIED_MIN) {
+            let _store = database.cells.lock(slot);
+            database.occupy(slot, true, false);
+        }
+        for _ in 0..activity::BUSY_SAMPLES * activity::LOCKS_PER_SAMPLE {
+            database.cells.activity.count_lock();
+        }
+    }
+    activity::expand_busy(&keyspace);
+    let expanded = (0..count).filter(|db| keyspace.database(*db).cells.dense().is_some());
+    assert_eq!(expanded.count(), activity::ARRAYS_MAX);
+}
+
 #[test]
 fn locked_empty_slot_is_in_use() {
     let keyspace = keyspace();
