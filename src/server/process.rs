@@ -17,6 +17,12 @@ pub(super) fn user_id() -> u32 {
     unsafe { libc::geteuid() }
 }
 
+/// The kernel's page size, in which `/proc` counts memory.
+pub(super) fn page_bytes() -> u64 {
+    // SAFETY: the call takes no pointers.
+    u64::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(4096)
+}
+
 /// Reaps every child that has ended, whether this process started it or inherited it. Never blocks.
 pub(super) fn reap_children() -> impl Iterator<Item = (u32, ExitStatus)> {
     std::iter::from_fn(|| {

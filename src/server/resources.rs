@@ -7,14 +7,13 @@ use std::{fs, io};
 use tikv_jemalloc_ctl::{background_thread, epoch, stats, stats_print, thread};
 
 use super::control::answer_to;
+use super::process::page_bytes;
 use crate::resp::Value;
 use crate::state::control::{MemoryRequest, ReplyHandle};
 use crate::state::metrics::memory::Resources;
 use crate::types::blocks;
 
-/// The page size and the clock ticks per second that `/proc` counts in: fixed on the platforms we
-/// run on.
-const PAGE_BYTES: u64 = 4096;
+/// The clock ticks per second that `/proc` counts in.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// The number of ticks between checks of a thread's allocator cache: 5 seconds.
@@ -58,7 +57,7 @@ pub(super) fn refresh_memory(mut resources: Resources) -> Resources {
     resources.active = active as u64;
     resources.resident = resident as u64;
     if let Ok(statm) = fs::read_to_string("/proc/self/statm") {
-        resources.rss = numbers(&statm).get(1).copied().unwrap_or_default() * PAGE_BYTES;
+        resources.rss = numbers(&statm).get(1).copied().unwrap_or_default() * page_bytes();
     }
     resources
 }

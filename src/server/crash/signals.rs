@@ -142,6 +142,18 @@ pub(super) fn write_all(descriptor: c_int, mut bytes: &[u8]) {
 pub(super) struct ThreadName;
 
 impl fmt::Display for ThreadName {
+    #[cfg(not(target_os = "linux"))]
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut name = [0_u8; 64];
+        // SAFETY: the call writes at most the given size.
+        unsafe {
+            libc::pthread_getname_np(libc::pthread_self(), name.as_mut_ptr().cast(), name.len());
+        }
+        let name = CStr::from_bytes_until_nul(&name).ok().and_then(|name| name.to_str().ok());
+        f.write_str(name.filter(|name| !name.is_empty()).unwrap_or("main"))
+    }
+
+    #[cfg(target_os = "linux")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut name = [0_u8; 16];
         // SAFETY: the kernel writes at most 16 bytes, and `gettid` has no arguments.

@@ -7,10 +7,8 @@ use std::os::unix::fs::FileExt;
 use tikv_jemalloc_ctl::{epoch, stats, thread};
 
 use super::policy::Sample;
+use crate::server::process::page_bytes;
 use crate::types::blocks;
-
-/// The page size that `/proc` counts in.
-const PAGE_BYTES: u64 = 4096;
 
 /// A reader of the resident set size. It keeps its file open, so a reading takes a microsecond.
 #[derive(Debug)]
@@ -26,7 +24,7 @@ impl ResidentSize {
         let mut buffer = [0; 128];
         let len = self.0.as_ref().and_then(|file| file.read_at(&mut buffer, 0).ok()).unwrap_or(0);
         let pages = str::from_utf8(&buffer[..len]).ok().and_then(|text| text.split(' ').nth(1));
-        pages.and_then(|pages| pages.parse::<u64>().ok()).unwrap_or(0) * PAGE_BYTES
+        pages.and_then(|pages| pages.parse::<u64>().ok()).unwrap_or(0) * page_bytes()
     }
 }
 

@@ -15,7 +15,8 @@ use tikv_jemalloc_sys::{
     mallocx,
 };
 
-/// jemalloc's largest small size class. A larger allocation has its own pages.
+/// jemalloc's largest small size class with pages of 4 KiB. A larger allocation has its own pages
+/// there. With larger pages it may not, but it is not moved either.
 pub(super) const SLAB_CLASS_MAX: usize = 14 << 10;
 
 /// The result of `experimental.utilization.query`.
