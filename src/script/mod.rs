@@ -13,12 +13,14 @@ mod interpreter;
 mod libraries;
 mod lua;
 mod profile;
+mod proof;
 mod random;
 mod sandbox;
 
 pub use functions::{Arguments, Change, Function, Libraries, Library, Origin, Policy};
 pub use interpreter::{Interpreter, Script, ScriptError, Sha};
 pub use profile::ScriptProfile;
+pub use proof::{CallSite, CommandKeys, Proof};
 pub use random::Random;
 
 use std::time::Duration;

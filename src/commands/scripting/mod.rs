@@ -8,6 +8,7 @@ mod fcall;
 pub mod flags;
 pub mod function;
 mod host;
+pub mod proof;
 mod run;
 mod script;
 mod undo_log;

@@ -1,0 +1,89 @@
+//! Static analysis that proves that a script uses only its declared keys.
+//!
+//! One pass parses the source and gives each expression an abstract [`value::Value`], such as "an
+//! element of KEYS" or "`redis.call`". The script is *closed* if:
+//!
+//! - `redis.call` and `redis.pcall` are only called directly, under these names or local aliases;
+//! - each command name is a literal, or `ARGV[n]`, which [`Proof::is_closed`] checks per call;
+//! - each key position holds an element of KEYS, or a variable or parameter that is only ever given
+//!   such elements;
+//! - KEYS is not modified or passed to unknown code, and neither is ARGV if it names a command;
+//! - the script cannot reach the globals table or compile code.
+//!
+//! The analysis ignores the order of statements: an assignment anywhere counts everywhere. Whatever
+//! it does not understand leaves the script unproved, which is always safe.
+
+mod calls;
+mod conditions;
+mod expressions;
+mod lexer;
+mod statements;
+mod value;
+
+use self::lexer::{Lexer, Token};
+use self::statements::Analysis;
+use crate::resp::RawRequest;
+
+/// The commands that a script may name through ARGV and still be closed.
+const PUBLISHING: [&[u8]; 2] = [b"publish", b"spublish"];
+
+/// A command as it appears in a script's source.
+#[derive(Clone, Copy, Debug)]
+pub struct CallSite<'a> {
+    /// The name and the arguments. `None` is an argument whose value is not known.
+    pub args: &'a [Option<&'a [u8]>],
+    /// The last argument stands for any number of values, as `unpack(list)` does.
+    pub is_variadic: bool,
+}
+
+/// The facts about commands that the analysis needs.
+pub trait CommandKeys {
+    /// The indexes of all arguments that may be keys, or `None` if the command may access keys that
+    /// it does not name. An index beyond the arguments refers to the values of a variadic one.
+    fn key_positions(&self, call: CallSite<'_>) -> Option<Vec<usize>>;
+
+    /// Whether a script can call a command of this name that may need the whole keyspace.
+    fn needs_whole_keyspace(&self, name: &[u8]) -> bool;
+}
+
+/// The result of the analysis. The default proves nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Proof {
+    /// `None` if the script is not proved. Otherwise the indexes of the arguments (from 0) that it
+    /// uses as command names.
+    command_args: Option<Box<[usize]>>,
+    names_whole_keyspace_command: bool,
+}
+
+impl Proof {
+    /// Analyzes a script's body, which must have compiled. Takes one pass over the source for each
+    /// of the two results.
+    #[must_use]
+    pub fn of(body: &[u8], commands: &dyn CommandKeys) -> Proof {
+        let names_whole_keyspace_command = Lexer::new(body).any(|token| match token {
+            Token::String(Some(text)) => commands.needs_whole_keyspace(text),
+            _ => false,
+        });
+        let command_args = Analysis::run(body, commands).map(Vec::into_boxed_slice);
+        Proof { command_args, names_whole_keyspace_command }
+    }
+
+    /// Whether the script uses only its declared keys when it is called with `args` as ARGV.
+    #[inline]
+    #[must_use]
+    pub fn is_closed(&self, args: RawRequest<'_>) -> bool {
+        let publishes = |name: &[u8]| PUBLISHING.iter().any(|it| it.eq_ignore_ascii_case(name));
+        // A missing argument is nil, which `redis.call` rejects.
+        let is_allowed = |&index: &usize| args.get(index).is_none_or(publishes);
+        self.command_args.as_ref().is_some_and(|indexes| indexes.iter().all(is_allowed))
+    }
+
+    /// Whether a string literal is the name of a command that may need the whole keyspace.
+    #[must_use]
+    pub fn names_whole_keyspace_command(&self) -> bool {
+        self.names_whole_keyspace_command
+    }
+}
+
+#[cfg(test)]
+mod tests;
