@@ -18,7 +18,7 @@ use super::cgroup::MemoryLimit;
 use super::config_file::{self, ConfigFile, Loaded};
 use super::connection::clients_cron::ClientsCron;
 use super::control::turns::Scheduler;
-use super::control::{ControlError, ControlLoop};
+use super::control::{ControlError, ControlLoop, certificates};
 use super::cron::Cron;
 use super::defrag::DefragThread;
 use super::file_writer::FileWriter;
@@ -26,6 +26,7 @@ use super::listeners::Listeners;
 use super::membership::{HardStateError, HardStateFile, StandaloneMember};
 use super::migrate_client::ConnectionPool;
 use super::net::listen::{self, ListenError};
+use super::net::tls;
 use super::replication::{self, ReplicationThread, Replicator};
 use super::sentinel::{FileError, SentinelDriver};
 use super::snapshot::{self, Saver};
@@ -63,6 +64,8 @@ enum StartError {
     Thread(#[source] io::Error),
     #[error(transparent)]
     Unsupported(#[from] Unsupported),
+    #[error("could not configure TLS")]
+    Tls(#[from] tls::ConfigError),
     #[error(transparent)]
     Users(#[from] UsersError),
     #[error(transparent)]
@@ -114,17 +117,17 @@ pub fn run(arguments: &[OsString], mode: Mode) -> ExitCode {
 }
 
 /// Starts all components, runs the control loop, and stops them again.
-fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
-    let Loaded { mut settings, file, watched } = loaded;
+fn serve(Loaded { mut settings, file, watched }: Loaded, mode: Mode) -> Result<(), StartError> {
     let is_sentinel = watched.is_some();
     unsupported::check(&settings, None)?;
     install_commands(is_sentinel, &settings)?;
     enter_dir(&mut settings)?;
     let logging = logging::start(&settings).map_err(StartError::Log)?;
     crash::install();
+    unsupported::log_ineffective(&settings);
+    certificates::load_at_start(&settings)?;
     let listeners = listen::open_all(&settings)?;
     let where_to = listen::describe(&listeners);
-    unsupported::log_ineffective(&settings);
     let cron = Cron::new((!is_sentinel).then(|| MemoryLimit::open(&mut settings)));
     let watch =
         watched.map(|lines| SentinelDriver::open(&settings, file.as_ref(), &lines)).transpose()?;
@@ -141,7 +144,6 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     let replication = ReplicationThread::start(Arc::clone(&server)).map_err(StartError::Thread)?;
     let membership =
         hard_state.map(|file| StandaloneMember::new(&server, replication.replicator(), file));
-    server.persistence.saves.lock().last_saved = server.identity.started;
     let (workers, threads) = start_workers(&server, replication.replicator())?;
     let aof = AppendOnly::start(&server, loads_aof).map_err(StartError::Thread)?;
     let (background, defrag) = start_maintenance(&server).map_err(StartError::Thread)?;
@@ -160,6 +162,7 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
         membership,
         watch,
         pauses: Default::default(),
+        reloader: Default::default(),
         replicator: replication.replicator().clone(),
         saver: Saver::new(),
         ending: None,
@@ -283,6 +286,8 @@ fn build(
     if let Some(bus) = bus {
         drop(server.shard.set(bus.member()));
     }
+    server.persistence.saves.lock().last_saved = server.identity.started;
+    certificates::publish(&server);
     server.memory.set_probe(thread_caches::refresh_sample);
     let installed = server.migrate_client.set(Box::new(ConnectionPool::default()));
     installed.expect("a new server has no MIGRATE client");

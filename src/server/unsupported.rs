@@ -2,7 +2,7 @@
 //! admit clients against its operator's intent.
 
 use crate::config::kind::ShutdownOn;
-use crate::config::table::{CertificateUser, LogFormat};
+use crate::config::table::LogFormat;
 use crate::config::{Settings, TABLE};
 use crate::spec::config::ConfigFlags;
 use crate::spec::event::EventClass;
@@ -24,10 +24,6 @@ const RULES: &[Rule] = &[
         |s| s.replicaof.is_some() && s.cluster_enabled,
         "replicaof directive not allowed in cluster mode",
     ),
-    ("tls-port", |s| s.tls_port != 0, NO_TLS),
-    ("tls-cluster", |s| s.tls_cluster, NO_TLS),
-    ("tls-replication", |s| s.tls_replication, NO_TLS),
-    ("tls-auth-clients-user", |s| s.tls_auth_clients_user != CertificateUser::Off, NO_TLS),
     ("cluster-bus-port-protected-mode", |s| s.cluster_bus_port_protected_mode, NO_TLS),
     (
         "cluster-databases",
@@ -94,32 +90,15 @@ pub(super) fn log_ineffective(settings: &Settings) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Caller;
 
     #[test]
     fn unsupported_setting_is_rejected_by_name() {
         assert_eq!(check(&Settings::default(), None), Ok(()));
-        let settings = Settings { tls_port: 1, ..Settings::default() };
-        assert_eq!(check(&settings, None).map_err(|refusal| refusal.setting), Err("tls-port"));
+        let settings = Settings { cluster_announce_client_port: 1, ..Settings::default() };
+        assert_eq!(
+            check(&settings, None).map_err(|refusal| refusal.setting),
+            Err("cluster-announce-client-port")
+        );
         assert_eq!(check(&settings, Some(&settings)), Ok(()));
-    }
-
-    /// Every setting that turns encryption on must be rejected. A new one needs a rule or an entry
-    /// here.
-    #[test]
-    fn no_setting_promises_tls() {
-        // These configure TLS without turning it on.
-        let details = ["tls-prefer-server-ciphers", "tls-session-caching"];
-        for setting in TABLE.iter().filter(|setting| setting.spec.name.starts_with("tls-")) {
-            let mut settings = Settings::default();
-            let name = setting.spec.name.as_bytes();
-            let is_switch = settings.set(&[(name, b"yes")], Caller::Local).is_ok()
-                && setting.show(&settings) == b"yes"
-                && setting.describe() == "`yes` or `no`";
-            if is_switch && !details.contains(&setting.spec.name) {
-                let refusal = check(&settings, None).expect_err(setting.spec.name);
-                assert_eq!(refusal.setting, setting.spec.name);
-            }
-        }
     }
 }

@@ -16,6 +16,7 @@ pub mod persistence;
 pub mod replication;
 pub mod scripting;
 pub mod server;
+pub mod tls;
 
 pub use acl::Acl;
 pub use clients::client::{Client, ClientFlags, ClientShared, Mail};

@@ -11,6 +11,7 @@ use super::control::migrate_client::MigrateClient;
 use super::defrag::Defragmentation;
 use super::metrics::memory::{MemorySampler, Resources};
 use super::replication::own_expiries::OwnExpiries;
+use super::tls::Certificates;
 use super::{
     Acl, Aof, Conditions, Control, Durability, Functions, Lane, LatencyMonitor, LazyFree, Loading,
     LongScripts, Mail, Monitors, Persistence, PubSub, Registry, Replication, Scripts, Shard,
@@ -93,6 +94,8 @@ pub struct Server {
     pub paused_slots: ArcSwap<PausedSlots>,
     /// The number of outgoing slot migrations that read the replication log.
     pub exports: AtomicUsize,
+    /// The TLS certificates in use; only the control plane replaces them.
+    pub certificates: ArcSwap<Certificates>,
     /// The settings in force; only the control plane replaces them.
     pub settings: Arc<ArcSwap<Settings>>,
 }
@@ -158,6 +161,7 @@ impl Server {
             cluster: cluster.map(|view| Arc::new(ArcSwap::from_pointee(view))),
             paused_slots: ArcSwap::default(),
             exports: AtomicUsize::new(0),
+            certificates: ArcSwap::default(),
             settings: Arc::new(ArcSwap::from_pointee(settings)),
         }
     }

@@ -199,13 +199,18 @@ macro_rules! newer {
             /// The RDMA completion vector.
             rdma_completion_vector: i32 = -1, Int(-1..=1_024), AtStart + NO_EFFECT + NEWER;
 
-            /// The field of a client certificate that names the user. redpoll has no TLS, and
-            /// rejects any value but `off`.
+            /// The field of a client certificate that names the connection's ACL user: the common
+            /// name, or a URI among the subject alternative names.
             tls_auth_clients_user: CertificateUser
-                = CertificateUser::Off, Choice, AtRuntime + NO_EFFECT + NEWER;
+                = CertificateUser::Off, Choice, AtRuntime + NEWER;
 
-            /// How often certificates are read again, in seconds.
-            tls_auto_reload_interval: u32 = 0, Int(0..=INT_MAX), AtRuntime + NO_EFFECT + NEWER;
+            /// How often the certificate files are checked for changes, in seconds. Zero turns
+            /// automatic reloading off, which is Valkey's default.
+            tls_auto_reload_interval: u32 = 5, Int(0..=INT_MAX), AtRuntime + NEWER;
+
+            /// Names, separated by spaces, of which another node's certificate must have one. It
+            /// applies to outgoing links and to incoming bus links, not to clients.
+            tls_expected_peer_name: Option<Vec<u8>> = None, OptionalText, AtRuntime + NEWER;
 
             /// Run commands on vector sets on the main thread.
             vset_force_single_threaded_execution: bool

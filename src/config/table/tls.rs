@@ -1,4 +1,4 @@
-//! TLS settings. redpoll has no TLS: it rejects the settings that enable it, and ignores the rest.
+//! TLS settings.
 
 use crate::config::kind::choices;
 
@@ -15,66 +15,72 @@ choices! {
 macro_rules! tls {
     ($done:tt $later:tt) => {
         $crate::config::declare::collect! { $done $later "TLS" {
-            /// The TLS port for clients. redpoll has no TLS, and rejects any value but zero. The
-            /// other `tls-` settings are accepted so that existing files load.
+            /// The TLS port for clients, on the `bind` addresses. Zero switches it off.
             tls_port: u16 = 0, Int(0..=65_535), AtRuntime;
 
-            /// This server's certificate, in PEM format. No effect.
+            /// This server's certificate in PEM format, followed by its intermediates. Setting it,
+            /// even to the same path, reloads all TLS files.
             tls_cert_file: Option<Vec<u8>> = None, OptionalText, AtRuntime;
 
-            /// The certificate's private key, in PEM format. No effect.
+            /// The certificate's private key, in PEM format.
             tls_key_file: Option<Vec<u8>> = None, OptionalText, AtRuntime;
 
-            /// The private key's passphrase. No effect.
+            /// The passphrase of an encrypted PKCS#8 key.
             tls_key_file_pass: Option<Vec<u8>> = None, OptionalText, AtRuntime + SENSITIVE;
 
-            /// The certificate for outgoing connections. No effect.
+            /// The certificate for outgoing connections, instead of `tls-cert-file`.
             tls_client_cert_file: Option<Vec<u8>> = None, OptionalText, AtRuntime;
 
-            /// The private key for outgoing connections. No effect.
+            /// The private key for outgoing connections.
             tls_client_key_file: Option<Vec<u8>> = None, OptionalText, AtRuntime;
 
-            /// The passphrase of `tls-client-key-file`. No effect.
+            /// The passphrase of `tls-client-key-file`.
             tls_client_key_file_pass: Option<Vec<u8>> = None, OptionalText, AtRuntime + SENSITIVE;
 
-            /// A file of trusted CA certificates. No effect.
+            /// A file of trusted CA certificates.
             tls_ca_cert_file: Option<Vec<u8>> = None, OptionalText, AtRuntime;
 
-            /// A directory of trusted CA certificates. No effect.
+            /// A directory of trusted CA certificates.
             tls_ca_cert_dir: Option<Vec<u8>> = None, OptionalText, AtRuntime;
 
-            /// Whether clients must present a certificate. No effect.
+            /// Whether clients must present a certificate.
             tls_auth_clients: AuthClients = AuthClients::Yes, Choice, AtRuntime;
 
-            /// Connect to the primary with TLS. redpoll rejects `yes`.
+            /// Use TLS for outgoing replication, slot migration and sentinel links.
             tls_replication: bool = false, YesNo, AtRuntime;
 
-            /// Use TLS on the cluster bus. redpoll rejects `yes`.
+            /// Use TLS on the cluster bus and for MIGRATE.
             tls_cluster: bool = false, YesNo, AtRuntime;
 
-            /// The allowed protocol versions, such as `TLSv1.2 TLSv1.3`. No effect.
+            /// The allowed protocol versions, `TLSv1.2` or `TLSv1.3` or both.
             tls_protocols: Option<Vec<u8>> = None, OptionalText, AtRuntime;
 
-            /// The cipher suites of TLS 1.2. No effect.
+            /// The cipher suites of TLS 1.2, as an OpenSSL cipher list.
             tls_ciphers: Option<Vec<u8>> = None, OptionalText, AtRuntime;
 
-            /// The cipher suites of TLS 1.3. No effect.
+            /// The cipher suites of TLS 1.3, separated by colons.
             tls_ciphersuites: Option<Vec<u8>> = None, OptionalText, AtRuntime;
 
-            /// Prefer the server's order of cipher suites to the client's. No effect.
+            /// Prefer the server's order of cipher suites to the client's.
             tls_prefer_server_ciphers: bool = false, YesNo, AtRuntime;
 
-            /// Let clients resume a session. No effect.
+            /// Let clients resume a session.
             tls_session_caching: bool = true, YesNo, AtRuntime;
 
-            /// The size of the session cache. No effect.
+            /// The most cached sessions of TLS 1.2 clients. Zero is unlimited.
             tls_session_cache_size: u32 = 20_480, Int(0..=INT_MAX), AtRuntime;
 
-            /// How long a session is cached, in seconds. No effect.
+            /// How long a session can be resumed, in seconds.
             tls_session_cache_timeout: u32 = 300, Int(0..=INT_MAX), AtRuntime;
 
             /// A file of Diffie-Hellman parameters.
             tls_dh_params_file: Option<Vec<u8>> = None, OptionalText, AtRuntime + NO_EFFECT;
+
+            /// How long an incoming TLS handshake may take, in milliseconds.
+            tls_handshake_timeout: u32 = 10_000, Int(1..=INT_MAX), AtRuntime + OURS;
+
+            /// The most unfinished TLS handshakes per listening socket.
+            tls_max_pending_handshakes: u32 = 1024, Int(1..=1_000_000), AtRuntime + OURS;
         } }
     };
 }

@@ -2,6 +2,7 @@
 //! shuts the process down. It has its own thread and accesses no keys, so a busy data plane cannot
 //! delay it.
 
+pub(super) mod certificates;
 mod pauses;
 mod settings;
 pub(super) mod turns;
@@ -14,6 +15,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 use tokio::time::MissedTickBehavior;
 
+use self::certificates::Reloader;
 use self::pauses::Pauses;
 use self::turns::{Scheduler, Work};
 use super::bus::{Bus, BusError};
@@ -71,6 +73,7 @@ pub(super) struct ControlLoop {
     /// `None` on a server.
     pub watch: Option<SentinelDriver>,
     pub pauses: Pauses,
+    pub reloader: Reloader,
     pub replicator: Replicator,
     pub saver: Saver,
     /// A shutdown under way.
@@ -106,6 +109,7 @@ impl ControlLoop {
                 () = received(&mut hangup) => true,
                 loaded = ended(&mut loading) => self.loaded(loaded)?,
                 ending = self.saver.ending() => self.saved(ending),
+                result = self.reloader.loaded() => self.tls_loaded(result)?,
                 _ = ticks.tick() => {
                     if let Some(bus) = &mut self.bus {
                         bus.catch_up().await;
@@ -153,6 +157,7 @@ impl ControlLoop {
         self.membership.iter_mut().for_each(StandaloneMember::tick);
         self.cron.tick(&self.server, now);
         self.clients_cron.tick(&self.server, now);
+        self.reloader.tick(&self.server);
         self.supervisor.tick(&self.server, self.ending.is_some(), now);
         let is_loading = self.server.conditions.load().contains(Condition::LOADING);
         if let Some(bus) = self.bus.as_mut().filter(|_| !is_loading) {

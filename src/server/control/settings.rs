@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use super::certificates::{self, ConfigSet};
 use super::{ControlError, ControlLoop, answer_to};
-use crate::config::{Caller, SetError, Settings};
+use crate::config::{SetError, Settings};
 use crate::engine::unix_millis;
 use crate::resp::Value;
+use crate::server::net::tls::Context;
 use crate::server::replication::Order;
 use crate::server::{acl, aof, dir, snapshot, unsupported};
 use crate::spec::CmdError;
@@ -157,7 +159,13 @@ impl ControlLoop {
         waiting: Option<ReplyHandle>,
     ) -> Result<(), ControlError> {
         match request {
-            ConfigRequest::Set { pairs, caller } => self.config_set(&pairs, caller, waiting),
+            _ if self.reloader.is_loading() => {
+                self.reloader.queue(request, waiting);
+                Ok(())
+            }
+            ConfigRequest::Set { pairs, caller } => {
+                self.config_set(ConfigSet { pairs, caller, waiting }, None)
+            }
             ConfigRequest::Rewrite => {
                 self.config_rewrite(waiting);
                 Ok(())
@@ -165,22 +173,29 @@ impl ControlLoop {
         }
     }
 
-    fn config_set(
+    /// Serves CONFIG SET. A change of the TLS configuration first has its files read, and is then
+    /// served again with the context that was `loaded`.
+    pub(super) fn config_set(
         &mut self,
-        pairs: &[(Vec<u8>, Vec<u8>)],
-        caller: Caller,
-        waiting: Option<ReplyHandle>,
+        request: ConfigSet,
+        loaded: Option<Context>,
     ) -> Result<(), ControlError> {
         let pairs: Vec<(&[u8], &[u8])> =
-            pairs.iter().map(|(name, value)| (name.as_slice(), value.as_slice())).collect();
+            request.pairs.iter().map(|(name, value)| (name.as_slice(), value.as_slice())).collect();
         let before = self.server.settings.load_full();
         let mut after = Settings::clone(&before);
-        let set = after.set(&pairs, caller).map(drop);
+        let set = after.set(&pairs, request.caller).map(drop);
+        if set.is_ok() && loaded.is_none() && certificates::needs_load(&pairs, &after) {
+            self.reloader.load(request, after);
+            return Ok(());
+        }
+        let waiting = request.waiting;
         let mut change = Change { before, after: Arc::new(after), pairs: &pairs, waiting };
         if let Err(refusal) = set.and_then(|()| prepare(HOOKS, self, &mut change)) {
             answer_to(change.waiting, Err(CmdError::owned(refusal.to_string())));
             return Ok(());
         }
+        self.reloader.apply(&self.server, &change.after, loaded);
         for hook in HOOKS {
             (hook.apply)(self, &mut change)?;
         }

@@ -15,6 +15,7 @@ mod listener;
 mod names;
 mod socket;
 mod stream;
+pub(crate) mod tls;
 
 pub(super) use self::address::Address;
 pub(super) use self::datagrams::Datagrams;

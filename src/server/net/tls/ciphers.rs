@@ -1,0 +1,183 @@
+//! `tls-protocols`, `tls-ciphers` and `tls-ciphersuites`, translated from OpenSSL's notation.
+//!
+//! The result never includes a version or a suite that the setting excludes. A part of a setting
+//! that only permits something that rustls lacks is skipped with a warning.
+
+use rustls::crypto::ring::cipher_suite as suite;
+use rustls::version::{TLS12, TLS13};
+use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
+
+use super::ConfigError;
+use crate::config::Settings;
+
+/// The keywords that select every TLS 1.2 suite of rustls.
+const ALL_SUITES: &str = "ALL DEFAULT HIGH TLSv1.2 ECDH ECDHE EECDH kECDHE kEECDH PROFILE=SYSTEM";
+
+/// A TLS 1.2 suite: its OpenSSL name, the other keywords that select it, and its implementation.
+type Suite = (&'static str, &'static str, &'static SupportedCipherSuite);
+
+/// In OpenSSL's order of preference.
+static TLS12_SUITES: [Suite; 6] = [
+    (
+        "ECDHE-ECDSA-AES256-GCM-SHA384",
+        "ECDSA aECDSA AES AES256 AESGCM FIPS",
+        &suite::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,
+    ),
+    (
+        "ECDHE-RSA-AES256-GCM-SHA384",
+        "aRSA AES AES256 AESGCM FIPS",
+        &suite::TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
+    ),
+    (
+        "ECDHE-ECDSA-CHACHA20-POLY1305",
+        "ECDSA aECDSA CHACHA20",
+        &suite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,
+    ),
+    (
+        "ECDHE-RSA-CHACHA20-POLY1305",
+        "aRSA CHACHA20",
+        &suite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
+    ),
+    (
+        "ECDHE-ECDSA-AES128-GCM-SHA256",
+        "ECDSA aECDSA AES AES128 AESGCM FIPS",
+        &suite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
+    ),
+    (
+        "ECDHE-RSA-AES128-GCM-SHA256",
+        "aRSA AES AES128 AESGCM FIPS",
+        &suite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
+    ),
+];
+
+static TLS13_SUITES: [(&str, &SupportedCipherSuite); 3] = [
+    ("TLS_AES_256_GCM_SHA384", &suite::TLS13_AES_256_GCM_SHA384),
+    ("TLS_CHACHA20_POLY1305_SHA256", &suite::TLS13_CHACHA20_POLY1305_SHA256),
+    ("TLS_AES_128_GCM_SHA256", &suite::TLS13_AES_128_GCM_SHA256),
+];
+
+/// The protocol versions and cipher suites that the settings permit.
+#[derive(Default)]
+pub(super) struct Selection {
+    pub versions: Vec<&'static SupportedProtocolVersion>,
+    pub suites: Vec<SupportedCipherSuite>,
+}
+
+pub(super) fn select(
+    settings: &Settings,
+    warnings: &mut Vec<String>,
+) -> Result<Selection, ConfigError> {
+    let text = |value: &Option<Vec<u8>>| {
+        value.as_deref().map(|value| String::from_utf8_lossy(value).into_owned())
+    };
+    let (has_12, has_13) = match text(&settings.tls_protocols) {
+        Some(list) => protocols(&list, warnings)?,
+        None => (true, true),
+    };
+    let mut selection = Selection::default();
+    if has_13 {
+        selection.versions.push(&TLS13);
+        selection.suites.extend(match text(&settings.tls_ciphersuites) {
+            Some(list) => tls13_suites(&list, warnings)?,
+            None => TLS13_SUITES.iter().map(|(_, suite)| **suite).collect(),
+        });
+    }
+    if has_12 {
+        selection.versions.push(&TLS12);
+        let expression = text(&settings.tls_ciphers).unwrap_or_else(|| "DEFAULT".to_owned());
+        selection.suites.extend(tls12_suites(&expression, warnings)?.iter().map(|suite| *suite.2));
+    }
+    Ok(selection)
+}
+
+/// Whether the list permits TLS 1.2, and TLS 1.3.
+fn protocols(list: &str, warnings: &mut Vec<String>) -> Result<(bool, bool), ConfigError> {
+    let refused = |reason: String| Err(ConfigError::new("tls-protocols", reason));
+    let (mut has_12, mut has_13) = (false, false);
+    for name in list.split_ascii_whitespace() {
+        match name.to_ascii_lowercase().as_str() {
+            "tlsv1.2" => has_12 = true,
+            "tlsv1.3" => has_13 = true,
+            "tlsv1" | "tlsv1.1" => warnings.push(format!("tls-protocols: {name} is not supported")),
+            _ => return refused(format!("{name:?} is unknown: use TLSv1.2 and TLSv1.3")),
+        }
+    }
+    if !has_12 && !has_13 {
+        return refused("only TLSv1.2 and TLSv1.3 are supported".to_owned());
+    }
+    Ok((has_12, has_13))
+}
+
+fn tls13_suites(
+    list: &str,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<SupportedCipherSuite>, ConfigError> {
+    let mut chosen = Vec::new();
+    for name in list.split(':').map(str::trim).filter(|name| !name.is_empty()) {
+        match TLS13_SUITES.iter().find(|(known, _)| *known == name) {
+            Some((_, suite)) if chosen.contains(*suite) => {}
+            Some((_, suite)) => chosen.push(**suite),
+            None => warnings.push(format!("tls-ciphersuites: {name:?} is not supported")),
+        }
+    }
+    if chosen.is_empty() {
+        return Err(none_of("tls-ciphersuites", &TLS13_SUITES.map(|(name, _)| name)));
+    }
+    Ok(chosen)
+}
+
+/// Evaluates an expression as `openssl ciphers` does, over the suites that rustls has.
+fn tls12_suites(
+    expression: &str,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<&'static Suite>, ConfigError> {
+    let mut chosen: Vec<&'static Suite> = Vec::new();
+    let (mut banned, mut skipped) = (Vec::new(), Vec::new());
+    for rule in expression.split([':', ',', ';', ' ']).filter(|rule| !rule.is_empty()) {
+        let (operator, keywords) =
+            rule.split_at(usize::from(rule.starts_with(['!', '-', '+', '@'])));
+        let selects =
+            |suite: &Suite| keywords.split('+').all(|keyword| has_keyword(suite, keyword));
+        match (operator, keywords) {
+            ("@", "STRENGTH") => chosen.sort_by_key(|suite| has_keyword(suite, "AES128")),
+            ("@", "SECLEVEL=2") => {}
+            ("@", "SECLEVEL=0" | "SECLEVEL=1") => skipped.push(rule),
+            ("@", _) => {
+                return Err(ConfigError::new(
+                    "tls-ciphers",
+                    format!("{rule:?} cannot be enforced"),
+                ));
+            }
+            ("!", _) => banned.extend(TLS12_SUITES.iter().filter(|it| selects(it)).map(|it| it.0)),
+            ("-", _) => chosen.retain(|suite| !selects(suite)),
+            ("+", _) => chosen.sort_by_key(|suite| selects(suite)),
+            _ if !TLS12_SUITES.iter().any(selects) => skipped.push(rule),
+            _ => {
+                for suite in TLS12_SUITES.iter().filter(|suite| selects(suite)) {
+                    if chosen.iter().all(|earlier| earlier.0 != suite.0) {
+                        chosen.push(suite);
+                    }
+                }
+            }
+        }
+    }
+    chosen.retain(|suite| !banned.contains(&suite.0));
+    if chosen.is_empty() {
+        return Err(none_of("tls-ciphers", &TLS12_SUITES.map(|suite| suite.0)));
+    }
+    if !skipped.is_empty() {
+        warnings.push(format!("tls-ciphers: {:?} is not supported", skipped.join(":")));
+    }
+    Ok(chosen)
+}
+
+fn has_keyword((name, keywords, suite): &Suite, keyword: &str) -> bool {
+    *name == keyword
+        || suite.suite().as_str() == Some(keyword)
+        || keywords.split(' ').chain(ALL_SUITES.split(' ')).any(|known| known == keyword)
+}
+
+fn none_of(setting: &'static str, supported: &[&str]) -> ConfigError {
+    let reason = format!("it permits none of the supported cipher suites: {}", supported.join(":"));
+    ConfigError::new(setting, reason)
+}

@@ -1,0 +1,99 @@
+//! Chain verification for the two kinds of leaf that OpenSSL accepts and webpki does not: X.509
+//! version 1, and certificates with `CA:TRUE`.
+//!
+//! The caller has checked the leaf's dates and usage. This verifier follows one path without
+//! backtracking, and refuses every restriction that it does not implement.
+
+use rustls::CertificateError;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::ParsedExtension;
+use x509_parser::oid_registry::{OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA};
+
+use super::certificate::{self, Period, Role};
+use super::explain::refusal;
+
+/// The most signatures that one chain may cost. It also limits the chain's length.
+const SIGNATURES_MAX: u32 = 8;
+
+pub(super) const WEAK_SIGNATURE: &str =
+    "its chain has a signature algorithm that is weak or not supported, such as SHA-1";
+
+/// Verifies that a chain leads from `leaf` through `intermediates` to one of the `roots`.
+pub(super) fn verify(
+    leaf: &X509Certificate<'_>,
+    intermediates: &[CertificateDer<'_>],
+    roots: &[CertificateDer<'_>],
+    role: Role,
+    now: UnixTime,
+) -> Result<(), CertificateError> {
+    let roots = roots.iter().map(|der| (der.as_ref(), true));
+    let candidates = roots.chain(intermediates.iter().map(|der| (der.as_ref(), false)));
+    let candidates: Vec<(X509Certificate<'_>, bool)> = candidates
+        .filter_map(|(der, is_root)| Some((certificate::parse(der).ok()?, is_root)))
+        .filter(|(issuer, is_root)| *is_root || !certificate::is_self_issued(issuer))
+        .collect();
+    let (mut subject, mut depth, mut budget) = (leaf, 0, SIGNATURES_MAX);
+    'chain: loop {
+        check_subject(subject)?;
+        let mut failure = CertificateError::UnknownIssuer;
+        for (issuer, is_root) in &candidates {
+            if issuer.subject().as_raw() != subject.issuer().as_raw() {
+                continue;
+            }
+            budget = budget.checked_sub(1).ok_or_else(|| refusal("its chain is too long"))?;
+            let signed = subject.verify_signature(Some(issuer.public_key()));
+            let signed = signed.map_err(|_| CertificateError::BadSignature);
+            match signed.and_then(|()| check_issuer(issuer, *is_root, depth, role, now)) {
+                Ok(()) if *is_root => return Ok(()),
+                Ok(()) => {
+                    (subject, depth) = (issuer, depth + 1);
+                    continue 'chain;
+                }
+                Err(error) => failure = error,
+            }
+        }
+        return Err(failure);
+    }
+}
+
+/// Checks a certificate below the root.
+fn check_subject(subject: &X509Certificate<'_>) -> Result<(), CertificateError> {
+    // x509-parser verifies these two, and no other weak algorithm.
+    if [OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA].contains(&subject.signature_algorithm.algorithm) {
+        return Err(refusal(WEAK_SIGNATURE));
+    }
+    let mut critical = subject.iter_extensions().filter(|extension| extension.critical);
+    let is_understood = critical.all(|extension| {
+        matches!(
+            extension.parsed_extension(),
+            ParsedExtension::BasicConstraints(_)
+                | ParsedExtension::KeyUsage(_)
+                | ParsedExtension::ExtendedKeyUsage(_)
+                | ParsedExtension::SubjectAlternativeName(_)
+        )
+    });
+    is_understood.then_some(()).ok_or(CertificateError::UnhandledCriticalExtension)
+}
+
+/// Checks a certificate that has `depth` intermediates below it.
+fn check_issuer(
+    issuer: &X509Certificate<'_>,
+    is_root: bool,
+    depth: u32,
+    role: Role,
+    now: UnixTime,
+) -> Result<(), CertificateError> {
+    Period::of(issuer).check(now)?;
+    if !certificate::may_issue(issuer, is_root) {
+        return Err(refusal("its issuer is not a CA"));
+    }
+    let constraints = issuer.basic_constraints().ok().flatten();
+    if constraints.and_then(|it| it.value.path_len_constraint).is_some_and(|most| depth > most) {
+        return Err(refusal("its chain is longer than a CA permits"));
+    }
+    if !matches!(issuer.name_constraints(), Ok(None)) {
+        return Err(refusal("a CA with name constraints needs a version 3 leaf without CA:TRUE"));
+    }
+    certificate::has_purpose(issuer, role).then_some(()).ok_or(CertificateError::InvalidPurpose)
+}

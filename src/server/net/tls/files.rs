@@ -1,0 +1,146 @@
+//! The PEM files that the settings or a tool's options name.
+
+use std::ffi::OsStr;
+use std::fs::{self, OpenOptions};
+use std::io::{self, Read};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+
+use super::{ConfigError, certificate};
+use crate::config::Settings;
+
+/// The largest file that is read. A bundle of all public CAs has about 200 KB.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+/// The most files in a CA directory.
+const DIRECTORY_FILES_MAX: usize = 4096;
+
+/// A file's contents, and the setting that named it. It has no `Debug`, since it may hold a key.
+#[derive(PartialEq, Eq)]
+pub(super) struct PemFile {
+    setting: &'static str,
+    path: PathBuf,
+    pub bytes: Vec<u8>,
+}
+
+impl PemFile {
+    pub(super) fn read(setting: &'static str, path: &Path) -> Result<PemFile, ConfigError> {
+        let mut file = PemFile { setting, path: path.to_owned(), bytes: Vec::new() };
+        file.bytes = read_bounded(path).map_err(|error| file.error(&error.to_string()))?;
+        Ok(file)
+    }
+
+    /// Reads the certificate files of a CA directory, in the order of their names.
+    ///
+    /// If the directory has the links of `openssl rehash`, only these count, as in Redis.
+    /// Otherwise every file counts that contains certificates.
+    pub(super) fn read_directory(
+        setting: &'static str,
+        directory: &Path,
+    ) -> Result<Vec<PemFile>, ConfigError> {
+        let failed =
+            |why: String| ConfigError::new(setting, format!("{}: {why}", directory.display()));
+        let entries = fs::read_dir(directory).map_err(|error| failed(error.to_string()))?;
+        let mut paths: Vec<PathBuf> =
+            entries.flatten().take(DIRECTORY_FILES_MAX + 1).map(|entry| entry.path()).collect();
+        if paths.len() > DIRECTORY_FILES_MAX {
+            return Err(failed(format!("more than {DIRECTORY_FILES_MAX} files")));
+        }
+        if paths.iter().any(|path| has_hashed_name(path)) {
+            paths.retain(|path| has_hashed_name(path));
+        }
+        paths.sort();
+        let files = paths.iter().filter_map(|path| PemFile::read(setting, path).ok());
+        Ok(files.filter(|file| file.certificates().is_ok()).collect())
+    }
+
+    /// The certificates in the file, at least one.
+    pub(super) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
+        let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&self.bytes).collect();
+        // The parser's error may quote a line, and the file may also hold a key.
+        let found = found.map_err(|_| self.error("the file is not valid PEM"))?;
+        if found.is_empty() {
+            return Err(self.error("the file contains no certificate in PEM format"));
+        }
+        match found.iter().position(|der| certificate::parse(der).is_err()) {
+            Some(index) => Err(self.error(&format!("certificate {} is malformed", index + 1))),
+            None => Ok(found),
+        }
+    }
+
+    pub(super) fn error(&self, why: &str) -> ConfigError {
+        ConfigError::new(self.setting, format!("{}: {why}", self.path.display()))
+    }
+}
+
+/// Reads a regular file. Opening a named pipe must not wait for its writer.
+fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
+    let file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(path)?;
+    if !file.metadata()?.is_file() {
+        return Err(io::Error::other("not a regular file"));
+    }
+    let mut bytes = Vec::new();
+    if file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
+        return Err(io::Error::other("the file is larger than 4 MiB"));
+    }
+    Ok(bytes)
+}
+
+/// Whether the file has a name such as `9d66eef0.0`.
+fn has_hashed_name(path: &Path) -> bool {
+    let name = path.file_name().and_then(OsStr::to_str).and_then(|name| name.split_once('.'));
+    name.is_some_and(|(hash, number)| {
+        let is_hash = hash.len() == 8 && hash.bytes().all(|byte| byte.is_ascii_hexdigit());
+        is_hash && number.parse::<u32>().is_ok()
+    })
+}
+
+/// The files of a certificate chain and of its private key.
+#[derive(PartialEq, Eq)]
+pub(super) struct Pair {
+    pub chain: PemFile,
+    pub key: PemFile,
+}
+
+/// The contents of all files that the settings name. Comparing them detects a change however it was
+/// made, including the swap of a symbolic link anywhere in a path.
+#[derive(PartialEq, Eq)]
+pub(super) struct Files {
+    pub server: Pair,
+    /// The pair for outgoing links, if both of its files are set.
+    pub client: Option<Pair>,
+    pub authorities: Vec<PemFile>,
+}
+
+impl Files {
+    pub(super) fn read(settings: &Settings) -> Result<Files, ConfigError> {
+        let base = Path::new(OsStr::from_bytes(&settings.dir));
+        let resolve = |path: &[u8]| base.join(OsStr::from_bytes(path));
+        let read = |setting, path: &Option<Vec<u8>>| match path {
+            Some(path) => PemFile::read(setting, &resolve(path)),
+            None => Err(ConfigError::new(setting, "TLS needs this setting")),
+        };
+        let server = Pair {
+            chain: read("tls-cert-file", &settings.tls_cert_file)?,
+            key: read("tls-key-file", &settings.tls_key_file)?,
+        };
+        let client = match (&settings.tls_client_cert_file, &settings.tls_client_key_file) {
+            (chain @ Some(_), key @ Some(_)) => Some(Pair {
+                chain: read("tls-client-cert-file", chain)?,
+                key: read("tls-client-key-file", key)?,
+            }),
+            _ => None,
+        };
+        let mut authorities = Vec::new();
+        if settings.tls_ca_cert_file.is_some() {
+            authorities.push(read("tls-ca-cert-file", &settings.tls_ca_cert_file)?);
+        }
+        if let Some(directory) = &settings.tls_ca_cert_dir {
+            authorities.extend(PemFile::read_directory("tls-ca-cert-dir", &resolve(directory))?);
+        }
+        Ok(Files { server, client, authorities })
+    }
+}

@@ -1,0 +1,82 @@
+//! This process's own certificate chain and private key.
+
+use std::sync::Arc;
+
+use pkcs8::EncryptedPrivateKeyInfo;
+use pkcs8::pkcs5::pbes2::{Kdf, Pbkdf2Prf};
+use rustls::crypto::ring::sign::any_supported_type;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::sign::CertifiedKey;
+
+use super::files::Pair;
+use super::{ConfigError, certificate};
+
+/// Limits on the cost of deriving a key from a passphrase. The key file states that cost.
+const PBKDF2_ITERATIONS_MAX: u32 = 10_000_000;
+const SCRYPT_BYTES_MAX: u64 = 64 << 20;
+
+const UNSUPPORTED_ENCRYPTION: &str = "the key's encryption is not supported: convert the key with \
+    `openssl pkcs8 -topk8 -v2 aes-256-cbc -in OLD -out NEW`";
+const UNSUPPORTED_KEY: &str = "the key is malformed or not supported: use RSA with 2048 to 4096 \
+    bits, ECDSA with P-256 or P-384, or Ed25519";
+
+/// Loads a pair, and checks that the key belongs to the first certificate.
+pub(super) fn load(
+    pair: &Pair,
+    passphrase: Option<&[u8]>,
+) -> Result<Arc<CertifiedKey>, ConfigError> {
+    let chain = pair.chain.certificates()?;
+    let key = private_key(&pair.key.bytes, passphrase).map_err(|why| pair.key.error(why))?;
+    let key = any_supported_type(&key).map_err(|_| pair.key.error(UNSUPPORTED_KEY))?;
+    // rustls' own comparison cannot parse a version 1 certificate.
+    let leaf = chain.first().and_then(|der| certificate::parse(der).ok());
+    let is_match = leaf
+        .zip(key.public_key())
+        .is_some_and(|(leaf, public)| leaf.public_key().raw == public.as_ref());
+    if !is_match {
+        return Err(pair.key.error("the key does not match the certificate"));
+    }
+    Ok(Arc::new(CertifiedKey::new(chain, key)))
+}
+
+fn private_key(
+    pem: &[u8],
+    passphrase: Option<&[u8]>,
+) -> Result<PrivateKeyDer<'static>, &'static str> {
+    let text = String::from_utf8_lossy(pem);
+    if text.contains("Proc-Type: 4,ENCRYPTED") {
+        return Err(UNSUPPORTED_ENCRYPTION);
+    }
+    let is_encrypted = text.contains("-----BEGIN ENCRYPTED PRIVATE KEY-----");
+    // The PEM parser skips sections whose label it does not know.
+    let text = text.replace(" ENCRYPTED PRIVATE KEY-----", " PRIVATE KEY-----");
+    let key = PrivateKeyDer::from_pem_slice(text.as_bytes())
+        .map_err(|_| "the file contains no private key in PEM format")?;
+    if !is_encrypted {
+        return Ok(key);
+    }
+    let passphrase = passphrase.ok_or("the key is encrypted, and no passphrase is set")?;
+    let encrypted =
+        EncryptedPrivateKeyInfo::try_from(key.secret_der()).map_err(|_| UNSUPPORTED_ENCRYPTION)?;
+    if !encrypted.encryption_algorithm.pbes2().is_some_and(|scheme| is_supported(&scheme.kdf)) {
+        return Err(UNSUPPORTED_ENCRYPTION);
+    }
+    let plain = encrypted.decrypt(passphrase).map_err(|_| "the passphrase is wrong")?;
+    Ok(PrivatePkcs8KeyDer::from(plain.as_bytes().to_vec()).into())
+}
+
+/// Whether the key derivation is implemented, and takes bounded time and memory.
+fn is_supported(kdf: &Kdf<'_>) -> bool {
+    match kdf {
+        Kdf::Pbkdf2(pbkdf2) => {
+            pbkdf2.prf != Pbkdf2Prf::HmacWithSha1 && pbkdf2.iteration_count <= PBKDF2_ITERATIONS_MAX
+        }
+        Kdf::Scrypt(scrypt) => {
+            let factors = [128, scrypt.block_size, scrypt.parallelization].map(u64::from);
+            let bytes = factors.into_iter().fold(scrypt.cost_parameter, u64::saturating_mul);
+            scrypt.cost_parameter.is_power_of_two() && (1..=SCRYPT_BYTES_MAX).contains(&bytes)
+        }
+        _ => false,
+    }
+}

@@ -1,0 +1,74 @@
+//! TLS configuration: certificates, peer verification, and the rustls configurations built from
+//! the `tls-` settings.
+//!
+//! The process has one [`Context`]. Every thread fetches it with [`current`] for each handshake,
+//! and the control loop replaces it on a reload. Open connections keep the one they began with.
+
+mod certificate;
+mod ciphers;
+mod context;
+mod explain;
+mod fallback;
+mod files;
+mod identity;
+mod sessions;
+mod trust;
+mod verifier;
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+
+use arc_swap::ArcSwapOption;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::ServerName;
+
+pub(crate) use self::context::Context;
+pub(crate) use self::explain::explain;
+use crate::config::Settings;
+
+static CURRENT: ArcSwapOption<Context> = ArcSwapOption::const_empty();
+
+/// A setting or an option that cannot be used, and the reason. It never contains a passphrase.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{setting}: {reason}")]
+pub(crate) struct ConfigError {
+    pub setting: &'static str,
+    pub reason: String,
+}
+
+impl ConfigError {
+    pub(crate) fn new(setting: &'static str, reason: impl Into<String>) -> ConfigError {
+        ConfigError { setting, reason: reason.into() }
+    }
+}
+
+/// Whether the settings turn TLS on for any listener or link, and so need a [`Context`].
+pub(crate) fn is_wanted(settings: &Settings) -> bool {
+    settings.tls_port != 0 || settings.tls_cluster || settings.tls_replication
+}
+
+/// The context in force.
+///
+/// # Errors
+/// If the settings do not turn TLS on.
+pub(crate) fn current() -> io::Result<Arc<Context>> {
+    CURRENT.load_full().ok_or_else(|| io::Error::other("TLS is not configured"))
+}
+
+/// Replaces the context in force. Only the control plane calls this.
+pub(in crate::server) fn install(context: Option<Arc<Context>>) {
+    CURRENT.store(context);
+}
+
+/// The cryptographic primitives.
+#[allow(deprecated, reason = "rustls deprecates ring only for its lack of post-quantum algorithms")]
+fn provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
+/// The name under which rustls dials `host`. Only a DNS name is sent to the peer, as SNI.
+pub(crate) fn server_name(host: &str) -> ServerName<'static> {
+    let unnamed = || ServerName::from(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
+    ServerName::try_from(host.to_owned()).unwrap_or_else(|_| unnamed())
+}

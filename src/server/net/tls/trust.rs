@@ -1,0 +1,131 @@
+//! The trusted CA certificates, and the verification of a peer's chain against them.
+//!
+//! As in OpenSSL, a chain must end in a self-signed certificate that is configured and has not
+//! expired. Other configured certificates only serve as intermediates.
+
+use rustls::CertificateError;
+use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
+use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::public_key::PublicKey;
+use x509_parser::x509::X509Version;
+
+use super::certificate::{self, Period, Role};
+use super::explain::refusal;
+use super::fallback;
+
+const RSA_BITS_MIN: usize = 2048;
+
+/// The configured CA certificates.
+#[derive(Debug, Default)]
+pub(super) struct Trust {
+    /// The self-signed certificates.
+    roots: Vec<CertificateDer<'static>>,
+    intermediates: Vec<CertificateDer<'static>>,
+    /// The roots that may sign certificates, and their validity periods in the same order.
+    anchors: Vec<TrustAnchor<'static>>,
+    periods: Vec<Period>,
+}
+
+impl Trust {
+    pub(super) fn new(certificates: &[CertificateDer<'static>]) -> Trust {
+        let mut trust = Trust::default();
+        for der in certificates {
+            let Ok(parsed) = certificate::parse(der) else { continue };
+            if !certificate::is_self_issued(&parsed) {
+                trust.intermediates.push(der.clone());
+                continue;
+            }
+            trust.roots.push(der.clone());
+            if certificate::may_issue(&parsed, true)
+                && let Ok(anchor) = webpki::anchor_from_trusted_cert(der)
+            {
+                trust.anchors.push(anchor.to_owned());
+                trust.periods.push(Period::of(&parsed));
+            }
+        }
+        trust
+    }
+
+    pub(super) fn has_root(&self) -> bool {
+        !self.roots.is_empty()
+    }
+
+    /// Verifies a peer's certificate, given the intermediates that the peer `sent`.
+    pub(super) fn verify(
+        &self,
+        leaf: &X509Certificate<'_>,
+        sent: &[CertificateDer<'_>],
+        role: Role,
+        now: UnixTime,
+    ) -> Result<(), CertificateError> {
+        Period::of(leaf).check(now)?;
+        if !certificate::permits(leaf, role) {
+            return Err(CertificateError::InvalidPurpose);
+        }
+        if let Ok(PublicKey::RSA(key)) = leaf.public_key().parsed()
+            && key.modulus.iter().skip_while(|byte| **byte == 0).count() * 8 < RSA_BITS_MIN
+        {
+            return Err(refusal("it has an RSA key of less than 2048 bits"));
+        }
+        if self.roots.iter().any(|root| root.as_ref() == leaf.as_raw()) {
+            return Ok(());
+        }
+        let configured = self.intermediates.iter().map(|der| der.as_ref());
+        let pool: Vec<CertificateDer<'_>> =
+            configured.chain(sent.iter().map(|der| der.as_ref())).map(Into::into).collect();
+        if leaf.version() == X509Version::V1 || leaf.is_ca() {
+            return fallback::verify(leaf, &pool, &self.roots, role, now);
+        }
+        self.verify_with_webpki(&leaf.as_raw().into(), &pool, role, now).map_err(from_webpki)
+    }
+
+    fn verify_with_webpki(
+        &self,
+        leaf: &CertificateDer<'_>,
+        pool: &[CertificateDer<'_>],
+        role: Role,
+        now: UnixTime,
+    ) -> Result<(), webpki::Error> {
+        let usage = match role {
+            Role::Client => KeyUsage::client_auth(),
+            Role::Server => KeyUsage::server_auth(),
+        };
+        // webpki ignores the dates of a trust anchor.
+        let has_valid_root = |path: &VerifiedPath<'_>| {
+            let mut roots = self.anchors.iter().zip(&self.periods);
+            roots
+                .any(|(anchor, period)| anchor == path.anchor() && period.check(now).is_ok())
+                .then_some(())
+                .ok_or(webpki::Error::InvalidCertValidity)
+        };
+        let (leaf, algorithms) = (EndEntityCert::try_from(leaf)?, webpki::ALL_VERIFICATION_ALGS);
+        leaf.verify_for_usage(
+            algorithms,
+            &self.anchors,
+            pool,
+            now,
+            usage,
+            None,
+            Some(&has_valid_root),
+        )
+        .map(drop)
+    }
+}
+
+fn from_webpki(error: webpki::Error) -> CertificateError {
+    use webpki::Error;
+    match error {
+        Error::UnknownIssuer => CertificateError::UnknownIssuer,
+        Error::CertExpired { .. } | Error::InvalidCertValidity => CertificateError::Expired,
+        Error::CertNotValidYet { .. } => CertificateError::NotValidYet,
+        Error::InvalidSignatureForPublicKey => CertificateError::BadSignature,
+        Error::RequiredEkuNotFoundContext(_) => CertificateError::InvalidPurpose,
+        Error::UnsupportedCriticalExtension => CertificateError::UnhandledCriticalExtension,
+        Error::UnsupportedSignatureAlgorithmContext(_)
+        | Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
+            refusal(fallback::WEAK_SIGNATURE)
+        }
+        other => refusal(format!("its chain is invalid ({other})")),
+    }
+}
