@@ -104,7 +104,10 @@ pub fn run(arguments: &[OsString], mode: Mode) -> ExitCode {
         }
     };
     match serve(loaded, mode) {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(()) => {
+            tracing::info!("shutdown complete, ready to exit");
+            ExitCode::SUCCESS
+        }
         Err(error) => {
             // Logging may not be set up yet, and an operator who starts a node by hand watches the
             // terminal.
@@ -117,7 +120,8 @@ pub fn run(arguments: &[OsString], mode: Mode) -> ExitCode {
 }
 
 /// Starts all components, runs the control loop, and stops them again.
-fn serve(Loaded { mut settings, file, watched }: Loaded, mode: Mode) -> Result<(), StartError> {
+fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
+    let Loaded { mut settings, file, watched } = loaded;
     let is_sentinel = watched.is_some();
     unsupported::check(&settings, None)?;
     install_commands(is_sentinel, &settings)?;
@@ -174,8 +178,7 @@ fn serve(Loaded { mut settings, file, watched }: Loaded, mode: Mode) -> Result<(
     defrag.stop();
     let flushed = aof.stop();
     clean_up(&server.settings.load());
-    let result = result.and(flushed.map_err(StartError::from));
-    result.inspect(|()| tracing::info!("shutdown complete, ready to exit"))
+    result.and(flushed.map_err(StartError::from))
 }
 
 /// Moves to the background if `daemonize` applies, and writes the pid file. The ports are already
