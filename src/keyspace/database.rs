@@ -84,7 +84,7 @@ impl Database {
         }
         let slots = self.occupancy(expiring);
         let drawn = (0..DRAWS).find_map(|_| self.cells.draw(rng).filter(|it| slots.contains(*it)));
-        drawn.or_else(|| slots.random(rng))
+        drawn.or_else(|| slots.random(self.slot_count(expiring), rng))
     }
 
     /// Whether the database has far more cells than it needs.

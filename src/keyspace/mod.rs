@@ -22,6 +22,7 @@ pub mod lru;
 mod occupancy;
 mod pacer;
 mod queues;
+mod read_ahead;
 mod replace;
 pub mod reservations;
 pub mod scan;

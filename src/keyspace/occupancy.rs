@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::base::simd::vectorized;
 use crate::base::{Rng, Slot};
 
 const WORDS: usize = Slot::COUNT / 64;
@@ -50,21 +51,22 @@ impl Occupancy {
         std::iter::successors(self.next(0), |slot| self.next(slot.index() + 1))
     }
 
-    /// Number of slots in the set.
-    pub(super) fn len(&self) -> usize {
-        let words = self.0.iter().map(|word| word.load(Ordering::Relaxed));
-        words.filter(|word| *word != 0).map(|word| word.count_ones() as usize).sum()
-    }
-
     /// Whether no slot is in the set.
     pub(super) fn is_empty(&self) -> bool {
         self.0.iter().all(|word| word.load(Ordering::Relaxed) == 0)
     }
 
-    /// A uniformly random slot of the set. It reads all 256 words.
-    pub(super) fn random(&self, rng: &mut Rng) -> Option<Slot> {
-        let total = self.len();
-        let mut skipped = if total > 0 { rng.index(total) } else { return None };
+    /// A uniformly random slot of the set, which has about `total` slots.
+    pub(super) fn random(&self, total: usize, rng: &mut Rng) -> Option<Slot> {
+        let skipped = if total > 0 { rng.index(total) } else { return None };
+        vectorized(
+            #[inline(always)]
+            || self.nth(skipped),
+        )
+    }
+
+    #[inline(always)]
+    fn nth(&self, mut skipped: usize) -> Option<Slot> {
         for (index, word) in self.0.iter().enumerate() {
             let mut bits = word.load(Ordering::Relaxed);
             let count = bits.count_ones() as usize;
@@ -88,17 +90,17 @@ mod tests {
     #[test]
     fn every_occupied_slot_is_found_about_equally_often() {
         let (bits, mut rng) = (Occupancy::default(), Rng::from_seed(1));
-        assert_eq!(bits.random(&mut rng), None);
+        assert_eq!(bits.random(bits.iter().count(), &mut rng), None);
         let slots: Vec<Slot> = [0, 1, 63, 64, 9000, 16383].map(|n| Slot::new(n).unwrap()).into();
         slots.iter().for_each(|&slot| bits.set(slot, true));
         assert!(bits.iter().eq(slots.iter().copied()));
         let mut seen = vec![0; slots.len()];
         for _ in 0..6000 {
-            let slot = bits.random(&mut rng).expect("some are occupied");
+            let slot = bits.random(bits.iter().count(), &mut rng).expect("some are occupied");
             seen[slots.iter().position(|&s| s == slot).expect("only occupied ones")] += 1;
         }
         assert!(seen.iter().all(|count| (800..1200).contains(count)), "{seen:?}");
         slots.iter().for_each(|&slot| bits.set(slot, false));
-        assert_eq!(bits.random(&mut rng), None);
+        assert_eq!(bits.random(bits.iter().count(), &mut rng), None);
     }
 }

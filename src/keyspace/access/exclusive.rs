@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Garbage, LockedSlots};
 use crate::keyspace::keyspace::Place;
+use crate::keyspace::read_ahead::ReadAhead;
 use crate::keyspace::slot_store::SlotStore;
 
 /// A flush frees up to this many bytes itself, which is cheaper than waking the background thread.
@@ -18,7 +19,9 @@ impl LockedSlots<'_> {
     pub fn flush(&mut self, db: u8) -> usize {
         assert!(self.is_exclusive(), "the exclusive keyspace lock is required");
         let (mut keys, mut freed, mut from) = (0, 0, 0);
+        let mut ahead = ReadAhead::new(self.keyspace, db, usize::MAX);
         while let Some(slot) = self.next_slot(db, from) {
+            ahead.before(slot);
             from = slot.index() + 1;
             let place = Place { db, slot };
             let keyspace = self.keyspace;

@@ -124,6 +124,22 @@ impl Cells {
         }
     }
 
+    /// Prefetches a slot's cell in either form.
+    pub(super) fn prefetch_any(&self, slot: Slot) {
+        match self.dense() {
+            Some(array) => prefetch(&raw const array[slot.index()]),
+            None => self.sparse().prefetch(slot),
+        }
+    }
+
+    /// Like [`Cells::try_lock`], but cheaper: it may return another slot. Only for prefetching.
+    pub(super) fn peek(&self, slot: Slot) -> Option<MutexGuard<'_, SlotStore>> {
+        match self.dense() {
+            Some(array) => array[slot.index()].0.try_lock(),
+            None => self.sparse().likely_cell(slot)?.try_lock(),
+        }
+    }
+
     /// The first of these slots that has a cell. Those before it were empty and unlocked.
     pub(super) fn next_in_use(&self, slots: Range<usize>) -> Option<Slot> {
         let mut slots = slots.map_while(|number| Slot::new(u16::try_from(number).ok()?));

@@ -20,6 +20,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::Cell;
 use crate::base::Slot;
 use crate::keyspace::slot_store::SlotStore;
+use crate::types::compact::prefetch;
 
 /// A cell for every slot.
 pub(super) type Array = [Cell; Slot::COUNT];
@@ -259,6 +260,19 @@ impl Sparse {
         match self.find(slot) {
             Some(cell) => cell.store.try_lock(),
             None => self.array.get()?[slot.index()].0.try_lock(),
+        }
+    }
+
+    /// The first cell of a slot's chain, which in a large pool is the slot's own.
+    pub(super) fn likely_cell(&self, slot: Slot) -> Option<&Mutex<SlotStore>> {
+        Some(self.cell(self.chain(slot).load(Ordering::Acquire))?.store)
+    }
+
+    /// Prefetches [`Sparse::likely_cell`] and its header.
+    pub(super) fn prefetch(&self, slot: Slot) {
+        if let Some(cell) = self.cell(self.chain(slot).load(Ordering::Acquire)) {
+            prefetch(cell.header);
+            prefetch(cell.store);
         }
     }
 

@@ -14,6 +14,7 @@ use std::ops::{Deref, DerefMut};
 use super::access::{Expiry, Garbage, LockedSlots};
 use super::entry::EntryRef;
 use super::keyspace::{Keyspace, Place};
+use super::read_ahead::ReadAhead;
 use super::slot_store::SlotStore;
 use super::table::{POSITION_BITS, Table};
 use crate::base::{Millis, Rng, Slot};
@@ -135,7 +136,10 @@ impl AllSlots<'_, '_> {
     ) -> Option<(Slot, u64)> {
         let mut seen = 0;
         let mut buckets = count.saturating_mul(BUCKETS_PER_KEY_MAX);
+        let mut ahead =
+            ReadAhead::new(self.keyspace, self.db(), if first < last { count } else { 0 });
         for slot in self.slots_from(self.db(), first.index()).take_while(|slot| *slot <= last) {
+            ahead.before(slot);
             let position = if slot == first { position & POSITION_MASK } else { 0 };
             let next = self.look(slot, |store| {
                 let is_there = !store.is_empty() && !self.keyspace.is_hidden(slot);
@@ -234,7 +238,9 @@ impl AllSlots<'_, '_> {
 
     /// Calls `each` for every key of the database. O(keys).
     pub fn each_key(&self, mut each: impl FnMut(EntryRef<'_>)) {
+        let mut ahead = ReadAhead::new(self.keyspace, self.db(), usize::MAX);
         for slot in self.slots_from(self.db(), 0) {
+            ahead.before(slot);
             self.scan_slot(slot, usize::MAX, &mut each);
         }
     }
@@ -309,14 +315,23 @@ impl AllSlots<'_, '_> {
         // slots are underrepresented, which matters only if the keys are concentrated in a few
         // slots.
         let database = self.keyspace.allocated(self.db())?;
-        let cells = database.cells.count();
-        let bound = 2 * (database.counts().0 / cells.max(1)) + 4;
+        let (cells, keys) = (database.cells.count(), database.counts().0);
+        // The occupancy bitmap lacks the new keys of a transaction or script.
+        let occupied = Some(database.slot_count(false)).filter(|_| !self.is_exclusive());
+        let bound = match occupied {
+            Some(occupied) => 2 * keys / occupied.max(1) + 1,
+            None => 2 * (keys / cells.max(1)) + 4,
+        };
         let len = |slot: Slot| match self.may_have_keys(slot) && !self.keyspace.is_hidden(slot) {
             true => self.look(slot, SlotStore::len),
             false => 0,
         };
         for _ in 0..RANDOM_TRIES.min(cells) {
-            let slot = database.cells.draw(rng).filter(|slot| len(*slot) > rng.index(bound));
+            let slot = match occupied {
+                Some(_) => database.random_slot(false, rng),
+                None => database.cells.draw(rng),
+            };
+            let slot = slot.filter(|slot| len(*slot) > rng.index(bound));
             if slot.is_some() {
                 return slot;
             }

@@ -232,6 +232,13 @@ impl Table {
         Some(bucket.entry_mut(spot))
     }
 
+    /// Prefetches the entries of the first bucket.
+    pub(super) fn prefetch_first_entries(&self) {
+        if let Some((bucket, _)) = self.head(0) {
+            bucket.prefetch_all();
+        }
+    }
+
     /// Prefetches the bucket that [`Table::find`] will read first.
     #[inline]
     pub fn prefetch_bucket(&self, hash: u64) {

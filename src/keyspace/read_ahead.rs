@@ -1,0 +1,55 @@
+//! Prefetching for iterations over a database with few keys per slot.
+//!
+//! Visiting such a slot takes three dependent cache misses: its cell, its bucket and its entries.
+//! An iteration overlaps the misses of the next slots, as a batch does for its keys.
+
+use smallvec::SmallVec;
+
+use super::keyspace::Keyspace;
+use crate::base::Slot;
+
+/// The number of slots that are prefetched together.
+const WINDOW: usize = 32;
+/// The sizes of the databases that gain from it. A smaller one stays in the CPU cache, and the
+/// slots of a larger one have many buckets.
+const KEYS: std::ops::Range<usize> = if cfg!(test) { 8 } else { 1024 }..16 * Slot::COUNT;
+
+/// The state of one iteration's prefetching.
+pub(super) struct ReadAhead<'k> {
+    keyspace: &'k Keyspace,
+    db: u8,
+    window: usize,
+    /// The number of the first slot that has not been prefetched.
+    end: usize,
+}
+
+impl<'k> ReadAhead<'k> {
+    /// For an iteration that stops after about `count` keys.
+    pub(super) fn new(keyspace: &'k Keyspace, db: u8, count: usize) -> ReadAhead<'k> {
+        let keys = keyspace.allocated(db).map_or(0, |database| database.counts().0);
+        let window = WINDOW.min(count / (keys / Slot::COUNT + 1));
+        let end = if KEYS.contains(&keys) && window > 1 { 0 } else { Slot::COUNT };
+        ReadAhead { keyspace, db, window, end }
+    }
+
+    /// Call it before each slot, in ascending order. It never waits for a lock.
+    #[inline]
+    pub(super) fn before(&mut self, slot: Slot) {
+        if slot.index() >= self.end {
+            self.prefetch_from(slot);
+        }
+    }
+
+    fn prefetch_from(&mut self, first: Slot) {
+        let database = self.keyspace.database(self.db);
+        let next = |slot: &Slot| database.occupancy(false).next(slot.index() + 1);
+        let slots: SmallVec<[Slot; WINDOW]> =
+            std::iter::successors(Some(first), next).take(self.window).collect();
+        self.end = slots.last().map_or(Slot::COUNT, |slot| slot.index() + 1);
+        let cells = &database.cells;
+        slots.iter().for_each(|slot| cells.prefetch_any(*slot));
+        let stores: SmallVec<[_; WINDOW]> = slots.iter().filter_map(|it| cells.peek(*it)).collect();
+        stores.iter().for_each(|store| store.table().prefetch_bucket(0));
+        stores.iter().for_each(|store| store.table().prefetch_first_entries());
+    }
+}
