@@ -66,7 +66,9 @@ pub fn contents_without(open: &[&str], databases: Range<u8>, client: &mut Client
 
 /// A HyperLogLog without its cached cardinality, which PFCOUNT changes on a Redis replica.
 fn registers(client: &mut Client, key: &[u8]) -> String {
-    let Value::Bulk(mut bytes) = client.call(&[b"GET", key]) else { return String::new() };
+    let Value::Bulk(mut bytes) = client.call(&[b"GET".as_slice(), key]) else {
+        return String::new();
+    };
     bytes.iter_mut().take(16).skip(8).for_each(|byte| *byte = 0);
     bytes.escape_ascii().to_string()
 }
