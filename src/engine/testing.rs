@@ -96,6 +96,7 @@ impl Local {
             fd: 0,
             worker: index,
             unix_socket: false,
+            tls: false,
             loopback: true,
         };
         let shared = Arc::new(ClientShared::new(server.clients.next_id(), origin, Millis(1)));

@@ -19,12 +19,10 @@ const ACCEPTING_WORKER: usize = 0;
 pub(super) struct Listeners {
     admitter: Admitter,
     descriptors: Descriptors,
-    /// Setting this to true stops the current TCP acceptors.
-    stop_tcp: watch::Sender<bool>,
-    /// Handles that close the TCP sockets at once, even if the accepting worker is busy.
-    tcp: Vec<Closer>,
-    /// Never set: the Unix socket stays open for the life of the process.
-    stop_unix: watch::Sender<bool>,
+    /// The sockets of `port` and of `tls-port`.
+    tcp: [Group; 2],
+    /// The Unix socket stays open for the life of the process.
+    unix: Group,
 }
 
 impl Listeners {
@@ -51,19 +49,15 @@ impl Listeners {
         let mut started = Listeners {
             admitter: Admitter { server, workers },
             descriptors,
-            stop_tcp: watch::Sender::new(false),
-            tcp: Vec::new(),
-            stop_unix: watch::Sender::new(false),
+            tcp: Default::default(),
+            unix: Group::default(),
         };
-        let (tcp, unix): (Vec<_>, Vec<_>) = listeners.into_iter().partition(Listener::is_tcp);
-        unix.into_iter()
-            .for_each(|listener| started.accept_on(listener, started.stop_unix.subscribe()));
-        started.accept_on_tcp(tcp);
+        listeners.into_iter().for_each(|listener| started.accept_on(listener));
         started
     }
 
-    /// Applies a change of `maxclients`, `port` or `bind`. The old sockets are closed first,
-    /// because an address cannot be bound twice.
+    /// Applies a change of `maxclients`, `port`, `tls-port` or `bind`. The old sockets are closed
+    /// first, because an address cannot be bound twice. A port that has not changed stays open.
     ///
     /// # Errors
     /// If the descriptor limit does not allow that many clients, or the new sockets cannot be
@@ -72,50 +66,63 @@ impl Listeners {
         self.descriptors
             .allow(before, after)
             .map_err(|cause| SetError::Value { name: "maxclients".to_owned(), cause })?;
-        if (before.port, &before.bind) == (after.port, &after.bind) {
-            return Ok(());
-        }
-        self.stop_tcp();
-        match listen::open_tcp(after, after.port, after.tcp_backlog as i32) {
-            Ok(listeners) => {
-                self.accept_on_tcp(listeners);
-                Ok(())
+        let has_moved = |is_tls| before.client_port(is_tls) != after.client_port(is_tls);
+        let changed = [false, true].into_iter();
+        let changed: Vec<bool> =
+            changed.filter(|&is_tls| has_moved(is_tls) || before.bind != after.bind).collect();
+        changed.iter().for_each(|&is_tls| self.tcp[usize::from(is_tls)].close());
+        let open = |&is_tls: &bool| {
+            listen::open_for_clients(after, is_tls).map_err(|error| (is_tls, error))
+        };
+        let (is_tls, error) = match changed.iter().map(open).collect::<Result<Vec<_>, _>>() {
+            Ok(opened) => {
+                opened.into_iter().flatten().for_each(|listener| self.accept_on(listener));
+                return Ok(());
             }
-            Err(error) => {
-                tracing::warn!(error = %with_causes(&error), "could not bind new addresses");
-                let port_changed = before.port != after.port;
-                match listen::open_tcp(before, before.port, before.tcp_backlog as i32) {
-                    Ok(listeners) => self.accept_on_tcp(listeners),
-                    Err(error) => {
-                        tracing::error!(error = %with_causes(&error), "could not listen again");
-                    }
+            Err(failure) => failure,
+        };
+        tracing::warn!(error = %with_causes(&error), "could not bind new addresses");
+        for &is_tls in &changed {
+            match listen::open_for_clients(before, is_tls) {
+                Ok(listeners) => listeners.into_iter().for_each(|it| self.accept_on(it)),
+                Err(error) => {
+                    tracing::error!(error = %with_causes(&error), "could not listen again");
                 }
-                let argument = if port_changed { "port" } else { "bind" };
-                let reason = if port_changed {
-                    "Unable to listen on this port. Check server logs."
-                } else {
-                    "Failed to bind to specified addresses."
-                };
-                Err(SetError::not_applied(argument, reason))
             }
         }
+        Err(if has_moved(is_tls) {
+            let argument = if is_tls { "tls-port" } else { "port" };
+            SetError::not_applied(argument, "Unable to listen on this port. Check server logs.")
+        } else {
+            SetError::not_applied("bind", "Failed to bind to specified addresses.")
+        })
     }
 
-    fn stop_tcp(&mut self) {
-        self.stop_tcp.send_replace(true);
-        self.tcp.drain(..).for_each(Closer::close);
-    }
-
-    fn accept_on_tcp(&mut self, listeners: Vec<Listener>) {
-        let (sender, stop) = watch::channel(false);
-        self.stop_tcp = sender;
-        self.tcp = listeners.iter().filter_map(Listener::closer).collect();
-        listeners.into_iter().for_each(|listener| self.accept_on(listener, stop.clone()));
-    }
-
-    fn accept_on(&self, listener: Listener, stop: watch::Receiver<bool>) {
-        let admitter = self.admitter.clone();
+    fn accept_on(&mut self, listener: Listener) {
+        let group = match listener.is_unix() {
+            true => &mut self.unix,
+            false => &mut self.tcp[usize::from(listener.is_tls())],
+        };
+        group.closers.extend(listener.closer());
+        let (admitter, stop) = (self.admitter.clone(), group.stop.subscribe());
         let acceptor = Acceptor { listener, admitter, stop };
         self.admitter.workers[ACCEPTING_WORKER].order(Order::Accept(acceptor));
+    }
+}
+
+/// Listening sockets that close together.
+#[derive(Default)]
+struct Group {
+    /// Setting this to true stops their acceptors.
+    stop: watch::Sender<bool>,
+    /// Handles that close the sockets at once, even if the accepting worker is busy.
+    closers: Vec<Closer>,
+}
+
+impl Group {
+    fn close(&mut self) {
+        let closed = std::mem::take(self);
+        closed.stop.send_replace(true);
+        closed.closers.into_iter().for_each(Closer::close);
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::net::Socket;
+use super::net::{Socket, link_config, tls};
 use crate::base::Millis;
 use crate::engine::unix_time;
 use crate::resp::client::encode_command;
@@ -34,7 +34,8 @@ struct Connection {
     used: Duration,
 }
 
-type Name = (Vec<u8>, Vec<u8>);
+/// A target's host and port, and whether it is dialled with TLS.
+type Name = (Vec<u8>, Vec<u8>, bool);
 
 /// A blocking MIGRATE client with a pool of idle connections, by host and port.
 #[derive(Debug, Default)]
@@ -51,7 +52,7 @@ struct Broken {
 
 impl migrate_client::MigrateClient for ConnectionPool {
     fn deliver(&self, to: MigrateTarget<'_>, requests: &[Vec<u8>]) -> MigrateOutcome {
-        let name = (to.host.to_vec(), to.port.to_vec());
+        let name = (to.host.to_vec(), to.port.to_vec(), to.is_tls);
         let kept = self.take(&name);
         let mut connection = match kept.map_or_else(|| connect(&to), Ok) {
             Ok(connection) => connection,
@@ -105,9 +106,12 @@ fn connect(to: &MigrateTarget<'_>) -> Result<Connection, Failure> {
     let host = std::str::from_utf8(to.host).map_err(|_| Failure::Connect)?;
     // An invalid port becomes port 0, to which the connection is refused.
     let port = std::str::from_utf8(to.port).ok().and_then(|port| port.parse::<u16>().ok());
-    let opened = Socket::dial(host, port.unwrap_or_default(), to.timeout.to_duration());
+    let opened = link_config(to.is_tls).and_then(|config| {
+        Socket::dial_with(host, port.unwrap_or_default(), to.timeout.to_duration(), config)
+    });
     let socket = opened.map_err(|error| {
-        tracing::debug!(host, port, %error, "could not connect for MIGRATE");
+        let reason = if to.is_tls { tls::explain(&error) } else { error.to_string() };
+        tracing::debug!(host, port, error = %reason, "could not connect for MIGRATE");
         match error.kind() {
             ErrorKind::TimedOut | ErrorKind::NotFound => Failure::Connect,
             _ => Failure::Write,

@@ -1,5 +1,7 @@
 //! Network settings: listening addresses and connections.
 
+use crate::config::Settings;
+
 macro_rules! network {
     ($done:tt $later:tt) => {
         $crate::config::declare::collect! { $done $later "Network" {
@@ -49,3 +51,26 @@ macro_rules! network {
 }
 
 pub(super) use network;
+
+impl Settings {
+    /// `tls-port` or `port`.
+    #[must_use]
+    pub fn client_port(&self, is_tls: bool) -> u16 {
+        if is_tls { self.tls_port } else { self.port }
+    }
+
+    /// The port that identifies this server: `port`, or `tls-port` if there is no other.
+    #[must_use]
+    pub fn identifying_port(&self) -> u16 {
+        self.client_port(self.port == 0)
+    }
+
+    /// The port that a replica or a sentinel announces: the one of the kind that it dials itself.
+    #[must_use]
+    pub fn replication_port(&self) -> u16 {
+        match self.client_port(self.tls_replication) {
+            0 => self.identifying_port(),
+            port => port,
+        }
+    }
+}

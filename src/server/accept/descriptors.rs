@@ -63,7 +63,7 @@ impl Descriptors {
 
 /// Whether a client may keep this descriptor. The system always assigns the lowest free one, so at
 /// most those above it are free.
-pub(super) fn may_keep(descriptor: i32) -> bool {
+pub(in crate::server) fn may_keep(descriptor: i32) -> bool {
     let limit = Resource::NOFILE.get_soft().unwrap_or(u64::MAX);
     u64::try_from(descriptor).is_ok_and(|descriptor| descriptor + LAST < limit)
 }

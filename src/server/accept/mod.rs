@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::net::{Listener, Socket};
+use super::net::{AcceptPolicy, Handshakes, Listener, Port, Socket, tls};
 use super::workers::{Order, WorkerHandle};
 use crate::state::Server;
 use crate::state::clients::client::Origin;
@@ -69,10 +69,16 @@ pub(super) struct Admitter {
 
 impl Admitter {
     async fn accept_all(&self, listener: Listener) -> io::Result<()> {
-        let listener = listener.attach()?;
+        let is_tls = listener.is_tls();
+        let mut handshakes = Handshakes::new(listener.attach()?, Port::Clients);
+        let policy = || {
+            let context = is_tls.then(tls::current).and_then(Result::ok);
+            let config = context.map(|context| Arc::clone(&context.clients));
+            AcceptPolicy::new(&self.server.settings.load(), config, !is_tls)
+        };
         let mut errors = AcceptErrors::default();
         loop {
-            let accepted = listener.accept().await.and_then(|(stream, peer)| {
+            let accepted = handshakes.accept(policy).await.and_then(|(stream, peer)| {
                 let origin = stream.origin(&peer);
                 Ok((stream.detach()?, origin))
             });
@@ -83,7 +89,8 @@ impl Admitter {
         }
     }
 
-    /// Admits a connection and hands it to a worker, or sends an error and closes it.
+    /// Admits a connection and hands it to a worker, or sends an error and closes it. A TLS
+    /// connection has completed its handshake, so the client can read the error.
     fn place(&self, socket: Socket, mut origin: Origin) {
         let settings = self.server.settings.load();
         let max = settings.maxclients as usize;

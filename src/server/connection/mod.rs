@@ -20,7 +20,7 @@ use tokio::io::AsyncReadExt;
 use tokio::time::Sleep;
 
 use self::limit::SoftLimitTimer;
-use super::net::Stream;
+use super::net::{Stream, is_tls_hello, log_rejection};
 use super::replication::{self, Replicator};
 use super::thread_caches::WorkerCaches;
 use crate::base::Millis;
@@ -70,6 +70,8 @@ pub(super) struct Connection {
     runnable: bool,
     /// Bytes have arrived since the connection was last idle.
     has_read: bool,
+    /// No bytes have arrived yet.
+    is_new: bool,
     progress: Progress,
     /// There are replies to write in the next turn.
     is_write_postponed: bool,
@@ -104,6 +106,7 @@ impl Connection {
             backlog: None,
             runnable: false,
             has_read: false,
+            is_new: true,
             progress: Progress::NeedsInput,
             is_write_postponed: false,
             released: false,
@@ -205,6 +208,9 @@ impl Connection {
                 Some(Poll::Pending)
             }
             Poll::Ready(Ok(0) | Err(_)) => Some(Poll::Ready(())),
+            Poll::Ready(Ok(_)) if self.is_new && self.rejects_first_bytes() => {
+                Some(Poll::Ready(()))
+            }
             Poll::Ready(Ok(read)) => {
                 let worker = self.context.worker.borrow();
                 let stats = worker.server.stats.worker(worker.index);
@@ -215,6 +221,17 @@ impl Connection {
                 None
             }
         }
+    }
+
+    /// Whether the client has begun a TLS handshake, for whose answer it would wait in vain.
+    #[cold]
+    fn rejects_first_bytes(&mut self) -> bool {
+        self.is_new = false;
+        let is_hello = is_tls_hello(self.session.parser().input());
+        if is_hello {
+            log_rejection(&self.session.client.shared.peer, "TLS handshake on the plain port");
+        }
+        is_hello
     }
 
     /// Whether the outbox's backpressure blocks this connection. A connection that waits for

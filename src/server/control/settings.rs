@@ -130,6 +130,24 @@ const HOOKS: &[ConfigHook<ControlLoop>] = &[
         },
         ..ConfigHook::NONE
     },
+    ConfigHook {
+        apply: |node, change| {
+            let is_new = change.after.tls_replication != change.before.tls_replication;
+            if is_new && node.server.replication.is_replica() {
+                if node.bus.is_some() {
+                    node.replicator.order(Order::Reconnect);
+                } else {
+                    // Only the operator knows the primary's other port.
+                    tracing::warn!(
+                        "tls-replication has changed: the open link stays until REPLICAOF names \
+                         the primary's port of the new kind"
+                    );
+                }
+            }
+            Ok(())
+        },
+        ..ConfigHook::NONE
+    },
 ];
 
 /// Prepares all hooks in order. If one rejects the change, undoes the earlier ones in reverse

@@ -50,7 +50,7 @@ impl HardStateFile {
     /// # Errors
     /// [`HardStateError`]
     pub(in crate::server) fn open(settings: &Settings) -> Result<HardStateFile, HardStateError> {
-        let path = PathBuf::from(format!("member-{}.conf", settings.port));
+        let path = path_for(settings);
         let shown = || path.display().to_string();
         let read = match fs::read_to_string(&path) {
             Ok(text) => Some(parse(&text).ok_or_else(|| HardStateError::Corrupt(shown()))?),
@@ -77,6 +77,19 @@ impl HardStateFile {
     /// Recreates the file after the working directory has changed.
     pub(super) fn moved(&mut self) -> io::Result<()> {
         if std::mem::take(&mut self.exists) { self.ensure_exists() } else { Ok(()) }
+    }
+
+    /// Renames the file after the port has changed, so that the next start finds it.
+    pub(super) fn rename(&mut self, settings: &Settings) -> io::Result<()> {
+        let path = path_for(settings);
+        if path == self.path {
+            return Ok(());
+        }
+        if self.exists {
+            write(&path, self.me, &self.hard_state)?;
+        }
+        let old = std::mem::replace(&mut self.path, path);
+        if self.exists { fs::remove_file(old) } else { Ok(()) }
     }
 
     /// Creates the file if it does not exist, so that the member's ID survives a restart.
@@ -115,6 +128,10 @@ impl Storage for HardStateFile {
         }
         written.is_ok()
     }
+}
+
+fn path_for(settings: &Settings) -> PathBuf {
+    PathBuf::from(format!("member-{}.conf", settings.identifying_port()))
 }
 
 const HEAD: &str = "# Shard vote state of this server. Do not copy this file to another server.";

@@ -45,6 +45,8 @@ impl StandaloneMember {
         let wants = |settings: &Settings| settings.min_replicas_to_ack > 0;
         let file = &mut self.relay.storage;
         let moved = if before.dir == after.dir { Ok(()) } else { file.moved() };
+        // A server that closes its plain port is known by its TLS port from then on.
+        let moved = if after.tls_port == 0 { moved } else { moved.and(file.rename(after)) };
         let created = if wants(after) { file.ensure_exists() } else { Ok(()) };
         if let Err(error) = moved.and(created) {
             tracing::error!(%error, "failed to save shard vote state");

@@ -28,7 +28,8 @@ pub(super) async fn open(context: &ExportContext, route: &Route) -> Result<(Read
     let settings = context.server.settings();
     let time_limit = repl_timeout(context);
     let dialer = Dialer::new(context.source.clone());
-    let opened = dialer.dial(&route.host, route.port, time_limit).await;
+    let opened =
+        dialer.dial_link(&route.host, route.port, time_limit, settings.tls_replication).await;
     let (read, mut write) = split(opened.map_err(End::Unreachable)?);
     let mut read = BufReader::new(read);
     if let Some(password) = settings.masterauth.as_deref().filter(|arg| !arg.is_empty()) {

@@ -6,13 +6,16 @@ use std::cell::Cell;
 use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
+use rustls::ClientConfig;
 use tokio::net::TcpSocket;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use super::Stream;
+use super::encrypted::handshake_timeout;
 use super::names::Names;
+use super::{Stream, handshakes, tls};
 use crate::config::Settings;
 
 /// The policy for the source address of outgoing connections.
@@ -93,6 +96,43 @@ impl Dialer {
         opened.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 
+    /// [`Dialer::dial`], followed by a handshake if `tls` is given. `time_limit` covers both.
+    ///
+    /// # Errors
+    /// If no address accepts, or the handshake fails.
+    pub(in crate::server) async fn dial_with(
+        &self,
+        host: &str,
+        port: u16,
+        time_limit: Duration,
+        tls: Option<Arc<ClientConfig>>,
+    ) -> io::Result<Stream> {
+        let started = Instant::now();
+        let stream = self.dial(host, port, time_limit).await?;
+        let Some(config) = tls else { return Ok(stream) };
+        let handshake = handshakes::connect(stream, config, tls::server_name(host));
+        let opened = timeout(time_limit.saturating_sub(started.elapsed()), handshake).await;
+        opened.unwrap_or_else(|_| Err(handshake_timeout()))
+    }
+
+    /// [`Dialer::dial_with`] the node's own certificates if `is_tls`.
+    ///
+    /// # Errors
+    /// If no address accepts, or the handshake fails.
+    pub(in crate::server) async fn dial_link(
+        &self,
+        host: &str,
+        port: u16,
+        time_limit: Duration,
+        is_tls: bool,
+    ) -> io::Result<Stream> {
+        let opened = self.dial_with(host, port, time_limit, link_config(is_tls)?).await;
+        opened.map_err(|error| match error.kind() {
+            io::ErrorKind::InvalidData => io::Error::new(error.kind(), tls::explain(&error)),
+            _ => error,
+        })
+    }
+
     /// Resolves a host name.
     ///
     /// # Errors
@@ -148,6 +188,14 @@ impl Dialer {
             tracing::warn!(%from, %error, "this machine has no such address to connect from");
         }
     }
+}
+
+/// The configuration for an outgoing link, or `None` for a plain one.
+///
+/// # Errors
+/// If TLS is wanted but not configured.
+pub(in crate::server) fn link_config(is_tls: bool) -> io::Result<Option<Arc<ClientConfig>>> {
+    is_tls.then(|| Ok(Arc::clone(&tls::current()?.outgoing))).transpose()
 }
 
 fn ready(stream: tokio::net::TcpStream) -> io::Result<Stream> {

@@ -38,21 +38,37 @@ pub enum ListenError {
         #[source]
         cause: io::Error,
     },
-    #[error("there is nothing to listen on: port is 0 and no unixsocket is set")]
+    #[error("there is nothing to listen on: port and tls-port are 0, and no unixsocket is set")]
     Nothing,
 }
 
-/// Opens a socket for every `bind` address, and the Unix socket.
+/// Opens `port` and `tls-port` on every `bind` address, and the Unix socket.
 ///
 /// # Errors
 /// If an address cannot be bound, unless it is marked optional (`-::1`) and does not exist here.
 pub(in crate::server) fn open_all(settings: &Settings) -> Result<Vec<Listener>, ListenError> {
-    let backlog = settings.tcp_backlog as i32;
-    let mut listeners = open_tcp(settings, settings.port, backlog)?;
+    let mut listeners = open_for_clients(settings, false)?;
+    listeners.extend(open_for_clients(settings, true)?);
     if let Some(listener) = open_unix(settings)? {
         listeners.push(listener);
     }
     if listeners.is_empty() { Err(ListenError::Nothing) } else { Ok(listeners) }
+}
+
+/// Opens `tls-port` or `port` on every `bind` address.
+///
+/// # Errors
+/// As [`open_all`].
+pub(in crate::server) fn open_for_clients(
+    settings: &Settings,
+    is_tls: bool,
+) -> Result<Vec<Listener>, ListenError> {
+    let opened = open_tcp(settings, settings.client_port(is_tls), settings.tcp_backlog as i32)?;
+    let marked = opened.into_iter().map(|listener| match listener {
+        Listener::Tcp(socket) if is_tls => Listener::Tls(socket),
+        other => other,
+    });
+    Ok(marked.collect())
 }
 
 /// Opens a socket on `port` for every `bind` address; none when `port` is 0.
@@ -88,8 +104,11 @@ pub(in crate::server) fn open_tcp(
 
 /// The addresses, for the log.
 pub(in crate::server) fn describe(listeners: &[Listener]) -> String {
-    let all = listeners.iter().filter_map(|listener| listener.address().ok());
-    all.map(|address| address.to_string()).collect::<Vec<_>>().join(" ")
+    let shown = |listener: &Listener| {
+        let kind = if listener.is_tls() { "(tls)" } else { "" };
+        Some(format!("{}{kind}", listener.address().ok()?))
+    };
+    listeners.iter().filter_map(shown).collect::<Vec<_>>().join(" ")
 }
 
 fn open_unix(settings: &Settings) -> Result<Option<Listener>, ListenError> {

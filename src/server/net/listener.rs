@@ -12,12 +12,18 @@ use super::{Address, Stream};
 #[derive(Debug)]
 pub(in crate::server) enum Listener {
     Tcp(std::net::TcpListener),
+    /// A TCP socket for clients that begin with a TLS handshake.
+    Tls(std::net::TcpListener),
     Unix(std::os::unix::net::UnixListener),
 }
 
 impl Listener {
-    pub(in crate::server) fn is_tcp(&self) -> bool {
-        matches!(self, Listener::Tcp(_))
+    pub(in crate::server) fn is_unix(&self) -> bool {
+        matches!(self, Listener::Unix(_))
+    }
+
+    pub(in crate::server) fn is_tls(&self) -> bool {
+        matches!(self, Listener::Tls(_))
     }
 
     /// The local address.
@@ -26,7 +32,9 @@ impl Listener {
     /// If the system does not report it.
     pub(in crate::server) fn address(&self) -> io::Result<Address> {
         Ok(match self {
-            Listener::Tcp(listener) => Address::Ip(listener.local_addr()?),
+            Listener::Tcp(listener) | Listener::Tls(listener) => {
+                Address::Ip(listener.local_addr()?)
+            }
             Listener::Unix(listener) => Address::of_path(listener.local_addr()?.as_pathname()),
         })
     }
@@ -34,7 +42,9 @@ impl Listener {
     /// A handle for closing the socket while another thread accepts from it.
     pub(in crate::server) fn closer(&self) -> Option<Closer> {
         match self {
-            Listener::Tcp(listener) => listener.try_clone().ok().map(Closer),
+            Listener::Tcp(listener) | Listener::Tls(listener) => {
+                listener.try_clone().ok().map(Closer)
+            }
             Listener::Unix(_) => None,
         }
     }
@@ -45,7 +55,9 @@ impl Listener {
     /// If the registration fails.
     pub(in crate::server) fn attach(self) -> io::Result<Listening> {
         Ok(match self {
-            Listener::Tcp(listener) => Listening::Tcp(TcpListener::from_std(listener)?),
+            Listener::Tcp(listener) | Listener::Tls(listener) => {
+                Listening::Tcp(TcpListener::from_std(listener)?)
+            }
             Listener::Unix(listener) => Listening::Unix(UnixListener::from_std(listener)?),
         })
     }

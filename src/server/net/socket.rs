@@ -3,17 +3,23 @@
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
 use std::os::unix::net::UnixStream;
+use std::sync::Arc;
 use std::time::Duration;
 
+use rustls::ClientConfig;
+use rustls::pki_types::CertificateDer;
 use socket2::{SockRef, TcpKeepalive};
 
 use super::Stream;
+use super::encrypted::Encrypted;
+use super::tls::server_name;
 
-/// A TCP or Unix connection without a runtime. An accepted one is non-blocking, a dialled one
+/// A TCP, TLS or Unix connection without a runtime. An accepted one is non-blocking, a dialled one
 /// blocks.
 #[derive(Debug)]
 pub(crate) enum Socket {
     Tcp(TcpStream),
+    Tls(Encrypted<TcpStream>),
     Unix(UnixStream),
 }
 
@@ -29,6 +35,31 @@ impl Socket {
         let stream = TcpStream::connect_timeout(&to, limit)?;
         stream.set_nodelay(true)?;
         Ok(Socket::Tcp(stream))
+    }
+
+    /// [`Socket::dial`], followed by a handshake if `tls` is given. `limit` applies to each.
+    ///
+    /// # Errors
+    /// As [`Socket::dial`]; [`ErrorKind::InvalidData`] around a [`rustls::Error`] if either side
+    /// refuses the other; [`ErrorKind::UnexpectedEof`] if the peer closes during the handshake.
+    pub(crate) fn dial_with(
+        host: &str,
+        port: u16,
+        limit: Duration,
+        tls: Option<Arc<ClientConfig>>,
+    ) -> io::Result<Socket> {
+        match (Socket::dial(host, port, limit)?, tls) {
+            (Socket::Tcp(stream), Some(config)) => {
+                Encrypted::connect_blocking(stream, config, server_name(host), limit)
+                    .map(Socket::Tls)
+            }
+            (socket, _) => Ok(socket),
+        }
+    }
+
+    /// The verified certificate of a TLS peer, if it has shown one.
+    pub(crate) fn peer_certificate(&self) -> Option<&CertificateDer<'static>> {
+        if let Socket::Tls(stream) = self { stream.peer_certificate() } else { None }
     }
 
     /// Sets the timeout of each read and write. `None` disables it.
@@ -62,6 +93,7 @@ impl Socket {
     pub(in crate::server) fn attach(self) -> io::Result<Stream> {
         Ok(match self {
             Socket::Tcp(stream) => Stream::Tcp(tokio::net::TcpStream::from_std(stream)?),
+            Socket::Tls(stream) => Stream::Tls(stream.map(tokio::net::TcpStream::from_std)?),
             Socket::Unix(stream) => Stream::Unix(tokio::net::UnixStream::from_std(stream)?),
         })
     }
@@ -69,6 +101,7 @@ impl Socket {
     fn options(&self) -> SockRef<'_> {
         match self {
             Socket::Tcp(stream) => SockRef::from(stream),
+            Socket::Tls(stream) => SockRef::from(stream.socket()),
             Socket::Unix(stream) => SockRef::from(stream),
         }
     }
@@ -78,6 +111,7 @@ impl Read for Socket {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         match self {
             Socket::Tcp(stream) => stream.read(into),
+            Socket::Tls(stream) => stream.read(into),
             Socket::Unix(stream) => stream.read(into),
         }
     }
@@ -87,6 +121,7 @@ impl Write for Socket {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Socket::Tcp(stream) => stream.write(bytes),
+            Socket::Tls(stream) => stream.write(bytes),
             Socket::Unix(stream) => stream.write(bytes),
         }
     }

@@ -6,17 +6,20 @@ use std::os::fd::AsRawFd;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use rustls::pki_types::CertificateDer;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
+use super::encrypted::Encrypted;
 use super::{Address, Socket};
 use crate::state::clients::client::Origin;
 
-/// An async TCP or Unix connection, attached to the current thread's runtime.
+/// An async TCP, TLS or Unix connection, attached to the current thread's runtime.
 #[derive(Debug)]
 pub(in crate::server) enum Stream {
     Tcp(TcpStream),
+    Tls(Encrypted<TcpStream>),
     Unix(UnixStream),
 }
 
@@ -28,8 +31,26 @@ impl Stream {
     pub(in crate::server) fn detach(self) -> io::Result<Socket> {
         Ok(match self {
             Stream::Tcp(stream) => Socket::Tcp(stream.into_std()?),
+            Stream::Tls(stream) => Socket::Tls(stream.map(TcpStream::into_std)?),
             Stream::Unix(stream) => Socket::Unix(stream.into_std()?),
         })
+    }
+
+    pub(in crate::server) fn is_tls(&self) -> bool {
+        matches!(self, Stream::Tls(_))
+    }
+
+    /// The verified certificate of a TLS peer, if it has shown one.
+    pub(in crate::server) fn peer_certificate(&self) -> Option<&CertificateDer<'static>> {
+        if let Stream::Tls(stream) = self { stream.peer_certificate() } else { None }
+    }
+
+    fn tcp(&self) -> Option<&TcpStream> {
+        match self {
+            Stream::Tcp(stream) => Some(stream),
+            Stream::Tls(stream) => Some(stream.socket()),
+            Stream::Unix(_) => None,
+        }
     }
 
     /// The local address.
@@ -39,6 +60,7 @@ impl Stream {
     pub(in crate::server) fn local(&self) -> io::Result<Address> {
         Ok(match self {
             Stream::Tcp(stream) => Address::Ip(stream.local_addr()?),
+            Stream::Tls(stream) => Address::Ip(stream.socket().local_addr()?),
             Stream::Unix(stream) => Address::of_path(stream.local_addr()?.as_pathname()),
         })
     }
@@ -50,6 +72,7 @@ impl Stream {
     pub(in crate::server) fn peer(&self) -> io::Result<Address> {
         Ok(match self {
             Stream::Tcp(stream) => Address::Ip(stream.peer_addr()?),
+            Stream::Tls(stream) => Address::Ip(stream.socket().peer_addr()?),
             Stream::Unix(stream) => Address::of_path(stream.peer_addr()?.as_pathname()),
         })
     }
@@ -58,6 +81,7 @@ impl Stream {
     pub(in crate::server) fn origin(&self, peer: &Address) -> Origin {
         let fd = match self {
             Stream::Tcp(stream) => stream.as_raw_fd(),
+            Stream::Tls(stream) => stream.socket().as_raw_fd(),
             Stream::Unix(stream) => stream.as_raw_fd(),
         };
         Origin {
@@ -66,6 +90,7 @@ impl Stream {
             fd,
             worker: 0,
             unix_socket: matches!(self, Stream::Unix(_)),
+            tls: self.is_tls(),
             loopback: peer.is_local(),
         }
     }
@@ -75,16 +100,13 @@ impl Stream {
     /// # Errors
     /// If the connection is gone.
     pub(in crate::server) fn set_nodelay(&self, nodelay: bool) -> io::Result<()> {
-        match self {
-            Stream::Tcp(stream) => stream.set_nodelay(nodelay),
-            Stream::Unix(_) => Ok(()),
-        }
+        self.tcp().map_or(Ok(()), |stream| stream.set_nodelay(nodelay))
     }
 
     /// Holds the last, partial segment of the output back until [`Stream::close`], so that the peer
     /// receives the last reply and the end of the stream together.
     pub(in crate::server) fn cork(&self) {
-        if let Stream::Tcp(stream) = self {
+        if let Some(stream) = self.tcp() {
             // Without the cork the reply is only sent earlier.
             drop(SockRef::from(stream).set_tcp_cork(true));
         }
@@ -92,8 +114,11 @@ impl Stream {
 
     /// Sends the corked output and closes. Closing alone would discard that output if the peer's
     /// input is unread.
-    pub(in crate::server) fn close(self) {
-        if let Stream::Tcp(stream) = &self {
+    pub(in crate::server) fn close(mut self) {
+        if let Stream::Tls(stream) = &mut self {
+            stream.try_close();
+        }
+        if let Some(stream) = self.tcp() {
             drop(SockRef::from(stream).shutdown(Shutdown::Write));
         }
     }
@@ -102,9 +127,10 @@ impl Stream {
     ///
     /// # Errors
     /// If nothing can be written now.
-    pub(in crate::server) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
+    pub(in crate::server) fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Stream::Tcp(stream) => stream.try_write(bytes),
+            Stream::Tls(stream) => stream.try_write(bytes),
             Stream::Unix(stream) => stream.try_write(bytes),
         }
     }
@@ -119,6 +145,7 @@ impl AsyncRead for Stream {
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Stream::Tcp(stream) => Pin::new(stream).poll_read(cx, into),
+            Stream::Tls(stream) => stream.poll_read(cx, into),
             Stream::Unix(stream) => Pin::new(stream).poll_read(cx, into),
         }
     }
@@ -133,6 +160,7 @@ impl AsyncWrite for Stream {
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Stream::Tcp(stream) => Pin::new(stream).poll_write(cx, bytes),
+            Stream::Tls(stream) => stream.poll_write(cx, &[IoSlice::new(bytes)]),
             Stream::Unix(stream) => Pin::new(stream).poll_write(cx, bytes),
         }
     }
@@ -145,6 +173,7 @@ impl AsyncWrite for Stream {
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Stream::Tcp(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
+            Stream::Tls(stream) => stream.poll_write(cx, slices),
             Stream::Unix(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
         }
     }
@@ -156,6 +185,7 @@ impl AsyncWrite for Stream {
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Stream::Tcp(stream) => Pin::new(stream).poll_flush(cx),
+            Stream::Tls(stream) => stream.poll_flush(cx),
             Stream::Unix(stream) => Pin::new(stream).poll_flush(cx),
         }
     }
@@ -163,6 +193,7 @@ impl AsyncWrite for Stream {
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Stream::Tcp(stream) => Pin::new(stream).poll_shutdown(cx),
+            Stream::Tls(stream) => stream.poll_shutdown(cx),
             Stream::Unix(stream) => Pin::new(stream).poll_shutdown(cx),
         }
     }

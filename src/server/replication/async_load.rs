@@ -122,7 +122,7 @@ impl AsyncLoad {
         Ok((loaded, self.shown))
     }
 
-    async fn send_chunk(&mut self, wire: &Wire, piece: Bytes) -> Result<(), LinkError> {
+    async fn send_chunk(&mut self, wire: &mut Wire, piece: Bytes) -> Result<(), LinkError> {
         let Some(pieces) = self.pieces.clone() else { return Ok(()) };
         let room = loop {
             match timeout(KEEPALIVE_INTERVAL, pieces.reserve()).await {
@@ -140,7 +140,7 @@ impl AsyncLoad {
         Ok(())
     }
 
-    async fn outcome(&mut self, wire: &Wire) -> Result<Loaded, LinkError> {
+    async fn outcome(&mut self, wire: &mut Wire) -> Result<Loaded, LinkError> {
         loop {
             match timeout(KEEPALIVE_INTERVAL, &mut self.outcome).await {
                 Ok(outcome) => {

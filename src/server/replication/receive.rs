@@ -111,13 +111,13 @@ impl Wire {
     }
 
     /// Sends a keepalive newline to the primary, unless that would block.
-    pub(super) fn send_keepalive(&self) {
+    pub(super) fn send_keepalive(&mut self) {
         drop(self.stream.try_write(b"\n"));
     }
 
     /// Runs blocking `work` while a helper thread sends keepalives. Progress callbacks would not
     /// suffice: none occurs while the loader empties databases, fsyncs or reads a huge value.
-    pub(super) fn with_keepalives<R>(&self, work: impl FnOnce() -> R) -> R {
+    pub(super) fn with_keepalives<R>(&mut self, work: impl FnOnce() -> R) -> R {
         let (busy, done) = channel::<()>();
         std::thread::scope(|scope| {
             let send_keepalive = move || {

@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 
 use crate::resp::{ReplyDecoder, encode_command};
 use crate::sentinel::{ConnectionId, Input};
-use crate::server::net::{Dialer, Stream};
+use crate::server::net::{Dialer, Stream, log_rejection};
 
 /// The connect timeout. When packets are dropped, a new attempt succeeds sooner than the system's
 /// retransmissions with their growing backoff.
@@ -32,16 +32,21 @@ impl ConnectionHandle {
         id: ConnectionId,
         host: String,
         port: u16,
+        is_tls: bool,
         dialer: Dialer,
         events: Sender<Input>,
     ) -> ConnectionHandle {
         let (commands, orders) = unbounded_channel();
         let task = tokio::task::spawn_local(async move {
-            let ended = match dialer.dial(&host, port, CONNECT_TIMEOUT).await {
+            let ended = match dialer.dial_link(&host, port, CONNECT_TIMEOUT, is_tls).await {
                 Ok(stream) => converse(id, stream, orders, &events).await,
                 Err(error) => Err(error),
             };
             if let Err(error) = ended {
+                // An instance that fails the handshake would only look down.
+                if is_tls && error.kind() == ErrorKind::InvalidData {
+                    log_rejection(&format!("{host}:{port}"), &format!("TLS link failed: {error}"));
+                }
                 tracing::debug!(host, port, %error, "an instance's connection ended");
             }
             drop(events.send(Input::Closed { connection: id }).await);

@@ -52,6 +52,8 @@ pub(super) struct SentinelDriver {
     waiting: BTreeMap<RequesterId, ReplyHandle>,
     last_requester: u64,
     dialer: Dialer,
+    /// `tls-replication`.
+    is_tls: bool,
     scripts: Scripts,
 }
 
@@ -67,7 +69,7 @@ impl SentinelDriver {
     ) -> Result<SentinelDriver, FileError> {
         let path = file.map(|file| file.path.clone()).ok_or(FileError::None)?;
         let environment = Environment {
-            port: settings.port,
+            port: settings.replication_port(),
             own_password: settings.requirepass.clone(),
             is_executable,
         };
@@ -88,6 +90,7 @@ impl SentinelDriver {
             waiting: BTreeMap::new(),
             last_requester: 0,
             dialer: Dialer::new(Source::new(settings, Vec::new())),
+            is_tls: settings.tls_replication,
             scripts: Scripts::default(),
         })
     }
@@ -163,9 +166,9 @@ impl SentinelDriver {
         match action {
             Action::Persist { .. } => unreachable!("`step` handles it, because it can fail"),
             Action::Connect { connection, host, port } => {
-                let dialer = self.dialer.clone();
+                let (dialer, events) = (self.dialer.clone(), self.sender.clone());
                 let handle =
-                    ConnectionHandle::begin(connection, host, port, dialer, self.sender.clone());
+                    ConnectionHandle::begin(connection, host, port, self.is_tls, dialer, events);
                 self.connections.insert(connection, handle);
             }
             Action::Close { connection } => drop(self.connections.remove(&connection)),

@@ -7,6 +7,7 @@ use crate::base::Millis;
 pub struct MigrateTarget<'a> {
     pub host: &'a [u8],
     pub port: &'a [u8],
+    pub is_tls: bool,
     pub db: i64,
     /// User, unless it is the default one, and password.
     pub auth: Option<(Option<&'a [u8]>, &'a [u8])>,

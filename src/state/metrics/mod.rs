@@ -1,6 +1,7 @@
 //! Statistics and diagnostics: what INFO, SLOWLOG, LATENCY and crash reports show.
 
 mod exempt;
+pub mod handshakes;
 pub mod histogram;
 pub mod latency;
 pub mod memory;

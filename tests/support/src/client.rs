@@ -2,15 +2,53 @@
 
 use std::io::{self, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use crate::Value;
+use rustls::{ClientConfig, ClientConnection};
+
+use crate::{Value, tls};
 
 /// The I/O timeout. It is long enough that only a hung server reaches it.
 const REPLY_LIMIT: Duration = Duration::from_secs(120);
 
 pub struct Client {
-    stream: BufReader<TcpStream>,
+    stream: BufReader<Transport>,
+}
+
+/// A socket, with or without TLS.
+struct Transport {
+    socket: TcpStream,
+    tls: Option<Box<ClientConnection>>,
+}
+
+impl Read for Transport {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let Some(tls) = &mut self.tls else { return self.socket.read(into) };
+        while tls.wants_read() && tls.read_tls(&mut self.socket)? > 0 {
+            tls.process_new_packets().map_err(io::Error::other)?;
+        }
+        match tls.reader().read(into) {
+            // A killed server sends no close_notify.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(0),
+            result => result,
+        }
+    }
+}
+
+impl Write for Transport {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let Some(tls) = &mut self.tls else { return self.socket.write(bytes) };
+        let count = tls.writer().write(bytes)?;
+        self.flush().map(|()| count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        while let Some(tls) = self.tls.as_mut().filter(|tls| tls.wants_write()) {
+            tls.write_tls(&mut self.socket)?;
+        }
+        Ok(())
+    }
 }
 
 impl Client {
@@ -28,14 +66,44 @@ impl Client {
         Client::try_connect_to(([127, 0, 0, 1], port).into())
     }
 
+    /// Connects with TLS if the port is a test server's TLS port.
+    ///
     /// # Errors
     /// If the connection fails.
     pub fn try_connect_to(address: SocketAddr) -> io::Result<Client> {
-        let stream = TcpStream::connect_timeout(&address, REPLY_LIMIT)?;
+        static CONFIG: LazyLock<Arc<ClientConfig>> =
+            LazyLock::new(|| tls::client_config(rustls::ALL_VERSIONS));
+        let config = tls::is_registered(address.port()).then(|| Arc::clone(&CONFIG));
+        Client::try_connect_with(address, config)
+    }
+
+    /// Connects with this TLS configuration, or in plain text. The server's name is `localhost`.
+    ///
+    /// # Errors
+    /// If the connection or the handshake fails.
+    pub fn try_connect_with(
+        address: SocketAddr,
+        config: Option<Arc<ClientConfig>>,
+    ) -> io::Result<Client> {
+        let mut stream = TcpStream::connect_timeout(&address, REPLY_LIMIT)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(REPLY_LIMIT))?;
         stream.set_write_timeout(Some(REPLY_LIMIT))?;
-        Ok(Client { stream: BufReader::new(stream) })
+        let tls = config.map(|config| tls::handshake(&mut stream, config)).transpose()?;
+        Ok(Client { stream: BufReader::new(Transport { socket: stream, tls: tls.map(Box::new) }) })
+    }
+
+    /// Sends the messages that the TLS connection has queued.
+    ///
+    /// # Errors
+    /// If the connection is broken.
+    pub fn flush(&mut self) -> io::Result<()> {
+        self.stream.get_mut().flush()
+    }
+
+    /// The TLS connection, if there is one.
+    pub fn tls(&mut self) -> Option<&mut ClientConnection> {
+        self.stream.get_mut().tls.as_deref_mut()
     }
 
     /// Sends a command, returns its reply.
@@ -97,7 +165,7 @@ impl Client {
     /// # Panics
     /// If `limit` is zero.
     pub fn set_read_limit(&mut self, limit: Duration) {
-        self.stream.get_ref().set_read_timeout(Some(limit)).expect("a limit above zero");
+        self.stream.get_ref().socket.set_read_timeout(Some(limit)).expect("a limit above zero");
     }
 
     /// Shuts down the sending side; replies can still be read.
@@ -105,7 +173,7 @@ impl Client {
     /// # Errors
     /// If the socket rejects the shutdown.
     pub fn close_write(&mut self) -> io::Result<()> {
-        self.stream.get_ref().shutdown(std::net::Shutdown::Write)
+        self.stream.get_ref().socket.shutdown(std::net::Shutdown::Write)
     }
 
     /// Discards incoming bytes. Returns true if the server closes the connection, false on a

@@ -4,7 +4,7 @@
 //! The server under test is the `redpoll` binary that cargo built next to the running test.
 //! `REDPOLL_BIN` names another command that takes redis.conf directives, so that a test can be
 //! tried against `redis-server` itself. `REDPOLL_REFERENCE` replaces `redis-server` as the
-//! reference.
+//! reference. `REDPOLL_TEST_TLS=1` runs servers, sentinels and clients over TLS: see [`tls`].
 
 mod client;
 mod cluster;
@@ -19,6 +19,7 @@ mod program;
 pub mod script;
 mod sentinel;
 mod server;
+pub mod tls;
 mod value;
 mod wait;
 mod write_verifier;

@@ -16,14 +16,17 @@ pub fn run_to_end(program: &str, args: &[&str]) -> (bool, String) {
     (output.status.success(), text)
 }
 
-/// Runs stock `redis-cli`; returns whether it succeeded, and all it printed.
+/// Runs stock `redis-cli`, over TLS if that is enabled; returns whether it succeeded, and all it
+/// printed.
 ///
 /// # Panics
 /// If it is not installed.
 #[must_use]
 #[track_caller]
 pub fn redis_cli(args: &[&str]) -> (bool, String) {
-    run_to_end("redis-cli", args)
+    let options = crate::tls::client_options_if_enabled();
+    let options: Vec<&str> = options.iter().map(String::as_str).collect();
+    run_to_end("redis-cli", &[&options, args].concat())
 }
 
 #[must_use]

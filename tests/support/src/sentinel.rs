@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use crate::ports::free_port;
 use crate::server::command_of;
-use crate::{Client, Kind, until};
+use crate::{Client, Kind, tls, until};
 
 const START_LIMIT: Duration = Duration::from_secs(120);
 
@@ -34,7 +34,10 @@ impl TestSentinel {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let port = free_port();
         let dir = directory.path().display();
-        let text = format!("port {port}\nbind 127.0.0.1\ndir {dir}\n{lines}\n");
+        let ports = tls::port_directives(port, tls::is_enabled());
+        let line = |pair: &[String]| format!("{} {}\n", &pair[0][2..], pair[1]);
+        let ports: String = ports.chunks(2).map(line).collect();
+        let text = format!("{ports}bind 127.0.0.1\ndir {dir}\n{lines}\n");
         fs::write(directory.path().join("sentinel.conf"), text).expect("a file");
         let mut sentinel = TestSentinel { kind, port, directory, child: None };
         sentinel.restart();

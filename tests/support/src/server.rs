@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use crate::network::Machine;
 use crate::ports::free_port;
 use crate::process::{program_exists, signal};
-use crate::{Client, until};
+use crate::{Client, tls, until};
 
 const START_LIMIT: Duration = Duration::from_secs(120);
 const STOP_LIMIT: Duration = Duration::from_secs(120);
@@ -78,6 +78,8 @@ pub struct TestServer {
     wrapper: Vec<String>,
     ip: Ipv4Addr,
     port: u16,
+    /// Whether TLS was enabled when the server was created.
+    is_tls: bool,
     directives: Vec<String>,
     directory: TempDir,
     child: Option<Child>,
@@ -160,7 +162,8 @@ impl TestServer {
             kind,
             wrapper: wrapper.iter().map(ToString::to_string).collect(),
             ip: Ipv4Addr::LOCALHOST,
-            port: free_port(),
+            port: if tls::is_enabled() { tls::free_port() } else { free_port() },
+            is_tls: tls::is_enabled(),
             directives: directives.iter().map(ToString::to_string).collect(),
             directory: directory.expect("a temporary directory"),
             child: None,
@@ -327,8 +330,8 @@ impl TestServer {
         let log = File::options().create(true).append(true).open(self.log_path());
         let log = log.expect("a log file");
         command.args(args);
-        let (ip, port) = (self.ip.to_string(), self.port.to_string());
-        command.args(["--port", &port, "--bind", &ip, "--save", ""]);
+        command.args(tls::port_directives(self.port, self.is_tls));
+        command.args(["--bind", &self.ip.to_string(), "--save", ""]);
         if !self.ip.is_loopback() {
             command.args(["--protected-mode", "no"]);
         }
@@ -430,7 +433,7 @@ pub(crate) fn command_of(kind: Kind) -> Vec<String> {
 }
 
 /// `target/<profile>`, derived from the test binary's path `target/<profile>/deps/<name>`.
-fn profile_directory() -> PathBuf {
+pub(crate) fn profile_directory() -> PathBuf {
     let test = std::env::current_exe().expect("the path of this test");
     test.parent().and_then(Path::parent).expect("cargo's directories").to_owned()
 }

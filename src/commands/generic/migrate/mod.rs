@@ -174,8 +174,8 @@ fn migrate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if keys.is_empty() {
         return Ok(Reply::Simple("NOKEY"));
     }
-    let to =
-        MigrateTarget { host, port, db, auth: options.auth, timeout: timeout.unwrap_or(TIMEOUT) };
+    let (is_tls, timeout) = (cx.settings.tls_cluster, timeout.unwrap_or(TIMEOUT));
+    let to = MigrateTarget { host, port, is_tls, db, auth: options.auth, timeout };
     let outcome = match cx.server.migrate_client.get() {
         Some(client) => client.deliver(to, &requests),
         None => MigrateOutcome { done: Vec::new(), failure: Some(Failure::Connect) },

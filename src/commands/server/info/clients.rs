@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use super::field::{Field, gauge};
 use super::reading::Reading;
 use crate::state::ClientFlags;
+use crate::state::metrics::handshakes::HANDSHAKES;
 
 pub(super) const FIELDS: &[Field] = &[
     gauge(
@@ -36,6 +37,21 @@ pub(super) const FIELDS: &[Field] = &[
     gauge("clients_in_timeout_table", "Blocked clients that have a timeout.", |it| {
         it.clients().timed.into()
     }),
+    gauge("plain_clients", "TCP clients without TLS, not counting replication links.", |it| {
+        it.clients().plain.clients.into()
+    }),
+    gauge("tls_clients", "Clients with TLS, not counting replication links.", |it| {
+        it.clients().tls.clients.into()
+    }),
+    gauge("plain_replication_links", "TCP links to the primary and replicas without TLS.", |it| {
+        it.clients().plain.replication_links.into()
+    }),
+    gauge("tls_replication_links", "Links to the primary and replicas with TLS.", |it| {
+        it.clients().tls.replication_links.into()
+    }),
+    gauge("tls_handshakes_pending", "Incoming TLS handshakes in progress.", |_| {
+        HANDSHAKES.pending.load(Ordering::Relaxed).into()
+    }),
 ];
 
 /// Totals and maxima over all clients.
@@ -47,6 +63,15 @@ pub(super) struct Clients {
     timed: u64,
     primaries: usize,
     replicas: usize,
+    plain: Connections,
+    tls: Connections,
+}
+
+/// The TCP connections of one kind.
+#[derive(Default)]
+struct Connections {
+    clients: u64,
+    replication_links: u64,
 }
 
 impl Clients {
@@ -58,6 +83,12 @@ impl Clients {
             let flags = client.flags();
             sum.primaries += usize::from(flags.contains(ClientFlags::PRIMARY));
             sum.replicas += usize::from(flags.contains(ClientFlags::REPLICA));
+            if !flags.contains(ClientFlags::UNIX_SOCKET) {
+                let kind = if client.tls { &mut sum.tls } else { &mut sum.plain };
+                let is_link = flags.intersects(ClientFlags::PRIMARY.union(ClientFlags::REPLICA));
+                kind.clients += u64::from(!is_link);
+                kind.replication_links += u64::from(is_link);
+            }
             let waits_for_keys = flags.contains(ClientFlags::UNBLOCKABLE);
             let is_postponed = flags.contains(ClientFlags::BLOCKED.union(ClientFlags::POSTPONED));
             sum.blocked += u64::from(waits_for_keys || is_postponed);

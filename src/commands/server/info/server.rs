@@ -2,7 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use super::field::{Field, always, gauge, text};
+use super::field::{Field, Lines, always, each, gauge, text};
+use super::reading::Reading;
 use crate::config::kind::Choices;
 
 pub(super) const FIELDS: &[Field] = &[
@@ -31,7 +32,9 @@ pub(super) const FIELDS: &[Field] = &[
     text("run_id", "A random ID, generated at each start.", |it| {
         it.server.identity.run_id.to_string().into()
     }),
-    gauge("tcp_port", "The client port.", |it| it.settings.port.into()),
+    gauge("tcp_port", "The client port; the TLS port if there is no other.", |it| {
+        it.settings.identifying_port().into()
+    }),
     gauge("server_time_usec", "Unix time in microseconds.", |it| it.unix_micros.into()),
     gauge("uptime_in_seconds", "Seconds since the start.", |it| {
         it.now.since(it.server.identity.started).as_secs().into()
@@ -63,4 +66,25 @@ pub(super) const FIELDS: &[Field] = &[
     gauge("worker_threads", "Threads that run commands.", |it| {
         it.server.identity.worker_threads.into()
     }),
+    each(
+        "listener<n>",
+        "The `name` (`tcp`, `unix`, `tls`), addresses and port of a listener.",
+        listeners,
+    ),
 ];
+
+/// As in Redis, each kind has a fixed number.
+fn listeners(lines: &mut Lines, reading: &Reading<'_>) {
+    let settings = reading.settings;
+    let bind = |address: &Vec<u8>| format!(",bind={}", String::from_utf8_lossy(address));
+    let binds: String = settings.bind.iter().map(bind).collect();
+    if settings.port != 0 {
+        lines.put("listener0", format_args!("name=tcp{binds},port={}", settings.port));
+    }
+    if let Some(path) = &settings.unixsocket {
+        lines.put("listener1", format_args!("name=unix{}", bind(path)));
+    }
+    if settings.tls_port != 0 {
+        lines.put("listener2", format_args!("name=tls{binds},port={}", settings.tls_port));
+    }
+}

@@ -1,6 +1,7 @@
 //! INFO's Stats section: counters since the start or the last CONFIG RESETSTAT, and their rates.
 
 use super::field::{Field, Source, always, by_workers, counter, gauge};
+use crate::state::metrics::handshakes::HANDSHAKES;
 
 pub(super) const FIELDS: &[Field] = &[
     counter("total_connections_received", "Connections that clients have opened.", |it| {
@@ -27,6 +28,14 @@ pub(super) const FIELDS: &[Field] = &[
     counter("rejected_connections", "Connections refused because of `maxclients`.", |it| {
         &it.stats.connections_rejected
     }),
+    counter("tls_handshakes_completed", "Successful incoming TLS handshakes.", |_| {
+        &HANDSHAKES.completed
+    }),
+    counter(
+        "tls_connections_rejected",
+        "Connections closed for a failed or slow TLS handshake, or on a port of the wrong kind.",
+        |_| &HANDSHAKES.rejected,
+    ),
     counter("sync_full", "Full syncs served to replicas.", |it| &it.stats.sync_full),
     counter("sync_partial_ok", "Partial resyncs accepted.", |it| &it.stats.sync_partial_ok),
     counter("sync_partial_err", "Partial resyncs refused, which became full syncs.", |it| {

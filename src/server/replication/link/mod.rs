@@ -67,12 +67,9 @@ impl PrimaryLink {
     pub(super) async fn maintain(&mut self) {
         let mut last_logged = (String::new(), Millis::ZERO);
         loop {
-            let Some((host, port)) = self.with_role(|role| {
-                role.upstream.as_ref().map(|upstream| (upstream.host.clone(), upstream.port))
-            }) else {
-                return;
-            };
-            let Err(cut) = self.attempt(&host, port).await;
+            let is_tls = self.server.settings.load().tls_replication;
+            let Some((host, port)) = self.choose_address(is_tls) else { return };
+            let Err(cut) = self.attempt(&host, port, is_tls).await;
             let was_up = self.with_role(|role| role.is_linked());
             let (reason, now) = (with_causes(&cut), unix_millis());
             self.with_role(|role| {
@@ -118,6 +115,22 @@ impl PrimaryLink {
         }
     }
 
+    /// The primary's address. In a cluster, the port is that of the link's kind.
+    fn choose_address(&mut self, is_tls: bool) -> Option<(String, u16)> {
+        let mut chosen = None;
+        if let (Some(view), Some(primary)) = (&self.server.cluster, &mut self.cluster_primary) {
+            let (view, expected) = (view.load(), &mut primary.expected);
+            let known = view.nodes.iter().find(|it| it.id == expected.node && it.ip == expected.ip);
+            chosen = known.map(|node| node.client_port(is_tls)).filter(|&port| port != 0);
+            expected.port = chosen.unwrap_or(expected.port);
+        }
+        self.with_role(|role| {
+            let upstream = role.upstream.as_mut()?;
+            upstream.port = chosen.unwrap_or(upstream.port);
+            Some((upstream.host.clone(), upstream.port))
+        })
+    }
+
     fn with_role<R>(&self, work: impl FnOnce(&mut Role) -> R) -> R {
         work(&mut self.server.replication.lock())
     }
@@ -131,7 +144,12 @@ impl PrimaryLink {
         Duration::from_secs(u64::from(self.server.settings.load().repl_timeout))
     }
 
-    async fn attempt(&mut self, host: &str, port: u16) -> Result<Infallible, LinkError> {
+    async fn attempt(
+        &mut self,
+        host: &str,
+        port: u16,
+        is_tls: bool,
+    ) -> Result<Infallible, LinkError> {
         // Wait for the startup load, whose position may allow a partial resync, and in a cluster
         // for the primary's node ID.
         let lacks_id = self.server.cluster.is_some() && self.cluster_primary.is_none();
@@ -140,7 +158,7 @@ impl PrimaryLink {
         }
         self.set_link(LinkStatus::Connecting);
         self.dialer.source = Source::new(&self.server.settings.load(), Vec::new());
-        let opened = self.dialer.dial(host, port, self.timeout()).await;
+        let opened = self.dialer.dial_link(host, port, self.timeout(), is_tls).await;
         let stream = opened.map_err(LinkError::Unreachable)?;
         self.set_link(LinkStatus::Handshake);
         let mut wire = Wire::new(stream, self.timeout());
@@ -153,7 +171,14 @@ impl PrimaryLink {
             }
         }
         self.set_link(LinkStatus::Connected);
-        tracing::info!(host, port, offset = self.server.log.end(), "link to the primary is up");
+        let offset = self.server.log.end();
+        tracing::info!(
+            host,
+            port,
+            offset,
+            tls = is_tls.then_some(true),
+            "link to the primary is up"
+        );
         self.apply_stream(&mut wire, is_legacy).await
     }
 
@@ -208,7 +233,7 @@ impl PrimaryLink {
             // leader yet.
             member: member.filter(|_| role.failover != Failover::InProgress),
             auth: password.map(|password| (user, password)),
-            port: if announced == 0 { settings.port } else { announced },
+            port: if announced == 0 { settings.replication_port() } else { announced },
             ip: settings.replica_announce_ip.clone().filter(|ip| !ip.is_empty()),
             cached_position: role.can_partial_resync.then_some((role.identity.id, end)),
             is_failover: role.failover == Failover::InProgress,

@@ -25,6 +25,7 @@ pub struct ClientShared {
     pub worker: usize,
     /// The other end is on this machine.
     pub loopback: bool,
+    pub tls: bool,
     pub created: Millis,
     pub last_active: AtomicU64,
     /// Number of the latest command in the command table.
@@ -71,6 +72,7 @@ pub struct Origin {
     pub fd: i32,
     pub worker: usize,
     pub unix_socket: bool,
+    pub tls: bool,
     /// The other end is on this machine.
     pub loopback: bool,
 }
@@ -85,6 +87,7 @@ impl Origin {
             fd: -1,
             worker: 0,
             unix_socket: false,
+            tls: false,
             loopback: true,
         }
     }
@@ -111,6 +114,7 @@ impl ClientShared {
             fd: origin.fd,
             worker: origin.worker,
             loopback: origin.loopback,
+            tls: origin.tls,
             created: now,
             last_active: AtomicU64::new(now.0),
             last_command: AtomicU32::new(u32::MAX),

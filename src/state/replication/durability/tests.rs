@@ -53,6 +53,7 @@ fn client(id: u64, worker: usize) -> Arc<ClientShared> {
         fd: 0,
         worker,
         unix_socket: false,
+        tls: false,
         loopback: true,
     };
     Arc::new(ClientShared::new(id, origin, Millis(1)))

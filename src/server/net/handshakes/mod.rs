@@ -1,0 +1,222 @@
+//! TLS handshakes of async connections, with their timeout and their limit.
+//!
+//! A listening socket has at most `tls-max-pending-handshakes` in progress. Further connections
+//! wait in the kernel's backlog. So that silent peers cannot hold all places until their timeout, a
+//! waiting connection replaces the oldest handshake once that has had [`GRACE`].
+
+mod rejections;
+mod threads;
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::os::fd::AsRawFd;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ServerConfig};
+use tokio::net::TcpStream;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Instant, sleep_until, timeout};
+
+pub(in crate::server) use self::rejections::log_rejection;
+use super::encrypted::Encrypted;
+use super::listener::Listening;
+use super::tls::explain;
+use super::{Address, Socket, Stream};
+use crate::config::Settings;
+use crate::server::accept::descriptors::may_keep;
+use crate::state::metrics::handshakes::{HANDSHAKES, InProgress};
+
+/// The time for which a handshake keeps its place although other connections wait.
+const GRACE: Duration = Duration::from_secs(2);
+/// The first byte of a TLS connection: the type of a handshake record.
+const HANDSHAKE_RECORD: u8 = 0x16;
+
+/// Whether a connection's first bytes are those of a TLS handshake.
+pub(in crate::server) fn is_tls_hello(first: &[u8]) -> bool {
+    first.starts_with(&[HANDSHAKE_RECORD, 3])
+}
+
+/// The purpose of a listening socket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::server) enum Port {
+    Clients,
+    Bus,
+}
+
+/// The kinds of connection that a listening socket accepts, and the bounds of their handshakes.
+pub(in crate::server) struct AcceptPolicy {
+    /// With `None`, every connection is taken for a plain one, without waiting for its first byte.
+    pub tls: Option<Arc<ServerConfig>>,
+    pub allows_plain: bool,
+    pub timeout: Duration,
+    pub pending_max: usize,
+}
+
+impl AcceptPolicy {
+    pub(in crate::server) fn new(
+        settings: &Settings,
+        tls: Option<Arc<ServerConfig>>,
+        allows_plain: bool,
+    ) -> AcceptPolicy {
+        let timeout = Duration::from_millis(u64::from(settings.tls_handshake_timeout));
+        let pending_max = settings.tls_max_pending_handshakes as usize;
+        AcceptPolicy { tls, allows_plain, timeout, pending_max }
+    }
+}
+
+/// A listening socket, and its handshakes in progress. Dropping it aborts them.
+pub(in crate::server) struct Handshakes {
+    listening: Listening,
+    port: Port,
+    tasks: JoinSet<(u64, Option<Socket>)>,
+    /// The handshakes in progress by serial number, so the oldest is first.
+    pending: BTreeMap<u64, Pending>,
+    next_serial: u64,
+    pending_max: usize,
+}
+
+struct Pending {
+    peer: Address,
+    started: Instant,
+    task: AbortHandle,
+    _counted: InProgress,
+}
+
+impl Handshakes {
+    pub(in crate::server) fn new(listening: Listening, port: Port) -> Handshakes {
+        let (tasks, pending) = (JoinSet::new(), BTreeMap::new());
+        Handshakes { listening, port, tasks, pending, next_serial: 0, pending_max: usize::MAX }
+    }
+
+    /// Waits for a connection that is ready for use, and returns it with the peer's address.
+    /// Rejected connections are logged and closed. `policy` is called for each connection.
+    ///
+    /// # Errors
+    /// If the peer has already aborted, or descriptors or memory have run out.
+    pub(in crate::server) async fn accept(
+        &mut self,
+        policy: impl Fn() -> AcceptPolicy,
+    ) -> io::Result<(Stream, Address)> {
+        loop {
+            let oldest = self.pending.values().next();
+            let full = oldest.filter(|_| self.pending.len() >= self.pending_max);
+            let (free_at, listening) = (full.map(|oldest| oldest.started + GRACE), &self.listening);
+            let next = async move {
+                if let Some(at) = free_at {
+                    sleep_until(at).await;
+                }
+                listening.accept().await
+            };
+            tokio::select! {
+                biased;
+                Some(ended) = self.tasks.join_next() => {
+                    let Ok((serial, socket)) = ended else { continue };
+                    if let (Some(pending), Some(socket)) = (self.pending.remove(&serial), socket) {
+                        return Ok((socket.attach()?, pending.peer));
+                    }
+                }
+                accepted = next => match (accepted?, policy()) {
+                    (accepted, AcceptPolicy { tls: None, allows_plain: true, .. }) => {
+                        return Ok(accepted);
+                    }
+                    ((stream, peer), policy) => self.begin(stream, peer, policy)?,
+                },
+            }
+        }
+    }
+
+    fn begin(&mut self, stream: Stream, peer: Address, policy: AcceptPolicy) -> io::Result<()> {
+        self.pending_max = policy.pending_max;
+        let (Stream::Tcp(stream), Some(config)) = (stream, policy.tls) else {
+            log_rejection(&peer, "TLS is not configured");
+            return Ok(());
+        };
+        if self.port == Port::Clients && !may_keep(stream.as_raw_fd()) {
+            log_rejection(&peer, "no file descriptors are left for TLS handshakes");
+            return Ok(());
+        }
+        if self.pending.len() >= self.pending_max
+            && let Some((_, oldest)) = self.pending.pop_first()
+        {
+            oldest.task.abort();
+            log_rejection(&oldest.peer, "too many TLS handshakes (tls-max-pending-handshakes)");
+        }
+        let (port, serial, address) = (self.port, self.next_serial, peer.clone());
+        let threads = if port == Port::Clients { &*threads::CLIENTS } else { &threads::LINKS };
+        let socket = stream.into_std()?;
+        let task = async move {
+            let opened = timeout(policy.timeout, open(socket, config, policy.allows_plain)).await;
+            let opened = opened.unwrap_or(Err(Rejection::Timeout));
+            (serial, opened.inspect_err(|rejection| rejection.log(port, &address)).ok())
+        };
+        let task = self.tasks.spawn_on(task, &threads.next()?);
+        let started = Instant::now();
+        self.pending.insert(serial, Pending { peer, started, task, _counted: InProgress::count() });
+        self.next_serial += 1;
+        Ok(())
+    }
+}
+
+/// The reason why an accepted connection is closed.
+#[derive(Debug)]
+enum Rejection {
+    /// The peer has closed without sending anything, as a health check does.
+    Unused,
+    Plain,
+    Timeout,
+    Failed(io::Error),
+}
+
+impl Rejection {
+    fn log(&self, port: Port, peer: &Address) {
+        let reason = match (self, port) {
+            (Rejection::Unused, _) => return,
+            (Rejection::Plain, Port::Clients) => "plain text on the TLS port".to_owned(),
+            (Rejection::Plain, Port::Bus) => "plain text on a bus that requires TLS".to_owned(),
+            (Rejection::Timeout, _) => "TLS handshake timeout (tls-handshake-timeout)".to_owned(),
+            (Rejection::Failed(error), _) => format!("TLS handshake failed: {}", explain(error)),
+        };
+        log_rejection(peer, &reason);
+    }
+}
+
+/// Determines a connection's kind by its first byte, and performs the handshake if it is TLS.
+async fn open(
+    socket: std::net::TcpStream,
+    config: Arc<ServerConfig>,
+    allows_plain: bool,
+) -> Result<Socket, Rejection> {
+    let socket = TcpStream::from_std(socket).map_err(Rejection::Failed)?;
+    let mut first = [0];
+    let opened = match (socket.peek(&mut first).await, first) {
+        (Ok(0) | Err(_), _) => return Err(Rejection::Unused),
+        (_, [HANDSHAKE_RECORD]) => {
+            let accepted = Encrypted::accept(socket, config).await;
+            HANDSHAKES.completed.fetch_add(u64::from(accepted.is_ok()), Ordering::Relaxed);
+            accepted.map(Stream::Tls)
+        }
+        _ if allows_plain => Ok(Stream::Tcp(socket)),
+        _ => return Err(Rejection::Plain),
+    };
+    opened.and_then(Stream::detach).map_err(Rejection::Failed)
+}
+
+/// Performs the handshake of an outgoing connection on another thread. Dropping the future aborts
+/// the handshake.
+pub(super) async fn connect(
+    stream: Stream,
+    config: Arc<ClientConfig>,
+    name: ServerName<'static>,
+) -> io::Result<Stream> {
+    let Socket::Tcp(socket) = stream.detach()? else { return Err(ErrorKind::Unsupported.into()) };
+    let handshake = async move {
+        let socket = TcpStream::from_std(socket)?;
+        Stream::Tls(Encrypted::connect(socket, config, name).await?).detach()
+    };
+    let mut task = JoinSet::new();
+    task.spawn_on(handshake, &threads::LINKS.next()?);
+    task.join_next().await.ok_or(ErrorKind::Interrupted)???.attach()
+}
