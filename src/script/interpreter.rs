@@ -1,16 +1,20 @@
 //! The interpreter for EVAL scripts: a sandboxed Lua state and its cache of compiled scripts.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::compiled::CompiledScripts;
 use super::convert::write_result;
 use super::lua::{ArgTable, BOTTOM_HAS_ROOM, Chunk, Frame, Kind, Lua, Pushed, Raise};
-use super::{Host, Random, sandbox};
+use super::pool_state::PoolView;
+use super::{Host, PoolState, Random, sandbox};
 use crate::resp::{Encoder, RawRequest};
 use crate::spec::{CmdError, CmdResult};
 
-/// The capacity of the cache of compiled scripts. A full cache is cleared.
-const COMPILED_MAX: usize = 1_000;
+/// An interpreter keeps this many more compiled scripts than the server has cached. The surplus is
+/// for scripts that have left the server's cache and are not evicted here yet.
+const COMPILED_SPARE: usize = 500;
+/// Compiled scripts may take the memory limit divided by this number.
+const COMPILED_SHARE: usize = 4;
 
 /// A script's identity: the SHA-1 of its text.
 pub type Sha = [u8; 20];
@@ -40,14 +44,17 @@ pub struct Interpreter {
     handler: Chunk,
     keys: ArgTable,
     args: ArgTable,
-    compiled: BTreeMap<Sha, Chunk>,
+    pool: PoolView,
+    compiled: CompiledScripts<Chunk>,
     /// The most recently used compiled script.
     latest: Option<(Sha, Chunk)>,
 }
 
-/// A script's name in errors.
-fn name_of(sha: &Sha) -> String {
-    sha.iter().map(|byte| format!("{byte:02x}")).collect()
+/// A digest in hexadecimal, which is a script's name for clients.
+#[must_use]
+pub fn hex_digest(sha: &Sha) -> [u8; 40] {
+    let half = |at: usize| sha[at / 2] >> (4 - at % 2 * 4) & 15;
+    std::array::from_fn(|at| b"0123456789abcdef"[usize::from(half(at))])
 }
 
 impl Interpreter {
@@ -60,7 +67,15 @@ impl Interpreter {
         let handler = lua.keep();
         let [keys, args] =
             ["KEYS", "ARGV"].map(|name| ArgTable::new(&mut lua.frame(), globals, name));
-        Interpreter { lua, handler, keys, args, compiled: BTreeMap::new(), latest: None }
+        let (pool, compiled) = (PoolView::new(Arc::default()), CompiledScripts::new());
+        Interpreter { lua, handler, keys, args, pool, compiled, latest: None }
+    }
+
+    /// Makes a new interpreter one of those that share `state`.
+    #[must_use]
+    pub fn in_pool(mut self, state: Arc<PoolState>) -> Interpreter {
+        self.pool = PoolView::new(state);
+        self
     }
 
     /// The bytes allocated by the interpreter.
@@ -69,22 +84,29 @@ impl Interpreter {
         self.lua.memory()
     }
 
+    #[inline]
     pub fn set_memory_max(&mut self, bytes: usize) {
-        let is_lower = bytes < self.lua.memory_max();
-        self.lua.set_memory_max(bytes);
-        if is_lower {
-            self.clear_compiled();
+        let before = self.lua.memory_max();
+        if bytes != before {
+            self.lua.set_memory_max(bytes);
+        }
+        if bytes < before {
+            self.make_room(0);
+            self.lua.collect_garbage();
         }
     }
 
-    /// Frees all compiled scripts. The server's script cache keeps their source code.
-    #[cold]
-    fn clear_compiled(&mut self) {
-        self.latest = None;
-        for chunk in std::mem::take(&mut self.compiled).into_values() {
-            self.lua.forget(chunk);
+    /// Evicts compiled scripts until one more of `bytes` fits. The server's script cache keeps
+    /// their source code.
+    fn make_room(&mut self, bytes: usize) {
+        let count_max = self.pool.script_count() + COMPILED_SPARE;
+        let bytes_max = (self.lua.memory_max() / COMPILED_SHARE).saturating_sub(bytes);
+        while (self.compiled.count() >= count_max || self.compiled.bytes() > bytes_max)
+            && let Some(chunk) = self.compiled.evict()
+        {
+            self.latest = None;
+            self.lua.forget(chunk, self.compiled.count());
         }
-        self.lua.collect_garbage();
     }
 
     /// Compiles a script, unless it is cached.
@@ -105,16 +127,16 @@ impl Interpreter {
 
     fn find_or_compile(&mut self, sha: Sha, body: &[u8]) -> CmdResult<Chunk> {
         if let Some(chunk) = self.compiled.get(&sha) {
-            return Ok(*chunk);
+            return Ok(chunk);
         }
-        if self.compiled.len() >= COMPILED_MAX || self.lua.memory() > self.lua.memory_max() / 2 {
-            self.clear_compiled();
-        }
+        self.make_room(body.len());
+        let before = self.lua.memory();
         self.lua.compile(body, "@user_script").map_err(|text| {
             CmdError::echoing(&[b"ERR Error compiling script (new function): ", &text])
         })?;
         let chunk = self.lua.keep();
-        self.compiled.insert(sha, chunk);
+        // The collector may have run meanwhile, so the growth can be less than the script's size.
+        self.compiled.insert(sha, chunk, self.lua.memory().saturating_sub(before).max(body.len()));
         Ok(chunk)
     }
 
@@ -132,6 +154,7 @@ impl Interpreter {
     ) -> Result<(), ScriptError> {
         let chunk = self.chunk(script.sha, script.body);
         let chunk = chunk.map_err(|error| ScriptError::new(error.wire().into_owned()))?;
+        self.pool.refresh(self.lua.json_settings());
         let result = self.lua.with_host(host, |frame| {
             let mut start = || {
                 frame.push_chunk(self.handler)?;
@@ -142,12 +165,13 @@ impl Interpreter {
             start().expect(BOTTOM_HAS_ROOM);
             let result = match frame.call(0, 1, 1) {
                 Ok(()) => write_value(frame, out, on_error),
-                Err(_) => Err(read_error(frame, &name_of(&script.sha))),
+                Err(_) => Err(read_error(frame, &hex_digest(&script.sha))),
             };
             self.keys.clear(frame, script.keys.len());
             self.args.clear(frame, script.args.len());
             result
         });
+        self.pool.publish(self.lua.json_settings());
         self.lua.collect_if_needed();
         result
     }
@@ -183,12 +207,12 @@ pub(super) fn write_value(
 }
 
 /// Reads the error at the top of the stack, and adds the script's name and the error's location.
-pub(super) fn read_error(frame: &mut Frame<'_>, name: &str) -> ScriptError {
+pub(super) fn read_error(frame: &mut Frame<'_>, name: &[u8]) -> ScriptError {
     let error = frame.top();
     if frame.kind(error) != Kind::Table {
-        let text = frame.bytes(error).unwrap_or(b"execution failure");
-        let prefix = format!("ERR Error running script {name}, ");
-        return ScriptError::new([prefix.as_bytes(), text].concat());
+        let mut text = frame.bytes(error).unwrap_or(b"execution failure").to_vec();
+        frame.explain_memory_error(&mut text);
+        return ScriptError::new([b"ERR Error running script ", name, b", ", &text].concat());
     }
     for field in ["err", "source", "line", "ignore_error_stats_update"] {
         frame.push_field(error, field.as_bytes()).expect(BOTTOM_HAS_ROOM);
@@ -196,8 +220,9 @@ pub(super) fn read_error(frame: &mut Frame<'_>, name: &str) -> ScriptError {
     let is_counted = frame.truth(error + 4);
     let (is_text, has_line) = (frame.make_string(error + 1), frame.make_string(error + 3));
     let mut text = if is_text { frame.text(error + 1) } else { b"ERR unknown error" }.to_vec();
+    frame.explain_memory_error(&mut text);
     if let (Some(source), true) = (frame.bytes(error + 2), has_line) {
-        let place = [b" script: ", name.as_bytes(), b", on ", source, b":", frame.text(error + 3)];
+        let place = [b" script: ", name, b", on ", source, b":", frame.text(error + 3)];
         text.extend(place.concat());
         text.push(b'.');
     }

@@ -6,19 +6,22 @@
 //! modify or escape.
 
 mod arguments;
+mod compiled;
 mod convert;
 mod functions;
 pub mod header;
 mod interpreter;
 mod libraries;
 mod lua;
+mod pool_state;
 mod profile;
 mod proof;
 mod random;
 mod sandbox;
 
-pub use functions::{Arguments, Change, Function, Libraries, Library, Origin, Policy};
-pub use interpreter::{Interpreter, Script, ScriptError, Sha};
+pub use functions::{Arguments, Change, Directory, Function, Libraries, Library, Origin, Policy};
+pub use interpreter::{Interpreter, Script, ScriptError, Sha, hex_digest};
+pub use pool_state::PoolState;
 pub use profile::ScriptProfile;
 pub use proof::{CallSite, CommandKeys, Proof};
 pub use random::Random;

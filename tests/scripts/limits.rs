@@ -85,7 +85,7 @@ fn results_end_in_an_error_at_the_memory_limit() {
         for request in requests(&mut client, expression) {
             let reply = client.call(&request);
             assert!(reply.is_error(), "{expression}");
-            assert!(reply.text().contains("not enough memory"), "{expression}: {reply}");
+            assert!(reply.text().contains("exceeds script-memory-max"), "{expression}: {reply}");
             assert!(peak_bytes(&server) < PEAK_MAX, "{expression}");
         }
     }

@@ -3,6 +3,7 @@
 mod busy;
 mod flags;
 mod functions;
+mod interpreters;
 mod libraries;
 mod limits;
 mod load;

@@ -48,8 +48,7 @@ fn load(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let known = compile_and_cache(cx, &mut lease.interpreter, sha, text, true);
     cx.server.scripts.take_back(cx.lane, lease);
     known?;
-    let digits: String = sha.iter().map(|byte| format!("{byte:02x}")).collect();
-    cx.out.bulk(digits.as_bytes());
+    cx.out.bulk(&crate::script::hex_digest(&sha));
     Ok(Reply::Written)
 }
 

@@ -72,8 +72,9 @@ macro_rules! memory {
             /// memory is below the limit.
             maxmemory_eviction_tenacity: u32 = 10, Int(0..=100), AtRuntime;
 
-            /// How much memory the Lua scripts of one worker may use. A script that needs more
-            /// fails with an error.
+            /// How much memory the live values of one Lua interpreter may take. A script that needs
+            /// more fails with an error. Garbage does not count, so an interpreter can briefly take
+            /// twice as much.
             ///
             /// This memory is in addition to `maxmemory`.
             script_memory_max: u64 = 256 << 20, Memory(1 << 20..=i64::MAX as u64), AtRuntime + OURS;

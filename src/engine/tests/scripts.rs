@@ -225,7 +225,7 @@ fn scripts_cannot_take_more_memory_than_they_may() {
     let mut local = Local::with_settings(settings);
     let greedy = "local t = {} for i = 1, 1e9 do t[i] = i end";
     let error = eval(&mut local, greedy, &[], &[]);
-    assert!(error.ends_with(", not enough memory"), "{error}");
+    assert!(error.contains("not enough memory: the script exceeds script-memory-max"), "{error}");
     assert_eq!(eval(&mut local, "return 1", &[], &[]), ":1");
 }
 

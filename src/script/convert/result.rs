@@ -116,7 +116,10 @@ impl Writer<'_, '_> {
                 self.out.error(up_to_zero(text));
             }
         } else if self.has(table, b"ok", Kind::String)? {
-            self.out.raw(&[b"+", &one_line(self.frame.text(field))[..], b"\r\n"].concat());
+            match self.frame.text(field) {
+                b"OK" => self.out.ok(),
+                text => self.out.raw(&[b"+", &one_line(text)[..], b"\r\n"].concat()),
+            }
         } else if self.has(table, b"double", Kind::Number)? {
             write_double(self.out, self.frame.number(field).unwrap_or_default());
         } else if self.has(table, b"map", Kind::Table)? {

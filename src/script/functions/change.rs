@@ -103,7 +103,7 @@ impl Change<'_> {
         self.staged.values().find_map(|library| {
             library.functions.iter().find(|function| {
                 let name = function.name.to_ascii_lowercase();
-                self.libraries.functions.get(&name).is_some_and(|(owner, _)| stays(owner))
+                self.libraries.functions.get(&name).is_some_and(|(it, _)| stays(&it.name))
                     || *owners.entry(name).or_insert(&library.name) != &library.name
             })
         })
@@ -113,7 +113,7 @@ impl Change<'_> {
 impl Drop for Change<'_> {
     fn drop(&mut self) {
         for library in std::mem::take(&mut self.staged).into_values() {
-            self.libraries.release(library);
+            self.libraries.release(&library);
         }
         self.libraries.lua.collect_if_needed();
     }

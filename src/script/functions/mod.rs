@@ -4,12 +4,16 @@
 //! be visible to every caller.
 
 mod change;
+mod directory;
 mod register;
 
-use std::collections::BTreeMap;
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use change::{Change, Origin, Policy};
+pub use directory::Directory;
+use smallvec::SmallVec;
 
 use super::header::ScriptFlags;
 use super::interpreter::{ScriptError, push_args, read_error, write_value};
@@ -92,9 +96,18 @@ pub struct Libraries {
     handler: Chunk,
     /// The contents of the read-only globals table.
     globals: Chunk,
-    libraries: BTreeMap<Vec<u8>, Library>,
+    libraries: BTreeMap<Vec<u8>, Arc<Library>>,
     /// The library and index of each function, by its lower-case name.
-    functions: BTreeMap<Vec<u8>, (Vec<u8>, usize)>,
+    functions: BTreeMap<Vec<u8>, (Arc<Library>, usize)>,
+    /// The names of the libraries that changed since the last [`Directory::update`].
+    changed: Cell<BTreeSet<Vec<u8>>>,
+}
+
+/// The key under which a function is indexed: its name in lower case.
+fn folded(name: &[u8]) -> SmallVec<[u8; 64]> {
+    let mut name = SmallVec::from_slice(name);
+    name.make_ascii_lowercase();
+    name
 }
 
 impl Libraries {
@@ -105,13 +118,16 @@ impl Libraries {
         sandbox::set_up(&mut lua.frame(), false).expect(BOTTOM_HAS_ROOM);
         let globals = lua.keep();
         let handler = lua.keep();
-        Libraries { lua, handler, globals, libraries: BTreeMap::new(), functions: BTreeMap::new() }
+        let (libraries, functions) = (BTreeMap::new(), BTreeMap::new());
+        Libraries { lua, handler, globals, libraries, functions, changed: Cell::default() }
     }
 
     pub fn set_memory_max(&mut self, bytes: usize) {
-        let is_lower = bytes < self.lua.memory_max();
-        self.lua.set_memory_max(bytes);
-        if is_lower {
+        let before = self.lua.memory_max();
+        if bytes != before {
+            self.lua.set_memory_max(bytes);
+        }
+        if bytes < before {
             self.lua.collect_garbage();
         }
     }
@@ -123,28 +139,14 @@ impl Libraries {
 
     /// All libraries, sorted by name.
     pub fn all(&self) -> impl ExactSizeIterator<Item = &Library> {
-        self.libraries.values()
-    }
-
-    /// How many functions there are.
-    #[must_use]
-    pub fn function_count(&self) -> usize {
-        self.libraries.values().map(|library| library.functions.len()).sum()
+        self.libraries.values().map(|library| &**library)
     }
 
     /// Looks up a function by name, ignoring case.
     #[must_use]
     pub fn find(&self, name: &[u8]) -> Option<&Function> {
-        let (library, index) = self.functions.get(&name.to_ascii_lowercase())?;
-        Some(&self.libraries[library].functions[*index])
-    }
-
-    /// The flags of all functions, by their names in lower case.
-    #[must_use]
-    pub fn flags(&self) -> BTreeMap<Vec<u8>, ScriptFlags> {
-        let flags =
-            |(library, index): &(Vec<u8>, usize)| self.libraries[library].functions[*index].flags;
-        self.functions.iter().map(|(name, place)| (name.clone(), flags(place))).collect()
+        let (library, index) = self.functions.get(&folded(name)[..])?;
+        Some(&library.functions[*index])
     }
 
     /// Deletes a library. Returns whether it existed.
@@ -156,34 +158,36 @@ impl Libraries {
 
     /// Deletes all libraries.
     pub fn flush(&mut self) {
-        self.functions.clear();
-        for library in std::mem::take(&mut self.libraries).into_values() {
-            self.release(library);
+        for name in self.libraries.keys().cloned().collect::<Vec<_>>() {
+            self.remove(&name);
         }
         self.lua.collect_if_needed();
     }
 
     fn insert(&mut self, library: Library) {
+        let library = Arc::new(library);
         for (index, function) in library.functions.iter().enumerate() {
-            let place = (library.name.clone(), index);
+            let place = (Arc::clone(&library), index);
             self.functions.insert(function.name.to_ascii_lowercase(), place);
         }
+        self.changed.get_mut().insert(library.name.clone());
         self.libraries.insert(library.name.clone(), library);
     }
 
     fn remove(&mut self, name: &[u8]) -> bool {
-        let Some(library) = self.libraries.remove(name) else { return false };
+        let Some((name, library)) = self.libraries.remove_entry(name) else { return false };
         for function in &library.functions {
-            self.functions.remove(&function.name.to_ascii_lowercase());
+            self.functions.remove(&folded(&function.name)[..]);
         }
-        self.release(library);
+        self.changed.get_mut().insert(name);
+        self.release(&library);
         true
     }
 
     /// Releases a library's values to the garbage collector.
-    fn release(&mut self, library: Library) {
-        for function in library.functions {
-            self.lua.forget(function.callback);
+    fn release(&mut self, library: &Library) {
+        for function in &library.functions {
+            self.lua.forget(function.callback, self.functions.len());
         }
     }
 
@@ -200,17 +204,17 @@ impl Libraries {
         out: &mut Encoder,
         on_error: &mut dyn FnMut(&[u8]),
     ) -> Result<(), ScriptError> {
-        let function = self.find(name).expect("the caller has looked it up");
-        let (callback, name) = (function.callback, function.name.clone());
+        let (library, index) = &self.functions[&folded(name)[..]];
+        let Function { callback, name, .. } = &library.functions[*index];
         let handler = self.handler;
         let result = self.lua.with_host(host, |frame| {
             frame.push_chunk(handler)?;
-            frame.push_chunk(callback)?;
+            frame.push_chunk(*callback)?;
             push_args(frame, arguments.keys)?;
             push_args(frame, arguments.args)?;
             let result = match frame.call(2, 1, 1) {
                 Ok(()) => write_value(frame, out, on_error),
-                Err(_) => Err(read_error(frame, &String::from_utf8_lossy(&name))),
+                Err(_) => Err(read_error(frame, name)),
             };
             frame.truncate(0);
             result

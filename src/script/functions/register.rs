@@ -52,8 +52,9 @@ fn run(
         Kind::Table => frame.push_field(error, b"err")?,
         _ => frame.push_copy(error)?,
     }
-    let text = frame.bytes(frame.top()).unwrap_or(b"ERR unknown error");
-    Ok(Err(CmdError::echoing(&[b"ERR Error registering functions: ", text])))
+    let mut text = frame.bytes(frame.top()).unwrap_or(b"ERR unknown error").to_vec();
+    frame.explain_memory_error(&mut text);
+    Ok(Err(CmdError::echoing(&[b"ERR Error registering functions: ", &text])))
 }
 
 /// Pushes the environment of a library that is being loaded: a table `redis` that can register
@@ -164,22 +165,16 @@ fn add(frame: &mut Frame<'_>, entry: usize) -> Outcome {
     }
     frame.push_bound_value(2)?;
     let list = frame.top();
-    let mut count = 0;
-    loop {
-        frame.push_element(list, count + 1)?;
-        if frame.kind(list + 1) != Kind::Table {
-            break;
-        }
-        frame.push_field(list + 1, b"name")?;
-        if frame.bytes(list + 2) == Some(&name[..]) {
-            return Err(refuse(frame, "Function already exists in the library"));
-        }
-        frame.truncate(list);
-        count += 1;
+    // The list is also the set of the names. The colon keeps them apart from its other fields.
+    let key = format!(":{}", name.escape_ascii());
+    frame.push_field(list, key.as_bytes())?;
+    if frame.truth(list + 1) {
+        return Err(refuse(frame, "Function already exists in the library"));
     }
-    frame.truncate(list);
+    frame.push_bool(true)?;
+    frame.set_field(list, &key)?;
     frame.push_copy(entry)?;
-    frame.set_element(list, count + 1)?;
+    frame.set_element(list, frame.table_len(list) + 1)?;
     Ok(0)
 }
 

@@ -126,7 +126,7 @@ fn pack_table(frame: &mut Frame<'_>, out: &mut Buffer<'_>, depth: usize) -> Resu
     while frame.next(table)? {
         count += 1;
         let key = table + 1;
-        let number = frame.number(key).filter(|_| frame.kind(key) == Kind::Number);
+        let number = frame.strict_number(key);
         let index = number.filter(|&number| f64::from(number as i32) == number && number > 0.0);
         is_array &= index.is_some();
         largest = largest.max(index.unwrap_or_default());

@@ -6,7 +6,7 @@ use crate::base::number::format_double;
 use crate::resp::{OwnedRequest, Proto};
 use crate::script::convert::push_reply;
 use crate::script::lua::{Buffers, Frame, Kind, Outcome, Pushed, Raise};
-use crate::script::{PropagationTargets, ScriptLogLevel};
+use crate::script::{PropagationTargets, ScriptLogLevel, hex_digest};
 
 /// The version of Valkey whose scripting interface redpoll has.
 const VALKEY_VERSION: &str = "9.1.0";
@@ -204,8 +204,7 @@ fn sha1hex(frame: &mut Frame<'_>) -> Outcome {
     }
     frame.make_string(1);
     let digest = Sha1::digest(frame.bytes(1).unwrap_or_default());
-    let text: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
-    frame.push_bytes(text.as_bytes())?;
+    frame.push_bytes(&hex_digest(&digest.into()))?;
     Ok(1)
 }
 

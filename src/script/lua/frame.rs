@@ -141,6 +141,15 @@ impl<'lua> Frame<'lua> {
         }
     }
 
+    /// The value if its type is number. Unlike [`Frame::number`], it does not parse a string.
+    #[inline]
+    #[must_use]
+    pub fn strict_number(&self, index: usize) -> Option<f64> {
+        // SAFETY: as above.
+        let read = || unsafe { ffi::lua_tonumber(self.state, index as c_int) };
+        (self.kind(index) == Kind::Number).then(read)
+    }
+
     /// The bytes of a string; `None` for any other value.
     #[inline]
     #[must_use]
@@ -287,6 +296,12 @@ impl<'lua> Frame<'lua> {
         Ok(())
     }
 
+    /// Pushes the settings of the global `cjson` library, like [`Frame::push_settings`].
+    pub fn push_json_settings(&self, values: [i32; SETTINGS]) -> Pushed {
+        self.shared.json_settings.set(values);
+        self.push_mark((&raw const self.shared.json_settings).cast())
+    }
+
     /// Pushes a function that is bound to the settings at index `settings`.
     pub fn push_bound<F>(&mut self, function: F, settings: usize) -> Pushed
     where
@@ -305,7 +320,7 @@ impl<'lua> Frame<'lua> {
     {
         let _ = function;
         let first = self.top() + 1 - values;
-        assert_eq!(self.kind(first), Kind::Userdata, "settings are userdata");
+        assert!(matches!(self.kind(first), Kind::Userdata | Kind::Address), "settings come first");
         // SAFETY: there is a value of `F`, and the values are on top.
         unsafe { ffi::lua_pushcclosure(self.state, native::call::<F>, values as c_int) }
     }
@@ -326,7 +341,7 @@ impl<'lua> Frame<'lua> {
     /// If it was not.
     #[must_use]
     pub fn settings(&self) -> &Settings {
-        // SAFETY: userdata is made by `push_settings` alone, and lives as long as the function that
+        // SAFETY: only settings are bound first, and they live as long as the function that
         // runs. An index above the number of a function's own values is no value.
         unsafe {
             let block = ffi::lua_touserdata(self.state, ffi::lua_upvalueindex(1));

@@ -18,6 +18,7 @@ use super::frame::{Frame, Kind, Pushed};
 use super::native::Raise;
 use super::numbers;
 use super::shared::Shared;
+use super::state::is_error_of_hook;
 
 /// Its address is the key under which a proxy's metatable stores the contents.
 static CONTENTS: u8 = 0;
@@ -343,32 +344,34 @@ unsafe extern "C-unwind" fn unpack(state: *mut lua_State) -> c_int {
     }
 }
 
-/// Raises an error if calls are nested too deep for the thread's stack. Lua does not count
+/// Calls the original function at `upvalue`, which resumes the coroutine at `index`, and tracks the
+/// running thread. Raises an error if calls are nested too deep for the stack: Lua does not count
 /// coroutines that resume each other.
-unsafe fn check_depth(state: *mut lua_State) {
-    // SAFETY: the interpreter calls the caller.
+unsafe fn resume(state: *mut lua_State, index: c_int, upvalue: c_int) -> c_int {
+    // SAFETY: the interpreter calls the caller. If the original raises an error, this call keeps
+    // the coroutine alive until the error is caught, and each catch resets the running thread.
     unsafe {
-        if Shared::of(state).is_deep() {
+        let shared = Shared::of(state);
+        if shared.is_deep() {
             ffi::luaL_error(state, c"C stack overflow".as_ptr());
         }
+        let coroutine = ffi::lua_tothread(state, index);
+        shared.running.set(if coroutine.is_null() { state } else { coroutine });
+        let results = original(state, upvalue);
+        shared.running.set(state);
+        results
     }
 }
 
 unsafe extern "C-unwind" fn resumes(state: *mut lua_State) -> c_int {
     // SAFETY: the interpreter calls it.
-    unsafe {
-        check_depth(state);
-        original(state, 1)
-    }
+    unsafe { resume(state, 1, 1) }
 }
 
 /// The function that `coroutine.wrap` returns, with its coroutine first and then its own address.
 unsafe extern "C-unwind" fn resumes_wrapped(state: *mut lua_State) -> c_int {
     // SAFETY: the interpreter calls it.
-    unsafe {
-        check_depth(state);
-        original(state, 2)
-    }
+    unsafe { resume(state, ffi::lua_upvalueindex(1), 2) }
 }
 
 unsafe extern "C-unwind" fn wraps(state: *mut lua_State) -> c_int {
@@ -384,6 +387,17 @@ unsafe extern "C-unwind" fn wraps(state: *mut lua_State) -> c_int {
     }
 }
 
+/// Sets the first result of a protected call that has failed. The error may have come out of a
+/// coroutine, which is no longer the running thread.
+unsafe fn note_error(state: *mut lua_State) {
+    // SAFETY: the interpreter calls the caller, whose first result is at index 1.
+    unsafe {
+        Shared::of(state).running.set(state);
+        ffi::lua_pushboolean(state, 0);
+        ffi::lua_replace(state, 1);
+    }
+}
+
 /// `pcall`, which returns the message of an error table instead of the table, if that is a string.
 unsafe extern "C-unwind" fn pcall(state: *mut lua_State) -> c_int {
     // SAFETY: the interpreter calls it. The place for the first result is below the function.
@@ -395,8 +409,7 @@ unsafe extern "C-unwind" fn pcall(state: *mut lua_State) -> c_int {
         ffi::lua_insert(state, 1);
         let arguments = ffi::lua_gettop(state) - 2;
         if ffi::lua_pcall(state, arguments, ffi::LUA_MULTRET, 0) != ffi::LUA_OK {
-            ffi::lua_pushboolean(state, 0);
-            ffi::lua_replace(state, 1);
+            note_error(state);
             if ffi::lua_type(state, -1) == ffi::LUA_TTABLE {
                 ffi::lua_pushstring_(state, c"err".as_ptr());
                 ffi::lua_rawget_(state, -2);
@@ -412,10 +425,13 @@ unsafe extern "C-unwind" fn pcall(state: *mut lua_State) -> c_int {
 /// Calls the error handler of `xpcall`, unless the thread's stack is nearly used up. A handler runs
 /// on top of the function that failed, and again if it fails itself. Lua counts those calls, but
 /// not that some of its functions take 8 KiB of stack each.
+///
+/// The instruction hook's errors bypass the handler too. Lua would run it with the hook disabled,
+/// so nothing could interrupt it.
 unsafe extern "C-unwind" fn handles(state: *mut lua_State) -> c_int {
     // SAFETY: the interpreter calls it with an error; `xpcall` has given it the handler.
     unsafe {
-        if !Shared::of(state).is_deep() {
+        if !Shared::of(state).is_deep() && !is_error_of_hook(state) {
             ffi::lua_pushvalue(state, ffi::lua_upvalueindex(1));
             ffi::lua_insert(state, 1);
             ffi::lua_call(state, 1, 1);
@@ -438,8 +454,7 @@ unsafe extern "C-unwind" fn xpcall(state: *mut lua_State) -> c_int {
         ffi::lua_pushboolean(state, 1);
         ffi::lua_insert(state, 1);
         if ffi::lua_pcall(state, 0, ffi::LUA_MULTRET, 2) != ffi::LUA_OK {
-            ffi::lua_pushboolean(state, 0);
-            ffi::lua_replace(state, 1);
+            note_error(state);
         }
         ffi::lua_remove(state, 2);
         ffi::lua_gettop(state)

@@ -1,7 +1,8 @@
-//! `script-memory-max` for functions written in Rust.
+//! `script-memory-max`, which limits the live values of an interpreter: a script fails only if it
+//! exceeds the limit after a full garbage collection.
 //!
-//! The allocator cannot refuse them memory, because a refusal is a long jump. So the methods of
-//! [`Frame`] that allocate check the limit first, and a result that is built outside of the
+//! The instruction hook checks after Lua's own code has allocated. For functions written in Rust,
+//! the methods of [`Frame`] that allocate check first, and a result that is built outside of the
 //! interpreter goes into a [`Buffer`], which counts as memory of the interpreter.
 
 use std::ops::Deref;
@@ -9,13 +10,14 @@ use std::ops::Deref;
 use mlua_sys::{LUA_GCCOLLECT, lua_State, lua_gc};
 
 use super::frame::{Frame, Pushed};
-use super::native::Raise;
+use super::native::{NO_MEMORY, Raise};
 use super::shared::Shared;
+use super::state::call_hook_soon;
 
 /// A buffer is charged this many bytes ahead, so that most writes need no check of the limit.
 const CHARGE_STEP: usize = 1024;
-/// After a collection at the limit, a script must allocate the limit divided by this number before
-/// it may trigger another.
+/// After a check that passes, a script may allocate the limit divided by this number before the
+/// next. Otherwise a script close to the limit would do nothing but collect garbage.
 const COLLECTIONS_PER_LIMIT: usize = 16;
 
 impl<'lua> Frame<'lua> {
@@ -40,6 +42,14 @@ impl<'lua> Frame<'lua> {
         self.shared.limit.get().max(self.shared.used.get())
     }
 
+    /// Adds the name of the setting to Lua's own error for memory that was refused.
+    pub fn explain_memory_error(&self, text: &mut Vec<u8>) {
+        let (own, explanation) = NO_MEMORY.as_bytes().split_at("not enough memory".len());
+        if self.shared.was_refused.get() && text.ends_with(own) {
+            text.extend_from_slice(explanation);
+        }
+    }
+
     /// Lets this call allocate beyond the limit. Only for functions that scripts cannot call.
     pub fn lift_memory_limit(&mut self) {
         self.is_metered = false;
@@ -61,20 +71,31 @@ impl<'lua> Frame<'lua> {
 /// Collects garbage to make room for `bytes`. Lua 5.1 has no emergency collection of its own.
 ///
 /// # Safety
-/// `state` belongs to the interpreter of `shared`, and a function in Rust is running on it.
+/// `state` belongs to the interpreter of `shared`, and is not in the midst of Lua's own code.
 #[cold]
-unsafe fn collect_for(state: *mut lua_State, shared: &Shared, bytes: usize) -> Pushed {
+pub(super) unsafe fn collect_for(state: *mut lua_State, shared: &Shared, bytes: usize) -> Pushed {
     let limit = shared.limit.get();
-    let allocated = shared.used.get().saturating_sub(shared.collected_to.get());
-    if bytes <= limit && allocated >= limit / COLLECTIONS_PER_LIMIT {
+    let step = limit / COLLECTIONS_PER_LIMIT;
+    let mut may_help = bytes <= limit;
+    while may_help {
+        let before = shared.used.get();
         // SAFETY: no value has a finalizer, memory is not refused here, and the values that Rust
         // borrows are on the stack.
-        unsafe { lua_gc(state, LUA_GCCOLLECT, 0) };
-        shared.collected_to.set(shared.used.get());
+        unsafe {
+            lua_gc(state, LUA_GCCOLLECT, 0);
+            // The hook does not see this work, and must still let the host kill the script.
+            call_hook_soon(state);
+        }
+        shared.is_check_due.set(false);
+        let needed = shared.used.get().saturating_add(bytes);
+        if needed <= limit {
+            shared.threshold.set(limit.max(needed.saturating_add(step)));
+            return Ok(());
+        }
+        // A collection only halves Lua's buffer for concatenation, its stacks and its string table.
+        may_help = before.saturating_sub(shared.used.get()) > step / 2;
     }
-    if shared.fits(bytes) {
-        return Ok(());
-    }
+    shared.threshold.set(limit);
     shared.was_refused.set(true);
     Err(Raise::NO_MEMORY)
 }
@@ -119,6 +140,10 @@ impl Buffer<'_> {
             unsafe { collect_for(self.state, self.shared, bytes)? };
         }
         self.shared.used.set(self.shared.used.get() + bytes);
+        // One allocation serves a small result. To grow it from nothing would take several.
+        if self.charged == 0 {
+            self.bytes.reserve(CHARGE_STEP);
+        }
         self.charged += bytes;
         Ok(())
     }

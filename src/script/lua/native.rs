@@ -14,6 +14,9 @@ use super::shared::Shared;
 /// How many of the values on top of the stack a function returns, or the error it raises.
 pub type Outcome = Result<usize, Raise>;
 
+/// The error at the memory limit. It starts with Lua's own text.
+pub(super) const NO_MEMORY: &str = "not enough memory: the script exceeds script-memory-max";
+
 /// An error that a function raises.
 #[derive(Debug)]
 pub enum Raise {
@@ -29,7 +32,7 @@ pub enum Raise {
 
 impl Raise {
     /// The memory limit is reached.
-    pub const NO_MEMORY: Raise = Raise::Plain(Cow::Borrowed("not enough memory"));
+    pub const NO_MEMORY: Raise = Raise::Plain(Cow::Borrowed(NO_MEMORY));
 
     #[must_use]
     pub fn here(text: impl Into<Cow<'static, str>>) -> Raise {

@@ -10,7 +10,8 @@ use super::frame::{Frame, Pushed};
 use super::native::Raise;
 use super::shared::{Buffers, STEPS_PER_POLL};
 use crate::resp::Proto;
-use crate::script::{Host, KILLED, Random};
+use crate::script::random::Generator;
+use crate::script::{Host, KILLED};
 
 /// The room on the stack that Lua needs to format a location.
 const LOCATION_VALUES: usize = 8;
@@ -32,6 +33,7 @@ impl Frame<'_> {
         // SAFETY: function and arguments are there. Errors end here.
         let status = unsafe { ffi::lua_pcall(self.state, arguments, results, handler) };
         self.shared.bounded.set(false);
+        self.shared.running.set(self.state);
         if status == ffi::LUA_OK { Ok(()) } else { Err(Raise::Top) }
     }
 
@@ -133,7 +135,7 @@ impl Frame<'_> {
     }
 
     #[must_use]
-    pub fn random(&self) -> &Random {
+    pub fn random(&self) -> &Generator {
         &self.shared.random
     }
 }

@@ -5,13 +5,14 @@ use std::alloc::{Layout, alloc, dealloc, handle_alloc_error, realloc};
 use std::cell::Cell;
 use std::os::raw::c_void;
 use std::ptr::{self, NonNull};
-use std::sync::Arc;
 
 use mlua_sys::{lua_State, lua_getallocf};
 
-use super::frame::FIELD_BYTES;
+use super::frame::{FIELD_BYTES, Settings};
+use super::state::call_hook_soon;
 use crate::resp::{Encoder, OwnedRequest, Proto};
-use crate::script::{Host, Random};
+use crate::script::Host;
+use crate::script::random::Generator;
 
 /// Blocks are aligned for everything that the interpreter keeps in them.
 const ALIGN: usize = 16;
@@ -30,8 +31,13 @@ pub(super) struct Shared {
     pub bounded: Cell<bool>,
     /// Memory was refused since the latest garbage collection between scripts.
     pub was_refused: Cell<bool>,
-    /// What was in use after the running script last collected garbage at the limit.
-    pub collected_to: Cell<usize>,
+    /// The size above which garbage is collected and the limit is checked. It is the limit, or a
+    /// little more if the live values come close to that.
+    pub threshold: Cell<usize>,
+    /// Lua's own code has allocated beyond the threshold, so the instruction hook checks the limit.
+    pub is_check_due: Cell<bool>,
+    /// The main thread of the interpreter, or the Lua coroutine that is running.
+    pub running: Cell<*mut lua_State>,
     /// The size of the latest allocation.
     pub latest_bytes: Cell<usize>,
     /// The steps left until the next check of whether the script was killed.
@@ -40,7 +46,9 @@ pub(super) struct Shared {
     pub host: Cell<Option<NonNull<dyn Host>>>,
     /// The protocol whose replies the script wants.
     pub proto: Cell<Proto>,
-    pub random: Arc<Random>,
+    pub random: Generator,
+    /// The settings of the global `cjson` library.
+    pub json_settings: Settings,
     /// Reusable buffers for the next command call.
     pub buffers: Cell<Option<Box<Buffers>>>,
     /// Where the thread's stack was when the script began.
@@ -70,25 +78,35 @@ impl Shared {
         }
     }
 
-    /// Whether `bytes` more are within the limit.
+    /// Whether `bytes` more can be allocated without a check of the limit.
     #[inline]
     pub(super) fn fits(&self, bytes: usize) -> bool {
-        self.used.get().saturating_add(bytes) <= self.limit.get()
+        self.used.get().saturating_add(bytes) <= self.threshold.get()
     }
 
-    /// Whether to refuse an allocation that exceeds the limit.
+    /// Whether to refuse Lua's own code a block that takes the interpreter beyond the threshold, to
+    /// `used` bytes.
     ///
-    /// Lua 5.1 resizes a table in two allocations: the array part, then the hash part. If only the
-    /// second fails, the table has some keys in both parts, and `next` never reaches its end. So
-    /// a block of the size of a hash part is granted directly after one of the size of an array
-    /// part, provided that the interpreter was within its limit.
+    /// Much of that may be garbage, and Lua 5.1 cannot collect it during an allocation. So the
+    /// block is granted, up to twice the limit, and the hook checks before the next instruction.
+    ///
+    /// Lua resizes a table in two allocations: the array part, then the hash part. If only the
+    /// second fails, the table has some keys in both parts, and `next` never reaches its end. So a
+    /// block of the size of a hash part is granted directly after one of the size of an array part.
     #[cold]
-    fn refuses(&self, old: usize, new: usize) -> bool {
+    fn refuses(&self, old: usize, new: usize, used: usize) -> bool {
+        self.is_check_due.set(true);
+        // SAFETY: the running thread is alive, and Lua allows this call at any moment.
+        unsafe { call_hook_soon(self.running.get()) };
+        let used_max = self.limit.get().saturating_mul(2);
+        if used <= used_max && new - old <= self.limit.get() {
+            return false;
+        }
         let is_hash_part =
             old == 0 && new.is_multiple_of(FIELD_BYTES) && (new / FIELD_BYTES).is_power_of_two();
         let ends_resize = is_hash_part && self.latest_bytes.get().is_power_of_two();
         self.was_refused.set(true);
-        !(ends_resize && self.fits(0))
+        !(ends_resize && self.used.get() <= used_max)
     }
 
     /// Whether nested calls have used up their share of the thread's stack.
@@ -116,10 +134,10 @@ pub(super) unsafe extern "C" fn allocate(
         let shared = &*shared.cast::<Shared>();
         let old = if block.is_null() { 0 } else { old };
         let used = (shared.used.get() - old).saturating_add(new);
-        if used > shared.limit.get()
+        if used > shared.threshold.get()
             && new > old
             && shared.bounded.get()
-            && shared.refuses(old, new)
+            && shared.refuses(old, new, used)
         {
             return ptr::null_mut();
         }

@@ -2,15 +2,18 @@
 
 use std::cell::Cell;
 use std::os::raw::c_int;
-use std::ptr::NonNull;
+use std::ptr::{self, NonNull};
 use std::sync::Arc;
 
 use mlua_sys as ffi;
 use mlua_sys::{lua_Debug, lua_State};
 
-use super::frame::Frame;
+use super::frame::{Frame, Settings};
+use super::memory::collect_for;
+use super::native::NO_MEMORY;
 use super::shared::{STEPS_PER_POLL, Shared, allocate};
 use crate::resp::Proto;
+use crate::script::random::Generator;
 use crate::script::{Host, KILLED, Random};
 
 /// The number of Lua instructions between checks for a killed script: about a millisecond.
@@ -57,12 +60,15 @@ impl Lua {
             limit: Cell::new(memory_max),
             bounded: Cell::new(false),
             was_refused: Cell::new(false),
-            collected_to: Cell::new(0),
+            threshold: Cell::new(memory_max),
+            is_check_due: Cell::new(false),
+            running: Cell::new(ptr::null_mut()),
             latest_bytes: Cell::new(0),
             steps_left: Cell::new(STEPS_PER_POLL),
             host: Cell::new(None),
             proto: Cell::default(),
-            random,
+            random: Generator::new(random),
+            json_settings: Cell::default(),
             buffers: Cell::default(),
             stack_base: Cell::new(0),
         });
@@ -78,6 +84,7 @@ impl Lua {
             ffi::lua_sethook(state, Some(pace), ffi::LUA_MASKCOUNT, PACE);
             state
         };
+        shared.running.set(state);
         let mut lua = Lua { state, shared, settled: 0 };
         for text in UNPROTECTED_ERRORS {
             lua.frame().push_bytes(text.as_bytes()).expect(BOTTOM_HAS_ROOM);
@@ -99,6 +106,13 @@ impl Lua {
 
     pub fn set_memory_max(&mut self, bytes: usize) {
         self.shared.limit.set(bytes);
+        self.shared.threshold.set(bytes);
+    }
+
+    /// The settings of the global `cjson` library.
+    #[must_use]
+    pub fn json_settings(&self) -> &Settings {
+        &self.shared.json_settings
     }
 
     /// The bottom frame, outside any script.
@@ -115,11 +129,18 @@ impl Lua {
         let mut frame = self.frame();
         frame.push_bytes(script).expect(BOTTOM_HAS_ROOM);
         frame.push_bytes(name.as_bytes()).expect(BOTTOM_HAS_ROOM);
-        if frame.compile().expect(BOTTOM_HAS_ROOM) {
-            return Ok(());
-        }
-        let text = frame.bytes(frame.top()).unwrap_or_default().to_vec();
-        frame.truncate(0);
+        let text = if frame.compile().expect(BOTTOM_HAS_ROOM) {
+            // SAFETY: no script is running.
+            if unsafe { check_memory(self.state, &self.shared) } {
+                return Ok(());
+            }
+            NO_MEMORY.as_bytes().to_vec()
+        } else {
+            let mut text = frame.bytes(frame.top()).unwrap_or_default().to_vec();
+            frame.explain_memory_error(&mut text);
+            text
+        };
+        self.frame().truncate(0);
         self.collect_if_needed();
         Err(text)
     }
@@ -129,12 +150,14 @@ impl Lua {
         self.frame().keep()
     }
 
-    pub fn forget(&mut self, chunk: Chunk) {
+    /// Releases a value to the garbage collector. `others` is the number of similar values that
+    /// stay.
+    pub fn forget(&mut self, chunk: Chunk, others: usize) {
         // SAFETY: the number is one that `keep` gave.
         unsafe { ffi::luaL_unref(self.state, ffi::LUA_REGISTRYINDEX, chunk.0) };
-        // The value may have held most of the live memory, so the size after the last collection no
-        // longer applies.
-        self.settled = 0;
+        // The value may have held more than its share of the live memory. To assume that it held
+        // all would cause a full collection for each value that is released.
+        self.settled = self.settled.saturating_sub(self.settled / (others + 1) * 2);
     }
 
     /// Runs `work` with `host` available to the functions that it calls.
@@ -151,13 +174,18 @@ impl Lua {
             std::mem::transmute::<NonNull<dyn Host + '_>, NonNull<dyn Host + 'static>>(host.into())
         };
         self.shared.host.set(Some(lasting));
-        // SAFETY: this sets a number.
-        unsafe { set_growth(self.state, &self.shared) };
+        // An earlier script or compilation may have ended before the hook could check it.
+        self.shared.is_check_due.set(false);
+        // SAFETY: these set some numbers.
+        unsafe {
+            set_growth(self.state, &self.shared);
+            set_pace(self.state, PACE);
+        }
         self.shared.proto.set(Proto::Resp2);
-        self.shared.collected_to.set(0);
         self.shared.steps_left.set(STEPS_PER_POLL);
         let result = work(&mut self.frame());
         self.shared.host.set(None);
+        self.shared.random.finish();
         result
     }
 
@@ -179,6 +207,7 @@ impl Lua {
         unsafe { ffi::lua_gc(self.state, ffi::LUA_GCCOLLECT, 0) };
         self.settled = self.memory();
         self.shared.was_refused.set(false);
+        self.shared.threshold.set(self.memory_max());
     }
 }
 
@@ -211,8 +240,44 @@ unsafe fn set_growth(state: *mut lua_State, shared: &Shared) {
     unsafe { ffi::lua_gc(state, ffi::LUA_GCSETPAUSE, growth) };
 }
 
-/// The instruction hook, called every [`PACE`] instructions. If the host has killed the script, it
-/// raises an error, and from then on at every instruction, so that `pcall` cannot suppress it.
+/// Sets the number of instructions between calls of the hook. If that number does not change, the
+/// count continues, so that it also covers a series of short scripts.
+///
+/// # Safety
+/// `state` belongs to an interpreter made here.
+unsafe fn set_pace(state: *mut lua_State, instructions: c_int) {
+    // SAFETY: these read and set some fields.
+    unsafe {
+        if ffi::lua_gethookcount(state) != instructions {
+            ffi::lua_sethook(state, Some(pace), ffi::LUA_MASKCOUNT, instructions);
+        }
+    }
+}
+
+/// Makes the interpreter call the instruction hook before the next instruction of `state`.
+///
+/// # Safety
+/// `state` belongs to an interpreter made here.
+pub(super) unsafe fn call_hook_soon(state: *mut lua_State) {
+    // SAFETY: the caller's promise.
+    unsafe { set_pace(state, 1) };
+}
+
+/// Whether the live values are within the memory limit, as far as Lua's own code has allocated
+/// them.
+///
+/// # Safety
+/// As [`collect_for`].
+unsafe fn check_memory(state: *mut lua_State, shared: &Shared) -> bool {
+    // SAFETY: the caller's promise.
+    !shared.is_check_due.take()
+        || shared.fits(0)
+        || unsafe { collect_for(state, shared, 0) }.is_ok()
+}
+
+/// The instruction hook, called every [`PACE`] instructions and when the memory limit must be
+/// checked. If the host has killed the script, it raises an error, and from then on at every
+/// instruction, so that `pcall` cannot suppress it.
 unsafe extern "C-unwind" fn pace(state: *mut lua_State, _: *mut lua_Debug) {
     // SAFETY: the interpreter calls this; one made here. Nothing is to be dropped when the error
     // is raised.
@@ -220,17 +285,27 @@ unsafe extern "C-unwind" fn pace(state: *mut lua_State, _: *mut lua_Debug) {
         let shared = Shared::of(state);
         shared.bounded.set(false);
         set_growth(state, shared);
+        let has_memory = check_memory(state, shared);
         let continues = shared.host.get().is_none_or(|mut host| host.as_mut().should_continue());
-        let steps = if continues { PACE } else { 1 };
-        if ffi::lua_gethookcount(state) != steps {
-            ffi::lua_sethook(state, Some(pace), ffi::LUA_MASKCOUNT, steps);
+        set_pace(state, if continues { PACE } else { 1 });
+        if continues && has_memory {
+            shared.bounded.set(true);
+            return;
         }
-        if !continues {
-            ffi::lua_pushlstring_(state, KILLED.as_ptr().cast(), KILLED.len());
-        }
+        let text = if continues { NO_MEMORY } else { KILLED };
+        ffi::lua_pushlstring_(state, text.as_ptr().cast(), text.len());
         shared.bounded.set(true);
-        if !continues {
-            ffi::lua_error(state);
-        }
+        ffi::lua_error(state);
     }
+}
+
+/// Whether the value on top is an error that the instruction hook raises.
+///
+/// # Safety
+/// The interpreter has called the caller, with at least one value.
+pub(super) unsafe fn is_error_of_hook(state: *mut lua_State) -> bool {
+    // SAFETY: the frame only reads.
+    let frame = unsafe { Frame::of_call(state, Shared::of(state)) };
+    let text = frame.bytes(frame.top());
+    [KILLED, NO_MEMORY].iter().any(|error| text == Some(error.as_bytes()))
 }

@@ -1,6 +1,7 @@
 //! Tests of scripts on an interpreter without a server. The expected replies are those of Redis.
 
 mod resources;
+mod soundness;
 
 use std::sync::Arc;
 
@@ -11,6 +12,8 @@ use crate::resp::{Proto, Value};
 /// A mock host that echoes each command as an array, and returns some given replies verbatim.
 struct Echo {
     logged: Vec<Vec<u8>>,
+    /// The arguments of all commands, without their names.
+    arguments: Vec<Vec<u8>>,
     audience: Vec<PropagationTargets>,
     /// The number of polls after which the script is killed.
     polls_left: usize,
@@ -19,6 +22,7 @@ struct Echo {
 impl Host for Echo {
     fn call(&mut self, request: &OwnedRequest, reply: &mut Encoder) -> Result<(), CmdError> {
         let request = request.as_raw();
+        self.arguments.extend(request.args().skip(1).map(<[u8]>::to_vec));
         match request.arg(0) {
             b"fail" => return Err(CmdError::WrongType),
             b"null" => reply.null(),
@@ -75,7 +79,12 @@ const MEMORY: usize = 32 << 20;
 impl Bench {
     fn new() -> Bench {
         let interpreter = Interpreter::new(MEMORY, Arc::default());
-        let host = Echo { logged: Vec::new(), audience: Vec::new(), polls_left: 10_000 };
+        let host = Echo {
+            logged: Vec::new(),
+            arguments: Vec::new(),
+            audience: Vec::new(),
+            polls_left: 10_000,
+        };
         Bench { interpreter, host }
     }
 

@@ -4,28 +4,26 @@
 //! before it takes the interpreter, and never waits for locks while it holds the interpreter. No
 //! deadlock is therefore possible.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use arc_swap::ArcSwap;
-use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard, RwLock};
 
 use crate::script::header::ScriptFlags;
-use crate::script::{Libraries, Random};
+use crate::script::{Directory, Libraries, Random};
 
 /// The source code of some libraries.
 pub type Sources = Vec<Arc<[u8]>>;
 
-/// The function libraries with their interpreter, and metadata that is readable without locking.
+/// The function libraries with their interpreter, and metadata that is readable while a
+/// function runs.
 pub struct Functions {
     libraries: Mutex<Option<Box<Libraries>>>,
     random: Arc<Random>,
-    /// A copy of the sources for readers that must not wait for a running function.
-    sources: ArcSwap<Sources>,
-    /// The flags of each function, by its name in lower case.
-    flags: ArcSwap<BTreeMap<Vec<u8>, ScriptFlags>>,
-    functions: AtomicUsize,
+    directory: RwLock<Directory>,
+    /// The list of the directory's sources, once a reader has asked for it. Locked after
+    /// `directory`.
+    sources: Mutex<Option<Arc<Sources>>>,
     interpreter_bytes: AtomicUsize,
 }
 
@@ -41,9 +39,8 @@ impl Functions {
         Functions {
             libraries: Mutex::new(None),
             random,
-            sources: ArcSwap::default(),
-            flags: ArcSwap::default(),
-            functions: AtomicUsize::new(0),
+            directory: RwLock::default(),
+            sources: Mutex::new(None),
             interpreter_bytes: AtomicUsize::new(0),
         }
     }
@@ -60,12 +57,11 @@ impl Functions {
         })
     }
 
-    /// Updates the lock-free metadata after the libraries have changed.
+    /// Updates the metadata after the libraries have changed.
     pub fn publish(&self, libraries: &Libraries) {
-        let sources = libraries.all().map(|library| Arc::clone(&library.code)).collect();
-        self.sources.store(Arc::new(sources));
-        self.flags.store(Arc::new(libraries.flags()));
-        self.functions.store(libraries.function_count(), Ordering::Relaxed);
+        let mut directory = self.directory.write();
+        directory.update(libraries);
+        *self.sources.lock() = None;
         self.record_memory(libraries);
     }
 
@@ -76,30 +72,32 @@ impl Functions {
     /// The source code of all libraries.
     #[must_use]
     pub fn sources(&self) -> Arc<Sources> {
-        self.sources.load_full()
+        let directory = self.directory.read();
+        let list = || Arc::new(directory.sources().cloned().collect());
+        Arc::clone(self.sources.lock().get_or_insert_with(list))
     }
 
     /// The flags of the function of that name, without waiting for one that runs.
     #[must_use]
     pub fn flags(&self, name: &[u8]) -> Option<ScriptFlags> {
-        self.flags.load().get(&name.to_ascii_lowercase()).copied()
+        self.directory.read().flags(name)
     }
 
     /// How many libraries there are.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.sources.load().len()
+        self.directory.read().sources().len()
     }
 
     #[must_use]
     pub fn function_count(&self) -> usize {
-        self.functions.load(Ordering::Relaxed)
+        self.directory.read().function_count()
     }
 
     /// The size of the libraries' source code in bytes.
     #[must_use]
     pub fn source_bytes(&self) -> usize {
-        self.sources.load().iter().map(|source| source.len()).sum()
+        self.directory.read().source_bytes()
     }
 
     /// The interpreter's memory usage in bytes.

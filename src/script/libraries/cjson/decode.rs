@@ -1,5 +1,7 @@
 //! Reading JSON.
 
+use std::borrow::Cow;
+
 use super::{ARRAY_MARK, number, setting};
 use crate::script::lua::{Builder, Frame, Outcome, Pushed, Raise, SETTINGS};
 
@@ -21,14 +23,14 @@ pub(super) fn decode(frame: &mut Frame<'_>) -> Outcome {
     }
 }
 
-enum Token {
+enum Token<'a> {
     ObjectBegin,
     ObjectEnd,
     ArrayBegin,
     ArrayEnd,
     Colon,
     Comma,
-    String(Vec<u8>),
+    String(Cow<'a, [u8]>),
     Number(f64),
     Boolean(bool),
     Null,
@@ -37,7 +39,7 @@ enum Token {
 }
 
 /// A token and where it begins.
-type Placed = (usize, Token);
+type Placed<'a> = (usize, Token<'a>);
 
 /// The JSON parser. Like a C string, its input ends at the first NUL.
 struct Parser<'a> {
@@ -47,7 +49,7 @@ struct Parser<'a> {
     settings: [i32; SETTINGS],
 }
 
-fn unexpected(expected: &str, (at, token): &Placed) -> Raise {
+fn unexpected(expected: &str, (at, token): &Placed<'_>) -> Raise {
     let found = match token {
         Token::ObjectBegin => "T_OBJ_BEGIN",
         Token::ObjectEnd => "T_OBJ_END",
@@ -65,13 +67,13 @@ fn unexpected(expected: &str, (at, token): &Placed) -> Raise {
     Raise::here(format!("Expected {expected} but found {found} at character {}", at + 1))
 }
 
-impl Parser<'_> {
+impl<'a> Parser<'a> {
     /// The byte `ahead` positions after the next one, or zero past the end.
     fn peek(&self, ahead: usize) -> u8 {
         self.text.get(self.at + ahead).copied().unwrap_or(0)
     }
 
-    fn next(&mut self) -> Placed {
+    fn next(&mut self) -> Placed<'a> {
         while matches!(self.peek(0), b' ' | b'\t' | b'\n' | b'\r') {
             self.at += 1;
         }
@@ -92,7 +94,7 @@ impl Parser<'_> {
         (start, token)
     }
 
-    fn word(&mut self, start: usize) -> Placed {
+    fn word(&mut self, start: usize) -> Placed<'a> {
         let rest = &self.text[start..];
         for (word, token) in [
             ("true", Token::Boolean(true)),
@@ -123,7 +125,7 @@ impl Parser<'_> {
         }
     }
 
-    fn number(&mut self, start: usize) -> Placed {
+    fn number(&mut self, start: usize) -> Placed<'a> {
         let is_refused = self.settings[setting::DECODE_INVALID] == 0 && self.is_invalid_number();
         match number::read(&self.text[start..]).filter(|_| !is_refused) {
             Some((value, len)) => {
@@ -134,9 +136,20 @@ impl Parser<'_> {
         }
     }
 
-    fn string(&mut self, start: usize) -> Placed {
+    fn string(&mut self, start: usize) -> Placed<'a> {
         self.at += 1;
-        let mut text = Vec::new();
+        let rest = &self.text[self.at..];
+        let plain = rest.iter().take_while(|byte| !matches!(byte, b'"' | b'\\' | 0)).count();
+        self.at += plain;
+        if self.peek(0) == b'"' {
+            self.at += 1;
+            return (start, Token::String(Cow::Borrowed(&rest[..plain])));
+        }
+        self.escaped_string(start, rest[..plain].to_vec())
+    }
+
+    /// Reads the rest of a string that starts with `text`.
+    fn escaped_string(&mut self, start: usize, mut text: Vec<u8>) -> Placed<'a> {
         loop {
             let byte = self.peek(0);
             match byte {
@@ -165,7 +178,7 @@ impl Parser<'_> {
             }
         }
         self.at += 1;
-        (start, Token::String(text))
+        (start, Token::String(Cow::Owned(text)))
     }
 
     /// Appends the character of a `\uXXXX` escape or surrogate pair as UTF-8, and returns the
@@ -194,7 +207,7 @@ impl Parser<'_> {
     ///
     /// This function, `object` and `array` recurse. They leave all other work to functions that do
     /// not, so that 1,000 levels fit the thread's stack in unoptimized builds, too.
-    fn value(&mut self, frame: &mut Builder<'_, '_>, token: Placed) -> Pushed {
+    fn value(&mut self, frame: &mut Builder<'_, '_>, token: Placed<'a>) -> Pushed {
         match &token.1 {
             Token::String(text) => frame.push_bytes(text),
             Token::Number(value) => frame.push_number(*value),
@@ -230,7 +243,11 @@ impl Parser<'_> {
     }
 
     /// Pushes the next key of an object, and returns the first token of its value.
-    fn next_field(&mut self, frame: &Frame<'_>, is_first: bool) -> Result<Option<Placed>, Raise> {
+    fn next_field(
+        &mut self,
+        frame: &Frame<'_>,
+        is_first: bool,
+    ) -> Result<Option<Placed<'a>>, Raise> {
         let token = match self.next() {
             (_, Token::ObjectEnd) => return Ok(None),
             token if is_first => token,
@@ -263,7 +280,7 @@ impl Parser<'_> {
 
     /// The first token of the next element of an array.
     #[inline]
-    fn next_element(&mut self, is_first: bool) -> Result<Option<Placed>, Raise> {
+    fn next_element(&mut self, is_first: bool) -> Result<Option<Placed<'a>>, Raise> {
         match self.next() {
             (_, Token::ArrayEnd) => Ok(None),
             token if is_first => Ok(Some(token)),

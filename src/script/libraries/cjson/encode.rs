@@ -1,7 +1,6 @@
 //! Writing JSON.
 
-use super::{ARRAY_MARK, setting};
-use crate::base::number::format_significant;
+use super::{ARRAY_MARK, number, setting};
 use crate::script::lua::{Buffer, Frame, Kind, Outcome, Pushed, Raise, SETTINGS};
 
 pub(super) fn encode(frame: &mut Frame<'_>) -> Outcome {
@@ -43,8 +42,15 @@ impl Writer<'_> {
     }
 
     fn string(&mut self, text: &[u8]) -> Pushed {
-        self.out.room(text.len() + 2)?.reserve(text.len() + 2);
-        self.out.extend(b"\"")?;
+        let out = self.out.room(text.len() + 2)?;
+        out.reserve(text.len() + 2);
+        out.push(b'"');
+        // Without an early exit, this loop is vectorized.
+        if !text.iter().fold(false, |any, &byte| any | is_escaped(byte)) {
+            out.extend_from_slice(text);
+            out.push(b'"');
+            return Ok(());
+        }
         let mut rest = text;
         while let Some(at) = rest.iter().position(|&byte| is_escaped(byte)) {
             self.out.extend(&rest[..at])?;
@@ -67,7 +73,7 @@ impl Writer<'_> {
         let text = match (self.settings[setting::ENCODE_INVALID], number) {
             (_, number) if number.is_finite() => {
                 let digits = self.settings[setting::PRECISION] as usize;
-                self.out.extend(&format_significant(number, digits))?;
+                number::write(self.out.room(number::TEXT_MAX)?, number, digits);
                 return Ok(());
             }
             (0, _) => return Err(unfit("number", "must not be NaN or Inf")),
@@ -107,8 +113,8 @@ impl Writer<'_> {
         frame.push_nil()?;
         while frame.next(table)? {
             let key = table + 1;
-            let number = frame.number(key).filter(|_| frame.kind(key) == Kind::Number);
-            match number.filter(|number| number.floor() == *number && *number >= 1.0) {
+            let number = frame.strict_number(key);
+            match number.filter(|number| *number >= 1.0 && is_whole(*number)) {
                 Some(number) => largest = largest.max(number as i32 as i64),
                 None => {
                     frame.truncate(table);
@@ -175,6 +181,11 @@ impl Writer<'_> {
     }
 }
 
+/// Like `number.floor() == number`, which is a call of the C library on the baseline of x86-64.
+fn is_whole(number: f64) -> bool {
+    number as i64 as f64 == number || number.floor() == number
+}
+
 fn is_escaped(byte: u8) -> bool {
-    matches!(byte, 0..0x20 | b'"' | b'\\' | b'/' | 0x7f)
+    (byte < 0x20) | (byte == b'"') | (byte == b'\\') | (byte == b'/') | (byte == 0x7f)
 }

@@ -27,12 +27,17 @@ mod setting {
 /// The field of a metatable that makes `encode` write its table as an array, even an empty one.
 const ARRAY_MARK: &str = "__is_cjson_array";
 
-const DEFAULTS: [i32; SETTINGS] = [0, 2, 10, 1000, 1000, 14, 1, 0, 1, 0, 0, 0];
+pub const DEFAULTS: [i32; SETTINGS] = [0, 2, 10, 1000, 1000, 14, 1, 0, 1, 0, 0, 0];
 const PRECISION_MAX: i32 = 14;
 
-/// Pushes a new instance of the library, with its own settings.
+/// Pushes the global instance of the library.
 pub fn push(frame: &mut Frame<'_>) -> Pushed {
-    frame.push_settings(DEFAULTS)?;
+    frame.push_json_settings(DEFAULTS)?;
+    instantiate(frame)
+}
+
+/// Replaces the settings on top by an instance of the library that uses them.
+fn instantiate(frame: &mut Frame<'_>) -> Pushed {
     let settings = frame.top();
     frame.push_table(0, 16)?;
     let table = frame.top();
@@ -55,7 +60,8 @@ pub fn push(frame: &mut Frame<'_>) -> Pushed {
     bind(frame, "decode_invalid_numbers", |f| choice(f, setting::DECODE_INVALID, &["off", "on"]))?;
     bind(frame, "decode_array_with_array_mt", |f| choice(f, setting::MARK_ARRAYS, &["off", "on"]))?;
     frame.define(table, "new", |frame| {
-        push(frame)?;
+        frame.push_settings(DEFAULTS)?;
+        instantiate(frame)?;
         Ok(1)
     })?;
     frame.push_null()?;

@@ -1,9 +1,51 @@
-//! Number parsing as in C's `strtod`, a superset of JSON's numbers.
+//! Numbers as C's `strtod` reads them, a superset of JSON's, and as `%g` writes them.
 
 use crate::base::float::parse_double;
+use crate::base::number::format_significant;
+
+/// The most bytes that [`write`] appends.
+pub(super) const TEXT_MAX: usize = 32;
+/// Integers with at most this many digits are exact as doubles.
+const EXACT_DIGITS: usize = 15;
+
+/// Appends a finite number with `precision` significant digits, at most [`EXACT_DIGITS`].
+pub(super) fn write(out: &mut Vec<u8>, value: f64, precision: usize) {
+    // A fast path for amounts and times, which have up to three decimals. Division rounds
+    // correctly, so the comparison shows that `value` is the double nearest to that decimal number.
+    let thousandths = (value.abs() * 1000.0 + 0.5) as u64;
+    let (whole, part) = (thousandths / 1000, thousandths % 1000);
+    let is_short = thousandths < 10_u64.pow(precision as u32);
+    if part == 0 || !is_short || thousandths as f64 / 1000.0 != value.abs() {
+        return out.extend_from_slice(&format_significant(value, precision));
+    }
+    out.extend((value < 0.0).then_some(b'-'));
+    out.extend_from_slice(itoa::Buffer::new().format(whole).as_bytes());
+    out.push(b'.');
+    out.extend([part / 100, part / 10 % 10, part % 10].map(|digit| b'0' + digit as u8));
+    while out.pop_if(|digit| *digit == b'0').is_some() {}
+}
+
+/// A fast path of [`read`] for a short unsigned integer that a delimiter of JSON follows.
+#[inline]
+fn read_integer(text: &[u8]) -> Option<(f64, usize)> {
+    let mut value = 0;
+    for (len, &byte) in text.iter().enumerate().take(EXACT_DIGITS + 1) {
+        match byte {
+            b'0'..=b'9' => value = value * 10 + i64::from(byte - b'0'),
+            b',' | b']' | b'}' if len > 0 => return Some((value as f64, len)),
+            _ => break,
+        }
+    }
+    None
+}
 
 /// Parses the number at the start of a text. Returns it with its length in bytes.
+#[inline]
 pub(super) fn read(text: &[u8]) -> Option<(f64, usize)> {
+    read_integer(text).or_else(|| read_any(text))
+}
+
+fn read_any(text: &[u8]) -> Option<(f64, usize)> {
     let sign = usize::from(matches!(text.first(), Some(b'-' | b'+')));
     let body = &text[sign..];
     let begins =
@@ -78,6 +120,22 @@ fn hexadecimal(text: &[u8]) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn fast_paths_agree_with_the_general_ones() {
+        let around = |it: u64| (it.saturating_sub(300)..it + 300).chain([it * 7 / 3]);
+        for number in (0..18).flat_map(|power| around(10_u64.pow(power))) {
+            let text = format!("{number},");
+            assert_eq!(read(text.as_bytes()), read_any(text.as_bytes()));
+            for divisor in [1.0, -10.0, 1000.0, -1000.0, 10_000.0] {
+                for precision in [1, 3, 13, 14] {
+                    let (mut out, value) = (Vec::new(), number as f64 / divisor);
+                    write(&mut out, value, precision);
+                    assert_eq!(out, &format_significant(value, precision)[..], "{value}");
+                }
+            }
+        }
+    }
 
     #[test]
     fn parsing_stops_at_the_first_invalid_byte() {

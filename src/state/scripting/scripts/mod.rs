@@ -15,7 +15,7 @@ pub use self::known::CachedScript;
 use crate::base::Millis;
 use crate::keyspace::Work;
 use crate::script::header::ScriptFlags;
-use crate::script::{Interpreter, Random, Sha};
+use crate::script::{Interpreter, PoolState, Random, Sha};
 
 /// The maximum number of cached scripts that came from EVAL rather than SCRIPT LOAD.
 const EVAL_SCRIPTS_MAX: usize = 500;
@@ -104,10 +104,13 @@ pub enum Unkillable {
 /// The script cache and the scripting state of all threads.
 pub struct Scripts {
     known: RwLock<BTreeMap<Sha, Arc<CachedScript>>>,
+    /// The scripts that EVAL has added to `known`, whose write lock is taken first.
+    evictable: Mutex<Vec<Arc<CachedScript>>>,
     /// Bytes of the scripts' texts.
     text_bytes: AtomicUsize,
     lanes: Box<[ThreadScriptState]>,
     random: Arc<Random>,
+    pool: Arc<PoolState>,
     /// The number of SCRIPT FLUSH calls. Interpreters from before the latest are discarded.
     flushes: AtomicU64,
     /// The process is exiting, so all scripts are killed.
@@ -142,9 +145,11 @@ impl Scripts {
         };
         Scripts {
             known: RwLock::default(),
+            evictable: Mutex::default(),
             text_bytes: AtomicUsize::new(0),
             lanes: (0..threads).map(|_| lane()).collect(),
             random: Arc::default(),
+            pool: Arc::default(),
             flushes: AtomicU64::new(0),
             is_ending: AtomicBool::new(false),
         }
@@ -176,7 +181,9 @@ impl Scripts {
         let sha = script.sha;
         let script = known.entry(sha).or_insert_with(|| {
             self.text_bytes.fetch_add(script.text.len(), Ordering::Relaxed);
-            Arc::new(script)
+            let script = Arc::new(script);
+            self.evictable.lock().extend((!is_loaded).then(|| Arc::clone(&script)));
+            script
         });
         script.record_use(now);
         script.is_loaded.fetch_or(is_loaded, Ordering::Relaxed);
@@ -184,23 +191,22 @@ impl Scripts {
         if !is_loaded {
             self.forget_oldest(&mut known, &sha);
         }
+        self.pool.set_script_count(known.len());
         script
     }
 
     /// Evicts the least recently used EVAL script if there are too many.
     fn forget_oldest(&self, known: &mut BTreeMap<Sha, Arc<CachedScript>>, spared: &Sha) {
-        if known.len() <= EVAL_SCRIPTS_MAX {
+        let mut evictable = self.evictable.lock();
+        evictable.retain(|script| !script.is_loaded.load(Ordering::Relaxed));
+        if evictable.len() <= EVAL_SCRIPTS_MAX {
             return;
         }
-        let unasked = || known.values().filter(|it| !it.is_loaded.load(Ordering::Relaxed));
-        if unasked().count() <= EVAL_SCRIPTS_MAX {
-            return;
-        }
-        let others = unasked().filter(|script| script.sha != *spared);
-        let oldest = others.min_by_key(|script| script.used.load(Ordering::Relaxed));
-        if let Some(sha) = oldest.map(|script| script.sha)
-            && let Some(script) = known.remove(&sha)
-        {
+        let others = evictable.iter().enumerate().filter(|(_, script)| script.sha != *spared);
+        let oldest = others.min_by_key(|(_, script)| script.used.load(Ordering::Relaxed));
+        if let Some(index) = oldest.map(|(index, _)| index) {
+            let script = evictable.remove(index);
+            known.remove(&script.sha);
             script.is_evicted.store(true, Ordering::Relaxed);
             self.text_bytes.fetch_sub(script.text.len(), Ordering::Relaxed);
         }
@@ -211,6 +217,8 @@ impl Scripts {
     pub fn flush(&self) -> Vec<Arc<CachedScript>> {
         let mut known = self.known.write();
         self.flushes.fetch_add(1, Ordering::Relaxed);
+        self.pool.reset();
+        self.evictable.lock().clear();
         self.text_bytes.store(0, Ordering::Relaxed);
         for lane in &self.lanes {
             drop(lane.interpreter.lock().take());
@@ -245,6 +253,7 @@ impl Scripts {
         let memory_max = usize::try_from(memory_max).unwrap_or(usize::MAX);
         let mut lease = kept.unwrap_or_else(|| {
             let interpreter = Interpreter::new(memory_max, Arc::clone(&self.random));
+            let interpreter = interpreter.in_pool(Arc::clone(&self.pool));
             Box::new(Lease { interpreter, latest: None, flushes, was_used: true })
         });
         lease.was_used = true;
