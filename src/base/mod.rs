@@ -6,6 +6,7 @@ mod bytes;
 pub mod checked;
 pub mod epoch;
 pub mod error;
+mod fixed;
 pub mod float;
 pub mod glob;
 pub mod hash;
@@ -20,7 +21,7 @@ pub mod text;
 pub mod time;
 pub mod tokens;
 
-pub use bytes::same_bytes;
+pub use bytes::{copy_bytes, same_bytes};
 pub use epoch::{ConfigEpoch, Epoch};
 pub use hash::KeyHasher;
 pub use id::{JobId, NodeId, ReplId};

@@ -3,6 +3,8 @@
 use std::io::Write;
 use std::ops::Deref;
 
+use super::{copy_bytes, fixed};
+
 /// Reads a signed integer the way Redis does: optional `-`, no leading zeros, no blanks, no `+`.
 #[inline]
 #[must_use]
@@ -56,7 +58,7 @@ pub struct DoubleText {
 impl DoubleText {
     fn of(text: &[u8]) -> DoubleText {
         let mut bytes = [0; 32];
-        bytes[..text.len()].copy_from_slice(text);
+        copy_bytes(&mut bytes[..text.len()], text);
         DoubleText { bytes, len: text.len() as u8 }
     }
 
@@ -68,8 +70,15 @@ impl DoubleText {
 
     fn push(&mut self, text: &[u8]) {
         let len = usize::from(self.len);
-        self.bytes[len..len + text.len()].copy_from_slice(text);
+        copy_bytes(&mut self.bytes[len..len + text.len()], text);
         self.len += text.len() as u8;
+    }
+
+    /// Drops the trailing zeros after the decimal point, and then a trailing point.
+    fn trimmed(mut self) -> DoubleText {
+        let last = self.iter().rposition(|&byte| byte != b'0').expect("there is a point");
+        self.len = last as u8 + u8::from(self[last] != b'.');
+        self
     }
 }
 
@@ -103,6 +112,14 @@ pub fn format_significant(value: f64, digits: usize) -> DoubleText {
     {
         return DoubleText::of_int(integer);
     }
+    if let Some(text) = decimals_for(value, digits).and_then(|count| format_fixed(value, count)) {
+        return text.trimmed();
+    }
+    format_by_exponent(value, digits)
+}
+
+/// The general case of [`format_significant`].
+fn format_by_exponent(value: f64, digits: usize) -> DoubleText {
     let mut scientific = [0; 32];
     let mut unused = &mut scientific[..];
     write!(unused, "{value:.*e}", digits - 1).expect("24 bytes at most");
@@ -110,9 +127,47 @@ pub fn format_significant(value: f64, digits: usize) -> DoubleText {
     general(&scientific[..len], digits)
 }
 
-/// Prints a double with up to 17 decimals and never an exponent: a coordinate.
+/// The number of decimals that give `digits` significant digits, if `%g` is sure to print the value
+/// without an exponent.
+fn decimals_for(value: f64, digits: usize) -> Option<usize> {
+    let magnitude = value.abs();
+    match (magnitude as u64).checked_ilog10() {
+        Some(exponent) => digits.checked_sub(exponent as usize + 1),
+        // Each of these doubles is the smallest one that is not below its power of ten.
+        None => Some(digits + [0.1, 0.01, 0.001, 0.0001].iter().position(|&it| magnitude >= it)?),
+    }
+    .filter(|&decimals| decimals > 1)
+}
+
+/// Formats a double like C's `%.*f`, with 1 to 20 decimals. `None` if its magnitude needs more than
+/// 32 bits, or its decimals more than 64.
 #[must_use]
-pub fn format_plain_double(value: f64) -> String {
+pub fn format_fixed(value: f64, decimals: usize) -> Option<DoubleText> {
+    let (whole, fraction) = fixed::round(value, decimals)?;
+    let (mut text, mut digits) = (DoubleText { bytes: [b'0'; 32], len: 0 }, itoa::Buffer::new());
+    if value.is_sign_negative() {
+        text.push(b"-");
+    }
+    text.push(digits.format(whole).as_bytes());
+    text.push(b".");
+    let fraction = digits.format(fraction).as_bytes();
+    text.len += (decimals - fraction.len()) as u8;
+    text.push(fraction);
+    Some(text)
+}
+
+/// Prints a double with up to 17 decimals and never an exponent (a coordinate), and passes the text
+/// to `show`.
+pub fn with_plain_double<R>(value: f64, show: impl FnOnce(&[u8]) -> R) -> R {
+    match format_fixed(value, DOUBLE_DIGITS).map(DoubleText::trimmed) {
+        Some(text) if *text == *b"-0" => show(b"0"),
+        Some(text) => show(&text),
+        None => show(format_plain_double(value).as_bytes()),
+    }
+}
+
+/// The general case of [`with_plain_double`].
+fn format_plain_double(value: f64) -> String {
     let mut text = format!("{value:.17}");
     if value.is_finite() {
         let len = text.trim_end_matches('0').trim_end_matches('.').len();
@@ -254,7 +309,33 @@ mod tests {
             (f64::INFINITY, "inf"),
         ];
         for (value, text) in cases {
-            assert_eq!(format_plain_double(value), text);
+            assert_eq!(with_plain_double(value, <[u8]>::to_vec), text.as_bytes());
+        }
+    }
+
+    /// Doubles of all relevant magnitudes, exact ties, and the neighbours of powers of ten and two.
+    fn double() -> impl Strategy<Value = f64> {
+        let near = |centre: f64, ulps| f64::from_bits(centre.to_bits().wrapping_add_signed(ulps));
+        let power = |exponent: i32| format!("1e{exponent}").parse().expect("a number");
+        let magnitude = prop_oneof![
+            (1.0..2.0, -90..40).prop_map(|(it, exponent): (f64, _)| it * 2_f64.powi(exponent)),
+            (0..100_000, 0..24).prop_map(|(it, bits): (i32, _)| f64::from(it) / 2_f64.powi(bits)),
+            (-6..12, -2..3_i64).prop_map(move |(exponent, ulps)| near(power(exponent), ulps)),
+            (-2..3_i64).prop_map(move |ulps| near(f64::from(u32::MAX), ulps)),
+        ];
+        (magnitude, any::<bool>()).prop_map(|(it, is_negative)| if is_negative { -it } else { it })
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(5000))]
+        #[test]
+        fn integer_arithmetic_prints_as_the_standard_library(value in double(), n in 1..=17_usize) {
+            let fixed = format_fixed(value, n).map(|text| text.to_vec());
+            let expected = format!("{value:.n$}").into_bytes();
+            prop_assert_eq!(fixed, Some(expected).filter(|_| value.abs() <= f64::from(u32::MAX)));
+            prop_assert_eq!(&*format_significant(value, n), &*format_by_exponent(value, n));
+            let plain = with_plain_double(value, <[u8]>::to_vec);
+            prop_assert_eq!(plain, format_plain_double(value).into_bytes());
         }
     }
 

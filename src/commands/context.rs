@@ -111,6 +111,8 @@ pub struct Effects {
 pub enum Retry {
     /// Retry with the exclusive lock, because the command needs locks that are not held.
     Exclusive,
+    /// Retry in a batch of its own, because the command may be slow.
+    Alone,
     /// Retry on a long-script thread.
     Offload { work: Work },
     /// Retry when this slot reservation has ended.

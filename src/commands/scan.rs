@@ -4,7 +4,7 @@ use crate::base::number::parse_i64;
 use crate::base::{Slot, glob};
 use crate::commands::{Args, Ctx, Reply};
 use crate::resp::Encoder;
-use crate::spec::{Arg, ArgKind, Arity, CmdError, CmdResult, CommandSpec, Flags};
+use crate::spec::{Arg, ArgKind, Arity, CmdError, CmdResult, CommandSpec, Flags, Plan};
 use crate::types::{Collection, Kind};
 
 const ARGS: [Arg; 4] = [
@@ -31,6 +31,7 @@ pub const COLLECTION: CommandSpec = CommandSpec {
     flags: Flags::READONLY,
     args: &ARGS,
     tips: &["nondeterministic_output"],
+    plan: Plan::ByData,
     ..CommandSpec::BASE
 };
 

@@ -270,7 +270,7 @@ fn usual_element(spec: &CommandSpec) -> Option<usize> {
         spec.group,
         Group::Hash | Group::List | Group::Set | Group::SortedSet | Group::Stream | Group::Geo
     );
-    if !has_elements || spec.plan != Plan::Batch {
+    if !has_elements || !matches!(spec.plan, Plan::Batch | Plan::ByData) {
         return None;
     }
     let needed = spec.args.iter().filter(|arg| !arg.flags.contains(ArgFlags::OPTIONAL));
@@ -286,6 +286,11 @@ fn usual_element(spec: &CommandSpec) -> Option<usize> {
 fn count_argument(spec: &CommandSpec) -> Option<usize> {
     let is_count =
         |arg: &Arg| arg.name == "count" && arg.kind == ArgKind::Integer && arg.token.is_none();
+    // The count may be the first argument of an optional block, as in HRANDFIELD.
+    let is_count = |arg: &Arg| match arg.kind {
+        ArgKind::Block => arg.token.is_none() && arg.children.first().is_some_and(is_count),
+        _ => is_count(arg),
+    };
     let at = spec.args.iter().position(is_count).filter(|_| spec.plan == Plan::Batch);
     at.map(|at| at + 1)
 }

@@ -70,12 +70,14 @@ const LONG_COUNT_DIGITS: usize = 4;
 /// A payload up to this size is decoded in microseconds, so it may share a batch.
 const SMALL_BYTES_MAX: usize = 512;
 
-/// Whether a request must run in a batch of its own.
-fn is_alone(command: &Registered, request: RawRequest<'_>) -> bool {
+/// Whether a request must run in a batch of its own. With `expects_large`, the client has recently
+/// used large values.
+fn is_alone(command: &Registered, request: RawRequest<'_>, expects_large: bool) -> bool {
     let takes_many = |at| request.get(at).is_some_and(|count| count.len() >= LONG_COUNT_DIGITS);
     match command.spec.plan {
         Plan::Batch => command.count.is_some_and(takes_many),
         Plan::BySize => request.bytes_total() > SMALL_BYTES_MAX,
+        Plan::ByData => expects_large || request.bytes_total() > SMALL_BYTES_MAX,
         Plan::Alone | Plan::AllSlots | Plan::Script | Plan::Exclusive | Plan::Transaction => true,
     }
 }
@@ -121,7 +123,7 @@ impl<'a> Batch<'a> {
             let queued = found.as_ref().is_ok_and(|command| is_queued(command, client));
             let alone = !queued
                 && found.as_ref().is_ok_and(|command| {
-                    is_alone(command, request)
+                    is_alone(command, request, client.unbatched > 0)
                         && !(is_pipelined && self.takes_script(context, command, request))
                 });
             if alone && !self.steps.is_empty() {
@@ -319,15 +321,24 @@ mod tests {
     fn runs_alone(args: &str) -> bool {
         let request = OwnedRequest::from_args(args.split(' ').map(str::as_bytes));
         let command = admission::look_up(Table::get(), request.as_raw(), None).expect("a command");
-        is_alone(command, request.as_raw())
+        is_alone(command, request.as_raw(), false)
     }
 
     #[test]
     fn commands_with_large_counts_run_alone() {
-        for args in ["LPOP l 1000", "RPOP l 2147483647", "SPOP s 1000", "LRANGE l 0 1", "EXEC"] {
+        for args in ["LPOP l 1000", "RPOP l 2147483647", "SPOP s 1000", "HRANDFIELD h -100", "EXEC"]
+        {
             assert!(runs_alone(args), "{args}");
         }
-        for args in ["LPOP l", "RPOP l 999", "SPOP s 10", "GET a", "SET count 1000", "LPOP"] {
+        for args in [
+            "LPOP l",
+            "RPOP l 999",
+            "SPOP s 10",
+            "GET a",
+            "SET count 1000",
+            "LPOP",
+            "HRANDFIELD h -99",
+        ] {
             assert!(!runs_alone(args), "{args}");
         }
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::base::number::parse_i64;
+use crate::types::memory::allocated;
 
 /// Strings longer than this are stored behind an `Arc`.
 ///
@@ -156,6 +157,23 @@ impl<'a> StrRef<'a> {
     }
 }
 
+/// Borrows a big string mutably, after padding it with zeros to `len_min`. It is copied at most
+/// once: if it is shared, or if it outgrows the size class of its block.
+pub(super) fn big_mut(big: &mut Arc<Vec<u8>>, len_min: usize) -> &mut [u8] {
+    if Arc::get_mut(big).is_none() {
+        let mut copy = Vec::with_capacity(allocated(big.len().max(len_min)));
+        copy.extend_from_slice(big);
+        *big = Arc::new(copy);
+    }
+    let bytes = Arc::make_mut(big);
+    let usable = allocated(bytes.capacity());
+    if (bytes.capacity() + 1..=usable).contains(&len_min) {
+        bytes.reserve_exact(usable - bytes.len());
+    }
+    bytes.resize(bytes.len().max(len_min), 0);
+    bytes
+}
+
 /// The bytes of a big string as a buffer that keeps them alive.
 #[must_use]
 pub fn shared_bytes(bytes: Arc<Vec<u8>>) -> Bytes {
@@ -166,4 +184,30 @@ pub fn shared_bytes(bytes: Arc<Vec<u8>>) -> Bytes {
         }
     }
     Bytes::from_owner(Shared(bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn big_string_fills_its_size_class_before_it_doubles() {
+        for (len, capacity) in [(20_000, 20_000), (20_480, 20_480), (20_481, 40_000)] {
+            let mut big = Arc::new(vec![1; 20_000]);
+            assert_eq!(
+                big_mut(&mut big, len).iter().filter(|&&byte| byte == 0).count(),
+                len - 20_000
+            );
+            assert_eq!(big.capacity(), capacity);
+        }
+    }
+
+    #[test]
+    fn shared_string_is_copied_once_and_the_original_is_unchanged() {
+        let original = Arc::new(vec![1; 20_480]);
+        let mut big = Arc::clone(&original);
+        big_mut(&mut big, 20_481)[0] = 2;
+        assert_eq!((big.len(), big.capacity(), big[0], big[1]), (20_481, 24_576, 2, 1));
+        assert_eq!(*original, vec![1; 20_480]);
+    }
 }

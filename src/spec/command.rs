@@ -185,6 +185,10 @@ pub enum Plan {
     Alone,
     /// Takes time proportional to its arguments' size. It runs by itself unless they are small.
     BySize,
+    /// Takes time proportional to its arguments' size and its keys' values. It runs by itself
+    /// unless both are small. If it is a blocking command, it must not block while its first key
+    /// exists.
+    ByData,
     /// Runs a cached script. It runs by itself unless that script has always been fast.
     Script,
     /// Visits slots that it does not name, one at a time. It runs by itself and holds no key's

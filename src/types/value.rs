@@ -1,7 +1,11 @@
 //! A stored element of a collection: an integer or a byte string.
 
+use std::collections::BTreeSet;
+
+use smallvec::SmallVec;
+
 use crate::base::number::parse_i64;
-use crate::base::same_bytes;
+use crate::base::{KeyHasher, same_bytes};
 
 /// A stored field, member or value. An `Int` stands for its decimal text.
 #[derive(Clone, Copy, Debug)]
@@ -32,9 +36,16 @@ impl<'a> ValueRef<'a> {
     }
 
     /// Length of the text in bytes.
+    #[inline]
     #[must_use]
     pub fn len(&self) -> usize {
-        self.text(&mut itoa::Buffer::new()).len()
+        match *self {
+            ValueRef::Int(value) => {
+                let digits = value.unsigned_abs().max(1).ilog10() as usize + 1;
+                digits + usize::from(value < 0)
+            }
+            ValueRef::Bytes(bytes) => bytes.len(),
+        }
     }
 
     #[must_use]
@@ -58,6 +69,7 @@ impl<'a> ValueRef<'a> {
     }
 
     /// The value as a number, if its text is the canonical form of one.
+    #[inline]
     #[must_use]
     pub fn as_i64(&self) -> Option<i64> {
         match *self {
@@ -65,6 +77,20 @@ impl<'a> ValueRef<'a> {
             ValueRef::Bytes(bytes) => parse_i64(bytes),
         }
     }
+}
+
+/// Whether two of the values have the same text.
+pub fn has_duplicates<'a>(
+    values: impl Iterator<Item = ValueRef<'a>> + Clone,
+    hasher: &KeyHasher,
+) -> bool {
+    let mut digits = itoa::Buffer::new();
+    let mut hashes: SmallVec<[u64; 64]> =
+        values.clone().map(|value| hasher.hash(value.text(&mut digits))).collect();
+    hashes.sort_unstable();
+    // The texts need to be compared only if two hashes are equal.
+    hashes.windows(2).any(|pair| pair[0] == pair[1])
+        && values.map(|value| value.to_vec()).collect::<BTreeSet<_>>().len() < hashes.len()
 }
 
 /// A search value, parsed once for comparison with many elements.

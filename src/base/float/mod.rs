@@ -24,6 +24,9 @@ pub fn parse_score_bound(text: &[u8]) -> Option<f64> {
 
 /// The nearest double, and whether the number is in range.
 fn read_double(text: &[u8]) -> Option<(f64, bool)> {
+    if let Some(integer) = super::number::parse_i64(text) {
+        return Some((integer as f64, true));
+    }
     if let Some(hex) = Hex::read(text) {
         return Some(hex?.to_double());
     }

@@ -74,6 +74,7 @@ pub const BITCOUNT: Command = Command::new(
             .optional(),
         ],
         history: &[("7.0.0", "Added the `BYTE|BIT` option.")],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     bitcount,
@@ -136,6 +137,7 @@ pub const BITPOS: Command = Command::new(
             .optional(),
         ],
         history: &[("7.0.0", "Added the `BYTE|BIT` option.")],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     bitpos,

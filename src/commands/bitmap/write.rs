@@ -77,6 +77,7 @@ pub const BITOP: Command = Command::new(
             Arg::key("destkey"),
             Arg::new("key", ArgKind::Key(1)).multiple(),
         ],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     bitop,

@@ -38,6 +38,7 @@ pub const DUMP: Command = Command::new(
         keys: &[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         args: &[Arg::key("key")],
         tips: &["nondeterministic_output"],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     dump,

@@ -9,6 +9,7 @@ mod presence;
 mod rename;
 mod scan;
 mod sort;
+mod sort_order;
 mod ttl;
 mod wait;
 

@@ -3,13 +3,10 @@
 //! BY and GET derive key names from the elements, and these keys may be in any slot. Both commands
 //! therefore take the exclusive lock, and cluster mode refuses these options.
 
-use std::borrow::Cow;
-use std::cmp::Ordering;
-use std::collections::BTreeSet;
 use std::ops::Range;
-use std::rc::Rc;
 
 use super::pattern::Pattern;
+use super::sort_order::{Elements, Order};
 use crate::base::float::parse_double;
 use crate::commands::keys::Found;
 use crate::commands::{Args, Command, Ctx, Reply};
@@ -19,7 +16,7 @@ use crate::spec::{
     Arg, ArgKind, Arity, Begin, Categories, CmdError, CmdResult, CommandSpec, Event, Find, Flags,
     Group, KeyFlags, KeySpec, Plan,
 };
-use crate::types::{Collection, End, Kind, List, Set, ValueRef, Zset};
+use crate::types::{Collection, End, Kind, List, Set, Zset};
 
 const NOT_A_SCORE: CmdError =
     CmdError::text("ERR One or more scores can't be converted into double");
@@ -240,7 +237,7 @@ fn run(cx: &mut Ctx<'_>, key: &Key<'_>, mut query: Query<'_>) -> CmdResult<Reply
         zset.leave_listpack();
     }
     let mut elements = match cx.db.read(key) {
-        None => Vec::new(),
+        None => Elements::default(),
         Some(entry) => {
             if entry.get::<Set>().is_some() && !query.sorted && query.store.is_some() {
                 // The stored result must not depend on the hash table's order.
@@ -250,7 +247,7 @@ fn run(cx: &mut Ctx<'_>, key: &Key<'_>, mut query: Query<'_>) -> CmdResult<Reply
         }
     };
     if query.sorted {
-        elements = arrange(cx, elements, &query)?;
+        arrange(cx, &mut elements, &query)?;
     }
     match query.store {
         None => Ok(reply(cx, &elements, &query.get)),
@@ -259,88 +256,45 @@ fn run(cx: &mut Ctx<'_>, key: &Key<'_>, mut query: Query<'_>) -> CmdResult<Reply
 }
 
 /// The elements in stored order. If they will not be sorted, only the LIMIT range is returned.
-fn collect(entry: EntryRef<'_>, query: &Query<'_>) -> CmdResult<Vec<Vec<u8>>> {
-    let copy = |value: ValueRef<'_>| value.to_vec();
+fn collect(entry: EntryRef<'_>, query: &Query<'_>) -> CmdResult<Elements> {
     let all = |len: usize| if query.sorted { 0..len } else { query.window(len) };
     let backwards = query.descending && !query.sorted;
     let mirrored = |len: usize| {
         let range = all(len);
         if backwards { len - range.end..len - range.start } else { range }
     };
-    let mut elements: Vec<Vec<u8>> = if let Some(list) = entry.get::<List>() {
-        list.range(mirrored(list.len())).map(copy).collect()
+    let mut elements = Elements::with_capacity(all(entry.elements()).len());
+    if let Some(list) = entry.get::<List>() {
+        list.each(mirrored(list.len()), |element| elements.push(element));
     } else if let Some(set) = entry.get::<Set>() {
         let range = all(set.len());
-        return Ok(set.iter().skip(range.start).take(range.len()).map(copy).collect());
+        set.iter().skip(range.start).take(range.len()).for_each(|member| elements.push(member));
+        return Ok(elements);
     } else if let Some(zset) = entry.get::<Zset>() {
-        zset.range(mirrored(zset.len())).map(|(member, _)| copy(member)).collect()
+        zset.range(mirrored(zset.len())).for_each(|(member, _)| elements.push(member));
     } else {
         return Err(CmdError::WrongType);
-    };
+    }
     if backwards {
         elements.reverse();
     }
     Ok(elements)
 }
 
-/// The maximum length of a weight that is copied per element. Longer ones are shared.
-const COPIED_WEIGHT_MAX: usize = 256;
-
-/// An element's sort key.
-enum Weight {
-    Number(f64),
-    Text(Option<Rc<[u8]>>),
-}
-
-/// Returns the LIMIT range of the sorted elements. Equal numeric weights are ordered by the
-/// elements' bytes.
-fn arrange(cx: &mut Ctx<'_>, elements: Vec<Vec<u8>>, query: &Query<'_>) -> CmdResult<Vec<Vec<u8>>> {
-    let mut weighed = Vec::with_capacity(elements.len());
-    // Duplicate elements share one copy of a long weight, to bound memory.
-    let mut long_weights: BTreeSet<Rc<[u8]>> = BTreeSet::new();
-    let mut share = |text: Cow<'_, [u8]>| {
-        if query.by.is_none() || text.len() <= COPIED_WEIGHT_MAX {
-            return Rc::from(text);
+/// Sorts the elements, and keeps the LIMIT range of them.
+fn arrange(cx: &mut Ctx<'_>, elements: &mut Elements, query: &Query<'_>) -> CmdResult<()> {
+    let order = Order { window: query.window(elements.len()), descending: query.descending };
+    match (&query.by, query.alpha) {
+        (None, true) => elements.sort_by_bytes(order),
+        (Some(by), true) => elements.sort_by_text(order, |element| by.look_up(cx, element)),
+        (None, false) => elements.sort_by_number(order, score).ok_or(NOT_A_SCORE)?,
+        (Some(by), false) => {
+            let weight =
+                |element: &[u8]| by.look_up(cx, element).map_or(Some(0.0), |it| score(&it));
+            elements.sort_by_number(order, weight).ok_or(NOT_A_SCORE)?;
         }
-        long_weights.get(&text[..]).cloned().unwrap_or_else(|| {
-            let weight = Rc::from(text);
-            long_weights.insert(Rc::clone(&weight));
-            weight
-        })
-    };
-    for element in elements {
-        let by = match &query.by {
-            Some(pattern) => pattern.look_up(cx, &element).map(Cow::Owned),
-            None => Some(Cow::Borrowed(&element[..])),
-        };
-        let weight = match by {
-            text if query.alpha => Weight::Text(text.map(&mut share)),
-            None => Weight::Number(0.0),
-            Some(text) => Weight::Number(score(&text).ok_or(NOT_A_SCORE)?),
-        };
-        weighed.push((weight, element, weighed.len()));
     }
-    type Weighed = (Weight, Vec<u8>, usize);
-    let compare = |(weight, element, index): &Weighed,
-                   (other, other_element, other_index): &Weighed| {
-        let order = match (weight, other) {
-            (Weight::Number(one), Weight::Number(other)) => one
-                .partial_cmp(other)
-                .unwrap_or(Ordering::Equal)
-                .then_with(|| element.cmp(other_element)),
-            (Weight::Text(one), Weight::Text(other)) => one.cmp(other),
-            _ => unreachable!("all weights are of one kind"),
-        };
-        // Elements that compare as equal keep their stored order.
-        (if query.descending { order.reverse() } else { order }).then(index.cmp(other_index))
-    };
-    let window = query.window(weighed.len());
-    if window.end < weighed.len() {
-        weighed.select_nth_unstable_by(window.end, compare);
-        weighed.truncate(window.end);
-    }
-    weighed.sort_unstable_by(compare);
-    Ok(weighed.drain(window).map(|(_, element, _)| element).collect())
+    Ok(())
 }
 
 /// Parses a score like C's `strtod`: leading whitespace is skipped, a NUL ends it, and the empty
@@ -371,9 +325,9 @@ fn columns(
     }
 }
 
-fn reply(cx: &mut Ctx<'_>, elements: &[Vec<u8>], get: &[Pattern<'_>]) -> Reply {
+fn reply(cx: &mut Ctx<'_>, elements: &Elements, get: &[Pattern<'_>]) -> Reply {
     cx.out.array(elements.len() * get.len().max(1));
-    for element in elements {
+    for element in elements.iter() {
         if !cx.out.fits(get.len()) {
             break;
         }
@@ -388,12 +342,12 @@ fn reply(cx: &mut Ctx<'_>, elements: &[Vec<u8>], get: &[Pattern<'_>]) -> Reply {
 fn store(
     cx: &mut Ctx<'_>,
     destination: &[u8],
-    elements: &[Vec<u8>],
+    elements: &Elements,
     get: &[Pattern<'_>],
 ) -> CmdResult<Reply> {
     let limits = cx.limits();
     let mut list = List::default();
-    for element in elements {
+    for element in elements.iter() {
         columns(cx, element, get, |_, value| {
             list.push(End::Back, value.unwrap_or_default(), &limits);
         });

@@ -42,13 +42,10 @@ const UNIT: Arg = Arg::one_of(
 fn metres_per(unit: &[u8]) -> CmdResult<f64> {
     const UNKNOWN: CmdError =
         CmdError::text("ERR unsupported unit provided. please use M, KM, FT, MI");
-    match &unit.to_ascii_lowercase()[..] {
-        b"m" => Ok(1.0),
-        b"km" => Ok(1000.0),
-        b"ft" => Ok(0.3048),
-        b"mi" => Ok(1609.34),
-        _ => Err(UNKNOWN),
-    }
+    const UNITS: [(&[u8], f64); 4] =
+        [(b"m", 1.0), (b"km", 1000.0), (b"ft", 0.3048), (b"mi", 1609.34)];
+    let known = UNITS.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit));
+    known.map(|&(_, metres)| metres).ok_or(UNKNOWN)
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! GEOPOS, GEOHASH and GEODIST.
 
 use super::{READ, UNIT, metres_per};
+use crate::base::number::format_fixed;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::resp::Encoder;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
@@ -42,7 +43,10 @@ fn geodist(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 
 /// Writes a distance: four decimals, a string in RESP3 too.
 pub fn put_distance(out: &mut Encoder, distance: f64) {
-    out.bulk(format!("{distance:.4}").as_bytes());
+    match format_fixed(distance, 4) {
+        Some(text) => out.bulk(&text),
+        None => out.bulk(format!("{distance:.4}").as_bytes()),
+    }
 }
 
 /// Writes a longitude and a latitude.

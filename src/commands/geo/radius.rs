@@ -8,7 +8,7 @@ use crate::keyspace::Key;
 use crate::resp::RawRequest;
 use crate::spec::{
     Arg, ArgKind, Arity, Begin, CmdResult, CommandSpec, Deprecated, Event, Find, Flags, Group,
-    KeyFlags, KeySpec,
+    KeyFlags, KeySpec, Plan,
 };
 use crate::types::Zset;
 
@@ -39,6 +39,7 @@ const AROUND: CommandSpec = CommandSpec {
         circular area delimited by center and radius and M is the number of items inside the \
         index.",
     group: Group::Geo,
+    plan: Plan::ByData,
     ..CommandSpec::BASE
 };
 

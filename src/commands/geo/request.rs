@@ -10,6 +10,7 @@ use crate::keyspace::Key;
 use crate::spec::{CmdError, CmdResult, Event};
 use crate::types::Zset;
 use crate::types::geo::{Point, Polygon, Shape};
+use crate::types::zset::Elements;
 
 const NO_MEMBER: CmdError = CmdError::text("ERR could not decode requested zset member");
 const NOT_A_COUNT: CmdError = CmdError::text("ERR COUNT must be > 0");
@@ -286,20 +287,20 @@ impl<'a> Request<'a> {
     ) -> CmdResult<Reply> {
         let limits = cx.limits();
         let is_newer = matches!(self.shape, Some((Shape::Polygon(_), _)));
-        let mut result = Zset::default();
+        let mut result = Elements::default();
         let mut members: Vec<Vec<u8>> = Vec::new();
         if let Some(zset) = cx.db.view::<Zset>(key)? {
             let mut digits = itoa::Buffer::new();
             for shape::Found { member, score, distance } in self.find(zset) {
                 let score = if self.store_distances { distance } else { score };
                 let member = member.text(&mut digits);
-                result.insert(member, score, &limits);
+                result.push(member, score);
                 if is_newer {
                     members.extend([score.to_string().into(), member.to_vec()]);
                 }
             }
         }
-        let reply = store::put(cx, target, result, event, true);
+        let reply = store::put(cx, target, result.into_zset(&limits), event, true);
         if is_newer {
             propagate(cx, target, &members);
         }

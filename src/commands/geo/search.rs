@@ -4,7 +4,7 @@ use super::request::{Form, Request};
 use super::{READ, UNIT};
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{
-    Arg, ArgKind, Arity, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec,
+    Arg, ArgKind, Arity, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec, Plan,
 };
 use crate::types::Zset;
 
@@ -81,6 +81,7 @@ pub const GEOSEARCH: Command = Command::new(
             Arg::pure_token("withhash", "WITHHASH").optional(),
         ],
         history: &[("7.0.0", "Added support for uppercase unit names.")],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     geosearch,
@@ -120,6 +121,7 @@ pub const GEOSEARCHSTORE: Command = Command::new(
             Arg::pure_token("storedist", "STOREDIST").optional(),
         ],
         history: &[("7.0.0", "Added support for uppercase unit names.")],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     geosearchstore,

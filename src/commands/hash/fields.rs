@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 use crate::base::Millis;
 use crate::base::number::parse_i64;
 use crate::commands::expiry::When;
-use crate::commands::{Args, Ctx};
+use crate::commands::{Args, Ctx, Observers};
 use crate::keyspace::Key;
 use crate::spec::{Arg, CmdError, CmdResult, Event};
 use crate::types::ELEMENT_EXPIRY_MAX;
@@ -94,7 +94,7 @@ impl Ctx<'_> {
 
     /// Propagates `head` followed by `FIELDS numfields field …`, unless there are no fields.
     pub(super) fn propagate_fields(&mut self, head: &[&[u8]], fields: &[&[u8]]) {
-        if !fields.is_empty() {
+        if !fields.is_empty() && self.observers.contains(Observers::LOGGED) {
             let count = fields.len().to_string();
             let words = [head, &[b"FIELDS", count.as_bytes()], fields].concat();
             self.propagate(&words);
@@ -103,7 +103,7 @@ impl Ctx<'_> {
 
     /// Propagates the deletion of fields as HDEL.
     pub(super) fn propagate_removed(&mut self, key: &Key<'_>, fields: &[&[u8]]) {
-        if !fields.is_empty() {
+        if !fields.is_empty() && self.observers.contains(Observers::LOGGED) {
             self.propagate(&[&[b"HDEL", key.bytes], fields].concat());
         }
     }

@@ -205,8 +205,8 @@ fn expire(cx: &mut Ctx<'_>, key: &Key<'_>, fields: &[&[u8]], at: Millis) -> CmdR
         cx.propagate_removed(key, fields);
     } else {
         cx.changed(key, HEXPIRE_EVENT);
-        let at = at.0.to_string();
-        cx.propagate_fields(&[b"HPEXPIREAT", key.bytes, at.as_bytes()], fields);
+        let mut digits = itoa::Buffer::new();
+        cx.propagate_fields(&[b"HPEXPIREAT", key.bytes, digits.format(at.0).as_bytes()], fields);
     }
     Ok(())
 }
@@ -299,9 +299,9 @@ fn hsetex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let kept: Vec<(&[u8], Millis)> = kept.collect();
     drop(hash);
     cx.changed(&key, Event::hash("hset"));
-    let mut words: Vec<&[u8]> = vec![b"HSET", key.bytes];
-    words.extend(&pairs);
-    cx.propagate(&words);
+    let mut args = Fields::from_slice(&[b"HSET", key.bytes]);
+    args.extend_from_slice(&pairs);
+    cx.propagate(&args);
     for (field, at) in kept {
         let at = at.0.to_string();
         cx.propagate_fields(&[b"HPEXPIREAT", key.bytes, at.as_bytes()], &[field]);

@@ -2,7 +2,9 @@
 
 use crate::commands::{Args, Command, Ctx, Reply, bulk_value};
 use crate::resp::{Encoder, Proto};
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use crate::spec::{
+    Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan,
+};
 use crate::types::{Collection, Hash, ValueRef};
 
 const COUNT_OUT_OF_RANGE: CmdError = CmdError::text(
@@ -28,6 +30,7 @@ pub const HRANDFIELD: Command = Command::new(
             .optional(),
         ],
         tips: &["nondeterministic_output"],
+        plan: Plan::Batch,
         ..CommandSpec::BASE
     },
     hrandfield,

@@ -73,6 +73,7 @@ pub const HGETALL: Command = Command::new(
         keys: &[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         args: &[Arg::key("key")],
         tips: &["nondeterministic_output_order"],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     hgetall,
@@ -100,6 +101,7 @@ pub const HKEYS: Command = Command::new(
         keys: &[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         args: &[Arg::key("key")],
         tips: &["nondeterministic_output_order"],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     hkeys,
@@ -126,6 +128,7 @@ pub const HVALS: Command = Command::new(
         keys: &[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         args: &[Arg::key("key")],
         tips: &["nondeterministic_output_order"],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     hvals,

@@ -3,7 +3,9 @@
 use super::refuse;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::Expiry;
-use crate::spec::{Arg, Arity, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec};
+use crate::spec::{
+    Arg, Arity, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec, Plan,
+};
 use crate::types::hyperloglog::{self, REGISTERS};
 
 pub const PFCOUNT: Command = Command::new(
@@ -23,6 +25,7 @@ pub const PFCOUNT: Command = Command::new(
             propagate to replicas",
         )],
         args: &[Arg::key("key").multiple()],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     pfcount,

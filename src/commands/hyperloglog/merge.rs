@@ -4,7 +4,9 @@ use super::{PFADD_EVENT, refuse, store};
 use crate::commands::keys::Found;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::resp::RawRequest;
-use crate::spec::{Arg, ArgKind, Arity, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use crate::spec::{
+    Arg, ArgKind, Arity, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan,
+};
 use crate::types::hyperloglog::{self, REGISTERS};
 
 pub const PFMERGE: Command = Command::new(
@@ -21,6 +23,7 @@ pub const PFMERGE: Command = Command::new(
             KeySpec::range(2, -1, 1, KeyFlags::RO.union(KeyFlags::ACCESS)),
         ],
         args: &[Arg::key("destkey"), Arg::new("sourcekey", ArgKind::Key(1)).multiple()],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     pfmerge,

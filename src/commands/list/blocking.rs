@@ -26,6 +26,7 @@ const POP: CommandSpec = CommandSpec {
     keys: &[KeySpec::range(1, -2, 1, TAKEN)],
     args: &[Arg::key("key").multiple(), TIMEOUT],
     history: TIMEOUT_HISTORY,
+    plan: Plan::ByData,
     ..CommandSpec::BASE
 };
 
@@ -93,6 +94,7 @@ pub const BLMPOP: Command = Command::new(
             Arg::one_of("where", ENDS),
             Arg::int("count").token("COUNT").optional(),
         ],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     blmpop,
@@ -126,7 +128,7 @@ pub const BLMOVE: Command = Command::new(
 /// The common part of the declarations of BLMOVE and BRPOPLPUSH.
 const WAITING_MOVE: CommandSpec = CommandSpec {
     flags: Flags::WRITE.union(Flags::DENY_OOM).union(Flags::BLOCKING),
-    plan: Plan::Alone,
+    plan: Plan::ByData,
     ..MOVE
 };
 

@@ -48,6 +48,7 @@ pub const LREM: Command = Command::new(
         flags: Flags::WRITE,
         keys: &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::DELETE))],
         args: &[Arg::key("key"), Arg::int("count"), Arg::string("element")],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     lrem,
@@ -81,6 +82,7 @@ pub const LTRIM: Command = Command::new(
         flags: Flags::WRITE,
         keys: &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::DELETE))],
         args: &[Arg::key("key"), Arg::int("start"), Arg::int("stop")],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     ltrim,

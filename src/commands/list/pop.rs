@@ -122,6 +122,7 @@ pub const LMPOP: Command = Command::new(
             Arg::one_of("where", ENDS),
             Arg::int("count").token("COUNT").optional(),
         ],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     lmpop,

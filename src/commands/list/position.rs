@@ -1,8 +1,10 @@
 //! LPOS: the index of an element.
 
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec};
-use crate::types::{Collection, List, Needle, ValueRef};
+use crate::spec::{
+    Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan,
+};
+use crate::types::{End, List, Needle};
 
 const NO_RANK: CmdError = CmdError::text(
     "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use \
@@ -30,6 +32,7 @@ pub const LPOS: Command = Command::new(
             Arg::int("num-matches").token("COUNT").optional(),
             Arg::int("len").token("MAXLEN").optional(),
         ],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     lpos,
@@ -98,23 +101,16 @@ impl<'a> Search<'a> {
 
     /// Reports the indexes of up to `wanted` matches.
     fn run(&self, list: &List, wanted: usize, mut report: impl FnMut(usize)) {
-        let last = list.len().saturating_sub(1);
-        if self.backwards {
-            self.scan(list.iter().rev(), wanted, |distance| report(last - distance));
-        } else {
-            self.scan(list.iter(), wanted, report);
-        }
-    }
-
-    fn scan<'b>(
-        &self,
-        elements: impl Iterator<Item = ValueRef<'b>>,
-        wanted: usize,
-        report: impl FnMut(usize),
-    ) {
+        let end = if self.backwards { End::Back } else { End::Front };
         let looked_at = if self.looked_at == 0 { usize::MAX } else { self.looked_at };
-        let matches = elements.take(looked_at).enumerate().filter(|(_, one)| self.needle.is(*one));
-        matches.skip(self.skipped).take(wanted).map(|(distance, _)| distance).for_each(report);
+        let mut matches = 0_usize;
+        list.search(&self.needle, (end, looked_at), |index| {
+            matches += 1;
+            if matches > self.skipped {
+                report(index);
+            }
+            matches.saturating_sub(self.skipped) < wanted
+        });
     }
 }
 

@@ -124,6 +124,7 @@ pub const LINSERT: Command = Command::new(
             Arg::string("pivot"),
             Arg::string("element"),
         ],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     linsert,
@@ -141,7 +142,12 @@ fn linsert(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let Some(mut list) = cx.db.get_mut::<List>(&key)? else {
         return Ok(Reply::Int(0));
     };
-    let Some(index) = list.iter().position(|other| pivot.is(other)) else {
+    let mut found = None;
+    list.search(&pivot, (End::Front, usize::MAX), |index| {
+        found = Some(index);
+        false
+    });
+    let Some(index) = found else {
         return Ok(Reply::Int(-1));
     };
     list.insert(index + distance, element, &limits);

@@ -69,6 +69,7 @@ pub const LRANGE: Command = Command::new(
         flags: Flags::READONLY,
         keys: &[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         args: &[Arg::key("key"), Arg::int("start"), Arg::int("stop")],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     lrange,

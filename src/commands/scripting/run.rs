@@ -132,7 +132,7 @@ pub(super) fn run(
         match retry {
             Retry::Exclusive => program.profile.record_undeclared_key(),
             Retry::Offload { .. } => program.profile.record_long(),
-            Retry::After(_) => {}
+            Retry::After(_) | Retry::Alone => {}
         }
         cx.out.rewind(mark);
         cx.effects.retry = Some(retry);

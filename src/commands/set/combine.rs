@@ -8,8 +8,9 @@ use crate::commands::{Args, Command, Ctx, Reply, bulk_value};
 use crate::keyspace::{Key, LockedSlots};
 use crate::spec::{
     Arg, ArgKind, Arity, Begin, CmdError, CmdResult, CommandSpec, Event, Find, Flags, Group,
-    KeyFlags, KeySpec,
+    KeyFlags, KeySpec, Plan,
 };
+use crate::types::set::Lookup;
 use crate::types::{Collection, Limits, Set, ValueRef};
 
 const KEY_COUNT: CmdError = CmdError::text("ERR numkeys should be greater than 0");
@@ -36,6 +37,7 @@ const COMBINE: CommandSpec = CommandSpec {
     keys: &[KeySpec::range(1, -1, 1, READ)],
     args: &[Arg::key("key").multiple()],
     tips: &["nondeterministic_output_order"],
+    plan: Plan::ByData,
     ..CommandSpec::BASE
 };
 
@@ -48,6 +50,7 @@ const STORE: CommandSpec = CommandSpec {
     flags: Flags::WRITE.union(Flags::DENY_OOM),
     keys: &[KeySpec::one(1, KeyFlags::OW.union(KeyFlags::UPDATE)), KeySpec::range(2, -1, 1, READ)],
     args: &[Arg::key("destination"), Arg::new("key", ArgKind::Key(1)).multiple()],
+    plan: Plan::ByData,
     ..CommandSpec::BASE
 };
 
@@ -145,6 +148,7 @@ pub const SINTERCARD: Command = Command::new(
             Arg::key("key").multiple(),
             Arg::int("limit").token("LIMIT").optional(),
         ],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     sintercard,
@@ -256,16 +260,24 @@ fn intersection<'a>(sets: &[Option<&'a Set>]) -> impl Iterator<Item = ValueRef<'
     others.retain(|other| !smallest.is_some_and(|smallest| std::ptr::eq(*other, smallest)));
     // Check the smallest set first: it is the most likely to lack a member.
     others.sort_unstable_by_key(|other| other.len());
-    let members = smallest.into_iter().flat_map(Set::iter);
-    members.filter(move |&member| others.iter().all(|other| other.contains_value(member)))
+    select(smallest, others.into_iter(), true)
+}
+
+/// The members of `set` that all `others` have, or that none has if `is_wanted` is false.
+fn select<'a>(
+    set: Option<&'a Set>,
+    others: impl Iterator<Item = &'a Set>,
+    is_wanted: bool,
+) -> impl Iterator<Item = ValueRef<'a>> {
+    let mut others: SmallVec<[Lookup<'a>; 4]> = others.map(Set::lookup).collect();
+    let members = set.into_iter().flat_map(Set::iter);
+    members.filter(move |&member| others.iter_mut().all(|it| it.contains(member) == is_wanted))
 }
 
 /// The members of the first set that no other has.
 fn difference<'a>(sets: &[Option<&'a Set>]) -> impl Iterator<Item = ValueRef<'a>> {
     let (first, others) = sets.split_first().expect("a first key");
-    let others: SmallVec<[&Set; 8]> = others.iter().copied().flatten().collect();
-    let members = (*first).into_iter().flat_map(Set::iter);
-    members.filter(move |&member| !others.iter().any(|other| other.contains_value(member)))
+    select(*first, others.iter().copied().flatten(), false)
 }
 
 /// Whether to compute the difference by removing members from a copy of the first set. This is
@@ -290,24 +302,25 @@ fn remainder(sets: &[Option<&Set>], limits: &Limits) -> Set {
 
 /// The members of each set that no set before it has.
 fn union<'a>(sets: &[Option<&'a Set>]) -> impl Iterator<Item = ValueRef<'a>> {
-    sets.iter().copied().enumerate().flat_map(move |(index, set)| {
-        let before = &sets[..index];
-        let is_new = move |member: &ValueRef<'_>| {
-            !before.iter().flatten().any(|other| other.contains_value(*member))
-        };
-        set.into_iter().flat_map(Set::iter).filter(is_new)
-    })
+    let before = |index: usize| sets[..index].iter().copied().flatten();
+    (0..sets.len()).flat_map(move |index| select(sets[index], before(index), false))
 }
 
 /// Builds the union as a new set.
 fn sum(sets: &[Option<&Set>], limits: &Limits) -> Set {
-    collect(sets.iter().flatten().flat_map(|set| set.iter()), limits)
-}
-
-fn collect<'a>(members: impl Iterator<Item = ValueRef<'a>>, limits: &Limits) -> Set {
+    if sets.len() <= UNION_LOOKUPS_MAX {
+        return collect(union(sets), limits);
+    }
     let (mut set, mut digits) = (Set::default(), itoa::Buffer::new());
-    for member in members {
+    for member in sets.iter().flatten().flat_map(|set| set.iter()) {
         set.insert(member.text(&mut digits), limits);
     }
     set
+}
+
+/// Builds a set from distinct members.
+fn collect<'a>(members: impl Iterator<Item = ValueRef<'a>>, limits: &Limits) -> Set {
+    let mut all: SmallVec<[ValueRef<'_>; 64]> = SmallVec::new();
+    members.for_each(|member| all.push(member));
+    Set::from_distinct(&all, limits)
 }

@@ -98,6 +98,7 @@ pub const SRANDMEMBER: Command = Command::new(
         args: &[Arg::key("key"), Arg::int("count").since("2.6.0").optional()],
         tips: &["nondeterministic_output"],
         history: &[("2.6.0", "Added the optional `count` argument.")],
+        plan: Plan::Batch,
         ..CommandSpec::BASE
     },
     srandmember,

@@ -88,6 +88,7 @@ pub const SMEMBERS: Command = Command::new(
         keys: &[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         args: &[Arg::key("key")],
         tips: &["nondeterministic_output_order"],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     smembers,

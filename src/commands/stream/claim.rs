@@ -137,12 +137,12 @@ impl<'a> Claim<'a> {
             pending.consumer.is_some() && pending.delivery.idle(self.now) < self.min_idle
         });
         let pending = pending.map(|pending| pending.delivery);
-        if stream.get(id).is_none() {
+        let Some(entry) = stream.get(id) else {
             if stream.change_group(self.group, |group| group.acknowledge(id)) == Some(true) {
                 self.gone.push(id);
             }
             return;
-        }
+        };
         let old = match pending {
             Some(_) if is_busy => return,
             Some(old) => old,
@@ -151,16 +151,20 @@ impl<'a> Claim<'a> {
         };
         let once_more = if self.just_id { old.count } else { old.repeated(self.now).count };
         let count = self.retries.unwrap_or(once_more);
-        self.created |= group::see(stream, self.group, self.consumer, self.now);
+        if self.just_id {
+            write_id(out, id)
+        } else {
+            write_entry(out, &entry)
+        }
+        let is_first = self.claimed.is_empty();
+        self.created |= is_first && group::see(stream, self.group, self.consumer, self.now);
         let delivery = Delivery { at: self.delivered, count };
         stream.change_group(self.group, |group| {
             group.assign(id, self.consumer, delivery);
-            group.note_active(self.consumer, self.now);
+            if is_first {
+                group.note_active(self.consumer, self.now);
+            }
         });
-        match stream.get(id) {
-            Some(entry) if !self.just_id => write_entry(out, &entry),
-            _ => write_id(out, id),
-        }
         self.claimed.push((id, delivery));
     }
 
@@ -261,6 +265,7 @@ pub const XAUTOCLAIM: Command = Command::new(
             "Added an element to the reply array, containing deleted entries the command \
             cleared from the PEL",
         )],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     xautoclaim,

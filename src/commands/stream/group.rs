@@ -208,6 +208,7 @@ pub const XGROUP_DESTROY: Command = Command::new(
         flags: Flags::WRITE,
         keys: &[KeySpec::one(2, KeyFlags::RW.union(KeyFlags::DELETE))],
         args: &[Arg::key("key"), Arg::string("groupname")],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     xgroup_destroy,
@@ -266,6 +267,7 @@ pub const XGROUP_DELCONSUMER: Command = Command::new(
         flags: Flags::WRITE,
         keys: &[KeySpec::one(2, KeyFlags::RW.union(KeyFlags::DELETE))],
         args: CONSUMER_ARGS,
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     xgroup_delconsumer,

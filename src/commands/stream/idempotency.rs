@@ -132,6 +132,7 @@ pub const XCFGSET: Command = Command::new(
             Arg::int("idmp-duration").token("IDMP-DURATION").optional(),
             Arg::int("idmp-maxsize").token("IDMP-MAXSIZE").optional(),
         ],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     xcfgset,

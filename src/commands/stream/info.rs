@@ -6,7 +6,7 @@ use crate::base::Millis;
 use crate::commands::{Args, Command, Ctx, Reply, help};
 use crate::resp::Encoder;
 use crate::spec::{
-    Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec,
+    Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan,
 };
 use crate::types::stream::{self, Consumer, Idempotency, IdmpLimits};
 use crate::types::{Collection, Stream, StreamId};
@@ -57,6 +57,7 @@ pub const XINFO_STREAM: Command = Command::new(
             `recorded-first-entry-id`, `entries-read` and `lag` fields",
             ),
         ],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     xinfo_stream,
@@ -198,6 +199,7 @@ pub const XINFO_GROUPS: Command = Command::new(
         keys: &[KeySpec::one(2, KeyFlags::RO.union(KeyFlags::ACCESS))],
         args: &[Arg::key("key")],
         history: &[("7.0.0", "Added the `entries-read` and `lag` fields")],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     xinfo_groups,
@@ -233,6 +235,7 @@ pub const XINFO_CONSUMERS: Command = Command::new(
         keys: &[KeySpec::one(2, KeyFlags::RO.union(KeyFlags::ACCESS))],
         args: &[Arg::key("key"), Arg::string("groupname")],
         tips: &["nondeterministic_output"],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     xinfo_consumers,

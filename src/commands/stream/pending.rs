@@ -81,6 +81,7 @@ pub const XPENDING: Command = Command::new(
         ],
         tips: &["nondeterministic_output"],
         history: &[("6.2.0", "Added the `IDLE` option and exclusive range intervals.")],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     xpending,

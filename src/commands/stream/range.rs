@@ -50,6 +50,7 @@ pub const XRANGE: Command = Command::new(
             Arg::int("count").token("COUNT").optional(),
         ],
         history: &[("6.2.0", "Added exclusive ranges.")],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     xrange,
@@ -79,6 +80,7 @@ pub const XREVRANGE: Command = Command::new(
             Arg::int("count").token("COUNT").optional(),
         ],
         history: &[("6.2.0", "Added exclusive ranges.")],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     xrevrange,

@@ -5,7 +5,7 @@ use super::references::{REFERENCES_ARG, References, Removals};
 use super::{ids, propagate};
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{
-    Arg, Arity, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec,
+    Arg, Arity, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec, Plan,
 };
 use crate::types::Stream;
 use crate::types::stream::{self, Keep};
@@ -196,6 +196,7 @@ pub const XTRIM: Command = Command::new(
         args: &[Arg::key("key"), Arg::block("trim", TRIM_ARGS), REFERENCES_ARG],
         tips: &["nondeterministic_output"],
         history: &[("6.2.0", "Added the `MINID` trimming strategy and the `LIMIT` option.")],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     xtrim,

@@ -67,6 +67,7 @@ pub const DIGEST: Command = Command::new(
         flags: Flags::READONLY.union(Flags::FAST),
         keys: &[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         args: &[Arg::key("key")],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     digest_command,
@@ -105,6 +106,7 @@ pub const DELEX: Command = Command::new(
             )
             .optional(),
         ],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     delex,

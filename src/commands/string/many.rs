@@ -115,6 +115,7 @@ pub const MSETEX: Command = Command::new(
             .optional(),
         ],
         tips: &["request_policy:multi_shard", "response_policy:all_succeeded"],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     msetex,

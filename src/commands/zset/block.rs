@@ -7,7 +7,7 @@ use crate::commands::{Args, Blocking, Command, Ctx, Reply};
 use crate::keyspace::Key;
 use crate::resp::Encoder;
 use crate::spec::{
-    Arg, ArgKind, Arity, Begin, CmdResult, CommandSpec, Find, Flags, Group, KeySpec,
+    Arg, ArgKind, Arity, Begin, CmdResult, CommandSpec, Find, Flags, Group, KeySpec, Plan,
 };
 use crate::types::Kind;
 
@@ -26,6 +26,7 @@ pub const BZPOPMIN: Command = Command::new(
         keys: &[KeySpec::range(1, -2, 1, POPPED_FROM)],
         args: &[Arg::key("key").multiple(), Arg::new("timeout", ArgKind::Double)],
         history: &[("6.0.0", "`timeout` is interpreted as a double instead of an integer.")],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     bzpopmin,
@@ -48,6 +49,7 @@ pub const BZPOPMAX: Command = Command::new(
         keys: &[KeySpec::range(1, -2, 1, POPPED_FROM)],
         args: &[Arg::key("key").multiple(), Arg::new("timeout", ArgKind::Double)],
         history: &[("6.0.0", "`timeout` is interpreted as a double instead of an integer.")],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     bzpopmax,
@@ -105,6 +107,7 @@ pub const BZMPOP: Command = Command::new(
             Arg::one_of("where", &[Arg::pure_token("min", "MIN"), Arg::pure_token("max", "MAX")]),
             Arg::int("count").token("COUNT").optional(),
         ],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     bzmpop,

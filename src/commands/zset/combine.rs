@@ -2,13 +2,15 @@
 
 use smallvec::SmallVec;
 
-use super::inputs::{Aggregate, Elements, Inputs, Keys, count_keys, read_keys, read_weights};
+use super::inputs::{Aggregate, Inputs, Keys, count_keys, read_keys, read_weights};
 use super::{begin, put};
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::LockedSlots;
 use crate::spec::{
     Arg, Arity, Begin, CmdError, CmdResult, CommandSpec, Find, Flags, Group, KeyFlags, KeySpec,
+    Plan,
 };
+use crate::types::zset::Elements;
 use crate::types::{Limits, ValueRef};
 
 const NEGATIVE_LIMIT: CmdError = CmdError::text("ERR LIMIT can't be negative");
@@ -123,6 +125,7 @@ pub const ZUNION: Command = Command::new(
         flags: Flags::READONLY,
         keys: READ_SEVERAL,
         args: &[Arg::int("numkeys"), Arg::key("key").multiple(), WEIGHTS, AGGREGATE, WITH_SCORES],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     zunion,
@@ -145,6 +148,7 @@ pub const ZINTER: Command = Command::new(
         flags: Flags::READONLY,
         keys: READ_SEVERAL,
         args: &[Arg::int("numkeys"), Arg::key("key").multiple(), WEIGHTS, AGGREGATE, WITH_SCORES],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     zinter,
@@ -167,6 +171,7 @@ pub const ZDIFF: Command = Command::new(
         flags: Flags::READONLY,
         keys: READ_SEVERAL,
         args: &[Arg::int("numkeys"), Arg::key("key").multiple(), WITH_SCORES],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     zdiff,
@@ -192,6 +197,7 @@ pub const ZINTERCARD: Command = Command::new(
             Arg::key("key").multiple(),
             Arg::int("limit").token("LIMIT").optional(),
         ],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     zintercard,

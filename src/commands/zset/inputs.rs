@@ -4,11 +4,15 @@
 use smallvec::SmallVec;
 
 use crate::base::float::parse_double;
+use crate::base::{KeyHasher, same_bytes};
 use crate::commands::{Args, Ctx};
 use crate::keyspace::{Key, LockedSlots, WrongType};
 use crate::spec::{CmdError, CmdResult};
-use crate::types::table::Table;
+use crate::types::zset::Elements;
 use crate::types::{Collection, Kind, Limits, Set, ValueRef, Zset};
+
+/// The initial capacity for a result of unknown size.
+const USUAL_RESULT: usize = 16;
 
 const WEIGHT_NOT_FLOAT: CmdError = CmdError::text("ERR weight value is not a float");
 
@@ -166,38 +170,41 @@ impl<'a> Inputs<'a> {
     /// Members of any input.
     pub fn union(mut self, aggregate: Aggregate, limits: &Limits) -> Elements {
         self.sort();
-        let mut elements = Elements::default();
+        let most = self.sources.last().map_or(0, |(source, _)| source.len());
+        let mut elements = Elements::with_capacity(most);
+        let mut digits = itoa::Buffer::new();
         if let [(source, weight)] = self.sources[..] {
-            let mut digits = itoa::Buffer::new();
             source.walk(|member, score| {
                 elements.push(member.text(&mut digits), number(aggregate.weighted(weight, score)));
                 true
             });
             return elements;
         }
-        let most = self.sources.last().map_or(0, |(source, _)| source.len());
-        let mut joined = Table::new(limits.hasher.clone(), most, 0);
-        let mut digits = itoa::Buffer::new();
+        let mut index = Index::new(&limits.hasher, &elements, most * 2);
         for &(source, weight) in &self.sources {
             source.walk(|member, score| {
                 let (member, score) =
                     (member.text(&mut digits), number(aggregate.weighted(weight, score)));
-                let score = match joined.get(member) {
-                    None => score,
-                    Some(other) => aggregate.join(stored(other), score),
-                };
-                joined.insert(member, &score.to_le_bytes());
+                if elements.len() == index.capacity() {
+                    index = Index::new(&limits.hasher, &elements, elements.len());
+                }
+                let bucket = index.bucket(&elements, member);
+                if let Some(position) = bucket.checked_sub(1) {
+                    elements.update_score(position, |other| aggregate.join(other, score));
+                } else {
+                    elements.push(member, score);
+                    *bucket = elements.len();
+                }
                 true
             });
         }
-        joined.iter().for_each(|(member, score)| elements.push(member, stored(score)));
         elements
     }
 
     /// Members of all inputs.
     pub fn intersection(mut self, aggregate: Aggregate) -> Elements {
         self.sort();
-        let mut elements = Elements::default();
+        let mut elements = Elements::with_capacity(USUAL_RESULT);
         let Some((&(first, weight), others)) = self.sources.split_first() else {
             return elements;
         };
@@ -234,7 +241,7 @@ impl<'a> Inputs<'a> {
 
     /// Members of the first input that no other has.
     pub fn difference(self) -> Elements {
-        let mut elements = Elements::default();
+        let mut elements = Elements::with_capacity(USUAL_RESULT);
         let Some((&(first, _), others)) = self.sources.split_first() else {
             return elements;
         };
@@ -250,42 +257,35 @@ impl<'a> Inputs<'a> {
     }
 }
 
-/// A score as a table holds it.
-fn stored(score: &[u8]) -> f64 {
-    f64::from_le_bytes(*score.first_chunk().expect("the table holds scores"))
+/// A hash index over the members of [`Elements`], with open addressing.
+struct Index<'a> {
+    hasher: &'a KeyHasher,
+    /// The position of a member plus one, or 0. The length is a power of two.
+    buckets: Vec<usize>,
 }
 
-/// Members with scores, their bytes one after the other.
-#[derive(Default)]
-pub struct Elements {
-    bytes: Vec<u8>,
-    /// Where each member ends, and its score.
-    elements: Vec<(std::ops::Range<usize>, f64)>,
-}
-
-impl Elements {
-    pub fn push(&mut self, member: &[u8], score: f64) {
-        let start = self.bytes.len();
-        self.bytes.extend_from_slice(member);
-        self.elements.push((start..self.bytes.len(), score));
+impl<'a> Index<'a> {
+    /// An index over `elements`, with capacity for `count` members in all.
+    fn new(hasher: &'a KeyHasher, elements: &Elements, count: usize) -> Index<'a> {
+        let mut index = Index { hasher, buckets: vec![0; (count * 2 + 1).next_power_of_two()] };
+        for position in 0..elements.len() {
+            *index.bucket(elements, elements.member(position)) = position + 1;
+        }
+        index
     }
 
-    pub fn len(&self) -> usize {
-        self.elements.len()
+    fn capacity(&self) -> usize {
+        self.buckets.len() / 2
     }
 
-    /// Bytes of the longest member.
-    pub fn longest(&self) -> usize {
-        self.elements.iter().map(|(member, _)| member.len()).max().unwrap_or(0)
-    }
-
-    /// The members in a sorted set's order.
-    pub fn in_order(&mut self) -> impl Iterator<Item = (&[u8], f64)> {
-        let bytes = &self.bytes;
-        self.elements.sort_by(|(one, score), (other, other_score)| {
-            let scores = score.partial_cmp(other_score).expect("a score is a number");
-            scores.then_with(|| bytes[one.clone()].cmp(&bytes[other.clone()]))
-        });
-        self.elements.iter().map(|(member, score)| (&bytes[member.clone()], *score))
+    /// The bucket that has the member, or else the empty one that would have it.
+    #[inline]
+    fn bucket(&mut self, elements: &Elements, member: &[u8]) -> &mut usize {
+        let mask = self.buckets.len() - 1;
+        let mut at = self.hasher.hash(member) as usize & mask;
+        while self.buckets[at] != 0 && !same_bytes(elements.member(self.buckets[at] - 1), member) {
+            at = (at + 1) & mask;
+        }
+        &mut self.buckets[at]
     }
 }

@@ -7,7 +7,7 @@ use crate::keyspace::Key;
 use crate::resp::{Encoder, Proto};
 use crate::spec::{
     Arg, Arity, Begin, CmdError, CmdResult, CommandSpec, Event, Find, Flags, Group, KeyFlags,
-    KeySpec,
+    KeySpec, Plan,
 };
 use crate::types::{Collection, Zset};
 
@@ -51,6 +51,7 @@ pub const ZPOPMIN: Command = Command::new(
         flags: Flags::WRITE.union(Flags::FAST),
         keys: &[KeySpec::one(1, POPPED_FROM)],
         args: &[Arg::key("key"), Arg::int("count").optional()],
+        plan: Plan::Batch,
         ..CommandSpec::BASE
     },
     zpopmin,
@@ -72,6 +73,7 @@ pub const ZPOPMAX: Command = Command::new(
         flags: Flags::WRITE.union(Flags::FAST),
         keys: &[KeySpec::one(1, POPPED_FROM)],
         args: &[Arg::key("key"), Arg::int("count").optional()],
+        plan: Plan::Batch,
         ..CommandSpec::BASE
     },
     zpopmax,
@@ -132,7 +134,7 @@ pub fn take(
         Side::Max => walk.rev().for_each(&mut write),
     }
     if count < len {
-        zset.remove_range(ranks, |_, _| {});
+        zset.remove_range(ranks);
     }
     drop(zset);
     settle(cx, key, count, count == len, side.event());
@@ -162,6 +164,7 @@ pub const ZMPOP: Command = Command::new(
             Arg::one_of("where", &[Arg::pure_token("min", "MIN"), Arg::pure_token("max", "MAX")]),
             Arg::int("count").token("COUNT").optional(),
         ],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     zmpop,

@@ -7,7 +7,7 @@ use super::{begin, put};
 use crate::commands::{Args, Ctx, Reply};
 use crate::keyspace::Key;
 use crate::spec::{CmdError, CmdResult};
-use crate::types::zset::LexBound;
+use crate::types::zset::{Elements, LexBound};
 use crate::types::{Collection, ValueRef, Zset};
 
 const LIMIT_BY_RANK: CmdError = CmdError::text(
@@ -142,21 +142,21 @@ impl<'a> Query<'a> {
     /// The wanted members as a sorted set of their own.
     pub fn copy(&self, cx: &mut Ctx<'_>, key: &Key<'_>) -> CmdResult<Zset> {
         let limits = cx.limits();
-        let mut copy = Zset::default();
-        if let Some(zset) = cx.db.get::<Zset>(key)? {
-            let ranks = self.ranks(zset);
-            // A listpack stores a score of -0 as 0. As in Redis, the result skips the listpack
-            // encoding only for a range by rank, whose size is known in advance.
-            if matches!(self.wanted, Wanted::Ranks(..)) && ranks.len() > limits.zset.entries {
-                copy.begin_big(ranks.len(), &limits);
-            }
-            let mut digits = itoa::Buffer::new();
-            let mut add = |(member, score): (ValueRef<'_>, f64)| {
-                copy.insert(member.text(&mut digits), score, &limits);
-            };
-            let walk = zset.range(ranks);
-            if self.reverse { walk.rev().for_each(&mut add) } else { walk.for_each(&mut add) }
+        let Some(zset) = cx.db.get::<Zset>(key)? else { return Ok(Zset::default()) };
+        let ranks = self.ranks(zset);
+        let (mut copy, mut digits) = (Elements::with_capacity(ranks.len()), itoa::Buffer::new());
+        let add = |(member, score): (ValueRef<'_>, f64)| copy.push(member.text(&mut digits), score);
+        let walk = zset.range(ranks);
+        if self.reverse {
+            walk.rev().for_each(add)
+        } else {
+            walk.for_each(add)
         }
-        Ok(copy)
+        // A listpack stores a score of -0 as 0. As in Redis, the result skips the listpack
+        // encoding only for a range by rank, whose size is known in advance.
+        if matches!(self.wanted, Wanted::Ranks(..)) && copy.len() > limits.zset.entries {
+            return Ok(copy.into_big(&limits).expect("the members are distinct"));
+        }
+        Ok(copy.into_zset(&limits))
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{READ, begin, put};
 use crate::commands::{Args, Command, Ctx, Reply, bulk_value};
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::types::{Collection, Zset};
 
 const COUNT_OUT_OF_RANGE: CmdError = CmdError::text(
@@ -28,6 +28,7 @@ pub const ZRANDMEMBER: Command = Command::new(
             .optional(),
         ],
         tips: &["nondeterministic_output"],
+        plan: Plan::Batch,
         ..CommandSpec::BASE
     },
     zrandmember,

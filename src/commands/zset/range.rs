@@ -4,7 +4,8 @@ use super::query::{By, Form, Query};
 use super::{READ, store};
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{
-    Arg, ArgKind, Arity, CmdResult, CommandSpec, Deprecated, Event, Flags, Group, KeyFlags, KeySpec,
+    Arg, ArgKind, Arity, CmdResult, CommandSpec, Deprecated, Event, Flags, Group, KeyFlags,
+    KeySpec, Plan,
 };
 
 const LIMIT: Arg =
@@ -20,6 +21,7 @@ const READS: CommandSpec = CommandSpec {
     arity: Arity::AtLeast(4),
     flags: Flags::READONLY,
     keys: READ,
+    plan: Plan::ByData,
     ..CommandSpec::BASE
 };
 
@@ -90,6 +92,7 @@ pub const ZRANGESTORE: Command = Command::new(
             Arg::pure_token("rev", "REV").optional(),
             LIMIT,
         ],
+        plan: Plan::ByData,
         ..CommandSpec::BASE
     },
     zrangestore,

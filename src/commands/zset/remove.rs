@@ -65,6 +65,7 @@ const REMOVES_RANGE: CommandSpec = CommandSpec {
     arity: Arity::Exact(4),
     flags: Flags::WRITE,
     keys: REMOVED_FROM,
+    plan: Plan::ByData,
     ..CommandSpec::BASE
 };
 
@@ -138,7 +139,7 @@ fn remove_ranks(
     let removed = ranks.len();
     let emptied = removed == zset.len();
     if !emptied {
-        zset.remove_range(ranks, |_, _| {});
+        zset.remove_range(ranks);
     }
     drop(zset);
     settle(cx, key, removed, emptied, event);

@@ -6,7 +6,7 @@ use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::Key;
 use crate::spec::{
     Arg, ArgKind, Arity, Begin, CmdResult, CommandSpec, Event, Find, Flags, Group, KeyFlags,
-    KeySpec,
+    KeySpec, Plan,
 };
 use crate::types::{Collection, Zset};
 
@@ -45,15 +45,12 @@ fn store(
     let target = args.key()?;
     let combination = Combination::read(cx, args, count, operation, true)?;
     let limits = cx.limits();
-    let mut elements = combination.compute(&cx.db, &limits)?;
-    let mut zset = Zset::default();
+    let elements = combination.compute(&cx.db, &limits)?;
     // A listpack would write a score of -0 as 0.
-    if elements.len() > limits.zset.entries || elements.longest() > limits.zset.value_bytes {
-        zset.begin_big(elements.len(), &limits);
-    }
-    for (member, score) in elements.in_order() {
-        zset.insert(member, score, &limits);
-    }
+    let zset = match elements.fit_listpack(&limits) {
+        true => elements.into_zset(&limits),
+        false => elements.into_big(&limits).expect("the members are distinct"),
+    };
     Ok(put(cx, &target, zset, event, false))
 }
 
@@ -70,6 +67,7 @@ const STORES: CommandSpec = CommandSpec {
         WEIGHTS,
         AGGREGATE,
     ],
+    plan: Plan::ByData,
     ..CommandSpec::BASE
 };
 

@@ -14,6 +14,7 @@ mod logins;
 mod maxmemory;
 mod postpone;
 mod steps;
+mod value_size;
 
 use steps::BatchOutcome;
 
@@ -38,6 +39,7 @@ pub(super) fn run(session: &mut Session, worker: &mut Worker) -> usize {
     loop {
         match run_once(session, worker, &options) {
             Ok(taken) => return taken,
+            Err(Retry::Alone) => options.one_by_one = true,
             Err(Retry::Exclusive) => options.exclusive = true,
             Err(Retry::Offload { work }) => {
                 postpone::offload(session, &worker.server, work);

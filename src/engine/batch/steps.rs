@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use super::value_size;
 use crate::base::Millis;
 use crate::base::number::parse_i64;
 use crate::cluster::ClusterView;
@@ -72,7 +73,11 @@ pub(super) fn run(
     // Checked under the locks: no command of a killed client follows the kill.
     let steps = if cx.client.shared.is_killed() { &mut [] } else { steps };
     cx.out.set_limit(reply_limit::bytes_max(cx.server, cx.settings, cx.client.flags));
+    let len = steps.len();
     for step in steps {
+        if value_size::must_leave(cx, step, keys, (ran.taken, len)) {
+            break;
+        }
         let (changes, written) = (cx.effects.changes, cx.out.len());
         if ran.need.is_some() {
             ran.replies.begin(cx.out);

@@ -34,6 +34,9 @@ use crate::types::{Collection, Kind};
 /// A collection with more elements than this is freed lazily, by the owner of the garbage list.
 const LIGHT_ELEMENTS_MAX: usize = 64;
 
+/// A longer string is freed lazily. Freeing a shorter one costs less than waking another thread.
+const LIGHT_STRING_MAX: usize = 1 << 20;
+
 /// Up to this many values removed by one script or transaction are always freed in the background.
 const NESTED_GARBAGE_MAX: usize = 16;
 
@@ -106,7 +109,7 @@ impl Garbage {
     pub(super) fn if_heavy(entry: Entry) -> Option<Garbage> {
         let view = entry.view();
         let heavy = match view.string() {
-            Some(text) => matches!(text, StrRef::Big(_)),
+            Some(text) => matches!(text, StrRef::Big(it) if it.capacity() > LIGHT_STRING_MAX),
             None => view.elements() > LIGHT_ELEMENTS_MAX,
         };
         heavy.then_some(Garbage::Entry(entry))

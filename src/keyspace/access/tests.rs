@@ -586,3 +586,11 @@ fn hidden_fields_are_visible_to_commands_from_the_primary() {
         assert!((300..500).contains(&left), "{left}");
     });
 }
+
+#[test]
+fn only_strings_above_a_megabyte_are_freed_lazily() {
+    for (len, is_lazy) in [(LIGHT_STRING_MAX, false), (LIGHT_STRING_MAX + 1, true)] {
+        let entry = Entry::string(b"key", NewStr::Owned(vec![0; len]), None, 0);
+        assert_eq!(Garbage::if_heavy(entry).is_some(), is_lazy);
+    }
+}

@@ -448,11 +448,7 @@ impl<'a> EntryMut<'a> {
             // SAFETY: the payload of a BIG block is an initialised, aligned Arc, borrowed
             // exclusively.
             let big = unsafe { &mut *block.at(PAYLOAD_AT).cast::<Arc<Vec<u8>>>() };
-            let bytes = Arc::make_mut(big);
-            if bytes.len() < len_min {
-                bytes.resize(len_min, 0);
-            }
-            return Some(bytes);
+            return Some(super::string::big_mut(big, len_min));
         }
         if block.head().code() == OUT_OF_LINE {
             // SAFETY: as in `out_of_line_mut`.

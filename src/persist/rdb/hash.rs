@@ -152,10 +152,11 @@ pub(super) fn read_pairs<R: Read>(
     reader: &mut Reader<R>,
     limits: &Limits,
 ) -> Result<Hash, RdbError> {
-    let mut hash = Hash::default();
-    for _ in 0..reader.length()? {
-        let field = reader.string()?;
-        let value = reader.string()?;
+    let count = reader.element_count()?;
+    let (mut hash, mut field, mut value) = (Hash::presized(count, limits), Vec::new(), Vec::new());
+    for _ in 0..count {
+        reader.string_into(&mut field)?;
+        reader.string_into(&mut value)?;
         if !hash.insert(&field, &value, limits) {
             return Err(reader.error(Fault::Duplicate));
         }

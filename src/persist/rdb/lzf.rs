@@ -11,6 +11,8 @@
 //! large as the input needs, where a fixed one would cost more to clear than a short string takes
 //! to compress.
 
+use crate::base::copy_bytes;
+
 /// The longest run of literals one control byte announces.
 const LITERALS_MAX: usize = 32;
 const MATCH_MIN: usize = 3;
@@ -18,6 +20,9 @@ const MATCH_MAX: usize = 264;
 const DISTANCE_MAX: usize = 8192;
 /// Three bytes of input give at most one longest match.
 const RATIO_MAX: u64 = (MATCH_MAX / 3) as u64;
+
+/// The bytes that are compared or copied at a time.
+const WORD: usize = 8;
 
 const TABLE_BITS_MIN: u32 = 8;
 const TABLE_BITS_MAX: u32 = 15;
@@ -29,41 +34,46 @@ pub fn decompress(packed: &[u8], length: u64) -> Option<Vec<u8>> {
         return None;
     }
     let length = usize::try_from(length).ok()?;
-    let mut out = Vec::with_capacity(length);
+    let (mut out, mut at) = (vec![0; length], 0);
     let mut rest = packed;
-    while let Some((&control, after)) = rest.split_first() {
-        rest = after;
+    while let Some(&control) = rest.split_off_first() {
         let control = usize::from(control);
         if control < LITERALS_MAX {
-            let (literals, after) = rest.split_at_checked(control + 1)?;
-            if literals.len() > length - out.len() {
-                return None;
-            }
-            out.extend_from_slice(literals);
-            rest = after;
+            let literals = rest.split_off(..control + 1)?;
+            copy_bytes(out.get_mut(at..at + literals.len())?, literals);
+            at += literals.len();
             continue;
         }
         let mut count = (control >> 5) + 2;
         if control >> 5 == 7 {
-            let (&more, after) = rest.split_first()?;
-            count += usize::from(more);
-            rest = after;
+            count += usize::from(*rest.split_off_first()?);
         }
-        let (&low, after) = rest.split_first()?;
-        rest = after;
-        let from = out.len().checked_sub(((control & 31) << 8 | usize::from(low)) + 1)?;
-        if count > length - out.len() {
-            return None;
-        }
-        // The source may overlap the output. It is then periodic, so each copy can double in
-        // length.
-        let end = out.len() + count;
-        while out.len() < end {
-            let step = (end - out.len()).min(out.len() - from);
-            out.extend_from_within(from..from + step);
-        }
+        let low = usize::from(*rest.split_off_first()?);
+        let from = at.checked_sub(((control & 31) << 8 | low) + 1)?;
+        copy_match(&mut out, from, at, count)?;
+        at += count;
     }
-    (out.len() == length).then_some(out)
+    (at == length).then_some(out)
+}
+
+/// Copies `count` bytes from `from` to the later offset `at`, as if byte by byte. It may overwrite
+/// some bytes after them. `None` if they do not fit.
+#[inline(always)]
+fn copy_match(out: &mut [u8], from: usize, mut at: usize, count: usize) -> Option<()> {
+    if count <= WORD && count <= at - from && at + WORD <= out.len() {
+        let word = *out[from..].first_chunk::<WORD>()?;
+        out[at..at + WORD].copy_from_slice(&word);
+        return Some(());
+    }
+    let end = Some(at + count).filter(|&end| end <= out.len())?;
+    // The source may overlap the output. It is then periodic, so each copy can double in length.
+    while at < end {
+        let step = (end - at).min(at - from);
+        let (before, after) = out.split_at_mut(at);
+        copy_bytes(&mut after[..step], &before[from..from + step]);
+        at += step;
+    }
+    Some(())
 }
 
 /// Compresses one string after the other with the same table.
@@ -81,65 +91,102 @@ impl Compressor {
         let bits = text.len().max(1).ilog2().clamp(TABLE_BITS_MIN, TABLE_BITS_MAX);
         self.table.clear();
         self.table.resize(1 << bits, 0);
+        let mut seen = Seen { table: &mut self.table, shift: u32::BITS - bits };
         let mut out = Vec::with_capacity(bytes_max);
         let (mut at, mut literals_from) = (0, 0);
-        while at + MATCH_MIN <= text.len() {
-            let candidate = self.see(text, at, bits);
-            let count = candidate.map_or(0, |from| match_length(text, from, at));
-            if count < MATCH_MIN {
+        while let Some(triple) = triple_at(text, at) {
+            let from = seen.replace(triple, at);
+            if at.wrapping_sub(from) > DISTANCE_MAX || triple_at(text, from) != Some(triple) {
                 at += 1;
                 continue;
             }
+            let count = match_length(text, from, at);
             put_literals(&mut out, &text[literals_from..at]);
-            put_match(&mut out, at - candidate.unwrap_or(at), count);
+            put_match(&mut out, at - from, count);
             if out.len() > bytes_max {
                 return None;
             }
-            let end = at + count;
+            at += count;
+            literals_from = at;
             // Two positions near its end are enough to find what follows a repeated match.
-            for inside in end.saturating_sub(2).max(at + 1)..end {
-                if inside + MATCH_MIN <= text.len() {
-                    self.see(text, inside, bits);
+            for inside in [at - 2, at - 1] {
+                if let Some(triple) = triple_at(text, inside) {
+                    seen.replace(triple, inside);
                 }
             }
-            (at, literals_from) = (end, end);
         }
         put_literals(&mut out, &text[literals_from..]);
         (out.len() <= bytes_max).then_some(out)
     }
+}
 
-    /// Records the three bytes at `at` in the table. Returns their previous position, if it is near
-    /// enough.
-    fn see(&mut self, text: &[u8], at: usize, bits: u32) -> Option<usize> {
-        let triple = u32::from_be_bytes([0, text[at], text[at + 1], text[at + 2]]);
-        let slot = triple.wrapping_mul(0x9E37_79B1) >> (32 - bits);
-        let seen = std::mem::replace(&mut self.table[slot as usize], at as u32 + 1);
-        let from = (seen as usize).checked_sub(1)?;
-        (at - from <= DISTANCE_MAX).then_some(from)
+/// The table of a [`Compressor`] while it compresses one string.
+struct Seen<'a> {
+    table: &'a mut [u32],
+    /// The shift that reduces a hash to an index.
+    shift: u32,
+}
+
+impl Seen<'_> {
+    /// Records that `triple` is at `at`. Returns the previous position of a triple with its hash,
+    /// or `usize::MAX`.
+    #[inline(always)]
+    fn replace(&mut self, triple: u32, at: usize) -> usize {
+        let slot = triple.wrapping_mul(0x9E37_79B1).wrapping_shr(self.shift) as usize;
+        let seen = std::mem::replace(&mut self.table[slot], (at as u32).wrapping_add(1));
+        (seen as usize).wrapping_sub(1)
     }
 }
 
+/// The [`MATCH_MIN`] bytes at `at`, as a big-endian number.
+#[inline(always)]
+fn triple_at(text: &[u8], at: usize) -> Option<u32> {
+    let rest = text.get(at..)?;
+    if let Some(&four) = rest.first_chunk() {
+        return Some(u32::from_be_bytes(four) >> 8);
+    }
+    let &[first, second, third] = rest.first_chunk::<MATCH_MIN>()?;
+    Some(u32::from_be_bytes([0, first, second, third]))
+}
+
+#[inline(always)]
 fn match_length(text: &[u8], from: usize, at: usize) -> usize {
-    let (old, new) = (&text[from..], &text[at..]);
-    old.iter().zip(new).take(MATCH_MAX).take_while(|(old, new)| old == new).count()
+    let new = &text[at..text.len().min(at + MATCH_MAX)];
+    let (old, mut count) = (&text[from..from + new.len()], 0);
+    for (old, new) in old.as_chunks::<WORD>().0.iter().zip(new.as_chunks::<WORD>().0) {
+        let different = u64::from_le_bytes(*old) ^ u64::from_le_bytes(*new);
+        if different != 0 {
+            return count + different.trailing_zeros() as usize / 8;
+        }
+        count += WORD;
+    }
+    count + old[count..].iter().zip(&new[count..]).take_while(|(old, new)| old == new).count()
 }
 
+#[inline(always)]
 fn put_literals(out: &mut Vec<u8>, literals: &[u8]) {
-    for run in literals.chunks(LITERALS_MAX) {
-        out.push((run.len() - 1) as u8);
-        out.extend_from_slice(run);
+    match *literals {
+        [] => {}
+        [one] => out.extend_from_slice(&[0, one]),
+        [one, two] => out.extend_from_slice(&[1, one, two]),
+        _ => {
+            for run in literals.chunks(LITERALS_MAX) {
+                out.push((run.len() - 1) as u8);
+                out.extend_from_slice(run);
+            }
+        }
     }
 }
 
+#[inline(always)]
 fn put_match(out: &mut Vec<u8>, distance: usize, count: usize) {
     let (distance, count) = (distance - 1, count - 2);
-    let high = (distance >> 8) as u8;
+    let (high, low) = ((distance >> 8) as u8, distance as u8);
     if count < 7 {
-        out.push((count as u8) << 5 | high);
+        out.extend_from_slice(&[(count as u8) << 5 | high, low]);
     } else {
-        out.extend([7 << 5 | high, (count - 7) as u8]);
+        out.extend_from_slice(&[7 << 5 | high, (count - 7) as u8, low]);
     }
-    out.push(distance as u8);
 }
 
 #[cfg(test)]

@@ -63,6 +63,7 @@ impl<R: Read> Reader<R> {
         RdbError { at: self.at, fault }
     }
 
+    #[inline]
     fn fill(&mut self, buffer: &mut [u8]) -> Result<(), RdbError> {
         match self.input.read_exact(buffer) {
             Ok(()) => {
@@ -100,6 +101,13 @@ impl<R: Read> Reader<R> {
     /// The next `count` bytes. Never reserves much more than has arrived.
     pub fn bytes(&mut self, count: u64) -> Result<Vec<u8>, RdbError> {
         let mut bytes = Vec::new();
+        self.bytes_into(count, &mut bytes)?;
+        Ok(bytes)
+    }
+
+    /// As [`Reader::bytes`], into an empty buffer.
+    #[inline]
+    fn bytes_into(&mut self, count: u64, bytes: &mut Vec<u8>) -> Result<(), RdbError> {
         while (bytes.len() as u64) < count {
             let have = bytes.len();
             let step = (count - have as u64).min(STEP_BYTES.max(have as u64)) as usize;
@@ -107,7 +115,7 @@ impl<R: Read> Reader<R> {
             bytes.resize(have + step, 0);
             self.fill(&mut bytes[have..])?;
         }
-        Ok(bytes)
+        Ok(())
     }
 
     /// A length: 6, 14, 32 or 64 bits.
@@ -118,6 +126,12 @@ impl<R: Read> Reader<R> {
         }
     }
 
+    /// A number of elements. It is untrusted, so it must not size an allocation without a bound.
+    pub fn element_count(&mut self) -> Result<usize, RdbError> {
+        Ok(usize::try_from(self.length()?).unwrap_or(usize::MAX))
+    }
+
+    #[inline]
     fn lead(&mut self) -> Result<Lead, RdbError> {
         let first = self.byte()?;
         let low = first & 0x3f;
@@ -133,15 +147,25 @@ impl<R: Read> Reader<R> {
 
     /// A string, however it is encoded; integers become their decimal text.
     pub fn string(&mut self) -> Result<Vec<u8>, RdbError> {
+        let mut text = Vec::new();
+        self.string_into(&mut text)?;
+        Ok(text)
+    }
+
+    /// As [`Reader::string`], into a buffer that is reused for the elements of a collection.
+    #[inline]
+    pub fn string_into(&mut self, text: &mut Vec<u8>) -> Result<(), RdbError> {
+        text.clear();
         let value = match self.lead()? {
-            Lead::Length(length) => return self.bytes(length),
+            Lead::Length(length) => return self.bytes_into(length, text),
             Lead::Special(special::INT8) => i32::from(i8::from_le_bytes(self.array()?)),
             Lead::Special(special::INT16) => i32::from(i16::from_le_bytes(self.array()?)),
             Lead::Special(special::INT32) => i32::from_le_bytes(self.array()?),
-            Lead::Special(special::LZF) => return self.compressed(),
+            Lead::Special(special::LZF) => return self.compressed().map(|plain| *text = plain),
             Lead::Special(other) => return Err(self.error(Fault::UnknownEncoding(other))),
         };
-        Ok(itoa::Buffer::new().format(value).as_bytes().to_vec())
+        text.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
+        Ok(())
     }
 
     fn compressed(&mut self) -> Result<Vec<u8>, RdbError> {

@@ -42,6 +42,7 @@ impl Writer {
     }
 
     /// A length in its shortest form.
+    #[inline]
     pub fn length(&mut self, length: u64) {
         match length {
             0..0x40 => self.byte(length as u8),
@@ -60,15 +61,19 @@ impl Writer {
     }
 
     /// A string in its shortest form: an integer, compressed, or as it is.
+    #[inline]
     pub fn string(&mut self, text: &[u8]) {
         // No integer of 32 bits has more characters.
         let number = if text.len() <= 11 { parse_i64(text) } else { None };
-        if !number.is_some_and(|number| self.short_int(number)) && !self.compressed(text) {
+        if !number.is_some_and(|number| self.short_int(number))
+            && (text.len() <= COMPRESS_ABOVE_BYTES || !self.compressed(text))
+        {
             self.plain(text);
         }
     }
 
     /// A stored field, member or value.
+    #[inline]
     pub fn value(&mut self, value: ValueRef<'_>) {
         match value {
             ValueRef::Int(number) => self.int(number),
@@ -109,9 +114,6 @@ impl Writer {
         let Some(compressor) = &mut self.compressor else {
             return false;
         };
-        if text.len() <= COMPRESS_ABOVE_BYTES {
-            return false;
-        }
         let Some(packed) = compressor.compress(text, text.len() - 4) else {
             return false;
         };

@@ -6,6 +6,7 @@ use std::io::Read;
 use super::object::Pause;
 use super::{Fault, RdbError, Reader, Writer, ziplist};
 use crate::base::float::parse_double;
+use crate::types::zset::Elements;
 use crate::types::{Collection, Limits, ValueRef, Zset};
 
 /// The length bytes that stand for special values in a text-encoded score.
@@ -28,8 +29,10 @@ pub(super) fn write(writer: &mut Writer, zset: &Zset, pause: &mut Pause<'_>) {
     }
 }
 
-/// The most members preallocated on the basis of an untrusted length.
-const ROOM_MAX: usize = 1024;
+/// Up to this many members, with up to this many bytes, are collected for a bulk build. The others
+/// are inserted one by one, so that loading a huge sorted set needs little extra memory.
+const BULK_MEMBERS_MAX: usize = if cfg!(test) { 300 } else { 1 << 18 };
+const BULK_BYTES_MAX: usize = if cfg!(test) { 30_000 } else { 8 << 20 };
 
 /// The encoding of the scores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,25 +47,42 @@ pub(super) fn read_members<R: Read>(
     scores: Scores,
     limits: &Limits,
 ) -> Result<Zset, RdbError> {
+    let (mut left, mut member) = (reader.element_count()?, Vec::new());
     let mut zset = Zset::default();
-    let count = reader.length()?;
-    if count > limits.zset.entries as u64 {
-        zset.begin_big(ROOM_MAX.min(limits.zset.entries + 1), limits);
-    }
-    for _ in 0..count {
-        let member = reader.string()?;
-        let score = match scores {
-            Scores::Binary => f64::from_le_bytes(reader.array()?),
-            Scores::Text => read_text_score(reader)?,
-        };
-        if score.is_nan() {
-            return Err(reader.error(Fault::Malformed("score")));
+    if left > limits.zset.entries {
+        let mut elements = Elements::default();
+        while left > 0
+            && elements.len() < BULK_MEMBERS_MAX
+            && elements.member_bytes() < BULK_BYTES_MAX
+        {
+            let score = read_member(reader, scores, &mut member)?;
+            elements.push(&member, score);
+            left -= 1;
         }
+        zset = elements.into_big(limits).ok_or_else(|| reader.error(Fault::Duplicate))?;
+    }
+    for _ in 0..left {
+        let score = read_member(reader, scores, &mut member)?;
         if zset.insert(&member, score, limits).is_some() {
             return Err(reader.error(Fault::Duplicate));
         }
     }
     Ok(zset)
+}
+
+/// Reads a member into `member`, and returns its score.
+#[inline]
+fn read_member<R: Read>(
+    reader: &mut Reader<R>,
+    scores: Scores,
+    member: &mut Vec<u8>,
+) -> Result<f64, RdbError> {
+    reader.string_into(member)?;
+    let score = match scores {
+        Scores::Binary => f64::from_le_bytes(reader.array()?),
+        Scores::Text => read_text_score(reader)?,
+    };
+    if score.is_nan() { Err(reader.error(Fault::Malformed("score"))) } else { Ok(score) }
 }
 
 fn read_text_score<R: Read>(reader: &mut Reader<R>) -> Result<f64, RdbError> {

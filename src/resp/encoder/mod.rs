@@ -11,11 +11,14 @@ use bytes::Bytes;
 
 use super::buffer_pool::BufferPool;
 use super::value::Value;
-use crate::base::number::{format_double, format_plain_double};
+use crate::base::copy_bytes;
+use crate::base::number::{format_double, with_plain_double};
 
 /// From this length on, a shared value is sent by reference. For shorter ones, a copy is cheaper
 /// than another I/O slice.
 pub const SHARED_MIN: usize = 16 * 1024;
+/// The longest bulk string that takes the fast path.
+const SHORT_BULK_MAX: usize = 24;
 /// Up to this many bytes of a deferred array's elements are shifted to insert its header.
 const SHIFT_MAX: usize = 16 * 1024;
 
@@ -205,10 +208,31 @@ impl Encoder {
         if !self.fits(bytes.len()) {
             return;
         }
+        if bytes.len() <= SHORT_BULK_MAX {
+            return self.short_bulk(bytes);
+        }
         self.buf.reserve(bytes.len() + 32);
         self.length(b'$', bytes.len());
         self.buf.extend_from_slice(bytes);
         self.buf.extend_from_slice(b"\r\n");
+    }
+
+    /// Writes a short bulk string. Appending a fixed size and truncating it takes one check of the
+    /// capacity, and no call to `memcpy`.
+    #[inline(always)]
+    fn short_bulk(&mut self, bytes: &[u8]) {
+        let (at, len) = (self.buf.len(), bytes.len());
+        self.buf.extend_from_slice(&[0; SHORT_BULK_MAX + 8]);
+        let place = &mut self.buf[at..at + SHORT_BULK_MAX + 8];
+        let [tens, ones] = [len / 10, len % 10].map(|digit| b'0' + digit as u8);
+        let (header, start) = match len {
+            0..10 => ([b'$', ones, b'\r', b'\n', 0], 4),
+            _ => ([b'$', tens, ones, b'\r', b'\n'], 5),
+        };
+        place[..5].copy_from_slice(&header);
+        copy_bytes(&mut place[start..start + len], bytes);
+        place[start + len..start + len + 2].copy_from_slice(b"\r\n");
+        self.buf.truncate(at + start + len + 2);
     }
 
     /// An integer as a bulk string.
@@ -274,7 +298,7 @@ impl Encoder {
 
     /// A coordinate: up to 17 decimals, never an exponent.
     pub fn plain_double(&mut self, value: f64) {
-        self.double_text(format_plain_double(value).as_bytes());
+        with_plain_double(value, |text| self.double_text(text));
     }
 
     /// A floating-point number that is already formatted.

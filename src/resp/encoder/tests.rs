@@ -123,3 +123,14 @@ fn a_big_shared_value_is_not_copied() {
     assert_eq!(encoder.shared.len(), 1, "one byte less is copied");
     assert_eq!(encoder.shared[0].1.as_ptr(), value.as_ptr());
 }
+
+#[test]
+fn bulk_strings_of_every_short_length_are_framed() {
+    for len in 0..2 * SHORT_BULK_MAX {
+        let text: String = ('a'..='z').cycle().take(len).collect();
+        let mut out = Encoder::default();
+        out.bulk(text.as_bytes());
+        out.bulk(text.as_bytes());
+        assert_eq!(out.into_bytes(), format!("${len}\r\n{text}\r\n").repeat(2).into_bytes());
+    }
+}

@@ -29,10 +29,12 @@ impl Cell {
         Cell { bits: latitude | longitude << 1, step }
     }
 
+    #[inline]
     pub fn area(self) -> Area {
         let side = |bits: u64, max: f64| {
-            let cells = f64::from(1_u32 << self.step);
-            let edge = |index: u32| -max + f64::from(index) / cells * (2.0 * max);
+            // The reciprocal of a power of two is exact.
+            let share = 1.0 / f64::from(1_u32 << self.step);
+            let edge = |index: u32| -max + f64::from(index) * share * (2.0 * max);
             let index = gather(bits);
             // This wraps, as in Redis, only for scores that are not valid geohashes.
             edge(index)..edge(index.wrapping_add(1))

@@ -119,6 +119,10 @@ impl Shape {
     pub fn distance_inside(&self, centre: Point, point: Point) -> Option<f64> {
         match *self {
             Shape::Polygon(ref area) => area.holds(point).then(|| centre.distance(point)),
+            // No path is shorter than the difference in latitude. The margin covers rounding.
+            Shape::Circle { radius } if latitude_distance(centre, point) > radius * 1.001 + 1.0 => {
+                None
+            }
             Shape::Circle { radius } => {
                 Some(centre.distance(point)).filter(|&distance| distance <= radius)
             }

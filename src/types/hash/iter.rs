@@ -13,7 +13,7 @@ pub struct Pairs<'a>(pub(super) listpack::Iter<'a>);
 impl<'a> Iterator for Pairs<'a> {
     type Item = (ValueRef<'a>, ValueRef<'a>);
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         Some((self.0.next()?, self.0.next()?))
     }
@@ -60,7 +60,7 @@ pub enum Iter<'a> {
 impl<'a> Iterator for Iter<'a> {
     type Item = (ValueRef<'a>, ValueRef<'a>);
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         match self {
             Iter::Pack(pairs) => pairs.next(),

@@ -25,6 +25,7 @@ use super::packed::listpack::{self, Listpack};
 use super::packed::{Form, Malformed, Pack, admission};
 use super::sample::Selection;
 use super::table::Table;
+use super::value::has_duplicates;
 use super::{Collection, Defrag, Kind, Limits, ValueRef};
 use crate::base::{Millis, Rng};
 pub use iter::{Iter, Pairs, TimedIter};
@@ -137,6 +138,17 @@ impl Collection for Hash {
 }
 
 impl Hash {
+    /// An empty hash for `count` fields: a table, if that many cannot be packed. The count may be
+    /// untrusted.
+    #[must_use]
+    pub fn presized(count: usize, limits: &Limits) -> Hash {
+        if !admission::is_too_many(count, limits.hash) {
+            return Hash::default();
+        }
+        let table = Table::presized(limits.hasher.clone(), Table::INLINE_MAX, (count, 0));
+        Hash(PackOr::big(Box::new(Big::Table(table))))
+    }
+
     /// The field's value.
     #[inline]
     #[must_use]
@@ -361,17 +373,16 @@ impl Hash {
         if !list.len().is_multiple_of(2) {
             return Err(Malformed);
         }
-        let fields: BTreeSet<_> = Pairs(list.iter()).map(|(field, _)| field.to_vec()).collect();
-        if fields.len() != list.len() / 2 {
+        if has_duplicates(Pairs(list.iter()).map(|(field, _)| field), &limits.hasher) {
             return Err(Malformed);
         }
         let pack = listpack::to_forward(list, Form::Listpack);
         let longest = list.iter().map(|value| value.len()).max().unwrap_or(0);
-        let form = admission::admit(&pack, fields.len(), longest, 0, limits.hash);
+        let form = admission::admit(&pack, list.len() / 2, longest, 0, limits.hash);
         let mut hash = Hash(PackOr::pack(pack));
         match (form, hash.0.shape_mut()) {
             (Some(form), ShapeMut::Pack(pack)) => pack.set_form(form),
-            _ => hash.spread(fields.len(), 0, limits),
+            _ => hash.spread(list.len() / 2, 0, limits),
         }
         Ok(hash)
     }

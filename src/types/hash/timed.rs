@@ -171,8 +171,8 @@ impl Timed {
 
     fn remove_from_index(&mut self, field: &[u8], at: Millis) {
         let position = self.position(field);
-        let [from, to] = [0, u16::MAX].map(|serial| IndexKey::new(at, position, serial));
-        let (&last, ()) = self.index.range(&from, &to).next_back().expect("the field is indexed");
+        let highest = IndexKey::new(at, position, u16::MAX);
+        let (&last, ()) = self.index.last_up_to(&highest).expect("the field is indexed");
         self.index.remove(&last);
         self.hidden -= usize::from(at.is_over(self.horizon));
     }

@@ -169,7 +169,8 @@ pub fn merge_into(registers: &mut Registers, hll: &[u8]) -> Result<(), HllError>
     Ok(())
 }
 
-/// Raises the registers of `hll` to those given; into the dense form if `dense`.
+/// Raises the registers of `hll` to those given, none of which may be lower than its own. The
+/// result has the dense form if `dense`.
 ///
 /// # Errors
 /// If the bytes are not a valid HyperLogLog.
@@ -181,12 +182,15 @@ pub fn raise_all(
 ) -> Result<(), HllError> {
     validate(hll)?;
     if dense || is_dense(hll) {
-        let mut merged = *registers;
-        merge_into(&mut merged, hll)?;
-        store_dense(hll, &merged);
+        store_dense(hll, registers);
     } else {
-        for (index, &value) in registers.iter().enumerate().filter(|(_, value)| **value > 0) {
-            raise(hll, index, value, sparse_max_bytes)?;
+        // Most registers are zero, so they are skipped in blocks.
+        const BLOCK: usize = 32;
+        let blocks = registers.as_chunks::<BLOCK>().0.iter().enumerate();
+        for (number, block) in blocks.filter(|(_, block)| **block != [0; BLOCK]) {
+            for (index, &value) in block.iter().enumerate().filter(|(_, value)| **value > 0) {
+                raise(hll, number * BLOCK + index, value, sparse_max_bytes)?;
+            }
         }
     }
     hll[STALE.0] |= STALE.1;

@@ -270,6 +270,45 @@ impl List {
         }
     }
 
+    /// Passes the index of each element that equals the needle to `found`, until that returns
+    /// false. It looks at `len` elements at most, starting at `end`.
+    pub fn search(
+        &self,
+        needle: &Needle<'_>,
+        (end, len): (End, usize),
+        mut found: impl FnMut(usize) -> bool,
+    ) {
+        let (count, total) = (self.node_count(), self.len());
+        let mut passed = 0;
+        for step in 0..count {
+            let Some(left) = len.checked_sub(passed).filter(|&left| left > 0) else { return };
+            let node = if end == End::Front { step } else { count - 1 - step };
+            let list = Listpack::of(self.pack(node));
+            // A search from the end of a list mostly stops in the first node.
+            if step == 0 || list.may_contain(list.start(), needle) {
+                let goes_on = match end {
+                    End::Front => each_equal(list.iter().take(left), needle, |distance| {
+                        found(passed + distance)
+                    }),
+                    End::Back => each_equal(list.iter().rev().take(left), needle, |distance| {
+                        found(total - 1 - passed - distance)
+                    }),
+                };
+                if !goes_on {
+                    return;
+                }
+            }
+            passed += list.len();
+        }
+    }
+
+    fn node_count(&self) -> usize {
+        match self.0.shape() {
+            Shape::Pack(_) => 1,
+            Shape::Big(nodes) => nodes.count(),
+        }
+    }
+
     /// The node of the element at `index` (at most the length) and the element's offset in it.
     fn place(&self, index: usize) -> (usize, usize) {
         let (node, index) = match self.0.shape() {
@@ -289,11 +328,7 @@ impl List {
 
     /// The listpacks that a dump holds, in order.
     pub fn listpacks(&self) -> impl ExactSizeIterator<Item = Cow<'_, [u8]>> {
-        let count = match self.0.shape() {
-            Shape::Pack(_) => 1,
-            Shape::Big(nodes) => nodes.count(),
-        };
-        (0..count).map(|node| Listpack::of(self.pack(node)).dump())
+        (0..self.node_count()).map(|node| Listpack::of(self.pack(node)).dump())
     }
 
     /// Appends the elements of a dump's listpack.
@@ -359,6 +394,17 @@ impl List {
             Shape::Big(nodes) => nodes.check(),
         }
     }
+}
+
+/// Passes the position of each element that equals the needle to `found`. Returns false as soon as
+/// that does.
+#[inline]
+fn each_equal<'a>(
+    elements: impl Iterator<Item = ValueRef<'a>>,
+    needle: &Needle<'_>,
+    mut found: impl FnMut(usize) -> bool,
+) -> bool {
+    elements.enumerate().all(|(position, element)| !needle.is(element) || found(position))
 }
 
 #[cold]

@@ -292,3 +292,31 @@ proptest! {
         prop_assert!(backwards.iter().eq(model.iter().rev()));
     }
 }
+
+proptest! {
+    #[test]
+    fn search_agrees_with_a_walk(
+        numbers in vec(0..150_u8, 0..400),
+        wanted in 0..150_u8,
+        len in prop_oneof![0..400_usize, Just(usize::MAX)],
+    ) {
+        let text = |number: u8| format!("{}{number}", if number < 20 { "" } else { "element:" });
+        let (limits, mut list, wanted_text) = (limits(40), List::default(), text(wanted));
+        numbers.iter().for_each(|&number| list.push(End::Back, text(number).as_bytes(), &limits));
+        for end in [End::Front, End::Back] {
+            let mut expected: Vec<usize> = (0..numbers.len()).collect();
+            if end == End::Back {
+                expected.reverse();
+            }
+            expected.truncate(len);
+            expected.retain(|&index| numbers[index] == wanted);
+            expected.truncate(3);
+            let mut found = Vec::new();
+            list.search(&Needle::new(wanted_text.as_bytes()), (end, len), |index| {
+                found.push(index);
+                found.len() < 3
+            });
+            prop_assert_eq!(found, expected);
+        }
+    }
+}

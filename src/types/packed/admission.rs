@@ -34,3 +34,9 @@ pub fn admit(
     }
     (elements <= WIDE_ELEMENTS && total <= WIDE_BYTES).then_some(Form::Wide)
 }
+
+/// Whether no pack can hold this many elements, however short they are.
+#[must_use]
+pub fn is_too_many(elements: usize, limits: PackLimits) -> bool {
+    elements > limits.entries.max(WIDE_ELEMENTS)
+}

@@ -8,8 +8,11 @@
 //! ```
 
 use super::{Form, Malformed, Pack};
+use crate::base::simd::vectorized;
 
 const HEADER: usize = 8;
+/// A search ends by comparing this many integers at once.
+const LANES: usize = 32;
 /// Redis refuses to let an intset grow further.
 pub const MAX_COUNT: usize = 1 << 30;
 
@@ -31,7 +34,7 @@ impl<'a> Intset<'a> {
     #[inline]
     #[must_use]
     pub fn len(&self) -> usize {
-        self.integers.len() / self.width
+        self.integers.len() >> self.width.trailing_zeros()
     }
 
     #[must_use]
@@ -43,12 +46,10 @@ impl<'a> Intset<'a> {
     #[inline]
     #[must_use]
     pub fn get(&self, index: usize) -> Option<i64> {
-        let start = index.checked_mul(self.width)?;
-        let bytes = self.integers.get(start..start + self.width)?;
         Some(match self.width {
-            2 => i64::from(i16::from_le_bytes(*bytes.first_chunk()?)),
-            4 => i64::from(i32::from_le_bytes(*bytes.first_chunk()?)),
-            _ => i64::from_le_bytes(*bytes.first_chunk()?),
+            2 => i16::from_le_bytes(*self.integers.as_chunks().0.get(index)?).into(),
+            4 => i32::from_le_bytes(*self.integers.as_chunks().0.get(index)?).into(),
+            _ => i64::from_le_bytes(*self.integers.as_chunks().0.get(index)?),
         })
     }
 
@@ -57,17 +58,28 @@ impl<'a> Intset<'a> {
     /// # Errors
     /// The rank it would have, if it is not there.
     pub fn find(&self, value: i64) -> Result<usize, usize> {
-        let (mut low, mut high) = (0, self.len());
-        while low < high {
-            let middle = low.midpoint(high);
-            let here = self.get(middle).expect("a rank below the count");
-            match here.cmp(&value) {
-                std::cmp::Ordering::Less => low = middle + 1,
-                std::cmp::Ordering::Greater => high = middle,
-                std::cmp::Ordering::Equal => return Ok(middle),
-            }
-        }
-        Err(low)
+        let rank = match self.width {
+            2 => rank(self.integers, value, i16::from_le_bytes),
+            4 => rank(self.integers, value, i32::from_le_bytes),
+            _ => rank(self.integers, value, i64::from_le_bytes),
+        };
+        if self.get(rank) == Some(value) { Ok(rank) } else { Err(rank) }
+    }
+
+    /// Whether the integer is there. `hint` is a guess of its rank, and becomes the rank of the
+    /// next greater integer. Lookups in ascending order therefore amount to a merge.
+    #[inline]
+    pub fn contains_near(&self, value: i64, hint: &mut usize) -> bool {
+        let is_below = |rank: usize| self.get(rank).is_some_and(|it| it < value);
+        let rank = match *hint {
+            rank if rank > 0 && !is_below(rank - 1) => None,
+            rank if !is_below(rank) => Some(rank),
+            rank => Some(rank + 1).filter(|&next| !is_below(next)),
+        };
+        let rank = rank.unwrap_or_else(|| self.find(value).unwrap_or_else(|rank| rank));
+        let is_there = self.get(rank) == Some(value);
+        *hint = rank + usize::from(is_there);
+        is_there
     }
 
     #[must_use]
@@ -92,6 +104,40 @@ impl<'a> Intset<'a> {
         assert_eq!(self.integers.len() % self.width, 0);
         assert!(self.iter().is_sorted_by(|one, next| one < next), "an intset ascends");
     }
+}
+
+/// The number of integers below `value`. A binary search narrows them down to [`LANES`], and vector
+/// instructions count those.
+#[inline(always)]
+fn rank<const WIDTH: usize, T: Copy + Ord + TryFrom<i64>>(
+    integers: &[u8],
+    value: i64,
+    decode: impl Fn([u8; WIDTH]) -> T,
+) -> usize {
+    let integers = integers.as_chunks().0;
+    let Ok(narrow) = T::try_from(value) else { return if value < 0 { 0 } else { integers.len() } };
+    let Some(last) = integers.len().checked_sub(LANES) else {
+        return integers.partition_point(|&it| decode(it) < narrow);
+    };
+    let (mut start, mut len) = (0, integers.len());
+    while len > LANES {
+        let middle = start + len / 2;
+        start = std::hint::select_unpredictable(decode(integers[middle]) < narrow, middle, start);
+        len -= len / 2;
+    }
+    let start = start.min(last);
+    let lanes: &[_; LANES] = integers[start..].first_chunk().expect("it starts early enough");
+    let below = vectorized(
+        #[inline(always)]
+        || {
+            let mut below = 0_u16;
+            for &lane in lanes {
+                below = below.wrapping_add(u16::from(decode(lane) < narrow));
+            }
+            below
+        },
+    );
+    start + usize::from(below)
 }
 
 /// The integers in ascending order.
@@ -122,6 +168,26 @@ impl Iterator for Iter<'_> {
 pub fn single(value: i64) -> Pack {
     let mut pack = Pack::from_bytes(Form::Intset, &[0, 0, 0, 0, width_of(value) as u8, 0, 0, 0]);
     insert(&mut pack, value);
+    pack
+}
+
+/// The set of distinct integers in ascending order. The caller bounds the count.
+#[must_use]
+pub fn from_sorted(values: &[i64]) -> Pack {
+    fn encode<const WIDTH: usize>(bytes: &mut [u8], values: &[i64]) {
+        for (place, value) in bytes.as_chunks_mut::<WIDTH>().0.iter_mut().zip(values) {
+            place.copy_from_slice(&value.to_le_bytes()[..WIDTH]);
+        }
+    }
+    let ends = values.first().into_iter().chain(values.last());
+    let width = ends.map(|&end| width_of(end)).max().unwrap_or(2);
+    let mut pack = Pack::from_bytes(Form::Intset, &[0, 0, 0, 0, width as u8, 0, 0, 0]);
+    let bytes = pack.open_gap(HEADER, values.len() * width);
+    match width {
+        2 => encode::<2>(bytes, values),
+        4 => encode::<4>(bytes, values),
+        _ => encode::<8>(bytes, values),
+    }
     pack
 }
 
@@ -226,6 +292,28 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn every_instruction_set_agrees_with_a_binary_search(
+            numbers in vec(-300..300_i64, 0..5 * LANES),
+            scale in prop::sample::select(vec![1, 1 << 16, 1 << 40]),
+            others in vec(number(), 0..20),
+        ) {
+            let model: BTreeSet<i64> = numbers.iter().map(|number| number * scale).collect();
+            let model = Vec::from_iter(model);
+            let pack = from_sorted(&model);
+            let (set, mut hint) = (Intset::of(&pack), 0);
+            prop_assert!(set.iter().eq(model.iter().copied()));
+            let neighbours = model.iter().flat_map(|it| [it - 1, *it, it + 1]);
+            let values: Vec<i64> = neighbours.chain(others).chain(model.clone()).collect();
+            crate::base::simd::with_each_level(|| {
+                for &value in &values {
+                    let expected = model.binary_search(&value);
+                    assert_eq!(set.find(value), expected);
+                    assert_eq!(set.contains_near(value, &mut hint), expected.is_ok());
+                }
+            });
+        }
+
         #[test]
         fn an_intset_agrees_with_a_set(ops in vec((number(), prop::bool::weighted(0.7)), 1..80)) {
             let mut pack = single(ops[0].0);

@@ -5,6 +5,8 @@
 //! has shrunk to a few members, it is a listpack although Redis would have a table. It is then
 //! reported as "hashtable" (see [`admission`]).
 
+mod bulk;
+
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
@@ -17,9 +19,11 @@ use super::packed::listpack::{self, Listpack};
 use super::packed::{Form, Malformed, Pack, admission};
 use super::sample::Selection;
 use super::table::{self, Table};
+use super::value::has_duplicates;
 use super::{Collection, Defrag, Kind, Limits, Needle, ValueRef};
 use crate::base::Rng;
 use crate::base::number::parse_i64;
+pub use bulk::Lookup;
 
 /// A set, one word wide.
 ///
@@ -92,18 +96,6 @@ impl Set {
             }
             Shape::Pack(pack) => find(pack, member).is_some(),
             Shape::Big(table) => table.get(member).is_some(),
-        }
-    }
-
-    /// As [`Set::contains`], for a member of another collection.
-    #[inline]
-    #[must_use]
-    pub fn contains_value(&self, member: ValueRef<'_>) -> bool {
-        match (self.0.shape(), member) {
-            (Shape::Pack(pack), ValueRef::Int(value)) if pack.form() == Form::Intset => {
-                Intset::of(pack).find(value).is_ok()
-            }
-            _ => self.contains(member.text(&mut itoa::Buffer::new())),
         }
     }
 
@@ -317,13 +309,12 @@ impl Set {
     /// If the bytes are not a valid listpack, or a member is duplicated.
     pub fn from_listpack(bytes: &[u8], limits: &Limits) -> Result<Set, Malformed> {
         let list = Listpack::parse(bytes)?;
-        let members: BTreeSet<_> = list.iter().map(|member| member.to_vec()).collect();
-        if members.len() != list.len() {
+        if has_duplicates(list.iter(), &limits.hasher) {
             return Err(Malformed);
         }
         let pack = listpack::to_forward(list, Form::Listpack);
-        let longest = members.iter().map(Vec::len).max().unwrap_or(0);
-        let form = admission::admit(&pack, members.len(), longest, 0, limits.set);
+        let longest = list.iter().map(|member| member.len()).max().unwrap_or(0);
+        let form = admission::admit(&pack, list.len(), longest, 0, limits.set);
         let mut set = Set(PackOr::pack(pack));
         match (form, set.0.shape_mut()) {
             (Some(form), ShapeMut::Pack(pack)) => pack.set_form(form),
@@ -375,7 +366,7 @@ pub enum Iter<'a> {
 impl<'a> Iterator for Iter<'a> {
     type Item = ValueRef<'a>;
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<ValueRef<'a>> {
         match self {
             Iter::Intset(integers) => integers.next().map(ValueRef::Int),

@@ -173,3 +173,56 @@ proptest! {
         prop_assert_eq!(scanned, model);
     }
 }
+
+#[test]
+fn bulk_build_takes_no_more_memory_than_insertions() {
+    let limits = limits(512, 0, 0);
+    let (mut built_bytes, mut inserted_bytes) = (0, 0);
+    for count in [64, 65, 500, 896, 897, 3000, 10_000] {
+        let members: Vec<String> = (0..count).map(|number| format!("member:{number}")).collect();
+        let values: Vec<_> = members.iter().map(|it| ValueRef::Bytes(it.as_bytes())).collect();
+        let (built, mut inserted) = (Set::from_distinct(&values, &limits), Set::default());
+        built.check();
+        assert!(members.iter().all(|member| inserted.insert(member.as_bytes(), &limits)));
+        assert!(members.iter().all(|member| built.contains(member.as_bytes())));
+        built_bytes += built.heap_bytes();
+        inserted_bytes += inserted.heap_bytes();
+    }
+    assert!(built_bytes <= inserted_bytes, "{built_bytes} bytes, not {inserted_bytes}");
+}
+
+#[test]
+fn only_counts_beyond_every_packed_encoding_are_presized() {
+    for (integers, entries, most) in [(512, 128, 512), (4, 128, 128), (4, 0, 64)] {
+        let limits = limits(integers, entries, 64);
+        assert!(Set::presized(most, &limits).is_none());
+        Set::presized(most + 1, &limits).expect("a table").check();
+    }
+    let untrusted = Set::presized(usize::MAX, &limits(0, 0, 0)).expect("a table");
+    assert!(untrusted.heap_bytes() < 4 << 20);
+}
+
+proptest! {
+    #[test]
+    fn bulk_build_agrees_with_insertions(
+        numbers in vec((-99..99_i64, prop::bool::weighted(0.03)), 1..80),
+        integers in prop::sample::select(vec![0, 1, 8, 512]),
+        entries in prop::sample::select(vec![0, 8, 128]),
+    ) {
+        let (limits, mut inserted) = (limits(integers, entries, 5), Set::default());
+        let text = |(number, is_text): (i64, bool)| match is_text {
+            true => format!("m{number}"),
+            false => number.pow(3).to_string(),
+        };
+        let mut members: Vec<String> = numbers.into_iter().map(text).collect();
+        members.retain(|member| inserted.insert(member.as_bytes(), &limits));
+        let values: Vec<_> = members.iter().map(|it| ValueRef::Bytes(it.as_bytes())).collect();
+        let built = Set::from_distinct(&values, &limits);
+        built.check();
+        prop_assert_eq!(built.encoding(), inserted.encoding());
+        prop_assert_eq!(built.as_intset(), inserted.as_intset());
+        prop_assert_eq!(built.as_listpack(), inserted.as_listpack());
+        let [built, inserted] = [built, inserted].map(|set| BTreeSet::from_iter(contents(&set)));
+        prop_assert_eq!(built, inserted);
+    }
+}

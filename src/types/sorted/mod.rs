@@ -91,13 +91,15 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let after = self.chunks.partition_point(|(bound, _)| bound.borrow() <= key);
-        let chunk = after.saturating_sub(1);
-        let Some((_, entries)) = self.chunks.get(chunk) else { return Err((0, 0)) };
+        // The first chunk's bound is never needed, and most maps have only that chunk.
+        let Some((_, later)) = self.chunks.split_first() else { return Err((0, 0)) };
+        let chunk = later.partition_point(|(bound, _)| bound.borrow() <= key);
+        let entries = &self.chunks[chunk].1;
         // Fast path: keys are mostly inserted in ascending order.
-        let last = entries.last().map(|(last, _)| last.borrow().cmp(key));
-        if last == Some(Ordering::Less) {
-            return Err((chunk, entries.len()));
+        match entries.last().map(|(last, _)| last.borrow().cmp(key)) {
+            Some(Ordering::Less) => return Err((chunk, entries.len())),
+            Some(Ordering::Equal) => return Ok((chunk, entries.len() - 1)),
+            Some(Ordering::Greater) | None => {}
         }
         let found = entries.binary_search_by(|(other, _)| other.borrow().cmp(key));
         found.map(|at| (chunk, at)).map_err(|at| (chunk, at))

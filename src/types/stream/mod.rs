@@ -179,7 +179,8 @@ impl Stream {
         let Some((&node_id, pack)) = inner.nodes.containing(id) else {
             return false;
         };
-        let place = Node::of(node_id, pack).places().find(|place| place.id == id && !place.deleted);
+        let node = Node::of(node_id, pack);
+        let place = node.place(node.seek(id)).filter(|place| place.id == id);
         let Some(at) = place.map(|place| place.at) else {
             return false;
         };

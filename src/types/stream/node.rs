@@ -126,6 +126,48 @@ impl<'a> Node<'a> {
             .then(|| self.read_place(at).expect("a stream's entries are well formed"))
     }
 
+    /// The offset of the first entry that is not deleted and whose id is at least `id`, or the
+    /// end. It is faster than [`Node::places`], because it only skips the other entries.
+    pub fn seek(&self, id: StreamId) -> usize {
+        self.try_seek(id).expect("a stream's entries are well formed")
+    }
+
+    fn try_seek(&self, id: StreamId) -> Option<usize> {
+        let (list, mut at) = (self.list, self.entries_at);
+        while at < list.end() {
+            let mut to = at;
+            let (flags, here) = self.read_head(&mut to)?;
+            if here >= id && flags & DELETED == 0 {
+                break;
+            }
+            let elements = match flags & SAME_FIELDS {
+                0 => usize::try_from(int(list, &mut to)?).ok()? * 2,
+                _ => self.fields,
+            };
+            // The last element is the entry's length.
+            for _ in 0..elements + 1 {
+                to = list.entry(to)?.1;
+            }
+            at = to;
+        }
+        Some(at)
+    }
+
+    /// Reads the flags and the id of the entry at `at`, and steps over them.
+    #[inline(always)]
+    fn read_head(&self, at: &mut usize) -> Option<(i64, StreamId)> {
+        // Fast path: three small integers of two bytes each, whose offsets need no decoding.
+        let (flags, ms, seq) = match self.list.bytes().get(*at..*at + 6) {
+            Some(&[flags, _, ms, _, seq, _]) if (flags | ms | seq) < 0x80 => {
+                *at += 6;
+                (flags.into(), ms.into(), seq.into())
+            }
+            _ => (int(self.list, at)?, int(self.list, at)?, int(self.list, at)?),
+        };
+        let ms = self.id.ms.wrapping_add_signed(ms);
+        Some((flags, StreamId { ms, seq: self.id.seq.wrapping_add_signed(seq) }))
+    }
+
     /// The entry that ends at `at`; None at the start.
     pub fn place_before(&self, at: usize) -> Option<Place<'a>> {
         if at <= self.entries_at {
@@ -142,9 +184,7 @@ impl<'a> Node<'a> {
     /// The entry at `at`; None if it is not a well formed one.
     fn read_place(&self, at: usize) -> Option<Place<'a>> {
         let (list, mut to) = (self.list, at);
-        let flags = int(list, &mut to)?;
-        let ms = self.id.ms.wrapping_add_signed(int(list, &mut to)?);
-        let seq = self.id.seq.wrapping_add_signed(int(list, &mut to)?);
+        let (flags, id) = self.read_head(&mut to)?;
         let same = flags & SAME_FIELDS != 0;
         let left = match same {
             true => self.fields,
@@ -158,7 +198,6 @@ impl<'a> Node<'a> {
         }
         let counted = elements + if same { OVERHEAD_SAME } else { OVERHEAD_OTHER };
         (int(list, &mut to)? == i64::try_from(counted).ok()?).then_some(())?;
-        let id = StreamId { ms, seq };
         Some(Place { at, id, deleted: flags & DELETED != 0, fields, next: to })
     }
 
@@ -199,7 +238,7 @@ impl<'a> Node<'a> {
 }
 
 /// Reads an integer and steps over it.
-#[inline]
+#[inline(always)]
 fn int(list: Listpack<'_>, at: &mut usize) -> Option<i64> {
     let (value, next) = list.entry(*at)?;
     *at = next;

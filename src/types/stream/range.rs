@@ -34,7 +34,7 @@ impl<'a> Iterator for Range<'a> {
             let Some((node, at)) = self.here else {
                 let (&id, pack) = self.nodes.next()?;
                 let node = Node::of(id, pack);
-                self.here = Some((node, node.start()));
+                self.here = Some((node, node.seek(self.start)));
                 continue;
             };
             let place = node.place(at).filter(|place| place.id <= self.end || place.deleted);

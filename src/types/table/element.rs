@@ -8,6 +8,8 @@
 //! A length byte of [`OUTSIDE`] means that the key or value is stored in `OutOfLine`, at the slot
 //! number in the two bytes that follow. Higher length bytes are reserved for future extensions.
 
+use crate::base::copy_bytes;
+
 const OUTSIDE: u8 = 0xc0;
 const LINK: usize = 2;
 
@@ -65,7 +67,24 @@ pub(super) fn push(arena: &mut Vec<u8>, key: Part<'_>, value: Part<'_>) {
     }
 }
 
+/// The most bytes of an element that [`push_short`] accepts.
+pub(super) const SHORT_BYTES: usize = 64;
+
+/// Appends a whole element of at most [`SHORT_BYTES`]. The arena must have that much spare
+/// capacity: writing a fixed size and truncating is faster than three copies of variable size.
 #[inline]
+pub(super) fn push_short(arena: &mut Vec<u8>, next: u16, key: &[u8], value: &[u8]) {
+    let (at, [low, high]) = (arena.len(), next.to_le_bytes());
+    arena.extend_from_slice(&[0; SHORT_BYTES]);
+    arena.truncate(at + 4 + key.len() + value.len());
+    let (head, parts) = arena[at..].split_at_mut(4);
+    head.copy_from_slice(&[low, high, key.len() as u8, value.len() as u8]);
+    let (key_bytes, value_bytes) = parts.split_at_mut(key.len());
+    copy_bytes(key_bytes, key);
+    copy_bytes(value_bytes, value);
+}
+
+#[inline(always)]
 pub(super) fn read(arena: &[u8], at: usize) -> Element<'_> {
     let bytes = &arena[at..];
     let next = u16::from_le_bytes([bytes[0], bytes[1]]);
@@ -79,6 +98,7 @@ pub(super) fn read(arena: &[u8], at: usize) -> Element<'_> {
 }
 
 /// The slow path for an element with a multi-byte length.
+#[inline]
 fn read_long(bytes: &[u8], next: u16) -> Element<'_> {
     let (key, at) = read_length(bytes, LINK);
     let (value, mut at) = read_length(bytes, at);

@@ -16,6 +16,7 @@
 
 mod defragment;
 mod element;
+mod iter;
 mod larges;
 mod segment;
 
@@ -27,11 +28,15 @@ use crate::types::compact::prefetch;
 use crate::types::memory::allocated;
 use crate::types::packed::Shared;
 use crate::types::sample::Selection;
+pub use iter::Iter;
 use segment::{Found, INLINE_MAX, MERGE_COUNT, POSITION_BITS, Segment};
 
 /// The most elements and heap bytes of a [tiny](Table::is_tiny) table.
 const TINY_LEN: usize = 16;
 const TINY_BYTES: usize = 2560;
+
+/// The most elements that a table is [presized](Table::presized) for.
+const PRESIZED_MAX: usize = 1 << 18;
 
 /// A big hash's fields with their values, or a big set's members.
 ///
@@ -56,6 +61,8 @@ pub struct Table {
 }
 
 impl Table {
+    /// Longer keys and values are stored out of line, unless the table has a lower limit for keys.
+    pub const INLINE_MAX: usize = INLINE_MAX;
     /// The number of bits of a scan position.
     pub const POSITION_BITS: u32 = POSITION_BITS;
 
@@ -86,6 +93,28 @@ impl Table {
         let directory_bytes = directory_bytes(segments.len());
         let (depth, deepest, len) = (0, 1, 0);
         Table { hasher, segments, starts, depth, deepest, len, segment_bytes, directory_bytes }
+    }
+
+    /// An empty table whose segments take `count` elements without splitting. `bytes` is a lower
+    /// bound of the size of their keys and values, excluding those that are stored out of line.
+    /// The count may be untrusted: the table then takes at most a few megabytes.
+    #[must_use]
+    pub fn presized(hasher: KeyHasher, key_max: usize, (count, bytes): (usize, usize)) -> Table {
+        let reserved = count.min(PRESIZED_MAX);
+        let bytes = bytes / count.max(1) * reserved;
+        let depth = Segment::depth_for(reserved, bytes);
+        let new = |_| Some(Arc::new(Segment::presized(depth, key_max, reserved, bytes)));
+        let segments: Vec<_> = (0..1_u32 << depth).map(new).collect();
+        Table {
+            hasher,
+            starts: (0..1 << depth).collect(),
+            depth,
+            deepest: segments.len(),
+            len: 0,
+            segment_bytes: segments.iter().flatten().map(|segment| segment.heap_bytes()).sum(),
+            directory_bytes: directory_bytes(segments.len()),
+            segments,
+        }
     }
 
     #[must_use]
@@ -202,11 +231,15 @@ impl Table {
         (hash, key): (u64, &[u8]),
         value: &[u8],
     ) -> bool {
-        if let Some(found) = found
-            && let Some(segment) = self.segments[index].as_mut().and_then(Arc::get_mut)
-            && segment.overwrite_inline(found, value)
-        {
-            return false;
+        if let Some(segment) = self.segments[index].as_mut().and_then(Arc::get_mut) {
+            match found {
+                Some(found) if segment.overwrite_inline(found, value) => return false,
+                None if segment.append_in_place(hash, key, value) => {
+                    self.len += 1;
+                    return true;
+                }
+                _ => {}
+            }
         }
         let new = found.is_none();
         loop {
@@ -377,12 +410,6 @@ impl Table {
         self.iter().filter(|_| selection.take(rng)).for_each(|(key, value)| emit(key, value));
     }
 
-    /// All elements, in hash order.
-    #[must_use]
-    pub fn iter(&self) -> Iter<'_> {
-        Iter { table: self, index: 0, bucket: 1, chain: self.segment(0).chain(0), left: self.len }
-    }
-
     /// Asserts the invariants.
     pub fn check(&self) {
         assert_eq!(self.segments.len(), 1 << self.depth, "directory size");
@@ -411,46 +438,6 @@ impl Table {
 fn directory_bytes(places: usize) -> usize {
     allocated(places * size_of::<Option<Arc<Segment>>>()) + allocated(places * size_of::<u32>())
 }
-
-/// Elements of a [`Table`].
-#[derive(Clone)]
-pub struct Iter<'a> {
-    table: &'a Table,
-    index: usize,
-    /// The bucket after the one that `chain` walks.
-    bucket: usize,
-    chain: segment::Chain<'a>,
-    left: usize,
-}
-
-impl<'a> Iterator for Iter<'a> {
-    type Item = (&'a [u8], &'a [u8]);
-
-    #[inline]
-    fn next(&mut self) -> Option<Self::Item> {
-        if self.left == 0 {
-            return None;
-        }
-        loop {
-            if let Some(element) = self.chain.next() {
-                self.left -= 1;
-                return Some(element);
-            }
-            if self.bucket == self.table.segment(self.index).buckets() {
-                self.index += self.table.span(self.index);
-                self.bucket = 0;
-            }
-            self.chain = self.table.segment(self.index).chain(self.bucket);
-            self.bucket += 1;
-        }
-    }
-
-    fn size_hint(&self) -> (usize, Option<usize>) {
-        (self.left, Some(self.left))
-    }
-}
-
-impl ExactSizeIterator for Iter<'_> {}
 
 #[cfg(test)]
 mod tests;

@@ -75,6 +75,19 @@ impl Separator {
 impl Inner {
     pub const BLOCK_BYTES: usize = allocated(COUNTS + size_of::<Inner>());
 
+    /// A new node above `children`, of which there is at least one. It takes over the separator of
+    /// the first.
+    pub fn parent_of(children: impl Iterator<Item = Child>) -> Child {
+        let mut inner: Inner = Inner::of(children);
+        let separator = inner.take_first_separator();
+        Child { separator, len: inner.lens.iter().sum(), node: Node::Inner(Arc::new(inner)) }
+    }
+
+    fn take_first_separator(&mut self) -> Separator {
+        let score = std::mem::replace(&mut self.scores[0], f64::NEG_INFINITY);
+        Separator { score, member: std::mem::take(&mut self.below[0].0) }
+    }
+
     /// Prefetches the scores that `child_of` compares, and the reference counts that a writer
     /// checks.
     #[inline]
@@ -124,6 +137,13 @@ impl Root {
 }
 
 impl<const INLINE: usize> Inner<INLINE> {
+    /// A node with these children.
+    pub fn of(children: impl Iterator<Item = Child>) -> Inner<INLINE> {
+        let mut inner = Inner::default();
+        children.for_each(|child| inner.insert(inner.len(), child));
+        inner
+    }
+
     /// The same children as a root, or as a node below it.
     pub fn convert<const OTHER: usize>(self) -> Inner<OTHER> {
         Inner {
@@ -229,9 +249,7 @@ impl<const INLINE: usize> Inner<INLINE> {
             lens: self.lens.drain(index..).collect(),
             below: self.below.drain(index..).collect(),
         };
-        let score = std::mem::replace(&mut right.scores[0], f64::NEG_INFINITY);
-        let member = std::mem::take(&mut right.below[0].0);
-        (Separator { score, member }, right)
+        (right.take_first_separator(), right)
     }
 
     /// Appends the children of the right neighbour, whose separator is `separator`.

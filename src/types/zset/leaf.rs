@@ -9,7 +9,9 @@
 //! unordered list of such strings.
 
 use std::cmp::Ordering;
+use std::ops::Range;
 
+use crate::base::copy_bytes;
 use crate::types::Defrag;
 use crate::types::memory::allocated;
 use crate::types::packed::{Form, Pack, Shared};
@@ -21,6 +23,8 @@ const LONG: u8 = 0xff;
 const SHARED: u8 = 0xfe;
 /// A leaf splits beyond this many entries, which bounds the length of a search.
 const COUNT_MAX: usize = 32;
+/// The entries of a leaf that is built in bulk, which leaves room for insertions.
+pub(super) const BULK_COUNT: usize = COUNT_MAX * 3 / 4;
 /// A leaf with enough entries also splits beyond this size, which bounds the bytes that an
 /// insertion moves.
 const BYTES_MAX: usize = 4096;
@@ -226,26 +230,67 @@ pub(super) fn partition_point(
 }
 
 pub(super) fn insert(leaf: &mut Leaf, new: New<'_>) {
-    let New { entry: new, shared } = new;
-    let (_, at) = partition_point(leaf, |here| order(here, new).is_lt());
-    let mut length = [LONG; 5];
-    let (length, member) = match (shared, new.1.len()) {
+    let (_, at) = partition_point(leaf, |here| order(here, new.entry).is_lt());
+    let mut length = [0; 5];
+    let (length, member) = encode(leaf, new, &mut length);
+    leaf.pack.splice(at, 0, &[&new.entry.0.to_le_bytes(), length, member]);
+    set_len(leaf, len(leaf) + 1);
+}
+
+/// The two parts of a new entry that follow its score. It adds a long member to the leaf's list.
+#[inline]
+fn encode<'a>(leaf: &mut Leaf, new: New<'a>, buffer: &'a mut [u8; 5]) -> (&'a [u8], &'a [u8]) {
+    match (new.shared, new.entry.1.len()) {
         (Some(shared), _) => {
-            length[..2].copy_from_slice(&[SHARED, leaf.hold(shared.clone())]);
-            (&length[..2], &[][..])
+            buffer[..2].copy_from_slice(&[SHARED, leaf.hold(shared.clone())]);
+            (&buffer[..2], &[])
         }
         (None, short @ 0..0xfe) => {
-            length[0] = short as u8;
-            (&length[..1], new.1)
+            buffer[0] = short as u8;
+            (&buffer[..1], new.entry.1)
         }
         (None, long) => {
             let long = u32::try_from(long).expect("a member is at most 512 MB long");
-            length[1..].copy_from_slice(&long.to_le_bytes());
-            (&length[..], new.1)
+            buffer[0] = LONG;
+            buffer[1..].copy_from_slice(&long.to_le_bytes());
+            (&buffer[..], new.entry.1)
         }
-    };
-    leaf.pack.splice(at, 0, &[&new.0.to_le_bytes(), length, member]);
-    set_len(leaf, len(leaf) + 1);
+    }
+}
+
+/// A leaf of at most [`BULK_COUNT`] ascending entries, whose members are short or shared.
+pub(super) fn from_sorted<'a>(entries: impl Iterator<Item = New<'a>> + Clone) -> Leaf {
+    let size = |new: New<'_>| size_of::<f64>() + new.shared.map_or(1 + new.entry.1.len(), |_| 2);
+    let mut leaf = new();
+    let mut pack = std::mem::replace(&mut leaf.pack, Pack::empty_listpack());
+    let (mut gap, mut count) = (pack.open_gap(HEADER, entries.clone().map(size).sum()), 0);
+    for new in entries {
+        let mut length = [0; 5];
+        let (length, member) = encode(&mut leaf, new, &mut length);
+        for part in [&new.entry.0.to_le_bytes(), length, member] {
+            copy_bytes(gap.split_off_mut(..part.len()).expect("the gap was measured"), part);
+        }
+        count += 1;
+    }
+    leaf.pack = pack;
+    set_len(&mut leaf, count);
+    leaf
+}
+
+/// Removes the entries with these indexes, which exist, and passes each to `removed`.
+pub(super) fn remove_run(leaf: &mut Leaf, run: Range<usize>, removed: &mut impl FnMut(Entry<'_>)) {
+    let start = offsets(leaf).nth(run.start).expect("an index names an entry");
+    let mut end = start;
+    for _ in run.clone() {
+        let (here, next) = entry(leaf, end).expect("an index names an entry");
+        removed(here);
+        end = next;
+    }
+    leaf.pack.splice(start, end - start, &[]);
+    set_len(leaf, len(leaf) - run.len());
+    if let Some(long) = leaf.long.take() {
+        leaf.adopt(HEADER, &long.0);
+    }
 }
 
 /// Removes exactly this entry. Returns false if it does not exist.

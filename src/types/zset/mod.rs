@@ -7,11 +7,13 @@
 //! and the tree share long members. A big set that shrinks to a few members is packed again.
 
 mod big;
+mod bulk;
 mod inner;
 mod leaf;
 mod lex;
 mod packed;
 mod range;
+mod remove;
 mod tree;
 mod walk;
 
@@ -24,10 +26,12 @@ use super::packed::listpack::{self, Listpack};
 use super::packed::{Form, Malformed, Pack, admission};
 use super::sample::Selection;
 use super::table::Table;
+use super::value::has_duplicates;
 use super::{Collection, Defrag, Kind, Limits, ValueRef};
 use crate::base::Rng;
 use crate::base::number::{DoubleText, format_double};
 use big::{Big, SHORT_MAX, stored};
+pub use bulk::Elements;
 pub use lex::LexBound;
 use packed::{SCORE_BYTES, find, insert_packed, pairs, parse_score};
 use tree::Tree;
@@ -267,16 +271,6 @@ impl Zset {
         self.range(0..usize::MAX)
     }
 
-    /// Removes the members in `ranks`, in order, and passes each to `removed`.
-    pub fn remove_range(&mut self, ranks: Range<usize>, mut removed: impl FnMut(&[u8], f64)) {
-        let doomed: Vec<(Vec<u8>, f64)> =
-            self.range(ranks).map(|(member, score)| (member.to_vec(), score)).collect();
-        for (member, score) in doomed {
-            self.remove(&member);
-            removed(&member, score);
-        }
-    }
-
     /// Removes the member with the lowest score.
     pub fn pop_first(&mut self) -> Option<(Vec<u8>, f64)> {
         let (member, score) = self.iter().next().map(|(member, score)| (member.to_vec(), score))?;
@@ -314,14 +308,6 @@ impl Zset {
                 packed::whole(score).map_or_else(|| format_double(score), DoubleText::of_int)
             }
             Shape::Pack(_) | Shape::Big(_) => format_double(score),
-        }
-    }
-
-    /// Converts an empty sorted set to the encoding that Redis calls `skiplist`, with capacity for
-    /// `members`. This bypasses the listpack, in which a score of -0 would lose its sign.
-    pub fn begin_big(&mut self, members: usize, limits: &Limits) {
-        if self.is_empty() && matches!(self.0.shape(), Shape::Pack(_)) {
-            self.spread(members, 0, limits);
         }
     }
 
@@ -390,28 +376,28 @@ impl Zset {
     /// If the bytes are not an ordered listpack of unique members and their scores.
     pub fn from_listpack(bytes: &[u8], limits: &Limits) -> Result<Zset, Malformed> {
         let list = Listpack::parse(bytes)?;
-        let (mut members, mut longest, mut last) = (BTreeSet::new(), 0, None);
-        let mut entries = list.iter();
+        let (mut longest, mut last) = (0, None);
+        let (mut entries, [mut one, mut other]) = (list.iter(), [itoa::Buffer::new(); 2]);
         while let Some(member) = entries.next() {
-            let member = member.to_vec();
             let score = entries.next().and_then(parse_score).ok_or(Malformed)?;
             longest = longest.max(member.len());
-            let here = (score, member.clone());
-            if last.is_some_and(|last: (f64, Vec<u8>)| {
-                leaf::order((last.0, &last.1), (here.0, &here.1)).is_ge()
-            }) || !members.insert(member)
+            if let Some((last_score, last)) = last.replace((score, member))
+                && (last_score > score
+                    || (last_score == score && last.text(&mut one) >= member.text(&mut other)))
             {
                 return Err(Malformed);
             }
-            last = Some(here);
         }
-        let pack = Pack::from_bytes(Form::Listpack, bytes);
-        let form = admission::admit(&pack, members.len(), longest, 0, limits.zset);
+        if has_duplicates(list.iter().step_by(2), &limits.hasher) {
+            return Err(Malformed);
+        }
+        let (pack, members) = (Pack::from_bytes(Form::Listpack, bytes), list.len() / 2);
+        let form = admission::admit(&pack, members, longest, 0, limits.zset);
         let mut zset = Zset(PackOr::pack(pack));
         match (form, zset.0.shape_mut()) {
             (Some(form), ShapeMut::Pack(pack)) => pack.set_form(form),
             _ => {
-                zset.spread(members.len(), 0, limits);
+                zset.spread(members, 0, limits);
             }
         }
         Ok(zset)

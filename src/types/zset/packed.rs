@@ -1,6 +1,5 @@
 //! The packed form of a sorted set: one ordered listpack of alternating members and scores.
 
-use super::leaf;
 use crate::base::number::format_double;
 use crate::types::packed::listpack::{self, Listpack};
 use crate::types::packed::{Form, Pack};
@@ -10,6 +9,7 @@ use crate::types::{Needle, ValueRef};
 pub(super) const SCORE_BYTES: usize = 24;
 
 /// Decodes a score from a listpack entry.
+#[inline]
 pub(super) fn parse_score(value: ValueRef<'_>) -> Option<f64> {
     match value {
         ValueRef::Int(score) => Some(score as f64),
@@ -23,7 +23,7 @@ pub(super) fn parse_score(value: ValueRef<'_>) -> Option<f64> {
 /// The integer as which Redis would pack this score, if any. -0 becomes 0.
 pub(super) fn whole(score: f64) -> Option<i64> {
     const LARGEST: f64 = (1_u64 << 62) as f64;
-    (score.abs() <= LARGEST && score.fract() == 0.0).then_some(score as i64)
+    Some(score as i64).filter(|&whole| score.abs() <= LARGEST && whole as f64 == score)
 }
 
 /// Where a member is in a listpack.
@@ -36,6 +36,9 @@ pub(super) struct Found {
 pub(super) fn find(pack: &Pack, member: &[u8]) -> Option<Found> {
     let (list, needle) = (Listpack::of(pack), Needle::new(member));
     let (mut at, mut rank) = (list.start(), 0);
+    if !list.may_contain(at, &needle) {
+        return None;
+    }
     while let Some((here, score)) = list.entry(at) {
         let (value, next) = list.entry(score).expect("a score follows every member");
         if needle.is(here) {
@@ -52,17 +55,23 @@ pub(super) fn insert_packed(pack: &mut Pack, member: &[u8], score: f64) {
     let mut entries = Listpack::of(pack).iter();
     let mut at = entries.at();
     while let Some((other, other_score)) = next_pair(&mut entries) {
-        if leaf::order((other_score, other.text(&mut buffer)), (score, member)).is_gt() {
+        if other_score > score || (other_score == score && other.text(&mut buffer) > member) {
             break;
         }
         at = entries.at();
     }
-    let text = format_double(score);
-    let stored = match whole(score) {
-        Some(whole) if pack.form() == Form::Listpack => ValueRef::Int(whole),
-        _ => ValueRef::of(&text),
-    };
-    listpack::insert(pack, at, &[ValueRef::of(member), stored]);
+    with_stored(score, pack.form(), |score| {
+        listpack::insert(pack, at, &[ValueRef::of(member), score]);
+    });
+}
+
+/// Passes the score, as a pack of this form stores it, to `store`.
+#[inline]
+pub(super) fn with_stored(score: f64, form: Form, store: impl FnOnce(ValueRef<'_>)) {
+    match whole(score) {
+        Some(whole) if form == Form::Listpack => store(ValueRef::Int(whole)),
+        _ => store(ValueRef::of(&format_double(score))),
+    }
 }
 
 pub(super) fn pairs(pack: &Pack) -> impl Iterator<Item = (ValueRef<'_>, f64)> {
@@ -70,6 +79,7 @@ pub(super) fn pairs(pack: &Pack) -> impl Iterator<Item = (ValueRef<'_>, f64)> {
     std::iter::from_fn(move || next_pair(&mut entries))
 }
 
+#[inline(always)]
 pub(super) fn next_pair<'a>(entries: &mut listpack::Iter<'a>) -> Option<(ValueRef<'a>, f64)> {
     let member = entries.next()?;
     let score = entries.next().and_then(parse_score);

@@ -147,7 +147,7 @@ fn a_large_tree_keeps_its_invariants() {
             let to = from + rng.index(2000);
             let expected = zset.len().min(to) - from;
             let mut removed = 0;
-            zset.remove_range(from..to, |_, _| removed += 1);
+            removed += zset.remove_range(from..to);
             assert_eq!(removed, expected);
             testing::pass(500, |cursor, defrag| zset.defragment(cursor, defrag));
             zset.check();

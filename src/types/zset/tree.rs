@@ -8,6 +8,7 @@
 //! - A child's `len` is the number of entries below it. It is zero only for the single leaf of an
 //!   empty tree.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::inner::{CHILDREN_MAX, Child, Inner, Root, Separator};
@@ -59,6 +60,27 @@ impl Tree {
         self.heap_bytes + self.root.array_bytes()
     }
 
+    /// The tree with these leaves, in order. There is at least one, and none is empty.
+    pub fn from_leaves(mut children: Vec<Child>) -> Tree {
+        let len = children.iter().map(|child| child.len).sum();
+        let own_bytes = |child: &Child| match &child.node {
+            Node::Leaf(leaf) => child.separator.heap_bytes() + leaf.heap_bytes(),
+            Node::Inner(_) => unreachable!("the children are leaves"),
+        };
+        let mut heap_bytes = children.iter().map(own_bytes).sum();
+        while children.len() > CHILDREN_MAX {
+            let parents = children.len().div_ceil(CHILDREN_MAX * 3 / 4);
+            let mut below = children.into_iter();
+            let parent = |left| {
+                let count = below.len().div_ceil(left);
+                Inner::parent_of(below.by_ref().take(count))
+            };
+            children = (1..=parents).rev().map(parent).collect();
+            heap_bytes += parents * <Inner>::BLOCK_BYTES;
+        }
+        Tree { root: Inner::of(children.into_iter()), len, heap_bytes }
+    }
+
     /// Adds an entry that is not there.
     pub fn insert(&mut self, new: New<'_>) {
         insert_below(&mut self.root, new, &mut self.heap_bytes);
@@ -84,7 +106,25 @@ impl Tree {
         if !remove_below(&mut self.root, entry, &mut self.heap_bytes) {
             return false;
         }
-        self.len -= 1;
+        self.shrink_by(1);
+        true
+    }
+
+    /// Removes the entries with these ranks, which exist, and passes each to `removed`.
+    pub fn remove_ranks(&mut self, ranks: Range<usize>, mut removed: impl FnMut(Entry<'_>)) {
+        let mut left = ranks.len();
+        while left > 0 {
+            let run = (ranks.start, left);
+            let count = remove_run(&mut self.root, run, &mut removed, &mut self.heap_bytes);
+            self.shrink_by(count);
+            left -= count;
+        }
+    }
+
+    /// Updates the length and the root after the removal of `count` entries.
+    #[inline]
+    fn shrink_by(&mut self, count: usize) {
+        self.len -= count;
         if self.len == 0 {
             *self = Tree::default();
         }
@@ -92,7 +132,6 @@ impl Tree {
             self.collapse_root();
         }
         self.root.shrink();
-        true
     }
 
     /// Replaces the root by its only child, an inner node.
@@ -233,6 +272,33 @@ fn remove_below<const N: usize>(inner: &mut Inner<N>, entry: Entry<'_>, heap: &m
     *inner.len_mut(index) -= 1;
     rebalance(inner, index, heap);
     true
+}
+
+/// Removes up to `count` entries from `rank` on, as far as they are in one leaf. Returns how many.
+fn remove_run<const N: usize>(
+    inner: &mut Inner<N>,
+    (mut rank, count): (usize, usize),
+    removed: &mut impl FnMut(Entry<'_>),
+    heap: &mut usize,
+) -> usize {
+    let mut index = 0;
+    while rank >= inner.lens()[index] {
+        rank -= inner.lens()[index];
+        index += 1;
+    }
+    let count = match inner.node_mut(index) {
+        Node::Leaf(pack) => {
+            let run = rank..leaf::len(pack).min(rank + count);
+            *heap -= pack.heap_bytes();
+            leaf::remove_run(pack, run.clone(), removed);
+            *heap += pack.heap_bytes();
+            run.len()
+        }
+        Node::Inner(below) => remove_run(Arc::make_mut(below), (rank, count), removed, heap),
+    };
+    *inner.len_mut(index) -= count;
+    rebalance(inner, index, heap);
+    count
 }
 
 /// Defragments the node's children from the one with rank `from` on, at least one, until the budget

@@ -18,7 +18,7 @@ pub(super) enum Source<'a> {
 impl<'a> Iterator for Walk<'a> {
     type Item = (ValueRef<'a>, f64);
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         match &mut self.0 {
             Source::Pack(entries) => next_pair(entries),
@@ -30,6 +30,7 @@ impl<'a> Iterator for Walk<'a> {
 }
 
 impl DoubleEndedIterator for Walk<'_> {
+    #[inline]
     fn next_back(&mut self) -> Option<Self::Item> {
         match &mut self.0 {
             Source::Pack(entries) => {

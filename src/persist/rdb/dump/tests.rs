@@ -6,7 +6,7 @@ use crate::base::{KeyHasher, Millis, Rng};
 use crate::persist::rdb::file::skim;
 use crate::persist::rdb::{Fault, VERSION, VERSION_VALKEY};
 use crate::types::stream::StreamId;
-use crate::types::{Collection, Hash, PackLimits, ValueRef, Zset};
+use crate::types::{Collection, Hash, PackLimits, ValueRef};
 
 fn limits(entries: usize) -> Limits {
     let hasher = KeyHasher::seeded(&mut Rng::from_seed(1));
@@ -530,13 +530,38 @@ fn expiring_fields_are_read_as_valkey_writes_them() {
 #[test]
 fn a_score_of_minus_zero_keeps_its_sign_in_a_large_set() {
     let limits = limits(512);
-    let mut zset = Zset::default();
-    zset.begin_big(200, &limits);
-    for n in 0..200 {
-        zset.insert(format!("m{n}").as_bytes(), -0.0, &limits);
+    // Both sides of the limits of a bulk build, by count and by bytes.
+    for (count, width) in [(200, 1), (300, 1), (301, 1), (200, 150), (201, 150)] {
+        let mut elements = crate::types::zset::Elements::default();
+        (0..count).for_each(|n| elements.push(format!("{n:0width$}").as_bytes(), -0.0));
+        let zset = elements.into_big(&limits).expect("distinct members");
+        let payload = write(Object::Zset(&zset), true);
+        let Ok(Loaded::Zset(back)) = read(&payload, &limits) else { panic!("a sorted set") };
+        back.check();
+        assert!(back.iter().all(|(_, score)| score.is_sign_negative()));
+        assert_eq!(write(Object::Zset(&back), true), payload);
     }
-    let payload = write(Object::Zset(&zset), true);
-    let Ok(Loaded::Zset(back)) = read(&payload, &limits) else { panic!("a sorted set") };
-    back.check();
-    assert!(back.iter().all(|(_, score)| score.is_sign_negative()));
+}
+
+#[test]
+fn large_collection_with_a_duplicate_or_a_false_count_is_refused() {
+    for (kind, tail) in [(2, &b""[..]), (4, b"\x01v"), (5, &[0; 8])] {
+        for (count, distinct) in [(10, 9), (299, 298), (600, 599), (u64::MAX, 5)] {
+            let mut writer = Writer::new(false);
+            writer.byte(kind);
+            writer.length(count);
+            for n in (0..distinct).chain((count < u64::MAX).then_some(0)) {
+                writer.string(format!("m{n}").as_bytes());
+                writer.out.extend(tail);
+            }
+            writer.out.extend([10, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
+            let Err(DumpError::Value(error)) = read_unchecked(&writer.out, &limits(512)) else {
+                panic!("type {kind} with {count} elements is accepted")
+            };
+            match count {
+                u64::MAX => assert!(matches!(error.fault, Fault::Truncated), "{error}"),
+                _ => assert!(matches!(error.fault, Fault::Duplicate), "{error}"),
+            }
+        }
+    }
 }

@@ -36,6 +36,8 @@ pub struct Client {
     /// The version of the table of users that `user` was looked up in.
     pub user_version: u64,
     pub flags: ClientFlags,
+    /// How many more requests with `Plan::ByData` run alone, because one has met a large value.
+    pub unbatched: u8,
     /// The replication log position after this connection's latest write.
     pub logged_to: WritePosition,
     /// What MULTI has queued.
@@ -65,6 +67,7 @@ impl Client {
             user: None,
             user_version: 0,
             flags,
+            unbatched: 0,
             logged_to: WritePosition::default(),
             transaction: Transaction::default(),
             watching: Watching::default(),

@@ -36,6 +36,7 @@ impl Head {
         }
     }
 
+    #[inline(always)]
     fn new(parts: [&[u8]; 2]) -> Head {
         let mut head = Head { buffer: [0; 9], len: 0 };
         for part in parts {
@@ -121,8 +122,26 @@ pub(super) fn back_length_size(size: usize) -> usize {
 
 /// The value at `at`, and the size of its encoding and data. `None` if the entry is truncated or
 /// invalid.
-#[inline]
+#[inline(always)]
 pub(super) fn decode(bytes: &[u8], at: usize) -> Option<(ValueRef<'_>, usize)> {
+    let (&first, data) = bytes.get(at..)?.split_first()?;
+    match first {
+        0..=0x7f => Some((ValueRef::Int(i64::from(first)), 1)),
+        0x80..=0xbf => {
+            let len = usize::from(first & 0x3f);
+            Some((ValueRef::Bytes(data.get(..len)?), 1 + len))
+        }
+        0xc0..=0xdf => {
+            let unsigned = i64::from(first & 0x1f) << 8 | i64::from(*data.first()?);
+            Some((ValueRef::Int((unsigned ^ 0x1000) - 0x1000), 2))
+        }
+        _ => decode_long(bytes, at),
+    }
+}
+
+/// [`decode`] for the encodings of long strings and large integers.
+#[inline]
+fn decode_long(bytes: &[u8], at: usize) -> Option<(ValueRef<'_>, usize)> {
     let rest = bytes.get(at..)?;
     let (&first, data) = rest.split_first()?;
     let string = |head: usize, len: usize| {
@@ -130,12 +149,6 @@ pub(super) fn decode(bytes: &[u8], at: usize) -> Option<(ValueRef<'_>, usize)> {
     };
     let int = |size: usize| Some((ValueRef::Int(signed_le(data.get(..size)?)), 1 + size));
     match first {
-        0..=0x7f => Some((ValueRef::Int(i64::from(first)), 1)),
-        0x80..=0xbf => string(1, usize::from(first & 0x3f)),
-        0xc0..=0xdf => {
-            let unsigned = i64::from(first & 0x1f) << 8 | i64::from(*data.first()?);
-            Some((ValueRef::Int((unsigned ^ 0x1000) - 0x1000), 2))
-        }
         0xe0..=0xef => string(2, usize::from(first & 0xf) << 8 | usize::from(*data.first()?)),
         0xf0 => string(5, u32::from_le_bytes(*data.first_chunk()?) as usize),
         0xf1 => int(2),

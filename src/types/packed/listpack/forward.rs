@@ -2,7 +2,9 @@
 //! Redis' format.
 
 use super::encoding::{BackLength, Head, body, decode};
-use super::{END, HEADER, LENGTH_BYTES, Listpack, Measure, Values, Visitor, Writer};
+use super::write::{Measure, Values, Visitor, Writer};
+use super::{END, HEADER, LENGTH_BYTES, Listpack};
+use crate::base::copy_bytes;
 use crate::types::packed::{Form, Pack};
 use crate::types::{Needle, ValueRef};
 
@@ -14,7 +16,7 @@ pub fn to_forward(list: Listpack<'_>, form: Form) -> Pack {
     let mut gap = pack.open_gap(HEADER, encodings(list).map(<[u8]>::len).sum());
     for entry in encodings(list) {
         let (here, rest) = gap.split_at_mut(entry.len());
-        here.copy_from_slice(entry);
+        copy_bytes(here, entry);
         gap = rest;
     }
     pack.body_mut()[..HEADER - LENGTH_BYTES].copy_from_slice(&list.0[LENGTH_BYTES..HEADER]);
@@ -93,13 +95,22 @@ impl Visitor for Forward<Measure> {
 
 impl Visitor for Forward<Writer<'_>> {
     fn value(&mut self, value: ValueRef<'_>) {
-        self.0.put(Head::of(value).bytes());
-        self.0.put(body(value));
+        write(&mut self.0, value);
     }
 }
 
+/// Writes an entry without its back length.
+#[inline]
+pub(super) fn write(writer: &mut Writer<'_>, value: ValueRef<'_>) {
+    match value {
+        ValueRef::Bytes(short) if short.len() < 64 => writer.put(&[0x80 | short.len() as u8]),
+        _ => writer.put(Head::of(value).bytes()),
+    }
+    writer.put(body(value));
+}
+
 /// As [`super::append`], without the count. Returns the number of new entries.
-pub(super) fn append(pack: &mut Pack, values: &impl Values) -> usize {
+pub(super) fn append(pack: &mut Pack, values: &(impl Values + ?Sized)) -> usize {
     let mut measure = Forward(Measure::default());
     values.visit(&mut measure);
     let bytes = pack.open_gap(pack.total(), measure.0.bytes);

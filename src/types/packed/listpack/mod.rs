@@ -17,17 +17,18 @@
 
 mod encoding;
 mod forward;
+mod search;
+mod write;
 
 use std::borrow::Cow;
-
-use smallvec::SmallVec;
 
 use super::pack::FORWARD;
 use super::{Malformed, Pack};
 use crate::types::value::{Needle, ValueRef};
 pub use encoding::encoded_len;
-use encoding::{BackLength, Head, back_length_size, body, decode};
+use encoding::{BackLength, back_length_size, decode};
 pub use forward::to_forward;
+pub use write::{Values, Visitor, append, insert, push, remove, replace};
 
 const LENGTH_BYTES: usize = 4;
 const HEADER: usize = 6;
@@ -60,13 +61,18 @@ impl<'a> Listpack<'a> {
         let list = Listpack(bytes);
         let (mut at, mut entries) = (HEADER, 0_usize);
         while at + 1 < bytes.len() {
-            let (_, size) = decode(bytes, at).ok_or(Malformed)?;
-            let back = BackLength::of(size);
-            let next = at + size + back.bytes().len();
-            if bytes.get(at + size..next) != Some(back.bytes()) {
-                return Err(Malformed);
-            }
-            (at, entries) = (next, entries + 1);
+            // Fast path: a short string or a small integer has a back length of one byte.
+            let size = match bytes[at] {
+                0..=0x7f => 1,
+                first @ 0x80..=0xbf => usize::from(first - 0x7f),
+                _ => decode(bytes, at).ok_or(Malformed)?.1,
+            };
+            let back = at + size;
+            at = match size {
+                0..=127 if bytes.get(back) == Some(&(size as u8)) => back + 1,
+                _ => skip_back_length(bytes, back, size)?,
+            };
+            entries += 1;
         }
         let counted = list.count_field();
         let count_fits = counted == UNCOUNTED || counted == entries;
@@ -187,6 +193,9 @@ impl<'a> Listpack<'a> {
     #[inline]
     #[must_use]
     pub fn find(&self, from: usize, skip: usize, needle: &Needle<'_>) -> Option<usize> {
+        if !self.may_contain(from, needle) {
+            return None;
+        }
         if self.is_forward() {
             return forward::find(*self, from, skip, needle);
         }
@@ -220,6 +229,13 @@ impl<'a> Listpack<'a> {
     }
 }
 
+/// Checks the back length at `at` of an entry of `size` bytes. Returns the offset after it.
+fn skip_back_length(bytes: &[u8], at: usize, size: usize) -> Result<usize, Malformed> {
+    let expected = BackLength::of(size);
+    let next = at + expected.bytes().len();
+    if bytes.get(at..next) == Some(expected.bytes()) { Ok(next) } else { Err(Malformed) }
+}
+
 /// The entries between two offsets, from either end.
 #[derive(Clone, Debug)]
 pub struct Iter<'a> {
@@ -239,7 +255,7 @@ impl Iter<'_> {
 impl<'a> Iterator for Iter<'a> {
     type Item = ValueRef<'a>;
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<ValueRef<'a>> {
         if self.front >= self.back {
             return None;
@@ -251,6 +267,7 @@ impl<'a> Iterator for Iter<'a> {
 }
 
 impl DoubleEndedIterator for Iter<'_> {
+    #[inline]
     fn next_back(&mut self) -> Option<Self::Item> {
         if self.front >= self.back {
             return None;
@@ -258,152 +275,6 @@ impl DoubleEndedIterator for Iter<'_> {
         self.back = self.list.previous(self.back)?;
         Some(self.list.entry(self.back)?.0)
     }
-}
-
-/// Inserts `values` before the entry at `at` (or at the end).
-pub fn insert(pack: &mut Pack, at: usize, values: &[ValueRef<'_>]) {
-    splice(pack, at, (0, 0), values);
-}
-
-pub fn push(pack: &mut Pack, values: &[ValueRef<'_>]) {
-    let end = Listpack::of(pack).end();
-    splice(pack, end, (0, 0), values);
-}
-
-/// A sequence of values that is visited twice: first to measure it, then to write it.
-pub trait Values {
-    fn visit(&self, visitor: &mut impl Visitor);
-}
-
-pub trait Visitor {
-    fn value(&mut self, value: ValueRef<'_>);
-}
-
-/// A visitor that sums the encoded sizes.
-#[derive(Default)]
-struct Measure {
-    entries: usize,
-    bytes: usize,
-}
-
-impl Visitor for Measure {
-    #[inline]
-    fn value(&mut self, value: ValueRef<'_>) {
-        self.entries += 1;
-        self.bytes += encoded_len(value);
-    }
-}
-
-/// A visitor that writes the encoded values in sequence.
-struct Writer<'a> {
-    bytes: &'a mut [u8],
-    at: usize,
-}
-
-impl Writer<'_> {
-    #[inline]
-    fn put(&mut self, part: &[u8]) {
-        self.bytes[self.at..self.at + part.len()].copy_from_slice(part);
-        self.at += part.len();
-    }
-}
-
-impl Visitor for Writer<'_> {
-    #[inline]
-    fn value(&mut self, value: ValueRef<'_>) {
-        match value {
-            ValueRef::Int(small @ 0..=127) => self.put(&[small as u8, 1]),
-            ValueRef::Bytes(short) if short.len() < 64 => {
-                let len = short.len() as u8;
-                self.put(&[0x80 | len]);
-                self.put(short);
-                self.put(&[len + 1]);
-            }
-            _ => {
-                let (head, body) = (Head::of(value), body(value));
-                self.put(head.bytes());
-                self.put(body);
-                self.put(BackLength::of(head.bytes().len() + body.len()).bytes());
-            }
-        }
-    }
-}
-
-/// Pushes many values in one piece.
-#[inline]
-pub fn append(pack: &mut Pack, values: &impl Values) {
-    let list = Listpack::of(pack);
-    let (end, counted) = (list.end(), list.count_field());
-    let entries = if list.is_forward() {
-        forward::append(pack, values)
-    } else {
-        let mut measure = Measure::default();
-        values.visit(&mut measure);
-        values.visit(&mut Writer { bytes: pack.open_gap(end, measure.bytes), at: 0 });
-        measure.entries
-    };
-    if counted != UNCOUNTED {
-        set_count(pack, counted + entries);
-    }
-}
-
-pub fn replace(pack: &mut Pack, at: usize, value: ValueRef<'_>) {
-    let head = Head::of(value);
-    if head.is_as_long_as(&pack.bytes()[at..]) {
-        let (head, text) = (head.bytes(), body(value));
-        let old = &mut pack.body_mut()[at - LENGTH_BYTES..];
-        old[..head.len()].copy_from_slice(head);
-        old[head.len()..head.len() + text.len()].copy_from_slice(text);
-        return;
-    }
-    let (_, next) = Listpack::of(pack).entry(at).expect("replace names an entry");
-    splice(pack, at, (1, next - at), &[value]);
-}
-
-/// Removes `count` entries from `at` on, or as many as there are; returns how many.
-pub fn remove(pack: &mut Pack, at: usize, count: usize) -> usize {
-    let list = Listpack::of(pack);
-    let (mut end, mut removed) = (at, 0);
-    while removed < count {
-        let Some((_, next)) = list.entry(end) else { break };
-        (end, removed) = (next, removed + 1);
-    }
-    splice(pack, at, (removed, end - at), &[]);
-    removed
-}
-
-/// Replaces `removed` = (entries, bytes) from `at` on by `values`, in one move of what follows.
-fn splice(pack: &mut Pack, at: usize, removed: (usize, usize), values: &[ValueRef<'_>]) {
-    let list = Listpack::of(pack);
-    let (counted, is_forward) = (list.count_field(), list.is_forward());
-    let encoded: SmallVec<[(Head, BackLength); 2]> = values
-        .iter()
-        .map(|&value| {
-            let head = Head::of(value);
-            let size = head.bytes().len() + body(value).len();
-            (head, BackLength::of(size))
-        })
-        .collect();
-    let mut parts: SmallVec<[&[u8]; 6]> = SmallVec::new();
-    for (&value, (head, back)) in values.iter().zip(&encoded) {
-        parts.extend([head.bytes(), body(value)]);
-        if !is_forward {
-            parts.push(back.bytes());
-        }
-    }
-    pack.splice(at, removed.1, &parts);
-    if counted != UNCOUNTED {
-        set_count(pack, counted - removed.0 + values.len());
-    } else if removed.0 > 0 {
-        // Restore the count once it fits the field again, as Redis does when it next counts.
-        let entries = Listpack::of(pack).len();
-        set_count(pack, entries);
-    }
-}
-
-fn set_count(pack: &mut Pack, entries: usize) {
-    let field = u16::try_from(entries).unwrap_or(u16::MAX);
-    pack.body_mut()[..2].copy_from_slice(&field.to_le_bytes());
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 //! chain. Long keys and values are stored in [`OutOfLine`]. Replaced and removed elements remain as
 //! garbage until there is enough to justify compacting the arena.
 
+mod bulk;
 mod chain;
 
 use super::element::{self, Element, Part};
@@ -14,7 +15,7 @@ use crate::types::Defrag;
 use crate::types::compact::prefetch;
 use crate::types::memory::allocated;
 use crate::types::packed::Shared;
-pub(super) use chain::Chain;
+pub(super) use chain::{Chain, Elements};
 
 /// A segment splits beyond this count, which bounds the cost of one insertion.
 const COUNT_MAX: usize = 1024;
@@ -210,7 +211,7 @@ impl Segment {
         self.rebuild(self.heads.len().min(self.count() + self.count() / 2), 0, hasher);
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn find(&self, hash: u64, key: &[u8]) -> Option<Found> {
         let (mut before, mut link) = (0, self.heads[self.bucket(hash)]);
         while link != 0 {
@@ -429,7 +430,7 @@ impl Segment {
         resolve(self.larges.as_deref(), part)
     }
 
-    #[inline]
+    #[inline(always)]
     fn read(&self, at: usize) -> Element<'_> {
         element::read(&self.arena, at)
     }
