@@ -257,6 +257,7 @@ impl Ctx<'_> {
             Reason::Channel => &stats.acl_access_denied_channel,
             Reason::Database => &stats.acl_access_denied_db,
             Reason::Auth => &stats.acl_access_denied_auth,
+            Reason::Certificate => &stats.acl_access_denied_tls_cert,
         };
         counter.fetch_add(1, Ordering::Relaxed);
         let is_queueing = self.client.flags.contains(ClientFlags::MULTI);

@@ -12,7 +12,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::accept::Acceptor;
 use super::connection::{Connection, WorkerContext};
-use super::net::Socket;
+use super::net::{Socket, tls};
 use super::replication::Replicator;
 use super::resources::ThreadCache;
 use crate::base::{Millis, Rng};
@@ -120,7 +120,7 @@ fn serve(socket: Socket, origin: Origin, context: &Rc<WorkerContext>) {
     server.clients.insert(Arc::clone(&shared));
     let mut client = Client::new(Arc::clone(&shared), false);
     client.log_out(server.acl.users().default_user());
-    match socket.attach() {
+    match tls::log_in(&server, &mut client, &socket, now).and_then(|()| socket.attach()) {
         Ok(stream) => converse(Connection::new(stream, Session::new(client), Rc::clone(context))),
         Err(error) => {
             tracing::warn!(%error, client = shared.id, "client closed");

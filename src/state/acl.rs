@@ -85,6 +85,8 @@ pub enum Reason {
     Database,
     /// Authentication.
     Auth,
+    /// A client certificate that names no enabled user.
+    Certificate,
 }
 
 impl Reason {
@@ -97,6 +99,7 @@ impl Reason {
             Reason::Channel => "channel",
             Reason::Database => "database",
             Reason::Auth => "auth",
+            Reason::Certificate => "tls-cert",
         }
     }
 }

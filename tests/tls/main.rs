@@ -1,10 +1,16 @@
 //! TLS on every link, with real processes. `REDPOLL_TEST_TLS=1` runs the other suites over TLS.
 
 mod bounds;
+mod certificates;
 mod links;
 mod listeners;
+mod pki;
+mod reload;
 mod sentinels;
+mod settings;
+mod tools;
 mod transport;
+mod users;
 
 use support::{Client, Kind, TestServer, Value, tls};
 

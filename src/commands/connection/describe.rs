@@ -25,7 +25,7 @@ const LETTERS: &[(ClientFlags, u8)] = &[
 ];
 
 /// Formats one client's line, without the line break.
-pub(in crate::commands) fn describe(table: &Table, client: &ClientShared, now: Millis) -> Vec<u8> {
+pub(crate) fn describe(table: &Table, client: &ClientShared, now: Millis) -> Vec<u8> {
     let details = client.details.lock().clone();
     let mut line = Vec::with_capacity(256);
     let since = |then: Millis| now.since(then).as_secs();

@@ -6,7 +6,7 @@ mod others;
 mod session;
 mod tracking;
 
-pub(super) use describe::describe;
+pub(crate) use describe::describe;
 
 use super::Command;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::ClientConfig;
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, ServerName};
 use socket2::{SockRef, TcpKeepalive};
 
 use super::Stream;
@@ -48,13 +48,23 @@ impl Socket {
         limit: Duration,
         tls: Option<Arc<ClientConfig>>,
     ) -> io::Result<Socket> {
-        match (Socket::dial(host, port, limit)?, tls) {
-            (Socket::Tcp(stream), Some(config)) => {
-                Encrypted::connect_blocking(stream, config, server_name(host), limit)
-                    .map(Socket::Tls)
-            }
-            (socket, _) => Ok(socket),
-        }
+        let socket = Socket::dial(host, port, limit)?;
+        let Some(config) = tls else { return Ok(socket) };
+        socket.start_tls(config, server_name(host), limit)
+    }
+
+    /// Performs a client's handshake with the server `name` on a dialled connection.
+    ///
+    /// # Errors
+    /// As [`Socket::dial_with`].
+    pub(crate) fn start_tls(
+        self,
+        config: Arc<ClientConfig>,
+        name: ServerName<'static>,
+        limit: Duration,
+    ) -> io::Result<Socket> {
+        let Socket::Tcp(stream) = self else { return Err(ErrorKind::Unsupported.into()) };
+        Encrypted::connect_blocking(stream, config, name, limit).map(Socket::Tls)
     }
 
     /// The verified certificate of a TLS peer, if it has shown one.

@@ -118,6 +118,7 @@ pub struct Stats {
     pub acl_access_denied_key: AtomicU64,
     pub acl_access_denied_channel: AtomicU64,
     pub acl_access_denied_db: AtomicU64,
+    pub acl_access_denied_tls_cert: AtomicU64,
     pub net_repl_in_bytes: AtomicU64,
     pub net_repl_out_bytes: AtomicU64,
     pub sync_full: AtomicU64,

@@ -60,12 +60,14 @@ impl fmt::Display for Address {
 }
 
 /// A server and how to log in to it: `redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]`, the same
-/// with `valkey://`, or `HOST:PORT`. Errors never contain the password.
+/// with `valkey://`, or `HOST:PORT`. `rediss://` and `valkeys://` select TLS. Errors never contain
+/// the password.
 #[derive(Clone, Debug)]
 pub(super) struct Url {
     pub address: Address,
     pub login: Login,
     pub database: Option<u32>,
+    pub is_tls: bool,
 }
 
 impl FromStr for Url {
@@ -73,13 +75,18 @@ impl FromStr for Url {
 
     fn from_str(text: &str) -> Result<Url, String> {
         let Some((scheme, rest)) = text.split_once("://") else {
-            return Ok(Url { address: text.parse()?, login: Login::default(), database: None });
+            let (address, login) = (text.parse()?, Login::default());
+            return Ok(Url { address, login, database: None, is_tls: false });
         };
-        match scheme.to_ascii_lowercase().as_str() {
-            "redis" | "valkey" => {}
-            "rediss" | "valkeys" => return Err("TLS URLs are not supported".to_owned()),
-            _ => return Err("a URL must start with redis:// or valkey://".to_owned()),
-        }
+        let is_tls = match scheme.to_ascii_lowercase().as_str() {
+            "redis" | "valkey" => false,
+            "rediss" | "valkeys" => true,
+            _ => {
+                return Err(
+                    "a URL must start with redis:// or valkey://, or rediss:// for TLS".into()
+                );
+            }
+        };
         // The last `@` ends the credentials, so a password needs no escape for `@` or `/`.
         let (login, rest) = match rest.rsplit_once('@') {
             Some((credentials, rest)) => (parse_credentials(credentials)?, rest),
@@ -97,7 +104,7 @@ impl FromStr for Url {
             _ => server.to_owned(),
         };
         let address = server.parse().map_err(|_| "the URL has no valid host and port")?;
-        Ok(Url { address, login, database })
+        Ok(Url { address, login, database, is_tls })
     }
 }
 
@@ -107,7 +114,7 @@ fn parse_credentials(text: &str) -> Result<Login, String> {
     let user = Some(percent_decode(user)?).filter(|user| !user.is_empty());
     // A user with `nopass` logs in with any password, so an empty one is sent.
     let password = Some(percent_decode(password)?).filter(|it| user.is_some() || !it.is_empty());
-    Ok(Login { user, password })
+    Ok(Login { user, password, tls: None })
 }
 
 fn percent_decode(text: &str) -> Result<String, &'static str> {
@@ -164,7 +171,7 @@ mod tests {
     #[test]
     fn errors_about_urls_omit_the_password() {
         let invalid = [
-            "rediss://:sesame@h",
+            "rediss://:sesame@h:x",
             "http://:sesame@h",
             "redis://:sesame%2@h",
             "redis://:sesame%ff@h",

@@ -1,4 +1,4 @@
-//! The options that name the entry node and the credentials.
+//! The options that name the entry node, the credentials and the certificates.
 
 use std::io::{self, IsTerminal};
 
@@ -8,6 +8,7 @@ use super::address::{Address, DEFAULT_PORT, Url};
 use super::error::ToolError;
 use super::link::Login;
 use super::show;
+use super::tls::ClusterTls;
 
 const PASSWORD_VARIABLE: &str = "REDISCLI_AUTH";
 
@@ -38,6 +39,8 @@ pub(super) struct ConnectionOptions {
     /// Do not warn about a password on the command line.
     #[arg(long, global = true, help_heading = "Connection")]
     no_auth_warning: bool,
+    #[command(flatten)]
+    tls: ClusterTls,
 }
 
 impl ConnectionOptions {
@@ -76,7 +79,8 @@ impl ConnectionOptions {
             let what = format!("--user needs a password: use -a, --askpass or {PASSWORD_VARIABLE}");
             return Err(ToolError::Usage(what));
         }
-        Ok(Login { user, password })
+        let tls = self.tls.load(self.url.iter().chain(&self.node_url).any(|url| url.is_tls))?;
+        Ok(Login { user, password, tls })
     }
 
     fn url_login(&self) -> Result<Login, ToolError> {
@@ -87,7 +91,7 @@ impl ConnectionOptions {
         }
         let mut logins = urls.map(|url| &url.login).filter(|login| login.password.is_some());
         let first = logins.next().cloned().unwrap_or_default();
-        if logins.any(|login| *login != first) {
+        if logins.any(|login| login.user != first.user || login.password != first.password) {
             let what = "the URLs have different credentials, but all nodes must accept the same";
             return Err(ToolError::Usage(what.to_owned()));
         }

@@ -79,8 +79,10 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         wait_until_up(operation, &topology)
     })?;
     session.show.say(show::good(&format!(
-        "the cluster is up: redis-cli -c -h {} -p {}",
-        candidates[0].me.address.host, candidates[0].me.address.port
+        "the cluster is up: redis-cli -c -h {} -p {}{}",
+        candidates[0].me.address.host,
+        candidates[0].me.address.port,
+        if session.login.tls.is_some() { " --tls" } else { "" }
     )));
     session.show.result(&plan)
 }

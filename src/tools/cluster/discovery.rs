@@ -160,7 +160,9 @@ pub(super) fn ask(link: &mut Link) -> Result<Node, ToolError> {
     if let Some(error) = reply.error() {
         return Err(link.refusal(&COMMAND, error));
     }
-    let members = reply.text().and_then(|text| member::parse(&String::from_utf8_lossy(text)));
+    let text = String::from_utf8_lossy(reply.text().unwrap_or_default());
+    link.learn_hostnames(&text);
+    let members = member::parse(&text);
     let (me, others): (Vec<Member>, _) =
         members.into_iter().flatten().partition(|member| member.is_myself);
     let mut me = me.into_iter().next().ok_or_else(|| link.strange("CLUSTER NODES"))?;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
@@ -9,9 +10,11 @@ use bytes::BytesMut;
 use super::address::Address;
 use super::error::ToolError;
 use super::wait::{Poll, wait_for};
+use super::{member, tls};
 use crate::resp::Value;
 use crate::resp::client::{ReplyDecoder, encode_command};
 use crate::server::net::Socket;
+use crate::server::net::tls::Client;
 
 /// How long a node may take to accept a connection.
 const DIAL_LIMIT: Duration = Duration::from_secs(5);
@@ -26,11 +29,13 @@ pub(super) fn split_args(line: &str) -> Argv {
     line.split_ascii_whitespace().map(|arg| arg.as_bytes().to_vec()).collect()
 }
 
-/// The credentials for AUTH.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// The credentials for AUTH, and the TLS configuration.
+#[derive(Clone, Debug, Default)]
 pub(super) struct Login {
     pub user: Option<String>,
     pub password: Option<String>,
+    /// `None` connects without TLS.
+    pub tls: Option<Arc<Client>>,
 }
 
 impl Login {
@@ -46,7 +51,10 @@ impl Login {
 /// One connection.
 pub(super) struct Link {
     pub(super) address: Address,
+    pub(super) tls: Option<Arc<Client>>,
     stream: Socket,
+    /// Whether the node has sent a reply, and so speaks the expected protocol.
+    has_replied: bool,
     decoder: ReplyDecoder,
     received: BytesMut,
     /// The database of the last [`Link::select`].
@@ -71,12 +79,18 @@ impl Link {
             ErrorKind::TimedOut => timed_out("it to accept the connection", DIAL_LIMIT),
             _ => error,
         });
-        let stream = stream.map_err(unreachable)?;
+        let mut stream = stream.map_err(unreachable)?;
+        if let Some(client) = &login.tls {
+            let limit = limit.min(DIAL_LIMIT);
+            stream = tls::handshake(stream, address, client, limit).map_err(unreachable)?;
+        }
         stream.set_timeout(Some(limit)).map_err(unreachable)?;
         let (decoder, received) = (ReplyDecoder::new(), BytesMut::new());
         let mut link = Link {
             address: address.clone(),
+            tls: login.tls.clone(),
             stream,
+            has_replied: false,
             decoder,
             received,
             database: 0,
@@ -203,6 +217,13 @@ impl Link {
         }
     }
 
+    /// Accepts the hostnames in this node's reply to CLUSTER NODES in the nodes' certificates.
+    pub(super) fn learn_hostnames(&self, nodes: &str) {
+        if let Some(client) = &self.tls {
+            member::hostnames(nodes).for_each(|(at, name)| client.learn_hostname(&at.host, name));
+        }
+    }
+
     /// The error for a command that this node refused.
     pub(super) fn refusal<A: AsRef<[u8]>>(&self, command: &[A], answer: &[u8]) -> ToolError {
         // A node that does not know AUTH or MIGRATE repeats the arguments, with the password.
@@ -247,6 +268,7 @@ impl Link {
 
     fn decode(&mut self) -> Result<Option<Value>, ToolError> {
         let decoded = self.decoder.decode(&mut self.received);
+        self.has_replied |= matches!(decoded, Ok(Some(_)));
         decoded.map_err(|error| self.broken(io::Error::other(error)))
     }
 
@@ -275,6 +297,7 @@ impl Link {
             while let Some(end) = self.received.iter().position(|byte| *byte == b'\n') {
                 let line = self.received.split_to(end + 1);
                 if !line.trim_ascii().is_empty() {
+                    self.has_replied = true;
                     return Ok(String::from_utf8_lossy(line.trim_ascii()).into_owned());
                 }
             }
@@ -309,7 +332,10 @@ impl Link {
         self.awaited.as_ref().map_or("more data".to_owned(), |name| format!("the reply to {name}"))
     }
 
-    fn broken(&self, cause: io::Error) -> ToolError {
+    fn broken(&self, mut cause: io::Error) -> ToolError {
+        if !self.has_replied {
+            cause = tls::before_first_reply(cause, self.tls.is_some());
+        }
         ToolError::Unreachable { node: self.address.clone(), cause }
     }
 }
@@ -336,11 +362,13 @@ pub(super) struct Links {
     pub(super) login: Login,
     limit: Duration,
     open: BTreeMap<Address, Link>,
+    /// The results of [`Links::migrate_port`], by source and target.
+    migrate_ports: BTreeMap<(Address, Address), u16>,
 }
 
 impl Links {
     pub(super) fn new(login: Login, limit: Duration) -> Links {
-        Links { login, limit, open: BTreeMap::new() }
+        Links { login, limit, open: BTreeMap::new(), migrate_ports: BTreeMap::new() }
     }
 
     /// The connection to a node. One that has broken is to be [dropped](Links::forget).
@@ -355,9 +383,40 @@ impl Links {
         Ok(self.open.get_mut(address).expect("it is open"))
     }
 
+    /// The port of `to` that a MIGRATE on `from` must name. MIGRATE uses TLS under `tls-cluster`,
+    /// which may differ from the tool's own connections. If a node refuses CONFIG GET, it is the
+    /// port that the tool uses.
+    ///
+    /// # Errors
+    /// If a connection breaks.
+    pub(super) fn migrate_port(&mut self, from: &Address, to: &Address) -> Result<u16, ToolError> {
+        let route = (from.clone(), to.clone());
+        if let Some(port) = self.migrate_ports.get(&route) {
+            return Ok(*port);
+        }
+        let names: &[&str] = match (self.setting(from, "tls-cluster")?.as_str(), &self.login.tls) {
+            ("yes", None) => &["cluster-announce-tls-port", "tls-port"],
+            ("no", Some(_)) => &["cluster-announce-port", "port"],
+            _ => &[],
+        };
+        let mut ports = Vec::new();
+        for name in names {
+            ports.extend(self.setting(to, name)?.parse::<u16>().ok().filter(|port| *port != 0));
+        }
+        Ok(*self.migrate_ports.entry(route).or_insert(ports.first().copied().unwrap_or(to.port)))
+    }
+
+    /// The value of a node's setting; empty if the node does not reveal it.
+    fn setting(&mut self, address: &Address, name: &str) -> Result<String, ToolError> {
+        let reply = self.to(address)?.call(&["CONFIG", "GET", name])?;
+        let value = reply.items().and_then(|pair| pair.get(1)?.text());
+        Ok(String::from_utf8_lossy(value.unwrap_or_default()).into_owned())
+    }
+
     /// Closes all connections, because one is broken or has an unread reply.
     pub(super) fn forget(&mut self) {
         self.open.clear();
+        self.migrate_ports.clear();
     }
 }
 

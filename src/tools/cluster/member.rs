@@ -73,6 +73,15 @@ pub(super) fn parse(text: &str) -> Option<Vec<Member>> {
     members.filter(|members| members.iter().any(|member| member.is_myself))
 }
 
+/// The addresses in a reply to CLUSTER NODES that have a hostname, each with that name.
+pub(super) fn hostnames(text: &str) -> impl Iterator<Item = (Address, &str)> {
+    text.lines().filter_map(|line| {
+        let endpoint = line.split(' ').nth(1)?;
+        let hostname = endpoint.split(',').nth(1).filter(|name| !name.is_empty())?;
+        Some((parse_endpoint(endpoint)?.0, hostname))
+    })
+}
+
 /// When the node that sent this reply to CLUSTER NODES last heard from `id`, as a Unix time.
 pub(super) fn last_pong_millis(text: &str, id: NodeId) -> Option<u64> {
     let id = id.to_string();

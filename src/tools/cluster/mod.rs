@@ -42,6 +42,7 @@ mod slots;
 mod snapshot;
 mod status;
 mod sync;
+mod tls;
 mod topology;
 mod users;
 mod wait;

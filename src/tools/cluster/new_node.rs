@@ -61,7 +61,8 @@ impl NewNode {
             Ok(link) => (link, session.login.user.clone().unwrap_or(DEFAULT_USER.into())),
             // A new node may not have the cluster's users yet.
             Err(refusal @ ToolError::Refused { .. }) => {
-                let mut link = Link::open(address, &Login::default(), REPLY_LIMIT)?;
+                let anonymous = Login { tls: session.login.tls.clone(), ..Login::default() };
+                let mut link = Link::open(address, &anonymous, REPLY_LIMIT)?;
                 status::query(&mut link, "PING").map_err(|_| refusal)?;
                 (link, DEFAULT_USER.into())
             }

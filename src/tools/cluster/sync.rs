@@ -1,5 +1,7 @@
 //! Attaching a replica to a primary, and waiting until it has the primary's data.
 
+use std::sync::Arc;
+
 use super::Session;
 use super::discovery;
 use super::error::ToolError;
@@ -9,14 +11,19 @@ use super::operation::Operation;
 use super::status::{self, Info, Named};
 use super::topology::Topology;
 use super::wait::Poll;
+use crate::server::net::tls::Client;
 
 /// Tries the replication credentials among a node's `settings` at its primary. Returns why the
 /// primary refuses them, as a clause; `None` if it accepts them or does not answer.
-pub(super) fn credentials_problem(settings: &Named, primary: &Member) -> Option<String> {
+pub(super) fn credentials_problem(
+    settings: &Named,
+    primary: &Member,
+    tls: Option<Arc<Client>>,
+) -> Option<String> {
     let setting = |name: &str| settings.get(name).filter(|value| !value.is_empty()).cloned();
     // Without the setting, nothing is known about the credentials.
     settings.get("masterauth")?;
-    let login = Login { user: setting("masteruser"), password: setting("masterauth") };
+    let login = Login { user: setting("masteruser"), password: setting("masterauth"), tls };
     let link = Link::open(&primary.address, &login, discovery::REPLY_TIMEOUT);
     let Err(ToolError::Refused { answer, command, .. }) =
         link.and_then(|mut link| status::query(&mut link, "PING"))
@@ -39,7 +46,9 @@ pub(super) fn credentials_problem(settings: &Named, primary: &Member) -> Option<
 /// If `primary` refuses the replication credentials of the node behind `replica`.
 pub(super) fn check_credentials(replica: &mut Link, primary: &Member) -> Result<(), ToolError> {
     let settings = status::settings(replica, "master*").unwrap_or_default();
-    let Some(problem) = credentials_problem(&settings, primary) else { return Ok(()) };
+    let Some(problem) = credentials_problem(&settings, primary, replica.tls.clone()) else {
+        return Ok(());
+    };
     Err(ToolError::Failed(format!("{} cannot replicate: {problem}", replica.address)))
 }
 

@@ -1,6 +1,7 @@
 //! The `redpoll local` tool, which starts and stops a small deployment on this machine: a cluster,
 //! or a primary with replicas and sentinels. The nodes' files are in `./.redpoll/` by default.
 
+mod certificates;
 mod node;
 mod sentinel;
 
@@ -12,6 +13,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
+use self::certificates::Certificates;
 use self::node::{Data, Node, failed};
 use crate::base::Slot;
 use crate::base::error::with_causes;
@@ -34,6 +36,9 @@ pub enum Action {
         /// Start one primary, two replicas and three sentinels instead of a cluster.
         #[arg(long, conflicts_with_all = ["masters", "replicas"])]
         sentinel: bool,
+        /// Use TLS on every link, with a new CA. A restarted deployment keeps its certificates.
+        #[arg(long)]
+        tls: bool,
         /// The first node's port; the other nodes use consecutive ports.
         #[arg(long, default_value_t = 7001)]
         port: u16,
@@ -75,13 +80,17 @@ enum LocalError {
     },
     #[error("port {0} is too high: each node also needs a cluster bus port, 10000 above its own")]
     Port(u16),
+    #[error("the nodes in {0} do not use TLS: run `local down --wipe`, or choose another `--dir`")]
+    NotTls(String),
 }
 
 /// Runs the subcommand.
 pub fn run(action: Action) -> ExitCode {
     let result = match action {
-        Action::Up { sentinel: true, port, dir, .. } => sentinel::up(port, &dir),
-        Action::Up { masters, replicas, port, dir, .. } => up(masters, replicas, port, &dir),
+        Action::Up { sentinel: true, tls, port, dir, .. } => sentinel::up(port, &dir, tls),
+        Action::Up { masters, replicas, tls, port, dir, .. } => {
+            up(masters, replicas, port, &dir, tls)
+        }
         Action::Down { dir, wipe } => down(&dir, wipe),
     };
     match result {
@@ -93,15 +102,18 @@ pub fn run(action: Action) -> ExitCode {
     }
 }
 
-fn up(masters: u16, replicas: u16, port: u16, dir: &Path) -> Result<(), LocalError> {
+fn up(masters: u16, replicas: u16, port: u16, dir: &Path, tls: bool) -> Result<(), LocalError> {
     let nodes = nodes(dir, port, masters * (1 + replicas))?;
     let to_start: Vec<&Node> = nodes.iter().filter(|node| !node.is_running()).collect();
     to_start.iter().try_for_each(|node| node.check_ports_are_free())?;
+    let certificates = prepare_certificates(dir, tls)?;
     let started = to_start.iter().try_for_each(|node| {
-        let port = node.port().to_string();
-        let place = ["server", "--port", &port, "--bind", "127.0.0.1"];
+        let listen = node.listen_directives().into_iter();
+        let listen: Vec<String> =
+            listen.flat_map(|(name, value)| [format!("--{name}"), value]).collect();
+        let listen: Vec<&str> = listen.iter().map(String::as_str).collect();
         let cluster = ["--cluster-enabled", "yes", "--cluster-node-timeout", "5000"];
-        node.start(&[&place[..], &cluster].concat())
+        node.start(&[&["server"], &listen[..], &cluster].concat())
     });
     if let Err(error) = started.and_then(|()| form(&nodes, usize::from(masters))) {
         // The nodes that were just started have no unsaved data.
@@ -113,9 +125,30 @@ fn up(masters: u16, replicas: u16, port: u16, dir: &Path) -> Result<(), LocalErr
         "{masters} primaries and {replicas} replicas are up, ports {port} to {}",
         last(&nodes)
     );
-    println!("  connect:  redis-cli -c -p {port}");
+    println!("  connect:  redis-cli -c -p {port}{}", certificates.options());
     print_stop_hint(dir);
     Ok(())
+}
+
+/// The certificates of the deployment in `dir`. They are created if a new deployment `wants_tls`.
+fn prepare_certificates(dir: &Path, wants_tls: bool) -> Result<Certificates, LocalError> {
+    let certificates = Certificates::of(dir);
+    if wants_tls && !certificates.exist() {
+        if existing_nodes(dir).is_ok_and(|nodes| !nodes.is_empty()) {
+            return Err(LocalError::NotTls(dir.display().to_string()));
+        }
+        certificates.create()?;
+    }
+    Ok(certificates)
+}
+
+/// The nodes that have a subdirectory in `dir`, in the order of their ports.
+fn existing_nodes(dir: &Path) -> io::Result<Vec<Node>> {
+    let entries = fs::read_dir(dir)?;
+    let ports = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
+    let mut nodes: Vec<Node> = ports.map(|port| Node::new(dir, port)).collect();
+    nodes.sort_by_key(Node::port);
+    Ok(nodes)
 }
 
 /// Returns `count` nodes with consecutive ports, starting at `port`.
@@ -194,17 +227,14 @@ fn replicate(nodes: &[Node], masters: usize) -> Result<(), LocalError> {
 }
 
 fn down(dir: &Path, wipe: bool) -> Result<(), LocalError> {
-    let entries = match fs::read_dir(dir) {
-        Ok(entries) => entries,
+    let nodes = match existing_nodes(dir) {
+        Ok(nodes) => nodes,
         Err(error) if error.kind() == ErrorKind::NotFound => {
             println!("nothing is running from {}", dir.display());
             return Ok(());
         }
         Err(cause) => return Err(failed(format!("could not read {}", dir.display()), cause)),
     };
-    let ports = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
-    let mut nodes: Vec<Node> = ports.map(|port| Node::new(dir, port)).collect();
-    nodes.sort_by_key(Node::port);
     let running: Vec<&Node> = nodes.iter().filter(|node| node.is_running()).collect();
     if running.is_empty() {
         println!("nothing is running from {}", dir.display());
@@ -221,6 +251,7 @@ fn down(dir: &Path, wipe: bool) -> Result<(), LocalError> {
                 |cause| failed(format!("could not delete {}", node.dir().display()), cause);
             fs::remove_dir_all(node.dir()).map_err(failed)?;
         }
+        Certificates::of(dir).delete()?;
         drop(fs::remove_dir(dir));
     } else if !running.is_empty() {
         println!("their data is kept in {}, for the next `local up`", dir.display());

@@ -10,12 +10,16 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 
 use super::LocalError;
+use super::certificates::Certificates;
 use crate::resp::Value;
 use crate::resp::client::{ReplyDecoder, encode_command};
 use crate::server::net::{Socket, check_port_is_free};
 
 /// The timeout of [`Node::wait`].
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often SHUTDOWN may fail on an accepted connection, as it does with the wrong certificates.
+const SHUTDOWN_FAILURES_MAX: u32 = 100;
 const POLL_EVERY: Duration = Duration::from_millis(50);
 /// The distance from a node's client port to its cluster bus port.
 const BUS_OFFSET: u16 = 10_000;
@@ -31,14 +35,15 @@ pub(super) enum Data {
 pub(super) struct Node {
     address: SocketAddr,
     dir: PathBuf,
+    certificates: Certificates,
 }
 
 /// Process management.
 impl Node {
     /// The node on `port`. Its files are in the subdirectory of `dir` named after the port.
     pub(super) fn new(dir: &Path, port: u16) -> Node {
-        let dir = dir.join(port.to_string());
-        Node { address: SocketAddr::from((Ipv4Addr::LOCALHOST, port)), dir }
+        let (dir, certificates) = (dir.join(port.to_string()), Certificates::of(dir));
+        Node { address: SocketAddr::from((Ipv4Addr::LOCALHOST, port)), dir, certificates }
     }
 
     pub(super) fn port(&self) -> u16 {
@@ -47,6 +52,13 @@ impl Node {
 
     pub(super) fn dir(&self) -> &Path {
         &self.dir
+    }
+
+    /// The directives, as names and values, that make the node listen.
+    pub(super) fn listen_directives(&self) -> Vec<(&'static str, String)> {
+        let mut directives = self.certificates.directives(self.port());
+        directives.push(("bind", "127.0.0.1".to_owned()));
+        directives
     }
 
     /// Whether the process in the pid file exists and has this node's directory as its working
@@ -100,10 +112,17 @@ impl Node {
             Data::Save => &["SHUTDOWN", "SAVE"],
             Data::Discard => &["SHUTDOWN", "NOSAVE", "NOW"],
         };
+        let mut failures = 0;
         while self.is_running() {
             // A successful SHUTDOWN has no reply.
-            if let Ok(answer) = self.call_within(None, how) {
-                return Err(self.refused("SHUTDOWN", &answer));
+            match self.call_within(None, how) {
+                Ok(answer) => return Err(self.refused("SHUTDOWN", &answer)),
+                Err(error) if error.kind() == ErrorKind::ConnectionRefused => {}
+                Err(cause) if failures == SHUTDOWN_FAILURES_MAX => {
+                    let what = format!("could not send SHUTDOWN to {}", self.address);
+                    return Err(failed(what, cause));
+                }
+                Err(_) => failures += 1,
             }
             std::thread::sleep(POLL_EVERY);
         }
@@ -210,6 +229,10 @@ impl Node {
     fn call_within(&self, limit: Option<Duration>, command: &[&str]) -> io::Result<Value> {
         let host = self.address.ip().to_string();
         let mut stream = Socket::dial(&host, self.port(), Duration::from_secs(1))?;
+        if let Some(client) = self.certificates.client()? {
+            let (config, name) = client.config_for(&host);
+            stream = stream.start_tls(config, name, HANDSHAKE_TIMEOUT)?;
+        }
         stream.set_timeout(limit)?;
         stream.write_all(&encode_command(command))?;
         let (mut decoder, mut received) = (ReplyDecoder::new(), BytesMut::new());

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use super::node::{Data, Node, failed};
-use super::{LocalError, nodes, print_stop_hint, stop};
+use super::{LocalError, nodes, prepare_certificates, print_stop_hint, stop};
 
 const SERVERS: usize = 3;
 const SENTINELS: usize = 3;
@@ -16,10 +16,11 @@ const GROUP: &str = "mymaster";
 ///
 /// # Errors
 /// If a node fails to start, or the sentinels do not discover all nodes in time.
-pub(super) fn up(port: u16, dir: &Path) -> Result<(), LocalError> {
+pub(super) fn up(port: u16, dir: &Path, tls: bool) -> Result<(), LocalError> {
     let nodes = nodes(dir, port, (SERVERS + SENTINELS) as u16)?;
     let to_start: Vec<&Node> = nodes.iter().filter(|node| !node.is_running()).collect();
     to_start.iter().try_for_each(|node| node.check_ports_are_free())?;
+    let options = prepare_certificates(dir, tls)?.options();
     let started = to_start.iter().try_for_each(|node| start(node, port));
     if let Err(error) = started.and_then(|()| wait_until_monitored(&nodes)) {
         stop(&to_start, Data::Discard)?;
@@ -29,8 +30,8 @@ pub(super) fn up(port: u16, dir: &Path) -> Result<(), LocalError> {
     let (first, last) = (sentinels[0].port(), sentinels[SENTINELS - 1].port());
     println!("a primary and its replicas are up, ports {port} to {}", servers[SERVERS - 1].port());
     println!("sentinels watch them as {GROUP}, ports {first} to {last}");
-    println!("  primary:  redis-cli -p {first} SENTINEL GET-MASTER-ADDR-BY-NAME {GROUP}");
-    println!("  replace:  redis-cli -p {first} SENTINEL FAILOVER {GROUP}");
+    println!("  primary:  redis-cli -p {first}{options} SENTINEL GET-MASTER-ADDR-BY-NAME {GROUP}");
+    println!("  replace:  redis-cli -p {first}{options} SENTINEL FAILOVER {GROUP}");
     print_stop_hint(dir);
     Ok(())
 }
@@ -52,7 +53,9 @@ fn start(node: &Node, first: u16) -> Result<(), LocalError> {
     };
     let file = node.dir().join("redpoll.conf");
     if !file.exists() {
-        let text = format!("port {port}\nbind 127.0.0.1\n{more}");
+        let listen = node.listen_directives().into_iter();
+        let text: String =
+            listen.map(|(name, value)| format!("{name} {value}\n")).chain([more]).collect();
         let written = fs::create_dir_all(node.dir()).and_then(|()| fs::write(&file, text));
         written.map_err(|cause| failed(format!("could not write {}", file.display()), cause))?;
     }

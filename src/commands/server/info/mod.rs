@@ -17,6 +17,7 @@ mod stats;
 #[cfg(test)]
 mod tests;
 mod threads;
+mod tls;
 
 use self::field::{Field, Lines, Source};
 use self::reading::Reading;
@@ -42,6 +43,7 @@ const fn on_request(title: &'static str, fields: &'static [Field]) -> Section {
 /// In the order in which they are shown.
 const SECTIONS: &[Section] = &[
     section("Server", server::FIELDS),
+    on_request("TLS", tls::FIELDS),
     section("Clients", clients::FIELDS),
     section("Memory", memory::FIELDS),
     section("Persistence", persistence::FIELDS),
@@ -93,6 +95,12 @@ pub fn sections(cx: &Ctx<'_>, args: &[&[u8]], titles: &[&str]) -> Vec<u8> {
         choose(&mut wanted, b"default");
     }
     args.iter().for_each(|arg| choose(&mut wanted, arg));
+    // The TLS section is a default one while TLS is on.
+    let wants_default =
+        args.is_empty() || args.iter().any(|arg| arg.eq_ignore_ascii_case(b"default"));
+    if wants_default && cx.server.certificates.load().server.is_some() {
+        choose(&mut wanted, b"tls");
+    }
     let (mut lines, reading) = (Lines::default(), Reading::new(cx));
     for (section, wanted) in SECTIONS.iter().zip(wanted) {
         if wanted && titles.contains(&section.title) {

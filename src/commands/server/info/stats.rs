@@ -164,6 +164,9 @@ pub(super) const FIELDS: &[Field] = &[
     counter("acl_access_denied_db", "Commands on databases that a user may not use.", |it| {
         &it.stats.acl_access_denied_db
     }),
+    counter("acl_access_denied_tls_cert", "Client certificates that name no enabled user.", |it| {
+        &it.stats.acl_access_denied_tls_cert
+    }),
 ];
 
 fn kib(bytes: u64) -> f64 {

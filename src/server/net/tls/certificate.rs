@@ -9,6 +9,8 @@ use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::prelude::FromDer;
 use x509_parser::x509::X509Version;
 
+use crate::config::table::CertificateUser;
+
 /// The side of a handshake that presents a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
@@ -102,6 +104,22 @@ pub(super) fn alternative_names<'a>(leaf: &'a X509Certificate<'_>) -> &'a [Gener
 
 pub(super) fn common_name<'a>(leaf: &'a X509Certificate<'_>) -> Option<&'a str> {
     leaf.subject().iter_common_name().next()?.as_str().ok()
+}
+
+/// The ACL users that a client certificate names in `field`.
+pub(super) fn user_names<'a>(
+    leaf: &'a X509Certificate<'_>,
+    field: CertificateUser,
+) -> Vec<&'a str> {
+    let uri = |name: &GeneralName<'a>| match *name {
+        GeneralName::URI(uri) => Some(uri),
+        _ => None,
+    };
+    match field {
+        CertificateUser::Off => Vec::new(),
+        CertificateUser::CommonName => common_name(leaf).into_iter().collect(),
+        CertificateUser::Uri => alternative_names(leaf).iter().filter_map(uri).collect(),
+    }
 }
 
 /// The DNS names and IP addresses among the subject alternative names.

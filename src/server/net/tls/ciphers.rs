@@ -3,12 +3,14 @@
 //! The result never includes a version or a suite that the setting excludes. A part of a setting
 //! that only permits something that rustls lacks is skipped with a warning.
 
+use std::sync::{Arc, LazyLock};
+
 use rustls::crypto::ring::cipher_suite as suite;
+use rustls::crypto::{CipherSuiteCommon, CryptoProvider};
 use rustls::version::{TLS12, TLS13};
-use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
+use rustls::{SupportedCipherSuite, SupportedProtocolVersion, Tls12CipherSuite};
 
 use super::ConfigError;
-use crate::config::Settings;
 
 /// The keywords that select every TLS 1.2 suite of rustls.
 const ALL_SUITES: &str = "ALL DEFAULT HIGH TLSv1.2 ECDH ECDHE EECDH kECDHE kEECDH PROFILE=SYSTEM";
@@ -63,31 +65,53 @@ pub(super) struct Selection {
     pub suites: Vec<SupportedCipherSuite>,
 }
 
+impl Selection {
+    pub(super) fn provider(&self) -> Arc<CryptoProvider> {
+        Arc::new(CryptoProvider { cipher_suites: self.suites.clone(), ..super::provider() })
+    }
+}
+
+/// Evaluates `tls-protocols`, `tls-ciphers` and `tls-ciphersuites`.
 pub(super) fn select(
-    settings: &Settings,
+    versions: Option<&str>,
+    ciphers: Option<&str>,
+    ciphersuites: Option<&str>,
     warnings: &mut Vec<String>,
 ) -> Result<Selection, ConfigError> {
-    let text = |value: &Option<Vec<u8>>| {
-        value.as_deref().map(|value| String::from_utf8_lossy(value).into_owned())
-    };
-    let (has_12, has_13) = match text(&settings.tls_protocols) {
-        Some(list) => protocols(&list, warnings)?,
-        None => (true, true),
-    };
+    let (has_12, has_13) = protocols(versions.unwrap_or("TLSv1.2 TLSv1.3"), warnings)?;
     let mut selection = Selection::default();
     if has_13 {
         selection.versions.push(&TLS13);
-        selection.suites.extend(match text(&settings.tls_ciphersuites) {
-            Some(list) => tls13_suites(&list, warnings)?,
+        selection.suites.extend(match ciphersuites {
+            Some(list) => tls13_suites(list, warnings)?,
             None => TLS13_SUITES.iter().map(|(_, suite)| **suite).collect(),
         });
     }
     if has_12 {
         selection.versions.push(&TLS12);
-        let expression = text(&settings.tls_ciphers).unwrap_or_else(|| "DEFAULT".to_owned());
-        selection.suites.extend(tls12_suites(&expression, warnings)?.iter().map(|suite| *suite.2));
+        let chosen = tls12_suites(ciphers.unwrap_or("DEFAULT"), warnings)?;
+        selection.suites.extend(chosen.iter().filter_map(|suite| long_lived(suite.2)));
     }
     Ok(selection)
+}
+
+/// A TLS 1.2 suite with a higher limit on the records of a connection.
+///
+/// TLS 1.2 cannot change keys, so rustls closes a connection after 2^24 AES-GCM records, a limit
+/// that assumes records of full size. A busy client gets that many short replies in minutes.
+/// OpenSSL has no limit.
+fn long_lived(suite: &SupportedCipherSuite) -> Option<SupportedCipherSuite> {
+    const RECORDS_MAX: u64 = 1 << 40;
+    static COPIES: LazyLock<Vec<Tls12CipherSuite>> = LazyLock::new(|| {
+        let copy = |suite: &Suite| {
+            let SupportedCipherSuite::Tls12(suite) = *suite.2 else { return None };
+            let confidentiality_limit = suite.common.confidentiality_limit.max(RECORDS_MAX);
+            let common = CipherSuiteCommon { confidentiality_limit, ..suite.common };
+            Some(Tls12CipherSuite { common, ..*suite })
+        };
+        TLS12_SUITES.iter().filter_map(copy).collect()
+    });
+    COPIES.iter().find(|copy| copy.common.suite == suite.suite()).map(SupportedCipherSuite::Tls12)
 }
 
 /// Whether the list permits TLS 1.2, and TLS 1.3.

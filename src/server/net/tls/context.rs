@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use rustls::client::Resumption;
-use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -85,7 +84,10 @@ impl Context {
         warnings.extend(untimely.map(|setting| format!("{setting}: {UNTIMELY}")));
         let dials_as = client.as_ref().unwrap_or(&server);
         warnings.extend(likely_mistakes(settings, dials_as).map(str::to_owned));
-        let selection = ciphers::select(settings, &mut warnings)?;
+        let lists = [&settings.tls_protocols, &settings.tls_ciphers, &settings.tls_ciphersuites];
+        let lists = lists.map(|list| list.as_deref().map(String::from_utf8_lossy));
+        let [versions, ciphers, suites] = lists.each_ref().map(Option::as_deref);
+        let selection = ciphers::select(versions, ciphers, suites, &mut warnings)?;
         let builder = Builder { settings, selection, trust };
         let failed = |error: rustls::Error| ConfigError::new("tls-protocols", error.to_string());
         Ok(Context {
@@ -182,11 +184,6 @@ struct Builder<'a> {
 }
 
 impl Builder<'_> {
-    fn provider(&self) -> Arc<CryptoProvider> {
-        let cipher_suites = self.selection.suites.clone();
-        Arc::new(CryptoProvider { cipher_suites, ..super::provider() })
-    }
-
     /// The verifier for other nodes, in both directions.
     fn for_nodes(&self) -> Arc<Verifier> {
         let list = self.settings.tls_expected_peer_name.as_deref().unwrap_or_default();
@@ -203,7 +200,7 @@ impl Builder<'_> {
         own: &Arc<CertifiedKey>,
         verifier: Option<Arc<Verifier>>,
     ) -> Result<ServerConfig, rustls::Error> {
-        let builder = ServerConfig::builder_with_provider(self.provider())
+        let builder = ServerConfig::builder_with_provider(self.selection.provider())
             .with_protocol_versions(&self.selection.versions)?;
         let builder = match verifier {
             Some(verifier) => builder.with_client_cert_verifier(verifier),
@@ -235,7 +232,7 @@ impl Builder<'_> {
     }
 
     fn outgoing(&self, own: &Arc<CertifiedKey>) -> Result<ClientConfig, rustls::Error> {
-        let mut config = ClientConfig::builder_with_provider(self.provider())
+        let mut config = ClientConfig::builder_with_provider(self.selection.provider())
             .with_protocol_versions(&self.selection.versions)?
             .dangerous()
             .with_custom_certificate_verifier(self.for_nodes())

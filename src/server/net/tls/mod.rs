@@ -6,6 +6,7 @@
 
 mod certificate;
 mod ciphers;
+mod client;
 mod context;
 mod explain;
 mod fallback;
@@ -13,6 +14,7 @@ mod files;
 mod identity;
 mod sessions;
 mod trust;
+mod user;
 mod verifier;
 
 use std::io;
@@ -23,8 +25,10 @@ use arc_swap::ArcSwapOption;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 
+pub(crate) use self::client::{Client, ClientOptions};
 pub(crate) use self::context::Context;
 pub(crate) use self::explain::explain;
+pub(in crate::server) use self::user::log_in;
 use crate::config::Settings;
 
 static CURRENT: ArcSwapOption<Context> = ArcSwapOption::const_empty();

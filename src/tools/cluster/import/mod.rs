@@ -32,6 +32,7 @@ use super::address::{Address, Url};
 use super::error::ToolError;
 use super::interrupt::Interrupt;
 use super::link::Login;
+use super::tls::SourceTls;
 
 /// The pause between two steps of a live import.
 const FOLLOW_PAUSE: Duration = Duration::from_millis(10);
@@ -75,6 +76,8 @@ pub(super) struct Options {
     /// Accepted for compatibility with redis-cli: keys are never removed from the source.
     #[arg(long, alias = "cluster-copy", hide = true)]
     copy: bool,
+    #[command(flatten)]
+    tls: SourceTls,
 }
 
 /// Runs an import.
@@ -123,6 +126,7 @@ fn open_source(options: &Options) -> Result<Endpoint, ToolError> {
     let login = Login {
         user: options.from_user.clone().or(url.login.user),
         password: options.from_pass.clone().or(url.login.password),
+        tls: options.tls.load(url.is_tls)?,
     };
     if login.user.is_some() && login.password.is_none() {
         return Err(ToolError::Usage("the source's user needs a password: --from-pass".to_owned()));

@@ -166,8 +166,11 @@ impl KeyMover<'_> {
 
     /// Sends each batch, whose keys are in one slot, with one MIGRATE.
     fn send_keys(&mut self, route: Route<'_>, batches: &[Keys]) -> Result<(), ToolError> {
-        let commands: Vec<Argv> =
-            batches.iter().map(|keys| self.migrate(route, keys, self.options.replace)).collect();
+        let port = self.links.migrate_port(route.from, route.to)?;
+        let commands: Vec<Argv> = batches
+            .iter()
+            .map(|keys| self.migrate(route, port, keys, self.options.replace))
+            .collect();
         let replies = self.links.to(route.from)?.call_all(&commands)?;
         for (keys, reply) in batches.iter().zip(replies) {
             let Some(text) = reply.error() else { continue };
@@ -184,8 +187,8 @@ impl KeyMover<'_> {
         Ok(())
     }
 
-    fn migrate(&self, route: Route<'_>, keys: &[Vec<u8>], replace: bool) -> Argv {
-        let (port, database) = (route.to.port.to_string(), route.database.to_string());
+    fn migrate(&self, route: Route<'_>, port: u16, keys: &[Vec<u8>], replace: bool) -> Argv {
+        let (port, database) = (port.to_string(), route.database.to_string());
         let timeout = self.options.timeout_ms.to_string();
         let mut command = vec!["MIGRATE", &route.to.host, &port, "", &database, &timeout];
         if replace {
@@ -209,6 +212,7 @@ impl KeyMover<'_> {
     /// before the source deleted them. Equal values are merged; different values stop the move.
     fn send_duplicates(&mut self, route: Route<'_>, keys: &[Vec<u8>]) -> Result<(), ToolError> {
         let Route { from, to, database, .. } = route;
+        let port = self.links.migrate_port(from, to)?;
         for key in keys {
             // The slot is IMPORTING on the target, or on a node that returns stray keys.
             let dump = [split_args("ASKING"), vec![b"DUMP".to_vec(), key.clone()]];
@@ -224,7 +228,7 @@ impl KeyMover<'_> {
                     show::escaped(key)
                 )));
             }
-            let command = self.migrate(route, std::slice::from_ref(key), is_duplicate);
+            let command = self.migrate(route, port, std::slice::from_ref(key), is_duplicate);
             self.links.to(from)?.ask(&command)?;
         }
         Ok(())

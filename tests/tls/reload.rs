@@ -1,0 +1,165 @@
+//! Replacing certificates in a running server or sentinel.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use rustls::version::TLS13;
+use support::{Kind, TestSentinel, Value, encode, eventually, run_to_end, tls};
+
+use crate::info;
+use crate::pki::{EXPIRED, LEAF, Pki, connect};
+
+const REFUSED: &str = "Unable to update TLS configuration. Check server logs.";
+
+fn two_pairs() -> Pki {
+    let pki = Pki::new();
+    pki.issue("first", "ca", LEAF, "-days 10");
+    pki.issue("second", "ca", LEAF, "-days 20");
+    pki
+}
+
+/// Whether a new connection to `port` is shown the certificate `name`.
+fn presents(pki: &Pki, port: u16, name: &str) -> bool {
+    let config = pki.client_config(Some(pki.identity("first", "first")), &TLS13);
+    let mut client = connect(port, &config).expect("a handshake");
+    let expected = CertificateDer::from_pem_file(pki.path(&format!("{name}.crt"))).expect("PEM");
+    client.tls().and_then(|it| it.peer_certificates()).is_some_and(|chain| chain[0] == expected)
+}
+
+/// Lays out `mount/tls.crt` and `mount/tls.key` as Kubernetes does, and replaces them in one step.
+fn mount(pki: &Pki, certificate: &str, key: &str) {
+    let version = format!("..{certificate}-{key}");
+    fs::create_dir_all(pki.path(&format!("mount/{version}"))).expect("a directory");
+    for (name, extension) in [(certificate, "crt"), (key, "key")] {
+        let file = format!("tls.{extension}");
+        pki.write(&format!("mount/{version}/{file}"), pki.read(&format!("{name}.{extension}")));
+        drop(symlink(format!("..data/{file}"), pki.path(&format!("mount/{file}"))));
+    }
+    symlink(version, pki.path("mount/..new")).expect("a link");
+    fs::rename(pki.path("mount/..new"), pki.path("mount/..data")).expect("a swap");
+}
+
+#[test]
+fn config_set_replaces_the_pair_and_keeps_open_connections() {
+    let pki = two_pairs();
+    mount(&pki, "first", "first");
+    let (server, port) = pki.serve(Kind::Redpoll, "mount/tls", "--tls-auto-reload-interval 0");
+    let days_left = |whose: &str| {
+        let seconds = info(server.port(), &format!("tls_{whose}_cert_expires_in_seconds"));
+        seconds.parse::<u64>().expect("a number").div_ceil(86_400)
+    };
+    assert_eq!(["server", "client", "ca"].map(days_left), [10, 0, 30]);
+    let serials = ["server", "client", "ca"];
+    let serials = serials.map(|whose| info(server.port(), &format!("tls_{whose}_cert_serial")));
+    assert_eq!(serials, [pki.serial("first"), "none".to_owned(), pki.serial("ca")]);
+    let config = pki.client_config(Some(pki.identity("first", "first")), &TLS13);
+    let mut open = connect(port, &config).expect("a connection");
+    mount(&pki, "second", "second");
+    assert!(presents(&pki, port, "first"));
+    assert!(open.run(&format!("CONFIG SET tls-cert-file {}", pki.path("mount/tls.crt"))).is_ok());
+    assert!(presents(&pki, port, "second"));
+    assert!(open.run("INFO").text().contains(&format!("serial:{}\r", pki.serial("second"))));
+    assert_eq!(days_left("server"), 20);
+}
+
+#[test]
+fn unusable_files_keep_the_previous_pair_and_settings() {
+    let pki = two_pairs();
+    pki.write("expired.key", pki.read("first.key"));
+    pki.issue("expired", "ca", LEAF, EXPIRED);
+    pki.write("empty", "");
+    pki.write("large", pki.read("first.crt") + &"\n".repeat(4 << 20));
+    assert!(run_to_end("mkfifo", &[&pki.path("pipe")]).0);
+    let (server, port) = pki.serve(Kind::Redpoll, "first", "");
+    let mut admin = server.client();
+    for (setting, file, reason) in [
+        ("tls-cert-file", "second.crt", "does not match"),
+        ("tls-key-file", "second.key", "does not match"),
+        ("tls-cert-file", "expired.crt", "has expired"),
+        ("tls-cert-file", "missing", "No such file"),
+        ("tls-cert-file", "large", "larger than"),
+        ("tls-key-file", "pipe", "not a regular file"),
+        ("tls-key-file", "first.crt", "no private key"),
+        ("tls-ca-cert-file", "empty", "no certificate"),
+    ] {
+        let (before, logged) = (admin.run("CONFIG GET tls-* maxmemory"), server.log().len());
+        let reply = admin.run(&format!("CONFIG SET maxmemory 1gb {setting} {}", pki.path(file)));
+        assert!(reply.to_string().contains(&format!("'{setting}') - {REFUSED}")), "{reply}");
+        eventually(reason, || server.log()[logged..].contains(reason));
+        assert_eq!(admin.run("CONFIG GET tls-* maxmemory"), before);
+        assert!(presents(&pki, port, "first"));
+    }
+    // The files are good, but another setting is refused.
+    let pair = pki.path("second");
+    let files = format!("tls-cert-file {pair}.crt tls-key-file {pair}.key");
+    assert!(admin.run(&format!("CONFIG SET {files} cluster-announce-client-port 1")).is_error());
+    assert!(presents(&pki, port, "first"));
+}
+
+#[test]
+fn config_requests_keep_their_order_while_files_are_read() {
+    let pki = two_pairs();
+    let (server, port) = pki.serve(Kind::Redpoll, "first", "");
+    let mut admin = server.client();
+    let (certificate, key) = (pki.path("second.crt"), pki.path("second.key"));
+    let commands: [&[&str]; 6] = [
+        &["MULTI"],
+        &["CONFIG", "SET", "tls-cert-file", &certificate, "tls-key-file", &key, "timeout", "77"],
+        &["CONFIG", "SET", "timeout", "88"],
+        &["CONFIG", "SET", "tls-key-file", &key],
+        &["EXEC"],
+        &["CONFIG", "GET", "timeout"],
+    ];
+    admin.send(&commands.map(encode).concat()).expect("sent");
+    let replies = commands.map(|_| admin.read().expect("a reply"));
+    assert!(replies[4].items().iter().all(Value::is_ok), "{}", replies[4]);
+    assert_eq!(replies[5].items()[1].text(), "88");
+    assert!(presents(&pki, port, "second"));
+}
+
+#[test]
+fn servers_and_sentinels_notice_a_swapped_link() {
+    let pki = two_pairs();
+    mount(&pki, "first", "first");
+    let (server, port) = pki.serve(Kind::Redpoll, "mount/tls", "--tls-auto-reload-interval 1");
+    let other = tls::free_port();
+    let lines =
+        format!("--tls-port {other} --tls-auto-reload-interval 1 {}", pki.directives("mount/tls"));
+    let sentinel = TestSentinel::start(Kind::Redpoll, &lines.replace("--tls", "\ntls"));
+    mount(&pki, "second", "first");
+    eventually("both log the mismatch", || {
+        [server.log(), sentinel.log()].iter().all(|log| log.contains("does not match"))
+    });
+    assert!(presents(&pki, port, "first") && presents(&pki, other, "first"));
+    mount(&pki, "second", "second");
+    for (plain, port) in [(server.port(), port), (sentinel.port(), other)] {
+        eventually("the reload", || info(plain, "tls_server_cert_serial") == pki.serial("second"));
+        assert!(presents(&pki, port, "second"));
+    }
+    assert_eq!(server.log().matches("does not match").count(), 1);
+}
+
+/// Changes each digit of the base64 text in turn, and so every field of the encoding.
+#[test]
+fn corrupt_files_never_stop_the_server() {
+    let pki = two_pairs();
+    let encrypt = "pkcs8 -topk8 -in first.key -passout pass:sesame";
+    pki.openssl(&format!("{encrypt} -scrypt -scrypt_N 16 -out scrypt.key"));
+    let directives = "--tls-key-file-pass sesame --loglevel nothing";
+    let (server, _) = pki.serve(Kind::Redpoll, "first", directives);
+    let mut admin = server.client();
+    for (setting, file) in [("tls-ca-cert-file", "first.crt"), ("tls-key-file", "scrypt.key")] {
+        let (text, mut refused) = (pki.read(file), 0);
+        let set = format!("CONFIG SET {setting} {}", pki.path("corrupt"));
+        for at in 0..text.len() {
+            let digit = ["A", "/", "g"][at % 3];
+            pki.write("corrupt", [&text[..at], digit, &text[at + 1..]].concat());
+            refused += usize::from(admin.run(&set).is_error());
+        }
+        assert!(refused > text.len() / 10, "{refused}");
+        pki.write("corrupt", &text);
+        assert!(admin.run(&format!("CONFIG SET {setting} {}", pki.path(file))).is_ok());
+    }
+}
