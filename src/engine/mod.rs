@@ -1,12 +1,14 @@
 //! The execution engine (layer 7): sessions, batches, blocking and eviction. It uses no sockets. A
 //! session takes bytes and returns bytes, so tests can run the whole engine in-process.
 
+mod apply;
 mod batch;
 mod clients;
 mod clock;
 mod command_stats;
 mod eviction;
 mod expiry;
+mod flow_control;
 mod long_scripts;
 mod plan;
 mod replay;
@@ -21,6 +23,7 @@ mod turn;
 mod wait;
 pub mod worker;
 
+pub use apply::ParallelApply;
 pub use clients::evict_clients;
 pub use clock::{Clock, unix_millis, unix_time};
 pub use eviction::{EvictionContext, EvictionDriver};

@@ -39,6 +39,10 @@ impl Limits {
         self.hard.max(self.backlog)
     }
 
+    fn during_full_sync(&self) -> u64 {
+        self.step().max(self.dataset).max(KEPT_MIN)
+    }
+
     /// The maximum number of bytes beyond the backlog that are retained for one replica.
     #[must_use]
     pub fn retained_max(&self) -> u64 {
@@ -77,6 +81,24 @@ impl Lag {
         self.lowest.is_some()
     }
 
+    /// The lowest lag since streaming began.
+    #[must_use]
+    pub fn lowest(&self) -> Option<u64> {
+        self.lowest
+    }
+
+    /// The growth of the lag that is safe from every limit. `None` if no limit applies.
+    #[must_use]
+    pub fn room(&self, limits: &Limits) -> Option<u64> {
+        let has_hard = limits.hard > 0;
+        let Some(lowest) = self.lowest else {
+            return has_hard.then(|| limits.during_full_sync());
+        };
+        let retained = limits.retained_max().saturating_add(limits.backlog).saturating_sub(lowest);
+        let hard = has_hard.then(|| limits.step().min(retained));
+        hard.into_iter().chain((limits.soft > 0).then_some(limits.soft)).min()
+    }
+
     /// Records the current lag. Call it whenever the lag has shrunk.
     pub fn record(&mut self, behind: u64) {
         if let Some(lowest) = &mut self.lowest {
@@ -89,7 +111,7 @@ impl Lag {
         let has_hard = limits.hard > 0;
         self.record(behind);
         let Some(lowest) = self.lowest else {
-            return has_hard && behind > limits.step().max(limits.dataset).max(KEPT_MIN);
+            return has_hard && behind > limits.during_full_sync();
         };
         let growth = behind - lowest;
         let is_over_soft = limits.soft > 0 && growth > limits.soft;
@@ -163,6 +185,18 @@ mod tests {
         assert_eq!(disconnected_at(Lag::of_stream(0), &limits, &[0, 5, 5, 5, 5, 5, 5, 5]), Some(7));
         let none = Limits { soft: 0, ..limits };
         assert_eq!(disconnected_at(Lag::of_stream(0), &none, &[1 << 20; 100]), None);
+    }
+
+    #[test]
+    fn room_is_the_lowest_limit_that_applies() {
+        let room = |lag: Lag, hard, soft| lag.room(&Limits { hard, soft, ..LIMITS });
+        assert_eq!(room(Lag::of_stream(0), 10 * MB, 4 * MB), Some(4 * MB));
+        assert_eq!(room(Lag::of_stream(0), 10 * MB, 0), Some(10 * MB));
+        assert_eq!(room(Lag::of_stream(0), 0, 4 * MB), Some(4 * MB));
+        assert_eq!(room(Lag::of_stream(0), 0, 0), None);
+        assert_eq!(room(Lag::of_stream(298 * MB), 10 * MB, 0), Some(3 * MB), "little is retained");
+        assert_eq!(room(Lag::default(), 10 * MB, 4 * MB), Some(300 * MB));
+        assert_eq!(room(Lag::default(), 0, 4 * MB), None);
     }
 
     #[test]

@@ -9,13 +9,19 @@
 //! - [`replid`]: replication IDs.
 //! - [`sync`]: the primary's choice between partial and full sync.
 //! - [`lag_limits`]: how far a replica may lag.
+//! - [`flow_control`]: how far writers are slowed so that a replica stays within those limits.
+//! - [`lag_meter`]: a replica's lag in bytes and in time.
+//! - [`catch_up`]: whether a replica is behind, and so applies the stream in parallel.
 //! - [`handshake`]: the replica's side of the handshake.
 //! - [`transfer`]: the framing of a full sync's snapshot.
 
+pub mod catch_up;
 pub mod failover;
+pub mod flow_control;
 pub mod handshake;
 pub mod journal;
 pub mod lag_limits;
+pub mod lag_meter;
 mod local_writes;
 pub mod log;
 pub mod replid;

@@ -1,6 +1,8 @@
 //! The primary's side of SYNC and PSYNC: the choice between partial and full sync, and its record
 //! of each replica.
 
+use super::flow_control::FlowState;
+use super::lag_meter::ReplicaLag;
 use super::replid::ReplicationIds;
 use crate::base::{Millis, NodeId, ReplId};
 use crate::shard::Term;
@@ -152,6 +154,8 @@ pub struct Replica {
     /// The highest offset that the replica has acknowledged as fsynced.
     pub on_disk: u64,
     pub last_received: Millis,
+    pub lag: ReplicaLag,
+    pub flow: FlowState,
 }
 
 impl Replica {
@@ -190,6 +194,8 @@ impl Replica {
             acknowledged: 0,
             on_disk: 0,
             last_received: Millis(0),
+            lag: ReplicaLag::default(),
+            flow: FlowState::Off,
         }
     }
 }

@@ -2,6 +2,28 @@
 //! requests. It reports no errors and leaves everything else to the slow path.
 
 use super::batch::Batch;
+use super::limits::BIG_ARG;
+
+impl Batch {
+    /// Parses up to `max` requests at the start of `input`, which they point into. It stops before
+    /// the first that is incomplete, invalid or has a big argument.
+    #[must_use]
+    pub fn of_whole_requests(input: &[u8], max: usize) -> Batch {
+        // Spans are 32 bits wide.
+        let input = &input[..input.len().min(i32::MAX as usize)];
+        let (mut batch, mut at) = (Batch::new(), 0);
+        while batch.len() < max {
+            let first = batch.spans.len();
+            let Some(end) = whole_request(input, at, usize::MAX, BIG_ARG - 1, &mut batch) else {
+                batch.spans.truncate(first);
+                break;
+            };
+            batch.finish(first, end - at);
+            at = end;
+        }
+        batch
+    }
+}
 
 /// Parses one complete request with small arguments at `at`. Returns its end offset, or `None` for
 /// any other input.

@@ -2,6 +2,8 @@
 
 /// The maximum number of threads that load a dataset in parallel.
 pub const LOADERS_MAX: usize = 8;
+/// The maximum number of threads that help the replication thread to apply the primary's stream.
+pub const APPLY_THREADS_MAX: usize = 7;
 /// The maximum number of long scripts that run in parallel.
 pub const SCRIPTS_MAX: usize = 4;
 
@@ -20,6 +22,8 @@ pub enum Lane {
     Export,
     /// One of [`SCRIPTS_MAX`].
     Script(usize),
+    /// One of [`APPLY_THREADS_MAX`].
+    Apply(usize),
     /// One of [`LOADERS_MAX`].
     Loader(usize),
 }
@@ -38,7 +42,8 @@ impl Lane {
                 Lane::Saver => 5,
                 Lane::Export => 6,
                 Lane::Script(index) => 7 + index,
-                Lane::Loader(index) => 7 + SCRIPTS_MAX + index,
+                Lane::Apply(index) => 7 + SCRIPTS_MAX + index,
+                Lane::Loader(index) => 7 + SCRIPTS_MAX + APPLY_THREADS_MAX + index,
             }
     }
 
@@ -82,6 +87,7 @@ mod tests {
             .map(|lane| lane.number(3)),
         );
         numbers.extend((0..SCRIPTS_MAX).map(|index| Lane::Script(index).number(3)));
+        numbers.extend((0..APPLY_THREADS_MAX).map(|index| Lane::Apply(index).number(3)));
         assert_eq!(numbers.len(), Lane::counted(3));
         numbers.extend((0..LOADERS_MAX).map(|index| Lane::Loader(index).number(3)));
         assert!(numbers.iter().copied().eq(0..Lane::count(3)), "{numbers:?}");

@@ -13,6 +13,10 @@ use crate::proxy::Proxy;
 /// A primary and its replica, in sync.
 fn pair(kinds: (Kind, Kind), of_primary: &[&str], of_replica: &[&str]) -> (TestServer, TestServer) {
     let (primary, replica) = (start(kinds.0, of_primary), start(kinds.1, of_replica));
+    if kinds.0 == Redpoll {
+        // Flow control would delay reaching the limits.
+        expect_ok(&primary, "CONFIG SET repl-flow-control no");
+    }
     fill(&primary, "a:");
     replicate_from(&replica, primary.port());
     wait_until_in_sync(&primary, &[&replica]);

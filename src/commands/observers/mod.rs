@@ -15,6 +15,7 @@ use crate::base::Millis;
 use crate::base::Slot;
 use crate::config::Settings;
 use crate::keyspace::{AllSlots, Key, LockedSlots, Place, SideEffectKind};
+use crate::replication::Journal;
 use crate::resp::{OwnedRequest, Value};
 use crate::spec::event::EventClass;
 use crate::spec::{Event, Flags};
@@ -270,6 +271,21 @@ pub fn removed(server: &Server, place: Place, key: &[u8], event: Event) {
     report_background_change(server, &settings, (place, key), &command, event);
 }
 
+/// Like [`removed`] for an eviction, but adds the deletion to `journal`. The caller appends that to
+/// the log before it unlocks the slot.
+pub fn evicted(
+    server: &Server,
+    settings: &Settings,
+    (place, key): (Place, &[u8]),
+    journal: &mut Journal,
+) {
+    if server.log.wants_propagation() {
+        journal.add(place.db, [removal_verb(settings, Event::EVICTED), key].into_iter());
+        journal.end_unit();
+    }
+    report_background_change(server, settings, (place, key), &[], Event::EVICTED);
+}
+
 /// Reports a key that is deleted because another node owns its slot. The deletion is propagated,
 /// and WATCH and tracking clients are notified. No keyspace event is published. Call this with the
 /// slot locked.
@@ -332,13 +348,13 @@ fn report_background_change(
     event: Event,
 ) {
     let observers = Observers::of(server, settings);
-    if observers.is_empty() {
-        return;
-    }
-    let name = Name::new(place.db, key);
     if observers.contains(Observers::LOGGED) && !command.is_empty() {
         server.log.append_command(place.db, command);
     }
+    if !observers.intersects(Observers::BY_KEY) {
+        return;
+    }
+    let name = Name::new(place.db, key);
     if observers.contains(Observers::TRACKED) {
         tracking::invalidate(server, key, &delivery(server, key, event));
     }

@@ -105,6 +105,26 @@ macro_rules! replication {
             /// Load a full sync directly from the connection, not through a file.
             repl_diskless_load: DisklessLoad = DisklessLoad::Disabled, Choice, AtRuntime;
 
+            /// Slow down writers while a replica lags by more than half of what its
+            /// `client-output-buffer-limit` allows, so that it needs no full sync.
+            repl_flow_control: bool = true, YesNo, AtRuntime + OURS;
+
+            /// The bytes per second that flow control leaves to writers, however slow a replica is.
+            repl_flow_control_min_rate: u64 = MIB, Memory(KIB..=i64::MAX as u64), AtRuntime + OURS;
+
+            /// How long flow control slows writers for a replica that takes no data.
+            ///
+            /// Unit: milliseconds.
+            repl_flow_control_timeout: Millis = Millis(5_000), Int(1..=i64::MAX), AtRuntime + OURS;
+
+            /// The number of threads with which a replica catches up. Zero means as many as
+            /// `worker-threads`, but at most 4.
+            replica_apply_threads: u32 = 0, Int(0..=8), AtRuntime + OURS;
+
+            /// A replica uses several threads once it has read this many bytes without catching up.
+            /// With zero it uses them whenever it can, even where one thread is faster.
+            replica_parallel_apply_lag: u64 = MIB, Memory(0..=i64::MAX as u64), AtRuntime + OURS;
+
             /// Refuse writes unless this many replicas are connected and not too far behind.
             min_replicas_to_write also "min-slaves-to-write": u32 = 0, Int(0..=INT_MAX), AtRuntime;
 

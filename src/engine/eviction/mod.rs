@@ -7,19 +7,20 @@
 //! Writers that outpace eviction ignore that bound: see [`EvictionDriver::ceiling`].
 
 mod allowance;
+mod sink;
 
 use std::time::{Duration, Instant};
 
 pub(super) use allowance::Allowance;
+use sink::Sink;
 
 use super::Clock;
 use crate::base::{Millis, Rng};
-use crate::commands::observers;
 use crate::config::Settings;
 use crate::config::table::MaxmemoryPolicy;
 use crate::keyspace::{Criteria, Eviction, Evictor, Order};
+use crate::replication::Journal;
 use crate::resp::Encoder;
-use crate::spec::Event;
 use crate::state::conditions::Condition;
 use crate::state::{Client, ClientFlags, Server};
 
@@ -66,6 +67,8 @@ pub(super) enum Headroom {
 #[derive(Default)]
 pub struct EvictionDriver {
     evictor: Evictor,
+    /// The deletions whose slots are still locked.
+    journal: Journal,
     /// The limit that this thread last enforced, or zero.
     limit: u64,
     /// The lowest usage that this thread has seen under that limit.
@@ -137,11 +140,11 @@ impl EvictionDriver {
         let cost = server.memory.cost() * READ_SHARE;
         self.read_memory(&turn, READ_EVERY.max(Millis(cost.as_millis() as u64)));
         let meter = server.keyspace.accounting();
-        let fits = || meter.used() + needed <= limit;
-        if !fits() {
+        let excess = || (meter.used() + needed).saturating_sub(limit);
+        if excess() > 0 {
             let until = started + round_duration(settings.maxmemory_eviction_tenacity);
             let is_urgent = || meter.used() + needed > ceiling;
-            let ended = self.evict(&mut turn, now, until, fits, is_urgent);
+            let ended = self.evict(&mut turn, now, until, excess, is_urgent);
             server.memory.note_exceeded(meter.used() > limit, now);
             let is_full = || ended == RoundOutcome::NothingLeft && meter.used() > limit;
             if is_full() {
@@ -177,23 +180,24 @@ impl EvictionDriver {
         let is_more = turn.server.keyspace.maintain_queues(ADOPTED_AT_A_TIME);
         drop(guard);
         let meter = turn.server.keyspace.accounting();
-        let fits = || limit == 0 || meter.used() <= limit;
-        if fits() {
+        let excess = || meter.used().saturating_sub(limit);
+        if limit == 0 || excess() == 0 {
             return is_more;
         }
         let started = turn.clock.read();
         let now = turn.clock.unix(started);
-        let ended = self.evict(&mut turn, now, started + BACKGROUND_ROUND, fits, || false);
+        let ended = self.evict(&mut turn, now, started + BACKGROUND_ROUND, excess, || false);
         ended == RoundOutcome::OutOfTime || is_more
     }
 
-    /// Deletes keys until enough are gone, none are left, or time is up and `is_urgent` is false.
+    /// Deletes keys until the `excess` is gone, none are left, or time is up and `is_urgent` is
+    /// false.
     fn evict(
         &mut self,
         turn: &mut EvictionContext<'_>,
         now: Millis,
         until: Instant,
-        fits: impl Fn() -> bool,
+        excess: impl Fn() -> u64,
         is_urgent: impl Fn() -> bool,
     ) -> RoundOutcome {
         let EvictionContext { server, settings, .. } = *turn;
@@ -204,28 +208,27 @@ impl EvictionDriver {
         if !may_evict(server, settings) {
             return RoundOutcome::NothingLeft; // the role changed meanwhile
         }
-        let (mut garbage, mut count, mut misses) = (server.garbage.hold(), 0, 0);
+        let (journal, garbage) = (&mut self.journal, server.garbage.hold());
+        let (mut sink, mut misses) = (Sink { server, settings, journal, garbage, count: 0 }, 0);
         let ended = loop {
-            if fits() {
+            let (wanted, before) = (excess(), sink.count);
+            if wanted == 0 {
                 break RoundOutcome::Sufficed;
             }
-            let evicted =
-                |place, key: &[u8]| observers::removed(server, place, key, Event::EVICTED);
-            match self.evictor.evict(&server.keyspace, criteria, now, turn.rng, evicted) {
-                Eviction::Done(heavy) => {
-                    count += 1;
-                    heavy.into_iter().for_each(|value| garbage.push(value));
-                }
+            let keyspace = &server.keyspace;
+            match self.evictor.evict_batch(keyspace, (criteria, wanted), now, turn.rng, &mut sink) {
+                Eviction::Done(_) => {}
                 Eviction::NotFound => misses += 1,
                 Eviction::NothingLeft => break RoundOutcome::NothingLeft,
             }
-            let is_checked = count % STRIDE == 0 || misses > 0;
-            let may_stop = is_checked && (count >= OVERTIME_KEYS_MAX || !is_urgent());
+            let is_checked = sink.count / STRIDE > before / STRIDE || misses > 0;
+            let may_stop = is_checked && (sink.count >= OVERTIME_KEYS_MAX || !is_urgent());
             if misses == MISSES_MAX || (may_stop && turn.clock.read() >= until) {
                 break RoundOutcome::OutOfTime;
             }
         };
         drop(guard);
+        let Sink { garbage, count, .. } = sink;
         server.stats.evicted_keys.fetch_add(count as u64, std::sync::atomic::Ordering::Relaxed);
         // Otherwise this thread frees the large values, because the memory is needed now.
         if settings.lazyfree_lazy_eviction {

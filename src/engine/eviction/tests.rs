@@ -205,3 +205,38 @@ fn writes_do_not_stall_after_the_limit_is_lowered() {
     local.check("SETRANGE large 200000 x => :200001\nSET k v => +OK");
     assert!(local.server.keyspace.accounting().used() <= used + LIMIT / 100, "usage has risen");
 }
+
+#[test]
+fn evictions_in_batches_are_logged_in_each_key_s_order() {
+    let primary = local(MaxmemoryPolicy::AllkeysRandom);
+    primary.server.log.set_backlog(1 << 30);
+    primary.server.log.set_logging(crate::replication::Logging::On);
+    std::thread::scope(|scope| {
+        for index in 1..=2 {
+            let (mut writer, value) = (primary.another(index), "v".repeat(1000));
+            scope.spawn(move || {
+                let mut rng = Rng::from_seed(index as u64);
+                for _ in 0..200 {
+                    let set = |_| format!("SET k{} {value}\r\n", rng.index(1500));
+                    assert_eq!(
+                        writer.feed((0..32).map(set).collect::<String>().as_bytes()).len(),
+                        32
+                    );
+                }
+            });
+        }
+    });
+    let (mut keys, mut deletions) = (std::collections::BTreeSet::new(), 0);
+    for line in primary.log() {
+        match line.split(' ').collect::<Vec<_>>()[..] {
+            ["SET", key, _] => _ = keys.insert(key.to_owned()),
+            ["DEL" | "UNLINK", key] => deletions += u64::from(keys.remove(key)),
+            ["SELECT", "0"] => {}
+            _ => panic!("unexpected command: {line}"),
+        }
+    }
+    assert!(deletions > 1000 && deletions == evicted(&primary), "{deletions}");
+    assert_eq!(primary.server.keyspace.counts(0).0, keys.len());
+    let exists = [vec!["EXISTS".to_owned()], keys.iter().cloned().collect()].concat();
+    assert_eq!(show(&primary.another(3).run(&exists)), format!(":{}", keys.len()));
+}

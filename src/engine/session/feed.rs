@@ -18,6 +18,8 @@ use crate::state::{Client, ClientFlags};
 
 /// The maximum number of requests from a replica that are parsed at a time.
 const TAKEN_MAX: usize = 64;
+/// The most bytes that are parsed again for the sake of parallel apply.
+const TAKEN_BACK_MAX: usize = 64 * 1024;
 
 /// Received bytes of the replication stream that are not in the replication log yet.
 #[derive(Debug, Default)]
@@ -60,6 +62,25 @@ impl Session {
         if let Some(feed) = &mut self.pending_stream {
             feed.raw.extend_from_slice(bytes);
         }
+    }
+
+    /// Moves the start of an incomplete request or transaction back to the front of `buffer`, so
+    /// that the stream can continue outside the session. Returns false if the session is busy or
+    /// holds too much.
+    pub(in crate::engine) fn take_back(&mut self, buffer: &mut BytesMut) -> bool {
+        let Some(stream) = &mut self.pending_stream else { return false };
+        let is_ending = self.killed || self.client.flags.contains(ClientFlags::CLOSE_AFTER_REPLY);
+        let is_busy = self.wait.is_some() || !self.requests.is_done();
+        if is_ending || is_busy || stream.raw.len() > TAKEN_BACK_MAX {
+            return false;
+        }
+        if !stream.raw.is_empty() {
+            let rest = std::mem::replace(buffer, stream.raw.split());
+            buffer.extend_from_slice(&rest);
+            (stream.run, self.requests) = (0, Requests::default());
+            drop(self.client.take_transaction());
+        }
+        true
     }
 
     /// Bytes of the stream that were received and have not run.

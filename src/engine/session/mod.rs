@@ -6,6 +6,7 @@ mod feed;
 mod mail;
 mod placeholders;
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use feed::PendingStream;
@@ -17,6 +18,7 @@ use super::wait::{DeferredReplies, DurabilityWait, Outcome, Wait, Wakeup};
 use crate::base::Millis;
 use crate::resp::{BufferPool, Encoder, Mark, Parser};
 use crate::state::replication::durability::Requirement;
+use crate::state::replication::writer_queue::WriteTurn;
 use crate::state::{Client, ClientFlags, Server};
 
 const SOURCE_GONE: &str = "Connection lost to source. Check CLUSTER GETSLOTMIGRATIONS on the \
@@ -39,6 +41,8 @@ pub struct Session {
     pub(super) muted: bool,
     pub(super) wakeup: Option<Wakeup>,
     pub(super) killed: bool,
+    /// The connection's place among the writers that flow control delays.
+    pub(super) write_turn: Option<Arc<WriteTurn>>,
     /// The pending replication stream. Set only for the link to this node's primary.
     pub(super) pending_stream: Option<Box<PendingStream>>,
 }
@@ -59,6 +63,7 @@ impl Session {
             muted: false,
             wakeup: None,
             killed: false,
+            write_turn: None,
             pending_stream: None,
         }
     }
@@ -125,7 +130,9 @@ impl Session {
     /// sent even to a client that has closed its sending side.
     #[must_use]
     pub fn expects_reply(&self) -> bool {
-        matches!(self.wait, Some(Wait::Reply(_) | Wait::Reservation(_))) || self.holds_output()
+        matches!(self.wait, Some(Wait::Reply(_) | Wait::Reservation(_)))
+            || self.holds_output()
+            || self.write_turn.is_some()
     }
 
     /// When the waiting session must run again even if it gets no message.

@@ -74,6 +74,9 @@ impl Session {
             if turn >= TURN_MAX || (imports && turn > 0) {
                 return Progress::Yielded;
             }
+            if self.is_throttled(worker) {
+                return Progress::Waiting;
+            }
             turn += batch::run(self, worker);
         }
     }

@@ -6,15 +6,17 @@
 //!
 //! In each database, the round picks a random non-empty slot and a random bucket in that slot, and
 //! reads on until it has seen enough keys. The best candidates of all rounds are kept in a small
-//! pool. The best of them is deleted, if it still exists and has not been used since. Only one
-//! slot is locked at a time.
+//! pool. The best of them is deleted, if it still exists and has not been used since. Sampling
+//! locks one slot at a time.
 //!
 //! The keys of a bucket have nothing in common but their hash, so a bucket is as good a sample as
 //! independent keys. It costs one cache miss instead of one per key.
 
+mod batch;
 mod oversized;
 mod weights;
 
+pub use batch::EvictionSink;
 use oversized::OversizedSlots;
 use weights::DatabaseWeights;
 
@@ -108,6 +110,8 @@ pub struct Evictor {
     unfinished: Option<(Place, u64)>,
     oversized: OversizedSlots,
     weights: DatabaseWeights,
+    /// The mean size of the latest victims, or zero.
+    victim_bytes: u64,
 }
 
 impl Evictor {
@@ -134,26 +138,27 @@ impl Evictor {
             return queues.evict(keyspace, rng, evicted);
         }
         let clock = Clock::new(now, keyspace.lru_mode());
-        let mut search = Search { keyspace, criteria, clock, rng };
+        let mut search = Search { keyspace, criteria, clock, rng, freed: 0 };
         for _ in 0..ROUNDS_MAX {
-            self.oversized.check_next(keyspace, criteria.volatile_only);
-            let any = if criteria.is_random() {
-                self.pick(&mut search)
-            } else {
-                self.sample(&mut search)
-            };
-            if !any {
+            if !self.fill_pool(&mut search) {
                 return Eviction::NothingLeft;
             }
             while let Some(candidate) = self.pool.pop() {
                 let gone = search.remove(&candidate, &mut evicted);
                 self.spare.push(candidate.key);
                 if let Some(garbage) = gone {
+                    self.victim_bytes = search.freed;
                     return Eviction::Done(garbage);
                 }
             }
         }
         Eviction::NotFound
+    }
+
+    /// Runs one round of sampling. Returns false if there are no eligible keys.
+    fn fill_pool(&mut self, search: &mut Search<'_>) -> bool {
+        self.oversized.check_next(search.keyspace, search.criteria.volatile_only);
+        if search.criteria.is_random() { self.pick(search) } else { self.sample(search) }
     }
 
     /// Samples two databases into the pool. Returns false if there are no eligible keys.
@@ -293,32 +298,46 @@ struct Search<'a> {
     criteria: Criteria,
     clock: Clock,
     rng: &'a mut Rng,
+    /// The bytes of the keys that were deleted.
+    freed: u64,
 }
 
 impl Search<'_> {
     /// Deletes a candidate unless it is gone, no longer eligible, or was used since it was seen.
     fn remove(
-        &self,
+        &mut self,
+        candidate: &Candidate,
+        evicted: &mut impl FnMut(Place, &[u8]),
+    ) -> Option<Option<Garbage>> {
+        let keyspace = self.keyspace;
+        if keyspace.is_reserved(candidate.place) {
+            return None;
+        }
+        keyspace.with_slot(candidate.place, |store| self.remove_locked(store, candidate, evicted))
+    }
+
+    /// Like [`Search::remove`], in the candidate's locked slot.
+    fn remove_locked(
+        &mut self,
+        store: &mut SlotStore,
         candidate: &Candidate,
         evicted: &mut impl FnMut(Place, &[u8]),
     ) -> Option<Option<Garbage>> {
         let Candidate { score, place, key } = candidate;
-        if self.keyspace.is_reserved(*place) {
+        let hash = self.keyspace.hash(key);
+        let spot = store.locate(hash, key)?;
+        let entry = store.at(hash, spot);
+        let is_used =
+            !self.criteria.is_random() && self.criteria.score(entry, &self.clock) < *score;
+        if is_used || !self.criteria.admits(entry) || self.keyspace.is_reserved(*place) {
             return None;
         }
-        let (hash, hasher) = (self.keyspace.hash(key), self.keyspace.hasher());
-        self.keyspace.with_slot(*place, |store: &mut SlotStore| {
-            let spot = store.locate(hash, key)?;
-            let entry = store.at(hash, spot);
-            let is_used =
-                !self.criteria.is_random() && self.criteria.score(entry, &self.clock) < *score;
-            if is_used || !self.criteria.admits(entry) {
-                return None;
-            }
-            evicted(*place, key);
-            self.keyspace.before_change(*place, store, hash);
-            Some(Garbage::if_heavy(store.remove_at(hash, spot, hasher)))
-        })
+        evicted(*place, key);
+        self.keyspace.before_change(*place, store, hash);
+        let before = store.bytes();
+        let removed = store.remove_at(hash, spot, self.keyspace.hasher());
+        self.freed += before.saturating_sub(store.bytes());
+        Some(Garbage::if_heavy(removed))
     }
 }
 

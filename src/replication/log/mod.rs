@@ -48,11 +48,22 @@ pub enum Logging {
     Local,
 }
 
+/// The part of the log that every batch reads. It changes rarely and has its own cache lines, so
+/// that appends do not slow other workers.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+struct Controls {
+    /// A [`Logging`].
+    logging: AtomicU8,
+    /// The offset at which flow control begins, or zero.
+    limit: AtomicU64,
+    is_at_limit: AtomicBool,
+}
+
 /// The replication log, shared by all threads that append to it or read it.
 #[derive(Debug, Default)]
 pub struct Log {
-    /// A [`Logging`].
-    logging: AtomicU8,
+    controls: Controls,
     end: AtomicU64,
     /// The end of the replica-local writes, as in [`WritePosition::local`].
     local_end: AtomicU64,
@@ -71,28 +82,47 @@ impl Log {
     #[inline]
     #[must_use]
     pub fn wants_propagation(&self) -> bool {
-        self.logging.load(Ordering::Acquire) != Logging::Off as u8
+        self.controls.logging.load(Ordering::Acquire) != Logging::Off as u8
     }
 
     /// Whether propagated commands are appended to the log.
     #[inline]
     #[must_use]
     pub fn is_active(&self) -> bool {
-        self.logging.load(Ordering::Acquire) == Logging::On as u8
+        self.controls.logging.load(Ordering::Acquire) == Logging::On as u8
     }
 
     /// Whether propagated commands are buffered as replica-local writes.
     #[inline]
     #[must_use]
     pub fn is_local(&self) -> bool {
-        self.logging.load(Ordering::Acquire) == Logging::Local as u8
+        self.controls.logging.load(Ordering::Acquire) == Logging::Local as u8
     }
 
     /// Sets where propagated commands go. Call it under the exclusive keyspace lock, so that the
     /// mode does not change within a batch.
     pub fn set_logging(&self, logging: Logging) {
         let _inner = self.inner.lock();
-        self.logging.store(logging as u8, Ordering::Release);
+        self.controls.logging.store(logging as u8, Ordering::Release);
+    }
+
+    /// Whether writers must ask flow control for their turn. This is one atomic load.
+    #[inline]
+    #[must_use]
+    pub fn is_at_limit(&self) -> bool {
+        self.controls.is_at_limit.load(Ordering::Relaxed)
+    }
+
+    /// Sets [`Log::is_at_limit`], and the offset at which an append turns it on. Appends themselves
+    /// never wait.
+    pub fn set_limit(&self, limit: Option<u64>, is_at_limit: bool) {
+        let (controls, limit) = (&self.controls, limit.map_or(0, |limit| limit.max(1)));
+        if controls.limit.load(Ordering::Relaxed) != limit {
+            controls.limit.store(limit, Ordering::Relaxed);
+        }
+        if self.is_at_limit() != is_at_limit {
+            controls.is_at_limit.store(is_at_limit, Ordering::Relaxed);
+        }
     }
 
     /// Sets the backlog size: the number of bytes that are always retained.
@@ -227,6 +257,17 @@ impl Log {
         })
     }
 
+    /// Like [`Log::append_stream`], for bytes that fill an allocation of their own.
+    pub fn append_copy_of_stream(&self, bytes: Bytes, db: u8) -> u64 {
+        self.write(|inner| {
+            match bytes.len() < OWN_BLOCK_MIN {
+                true => inner.tail.extend_from_slice(&bytes),
+                false => inner.push(bytes.clone(), Some(allocated(bytes.len()))),
+            }
+            inner.db = Some(db);
+        })
+    }
+
     /// Appends a command that needs no database, unless logging has been turned off. This is for
     /// callers that do not hold the keyspace lock. Returns the end offset.
     pub fn append_if_active(&self, bytes: &[u8]) -> u64 {
@@ -249,6 +290,9 @@ impl Log {
             }
             (end, if inner.tail_start == before { Vec::new() } else { inner.trim_if_long() })
         };
+        if (1..=end).contains(&self.controls.limit.load(Ordering::Relaxed)) && !self.is_at_limit() {
+            self.controls.is_at_limit.store(true, Ordering::Relaxed);
+        }
         self.wake();
         drop(trimmed);
         end

@@ -23,6 +23,8 @@ const BLOCK_OVERHEAD: usize = 128;
 const TRIM_EVERY_BLOCKS: usize = 4;
 /// The most blocks that one trim releases, which bounds the time for which it holds the lock.
 const TRIMMED_MAX: usize = 1024;
+/// The most bytes that a trim copies to release a large argument, for the same reason.
+const CUT_MAX: usize = 16 << 20;
 
 /// An immutable part of the log.
 #[derive(Debug)]
@@ -159,13 +161,34 @@ impl Retained {
         let keep_from = [slowest, aof_reader].into_iter().flatten().min().unwrap_or(end);
         let keep_from = keep_from.min(end.saturating_sub(backlog));
         let count = self.blocks.partition_point(|block| block.end() <= keep_from);
-        let trimmed: Vec<Block> = self.blocks.drain(..count.min(TRIMMED_MAX)).collect();
+        let mut trimmed: Vec<Block> = self.blocks.drain(..count.min(TRIMMED_MAX)).collect();
         for block in &trimmed {
             self.first = block.end();
             let (total, size) = self.total_for(block);
             *total -= size;
         }
+        trimmed.extend(self.cut_first_block(keep_from));
         trimmed
+    }
+
+    /// Replaces the first block with a copy of its bytes from `keep_from` on, if those are a small
+    /// part of a large argument. The dataset can then change the value in place, or free it.
+    /// Returns the old block.
+    fn cut_first_block(&mut self, keep_from: u64) -> Option<Block> {
+        let first = self.blocks.front().filter(|block| block.allocation.is_none())?;
+        let needed = usize::try_from(first.end().checked_sub(keep_from)?).ok()?;
+        if needed == 0 || needed > CUT_MAX.min(first.bytes.len() / 4) {
+            return None;
+        }
+        let bytes = Bytes::copy_from_slice(&first.bytes[first.bytes.len() - needed..]);
+        let rest = Block { start: keep_from, bytes, allocation: Some(allocated(needed)) };
+        let (total, size) = self.total_for(&rest);
+        *total += size;
+        let old = std::mem::replace(&mut self.blocks[0], rest);
+        let (total, size) = self.total_for(&old);
+        *total -= size;
+        self.first = keep_from;
+        Some(old)
     }
 
     /// Like [`Retained::trim`], if the log has outgrown the backlog by several blocks.

@@ -137,3 +137,28 @@ proptest! {
         prop_assert_eq!(had, expected);
     }
 }
+
+#[test]
+fn large_argument_is_released_once_only_the_backlog_needs_its_end() {
+    let log = Log::default();
+    log.set_backlog(1000);
+    let reader = log.reader(0).expect("the beginning");
+    let value =
+        std::sync::Arc::new((0..4 * SHARED_MIN).map(|n| (n % 251) as u8).collect::<Vec<_>>());
+    let mut request = crate::resp::OwnedRequest::from_args(["SET", "k"]);
+    request.push_big(std::sync::Arc::clone(&value));
+    let mut journal = Journal::default();
+    journal.add_request(0, request.as_raw());
+    journal.end_unit();
+    log.append(&journal);
+    drop((journal, request));
+    let backlog = || log.read(log.end() - 1000, usize::MAX).expect("the backlog").concat();
+    let before = backlog();
+    log.release_unneeded();
+    assert_eq!(std::sync::Arc::strong_count(&value), 2, "the reader needs all of it");
+    reader.advance_to(log.end());
+    log.release_unneeded();
+    assert_eq!(std::sync::Arc::strong_count(&value), 1);
+    assert_eq!((backlog(), log.first()), (before, log.end() - 1000));
+    assert!(*log.memory_beyond_backlog().end() < 1000);
+}

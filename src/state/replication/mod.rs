@@ -7,11 +7,13 @@
 pub mod durability;
 pub mod own_expiries;
 pub mod shard;
+pub mod writer_queue;
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 
+use self::writer_queue::WriterQueue;
 use super::Server;
 use super::conditions::Condition;
 use crate::base::number::parse_i64;
@@ -20,18 +22,28 @@ use crate::replication::{BacklogState, Phase, Replica, Role};
 
 /// The replication role, shared by all threads.
 #[derive(Debug)]
-pub struct Replication(Mutex<Role>);
+pub struct Replication {
+    role: Mutex<Role>,
+    /// The writers that flow control delays.
+    pub writers: WriterQueue,
+    /// The number of the primary's commands that were applied in parallel.
+    pub applied_in_parallel: AtomicU64,
+}
 
 impl Replication {
     /// A primary with the replication ID `name`.
     #[must_use]
     pub fn new(name: ReplId) -> Replication {
-        Replication(Mutex::new(Role::new(name)))
+        Replication {
+            role: Mutex::new(Role::new(name)),
+            writers: WriterQueue::default(),
+            applied_in_parallel: AtomicU64::new(0),
+        }
     }
 
     /// Locks the role. Hold the guard briefly, and take no other lock meanwhile.
     pub fn lock(&self) -> MutexGuard<'_, Role> {
-        self.0.lock()
+        self.role.lock()
     }
 
     /// Whether this node is a replica.

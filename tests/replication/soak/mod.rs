@@ -46,7 +46,9 @@ fn run(seed: u64, steps: u64, loaders: &mut Loaders) {
     let mut rng = Rng::with_seed(seed);
     let mut world = World::start(&mut rng);
     let load = Load::for_nodes(&world);
+    let mut in_parallel = 0;
     for step in 0..steps {
+        in_parallel = in_parallel.max(world.force_parallel_apply(step % 3 != 2));
         let top = world.top().port();
         let seeds: Vec<u64> = (0..rng.u64(1..5)).map(|_| rng.u64(..)).collect();
         std::thread::scope(|scope| {
@@ -63,4 +65,7 @@ fn run(seed: u64, steps: u64, loaders: &mut Loaders) {
             check::same_from_files(&world, loaders);
         }
     }
+    // Other seeds may draw a tree without a redpoll replica.
+    assert!(in_parallel > 0 || (seed, steps) != (SEED, STEPS), "parallel apply was not exercised");
+    println!("applied in parallel by one node: {in_parallel} commands");
 }

@@ -29,6 +29,8 @@ pub fn directives(kind: Kind, rng: &mut Rng) -> Vec<String> {
         draw("worker-threads", &["1", "2", "3"]);
         // Bounds the writers' wait when `min-replicas-to-ack` is turned on.
         draw("min-replicas-ack-timeout", &["20"]);
+        drawn.extend(["--replica-apply-threads", "3"].map(String::from));
+        drawn.extend(["--repl-flow-control-timeout", "200"].map(String::from));
     }
     let always = ["--repl-diskless-sync-delay", "0", "--enable-debug-command", "yes"];
     drawn.extend(always.map(String::from));

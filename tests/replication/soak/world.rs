@@ -67,10 +67,31 @@ impl World {
         world
     }
 
+    /// Makes responsive redpoll nodes apply in parallel whenever they can, or only when they are
+    /// behind. Returns the most commands that one of them has applied in parallel.
+    pub fn force_parallel_apply(&self, is_forced: bool) -> u64 {
+        let command =
+            ["CONFIG", "SET", "replica-parallel-apply-lag", ["1mb", "0"][usize::from(is_forced)]];
+        let responds = |node: &&Node| node.is_running && !node.is_paused;
+        let servers = self.nodes.iter().filter(responds).map(|node| &node.server);
+        let counts = servers.filter(|server| server.kind() == Redpoll).filter_map(|server| {
+            server.try_client().ok()?.try_call(&command).ok()?;
+            info(server, "replica_parallel_commands").parse().ok()
+        });
+        counts.max().unwrap_or(0)
+    }
+
     /// Prints each node's counters since its start, to show what a run has exercised.
     pub fn print_counters(&self) {
-        let fields =
-            ["expired_keys", "evicted_keys", "sync_full", "sync_partial_ok", "aof_rewrites"];
+        let fields = [
+            "expired_keys",
+            "evicted_keys",
+            "sync_full",
+            "sync_partial_ok",
+            "aof_rewrites",
+            "replica_parallel_commands",
+            "repl_flow_control_delays",
+        ];
         for node in &self.nodes {
             let counts = fields.map(|field| format!("{field} {}", info(&node.server, field)));
             println!("{:?} {}: {}", node.server.kind(), node.server.port(), counts.join(", "));

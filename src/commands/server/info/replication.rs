@@ -1,6 +1,6 @@
 //! INFO's Replication section. Sentinels parse it, so its names and order are those of Redis.
 
-use super::field::{Field, Lines, each, gauge, text};
+use super::field::{Field, Lines, counter, each, gauge, text};
 use super::reading::Reading;
 use crate::base::{Millis, NodeId};
 use crate::replication::role::{Failover, LinkStatus, Transfer, Upstream};
@@ -129,6 +129,33 @@ pub(super) const FIELDS: &[Field] = &[
             .map_or(0, |after| it.replication().end.saturating_sub(after))
             .into()
     }),
+    each(
+        "repl_lag<n>",
+        "The lag of replica `slave<n>`: the `bytes` that it has not acknowledged, the age of the \
+         oldest in `ms`, and its effect on writers (`flow_control`: `off`, `idle`, `slowing` or \
+         `stuck`).",
+        lags,
+    ),
+    gauge("repl_max_lag_bytes", "The largest lag of a replica, in bytes.", |it| {
+        listed(it).map(|replica| replica.lag.bytes).max().unwrap_or(0).into()
+    }),
+    gauge("repl_max_lag_ms", "The largest lag of a replica, in milliseconds.", |it| {
+        listed(it).map(|replica| replica.lag.time.0).max().unwrap_or(0).into()
+    }),
+    gauge("repl_flow_control_waiting_clients", "Clients that flow control delays now.", |it| {
+        it.server.replication.writers.waiting().into()
+    }),
+    counter("repl_flow_control_delays", "Times that flow control has delayed a client.", |it| {
+        &it.replication.writers.delays
+    }),
+    counter("repl_flow_control_delay_ms", "The sum of those delays, in milliseconds.", |it| {
+        &it.replication.writers.delay_millis
+    }),
+    counter(
+        "replica_parallel_commands",
+        "Commands from the primary that were applied by several threads.",
+        |it| &it.replication.applied_in_parallel,
+    ),
     text(
         "shard_promise",
         "The state of the durability guarantee of `min-replicas-to-ack`. `kept`: no failover \
@@ -171,9 +198,23 @@ fn names(nodes: &[NodeId]) -> String {
     nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
+/// The replicas that INFO lists.
+fn listed<'a>(reading: &'a Reading<'_>) -> impl Iterator<Item = &'a Replica> {
+    reading.replication().replicas.iter().filter(|replica| !replica.rdb_only)
+}
+
+/// These are lines of their own, because many programs parse `slave<n>` by position.
+fn lags(lines: &mut Lines, reading: &Reading<'_>) {
+    for (index, Replica { lag, flow, .. }) in listed(reading).enumerate() {
+        lines.put(
+            &format!("repl_lag{index}"),
+            format_args!("bytes={},ms={},flow_control={}", lag.bytes, lag.time.0, flow.name()),
+        );
+    }
+}
+
 fn replicas(lines: &mut Lines, reading: &Reading<'_>) {
-    let listed = reading.replication().replicas.iter().filter(|replica| !replica.rdb_only);
-    for (index, replica) in listed.enumerate() {
+    for (index, replica) in listed(reading).enumerate() {
         let offset = if replica.phase == Phase::WaitStart { 0 } else { replica.acknowledged };
         lines.put(
             &format!("slave{index}"),

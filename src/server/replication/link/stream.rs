@@ -4,15 +4,21 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::Poll;
+use std::task::{Context, Poll, Waker};
+
+use bytes::BytesMut;
+use tokio::io::AsyncReadExt;
 
 use super::{ACKNOWLEDGE_EVERY, PrimaryLink};
+use crate::base::Millis;
 use crate::config::table::Fsync;
 use crate::engine::unix_millis;
-use crate::engine::{Progress, Session};
+use crate::engine::{ParallelApply, Progress, Session};
 use crate::replication::WritePosition;
+use crate::replication::catch_up::CatchUp;
 use crate::replication::journal::encode;
 use crate::server::net::Stream;
 use crate::server::replication::receive::{LinkError, Wire};
@@ -21,6 +27,16 @@ use crate::state::{Client, ClientShared, Mail, Server};
 
 /// The ticket of the link's only kind of wait, which is for the AOF's fsync.
 const TICKET: u64 = 0;
+/// The bytes of the stream that are buffered for parallel apply.
+const REFILL_BYTES: usize = 384 * 1024;
+
+/// The state of the stream on one connection.
+struct StreamState {
+    session: Session,
+    parallel: ParallelApply,
+    catch_up: CatchUp,
+    last_received: Millis,
+}
 
 impl PrimaryLink {
     /// Runs the stream until the link breaks.
@@ -32,26 +48,24 @@ impl PrimaryLink {
         let listed = RegisteredLink::enter(&self.server, &wire.stream)?;
         let mut client = Client::new(Arc::clone(&listed.client), true);
         client.select(self.server.log.db().unwrap_or(0));
-        let mut session = Session::of_primary(client);
+        let mut state = StreamState {
+            session: Session::of_primary(client),
+            parallel: ParallelApply::default(),
+            catch_up: CatchUp::default(),
+            last_received: unix_millis(),
+        };
         let mut ticks = tokio::time::interval(ACKNOWLEDGE_EVERY);
-        let mut last_received = unix_millis();
         loop {
-            let bytes = wire.buffer.split();
-            session.feed(&bytes);
-            let progress = self.run(&mut session);
-            let acknowledge = session.client.acknowledge.take();
+            let progress = self.run(&mut state, wire);
+            let acknowledge = state.session.client.acknowledge.take();
             if let Some(offset) = acknowledge.filter(|_| !is_legacy) {
                 self.acknowledge(wire, offset).await?;
                 listed.await_disk(offset);
             }
-            match progress {
-                Progress::NeedsInput | Progress::Waiting => {}
-                Progress::Yielded => {
-                    tokio::task::yield_now().await;
-                    continue;
-                }
-                Progress::Closing | Progress::BecomesReplica => return Err(self.end_of(&session)),
+            if matches!(progress, Progress::Closing | Progress::BecomesReplica) {
+                return Err(self.end_of(&state.session));
             }
+            let has_more = progress == Progress::Yielded;
             tokio::select! {
                 biased;
                 mail = mail(&listed.client) => {
@@ -62,23 +76,25 @@ impl PrimaryLink {
                                 listed.awaits_disk.set(false);
                                 self.acknowledge(wire, self.server.log.end()).await?;
                             }
-                            other => session.deliver(other),
+                            other => state.session.deliver(other),
                         }
                     }
                 }
                 _ = ticks.tick() => {
-                    if unix_millis().since(last_received).to_duration() > wire.timeout {
+                    let silence = unix_millis().since(state.last_received).to_duration();
+                    if silence > wire.timeout && !has_more {
                         return Err(LinkError::Timeout);
                     }
                     wire.timeout = self.timeout();
+                    state.parallel.tick();
                     if !is_legacy {
                         self.acknowledge(wire, self.server.log.end()).await?;
                     }
                 }
-                read = wire.read_some() => {
-                    let count = read?;
-                    last_received = unix_millis();
-                    self.on_received(count, &session, &listed.client);
+                () = tokio::task::yield_now(), if has_more => {}
+                read = read_noting_wait(wire), if !has_more => {
+                    let (count, has_waited) = read?;
+                    self.on_received(&mut state, (count, has_waited), wire.buffer.len());
                 }
             }
         }
@@ -97,23 +113,43 @@ impl PrimaryLink {
     }
 
     /// Applies the received commands and discards their replies.
-    fn run(&mut self, session: &mut Session) -> Progress {
+    fn run(&mut self, state: &mut StreamState, wire: &mut Wire) -> Progress {
         let _replacing = self.server.replacing.lock();
         self.worker.clock.resync();
-        let progress = session.run(&mut self.worker);
-        session.out().clear();
+        if state.catch_up.is_behind(self.worker.settings().replica_parallel_apply_lag) {
+            let (Wire { stream, buffer, .. }, mut count) = (&mut *wire, 0);
+            let refill = |buffer: &mut BytesMut| count += read_available(stream, buffer);
+            let has_more = state.parallel.run(&mut state.session, &mut self.worker, buffer, refill);
+            if count > 0 {
+                self.on_received(state, (count, false), buffer.len());
+            }
+            if has_more {
+                return Progress::Yielded;
+            }
+        }
+        state.session.feed(&wire.buffer.split());
+        let progress = state.session.run(&mut self.worker);
+        state.session.out().clear();
         progress
     }
 
-    /// Records that `count` bytes have arrived.
-    fn on_received(&self, count: usize, session: &Session, client: &ClientShared) {
-        let stats = &self.server.stats;
-        stats.net_repl_in_bytes.fetch_add(count as u64, Ordering::Relaxed);
-        client.last_active.store(unix_millis().0, Ordering::Relaxed);
-        let received = self.server.log.end() + (session.fed() + count) as u64;
+    /// Records that `count` bytes have arrived. The session has not been fed `buffered` bytes.
+    fn on_received(
+        &self,
+        state: &mut StreamState,
+        (count, has_waited): (usize, bool),
+        buffered: usize,
+    ) {
+        let threshold = self.server.settings.load().replica_parallel_apply_lag;
+        state.catch_up.record(count as u64, has_waited, threshold);
+        let now = unix_millis();
+        state.last_received = now;
+        self.server.stats.net_repl_in_bytes.fetch_add(count as u64, Ordering::Relaxed);
+        state.session.client.shared.last_active.store(now.0, Ordering::Relaxed);
+        let received = self.server.log.end() + (state.session.fed() + buffered) as u64;
         self.with_role(|role| {
             if let Some(upstream) = &mut role.upstream {
-                (upstream.last_received, upstream.received) = (unix_millis(), received);
+                (upstream.last_received, upstream.received) = (now, received);
             }
         });
     }
@@ -131,6 +167,31 @@ impl PrimaryLink {
         encode(&mut bytes, args.into_iter());
         wire.write(&bytes).await
     }
+}
+
+/// Reads from the primary. Returns the number of bytes, and whether none had been there at first.
+async fn read_noting_wait(wire: &mut Wire) -> Result<(usize, bool), LinkError> {
+    let (mut read, mut has_waited) = (pin!(wire.read_some()), false);
+    let count = poll_fn(|cx| {
+        let polled = read.as_mut().poll(cx);
+        has_waited |= polled.is_pending();
+        polled
+    })
+    .await?;
+    Ok((count, has_waited))
+}
+
+/// Appends what has arrived to `buffer`, without waiting. Returns the number of bytes. The link's
+/// next regular read finds out if the connection has ended.
+fn read_available(stream: &mut Stream, buffer: &mut BytesMut) -> usize {
+    let (before, mut cx) = (buffer.len(), Context::from_waker(Waker::noop()));
+    buffer.reserve(REFILL_BYTES.saturating_sub(before));
+    while buffer.len() < REFILL_BYTES {
+        if !matches!(pin!(stream.read_buf(buffer)).poll(&mut cx), Poll::Ready(Ok(1..))) {
+            break;
+        }
+    }
+    buffer.len() - before
 }
 
 /// Waits for messages in the link's mailbox.

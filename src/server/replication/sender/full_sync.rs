@@ -42,8 +42,9 @@ impl ReplicaSender<'_> {
         if let Some(mark) = mark {
             self.write(write, &Framing::Mark(mark).header()).await?;
         }
-        self.sent.set(Some(reader.offset()));
-        self.place.replace(Some(reader.clone()));
+        self.start_at(&reader);
+        self.is_loading.set(true);
+        self.pace();
         self.set_phase(Phase::WaitEnd);
         self.send_copy(write, &mut events, mark.is_some()).await?;
         if self.announced.rdb_only {
@@ -88,7 +89,10 @@ impl ReplicaSender<'_> {
             match self.next_event(write, events, !is_marked).await? {
                 // No grace for a replica that stops reading: it stalls the others that share this
                 // snapshot.
-                Some(Event::Chunk(bytes)) => send(self.server, write, &bytes, |_| false).await?,
+                Some(Event::Chunk(bytes)) => {
+                    send(self.server, write, &bytes, |_| false).await?;
+                    self.last_sent.set(unix_millis());
+                }
                 Some(Event::File(file)) => {
                     self.set_phase(Phase::SendBulk);
                     return self.send_file(write, &file).await;

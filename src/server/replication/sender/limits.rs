@@ -45,7 +45,7 @@ impl ReplicaSender<'_> {
         self.sent.get().map_or(0, |sent| self.server.log.end().saturating_sub(sent))
     }
 
-    fn limits(&self) -> Limits {
+    pub(super) fn limits(&self) -> Limits {
         let settings = self.server.settings.load();
         let limit = settings.client_output_buffer_limit.replica;
         Limits {

@@ -8,6 +8,8 @@ use super::{End, ReplicaSender};
 use crate::base::number::parse_i64;
 use crate::engine::Session;
 use crate::engine::unix_millis;
+use crate::replication::flow_control::FlowState;
+use crate::replication::lag_meter::ReplicaLag;
 use crate::replication::sync::{Phase, Replica, SyncRequest};
 use crate::resp::RawRequest;
 use crate::server::net::Stream;
@@ -54,6 +56,9 @@ impl ReplicaSender<'_> {
         let on_disk = if is(3, b"FACK") { number(4) } else { None };
         if let Some(applied) = number(2) {
             self.acknowledged_offset.set(self.acknowledged_offset.get().max(applied));
+            self.is_loading.set(false);
+            self.release_acknowledged();
+            self.measure_lag(applied);
             self.acknowledge(applied, on_disk);
             self.acks.set(self.acks.get() + 1);
             self.acked.notify_one();
@@ -91,6 +96,8 @@ impl ReplicaSender<'_> {
             acknowledged: 0,
             on_disk: 0,
             last_received: unix_millis(),
+            lag: ReplicaLag::default(),
+            flow: FlowState::Off,
         };
         self.server.replication.lock().add_replica(self.client.id, replica);
         self.server.refresh_role(unix_millis());
@@ -100,6 +107,11 @@ impl ReplicaSender<'_> {
     pub(super) fn leave(&self) {
         self.server.replication.lock().remove_replica(self.client.id, unix_millis());
         self.server.durability.forget_replica(self.client.id);
+        self.server.replication.writers.forget_replica(
+            &self.server.log,
+            self.client.id,
+            unix_millis(),
+        );
         self.server.refresh_role(unix_millis());
     }
 
@@ -129,7 +141,7 @@ impl ReplicaSender<'_> {
     }
 
     /// Updates the replica's entry in the role's list, if it is still there.
-    fn update_entry<R>(&self, write: impl FnOnce(&mut Replica) -> R) -> Option<R> {
+    pub(super) fn update_entry<R>(&self, write: impl FnOnce(&mut Replica) -> R) -> Option<R> {
         self.server.replication.lock().replicas.get_mut(&self.client.id).map(write)
     }
 }

@@ -1,10 +1,11 @@
 //! The replica sender: brings one replica up to date by a partial or full resync, then streams the
 //! replication log to it.
 //!
-//! Four futures run concurrently, and the first to end disconnects the replica. They watch the
-//! connection's mailbox, check its limits ([`limits`]), read its acknowledgements ([`listing`]),
-//! and send it data ([`full_sync`], then [`stream`]).
+//! Five futures run concurrently, and the first to end disconnects the replica. They watch the
+//! connection's mailbox, check its limits ([`limits`]), slow writers for it ([`flow`]), read its
+//! acknowledgements ([`listing`]), and send it data ([`full_sync`], then [`stream`]).
 
+mod flow;
 mod full_sync;
 mod limits;
 mod listing;
@@ -28,7 +29,9 @@ use super::sending::{Unsent, send};
 use crate::acl::User;
 use crate::base::Millis;
 use crate::engine::{Session, unix_millis};
+use crate::replication::flow_control::Pacer;
 use crate::replication::lag_limits::Lag;
+use crate::replication::lag_meter::LagMeter;
 use crate::replication::sync::{Decision, FullSyncReason, Phase, SyncRequest, decide};
 use crate::replication::{Announced, LogReader};
 use crate::server::net::Stream;
@@ -87,6 +90,12 @@ struct ReplicaSender<'a> {
     /// The highest offset that the replica has acknowledged.
     acknowledged_offset: Cell<u64>,
     lag: Cell<Lag>,
+    meter: RefCell<LagMeter>,
+    pacer: RefCell<Pacer>,
+    /// When the replica's socket last took a piece of data.
+    last_sent: Cell<Millis>,
+    /// The replica is in a full sync, and has not acknowledged it yet.
+    is_loading: Cell<bool>,
     /// Makes the log retain what the replica may still need.
     place: RefCell<Option<LogReader>>,
     /// The dataset's size in bytes when the replica connected.
@@ -115,6 +124,10 @@ pub(in crate::server) async fn serve_replica(
         sent: Cell::new(None),
         acknowledged_offset: Cell::new(0),
         lag: Cell::default(),
+        meter: RefCell::default(),
+        pacer: RefCell::new(Pacer::new(unix_millis())),
+        last_sent: Cell::new(unix_millis()),
+        is_loading: Cell::new(false),
         place: RefCell::default(),
         dataset: server.memory.load().allocated,
     };
@@ -126,6 +139,7 @@ pub(in crate::server) async fn serve_replica(
         biased;
         end = sender.watch_mail() => end,
         end = sender.watch_limits() => end,
+        end = sender.control_flow() => end,
         end = sender.read_acks(&mut read, &mut session) => end,
         end = sender.send(&mut write) => end,
     };
@@ -229,7 +243,9 @@ impl ReplicaSender<'_> {
     /// connected as long as it sends keepalives and stays within its output buffer limit.
     async fn write(&self, write: &mut WriteHalf<Stream>, bytes: &[u8]) -> Result<(), End> {
         let is_alive = |timeout| unix_millis().since(self.last_received.get()) <= timeout;
-        Ok(send(self.server, write, bytes, is_alive).await?)
+        send(self.server, write, bytes, is_alive).await?;
+        self.last_sent.set(unix_millis());
+        Ok(())
     }
 }
 

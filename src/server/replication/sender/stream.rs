@@ -27,9 +27,10 @@ impl ReplicaSender<'_> {
     ) -> Result<Infallible, End> {
         let log = &self.server.log;
         let mut at = reader.offset();
-        self.sent.set(Some(at));
-        self.place.replace(Some(reader.clone()));
+        self.start_at(reader);
         self.lag.set(Lag::of_stream(self.behind()));
+        self.pace();
+        let mut paced_at = at;
         if self.announced.member.is_some() {
             self.server.notify_member(MemberEvent::ReplicaConnected);
         }
@@ -48,15 +49,31 @@ impl ReplicaSender<'_> {
                 return Err(End::Replaced);
             }
             let pieces = pieces.map_err(|_| End::Behind)?;
-            for piece in pieces {
-                self.write(write, &piece).await?;
+            // A large value is sent in parts, so that flow control sees the replica's progress.
+            for piece in pieces.iter().flat_map(|piece| piece.chunks(CHUNK_BYTES)) {
+                self.write(write, piece).await?;
                 at += piece.len() as u64;
                 reader.advance_to(self.delivered_offset(at).max(reader.offset()));
                 self.sent.set(Some(at));
                 let mut lag = self.lag.get();
                 lag.record(self.behind());
                 self.lag.set(lag);
+                if at - paced_at >= CHUNK_BYTES as u64 {
+                    self.pace();
+                    paced_at = at;
+                }
             }
+        }
+    }
+
+    /// Releases the part of the log that the replica has acknowledged.
+    pub(super) fn release_acknowledged(&self) {
+        let place = self.place.borrow();
+        let (Some(sent), Some(reader)) = (self.sent.get(), &*place) else { return };
+        let (before, delivered) = (reader.offset(), self.delivered_offset(sent));
+        reader.advance_to(delivered.max(before));
+        if delivered.saturating_sub(before) >= CHUNK_BYTES as u64 {
+            self.server.log.release_unneeded();
         }
     }
 

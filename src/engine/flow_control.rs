@@ -1,0 +1,138 @@
+//! Flow control in a session: writers wait for their turn while a replica lags too far behind.
+
+use super::session::Session;
+use super::worker::Worker;
+use crate::commands::admission;
+use crate::resp::RawRequest;
+use crate::spec::{Flags, Plan};
+use crate::state::ClientFlags;
+
+/// The number of requests that are examined: the most that one batch can run.
+const EXAMINED_MAX: usize = 64;
+/// Sentinels publish here on the connection with which they detect failures.
+const SENTINEL_CHANNEL: &[u8] = b"__sentinel__:hello";
+
+impl Session {
+    /// Whether the next batch must wait for its turn. While replicas keep up, this loads one flag.
+    #[inline]
+    pub(super) fn is_throttled(&mut self, worker: &Worker) -> bool {
+        (self.write_turn.is_some() || worker.server.log.is_at_limit()) && self.awaits_turn(worker)
+    }
+
+    #[cold]
+    fn awaits_turn(&mut self, worker: &Worker) -> bool {
+        if self.write_turn.is_some() {
+            self.write_turn.take_if(|turn| turn.is_granted());
+        } else if let Some(bytes) = self.bytes_to_write(worker) {
+            let (server, now) = (&worker.server, worker.clock.time().0);
+            let writers = &server.replication.writers;
+            self.write_turn = writers.enter(&server.log, &self.client.shared, bytes, now);
+        } else {
+            return false;
+        }
+        self.client.set(ClientFlags::BLOCKED, self.write_turn.is_some());
+        self.write_turn.is_some()
+    }
+
+    /// An estimate of what the next batch appends to the log. `None` if it does not write.
+    fn bytes_to_write(&self, worker: &Worker) -> Option<u64> {
+        if self.client.is_trusted() || !self.client.is_authorized() {
+            return None;
+        }
+        let mut bytes = None;
+        for (index, request) in self.requests.left().take(EXAMINED_MAX).enumerate() {
+            let Ok(command) = admission::look_up(worker.table, request, None) else { continue };
+            let transaction = &self.client.transaction;
+            let size = match command.spec.plan {
+                Plan::Transaction if may_write(transaction.flags) => {
+                    transaction.heap_bytes() as u64
+                }
+                _ if may_write(command.flags) && !is_sentinel_message(command.flags, request) => {
+                    self.requests.wire_len_of(index)
+                }
+                _ => continue,
+            };
+            bytes = Some(bytes.unwrap_or(0) + size);
+        }
+        bytes
+    }
+}
+
+/// PFCOUNT counts as a read, although it may propagate its cached result.
+fn may_write(flags: Flags) -> bool {
+    flags.contains(Flags::WRITE)
+        || (flags.contains(Flags::MAY_REPLICATE) && !flags.contains(Flags::READONLY))
+}
+
+fn is_sentinel_message(flags: Flags, request: RawRequest<'_>) -> bool {
+    flags.contains(Flags::PUBSUB) && request.get(1) == Some(SENTINEL_CHANNEL)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::base::Millis;
+    use crate::engine::testing::Local;
+    use crate::replication::Logging;
+    use crate::replication::flow_control::Permit;
+
+    /// A primary whose log has reached the limit of replica 1.
+    fn at_limit() -> Local {
+        let mut local = Local::default();
+        local.server.log.set_logging(Logging::On);
+        allow(&local, 1, 1, 0);
+        local.check("SET k v => +OK");
+        local
+    }
+
+    /// Lets `replica` allow `bytes` more in the log.
+    fn allow(local: &Local, replica: u64, bytes: u64, spare: u64) {
+        let server = &local.server;
+        let permit = Permit { limit: server.log.end() + bytes, spare };
+        server.replication.writers.publish(&server.log, replica, Some(permit), Millis(1));
+    }
+
+    #[test]
+    fn only_writers_wait() {
+        let mut local = at_limit();
+        local.check("PING => +PONG\nGET k => \"v\"\nPFCOUNT p => :0");
+        local.check("PUBLISH __sentinel__:hello x => :0");
+        assert_eq!(local.feed(b"MULTI\r\nGET k\r\nEXEC\r\n").len(), 3);
+        for requests in ["SET k w", "PUBLISH c m", "EVAL return 0", "MULTI\r\nDEL k\r\nEXEC"] {
+            let mut writer = local.another(1);
+            assert!(writer.feed(format!("{requests}\r\n").as_bytes()).is_empty(), "{requests}");
+            assert!(writer.session.expects_reply());
+            assert_eq!(local.server.replication.writers.waiting(), 1);
+        }
+        assert_eq!(local.server.replication.writers.waiting(), 0, "closed connections leave");
+    }
+
+    #[test]
+    fn writers_get_turns_in_order_as_the_slowest_replica_allows() {
+        let local = at_limit();
+        let mut writers = [local.another(1), local.another(2), local.another(3)];
+        for writer in &mut writers {
+            assert!(writer.feed(b"APPEND k 0123456789\r\n").is_empty());
+        }
+        let mut replies = || writers.each_mut().map(|writer| writer.collect().len());
+        allow(&local, 2, 1_000, 0);
+        assert_eq!(replies(), [0, 0, 0]);
+        allow(&local, 1, 5, 0);
+        allow(&local, 1, 5, 0);
+        assert_eq!(replies(), [1, 0, 0], "the same bytes are not granted twice");
+        local.server.replication.writers.forget_replica(&local.server.log, 1, Millis(1));
+        assert_eq!(replies(), [0, 1, 1]);
+        assert!(!local.server.log.is_at_limit());
+    }
+
+    #[test]
+    fn small_write_passes_a_large_one_with_spare_bytes() {
+        let local = at_limit();
+        let (mut large, mut small) = (local.another(1), local.another(2));
+        assert!(large.feed(format!("SET k {}\r\n", "x".repeat(500)).as_bytes()).is_empty());
+        assert!(small.feed(b"SET k v\r\n").is_empty());
+        allow(&local, 1, 0, 8);
+        assert!(small.collect().is_empty());
+        allow(&local, 1, 0, 1);
+        assert_eq!((large.collect().len(), small.collect().len()), (0, 1));
+    }
+}

@@ -1,0 +1,85 @@
+//! The replica sender's part in flow control, and the measurement of its replica's lag.
+
+use std::future::poll_fn;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use super::{End, ReplicaSender};
+use crate::base::Millis;
+use crate::engine::unix_millis;
+use crate::replication::LogReader;
+use crate::replication::flow_control::{Observation, Policy};
+use crate::replication::lag_meter::LagMeter;
+use crate::replication::sync::SyncRequest;
+
+/// The interval between steps while writers wait, and otherwise.
+const BUSY_TICK: Duration = Duration::from_millis(1);
+const IDLE_TICK: Duration = Duration::from_millis(100);
+
+impl ReplicaSender<'_> {
+    /// Keeps the replica's permit and its reported lag up to date. Never returns.
+    pub(super) async fn control_flow(&self) -> End {
+        let (writers, id) = (&self.server.replication.writers, self.client.id);
+        loop {
+            let now = self.pace();
+            if self.ask == SyncRequest::Legacy {
+                // Such a replica never acknowledges.
+                self.meter.borrow_mut().acknowledge(now, self.sent.get().unwrap_or(0));
+            }
+            self.report_lag(now);
+            sleep(BUSY_TICK).await;
+            let has_waiters = |cx: &mut Context<'_>| match writers.poll_waiting(id, cx.waker()) {
+                true => Poll::Ready(()),
+                false => Poll::Pending,
+            };
+            timeout(IDLE_TICK, poll_fn(has_waiters)).await.ok();
+        }
+    }
+
+    /// Starts to track the replica at the offset of `reader`.
+    pub(super) fn start_at(&self, reader: &LogReader) {
+        if self.sent.replace(Some(reader.offset())).is_none() {
+            self.meter.replace(LagMeter::starting_at(reader.offset()));
+        }
+        self.place.replace(Some(reader.clone()));
+    }
+
+    /// Steps the pacer and publishes its permit. Returns the current time.
+    pub(super) fn pace(&self) -> Millis {
+        let (server, now) = (self.server, unix_millis());
+        let Some(sent) = self.sent.get() else { return now };
+        let (end, lag, settings) = (server.log.end(), self.lag.get(), server.settings.load());
+        self.meter.borrow_mut().record(now, end);
+        // A replica cannot slow its own primary's stream, so it does not wait for sub-replicas.
+        let applies =
+            settings.repl_flow_control && !self.announced.rdb_only && server.log.is_active();
+        let policy = Policy {
+            room: lag.room(&self.limits()).filter(|_| applies),
+            min_rate: settings.repl_flow_control_min_rate,
+            timeout: settings.repl_flow_control_timeout,
+        };
+        // A replica reads nothing while it loads its full sync, but it sends keepalives.
+        let keepalive = if self.is_loading.get() { self.last_received.get() } else { Millis::ZERO };
+        let active_at = self.last_sent.get().max(keepalive);
+        let seen = Observation { end, sent, lowest_lag: lag.lowest(), active_at };
+        let permit = self.pacer.borrow_mut().step(now, &seen, &policy);
+        server.replication.writers.publish(&server.log, self.client.id, permit, now);
+        now
+    }
+
+    /// Updates the lag with an acknowledgement of `offset`.
+    pub(super) fn measure_lag(&self, offset: u64) {
+        let (now, mut meter) = (unix_millis(), self.meter.borrow_mut());
+        if self.sent.get().is_some() {
+            meter.record(now, self.server.log.end());
+            meter.acknowledge(now, offset);
+        }
+    }
+
+    fn report_lag(&self, now: Millis) {
+        let report = (self.meter.borrow().lag(now), self.pacer.borrow().state());
+        self.update_entry(|replica| (replica.lag, replica.flow) = report);
+    }
+}
