@@ -77,7 +77,7 @@ impl Machine {
             "" => self.links.get(&link)?.peer_ip.clone(),
             announced => announced.to_owned(),
         };
-        let tls = self.settings.tls_bus;
+        let tls = self.is_tls(link);
         Some(Address::from_wire(ip, header.port, header.other_port, header.bus_port, tls))
     }
 
@@ -121,6 +121,12 @@ impl Machine {
         if is_announced || node.has(NodeFlags::NOADDR) || is_same_place(&node.address, &address) {
             self.move_node(sender, address);
         } else {
+            // The node still answers at the known IP, so new client ports apply there.
+            let answers = node.outbound.is_some() && !node.has(NodeFlags::FAILING);
+            if answers && node.address.bus_port == address.bus_port {
+                let ip = node.address.ip.clone();
+                self.store_address(sender, Address { ip, ..address.clone() });
+            }
             self.probe_address(sender, address);
         }
     }
@@ -140,9 +146,13 @@ impl Machine {
             return;
         }
         info!(node = %id, ip = address.ip, bus_port = address.bus_port, "node address updated");
+        // A change of only the other kind of client port leaves the replication link alone.
+        let tls = self.settings.tls_replication;
+        let has_moved = !is_same_place(&node.address, &address)
+            || node.address.client_port(tls) != address.client_port(tls);
         node.address = address;
         node.flags -= NodeFlags::NOADDR;
-        if self.table.me().primary == Some(id) {
+        if has_moved && self.table.me().primary == Some(id) {
             self.replicate_from(id);
         }
         // Persist this: a node whose own address changed, and that loses its peers' new addresses,
@@ -171,8 +181,8 @@ impl Machine {
     pub(super) fn probe_connected(&mut self, attempt: NodeId, opened: &Opened) -> bool {
         let Some(probe) = self.probes.get_mut(&attempt) else { return false };
         probe.link = Some(opened.link);
-        let Opened { link, peer_ip, local_ip, .. } = opened.clone();
-        self.open_link(Direction::Outbound, None, link, peer_ip, local_ip);
+        let Opened { link, peer_ip, local_ip, is_tls, .. } = opened.clone();
+        self.open_link(Direction::Outbound, None, link, (peer_ip, local_ip), is_tls);
         self.send_heartbeat(opened.link, HeartbeatKind::Ping);
         true
     }

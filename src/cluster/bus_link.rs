@@ -39,6 +39,7 @@ pub struct Opened {
     /// The IPs of the remote and the local end of the socket.
     pub peer_ip: String,
     pub local_ip: String,
+    pub is_tls: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -50,6 +51,10 @@ pub struct BusLink {
     pub peer_ip: String,
     /// The IP of the local end, at which the peer reaches this node.
     pub local_ip: String,
+    /// Frames on a TLS link have each node's TLS port first, and other frames its plain port.
+    pub is_tls: bool,
+    /// The next connection to the node replaces this link.
+    pub is_outdated: bool,
     pub buffers: LinkBuffers,
 }
 
@@ -68,15 +73,36 @@ impl Machine {
         };
         node.connecting = false;
         let is_there = (&node.address.ip, node.address.bus_port) == (&opened.ip, opened.bus_port);
-        if node.outbound.is_some() || !is_there {
+        let old = node.outbound;
+        let is_current = |old| self.links.get(&old).is_some_and(|old| !old.is_outdated);
+        if old.is_some_and(is_current) || !is_there {
             self.outbox.push(Action::CloseLink(link)); // the node has another link or address now
             return;
         }
         node.outbound = Some(link);
-        self.open_link(Direction::Outbound, Some(id), link, opened.peer_ip, opened.local_ip);
+        if let Some(old) = old {
+            node.unanswered.clear();
+            self.forget_link(old);
+            self.outbox.push(Action::ReplaceLink { old, new: link });
+        }
+        let ips = (opened.peer_ip, opened.local_ip);
+        self.open_link(Direction::Outbound, Some(id), link, ips, opened.is_tls);
         self.greet(id, link);
         if self.is_requesting_takeover() {
             self.send(link, Body::Fail(self.my_id()));
+        }
+    }
+
+    /// Starts to replace an outdated outbound link. The link is used until its replacement is open,
+    /// so no frame is lost, and a failed attempt does not disconnect the node.
+    pub(super) fn reconnect(&mut self, id: LinkId) {
+        let Some(link) = self.links.get_mut(&id) else { return };
+        let Some(node) = link.node.and_then(|node| self.table.get_mut(node)) else { return };
+        // A node in handshake changes its ID, so the result of the attempt would not find it.
+        if node.outbound == Some(id) && !node.connecting && !node.is_handshake() {
+            (link.is_outdated, node.connecting) = (true, true);
+            let (ip, bus_port) = (node.address.ip.clone(), node.address.bus_port);
+            self.outbox.push(Action::Reconnect { node: node.id, ip, bus_port });
         }
     }
 
@@ -85,12 +111,17 @@ impl Machine {
         direction: Direction,
         node: Option<NodeId>,
         link: LinkId,
-        peer_ip: String,
-        local_ip: String,
+        (peer_ip, local_ip): (String, String),
+        is_tls: bool,
     ) {
-        let created = self.now;
-        let buffers = LinkBuffers::default();
-        self.links.insert(link, BusLink { direction, node, created, peer_ip, local_ip, buffers });
+        let (created, buffers, is_outdated) = (self.now, LinkBuffers::default(), false);
+        let opened =
+            BusLink { direction, node, created, peer_ip, local_ip, is_tls, is_outdated, buffers };
+        self.links.insert(link, opened);
+    }
+
+    pub(super) fn is_tls(&self, link: LinkId) -> bool {
+        self.links.get(&link).is_some_and(|link| link.is_tls)
     }
 
     /// Removes a closed link from the state.

@@ -13,7 +13,8 @@ use crate::base::{Millis, NodeId};
 const CLOCK_TOLERANCE: Millis = Millis(500);
 
 impl Machine {
-    pub(super) fn apply_gossip(&mut self, sender: NodeId, gossip: &[GossipEntry]) {
+    /// `tls` is the kind of the link that carried the entries.
+    pub(super) fn apply_gossip(&mut self, sender: NodeId, gossip: &[GossipEntry], tls: bool) {
         let me = self.my_id();
         let is_voter = self.table.get(sender).is_some_and(Node::is_voter);
         let is_failing = |entry: &GossipEntry| entry.flags.intersects(NodeFlags::FAILING);
@@ -21,9 +22,9 @@ impl Machine {
         let majority = counts.then(|| self.table.majority());
         for entry in gossip.iter().filter(|entry| entry.node != me) {
             if !is_failing(entry) {
-                self.apply_healthy_entry(sender, is_voter, entry);
+                self.apply_healthy_entry(sender, is_voter, entry, tls);
             } else if self.table.get(entry.node).is_none() {
-                self.add_gossiped_node(entry);
+                self.add_gossiped_node(entry, tls);
             } else if is_voter && sender != entry.node {
                 self.report_failure(entry.node, sender);
                 if let Some(majority) = majority {
@@ -35,10 +36,16 @@ impl Machine {
 
     /// Handles a gossip entry that reports a node as healthy. This is most of a node's work in a
     /// large cluster (a tenth of the table per heartbeat), so it looks the node up only once.
-    fn apply_healthy_entry(&mut self, sender: NodeId, is_voter: bool, entry: &GossipEntry) {
+    fn apply_healthy_entry(
+        &mut self,
+        sender: NodeId,
+        is_voter: bool,
+        entry: &GossipEntry,
+        tls: bool,
+    ) {
         let (now, validity) = (self.now, self.settings.twice_timeout());
         let Some(node) = self.table.get_mut(entry.node) else {
-            return self.add_gossiped_node(entry);
+            return self.add_gossiped_node(entry, tls);
         };
         if !node.failure_reports.is_empty() {
             if is_voter {
@@ -52,24 +59,24 @@ impl Machine {
             node.pong_received = pong; // that saves a ping
         }
         if node.outbound.is_none() || node.has(NodeFlags::FAILING | NodeFlags::NOADDR) {
-            self.probe_gossiped_address(entry);
+            self.probe_gossiped_address(entry, tls);
         }
     }
 
     /// Probes the gossiped address of an unreachable node if it differs: the node may have moved.
-    fn probe_gossiped_address(&mut self, entry: &GossipEntry) {
+    fn probe_gossiped_address(&mut self, entry: &GossipEntry, tls: bool) {
         let Some(node) = self.table.get(entry.node) else { return };
         if node.is_handshake() || !has_address(entry) {
             return;
         }
-        let address = self.address_in(entry);
+        let address = address_in(entry, tls);
         if (&node.address.ip, node.address.bus_port) != (&address.ip, address.bus_port) {
             self.probe_address(entry.node, address);
         }
     }
 
     /// Adds an unknown node from a gossip entry. It is trusted because a cluster member reports it.
-    fn add_gossiped_node(&mut self, entry: &GossipEntry) {
+    fn add_gossiped_node(&mut self, entry: &GossipEntry, tls: bool) {
         if !has_address(entry) || self.blacklist.contains_key(&entry.node) {
             debug!(node = %entry.node, "gossiped node not added");
             return;
@@ -86,17 +93,16 @@ impl Machine {
             NodeFlags::PRIMARY
         };
         let mut node = Node::new(entry.node, flags, self.now);
-        node.address = self.address_in(entry);
+        node.address = address_in(entry, tls);
         info!(node = %node.id, ip = node.address.ip, "node discovered through gossip");
         self.table.insert(node);
         self.save();
         self.pending.state = true;
     }
+}
 
-    fn address_in(&self, entry: &GossipEntry) -> Address {
-        let tls = self.settings.tls_bus;
-        Address::from_wire(entry.ip.clone(), entry.port, entry.other_port, entry.bus_port, tls)
-    }
+fn address_in(entry: &GossipEntry, tls: bool) -> Address {
+    Address::from_wire(entry.ip.clone(), entry.port, entry.other_port, entry.bus_port, tls)
 }
 
 fn has_address(entry: &GossipEntry) -> bool {

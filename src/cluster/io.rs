@@ -31,6 +31,11 @@ pub enum Input {
         link: LinkId,
         peer_ip: String,
         local_ip: String,
+        is_tls: bool,
+    },
+    /// An outbound link still works, but the settings now call for another kind of link.
+    Outdated {
+        link: LinkId,
     },
     Closed {
         link: LinkId,
@@ -102,6 +107,17 @@ pub enum Action {
         node: NodeId,
         ip: String,
         bus_port: u16,
+    },
+    /// As `Connect`, to replace an outdated link, which stays in use meanwhile.
+    Reconnect {
+        node: NodeId,
+        ip: String,
+        bus_port: u16,
+    },
+    /// Close `old` once the peer has read its frames. The frames of `new` wait for that.
+    ReplaceLink {
+        old: LinkId,
+        new: LinkId,
     },
     CloseLink(LinkId),
     Send {

@@ -20,7 +20,8 @@
 //!   until that save completes. If the save fails, it replies with an error instead.
 //! - The driver answers a `StopReplicating` with one `Promoted`, once replication has switched
 //!   role.
-//! - It answers every `Connect` with one `Connected` or `ConnectFailed`, within the node timeout.
+//! - It answers every `Connect` and `Reconnect` with one `Connected` or `ConnectFailed`, within the
+//!   node timeout.
 //! - It assigns link IDs and never reuses one. It reports the end of a link with one `Closed`,
 //!   whichever side closed it; after a `CloseLink` that report is optional. Frames for a closed
 //!   link are discarded.
@@ -57,6 +58,7 @@ use super::node_table::NodeTable;
 use super::nodes_conf::{self, Saved};
 use super::persisted_state::PersistedState;
 use super::primary_identity::IdentityCheck;
+use super::report::LinkCounts;
 use super::settings::Settings;
 use super::shard_bridge::ShardBridge;
 use super::state::Health;
@@ -69,6 +71,7 @@ pub struct Stats {
     pub sent: [u64; KINDS],
     pub received: [u64; KINDS],
     pub links_over_limit: u64,
+    pub links: Option<LinkCounts>,
 }
 
 /// Work that [`Machine::finish`] does at the end of the current step.
@@ -135,6 +138,7 @@ impl Machine {
             last_vote_epoch: Epoch(0),
             hard_state: HardState::default(),
             grants: BTreeMap::new(),
+            bus_port: None,
         });
         let persisted = PersistedState::open(&saved);
         let mut machine = Machine {
@@ -195,9 +199,10 @@ impl Machine {
                     node.connecting = false;
                 }
             }
-            Input::Accepted { link, peer_ip, local_ip } => {
-                self.open_link(Direction::Inbound, None, link, peer_ip, local_ip);
+            Input::Accepted { link, peer_ip, local_ip, is_tls } => {
+                self.open_link(Direction::Inbound, None, link, (peer_ip, local_ip), is_tls);
             }
+            Input::Outdated { link } => self.reconnect(link),
             Input::Closed { link } => self.forget_link(link),
             Input::Received { link, frame } => {
                 self.receive(link, &frame);
@@ -216,12 +221,7 @@ impl Machine {
                     link.buffers = buffers;
                 }
             }
-            Input::Settings(settings) => {
-                self.settings = *settings;
-                self.announce();
-                self.pending.view = true;
-                self.pending.state = true;
-            }
+            Input::Settings(settings) => self.reconfigure(*settings),
             Input::Publish { message, shard } => self.publish(message, shard),
             Input::Loaded { slots } => {
                 self.bridge.is_loaded = true;
@@ -238,6 +238,16 @@ impl Machine {
             Input::Migration { job, event } => self.on_export_event(job, event),
         }
         self.finish(out);
+    }
+
+    fn reconfigure(&mut self, settings: Settings) {
+        if settings.kept_bus_port() != self.settings.kept_bus_port() {
+            self.save_durably();
+        }
+        self.settings = settings;
+        self.announce();
+        self.pending.view = true;
+        self.pending.state = true;
     }
 
     /// The time at which the driver must send the next [`Input::Tick`].
@@ -285,11 +295,11 @@ impl Machine {
     /// The current contents of `nodes.conf`.
     #[must_use]
     pub fn saved_text(&self) -> String {
-        let tls = self.settings.tls_bus;
         let (current, last_vote) = (self.current_epoch, self.last_vote_epoch);
-        let mut text = nodes_conf::render(&self.table, current, last_vote, tls);
+        let mut text = nodes_conf::render(&self.table, current, last_vote);
         nodes_conf::add_hard_state(&mut text, &self.bridge.output.hard_state);
         nodes_conf::add_moves(&mut text, &self.table.arriving, &self.grants());
+        nodes_conf::add_bus_port(&mut text, self.settings.kept_bus_port());
         text
     }
 

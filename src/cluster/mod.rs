@@ -16,6 +16,8 @@
 //! - [`shard_bridge`]: the bridge to the shard protocol (`min-replicas-to-ack`).
 //! - [`admin`]: the CLUSTER subcommands.
 //! - [`view`], [`redirect`]: the data plane's copy of the slot map, and request routing.
+//! - [`report`]: the data plane's copy of what CLUSTER SLOTS and related subcommands show.
+//! - [`security`]: the links that TLS settings and `cluster-secret` allow, and the secret's proof.
 //!
 //! This module never reads a clock, opens a socket or uses unseeded randomness. `tests/sim` runs
 //! clusters of these state machines under injected faults, and a seed reproduces a run.
@@ -47,7 +49,9 @@ mod primary_identity;
 mod receive;
 pub mod redirect;
 mod replica_migration;
+pub mod report;
 mod roles;
+pub mod security;
 mod send;
 pub mod settings;
 pub mod shard_bridge;

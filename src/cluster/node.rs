@@ -22,8 +22,8 @@ pub struct Address {
 }
 
 impl Address {
-    /// Builds an address from the two client ports in the order of the bus and `nodes.conf`:
-    /// `first` is the TLS port if the bus uses TLS, otherwise the plain port.
+    /// Builds an address from the two client ports in the order of the bus: `first` is the TLS port
+    /// on a TLS link, otherwise the plain port.
     #[must_use]
     pub fn from_wire(ip: String, first: u16, second: u16, bus_port: u16, tls: bool) -> Address {
         let (port, tls_port) = if tls { (second, first) } else { (first, second) };

@@ -59,9 +59,8 @@ impl Machine {
             return;
         }
         let ExpectedPrimary { node, ip, port } = check.expected;
-        let tls = self.settings.tls_bus;
         let has_ip = self.table.get(node).is_some_and(|node| node.address.ip == ip);
-        if has_ip && self.address_of(link, header).is_some_and(|it| it.client_port(tls) == port) {
+        if has_ip && [header.port, header.other_port].contains(&port) {
             self.outbox.push(Action::PrimaryConfirmed);
         }
     }

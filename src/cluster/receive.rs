@@ -121,6 +121,7 @@ impl Machine {
         header: &Header,
         heartbeat: &Heartbeat,
     ) {
+        let tls = self.is_tls(link);
         let is_pong = heartbeat.kind == HeartbeatKind::Pong;
         if !is_pong {
             self.learn_own_ip(link, heartbeat.kind);
@@ -147,7 +148,7 @@ impl Machine {
         self.update_role(sender, header);
         self.update_claims(sender, header);
         self.resolve_collision(sender, header);
-        self.apply_gossip(sender, &heartbeat.gossip);
+        self.apply_gossip(sender, &heartbeat.gossip, tls);
         if self.table.get(sender).is_some() {
             self.read_extensions(sender, header, &heartbeat.extensions);
         }

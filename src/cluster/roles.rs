@@ -142,7 +142,8 @@ impl Machine {
     /// Asks the driver to replicate from the primary's current address.
     pub(super) fn replicate_from(&mut self, primary: NodeId) {
         let Some(node) = self.table.get(primary) else { return };
-        let (ip, port) = (node.address.ip.clone(), node.address.client_port(self.settings.tls_bus));
+        let (ip, port) =
+            (node.address.ip.clone(), node.address.client_port(self.settings.tls_replication));
         self.outbox.push(Action::ReplicateFrom { node: primary, ip, port });
     }
 

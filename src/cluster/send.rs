@@ -27,10 +27,11 @@ fn is_about_votes(body: &Body) -> bool {
 }
 
 impl Machine {
-    /// The header for an outgoing frame. A replica sends its primary's slots and config epoch.
+    /// The header for an outgoing frame. A replica sends its primary's slots and config epoch. The
+    /// ports are in the order for a plain link, see [`Frame::swap_ports`].
     pub(super) fn header(&self) -> Header {
         let (me, claim) = (self.table.me(), self.claim());
-        let (port, other_port) = me.address.wire_ports(self.settings.tls_bus);
+        let (port, other_port) = me.address.wire_ports(false);
         let mut message_flags = self.shard_message_flag();
         message_flags.set(MessageFlags::PAUSED, is_paused(self));
         Header {
@@ -58,12 +59,15 @@ impl Machine {
         Frame { header, body }
     }
 
-    fn send_frame(&mut self, link: LinkId, frame: &Frame) {
+    fn send_frame(&mut self, link: LinkId, mut frame: Frame) {
         if self.is_silent() && !matches!(frame.body, Body::AuthAck) {
             return;
         }
         let wire_type = usize::from(frame.body.wire_type());
         self.stats.sent[wire_type] += 1;
+        if self.is_tls(link) {
+            frame.swap_ports();
+        }
         let send = Action::Send { link, frame: frame.encode() };
         if is_about_votes(&frame.body) {
             self.defer_until_saved(send);
@@ -74,7 +78,7 @@ impl Machine {
 
     pub(super) fn send(&mut self, link: LinkId, body: Body) {
         let frame = self.frame(body);
-        self.send_frame(link, &frame);
+        self.send_frame(link, frame);
     }
 
     /// Sends a frame on the outbound link to `id`. Does nothing if there is no such link.
@@ -107,12 +111,22 @@ impl Machine {
         let links = self.links_to(wanted);
         let mut frame = self.frame(body);
         frame.header.message_flags |= message_flags;
-        let bytes = frame.encode();
+        let mut encoded = [None, None];
         self.stats.sent[usize::from(frame.body.wire_type())] += links.len() as u64;
-        let sends = links.into_iter().map(|link| Action::Send { link, frame: bytes.clone() });
-        match is_about_votes(&frame.body) {
-            true => sends.for_each(|send| self.defer_until_saved(send)),
-            false => self.outbox.extend(sends),
+        for link in links {
+            let tls = self.is_tls(link);
+            let bytes = encoded[usize::from(tls)].get_or_insert_with(|| {
+                let mut frame = frame.clone();
+                if tls {
+                    frame.swap_ports();
+                }
+                frame.encode()
+            });
+            let send = Action::Send { link, frame: bytes.clone() };
+            match is_about_votes(&frame.body) {
+                true => self.defer_until_saved(send),
+                false => self.outbox.push(send),
+            }
         }
     }
 
@@ -190,7 +204,7 @@ impl Machine {
         let extensions = self.extensions_for(peer);
         header.message_flags |= MessageFlags::EXT_DATA; // also advertises extension support
         let body = Body::Heartbeat(Heartbeat { kind, gossip, extensions });
-        self.send_frame(link, &Frame { header, body });
+        self.send_frame(link, Frame { header, body });
     }
 
     /// The gossip entries for a heartbeat: a random sample of nodes, plus all nodes marked PFAIL.
@@ -223,13 +237,12 @@ impl Machine {
             let is_suspected = |node: &&Node| node.has(NodeFlags::PFAIL) && !node.is_handshake();
             chosen.extend(self.table.iter().filter(is_suspected));
         }
-        let entry = |node| gossip_entry(node, self.settings.tls_bus);
         // If this node denies the receiver a lease, it adds an entry that flags the receiver as
         // FAIL.
         let receiver = peer.and_then(|peer| self.table.get(peer));
-        let warning = receiver.filter(|node| !self.grants_lease_to(node)).map(entry);
+        let warning = receiver.filter(|node| !self.grants_lease_to(node)).map(gossip_entry);
         let warning = warning.map(|it| GossipEntry { flags: it.flags | NodeFlags::FAIL, ..it });
-        chosen.into_iter().map(entry).chain(warning).collect()
+        chosen.into_iter().map(gossip_entry).chain(warning).collect()
     }
 
     /// The extensions for a heartbeat. Every peer gets the hostname. Only peers that have shown
@@ -267,9 +280,9 @@ impl Machine {
     }
 }
 
-fn gossip_entry(node: &Node, tls_bus: bool) -> GossipEntry {
+fn gossip_entry(node: &Node) -> GossipEntry {
     let seconds = |time: Millis| u32::try_from(time.as_secs()).unwrap_or(u32::MAX);
-    let (port, other_port) = node.address.wire_ports(tls_bus);
+    let (port, other_port) = node.address.wire_ports(false);
     GossipEntry {
         node: node.id,
         ping_sent_s: node.ping_sent.map_or(0, seconds),

@@ -20,8 +20,13 @@ pub struct Settings {
     /// This node's own TLS client port; 0 if it has none.
     pub tls_port: u16,
     pub bus_port: u16,
-    /// The bus runs over TLS (`tls-cluster`).
+    /// `nodes.conf` records `bus_port`, and the next start uses it. Without `cluster-port`, a
+    /// change of `tls-cluster` would otherwise move the bus to a port that the peers do not know.
+    pub keeps_bus_port: bool,
+    /// This node opens bus links with TLS (`tls-cluster`).
     pub tls_bus: bool,
+    /// Replication and slot migration dial TLS ports (`tls-replication`).
+    pub tls_replication: bool,
 
     /// If empty, peers use the connection's source address, and this node learns its IP from its
     /// sockets.
@@ -79,7 +84,9 @@ impl Default for Settings {
             port: 6379,
             tls_port: 0,
             bus_port: 16379,
+            keeps_bus_port: false,
             tls_bus: false,
+            tls_replication: false,
             announce_ip: String::new(),
             announce_port: 0,
             announce_tls_port: 0,
@@ -123,6 +130,12 @@ impl Settings {
     #[must_use]
     pub fn twice_timeout(&self) -> Millis {
         Millis(self.node_timeout.0.saturating_mul(2))
+    }
+
+    /// The bus port that `nodes.conf` records, if any.
+    #[must_use]
+    pub fn kept_bus_port(&self) -> Option<u16> {
+        self.keeps_bus_port.then_some(self.bus_port)
     }
 
     /// The announced port if one is set, otherwise the real port.

@@ -2,11 +2,15 @@
 //! The state machine publishes a new view after every change.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
 
 use super::admin::SetSlot;
 use super::flags::NodeFlags;
 use super::machine::Machine;
 use super::node::Node;
+use super::report::Report;
 use super::settings::EndpointType;
 use super::state::{State, Why};
 use crate::base::{JobId, NodeId, Slot, SlotSet};
@@ -84,9 +88,9 @@ pub struct ClusterView {
     pub preferred_endpoint_type: EndpointType,
     pub allow_reads_when_down: bool,
     pub allow_pubsubshard_when_down: bool,
-    /// Whether callers without a connection, such as scripts, are given TLS ports: true if the bus
-    /// uses TLS.
-    pub tls_by_default: bool,
+    /// The replies to the subcommands that clients poll. The driver replaces the report while this
+    /// view is current.
+    pub report: Arc<ArcSwap<Report>>,
 }
 
 impl ClusterView {
@@ -203,7 +207,7 @@ impl Machine {
             preferred_endpoint_type: self.settings.preferred_endpoint_type,
             allow_reads_when_down: self.settings.allow_reads_when_down,
             allow_pubsubshard_when_down: self.settings.allow_pubsubshard_when_down,
-            tls_by_default: self.settings.tls_bus,
+            report: Arc::new(ArcSwap::from_pointee(self.report())),
         }
     }
 }

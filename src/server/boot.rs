@@ -247,7 +247,7 @@ fn primary_at_start(server: &Server) -> Option<(String, u16)> {
     };
     let view = cluster.load();
     let primary = view.node(view.my_primary?);
-    let tls = view.tls_by_default;
+    let tls = server.settings.load().tls_replication;
     Some((primary.ip.clone(), primary.client_port(tls)))
 }
 

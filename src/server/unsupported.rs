@@ -24,7 +24,14 @@ const RULES: &[Rule] = &[
         |s| s.replicaof.is_some() && s.cluster_enabled,
         "replicaof directive not allowed in cluster mode",
     ),
-    ("cluster-bus-port-protected-mode", |s| s.cluster_bus_port_protected_mode, NO_TLS),
+    (
+        "cluster-bus-port-protected-mode",
+        |s| {
+            let accepts_plain = !s.tls_cluster || s.cluster_allow_mixed_tls;
+            s.cluster_bus_port_protected_mode && s.cluster_enabled && accepts_plain
+        },
+        "the cluster bus must use only TLS: set tls-cluster yes and cluster-allow-mixed-tls no",
+    ),
     (
         "cluster-databases",
         |s| s.cluster_databases > 1 && s.cluster_enabled,
@@ -49,7 +56,6 @@ const PARTLY_FOLLOWED: &[Rule] = &[
 ];
 
 const NO_FAILOVER: &str = "a signal starts no failover: run CLUSTER FAILOVER on a replica first";
-const NO_TLS: &str = "there is no TLS in this version";
 const ONE_ADDRESS: &str =
     "the same address is announced to clients and nodes, see cluster-announce-ip";
 

@@ -8,6 +8,7 @@ mod key_migration;
 mod loading;
 mod migration;
 mod pubsub;
+mod reports;
 mod role_changes;
 mod saved_state;
 mod slot_stats;

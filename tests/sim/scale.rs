@@ -158,8 +158,15 @@ impl LargeCluster {
                 self.ends.push(End { node: to, peer: here, is_open: true });
                 let (near, far) = (LargeCluster::ip(from), ip.clone());
                 let (peer_ip, local_ip) = (near.clone(), far.clone());
-                self.step(to, Input::Accepted { link: there, peer_ip, local_ip });
-                let opened = Opened { link: here, ip, bus_port, peer_ip: far, local_ip: near };
+                self.step(to, Input::Accepted { link: there, peer_ip, local_ip, is_tls: false });
+                let opened = Opened {
+                    link: here,
+                    ip,
+                    bus_port,
+                    peer_ip: far,
+                    local_ip: near,
+                    is_tls: false,
+                };
                 self.step(from, Input::Connected { node: target, opened });
             }
             Event::Reply { node, input } => self.step(node, input),

@@ -1,6 +1,7 @@
 //! TLS on every link, with real processes. `REDPOLL_TEST_TLS=1` runs the other suites over TLS.
 
 mod bounds;
+mod bus;
 mod certificates;
 mod links;
 mod listeners;

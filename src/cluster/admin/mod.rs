@@ -1,11 +1,12 @@
 //! The CLUSTER subcommands that the state machine runs, with their replies and errors.
 //!
-//! The data plane handles KEYSLOT, COUNTKEYSINSLOT, GETKEYSINSLOT and HELP itself. A subcommand
-//! gets the facts that it needs about local keys through [`LocalKeys`].
+//! The data plane handles KEYSLOT, COUNTKEYSINSLOT, GETKEYSINSLOT and HELP itself, and usually the
+//! subcommands of [`super::report`]. A subcommand gets the facts that it needs about local keys
+//! through [`LocalKeys`].
 
+mod links;
 mod membership;
 mod parse;
-mod report;
 mod slots;
 #[cfg(test)]
 mod tests;
@@ -13,6 +14,7 @@ mod tests;
 use super::io::Action;
 use super::machine::Machine;
 use super::migration::{self, JobError};
+use super::report::Topic;
 pub use super::slots::moves::{SetSlotPropagation, propagation, validate_set_slot};
 use crate::base::{Millis, NodeId, Slot};
 use crate::resp::Value;
@@ -43,12 +45,7 @@ pub enum Admin {
     },
     SaveConfig,
     CountFailureReports(String),
-    MyId,
-    MyShardId,
-    Nodes,
-    Info,
-    Slots,
-    Shards,
+    Report(Topic),
     Links,
     Replicas(String),
     Migration(migration::Command),
@@ -212,17 +209,9 @@ impl Machine {
                 let reports = self.count_reports(id).unwrap_or(0);
                 Ok(Value::Int(i64::try_from(reports).unwrap_or(i64::MAX)))
             }
-            Admin::MyId => Ok(Value::bulk(&self.my_id().to_text())),
-            Admin::MyShardId => {
-                let shard = self.table().me().shard.expect("every node has given itself a shard");
-                Ok(Value::bulk(&shard.to_text()))
-            }
-            Admin::Nodes => Ok(self.report_nodes(cx.tls)),
-            Admin::Info => Ok(self.report_info()),
-            Admin::Slots => Ok(self.report_slots(cx.tls)),
-            Admin::Shards => Ok(self.report_shards()),
+            Admin::Report(topic) => Ok(self.report().reply(*topic, cx.tls)),
             Admin::Links => Ok(self.report_links()),
-            Admin::Replicas(node) => self.report_replicas(node, cx.tls),
+            Admin::Replicas(node) => self.report().replicas_reply(node, cx.tls),
             Admin::Migration(command) => self.run_migration(command),
         }
     }

@@ -68,12 +68,12 @@ fn parse(args: &[&[u8]]) -> Result<Admin, AdminError> {
         b"reset" => Admin::reset(rest)?,
         b"saveconfig" => Admin::SaveConfig,
         b"count-failure-reports" => Admin::count_failure_reports(rest)?,
-        b"myid" => Admin::MyId,
-        b"myshardid" => Admin::MyShardId,
-        b"nodes" => Admin::Nodes,
-        b"info" => Admin::Info,
-        b"slots" => Admin::Slots,
-        b"shards" => Admin::Shards,
+        b"myid" => Admin::Report(Topic::MyId),
+        b"myshardid" => Admin::Report(Topic::MyShardId),
+        b"nodes" => Admin::Report(Topic::Nodes),
+        b"info" => Admin::Report(Topic::Info),
+        b"slots" => Admin::Report(Topic::Slots),
+        b"shards" => Admin::Report(Topic::Shards),
         b"links" => Admin::Links,
         b"replicas" | b"slaves" => Admin::replicas(rest)?,
         other => panic!("{} is not the machine's", other.escape_ascii()),
@@ -335,7 +335,7 @@ fn slots_shows_endpoints_by_preference() {
         let mut machine = machine_from(&others("myself,master - 0 0 1 connected 0-9"), settings);
         let answer = machine.admin(
             Millis(1000),
-            &Admin::Slots,
+            &Admin::Report(Topic::Slots),
             AdminContext { keys: &Keys(0), tls: false },
             &mut Vec::new(),
         );
@@ -366,7 +366,7 @@ fn a_replaced_primary_stays_in_its_shard() {
         .replace(&format!("slave {PRIMARY} 0 0 2 connected"), "master - 0 0 3 connected 10-19");
     let mut machine = machine_from(&text, Settings::default());
     let cx = AdminContext { keys: &Keys(0), tls: false };
-    let shards = machine.admin(Millis(1000), &Admin::Shards, cx, &mut Vec::new());
+    let shards = machine.admin(Millis(1000), &Admin::Report(Topic::Shards), cx, &mut Vec::new());
     let Ok(Value::Array(shards)) = shards else { panic!("an array") };
     assert_eq!(shards.len(), 2);
     let Value::Map(shard) = &shards[1] else { panic!("a map") };
@@ -382,7 +382,7 @@ fn shards_names_every_node_once_under_its_primary() {
     let Value::Array(shards) = machine
         .admin(
             Millis(1000),
-            &Admin::Shards,
+            &Admin::Report(Topic::Shards),
             AdminContext { keys: &Keys(0), tls: false },
             &mut Vec::new(),
         )

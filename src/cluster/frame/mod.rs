@@ -122,6 +122,17 @@ pub struct Frame {
 }
 
 impl Frame {
+    /// Exchanges the two client ports of every node, which turns the order for a plain link into
+    /// the order for a TLS link.
+    pub(super) fn swap_ports(&mut self) {
+        std::mem::swap(&mut self.header.port, &mut self.header.other_port);
+        if let Body::Heartbeat(heartbeat) = &mut self.body {
+            for entry in &mut heartbeat.gossip {
+                std::mem::swap(&mut entry.port, &mut entry.other_port);
+            }
+        }
+    }
+
     /// The highest epoch in the frame.
     pub(super) fn highest_epoch(&self) -> u64 {
         let Header { current_epoch, config_epoch, .. } = self.header;
@@ -136,7 +147,7 @@ impl Frame {
 /// The sender's state, which every frame carries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// The client port of the transport the bus uses: TLS if the bus is over TLS, else plain.
+    /// The client port of the link's kind: the TLS port on a TLS link, else the plain port.
     pub port: u16,
     /// The other client port, or 0.
     pub other_port: u16,

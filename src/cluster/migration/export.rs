@@ -74,7 +74,7 @@ impl Machine {
             me: source,
             ranges: block.ranges.clone(),
             slots: block.slots.clone(),
-            port: address.client_port(self.settings.tls_bus),
+            port: address.client_port(self.settings.tls_replication),
             host: address.ip,
         };
         self.add_job(Job::new(id, Side::Export, (source, target), block.ranges.clone(), now));

@@ -128,7 +128,7 @@ impl Machine {
             ranges: ranges(&slots),
             slots,
             host: node.address.ip.clone(),
-            port: node.address.client_port(self.settings.tls_bus),
+            port: node.address.client_port(self.settings.tls_replication),
         };
         self.order(Order::RequestExport(id, Box::new(route)));
     }

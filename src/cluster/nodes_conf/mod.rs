@@ -20,12 +20,13 @@ mod round_trip;
 #[cfg(test)]
 mod tests;
 
-use std::fmt::Write as _;
+use std::fmt::{self, Write as _};
 
+use super::flags::NodeFlags;
 use super::migration::import_state::{self, ImportStates};
-use super::node::Node;
+use super::node::{Address, Node};
 use super::node_table::NodeTable;
-use crate::base::{Epoch, NodeId, Slot, SlotSet};
+use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Slot, SlotSet};
 use crate::shard::HardState;
 
 pub use in_place::{BaseFile, Place};
@@ -41,14 +42,16 @@ pub struct Saved {
     pub hard_state: HardState,
     /// Slots that this node granted to a migration's target, which has not claimed them yet.
     pub grants: ImportStates,
+    /// The bus port to keep, see [`super::Settings::keeps_bus_port`].
+    pub bus_port: Option<u16>,
 }
 
-/// Renders the file. With `tls_bus` the bus runs over TLS, and each node's TLS port comes first.
+/// Renders the file. As in Redis 7.2, a node's address has its plain port, and a key its TLS port.
 #[must_use]
-pub fn render(table: &NodeTable, current: Epoch, last_vote: Epoch, tls_bus: bool) -> String {
+pub fn render(table: &NodeTable, current: Epoch, last_vote: Epoch) -> String {
     let mut text = String::with_capacity(table.node_count() * 160 + 64);
     for node in table.iter().filter(|node| !node.is_handshake()) {
-        push_line(&mut text, table, node, Style { tls_first: tls_bus, keys: true });
+        push_line(&mut text, table, node);
     }
     let _ = writeln!(text, "vars currentEpoch {current} lastVoteEpoch {last_vote}");
     text
@@ -80,54 +83,68 @@ pub fn add_moves(text: &mut String, arrivals: &ImportStates, grants: &ImportStat
 const ARRIVALS: &str = "redpoll-arriving";
 const GRANTS: &str = "redpoll-granted";
 
-/// How a node's line is written.
-#[derive(Clone, Copy, Debug)]
-pub struct Style {
-    /// The address shows the TLS port rather than the plain one.
-    pub tls_first: bool,
-    /// Write the `key=value` fields after the hostname. The file has them; CLUSTER NODES does not.
-    pub keys: bool,
+/// Appends the variable for a bus port that must survive a change of `tls-cluster`.
+pub fn add_bus_port(text: &mut String, bus_port: Option<u16>) {
+    if let Some(port) = bus_port {
+        text.truncate(text.trim_end().len());
+        let _ = writeln!(text, " {BUS_PORT} {port}");
+    }
 }
 
-/// Appends a node's line, ended by LF.
-pub fn push_line(out: &mut String, table: &NodeTable, node: &Node, style: Style) {
-    let address = &node.address;
-    let port = match style.keys {
-        true => address.wire_ports(style.tls_first).0,
-        false => address.client_port(style.tls_first),
-    };
-    let _ = write!(out, "{} {}:{port}@{}", node.id, address.ip, address.bus_port);
-    if style.keys {
-        push_keys(out, node, style.tls_first);
-    } else if !node.hostname.is_empty() {
-        let _ = write!(out, ",{}", node.hostname);
-    }
-    let _ = write!(out, " {} ", node.flags.to_text());
-    match node.primary {
-        Some(primary) => {
-            let _ = write!(out, "{primary}");
+/// The variable that holds that port.
+const BUS_PORT: &str = "redpoll-bus-port";
+
+/// The fields of a node's line between its address and its slots. `Display` is their text.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct NodeStatus {
+    pub flags: NodeFlags,
+    pub primary: Option<NodeId>,
+    ping_sent: Millis,
+    pong_received: Millis,
+    config_epoch: ConfigEpoch,
+    is_connected: bool,
+}
+
+impl NodeStatus {
+    pub(super) fn of(table: &NodeTable, node: &Node) -> NodeStatus {
+        NodeStatus {
+            flags: node.flags,
+            primary: node.primary,
+            ping_sent: node.ping_sent.unwrap_or(Millis::ZERO),
+            pong_received: node.pong_received,
+            config_epoch: table.primary_of(node).config_epoch,
+            is_connected: node.outbound.is_some() || node.is_me(),
         }
-        None => out.push('-'),
     }
-    let connected = node.outbound.is_some() || node.is_me();
-    let _ = write!(
-        out,
-        " {} {} {} {}",
-        node.ping_sent.map_or(0, |at| at.0),
-        node.pong_received,
-        table.primary_of(node).config_epoch,
-        if connected { "connected" } else { "disconnected" },
-    );
-    let runs = match node.slot_count {
-        0 => Vec::new(),
+}
+
+impl fmt::Display for NodeStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ", self.flags.to_text())?;
+        match self.primary {
+            Some(primary) => write!(f, "{primary}")?,
+            None => f.write_char('-')?,
+        }
+        let link = if self.is_connected { "connected" } else { "disconnected" };
+        write!(f, " {} {} {} {link}", self.ping_sent.0, self.pong_received, self.config_epoch)
+    }
+}
+
+/// Appends a node's line of the file, ended by LF.
+fn push_line(out: &mut String, table: &NodeTable, node: &Node) {
+    let Address { ip, port, tls_port, bus_port } = &node.address;
+    let _ = write!(out, "{} {ip}:{port}@{bus_port},{},tls-port={tls_port}", node.id, node.hostname);
+    if !node.nodename.is_empty() {
+        let _ = write!(out, ",nodename={}", node.nodename);
+    }
+    if let Some(shard) = node.shard {
+        let _ = write!(out, ",shard-id={shard}");
+    }
+    let _ = write!(out, " {}", NodeStatus::of(table, node));
+    if node.slot_count > 0 {
         // Omit slots that the node no longer claims. After a restart they would count as claimed
         // with its latest config epoch.
-        _ if style.keys => ranges(&node.slots.without(&table.not_claimed)),
-        _ => ranges(&node.slots),
-    };
-    for (first, last) in runs {
-        let _ =
-            if first == last { write!(out, " {first}") } else { write!(out, " {first}-{last}") };
+        push_ranges(out, &ranges(&node.slots.without(&table.not_claimed)));
     }
     if node.is_me() {
         push_open_slots(out, table);
@@ -135,21 +152,14 @@ pub fn push_line(out: &mut String, table: &NodeTable, node: &Node, style: Style)
     out.push('\n');
 }
 
-fn push_keys(out: &mut String, node: &Node, tls_first: bool) {
-    let (name, port) = match tls_first {
-        true => ("tcp-port", node.address.port),
-        false => ("tls-port", node.address.tls_port),
-    };
-    let _ = write!(out, ",{},{name}={port}", node.hostname);
-    if !node.nodename.is_empty() {
-        let _ = write!(out, ",nodename={}", node.nodename);
-    }
-    if let Some(shard) = node.shard {
-        let _ = write!(out, ",shard-id={shard}");
+pub(super) fn push_ranges(out: &mut String, ranges: &[(Slot, Slot)]) {
+    for (first, last) in ranges {
+        let _ =
+            if first == last { write!(out, " {first}") } else { write!(out, " {first}-{last}") };
     }
 }
 
-fn push_open_slots(out: &mut String, table: &NodeTable) {
+pub(super) fn push_open_slots(out: &mut String, table: &NodeTable) {
     let migrating = table.migrating.iter().map(|(slot, id)| (*slot, "->-", *id));
     let importing = table.importing.iter().map(|(slot, id)| (*slot, "-<-", *id));
     let mut open: Vec<(Slot, &str, NodeId)> = migrating.chain(importing).collect();

@@ -1,7 +1,7 @@
 //! The `nodes.conf` parser.
 
 use super::in_place::{self, InPlaceUpdate};
-use super::{ARRIVALS, GRANTS, HARD_STATE, Saved};
+use super::{ARRIVALS, BUS_PORT, GRANTS, HARD_STATE, Saved};
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, ReplId, Slot};
 use crate::cluster::flags::NodeFlags;
 use crate::cluster::frame::is_ip_text;
@@ -99,8 +99,8 @@ pub fn parse(text: &str, now: Millis, tls_bus: bool) -> Result<Option<Saved>, Co
     let mut table = build(lines, now, count)?;
     table.arriving = vars.arriving;
     let current_epoch = Epoch(table.max_epoch(vars.current_epoch));
-    let Vars { last_vote_epoch, hard_state, grants, .. } = vars;
-    Ok(Some(Saved { table, current_epoch, last_vote_epoch, hard_state, grants }))
+    let Vars { last_vote_epoch, hard_state, grants, bus_port, .. } = vars;
+    Ok(Some(Saved { table, current_epoch, last_vote_epoch, hard_state, grants, bus_port }))
 }
 
 /// Applies the config epochs and slots of an in-place update to the node lines.
@@ -157,6 +157,7 @@ struct Vars {
     hard_state: HardState,
     arriving: ImportStates,
     grants: ImportStates,
+    bus_port: Option<u16>,
 }
 
 impl Vars {
@@ -174,6 +175,7 @@ impl Vars {
                 HARD_STATE => self.hard_state = value.parse().map_err(|_| ConfProblem::Vars)?,
                 ARRIVALS => self.arriving = moves(value)?,
                 GRANTS => self.grants = moves(value)?,
+                BUS_PORT => self.bus_port = Some(value.parse().map_err(|_| ConfProblem::Vars)?),
                 _ => {} // written by a later version
             }
         }
@@ -250,17 +252,20 @@ fn parse_address(node: &mut Node, text: &str, tls_bus: bool) -> Result<(), ConfP
         return Err(ConfProblem::Address);
     }
     node.hostname = parts.next().unwrap_or_default().to_owned();
-    let mut other_port = 0;
+    // A key names the other port. Redis 7.0 writes none, and its one port is of the bus's kind.
+    let (mut other_port, mut is_tls_first) = (0, tls_bus);
     for pair in parts {
         let (key, value) = pair.split_once('=').ok_or(ConfProblem::Address)?;
         match key {
-            "tls-port" | "tcp-port" => other_port = number(value)?,
+            "tls-port" | "tcp-port" => {
+                (other_port, is_tls_first) = (number(value)?, key == "tcp-port");
+            }
             "nodename" => node.nodename = value.to_owned(),
             "shard-id" => node.shard = Some(value.parse::<ReplId>().map_err(|_| ConfProblem::Id)?),
             _ => {} // written by another or a later version
         }
     }
-    node.address = Address::from_wire(ip.to_owned(), port, other_port, bus_port, tls_bus);
+    node.address = Address::from_wire(ip.to_owned(), port, other_port, bus_port, is_tls_first);
     Ok(())
 }
 

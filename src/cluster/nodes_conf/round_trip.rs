@@ -84,11 +84,18 @@ fn state(rng: &mut Rng, mut table: NodeTable) -> Saved {
     table.arriving = moves(rng, other);
     let current_epoch = Epoch(table.max_epoch(Epoch(counter(rng))));
     let (saved, grants) = (hard_state(rng, &ids), moves(rng, other));
-    Saved { table, current_epoch, last_vote_epoch: Epoch(counter(rng)), hard_state: saved, grants }
+    Saved {
+        table,
+        current_epoch,
+        last_vote_epoch: Epoch(counter(rng)),
+        hard_state: saved,
+        grants,
+        bus_port: None,
+    }
 }
 
 fn text(saved: &Saved) -> String {
-    let mut text = render(&saved.table, saved.current_epoch, saved.last_vote_epoch, false);
+    let mut text = render(&saved.table, saved.current_epoch, saved.last_vote_epoch);
     add_hard_state(&mut text, &saved.hard_state);
     add_moves(&mut text, &saved.table.arriving, &saved.grants);
     text

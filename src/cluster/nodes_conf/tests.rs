@@ -3,7 +3,10 @@ use std::error::Error as _;
 use super::*;
 use crate::base::rng::seeds;
 use crate::base::{ConfigEpoch, Millis, Rng};
+use crate::cluster::EndpointType;
 use crate::cluster::flags::NodeFlags;
+use crate::cluster::report::{Report, Topic};
+use crate::resp::Value;
 
 /// Written by redis-server 7.0.15.
 const REDIS_7_0: &str = "\
@@ -47,15 +50,10 @@ fn a_file_of_redis_7_0_is_understood() {
 #[test]
 fn lines_of_redis_7_0_are_written_back_verbatim() {
     let saved = parsed(REDIS_7_0);
-    let mut lines: Vec<String> = saved
-        .table
-        .iter()
-        .map(|node| {
-            let mut line = String::new();
-            push_line(&mut line, &saved.table, node, Style { tls_first: false, keys: false });
-            line.replace("disconnected", "connected")
-        })
-        .collect();
+    let report = Report::new(&saved.table, EndpointType::Ip, String::new());
+    let Value::Verbatim { text, .. } = report.reply(Topic::Nodes, false) else { panic!("no text") };
+    let text = String::from_utf8_lossy(&text).replace("disconnected", "connected");
+    let mut lines: Vec<String> = text.split_inclusive('\n').map(str::to_owned).collect();
     let mut expected: Vec<String> = REDIS_7_0
         .lines()
         .filter(|line| !line.starts_with("vars"))
@@ -95,7 +93,7 @@ fn keys_of_later_versions_and_open_slots_round_trip() {
     assert_eq!(saved.table.importing.len() + saved.table.migrating.len(), 2);
     assert_eq!(saved.table.get(id(&"a".repeat(40))).expect("known").address.ip, "::1");
 
-    let written = render(&saved.table, saved.current_epoch, saved.last_vote_epoch, false);
+    let written = render(&saved.table, saved.current_epoch, saved.last_vote_epoch);
     let expected = text
         .replace("client-ipv4=10.1.2.3,", "")
         .replace(" 0 0 9 ", " 0 0 4 ")
@@ -105,16 +103,36 @@ fn keys_of_later_versions_and_open_slots_round_trip() {
     lines[..2].sort_unstable();
     assert_eq!(written.lines().collect::<Vec<_>>(), lines);
     let again = parsed(&written);
-    assert_eq!(render(&again.table, again.current_epoch, again.last_vote_epoch, false), written);
+    assert_eq!(render(&again.table, again.current_epoch, again.last_vote_epoch), written);
 }
 
 #[test]
-fn the_tls_port_comes_first_if_the_bus_uses_tls() {
-    let text =
-        format!("{ID} 127.0.0.1:7000@17000,,tcp-port=6999 myself,master - 0 0 0 connected\n");
-    let saved = parse(&text, NOW, true).expect("valid").expect("not empty");
-    assert_eq!((saved.table.me().address.tls_port, saved.table.me().address.port), (7000, 6999));
-    assert!(render(&saved.table, Epoch(0), Epoch(0), true).starts_with(&text));
+fn key_decides_which_port_comes_first_and_without_one_the_bus_does() {
+    for (address, tls_bus, ports) in [
+        ("7000@17000,,tls-port=8000", false, (7000, 8000)),
+        ("7000@17000,,tls-port=8000", true, (7000, 8000)),
+        ("7000@17000,,tls-port=0", true, (7000, 0)),
+        ("8000@17000,,tcp-port=7000", false, (7000, 8000)),
+        ("8000@17000,,tcp-port=7000", true, (7000, 8000)),
+        ("7000@17000", false, (7000, 0)),
+        ("8000@17000", true, (0, 8000)),
+    ] {
+        let text = format!("{ID} 127.0.0.1:{address} myself,master - 0 0 0 connected\n");
+        let saved = parse(&text, NOW, tls_bus).expect("valid").expect("not empty");
+        let found = &saved.table.me().address;
+        assert_eq!((found.port, found.tls_port), ports, "{address} {tls_bus}");
+        let expected = format!("{ID} 127.0.0.1:{}@17000,,tls-port={} ", ports.0, ports.1);
+        assert!(render(&saved.table, Epoch(0), Epoch(0)).starts_with(&expected));
+    }
+}
+
+#[test]
+fn kept_bus_port_is_saved_and_its_removal_rewrites_the_file() {
+    let without = render(&parsed(REDIS_7_0).table, Epoch(9), Epoch(0));
+    let mut with = without.clone();
+    add_bus_port(&mut with, Some(17000));
+    assert_eq!((parsed(&without).bus_port, parsed(&with).bus_port), (None, Some(17000)));
+    assert_eq!(BaseFile::new(with).update_in_place(&without, 1, Place::First), None);
 }
 
 #[test]

@@ -33,8 +33,7 @@ bitflags! {
 pub struct ClientRouting {
     pub asking: bool,
     pub readonly: bool,
-    /// The client uses TLS, so redirects name TLS ports. For callers without a connection, this is
-    /// [`ClusterView::tls_by_default`].
+    /// The client uses TLS, so redirects name TLS ports.
     pub tls: bool,
 }
 

@@ -27,7 +27,7 @@ impl Fixture {
     /// `peer` connects to this node at `local_ip` and sends a heartbeat.
     fn reached_at(&mut self, peer: char, local_ip: &str, kind: HeartbeatKind) {
         let (link, peer_ip) = (self.new_link(), "10.0.0.2".to_owned());
-        self.step(Input::Accepted { link, peer_ip, local_ip: local_ip.to_owned() });
+        self.step(Input::Accepted { link, peer_ip, local_ip: local_ip.to_owned(), is_tls: false });
         let header = self.header_of(peer);
         self.receive_on(link, header, heartbeat(kind, vec![]));
     }
@@ -153,7 +153,7 @@ fn an_unreachable_node_is_probed_by_hostname() {
     assert_eq!(probes[0].1, "b.example");
     let (link, ip) = (fixture.new_link(), "b.example".to_owned());
     let (peer_ip, local_ip) = ("10.0.5.5".to_owned(), String::new());
-    let opened = Opened { link, ip, bus_port: 16379, peer_ip, local_ip };
+    let opened = Opened { link, ip, bus_port: 16379, peer_ip, local_ip, is_tls: false };
     let attempt = fixture.machine.probes.keys().copied().next().expect("one is under way");
     fixture.step(Input::Connected { node: attempt, opened });
     fixture.answers(link, 'b');

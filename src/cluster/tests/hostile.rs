@@ -161,7 +161,7 @@ impl Fuzzer {
             1 => {
                 let link = self.fixture.new_link();
                 self.links.push(link);
-                Input::Accepted { link, peer_ip: self.ip(), local_ip: self.ip() }
+                Input::Accepted { link, peer_ip: self.ip(), local_ip: self.ip(), is_tls: false }
             }
             2 => Input::WritesPaused { offset: self.rng.next_u64() },
             3 | 4 => {
@@ -188,7 +188,8 @@ impl Fuzzer {
                 Action::Connect { node, ip, bus_port } if self.rng.chance(0.7) => {
                     let (link, local_ip) = (self.fixture.new_link(), "10.0.0.1".to_owned());
                     self.links.push(link);
-                    let opened = Opened { link, peer_ip: ip.clone(), ip, bus_port, local_ip };
+                    let opened =
+                        Opened { link, peer_ip: ip.clone(), ip, bus_port, local_ip, is_tls: false };
                     self.take(Input::Connected { node, opened });
                 }
                 Action::Connect { node, .. } => self.take(Input::ConnectFailed { node }),

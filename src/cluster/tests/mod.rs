@@ -12,6 +12,7 @@ mod membership;
 mod ownership;
 mod primary_identity;
 mod saving;
+mod transports;
 
 use std::collections::BTreeMap;
 
@@ -153,7 +154,8 @@ impl Fixture {
     fn connected(&mut self, node: NodeId, ip: &str) -> LinkId {
         let link = self.new_link();
         let (peer_ip, local_ip) = (ip.to_owned(), "10.0.0.1".to_owned());
-        let opened = Opened { link, ip: ip.to_owned(), bus_port: 16379, peer_ip, local_ip };
+        let opened =
+            Opened { link, ip: ip.to_owned(), bus_port: 16379, peer_ip, local_ip, is_tls: false };
         self.step(Input::Connected { node, opened });
         link
     }
@@ -167,7 +169,7 @@ impl Fixture {
     fn accept(&mut self, ip: &str) -> LinkId {
         let link = self.new_link();
         let (peer_ip, local_ip) = (ip.to_owned(), "10.0.0.1".to_owned());
-        self.step(Input::Accepted { link, peer_ip, local_ip });
+        self.step(Input::Accepted { link, peer_ip, local_ip, is_tls: false });
         link
     }
 

@@ -68,7 +68,7 @@ fn client_routing(cx: &Ctx<'_>) -> ClientRouting {
     ClientRouting {
         asking: cx.client.flags.contains(ClientFlags::ASKING),
         readonly: cx.client.flags.contains(ClientFlags::READONLY),
-        tls: false,
+        tls: cx.client.shared.tls,
     }
 }
 

@@ -1,9 +1,37 @@
 //! CLUSTER subcommands that report this node's view of the cluster.
 
-use super::forward;
+use super::{forward, local_key_stats, refused};
 use crate::cluster::Admin;
-use crate::commands::{Args, Command, Ctx, Reply};
-use crate::spec::{Arg, Arity, CmdResult, CommandSpec, Deprecated, Flags, Group};
+use crate::cluster::report::Topic;
+use crate::commands::{Args, CallContext, Command, Ctx, Reply};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Deprecated, Flags, Group};
+use crate::state::Request;
+
+/// Answers from the published report, with the ports of the client's kind.
+fn answer(cx: &mut Ctx<'_>, topic: Topic) -> CmdResult<Reply> {
+    let view = cx.view.ok_or(CmdError::ClusterDisabled)?;
+    if follows_deferred_command(cx) {
+        let (command, key_stats) = (Admin::Report(topic), local_key_stats(cx, 0));
+        return cx.post_control_request(Request::Cluster { command, key_stats });
+    }
+    let (report, tls) = (view.report.load(), cx.client.shared.tls);
+    let encoded = report.encoded(topic, cx.out.proto(), tls);
+    if encoded.len() < COPIED_LEN_MAX {
+        cx.out.raw(encoded);
+    } else {
+        cx.out.raw_shared(encoded.clone());
+    }
+    Ok(Reply::Written)
+}
+
+/// A shorter reply is copied, which spares the workers a write to its shared reference count.
+const COPIED_LEN_MAX: usize = 16 * 1024;
+
+/// Whether an earlier command of this transaction still waits for the control loop. The report
+/// lacks that command's effect, so this one must queue behind it.
+fn follows_deferred_command(cx: &Ctx<'_>) -> bool {
+    cx.within == CallContext::Transaction && !cx.effects.deferred_positions.is_empty()
+}
 
 pub const CLUSTER_COUNT_FAILURE_REPORTS: Command = Command::new(
     CommandSpec {
@@ -40,8 +68,8 @@ pub const CLUSTER_INFO: Command = Command::new(
     cluster_info,
 );
 
-fn cluster_info(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    forward(cx, args, |_| Ok(Admin::Info))
+fn cluster_info(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
+    answer(cx, Topic::Info)
 }
 
 pub const CLUSTER_LINKS: Command = Command::new(
@@ -77,8 +105,8 @@ pub const CLUSTER_MYID: Command = Command::new(
     cluster_myid,
 );
 
-fn cluster_myid(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    forward(cx, args, |_| Ok(Admin::MyId))
+fn cluster_myid(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
+    answer(cx, Topic::MyId)
 }
 
 pub const CLUSTER_MYSHARDID: Command = Command::new(
@@ -95,8 +123,8 @@ pub const CLUSTER_MYSHARDID: Command = Command::new(
     cluster_myshardid,
 );
 
-fn cluster_myshardid(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    forward(cx, args, |_| Ok(Admin::MyShardId))
+fn cluster_myshardid(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
+    answer(cx, Topic::MyShardId)
 }
 
 pub const CLUSTER_NODES: Command = Command::new(
@@ -114,8 +142,8 @@ pub const CLUSTER_NODES: Command = Command::new(
     cluster_nodes,
 );
 
-fn cluster_nodes(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    forward(cx, args, |_| Ok(Admin::Nodes))
+fn cluster_nodes(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
+    answer(cx, Topic::Nodes)
 }
 
 pub const CLUSTER_REPLICAS: Command = Command::new(
@@ -135,7 +163,13 @@ pub const CLUSTER_REPLICAS: Command = Command::new(
 );
 
 fn cluster_replicas(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    forward(cx, args, Admin::replicas)
+    if follows_deferred_command(cx) {
+        return forward(cx, args, Admin::replicas);
+    }
+    let report = cx.view.ok_or(CmdError::ClusterDisabled)?.report.load();
+    let name = String::from_utf8_lossy(args.bytes()?);
+    cx.out.value(&report.replicas_reply(&name, cx.client.shared.tls).map_err(refused)?);
+    Ok(Reply::Written)
 }
 
 pub const CLUSTER_SHARDS: Command = Command::new(
@@ -153,8 +187,8 @@ pub const CLUSTER_SHARDS: Command = Command::new(
     cluster_shards,
 );
 
-fn cluster_shards(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    forward(cx, args, |_| Ok(Admin::Shards))
+fn cluster_shards(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
+    answer(cx, Topic::Shards)
 }
 
 pub const CLUSTER_SLAVES: Command = Command::new(
@@ -171,12 +205,8 @@ pub const CLUSTER_SLAVES: Command = Command::new(
         deprecated: Some(Deprecated { since: "5.0.0", replaced_by: "`CLUSTER REPLICAS`" }),
         ..CommandSpec::BASE
     },
-    cluster_slaves,
+    cluster_replicas,
 );
-
-fn cluster_slaves(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    forward(cx, args, Admin::replicas)
-}
 
 pub const CLUSTER_SLOTS: Command = Command::new(
     CommandSpec {
@@ -198,6 +228,6 @@ pub const CLUSTER_SLOTS: Command = Command::new(
     cluster_slots,
 );
 
-fn cluster_slots(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    forward(cx, args, |_| Ok(Admin::Slots))
+fn cluster_slots(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
+    answer(cx, Topic::Slots)
 }

@@ -74,12 +74,20 @@ fn cluster_slot_stats(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply>
                     "ERR Start slot number {first} is greater than end slot number {last}"
                 )));
             }
-            slots(view).filter(|slot| (first..=last).contains(slot)).map(metrics).collect()
+            let range = (first.number()..=last.number()).filter_map(Slot::new);
+            of_shard(view, range).map(metrics).collect()
         }
         [kind, metric, options @ ..] if kind.eq_ignore_ascii_case(b"orderby") => {
             let order = Order::read(metric, options)?;
-            let mut found: Vec<SlotMetrics> = slots(view).map(metrics).collect();
-            order.sort(&mut found);
+            let value = |slot| match order.metric {
+                0 => all.slot_size(slot).0 as u64,
+                1 => all.slot_size(slot).1,
+                _ => metrics(slot).1[order.metric],
+            };
+            let mut found: Vec<SlotMetrics> =
+                order.first(of_shard(view, Slot::all()), value).map(metrics).collect();
+            // The values may have changed since they were compared.
+            found.sort_by_key(|(_, metrics)| order.rank(metrics[order.metric]));
             found
         }
         _ => return Err(too_many(args)),
@@ -102,10 +110,10 @@ fn slot(text: &[u8]) -> CmdResult<Slot> {
     number.and_then(Slot::new).ok_or(BAD_SLOT)
 }
 
-/// The slots of this node's shard.
-fn slots(view: &ClusterView) -> impl Iterator<Item = Slot> {
+/// The given slots that belong to this node's shard.
+fn of_shard(view: &ClusterView, slots: impl Iterator<Item = Slot>) -> impl Iterator<Item = Slot> {
     let shard = view.my_primary.unwrap_or(view.me);
-    Slot::all().filter(move |slot| view.owner(*slot) == Some(shard))
+    slots.filter(move |slot| view.owner(*slot) == Some(shard))
 }
 
 fn metrics(server: &Server, all: &AllSlots<'_, '_>, slot: Slot) -> SlotMetrics {
@@ -147,11 +155,23 @@ impl Order {
         Ok(Order { metric, limit, ascending })
     }
 
-    fn sort(&self, found: &mut Vec<SlotMetrics>) {
-        found.sort_by(|(_, one), (_, other)| {
-            let order = one[self.metric].cmp(&other[self.metric]);
-            if self.ascending { order } else { order.reverse() }
-        });
-        found.truncate(self.limit);
+    /// Maps a metric's value to a number that is lower for an earlier place.
+    fn rank(&self, value: u64) -> u64 {
+        if self.ascending { value } else { !value }
+    }
+
+    /// The first `limit` slots in this order. Of equal slots, the lower comes first.
+    fn first(
+        &self,
+        slots: impl Iterator<Item = Slot>,
+        value: impl Fn(Slot) -> u64,
+    ) -> impl Iterator<Item = Slot> {
+        let mut ranked: Vec<(u64, Slot)> = slots.map(|it| (self.rank(value(it)), it)).collect();
+        if self.limit < ranked.len() {
+            ranked.select_nth_unstable(self.limit);
+            ranked.truncate(self.limit);
+        }
+        ranked.sort_unstable();
+        ranked.into_iter().map(|(_, slot)| slot)
     }
 }

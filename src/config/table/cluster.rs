@@ -26,7 +26,27 @@ macro_rules! cluster {
             cluster_databases: u32 = 1, Int(1..=INT_MAX), AtStart + NEWER;
 
             /// The port of the cluster bus; zero is the client port plus 10000.
+            ///
+            /// With `tls-cluster`, that client port is `tls-port`. A node that has changed
+            /// `tls-cluster` while running, or with `cluster-allow-mixed-tls`, keeps its bus port.
             cluster_port: u16 = 0, Int(0..=65_535), AtStart;
+
+            /// Accept both plain and TLS links on the cluster bus, while a running cluster changes
+            /// `tls-cluster` node by node.
+            cluster_allow_mixed_tls: bool = false, YesNo, AtRuntime + OURS;
+
+            /// The secret that both ends prove when a bus link opens; empty for none. Redis and
+            /// Valkey nodes cannot prove it.
+            cluster_secret: Option<Vec<u8>> = None, OptionalText, AtRuntime + SENSITIVE + OURS;
+
+            /// A second secret that other nodes may prove, while a running cluster changes
+            /// `cluster-secret` node by node.
+            cluster_secret_alternate: Option<Vec<u8>>
+                = None, OptionalText, AtRuntime + SENSITIVE + OURS;
+
+            /// With `cluster-secret`, refuse bus links without a proof. `no` serves to turn the
+            /// secret on or off node by node.
+            cluster_secret_required: bool = true, YesNo, AtRuntime + OURS;
 
             /// How long a node may be unreachable before it is marked as possibly failing (PFAIL).
             ///

@@ -26,8 +26,8 @@ choices! {
     /// Which part of a certificate names a user.
     pub enum CertificateUser {
         Off = "off",
-        CommonName = "cn",
-        Uri = "uri",
+        CommonName = "CN",
+        Uri = "URI",
     }
 }
 
@@ -124,8 +124,8 @@ macro_rules! newer {
             /// The group that the Unix socket belongs to: a name in `/etc/group`, or a number.
             unixsocketgroup: Vec<u8> = Vec::new(), Text, AtStart + NEWER;
 
-            /// Reject unencrypted messages on the cluster bus. redpoll has no TLS, and rejects
-            /// `yes`.
+            /// Refuse settings with which the cluster bus accepts plain links, at the start and in
+            /// CONFIG SET.
             cluster_bus_port_protected_mode: bool = false, YesNo, AtRuntime + NEWER;
 
             /// A separate IPv4 address to announce to clients. redpoll rejects it: see

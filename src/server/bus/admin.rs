@@ -24,10 +24,11 @@ impl Bus {
         key_stats: LocalKeyStats,
         waiting: Option<ReplyHandle>,
     ) {
-        let cx = AdminContext { keys: &key_stats, tls: false };
+        let tls = waiting.as_ref().is_some_and(|handle| handle.client.tls);
+        let cx = AdminContext { keys: &key_stats, tls };
         let answer = self.machine.admin(unix_millis(), command, cx, &mut self.actions);
         let awaited = self.machine.awaited_save();
-        self.perform();
+        self.perform_after_change();
         let answer = answer.map_err(|error| CmdError::owned(format!("ERR {error}")));
         match awaited {
             Some(save) => self.answers.push(Answer { save, waiting, answer }),

@@ -3,18 +3,19 @@
 //! It runs on the control thread and makes no decisions. `cluster::machine` has its contract.
 
 mod admin;
-mod connect;
 mod link;
 mod member;
 mod migration;
 mod nodes_conf_writer;
 mod nodes_file;
 mod perform;
+mod protection;
 mod reserved_tail;
 mod translate;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -25,17 +26,19 @@ use tokio::time::Instant;
 
 use self::admin::Answer;
 pub(super) use self::link::Event;
-use self::link::LinkTasks;
+use self::link::{LinkTasks, Opener};
 use self::nodes_conf_writer::{NodesConfWriter, Save};
 use self::nodes_file::NodesFile;
 use self::nodes_file::NodesFileError;
+use self::translate::BusPort;
 use super::migration::Exports;
 use super::net::listen::{self, ListenError};
-use super::net::{Dialer, Source, Stream};
+use super::net::{Dialer, Source};
 use super::replication::Replicator;
 use crate::base::{Millis, Rng};
 use crate::cluster::frame::Message;
-use crate::cluster::link::{LinkBuffers, LinkId, Opened};
+use crate::cluster::link::{LinkBuffers, LinkId};
+use crate::cluster::security::LinkPolicy;
 use crate::cluster::{Action, ClusterView, Input, Machine};
 use crate::config::Settings;
 use crate::engine::unix_millis;
@@ -100,8 +103,10 @@ pub(super) struct Bus {
     sendbuf_limit: u64,
     dialer: Dialer,
     node_timeout: Duration,
-    /// The port that the bus listens on. `CONFIG SET port` does not change it.
-    bus_port: u16,
+    bus_port: BusPort,
+    policy: LinkPolicy,
+    /// `None` until the bus starts.
+    opener: Option<Rc<Opener>>,
 }
 
 impl Bus {
@@ -110,10 +115,10 @@ impl Bus {
     /// # Errors
     /// If the file is locked by another process, unreadable or corrupt.
     pub(super) fn open(settings: &Settings) -> Result<Bus, BusError> {
-        let bus_port = translate::bus_port(settings).ok_or(BusError::Port(settings.port))?;
         let now = unix_millis();
         let file = NodesFile::open(nodes_path(settings))?;
-        let saved = file.read(now)?;
+        let saved = file.read(now, settings.tls_cluster)?;
+        let bus_port = BusPort::choose(settings, saved.as_ref().and_then(|saved| saved.bus_port))?;
         let own = translate::settings(settings, bus_port);
         let mut machine = Machine::new(own, saved, Rng::from_entropy(), now);
         let (sender, events) = channel(EVENTS_MAX);
@@ -146,6 +151,8 @@ impl Bus {
             dialer: Dialer::new(Source::new(settings, Vec::new())),
             node_timeout: settings.cluster_node_timeout.to_duration(),
             bus_port,
+            policy: translate::link_policy(settings),
+            opener: None,
         })
     }
 
@@ -164,17 +171,23 @@ impl Bus {
         replicator: Replicator,
     ) -> Result<(), BusError> {
         let settings = server.settings.load_full();
+        let opener = Opener::new(Arc::clone(&server), self.sender.clone());
+        self.opener = Some(Rc::clone(&opener));
         self.server = Some(server);
         self.replicator = Some(replicator);
-        let listeners = listen::open_tcp(&settings, self.bus_port, BACKLOG)?;
+        let listeners = listen::open_tcp(&settings, self.bus_port.number, BACKLOG)?;
         let addresses = listeners.iter().filter_map(|listener| listener.address().ok());
-        let listens_at = addresses.filter_map(|address| address.ip()).collect();
+        let listens_at: Vec<_> = addresses.filter_map(|address| address.ip()).collect();
+        protection::warn_if_exposed(&self.policy, &listens_at, self.bus_port.number);
+        protection::warn_of_short_secret(&settings);
         self.dialer.source = Source::new(&settings, listens_at);
         for listener in listeners {
-            tokio::task::spawn_local(link::accept(listener, self.sender.clone()));
+            tokio::task::spawn_local(Rc::clone(&opener).accept(listener));
         }
         self.save_at_start()?;
         self.perform();
+        self.count_links();
+        self.publish_report();
         Ok(())
     }
 
@@ -225,17 +238,9 @@ impl Bus {
     /// Translates an event into an input of the state machine, and performs the resulting actions.
     pub(super) fn handle(&mut self, event: Event) {
         let input = match event {
-            Event::Accepted { stream, peer } => {
-                let (peer_ip, local_ip) = (link::ip_text(Ok(peer)), link::ip_text(stream.local()));
-                let link = self.adopt(stream);
-                Input::Accepted { link, peer_ip, local_ip }
-            }
-            Event::Connected { node, stream, ip, bus_port } => {
-                let (peer_ip, local_ip) =
-                    (link::ip_text(stream.peer()), link::ip_text(stream.local()));
-                let link = self.adopt(stream);
-                let opened = Opened { link, ip, bus_port, peer_ip, local_ip };
-                Input::Connected { node, opened }
+            Event::Accepted { connection, peer } => return self.accepted(connection, peer),
+            Event::Connected { node, connection, ip, bus_port } => {
+                self.connected(node, connection, ip, bus_port)
             }
             Event::ConnectFailed { node } => Input::ConnectFailed { node },
             Event::Received { link, frame } if self.links.contains_key(&link) => {
@@ -265,6 +270,7 @@ impl Bus {
         if now.since(self.reported).to_duration() >= REPORT_EVERY {
             self.reported = now;
             self.report_buffers();
+            self.replace_outdated_links();
         }
         if now >= self.machine.next_deadline() {
             self.report_replication(now);
@@ -272,6 +278,8 @@ impl Bus {
             self.step(Input::Tick);
             self.tick_member();
         }
+        self.count_links();
+        self.publish_report();
     }
 
     /// Reports once to the state machine that loading is done, and which slots contain keys.
@@ -288,8 +296,17 @@ impl Bus {
         self.sendbuf_limit = settings.cluster_link_sendbuf_limit;
         self.node_timeout = settings.cluster_node_timeout.to_duration();
         self.dialer.source.reconfigure(settings);
+        let before = std::mem::replace(&mut self.policy, translate::link_policy(settings));
+        self.bus_port.is_kept |=
+            self.policy.allows_mixed_tls || self.policy.wanted.is_tls != before.wanted.is_tls;
+        if self.policy.wanted.secret != before.wanted.secret {
+            protection::warn_of_short_secret(settings);
+        }
+        self.close_forbidden_links();
+        self.count_links();
         let own = translate::settings(settings, self.bus_port);
         self.step(Input::Settings(Box::new(own)));
+        self.replace_outdated_links();
     }
 
     /// Forwards messages published by local clients to the other nodes.
@@ -330,15 +347,6 @@ impl Bus {
         drop(role);
         let offset = if offset_counts { server.log.end() } else { 0 };
         self.step(Input::Replication { offset, data_age });
-    }
-
-    /// Assigns a link ID to a new connection and starts its tasks.
-    fn adopt(&mut self, stream: Stream) -> LinkId {
-        self.next_link += 1;
-        let id = LinkId(self.next_link);
-        let link = LinkTasks::start(id, stream, self.sender.clone(), self.message_len_max);
-        self.links.insert(id, link);
-        id
     }
 
     fn report_buffers(&mut self) {

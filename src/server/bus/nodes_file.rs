@@ -75,14 +75,14 @@ impl NodesFile {
     ///
     /// # Errors
     /// If the file cannot be read or is corrupt.
-    pub(super) fn read(&self, now: Millis) -> Result<Option<Saved>, NodesFileError> {
+    pub(super) fn read(&self, now: Millis, tls_bus: bool) -> Result<Option<Saved>, NodesFileError> {
         let text = match fs::read(&self.path) {
             // Redis writes node names in whatever encoding the operator used.
             Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(cause) => return Err(failed("read", &self.path, cause)),
         };
-        nodes_conf::parse(&text, now, false).map_err(|cause| {
+        nodes_conf::parse(&text, now, tls_bus).map_err(|cause| {
             let path = self.path.display().to_string();
             NodesFileError::Corrupt { path, cause }
         })
@@ -257,8 +257,8 @@ mod tests {
 
     /// The state that a restart would load.
     fn found(file: &NodesFile) -> String {
-        let saved = file.read(Millis(0)).expect("readable").expect("written");
-        nodes_conf::render(&saved.table, saved.current_epoch, saved.last_vote_epoch, false)
+        let saved = file.read(Millis(0), false).expect("readable").expect("written");
+        nodes_conf::render(&saved.table, saved.current_epoch, saved.last_vote_epoch)
     }
 
     #[test]

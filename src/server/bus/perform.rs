@@ -1,12 +1,13 @@
 //! Execution of the cluster state machine's actions.
 
+use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::sync::mpsc::Sender;
 use tokio::sync::oneshot;
 
-use super::connect::{self, Target};
+use super::link::Target;
 use super::nodes_conf_writer::Save;
 use super::{Bus, Event, FileOwner};
 use crate::base::Slot;
@@ -37,8 +38,27 @@ impl Bus {
         self.publish_lease();
     }
 
-    /// Performs the actions in order.
+    /// As [`Bus::perform`], and the workers' report is current afterwards even if no action shows a
+    /// change.
+    pub(super) fn perform_after_change(&mut self) {
+        if self.actions.iter().all(is_routine) {
+            self.publish_report();
+        }
+        self.perform();
+    }
+
+    /// Replaces the report of the current view.
+    pub(super) fn publish_report(&self) {
+        let report = self.machine.report().reusing(&self.view.report.load());
+        self.view.report.store(Arc::new(report));
+    }
+
+    /// Performs the actions in order. Clients can see their effects, so the report comes first.
     fn perform_actions(&mut self) {
+        let has_view = self.actions.iter().any(|action| matches!(action, Action::ViewChanged(_)));
+        if !has_view && !self.actions.iter().all(is_routine) {
+            self.publish_report();
+        }
         for action in std::mem::take(&mut self.actions) {
             match action {
                 Action::Persist { number, sync } => {
@@ -48,10 +68,15 @@ impl Bus {
                 }
                 Action::ViewChanged(view) => self.publish_view(view),
                 Action::Connect { node, ip, bus_port } => {
-                    let target = Target { node, ip, bus_port, timeout: self.node_timeout };
-                    let (dialer, events) = (self.dialer.clone(), self.sender.clone());
-                    let attempt = connect::connect(target, dialer, events);
-                    tokio::task::spawn_local(attempt);
+                    self.connect(Target { node, ip, bus_port, is_replacement: false });
+                }
+                Action::Reconnect { node, ip, bus_port } => {
+                    self.connect(Target { node, ip, bus_port, is_replacement: true });
+                }
+                Action::ReplaceLink { old, new } => {
+                    if let Some((old, new)) = self.links.remove(&old).zip(self.links.get(&new)) {
+                        new.send_after(old, self.node_timeout);
+                    }
                 }
                 Action::CloseLink(link) => drop(self.links.remove(&link)),
                 Action::Send { link, frame } => self.send(link, frame),
@@ -81,6 +106,12 @@ impl Bus {
                 Action::Member(input) => self.for_member.push_back(input),
                 Action::Migration(order) => self.perform_migration(order),
             }
+        }
+    }
+
+    fn connect(&self, target: Target) {
+        if let Some(opener) = &self.opener {
+            tokio::task::spawn_local(Rc::clone(opener).connect(target, self.dialer.clone()));
         }
     }
 
@@ -149,6 +180,14 @@ impl Bus {
             server.garbage.drop_slots(slots);
         }
     }
+}
+
+/// Whether an action also occurs while the cluster does not change.
+fn is_routine(action: &Action) -> bool {
+    matches!(
+        action,
+        Action::Send { .. } | Action::Deliver { .. } | Action::Connect { .. } | Action::Member(_)
+    )
 }
 
 /// Waits until writes are paused, and sends [`Event::WritesPaused`].

@@ -1,7 +1,9 @@
 //! Translation of the server's settings into those of the cluster state machine.
 
+use super::BusError;
 use crate::base::Millis;
 use crate::cluster::frame::is_ip_text;
+use crate::cluster::security::{LinkPolicy, Protection, Secret};
 use crate::cluster::{self, EndpointType};
 use crate::config::Settings;
 use crate::config::table::PreferredEndpoint;
@@ -9,11 +11,51 @@ use crate::config::table::PreferredEndpoint;
 /// What is added to the client port when `cluster-port` is not set.
 const BUS_PORT_OFFSET: u16 = 10_000;
 
-/// The bus port; `None` if the derived port would exceed 65535.
-pub(super) fn bus_port(settings: &Settings) -> Option<u16> {
-    match settings.cluster_port {
-        0 => settings.port.checked_add(BUS_PORT_OFFSET),
-        port => Some(port),
+/// The port that the bus listens on. No setting changes it while the process runs.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct BusPort {
+    pub number: u16,
+    /// The port dates from before a change of `tls-cluster`, or such a change is being prepared.
+    pub is_kept: bool,
+}
+
+impl BusPort {
+    /// Chooses the port at the start. `saved` is the port that `nodes.conf` says to keep.
+    pub(super) fn choose(settings: &Settings, saved: Option<u16>) -> Result<BusPort, BusError> {
+        let configured = Some(settings.cluster_port).filter(|port| *port != 0);
+        let number = configured.or(saved).or(derived_bus_port(settings));
+        let number = number.ok_or(BusError::Port(main_port(settings)))?;
+        Ok(BusPort { number, is_kept: saved.is_some() || settings.cluster_allow_mixed_tls })
+    }
+
+    /// Whether `nodes.conf` must record the port, because the next start may derive another.
+    fn must_be_saved(self, settings: &Settings) -> bool {
+        let may_move =
+            settings.cluster_allow_mixed_tls || derived_bus_port(settings) != Some(self.number);
+        self.is_kept && settings.cluster_port == 0 && may_move
+    }
+}
+
+/// The client port of the bus's kind.
+fn main_port(settings: &Settings) -> u16 {
+    if settings.tls_cluster && settings.tls_port != 0 { settings.tls_port } else { settings.port }
+}
+
+/// The default bus port; `None` if it would exceed 65535.
+fn derived_bus_port(settings: &Settings) -> Option<u16> {
+    main_port(settings).checked_add(BUS_PORT_OFFSET)
+}
+
+pub(super) fn link_policy(settings: &Settings) -> LinkPolicy {
+    let secret = |value: &Option<Vec<u8>>| value.as_deref().and_then(Secret::new);
+    LinkPolicy {
+        wanted: Protection {
+            is_tls: settings.tls_cluster,
+            secret: secret(&settings.cluster_secret),
+        },
+        allows_mixed_tls: settings.cluster_allow_mixed_tls,
+        alternate: secret(&settings.cluster_secret_alternate),
+        is_secret_optional: !settings.cluster_secret_required,
     }
 }
 
@@ -35,13 +77,17 @@ fn announced_ip(settings: &Settings) -> String {
 }
 
 /// Builds the state machine's settings.
-pub(super) fn settings(settings: &Settings, bus_port: u16) -> cluster::Settings {
+pub(super) fn settings(settings: &Settings, bus_port: BusPort) -> cluster::Settings {
     let text = |args: &Option<Vec<u8>>| {
         args.as_deref().map(|args| String::from_utf8_lossy(args).into_owned()).unwrap_or_default()
     };
     cluster::Settings {
         port: settings.port,
-        bus_port,
+        tls_port: settings.tls_port,
+        bus_port: bus_port.number,
+        keeps_bus_port: bus_port.must_be_saved(settings),
+        tls_bus: settings.tls_cluster,
+        tls_replication: settings.tls_replication,
         announce_ip: announced_ip(settings),
         announce_port: settings.cluster_announce_port,
         announce_tls_port: settings.cluster_announce_tls_port,

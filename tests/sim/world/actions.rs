@@ -22,7 +22,8 @@ impl World {
                     self.begin_save(node, Save { number, text, sync });
                 }
                 Action::ViewChanged(view) => self.nodes[node].view = Some(view),
-                Action::Connect { node: target, ip, bus_port } => {
+                Action::Connect { node: target, ip, bus_port }
+                | Action::Reconnect { node: target, ip, bus_port } => {
                     let incarnation = self.nodes[node].incarnation;
                     let after = Millis(1 + self.rng.below(self.faults.delay_max.0 + 1));
                     self.schedule(
@@ -30,7 +31,7 @@ impl World {
                         Event::Connect { from: node, incarnation, target, ip, bus_port },
                     );
                 }
-                Action::CloseLink(link) => self.close(link),
+                Action::CloseLink(link) | Action::ReplaceLink { old: link, .. } => self.close(link),
                 Action::Send { link, frame } => self.send(node, link, frame),
                 Action::ReplicateFrom { node: primary, .. } => {
                     self.nodes[node].following = Some(primary);

@@ -54,10 +54,14 @@ impl World {
         let there = End { node: to, incarnation: self.nodes[to].incarnation, link: far_link };
         self.network.open([here, there], self.now);
         let (near, far) = (self.nodes[from].ip.clone(), self.nodes[to].ip.clone());
-        let accepted =
-            Input::Accepted { link: far_link, peer_ip: near.clone(), local_ip: far.clone() };
+        let accepted = Input::Accepted {
+            link: far_link,
+            peer_ip: near.clone(),
+            local_ip: far.clone(),
+            is_tls: false,
+        };
         self.step(to, accepted);
-        let opened = Opened { link, ip, bus_port, peer_ip: far, local_ip: near };
+        let opened = Opened { link, ip, bus_port, peer_ip: far, local_ip: near, is_tls: false };
         self.step(from, Input::Connected { node: target, opened });
     }
 

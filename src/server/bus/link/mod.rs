@@ -1,39 +1,43 @@
 //! One connection of the cluster bus: a reader and a writer around a socket.
 
+mod opening;
 mod queue;
 
 use std::io;
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, ReadHalf};
-use tokio::sync::mpsc::Sender;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
+use self::opening::AuthError;
+pub(super) use self::opening::{Connection, Opener, Target};
 use self::queue::SendQueue;
 use crate::base::{JobId, NodeId};
 use crate::cluster::ExpectedPrimary;
 use crate::cluster::frame::frame_len;
 use crate::cluster::link::LinkId;
 use crate::cluster::migration::ExportEvent;
-use crate::server::net::{Address, Listener, Stream};
+use crate::cluster::security::{Protection, proof};
+use crate::server::net::{Address, Stream, is_tls_hello, log_rejection};
 
 /// The initial size of the read buffer, which grows for longer frames.
 const READ_BYTES: usize = 64 * 1024;
-/// The pause after a failed accept, which usually means that a resource is exhausted.
-const EXHAUSTED_PAUSE: Duration = Duration::from_millis(50);
+/// The longest time for which a link waits for the one that it replaces.
+const DRAIN_MAX: Duration = Duration::from_secs(1);
 
 /// An event for the control loop, from a bus task or a helper thread.
 pub(in crate::server) enum Event {
     Accepted {
-        stream: Stream,
+        connection: Connection,
         peer: Address,
     },
     /// An outbound connection is open. `ip` and `bus_port` are the address that was dialled.
     Connected {
         node: NodeId,
-        stream: Stream,
+        connection: Connection,
         ip: String,
         bus_port: u16,
     },
@@ -72,9 +76,14 @@ pub(in crate::server) enum Event {
     },
 }
 
-/// A connection's tasks; they end when this is dropped.
+/// An open link. Its tasks end when it is dropped.
 pub(super) struct LinkTasks {
     pub queue: SendQueue,
+    pub protection: Protection,
+    tasks: Tasks,
+}
+
+struct Tasks {
     reader: JoinHandle<()>,
     writer: JoinHandle<()>,
 }
@@ -82,71 +91,81 @@ pub(super) struct LinkTasks {
 impl LinkTasks {
     pub(super) fn start(
         id: LinkId,
-        stream: Stream,
-        events: Sender<Event>,
+        Connection { stream, protection, received }: Connection,
+        opener: Rc<Opener>,
         message_len_max: usize,
     ) -> LinkTasks {
-        let (read, write) = tokio::io::split(stream);
+        let peer = ip_text(stream.peer());
+        let (socket, write) = tokio::io::split(stream);
         let (queue, sending) = SendQueue::new();
-        let writer = tokio::task::spawn_local(sending.run(write, events.clone()));
-        let reader = tokio::task::spawn_local(read_frames(id, read, events, message_len_max));
-        LinkTasks { queue, reader, writer }
+        let writer = tokio::task::spawn_local(sending.run(write, opener.events.clone()));
+        let mut buffer = BytesMut::with_capacity(READ_BYTES);
+        buffer.extend_from_slice(&received);
+        let reader = Reader { link: id, peer, socket, buffer, opener, message_len_max };
+        let reader = tokio::task::spawn_local(reader.run());
+        LinkTasks { queue, protection, tasks: Tasks { reader, writer } }
+    }
+
+    /// Closes `old` after its queued frames, and holds this link's frames back until the peer has
+    /// closed its end too. The peer thus receives the frames of both links, in order.
+    pub(super) fn send_after(&self, old: LinkTasks, node_timeout: Duration) {
+        let LinkTasks { queue, mut tasks, .. } = old;
+        drop(queue);
+        self.queue.wait_for(tokio::task::spawn_local(async move {
+            drop(tokio::time::timeout(DRAIN_MAX.min(node_timeout / 4), &mut tasks.reader).await);
+            drop(tasks);
+        }));
     }
 }
 
-impl Drop for LinkTasks {
+impl Drop for Tasks {
     fn drop(&mut self) {
         self.reader.abort();
         self.writer.abort();
     }
 }
 
-/// Accepts bus connections for as long as the process lives.
-pub(super) async fn accept(listener: Listener, events: Sender<Event>) {
-    let listener = match listener.attach() {
-        Ok(listener) => listener,
-        Err(error) => {
-            tracing::error!(%error, "bus port cannot be used");
-            return;
-        }
-    };
-    loop {
-        match listener.accept().await {
-            Ok((stream, peer)) => {
-                if events.send(Event::Accepted { stream, peer }).await.is_err() {
-                    return;
-                }
-            }
-            Err(error) => {
-                tracing::warn!(%error, "bus accept failed");
-                tokio::time::sleep(EXHAUSTED_PAUSE).await;
-            }
-        }
-    }
+/// The receiving half of a link.
+struct Reader {
+    link: LinkId,
+    peer: String,
+    socket: ReadHalf<Stream>,
+    buffer: BytesMut,
+    opener: Rc<Opener>,
+    message_len_max: usize,
 }
 
-async fn read_frames(
-    link: LinkId,
-    mut socket: ReadHalf<Stream>,
-    events: Sender<Event>,
-    message_len_max: usize,
-) {
-    let mut buffer = BytesMut::with_capacity(READ_BYTES);
-    loop {
-        match next_frame(&mut socket, &mut buffer, message_len_max).await {
-            Ok(Some(frame)) => {
-                if events.send(Event::Received { link, frame }).await.is_err() {
-                    return;
+impl Reader {
+    async fn run(mut self) {
+        let (link, events) = (self.link, self.opener.events.clone());
+        loop {
+            match next_frame(&mut self.socket, &mut self.buffer, self.message_len_max).await {
+                Ok(Some(frame)) => {
+                    if events.send(Event::Received { link, frame }).await.is_err() {
+                        return;
+                    }
+                }
+                Ok(None) => break,
+                Err(error) => {
+                    self.log_failure(&error);
+                    break;
                 }
             }
-            Ok(None) => break,
-            Err(error) => {
-                tracing::debug!(link = link.0, %error, "bus link closed after a read error");
-                break;
-            }
         }
+        drop(events.send(Event::Closed { link }).await);
     }
-    drop(events.send(Event::Closed { link }).await);
+
+    /// Names the cause if it is a difference between the two nodes' settings.
+    fn log_failure(&self, error: &io::Error) {
+        if self.buffer.starts_with(&proof::SIGNATURE[..2]) {
+            self.opener.auth_failed(&self.peer, &AuthError::NoSecret);
+        } else if is_tls_hello(&self.buffer) {
+            log_rejection(&self.peer, "TLS on the cluster bus while tls-cluster is off");
+        } else if error.kind() == io::ErrorKind::InvalidData {
+            opening::log_tls_failure(&self.peer, error);
+        }
+        tracing::debug!(link = self.link.0, %error, "bus link closed after a read error");
+    }
 }
 
 /// Reads the next complete frame; `None` if the peer closed the connection between frames.

@@ -1,6 +1,6 @@
 //! The send queue of one bus link, with backpressure for published messages.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::rc::Rc;
@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc::{Sender, UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::Event;
@@ -35,6 +36,8 @@ struct Flow {
     moved: Cell<Instant>,
     /// If set, the writer sends [`Event::Drained`] once at most this many bytes are queued.
     awaited: Cell<Option<u64>>,
+    /// A task that must end before the next frame is written.
+    predecessor: RefCell<Option<JoinHandle<()>>>,
 }
 
 /// The producer's end of a send queue.
@@ -54,7 +57,8 @@ impl SendQueue {
     pub(super) fn new() -> (SendQueue, Sending) {
         let (sender, frames) = unbounded_channel();
         let moved = Cell::new(Instant::now());
-        let flow = Rc::new(Flow { bytes: Cell::new(0), moved, awaited: Cell::new(None) });
+        let (awaited, predecessor) = (Cell::new(None), RefCell::new(None));
+        let flow = Rc::new(Flow { bytes: Cell::new(0), moved, awaited, predecessor });
         (SendQueue { frames: sender, flow: Rc::clone(&flow) }, Sending { frames, flow })
     }
 
@@ -72,6 +76,11 @@ impl SendQueue {
         // If the writer task has ended, the reader task reports the closed link.
         drop(self.frames.send(frame));
         true
+    }
+
+    /// Holds the frames back until `task` has ended.
+    pub(super) fn wait_for(&self, task: JoinHandle<()>) {
+        self.flow.predecessor.replace(Some(task));
     }
 
     pub(in crate::server::bus) fn bytes(&self) -> u64 {
@@ -94,14 +103,17 @@ impl Sending {
     pub(super) async fn run<W: AsyncWrite + Unpin>(mut self, mut socket: W, events: Sender<Event>) {
         let mut frames = Vec::with_capacity(FRAMES_MAX);
         while self.frames.recv_many(&mut frames, FRAMES_MAX).await > 0 {
+            if let Some(task) = self.flow.predecessor.take() {
+                drop(task.await);
+            }
             let batch = frames.drain(..).collect();
             if let Err(error) = self.write(&mut socket, batch, &events).await {
                 tracing::debug!(%error, "bus write failed");
-                // This also ends the reader task.
-                drop(socket.shutdown().await);
-                return;
+                break;
             }
         }
+        // The peer closes its end in turn, which ends the reader task.
+        drop(socket.shutdown().await);
     }
 
     async fn write<W: AsyncWrite + Unpin>(

@@ -49,7 +49,8 @@ impl ConfigError {
 
 /// Whether the settings turn TLS on for any listener or link, and so need a [`Context`].
 pub(crate) fn is_wanted(settings: &Settings) -> bool {
-    settings.tls_port != 0 || settings.tls_cluster || settings.tls_replication
+    let is_for_bus = settings.tls_cluster || settings.cluster_allow_mixed_tls;
+    settings.tls_port != 0 || is_for_bus || settings.tls_replication
 }
 
 /// The context in force.

@@ -1,0 +1,101 @@
+//! The driver's enforcement of the link policy (`cluster::security`) on new and open links.
+
+use std::rc::Rc;
+
+use super::Bus;
+use super::link::{Connection, LinkTasks, ip_text};
+use crate::base::NodeId;
+use crate::cluster::Input;
+use crate::cluster::link::{LinkId, Opened};
+use crate::cluster::report::LinkCounts;
+use crate::cluster::security::LinkPolicy;
+use crate::config::Settings;
+use crate::server::net::Address;
+
+/// The length below which a secret is likely to be guessed from a recorded exchange.
+const SECRET_LEN_ADVISED: usize = 16;
+
+impl Bus {
+    /// Passes an inbound connection to the state machine.
+    pub(super) fn accepted(&mut self, connection: Connection, peer: Address) {
+        let (peer_ip, local_ip) = (ip_text(Ok(peer)), ip_text(connection.stream.local()));
+        let is_tls = connection.protection.is_tls;
+        if let Some(link) = self.adopt(connection) {
+            self.step(Input::Accepted { link, peer_ip, local_ip, is_tls });
+        }
+    }
+
+    /// The input for an outbound connection. `ip` and `bus_port` are the address that was dialled.
+    pub(super) fn connected(
+        &mut self,
+        node: NodeId,
+        connection: Connection,
+        ip: String,
+        bus_port: u16,
+    ) -> Input {
+        let (stream, is_tls) = (&connection.stream, connection.protection.is_tls);
+        let (peer_ip, local_ip) = (ip_text(stream.peer()), ip_text(stream.local()));
+        let Some(link) = self.adopt(connection) else { return Input::ConnectFailed { node } };
+        Input::Connected { node, opened: Opened { link, ip, bus_port, peer_ip, local_ip, is_tls } }
+    }
+
+    /// Assigns a link ID to a new connection and starts its tasks. Closes the connection instead if
+    /// the settings have become stricter while it was being opened.
+    fn adopt(&mut self, connection: Connection) -> Option<LinkId> {
+        let opener = self.opener.as_ref().filter(|_| self.policy.allows(&connection.protection))?;
+        self.next_link += 1;
+        let id = LinkId(self.next_link);
+        let link = LinkTasks::start(id, connection, Rc::clone(opener), self.message_len_max);
+        self.links.insert(id, link);
+        Some(id)
+    }
+
+    /// Closes the links that the policy no longer allows.
+    pub(super) fn close_forbidden_links(&mut self) {
+        let forbidden = self.links.extract_if(.., |_, link| !self.policy.allows(&link.protection));
+        let before = self.cut.len();
+        self.cut.extend(forbidden.map(|(id, _)| id));
+        if self.cut.len() > before {
+            let links = self.cut.len() - before;
+            tracing::info!(links, "closing bus links that the new settings do not allow");
+        }
+    }
+
+    /// Has the state machine replace the outbound links that are allowed, but not wanted any more.
+    pub(super) fn replace_outdated_links(&mut self) {
+        let outdated = self.links.iter().filter(|(_, link)| link.protection != self.policy.wanted);
+        for link in outdated.map(|(id, _)| *id).collect::<Vec<LinkId>>() {
+            self.step(Input::Outdated { link });
+        }
+    }
+
+    /// Updates the counts in CLUSTER INFO. A node that uses neither TLS nor a secret shows none.
+    pub(super) fn count_links(&mut self) {
+        let auth_failures = self.opener.as_ref().map_or(0, |opener| opener.auth_failures());
+        let has_tls_port = self.server.as_ref().is_some_and(|it| it.settings.load().tls_port != 0);
+        let is_shown = has_tls_port || auth_failures > 0 || self.policy != LinkPolicy::default();
+        let links = self.links.values().map(|link| &link.protection);
+        let counts = is_shown.then(|| LinkCounts { auth_failures, ..self.policy.count(links) });
+        self.machine.set_link_counts(counts);
+    }
+}
+
+/// Warns if other hosts can reach a bus that has no protection.
+pub(super) fn warn_if_exposed(policy: &LinkPolicy, listens_at: &[std::net::IpAddr], port: u16) {
+    if policy.is_open_to_all() && listens_at.iter().any(|ip| !ip.to_canonical().is_loopback()) {
+        tracing::warn!(
+            port,
+            "the cluster bus is not authenticated: any host that reaches its port can join the \
+             cluster and take over slots. Set cluster-secret or tls-cluster, or use a firewall"
+        );
+    }
+}
+
+pub(super) fn warn_of_short_secret(settings: &Settings) {
+    let len = settings.cluster_secret.as_ref().map_or(0, Vec::len);
+    if (1..SECRET_LEN_ADVISED).contains(&len) {
+        tracing::warn!(
+            "cluster-secret is short enough to be guessed: use the output of ACL GENPASS"
+        );
+    }
+}
