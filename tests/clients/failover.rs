@@ -8,7 +8,7 @@ use support::{Kind, TestCluster, TestServer, eventually, forbid_elections, set_n
 use crate::{script, start_script, tools};
 
 /// Three primaries and a replica of each.
-fn with_replicas() -> (TestCluster, TestCluster) {
+pub fn with_replicas() -> (TestCluster, TestCluster) {
     let primaries = TestCluster::start(3);
     let replicas = TestCluster::unjoined(&[Kind::Redpoll; 3]);
     let meet = format!("CLUSTER MEET 127.0.0.1 {}", primaries.nodes[0].port());

@@ -16,7 +16,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use redis::{AsyncCommands, Commands};
-use support::{TestCluster, TestServer};
+use support::{TestCluster, TestServer, tls};
 
 #[test]
 fn redis_py_uses_the_cluster_over_resp2() {
@@ -117,7 +117,14 @@ async fn the_redis_crate_uses_the_cluster_asynchronously() {
 }
 
 fn cluster_client(cluster: &TestCluster) -> redis::cluster::ClusterClient {
-    let builder = redis::cluster::ClusterClientBuilder::new(urls(cluster));
+    let mut builder = redis::cluster::ClusterClientBuilder::new(urls(cluster));
+    if tls::is_enabled() {
+        let read = |name| std::fs::read(tls::directory().join(name)).expect("a PEM file");
+        let (client_cert, client_key) = (read("node.crt"), read("node.key"));
+        let client_tls = Some(redis::ClientTlsConfig { client_cert, client_key });
+        builder =
+            builder.certs(redis::TlsCertificates { client_tls, root_cert: Some(read("ca.crt")) });
+    }
     // The default of one second is too short for a slow machine.
     let patient = builder.connection_timeout(Duration::from_secs(60));
     patient.build().expect("three addresses")
@@ -170,7 +177,8 @@ fn run_on_cluster(command: &mut Command) {
 }
 
 fn urls(cluster: &TestCluster) -> Vec<String> {
-    cluster.addresses().iter().map(|address| format!("redis://{address}/")).collect()
+    let scheme = if tls::is_enabled() { "rediss" } else { "redis" };
+    cluster.addresses().iter().map(|address| format!("{scheme}://{address}/")).collect()
 }
 
 fn script(name: &str) -> PathBuf {

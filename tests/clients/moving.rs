@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use redis::cluster::ClusterConnection;
 use redis::{Commands, ConnectionLike, ErrorKind, FromRedisValue, RedisResult, cmd};
-use support::{Kind, StopOnDrop, TestCluster, redis_cli, run_to_end};
+use support::{Kind, StopOnDrop, TestCluster, eventually, redis_cli, run_to_end, tls};
 
-use crate::failover::ClientScript;
+use crate::failover::{ClientScript, with_replicas};
 use crate::{cluster_client, script, tools};
 
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -82,6 +82,7 @@ fn work_while(cluster: &TestCluster, mode: &str, moved: usize, happens: impl FnO
     let Some(tools) = tools() else { return };
     let start = |name: &str, program: &mut Command| {
         let program = program.env("NODE_PATH", tools.join("node_modules")).arg(script(name));
+        program.envs(tls::is_enabled().then(|| ("CERTIFICATES", tls::directory())));
         let tags = tags(&format!("{mode}{name}"), moved).join(",");
         ClientScript::start(
             program.args([mode, &tags]).args(cluster.ports().iter().map(u16::to_string)),
@@ -115,7 +116,9 @@ fn work_while(cluster: &TestCluster, mode: &str, moved: usize, happens: impl FnO
 
 #[track_caller]
 fn manage(args: &[&str]) {
-    let args = [&["cluster"], args, &["--yes"]].concat();
+    let options = tls::client_options_if_enabled();
+    let options: Vec<&str> = options.iter().map(String::as_str).collect();
+    let args = [&["cluster"], &options[..], args, &["--yes"]].concat();
     let (is_done, output) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &args);
     assert!(is_done, "{args:?}: {output}");
 }
@@ -143,4 +146,38 @@ fn applications_keep_working_during_slot_migration() {
         manage(&["del-node", first, &fourth]);
     });
     manage(&["check", first]);
+}
+
+#[test]
+fn applications_and_redis_cli_work_over_tls_through_a_reshard_and_a_failover() {
+    let _tls = tls::enable();
+    let (primaries, replicas) = with_replicas();
+    let first = primaries.addresses().remove(0);
+    let id = |node: usize| primaries.nodes[node].client().run("CLUSTER MYID").text();
+    let seed = primaries.nodes[1].port().to_string();
+    let key = tags("cli", 20).remove(0);
+    let increment = |expected: &str| {
+        let (_, output) = redis_cli(&["-c", "-p", &seed, "INCR", &key]);
+        assert_eq!(output.trim(), expected);
+    };
+    work_while(&primaries, "patient", 20, || {
+        increment("1");
+        let way = ["--cluster-from", &id(0), "--cluster-to", &id(2), "--cluster-slots", "20"];
+        let reshard = [&["--cluster", "reshard", &first], &way[..], &["--cluster-yes"]].concat();
+        let (is_done, output) = redis_cli(&reshard);
+        assert!(is_done, "{output}");
+        increment("2");
+        let promoted = &replicas.nodes[2];
+        let is_primary = || promoted.client().run("ROLE").items()[0].text() == "master";
+        // A manual failover gives up after five seconds.
+        eventually("the replica takes over", || {
+            promoted.client().run("CLUSTER FAILOVER");
+            support::until(Duration::from_secs(6), is_primary)
+        });
+        eventually("all nodes have learned of it", || {
+            let is_demoted = |it: &support::NodeView| it.id == id(2) && it.has_flag("slave");
+            primaries.nodes.iter().all(|node| support::nodes_seen_by(node).iter().any(is_demoted))
+        });
+        increment("3");
+    });
 }

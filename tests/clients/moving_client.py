@@ -5,6 +5,7 @@ Prints `ready` when it has done everything once, and `passed` when its input has
 one asks again when it is refused; what was refused must not have happened.
 """
 
+import os
 import sys
 import threading
 import time
@@ -57,6 +58,18 @@ def work(cluster, script, tag, n):
     equal(ask(lambda: cluster.hget(keys[1], "count")), str(n), f"{tag} hash")
 
 
+def tls_options():
+    directory = os.environ.get("CERTIFICATES")
+    if not directory:
+        return {}
+    return {
+        "ssl": True,
+        "ssl_ca_certs": f"{directory}/ca.crt",
+        "ssl_certfile": f"{directory}/node.crt",
+        "ssl_keyfile": f"{directory}/node.key",
+    }
+
+
 def main():
     ended = threading.Event()
     threading.Thread(target=lambda: (sys.stdin.read(), ended.set()), daemon=True).start()
@@ -67,6 +80,7 @@ def main():
         reinitialize_steps=1,
         retry=Retry(ConstantBackoff(0.02), 10),
         socket_timeout=PATIENCE_SECONDS,
+        **tls_options(),
     )
     script = cluster.register_script(COUNT)
     rounds = 0

@@ -2,6 +2,7 @@
 "use strict";
 
 const assert = require("node:assert");
+const fs = require("node:fs");
 const Redis = require("ioredis");
 
 const isPatient = process.argv[2] === "patient";
@@ -57,10 +58,19 @@ async function work(cluster, tag, n) {
   await expect(String(n), () => cluster.hget(key("hash"), "count"));
 }
 
+function tlsOptions() {
+  const directory = process.env.CERTIFICATES;
+  if (!directory) return {};
+  const read = (name) => fs.readFileSync(`${directory}/${name}`);
+  const tls = { ca: read("ca.crt"), cert: read("node.crt"), key: read("node.key") };
+  return { redisOptions: { tls } };
+}
+
 async function main() {
   let isEnded = false;
   process.stdin.on("end", () => (isEnded = true)).resume();
-  const cluster = new Redis.Cluster(ports.map((port) => ({ host: "127.0.0.1", port })));
+  const nodes = ports.map((port) => ({ host: "127.0.0.1", port }));
+  const cluster = new Redis.Cluster(nodes, tlsOptions());
   cluster.on("error", () => {});
   const lua = "redis.call('HSET', KEYS[2], 'count', ARGV[1]) return redis.call('INCR', KEYS[1])";
   cluster.defineCommand("countUp", { numberOfKeys: 2, lua });

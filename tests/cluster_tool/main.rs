@@ -30,7 +30,8 @@ struct Run {
 
 fn command(args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_redpoll"));
-    command.arg("cluster").args(args).stdin(Stdio::null());
+    command.arg("cluster").args(support::tls::client_options_if_enabled());
+    command.args(args).stdin(Stdio::null());
     command
 }
 

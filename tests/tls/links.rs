@@ -1,12 +1,12 @@
 //! Replication, MIGRATE and slot migration over TLS, and the move of a running replica to TLS.
 
-use support::{Client, Kind, TestCluster, TestServer, contents, eventually, tls};
+use support::{Client, Kind, TestCluster, TestServer, eventually, tls};
 
 use crate::{expect_ok, info, kinds, start_tls_only, start_with_both_ports};
 
-const AT_ONCE: [&str; 2] = ["--repl-diskless-sync-delay", "0"];
+const AT_ONCE: [&str; 4] = ["--repl-diskless-sync-delay", "0", "--rdbcompression", "no"];
 
-/// Writes more than the sockets' buffers hold.
+/// Writes values of several records each.
 fn fill(port: u16, prefix: &str) {
     let (mut client, mut rng) = (Client::connect(port), fastrand::Rng::with_seed(1));
     let mut value = vec![0; 100_000];
@@ -49,10 +49,11 @@ fn replicate((from, to): (Kind, Kind), sync: &str, load: &str) {
     expect_streaming(primary.port(), replica.port());
     fill(primary.port(), "after");
     expect_streaming(primary.port(), replica.port());
-    assert!(
-        contents(0..1, &mut primary.client()) == contents(0..1, &mut replica.client()),
-        "{from:?} {to:?}"
-    );
+    let values = |server: &TestServer| {
+        let keys = (0..30).map(|index| format!(" before{index} after{index}"));
+        server.client().run(&format!("MGET{}", keys.collect::<String>()))
+    };
+    assert!(values(&primary) == values(&replica), "{from:?} to {to:?}");
     let listed = info(primary.port(), "slave0");
     assert!(listed.contains(&format!("port={},", replica.port())), "{listed}");
     assert_eq!(info(primary.port(), "sync_full"), "1");

@@ -29,7 +29,10 @@ fn tls_port_opens_moves_and_replaces_the_plain_port_at_run_time() {
     );
     drop(taken);
 
-    assert!(established.run(&format!("CONFIG SET port 0 tls-port {second}")).is_ok());
+    // A process that another test is starting may still hold a copy of that socket.
+    eventually("the port is free", || {
+        established.run(&format!("CONFIG SET port 0 tls-port {second}")).is_ok()
+    });
     assert!(Client::try_connect(plain).is_err() && Client::try_connect(first).is_err());
     assert_eq!(info(second, "tcp_port"), second.to_string());
     assert_eq!(info(second, "listener0"), "");

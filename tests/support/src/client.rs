@@ -24,6 +24,18 @@ struct Transport {
 
 impl Read for Transport {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        loop {
+            // The end of another test's child process can interrupt a read that has a timeout.
+            match self.read_once(into) {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                result => return result,
+            }
+        }
+    }
+}
+
+impl Transport {
+    fn read_once(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let Some(tls) = &mut self.tls else { return self.socket.read(into) };
         while tls.wants_read() && tls.read_tls(&mut self.socket)? > 0 {
             tls.process_new_packets().map_err(io::Error::other)?;
@@ -45,7 +57,10 @@ impl Write for Transport {
 
     fn flush(&mut self) -> io::Result<()> {
         while let Some(tls) = self.tls.as_mut().filter(|tls| tls.wants_write()) {
-            tls.write_tls(&mut self.socket)?;
+            match tls.write_tls(&mut self.socket) {
+                Err(error) if error.kind() != io::ErrorKind::Interrupted => return Err(error),
+                _ => {}
+            }
         }
         Ok(())
     }
