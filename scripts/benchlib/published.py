@@ -4,12 +4,13 @@ import pathlib
 import re
 from typing import Any
 
-from . import commands, cpu, defrag, drift, footprint, operations, probe, scripting, tables
+from . import commands, cpu, defrag, drift, footprint, operations, probe, scripting, tables, tls
 from .run import Section
 
 SECTIONS = [
     cpu.SECTION,
     commands.SECTION,
+    tls.SECTION,
     scripting.SECTION,
     footprint.KEYS,
     footprint.SECTION,

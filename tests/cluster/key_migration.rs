@@ -187,6 +187,7 @@ fn ask_redirect_waits_until_replicas_acknowledge_the_deletion() {
 
 #[test]
 fn migrate_blocks_only_clients_that_need_its_keys() {
+    let _plain = support::tls::disable(); // the test imitates the target
     let source = TestServer::start(&["--worker-threads", "1", "--busy-reply-threshold", "1"]);
     let target = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = target.local_addr().expect("an address").port();

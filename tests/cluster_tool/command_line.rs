@@ -12,7 +12,9 @@ use crate::{address, command, done, run};
 
 /// What the tool writes to a terminal. A shell splits `line` into arguments.
 pub fn on_terminal(line: &str) -> String {
-    let line = format!("stty cols 120 rows 40; '{}' cluster {line}", env!("CARGO_BIN_EXE_redpoll"));
+    let program = env!("CARGO_BIN_EXE_redpoll");
+    let tls = support::tls::client_options_if_enabled().join(" ");
+    let line = format!("stty cols 120 rows 40; '{program}' cluster {tls} {line}");
     let mut script = Command::new("script");
     script.args(["--quiet", "--command", &line, "/dev/null"]).env("TERM", "xterm");
     let output = script.env("SHELL", "/bin/sh").stdin(Stdio::null()).output();

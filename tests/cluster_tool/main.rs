@@ -30,8 +30,11 @@ struct Run {
 
 fn command(args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_redpoll"));
-    command.arg("cluster").args(support::tls::client_options_if_enabled());
-    command.args(args).stdin(Stdio::null());
+    let tls = support::tls::client_options_if_enabled();
+    command.arg("cluster").args(&tls).args(args).stdin(Stdio::null());
+    if args.first() == Some(&"import") {
+        command.args(tls.iter().map(|option| option.replacen("--", "--from-", 1)));
+    }
     command
 }
 

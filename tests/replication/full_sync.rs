@@ -41,6 +41,7 @@ fn digest(node: &TestServer) -> String {
 
 #[test]
 fn old_dataset_with_the_same_replid_is_served_during_async_loading() {
+    let _plain = support::tls::disable(); // the proxy would stall inside a record
     for kind in [Redis, Redpoll] {
         let (primary, proxy, replica) = swapping(kind);
         let old = digest(&replica);
@@ -113,6 +114,7 @@ const MODES: [(&str, bool); 3] = [("disabled", true), ("on-empty-db", true), ("s
 
 #[test]
 fn dataset_with_another_replid_is_served_again_after_a_failed_full_sync() {
+    let _plain = support::tls::disable(); // the proxy would stall inside a record
     for (mode, serves) in MODES {
         let primary = start(Redpoll, &[]);
         let replica = start(Redpoll, &["--repl-diskless-load", mode]);

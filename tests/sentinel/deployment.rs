@@ -81,6 +81,7 @@ const MOUNTS: [(&str, bool); 5] = [
 
 #[test]
 fn a_sentinel_fails_over_however_its_file_is_mounted() {
+    let _plain = support::tls::disable(); // the test writes the sentinel's file
     if !may_unshare("-rm") {
         return;
     }

@@ -6,7 +6,6 @@ use std::os::fd::AsRawFd;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use rustls::pki_types::CertificateDer;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
@@ -38,11 +37,6 @@ impl Stream {
 
     pub(in crate::server) fn is_tls(&self) -> bool {
         matches!(self, Stream::Tls(_))
-    }
-
-    /// The verified certificate of a TLS peer, if it has shown one.
-    pub(in crate::server) fn peer_certificate(&self) -> Option<&CertificateDer<'static>> {
-        if let Stream::Tls(stream) = self { stream.peer_certificate() } else { None }
     }
 
     fn tcp(&self) -> Option<&TcpStream> {

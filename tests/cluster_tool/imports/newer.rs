@@ -86,6 +86,7 @@ fn documented_steps() -> String {
 }
 
 fn moves_in_as_documented(kind: Kind) {
+    let _plain = support::tls::disable(); // the manual's commands have no TLS options
     if !kind.is_installed() {
         return;
     }
