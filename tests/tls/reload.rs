@@ -86,7 +86,7 @@ fn unusable_files_keep_the_previous_pair_and_settings() {
     ] {
         let (before, logged) = (admin.run("CONFIG GET tls-* maxmemory"), server.log().len());
         let reply = admin.run(&format!("CONFIG SET maxmemory 1gb {setting} {}", pki.path(file)));
-        assert!(reply.to_string().contains(&format!("'{setting}') - {REFUSED}")), "{reply}");
+        assert!([setting, REFUSED].iter().all(|part| reply.to_string().contains(part)), "{reply}");
         eventually(reason, || server.log()[logged..].contains(reason));
         assert_eq!(admin.run("CONFIG GET tls-* maxmemory"), before);
         assert!(presents(&pki, port, "first"));

@@ -9,6 +9,7 @@ use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::prelude::FromDer;
 use x509_parser::x509::X509Version;
 
+use super::explain::refusal;
 use crate::config::table::CertificateUser;
 
 /// The side of a handshake that presents a certificate.
@@ -60,19 +61,32 @@ pub(super) fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
     certificate.subject().as_raw() == certificate.issuer().as_raw()
 }
 
-/// Whether a certificate may sign others. As in OpenSSL, a root needs no basic constraints if it
-/// has version 1, or a key usage that permits signing.
-pub(super) fn may_issue(certificate: &X509Certificate<'_>, is_root: bool) -> bool {
-    let may_sign = certificate.key_usage().ok().flatten().map(|usage| usage.value.key_cert_sign());
-    let is_ca = match certificate.basic_constraints() {
-        Ok(Some(constraints)) => constraints.value.ca,
-        _ => is_root && (certificate.version() == X509Version::V1 || may_sign.is_some()),
-    };
-    is_ca && may_sign != Some(false)
+/// Checks a certificate that has signed another, with `depth` intermediates below it.
+///
+/// As in OpenSSL, a root needs no basic constraints if it has version 1, or a key usage that
+/// permits signing.
+pub(super) fn check_issuer(
+    issuer: &X509Certificate<'_>,
+    is_root: bool,
+    depth: usize,
+    role: Role,
+    now: UnixTime,
+) -> Result<(), CertificateError> {
+    Period::of(issuer).check(now)?;
+    let may_sign = issuer.key_usage().ok().flatten().map(|usage| usage.value.key_cert_sign());
+    let constraints = issuer.basic_constraints().ok().flatten().map(|found| found.value);
+    let is_old_root = is_root && (issuer.version() == X509Version::V1 || may_sign.is_some());
+    if !constraints.map_or(is_old_root, |it| it.ca) || may_sign == Some(false) {
+        return Err(refusal("its issuer is not a CA"));
+    }
+    if constraints.and_then(|it| it.path_len_constraint).is_some_and(|most| depth > most as usize) {
+        return Err(refusal("its chain is longer than a CA permits"));
+    }
+    has_purpose(issuer, role).then_some(()).ok_or(CertificateError::InvalidPurpose)
 }
 
 /// Whether the extended key usage, if there is one, permits the role.
-pub(super) fn has_purpose(certificate: &X509Certificate<'_>, role: Role) -> bool {
+fn has_purpose(certificate: &X509Certificate<'_>, role: Role) -> bool {
     certificate.extended_key_usage().ok().flatten().is_none_or(|usage| match role {
         Role::Client => usage.value.client_auth,
         Role::Server => usage.value.server_auth,

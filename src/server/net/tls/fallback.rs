@@ -10,7 +10,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::oid_registry::{OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA};
 
-use super::certificate::{self, Period, Role};
+use super::certificate::{self, Role};
 use super::explain::refusal;
 
 /// The most signatures that one chain may cost. It also limits the chain's length.
@@ -76,24 +76,16 @@ fn check_subject(subject: &X509Certificate<'_>) -> Result<(), CertificateError> 
     is_understood.then_some(()).ok_or(CertificateError::UnhandledCriticalExtension)
 }
 
-/// Checks a certificate that has `depth` intermediates below it.
+/// Checks an issuer as the other verifier does, but refuses name constraints.
 fn check_issuer(
     issuer: &X509Certificate<'_>,
     is_root: bool,
-    depth: u32,
+    depth: usize,
     role: Role,
     now: UnixTime,
 ) -> Result<(), CertificateError> {
-    Period::of(issuer).check(now)?;
-    if !certificate::may_issue(issuer, is_root) {
-        return Err(refusal("its issuer is not a CA"));
-    }
-    let constraints = issuer.basic_constraints().ok().flatten();
-    if constraints.and_then(|it| it.value.path_len_constraint).is_some_and(|most| depth > most) {
-        return Err(refusal("its chain is longer than a CA permits"));
-    }
     if !matches!(issuer.name_constraints(), Ok(None)) {
         return Err(refusal("a CA with name constraints needs a version 3 leaf without CA:TRUE"));
     }
-    certificate::has_purpose(issuer, role).then_some(()).ok_or(CertificateError::InvalidPurpose)
+    certificate::check_issuer(issuer, is_root, depth, role, now)
 }

@@ -3,6 +3,8 @@
 //! As in OpenSSL, a chain must end in a self-signed certificate that is configured and has not
 //! expired. Other configured certificates only serve as intermediates.
 
+use std::cell::Cell;
+
 use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
 use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
@@ -19,12 +21,10 @@ const RSA_BITS_MIN: usize = 2048;
 /// The configured CA certificates.
 #[derive(Debug, Default)]
 pub(super) struct Trust {
-    /// The self-signed certificates.
+    /// The self-signed certificates, and the same as webpki's anchors in the same order.
     roots: Vec<CertificateDer<'static>>,
-    intermediates: Vec<CertificateDer<'static>>,
-    /// The roots that may sign certificates, and their validity periods in the same order.
     anchors: Vec<TrustAnchor<'static>>,
-    periods: Vec<Period>,
+    intermediates: Vec<CertificateDer<'static>>,
 }
 
 impl Trust {
@@ -34,14 +34,9 @@ impl Trust {
             let Ok(parsed) = certificate::parse(der) else { continue };
             if !certificate::is_self_issued(&parsed) {
                 trust.intermediates.push(der.clone());
-                continue;
-            }
-            trust.roots.push(der.clone());
-            if certificate::may_issue(&parsed, true)
-                && let Ok(anchor) = webpki::anchor_from_trusted_cert(der)
-            {
+            } else if let Ok(anchor) = webpki::anchor_from_trusted_cert(der) {
+                trust.roots.push(der.clone());
                 trust.anchors.push(anchor.to_owned());
-                trust.periods.push(Period::of(&parsed));
             }
         }
         trust
@@ -77,7 +72,7 @@ impl Trust {
         if leaf.version() == X509Version::V1 || leaf.is_ca() {
             return fallback::verify(leaf, &pool, &self.roots, role, now);
         }
-        self.verify_with_webpki(&leaf.as_raw().into(), &pool, role, now).map_err(from_webpki)
+        self.verify_with_webpki(&leaf.as_raw().into(), &pool, role, now)
     }
 
     fn verify_with_webpki(
@@ -86,30 +81,45 @@ impl Trust {
         pool: &[CertificateDer<'_>],
         role: Role,
         now: UnixTime,
-    ) -> Result<(), webpki::Error> {
+    ) -> Result<(), CertificateError> {
         let usage = match role {
             Role::Client => KeyUsage::client_auth(),
             Role::Server => KeyUsage::server_auth(),
         };
-        // webpki ignores the dates of a trust anchor.
-        let has_valid_root = |path: &VerifiedPath<'_>| {
-            let mut roots = self.anchors.iter().zip(&self.periods);
-            roots
-                .any(|(anchor, period)| anchor == path.anchor() && period.check(now).is_ok())
-                .then_some(())
-                .ok_or(webpki::Error::InvalidCertValidity)
+        let objection = Cell::new(None);
+        let check = |path: &VerifiedPath<'_>| {
+            self.check_issuers(path, role, now).map_err(|error| {
+                objection.set(Some(error));
+                // webpki then tries the other paths.
+                webpki::Error::UnknownIssuer
+            })
         };
-        let (leaf, algorithms) = (EndEntityCert::try_from(leaf)?, webpki::ALL_VERIFICATION_ALGS);
-        leaf.verify_for_usage(
-            algorithms,
-            &self.anchors,
-            pool,
-            now,
-            usage,
-            None,
-            Some(&has_valid_root),
-        )
-        .map(drop)
+        let leaf = EndEntityCert::try_from(leaf).map_err(from_webpki)?;
+        let algorithms = webpki::ALL_VERIFICATION_ALGS;
+        leaf.verify_for_usage(algorithms, &self.anchors, pool, now, usage, None, Some(&check))
+            .map(drop)
+            .map_err(|error| objection.take().unwrap_or_else(|| from_webpki(error)))
+    }
+
+    /// Checks what webpki ignores: the key usage of intermediates, and a root's dates and limits.
+    fn check_issuers(
+        &self,
+        path: &VerifiedPath<'_>,
+        role: Role,
+        now: UnixTime,
+    ) -> Result<(), CertificateError> {
+        let check = |der: &[u8], is_root, depth| {
+            certificate::check_issuer(&certificate::parse(der)?, is_root, depth, role, now)
+        };
+        let mut depth = 0;
+        for intermediate in path.intermediate_certificates() {
+            check(&intermediate.der(), false, depth)?;
+            depth += 1;
+        }
+        // A renewed root has the same anchor as the expired one.
+        let roots = self.roots.iter().zip(&self.anchors).filter(|(_, it)| *it == path.anchor());
+        let results = roots.map(|(root, _)| check(root, true, depth));
+        results.reduce(Result::or).unwrap_or(Err(CertificateError::UnknownIssuer))
     }
 }
 

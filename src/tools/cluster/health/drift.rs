@@ -63,6 +63,7 @@ const PRODUCT_SPECIFIC: &[&str] = &[
     "jemalloc",
     "locale-collate",
     "defrag",
+    "tls-auto-reload-interval",
 ];
 /// Parts of the names of settings whose values are never printed, including those of modules.
 const SECRET: &[&str] = &["auth", "pass", "secret", "token", "seed", "credential"];
