@@ -147,6 +147,30 @@ fn replica_uses_its_client_pair_and_checks_the_expected_peer_name() {
 }
 
 #[test]
+fn expected_peer_name_applies_to_the_bus_but_not_to_clients() {
+    let pki = Pki::new();
+    pki.issue("node", "ca", LEAF, "");
+    pki.issue("guest", "ca", "", "");
+    let cluster = "--cluster-enabled yes --tls-cluster yes";
+    let strict = format!("{cluster} --tls-expected-peer-name localhost");
+    let (node, port) = pki.serve(Kind::Redpoll, "node", &strict);
+    let (guest, _) = pki.serve(Kind::Redpoll, "guest", cluster);
+    assert!(
+        connect(port, &pki.client_config(Some(pki.identity("guest", "guest")), &TLS13)).is_ok()
+    );
+    let meet = || assert!(guest.client().run(&format!("CLUSTER MEET 127.0.0.1 {port}")).is_ok());
+    let known = || node.client().run("CLUSTER NODES").text().lines().count();
+    meet();
+    eventually("the name is refused", || node.log().contains("not for the name localhost"));
+    assert_eq!(known(), 1);
+    assert!(set(&node, "tls-expected-peer-name", "localhost guest"));
+    eventually("the guest joins", || {
+        meet();
+        known() > 1
+    });
+}
+
+#[test]
 fn server_does_not_start_without_usable_certificates() {
     let pki = Pki::new();
     let pair = format!("--tls-cert-file {0}.crt --tls-key-file {0}.key", pki.path("ca"));
