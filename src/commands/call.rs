@@ -12,7 +12,8 @@
 //!
 //! 1. [`NestedCommand::bind`] finds its keys. It returns `None` if the request needs locks that are
 //!    not held, for example for a key that a script has not declared. The request has had no effect
-//!    at that point. A handler with the exclusive lock (`Plan::Exclusive`) can run anything.
+//!    at that point. A script then calls [`Ctx::lock_late`]. A handler with the exclusive lock
+//!    (`Plan::Exclusive`) can run anything.
 //! 2. [`NestedCommand::admit`] runs the admission checks. EXEC passes only
 //!    [`AdmissionChecks::PERMISSION`], because the other checks ran for the whole queue before EXEC
 //!    started. A script passes all of them, but omits [`AdmissionChecks::STATE`] after its first
@@ -35,7 +36,7 @@ use super::admission::{node_state, routing};
 use super::{Args, Ctx, Observers, Registered, Reply, keys, permission};
 use crate::keyspace::Key;
 use crate::resp::{Encoder, Proto, RawRequest};
-use crate::spec::{CmdError, CmdResult, Flags, Group};
+use crate::spec::{CmdError, CmdResult, Flags};
 use crate::state::ClientFlags;
 
 impl Ctx<'_> {
@@ -167,18 +168,6 @@ impl Ctx<'_> {
     }
 }
 
-impl Registered {
-    /// Whether the command can only be nested under the exclusive lock. That is so if it needs that
-    /// lock itself, changes the database, or accesses keys that it does not name, as scans and
-    /// scripts do. Such a command could lock any slot while other slots are held.
-    #[must_use]
-    pub fn needs_exclusive_lock(&self) -> bool {
-        self.spec.plan.visits_all_slots()
-            || self.flags.contains(Flags::SELECTS)
-            || self.spec.group == Group::Scripting
-    }
-}
-
 bitflags! {
     /// The admission checks to run for a nested command.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -211,7 +200,11 @@ impl<'a> NestedCommand<'a> {
         command: &'static Registered,
         request: RawRequest<'a>,
     ) -> Option<NestedCommand<'a>> {
-        if command.needs_exclusive_lock() && !cx.db.is_exclusive() {
+        if command.needs_exclusive_lock(request) && !cx.db.is_exclusive() {
+            return None;
+        }
+        let target = command.target_place(request, cx.server.keyspace.databases());
+        if target.is_some_and(|place| !cx.db.has(place)) {
             return None;
         }
         let mut keys = SmallVec::new();
@@ -266,13 +259,13 @@ impl<'a> NestedCommand<'a> {
 
     /// Runs the command and, unless it blocks, records its duration.
     fn run(&self, cx: &mut Ctx<'_>, lap: &mut Instant) -> CmdResult<Reply> {
-        if cx.db.is_exclusive() {
-            cx.db.select(self.db);
-        }
+        let outer_db = cx.db.db();
+        cx.db.select(self.db);
         crate::state::metrics::running::record_nested(self.command.index);
         cx.expire_on_local_write(self.command.flags);
         let garbage = cx.db.garbage.len();
         let result = cx.call(self.command, self.request, &self.keys);
+        cx.db.select(outer_db);
         // In a transaction, UNLINK and other fast commands must not wait for a large collection.
         if cx.within == CallContext::Script || !self.command.flags.contains(Flags::FAST) {
             cx.db.limit_garbage(garbage);

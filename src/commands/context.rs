@@ -1,13 +1,13 @@
 //! The handler context (`Ctx`), a batch's side effects, and the handler's reply type.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::acl::Users;
 use crate::base::{Millis, Rng};
 use crate::cluster::ClusterView;
 use crate::config::Settings;
-use crate::keyspace::{LockedSlots, Reservation, Reservations, Work};
+use crate::keyspace::{BatchLock, LockedSlots, Precedence, Reservation, Reservations};
 use crate::replication::{Journal, WritePosition};
 use crate::resp::{Encoder, Mark, OwnedRequest, Value};
 use crate::spec::CmdError;
@@ -17,10 +17,11 @@ use crate::state::clients::waiters::Served;
 use crate::state::clients::watches::Name;
 use crate::state::conditions::Condition;
 use crate::state::control::ReplyHandle;
-use crate::state::{Client, ControlRequest, Lane, Request, Server, WorkerStats};
+use crate::state::{Client, ControlRequest, Request, Server, WorkerStats};
 
 use super::blocking::{BlockRequest, ReadyKeys};
 use super::observers::Observers;
+use super::suspension::Suspender;
 use super::{CallContext, DeferredMessages, DurabilityRequest, Table};
 
 /// A handler's reply. Small replies are values; large ones are streamed into [`Ctx::out`].
@@ -92,6 +93,8 @@ pub struct Effects {
     pub broadcast: Vec<Changed>,
     /// Messages deferred until the running script ends. With `None`, they are sent at once.
     pub deferred_messages: Option<DeferredMessages>,
+    /// The running script's reading of TIME, in microseconds.
+    pub script_time: Option<u64>,
     /// Push messages to send to this client after the running command's reply.
     pub pushes: Vec<Arc<Value>>,
     /// The command had no effect and must be retried.
@@ -113,10 +116,12 @@ pub enum Retry {
     Exclusive,
     /// Retry in a batch of its own, because the command may be slow.
     Alone,
-    /// Retry on a long-script thread.
-    Offload { work: Work },
+    /// Retry on a coroutine, because the command may be suspended.
+    OnCoroutine,
     /// Retry when this slot reservation has ended.
     After(Reservation),
+    /// Retry when an older request has had its turn.
+    Behind(Precedence),
 }
 
 /// A placeholder for a deferred reply inside a reply that has already been written.
@@ -139,8 +144,16 @@ pub struct Ctx<'a> {
     pub began: Instant,
     /// Reads the monotonic clock. Use it only to measure durations.
     pub read_clock: fn() -> Instant,
+    /// Reads the system clock.
+    pub read_unix_clock: fn() -> Duration,
     /// The locked slots of the batch's keys.
     pub db: LockedSlots<'a>,
+    /// The batch's other locks, and its reservation. It follows `db`, so it is dropped later.
+    pub lock: BatchLock<'a>,
+    /// The coroutine that the batch runs on. Without one, a suspended batch blocks its thread.
+    pub suspender: Option<&'a dyn Suspender>,
+    /// The start and the length of the batch's time slice. It has no start during a suspension.
+    pub slice: (Option<Instant>, Duration),
     pub out: &'a mut Encoder,
     pub client: &'a mut Client,
     pub server: &'a Server,
@@ -161,8 +174,6 @@ pub struct Ctx<'a> {
     pub execution: Option<&'a Execution>,
     /// Whether commands may block the connection. False for nested commands.
     pub may_block: bool,
-    /// Whether the command may be offloaded to a long-script thread.
-    pub may_offload: bool,
     /// Whether the running command is at top level, in a transaction or in a script.
     pub within: CallContext,
     /// The ready key for which a blocked command is being run again.
@@ -179,15 +190,24 @@ impl Ctx<'_> {
         &mut self,
         find: impl FnOnce(&Reservations) -> Option<Reservation>,
     ) -> bool {
-        // Only some threads check reservations. The others block on the slot locks.
-        let looks = self.lane < Lane::checking_reservations(self.server.identity.worker_threads);
         let reservations = self.server.keyspace.keyspace_lock().reservations();
-        // A reservation that the holder of the exclusive lock sees is still pending.
-        if !looks || !reservations.any() || self.db.is_exclusive() {
+        // A nested command cannot be retried, and the only reservation under the exclusive lock is
+        // the batch's own.
+        if !reservations.any() || self.within != CallContext::TopLevel || self.db.is_exclusive() {
             return false;
         }
         self.effects.retry = find(reservations).map(Retry::After);
         self.effects.retry.is_some()
+    }
+
+    /// The Unix time in microseconds, for TIME. A script reads the system clock once, under its
+    /// locks, so the scripts on a key see increasing times whichever worker runs them.
+    pub fn time_micros(&mut self) -> u64 {
+        if self.within == CallContext::Script && self.effects.script_time.is_none() {
+            self.unix_micros = (self.read_unix_clock)().as_micros() as u64;
+            self.effects.script_time = Some(self.unix_micros);
+        }
+        self.unix_micros
     }
 
     /// The maximum length of a string that a command may create. Commands from the primary or the

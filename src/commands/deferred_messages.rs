@@ -1,8 +1,8 @@
 //! Messages that are deferred until a script ends.
 //!
-//! A script may be rolled back and restarted, but a sent message cannot be recalled. Pub/sub
-//! messages, keyspace events and MONITOR lines are therefore deferred until the script ends. Its
-//! other effects are not visible before then either.
+//! A subscriber could react to a message by reading a key that the script has yet to lock and
+//! write. It would then see only a part of the script's effects. Pub/sub messages, keyspace events
+//! and MONITOR lines are therefore deferred until the script, or the transaction around it, ends.
 
 use bytes::Bytes;
 
@@ -91,16 +91,16 @@ impl Ctx<'_> {
         true
     }
 
-    /// Discards the deferred messages because the script restarts. Expiry events are still
-    /// published, since the rollback does not undo expirations.
-    pub fn discard_deferred(&mut self) {
-        self.report_side_effects();
-        let kept = self.effects.deferred_messages.take().unwrap_or_default();
-        for message in kept.messages {
-            if let Message::Event(name, event @ (Event::EXPIRED | Event::HASH_EXPIRED)) = message {
-                notify(self.server, self.settings, &name, event);
-            }
+    /// Starts to defer messages, unless the batch does so already or holds the exclusive lock.
+    /// Returns whether the caller must call [`Ctx::send_deferred`].
+    #[inline]
+    #[must_use]
+    pub fn defer_messages(&mut self) -> bool {
+        let starts = self.effects.deferred_messages.is_none() && !self.db.is_exclusive();
+        if starts {
+            self.effects.deferred_messages = Some(DeferredMessages::default());
         }
+        starts
     }
 
     /// Sends all deferred messages and stops deferring.

@@ -7,7 +7,7 @@ use crate::base::Millis;
 const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// A clock that derives Unix time from the monotonic clock between readings of the system clock.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Clock {
     base: Instant,
     unix_at_base: Duration,

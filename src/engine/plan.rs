@@ -6,11 +6,13 @@
 use smallvec::SmallVec;
 
 use super::requests::Requests;
-use crate::base::{Millis, Slot, same_bytes};
+use super::stage::Needs;
+use crate::base::{Millis, Slot};
 use crate::commands::admission::{self, Latest};
-use crate::commands::{Registered, Table, scripting};
+use crate::commands::scripting::Classifier;
+use crate::commands::{Registered, Table, parse_database, permission};
 use crate::config::Settings;
-use crate::keyspace::{Key, LockedSlots};
+use crate::keyspace::{Key, LockedSlots, Place};
 use crate::resp::RawRequest;
 use crate::spec::{CmdError, CmdResult, Flags, Plan};
 use crate::state::clients::transaction::Execution;
@@ -55,7 +57,7 @@ pub(super) struct Step<'a> {
 pub(super) struct Batch<'a> {
     pub steps: SmallVec<[Step<'a>; STEPS_MAX]>,
     pub keys: SmallVec<[Key<'a>; KEYS_MAX]>,
-    pub exclusive: bool,
+    pub needs: Needs,
     /// Some requests look up elements of collections, which can be prefetched.
     pub has_elements: bool,
     /// The next request is HTTP. The connection closes without running it.
@@ -78,7 +80,7 @@ fn is_alone(command: &Registered, request: RawRequest<'_>, expects_large: bool) 
         Plan::Batch => command.count.is_some_and(takes_many),
         Plan::BySize => request.bytes_total() > SMALL_BYTES_MAX,
         Plan::ByData => expects_large || request.bytes_total() > SMALL_BYTES_MAX,
-        Plan::Alone | Plan::AllSlots | Plan::Script | Plan::Exclusive | Plan::Transaction => true,
+        _ => true,
     }
 }
 
@@ -90,6 +92,10 @@ pub(super) struct PlanContext<'a> {
     pub settings: &'a Settings,
     /// The transaction to run, if the first request is EXEC.
     pub execution: Option<&'a Execution>,
+    /// Plan only the first request.
+    pub one_by_one: bool,
+    /// Whether the turn runs on a stack that allows scripts and MIGRATE.
+    pub may_suspend: bool,
 }
 
 impl<'a> Batch<'a> {
@@ -104,11 +110,12 @@ impl<'a> Batch<'a> {
         client: &Client,
         requests: &'a Requests,
     ) {
-        let one_by_one = client.flags.intersects(ONE_BY_ONE) || !client.is_authorized();
+        let one_by_one =
+            context.one_by_one || client.flags.intersects(ONE_BY_ONE) || !client.is_authorized();
         let steps_max =
             if one_by_one || wants_exact_times(context.settings) { 1 } else { STEPS_MAX };
         let (mut latest, is_pipelined) = (None, requests.left().len() > 1);
-        let mut arguments = 0;
+        let (mut arguments, mut scripts) = (0, Classifier::default());
         for request in requests.left() {
             let is_large = self.keys.len() >= KEYS_MAX || arguments >= ARGUMENTS_MAX;
             if self.steps.len() == steps_max || is_large {
@@ -121,11 +128,16 @@ impl<'a> Batch<'a> {
                 break;
             }
             let queued = found.as_ref().is_ok_and(|command| is_queued(command, client));
-            let alone = !queued
-                && found.as_ref().is_ok_and(|command| {
-                    is_alone(command, request, client.unbatched > 0)
-                        && !(is_pipelined && self.takes_script(context, command, request))
-                });
+            let mut alone = !queued
+                && found.as_ref().is_ok_and(|it| is_alone(it, request, client.unbatched > 0));
+            if let (true, Ok(command)) = (alone, &found) {
+                let shares = is_pipelined && self.steps.len() < SCRIPTS_MAX;
+                alone =
+                    !self.prepare_alone(context, client, (command, request), shares, &mut scripts);
+                if self.needs.suspends && !context.may_suspend {
+                    break;
+                }
+            }
             if alone && !self.steps.is_empty() {
                 break;
             }
@@ -142,23 +154,41 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Whether a request runs a script that may share the batch. A batch takes only a few scripts,
-    /// because a client that needs one of their keys waits for all of them.
-    fn takes_script(
-        &self,
+    /// Records the needs of a request that usually runs alone, if it joins this batch. Returns
+    /// whether it runs a quick script and `shares` allows that to share the batch. A batch takes
+    /// only a few scripts, because a client that needs one of their keys waits for all of them.
+    #[inline(never)]
+    fn prepare_alone(
+        &mut self,
         context: PlanContext<'a>,
-        command: &Registered,
-        request: RawRequest<'_>,
+        client: &Client,
+        (command, request): (&'static Registered, RawRequest<'a>),
+        shares: bool,
+        scripts: &mut Classifier<'a>,
     ) -> bool {
-        // If the previous request ran the same script, it is already known to be quick.
-        let is_same = |step: &Step<'_>| {
-            step.command.is_some_and(|before| before.index == command.index)
-                && step.request.get(1).zip(request.get(1)).is_some_and(|(a, b)| same_bytes(a, b))
-        };
-        command.spec.plan == Plan::Script
-            && self.steps.len() < SCRIPTS_MAX
-            && (self.steps.last().is_some_and(is_same)
-                || scripting::is_quick(context.server, request))
+        if command.spec.plan != Plan::Script {
+            return false;
+        }
+        if !context.may_suspend {
+            self.needs.suspends = true;
+            return false;
+        }
+        let call =
+            scripts.plan((context.server, context.settings, context.table), command, request);
+        let shares = shares && call.is_quick;
+        if (shares || self.steps.is_empty()) && client.is_authorized() {
+            self.needs.suspends = true;
+            self.needs.token |= call.needs_token || client.is_trusted();
+        }
+        shares
+    }
+
+    /// Records the needs of a command that is neither cheap nor a script.
+    fn add_needs(&mut self, server: &Server, command: &Registered, request: RawRequest<'_>) {
+        let needs = &mut self.needs;
+        needs.exclusive |= command.spec.plan == Plan::Exclusive || command.has_patterns(request);
+        needs.suspends |= command.spec.plan == Plan::Transfer;
+        needs.places.extend(command.target_place(request, server.keyspace.databases()));
     }
 
     /// Adds one request, with its keys or the reason for rejecting it.
@@ -180,10 +210,14 @@ impl<'a> Batch<'a> {
         if let (Some(command), None) = (command, &refusal) {
             admission::add_keys(command, request, &context.server.keyspace, &mut self.keys);
             routed_end = self.keys.len();
-            self.exclusive |= !queued && command.spec.plan == Plan::Exclusive;
             self.has_elements |= !queued && command.element.is_some();
-            if let (Plan::Transaction, Some(execution)) = (command.spec.plan, context.execution) {
-                routed_end = self.add_transaction(context, client.db, execution);
+            match (command.spec.plan, context.execution) {
+                (Plan::Batch, _) => {}
+                (Plan::Transaction, Some(execution)) => {
+                    routed_end = self.add_transaction(context, client, execution);
+                }
+                _ if queued => {}
+                _ => self.add_needs(context.server, command, request),
             }
         }
         let end_key = self.keys.len();
@@ -207,23 +241,49 @@ impl<'a> Batch<'a> {
     fn add_transaction(
         &mut self,
         context: PlanContext<'a>,
-        db: u8,
+        client: &Client,
         execution: &'a Execution,
     ) -> usize {
-        let keyspace = &context.server.keyspace;
-        self.transaction_bytes = execution.transaction.heap_bytes();
-        for queued in &execution.transaction.queued {
+        let PlanContext { server, settings, .. } = context;
+        let (keyspace, transaction) = (&server.keyspace, &execution.transaction);
+        self.transaction_bytes = transaction.heap_bytes();
+        self.needs.exclusive |= transaction.exclusive;
+        let (mut db, mut scripts) = (client.db, Classifier::default());
+        for queued in &transaction.queued {
             let command = context.table.by_index(queued.command);
             let command = command.expect("it was queued by its number");
-            admission::add_keys(command, queued.request.as_raw(), keyspace, &mut self.keys);
+            let (request, first) = (queued.request.as_raw(), self.keys.len());
+            admission::add_keys(command, request, keyspace, &mut self.keys);
+            if db != client.db {
+                self.needs
+                    .places
+                    .extend(self.keys.drain(first..).map(|key| Place { db, slot: key.slot }));
+            }
+            self.add_needs(server, command, request);
+            if command.spec.plan == Plan::Script {
+                self.needs.suspends = true;
+                self.needs.token |= client.is_trusted()
+                    || (context.may_suspend
+                        && scripts
+                            .plan((server, settings, context.table), command, request)
+                            .needs_token);
+            } else if command.flags.contains(Flags::SELECTS) && server.cluster.is_none() {
+                // A queued ACL change may decide whether this SELECT is permitted.
+                self.needs.exclusive |= transaction.flags.contains(Flags::ADMIN);
+                let named = request.get(1).and_then(|db| parse_database(db, keyspace.databases()));
+                db = named
+                    .filter(|_| permission::check(command, request, client).is_ok())
+                    .unwrap_or(db);
+            }
         }
         let routed_end = self.keys.len();
-        let watched = &execution.watching.keys;
-        let key =
-            |name: &'a Name| Key::new(&name.key, keyspace.hash(&name.key), Slot::of(&name.key));
-        self.keys.extend(watched.keys().map(key));
-        let elsewhere = watched.keys().any(|name| name.db != db);
-        self.exclusive |= execution.transaction.exclusive || elsewhere;
+        for Name { db, key } in execution.watching.keys.keys() {
+            let slot = Slot::of(key);
+            match *db == client.db {
+                true => self.keys.push(Key::new(key, keyspace.hash(key), slot)),
+                false => self.needs.places.push(Place { db: *db, slot }),
+            }
+        }
         routed_end
     }
 }
@@ -239,7 +299,7 @@ impl Batch<'_> {
     pub(super) fn refuse(&mut self, error: CmdError) {
         self.keep_first();
         self.keys.clear();
-        self.exclusive = false;
+        self.needs = Needs::default();
         if let Some(step) = self.steps.first_mut() {
             (step.first_key, step.routed_end, step.end_key) = (0, 0, 0);
             step.refusal = Some(Box::new(error));

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::clock::Clock;
-use super::stage::{self, Caller, Locks};
+use super::stage::{self, Caller, Locks, Needs};
 use super::worker::Worker;
 use crate::base::Slot;
 use crate::commands::admission::routing;
-use crate::commands::{Ctx, Effects, NestedCommand, ReadyKeys, keys, reply_limit};
+use crate::commands::{Ctx, Effects, NestedCommand, ReadyKeys, Retry, keys, reply_limit};
 use crate::keyspace::{Key, Reservation};
 use crate::resp::{Encoder, Proto, Value};
 use crate::spec::CmdError;
@@ -141,13 +141,14 @@ fn with_locks_of<R>(
         execution: None,
         effects: &mut effects,
     };
-    let locks = Locks { keys: &mut bound, exclusive: false };
+    let locks = Locks { keys: &mut bound, needs: &Needs::default(), ticket: None };
     match stage::enter(refs, caller, locks, |cx, _| work(cx)) {
         Ok(result) => Some(result),
-        Err(reservation) => {
+        Err(Retry::After(reservation)) => {
             recheck_after(&worker.server, waiter, &reservation);
             None
         }
+        Err(retry) => unreachable!("only a script is retried {retry:?}"),
     }
 }
 

@@ -8,16 +8,20 @@ use arc_swap::{ArcSwap, Cache};
 use super::clock::{self, Clock};
 use crate::base::{Millis, Rng};
 use crate::cluster::ClusterView;
-use crate::commands::{CallContext, Ctx, Effects, Observers, Table};
+use crate::commands::suspension::{Suspender, TIME_SLICE};
+use crate::commands::{CallContext, Ctx, Effects, Observers, Retry, Table};
 use crate::config::Settings;
 use crate::keyspace::{
-    Counters, Expiry, Key, KeyspaceGuard, LockedSlots, Place, Reservation, ReservationRequest,
-    ReservationScope, Work,
+    BatchLock, Counters, Expiry, Key, LockedSlots, Place, Reservation, Reservations, Scope, Ticket,
 };
 use crate::resp::Encoder;
 use crate::state::clients::transaction::Execution;
 use crate::state::conditions::Condition;
-use crate::state::{Client, ClientFlags, Lane, Mail, Server, WorkerStats};
+use crate::state::scripting::scripts::SUSPENDED_MAX;
+use crate::state::{Client, ClientFlags, Mail, Server, WorkerStats};
+
+/// With `busy-reply-threshold 0`: the age from which a reservation counts as endless for fairness.
+const ENDLESS_AFTER: Millis = Millis(5_000);
 
 /// The cluster as a worker last saw it.
 pub(super) type View = Cache<Arc<ArcSwap<ClusterView>>, Arc<ClusterView>>;
@@ -33,17 +37,27 @@ pub(super) struct WorkerRefs<'a> {
     pub rng: &'a mut Rng,
     /// Node conditions that only this worker has detected.
     pub conditions: Condition,
-    pub stay: LockDuration,
+    pub suspender: Option<&'a dyn Suspender>,
 }
 
-/// How long a thread may hold slot locks.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum LockDuration {
-    /// Briefly: other threads block on the locks.
-    #[default]
-    Short,
-    /// For the duration of a long script, under a slot reservation.
-    Long { work: Work },
+/// The stack that a turn runs on, which decides what a suspended batch does.
+#[derive(Clone, Copy)]
+pub(super) enum Stack<'a> {
+    /// That of a thread without other clients. A suspended batch blocks.
+    Blocking,
+    /// A worker's own. A batch that may be suspended cannot run on it.
+    Worker,
+    Coroutine(&'a dyn Suspender),
+}
+
+impl<'a> Stack<'a> {
+    #[inline]
+    pub(super) fn suspender(self) -> Option<&'a dyn Suspender> {
+        match self {
+            Stack::Coroutine(suspender) => Some(suspender),
+            Stack::Blocking | Stack::Worker => None,
+        }
+    }
 }
 
 /// The connection that commands run for.
@@ -58,76 +72,116 @@ pub(super) struct Caller<'a> {
     pub effects: &'a mut Effects,
 }
 
-/// The locks to take: the slots of some keys, or the whole keyspace.
+/// What a batch needs besides the slots of its keys in its client's database.
+#[derive(Debug, Default)]
+pub(super) struct Needs {
+    pub exclusive: bool,
+    /// The script token.
+    pub token: bool,
+    /// The batch has a script or MIGRATE, so it may be suspended.
+    pub suspends: bool,
+    /// Slots in other databases.
+    pub places: Vec<Place>,
+}
+
+/// The locks to take.
 pub(super) struct Locks<'k, 'a> {
     pub keys: &'k mut [Key<'a>],
-    pub exclusive: bool,
+    pub needs: &'k Needs,
+    /// The request's place among those that wait for reservations.
+    pub ticket: Option<&'k Ticket>,
 }
 
-/// Takes the keyspace lock. Fails with the conflicting reservation if a needed slot is reserved.
-#[inline]
-fn lock_keyspace<'a>(
-    refs: &WorkerRefs<'a>,
-    db: u8,
-    locks: &Locks<'_, '_>,
-) -> Result<KeyspaceGuard<'a>, Reservation> {
-    let keyspace_lock = refs.server.keyspace.keyspace_lock();
-    if let LockDuration::Long { work } = refs.stay {
-        return reserve(refs, db, locks, work);
+impl Locks<'_, '_> {
+    fn places(&self, db: u8) -> impl Iterator<Item = Place> {
+        let own = self.keys.iter().map(move |key| Place { db, slot: key.slot });
+        own.chain(self.needs.places.iter().copied())
     }
-    if locks.exclusive {
-        return keyspace_lock.exclusive_unless_reserved();
-    }
-    let guard = keyspace_lock.enter(refs.lane, false);
-    if keyspace_lock.reservations().any() {
-        let mut places = locks.keys.iter().map(|key| Place { db, slot: key.slot });
-        if let Some(reservation) = keyspace_lock.reservations().on(&mut places) {
-            return Err(reservation);
+
+    /// Everything to lock, for a client in database `db`.
+    pub(super) fn scope(&self, db: u8) -> Scope {
+        Scope {
+            places: self.places(db).collect(),
+            token: self.needs.token,
+            whole: self.needs.exclusive,
         }
     }
-    Ok(guard)
+
+    /// Checks that nothing to lock is reserved. Only the result under the locks is final.
+    #[inline]
+    fn check(&self, reservations: &Reservations, db: u8) -> Result<(), Retry> {
+        match reservations.any().then(|| self.blocker(reservations, db)).flatten() {
+            Some(reservation) => Err(Retry::After(reservation)),
+            None => Ok(()),
+        }
+    }
+
+    #[cold]
+    fn blocker(&self, reservations: &Reservations, db: u8) -> Option<Reservation> {
+        if self.needs.exclusive {
+            return reservations.first();
+        }
+        let on_token = self.needs.token.then(|| reservations.on_token()).flatten();
+        on_token.or_else(|| reservations.on(self.places(db)))
+    }
 }
 
-/// Reserves the needed slots. Waits for conflicting reservations until they end or exceed
-/// `busy-reply-threshold`.
-#[cold]
-fn reserve<'a>(
-    refs: &WorkerRefs<'a>,
-    db: u8,
+/// Checks that a batch that may be suspended can start: its worker has room for it, and no request
+/// that it would keep waiting has precedence.
+fn admit_suspendable(
+    refs: &WorkerRefs<'_>,
+    client: &Client,
     locks: &Locks<'_, '_>,
-    work: Work,
-) -> Result<KeyspaceGuard<'a>, Reservation> {
-    let mut places: Vec<Place> =
-        locks.keys.iter().map(|key| Place { db, slot: key.slot }).collect();
-    places.sort_unstable();
-    places.dedup();
-    let extent =
-        if locks.exclusive { ReservationScope::All } else { ReservationScope::Places(places) };
-    let looking = Lane::checking_reservations(refs.server.identity.worker_threads);
-    let now = || refs.clock.time().0;
-    let timeout = refs.settings.busy_reply_threshold;
-    let is_too_long = |since| timeout > Millis::ZERO && now() >= since + timeout;
-    let request = ReservationRequest { extent, work, now: &now, is_too_long: &is_too_long };
-    refs.server.keyspace.keyspace_lock().reserve((refs.lane, looking), &request)
+) -> Result<(), Retry> {
+    let reservations = refs.server.keyspace.keyspace_lock().reservations();
+    if let Some(newest) = reservations.at_limit(refs.lane, SUSPENDED_MAX) {
+        return Err(Retry::After(newest));
+    }
+    if !reservations.queue().any() || client.is_trusted() {
+        return Ok(());
+    }
+    let threshold = refs.settings.busy_reply_threshold;
+    let limit = if threshold > Millis::ZERO { threshold } else { ENDLESS_AFTER };
+    let time = (refs.clock.time().0, limit);
+    let older = reservations.precedence(&locks.scope(client.db), locks.ticket, time);
+    older.map_or(Ok(()), |older| Err(Retry::Behind(older)))
+}
+
+/// Takes the keyspace lock and, if the batch needs it, the script token.
+#[inline(always)]
+fn lock_keyspace<'a>(
+    refs: &WorkerRefs<'a>,
+    client: &Client,
+    locks: &Locks<'_, '_>,
+) -> Result<BatchLock<'a>, Retry> {
+    let keyspace_lock = refs.server.keyspace.keyspace_lock();
+    locks.check(keyspace_lock.reservations(), client.db)?;
+    if locks.needs.suspends {
+        admit_suspendable(refs, client, locks)?;
+    }
+    let lock = BatchLock::enter(keyspace_lock, refs.lane, locks.needs.exclusive);
+    let mut lock = lock.map_err(Retry::After)?;
+    if locks.needs.token {
+        lock.take_token();
+    }
+    Ok(lock)
 }
 
 /// Locks the keys, binds them to their locks and runs `work`.
 ///
 /// # Errors
-/// Returns the conflicting reservation if a needed slot is reserved and this thread cannot wait for
-/// it.
+/// Returns what to wait for if something that the batch needs is reserved.
 #[inline]
 pub(super) fn enter<'a, 'b, R>(
     refs: WorkerRefs<'a>,
     caller: Caller<'a>,
-    locks: Locks<'_, 'b>,
+    mut locks: Locks<'_, 'b>,
     work: impl FnOnce(&mut Ctx<'a>, &[Key<'b>]) -> R,
-) -> Result<R, Reservation> {
-    // Declared first, so that it is released last.
-    let _guard = lock_keyspace(&refs, caller.client.db, &locks)?;
-    let WorkerRefs { lane, server, table, settings, view, clock, rng, conditions, stay } = refs;
+) -> Result<R, Retry> {
+    let lock = lock_keyspace(&refs, caller.client, &locks)?;
+    let WorkerRefs { lane, server, table, settings, view, clock, rng, conditions, suspender } =
+        refs;
     let Caller { client, out, tickets, execution, effects } = caller;
-    let Locks { keys, exclusive } = locks;
     let is_trusted = client.is_trusted();
     // Roles change under the exclusive lock, so conditions must be read after taking the lock.
     let conditions = server.conditions.load() | conditions;
@@ -136,20 +190,23 @@ pub(super) fn enter<'a, 'b, R>(
     let began = clock.read();
     let unix_micros = clock.unix_micros(began);
     let now = Millis(unix_micros / 1000);
-    let conditions = conditions | server.conditions.due(now);
     let mut cx = Ctx {
         lane,
         now,
         unix_micros,
         began,
         read_clock: clock::now,
+        read_unix_clock: clock::unix_time,
         db: LockedSlots::new(&server.keyspace, client.db, now),
+        lock,
+        suspender,
+        slice: (Some(began), TIME_SLICE),
         out,
         client,
         server,
         table,
         settings,
-        conditions,
+        conditions: conditions | server.conditions.due(now),
         view,
         stats: server.stats.worker(lane),
         rng,
@@ -157,20 +214,34 @@ pub(super) fn enter<'a, 'b, R>(
         observers: Observers::empty(),
         execution,
         may_block: !is_trusted,
-        may_offload: !is_trusted && stay == LockDuration::Short && server.long_scripts.are_served(),
         within: CallContext::TopLevel,
         woken_by: None,
         tickets,
     };
-    let take = if exclusive { LockedSlots::take_all } else { LockedSlots::take_keys };
-    take(&mut cx.db, keys);
-    let shows_all = is_trusted || cx.client.flags.contains(ClientFlags::IMPORTS);
-    cx.db.expiry = expiry(cx.db.expiry, shows_all, conditions);
-    cx.observers = observers(server, settings, is_trusted, conditions);
-    cx.observers.enable_side_effects(&mut cx.db, settings);
-    let result = work(&mut cx, keys);
+    lock_slots(&mut cx, &mut locks)?;
+    let result = work(&mut cx, locks.keys);
     close(&mut cx);
     Ok(result)
+}
+
+/// Locks the slots, and reads the state that must not predate their locks.
+#[inline(always)]
+fn lock_slots(cx: &mut Ctx<'_>, locks: &mut Locks<'_, '_>) -> Result<(), Retry> {
+    if locks.needs.exclusive {
+        cx.db.take_all(locks.keys);
+    } else if locks.needs.places.is_empty() {
+        cx.db.take_keys(locks.keys);
+    } else {
+        cx.db.take_keys_and(locks.keys, &locks.needs.places);
+    }
+    // A script may have reserved a slot or the token while this thread waited for its lock.
+    locks.check(cx.server.keyspace.keyspace_lock().reservations(), cx.client.db)?;
+    let is_trusted = cx.client.is_trusted();
+    let shows_all = is_trusted || cx.client.flags.contains(ClientFlags::IMPORTS);
+    cx.db.expiry = expiry(cx.db.expiry, shows_all, cx.conditions);
+    cx.observers = observers(cx.server, cx.settings, is_trusted, cx.conditions);
+    cx.observers.enable_side_effects(&mut cx.db, cx.settings);
+    Ok(())
 }
 
 /// The observers to notify of this connection's changes.
@@ -219,7 +290,7 @@ fn close(cx: &mut Ctx<'_>) {
     for served in effects.served.drain(..) {
         served.send(effects.logged_to);
     }
-    // Invalidations that follow no reply, such as those of a script that is restarted.
+    // Invalidations that follow no reply, such as those of a command that is retried.
     if !effects.pushes.is_empty() {
         effects.pushes.drain(..).for_each(|push| client.shared.post(Mail::Push(push)));
     }

@@ -6,7 +6,7 @@ use std::time::Instant;
 use arc_swap::{ArcSwap, Cache};
 
 use super::expiry::{self, ExpiryAssist};
-use super::stage::{LockDuration, View, WorkerRefs};
+use super::stage::{View, WorkerRefs};
 use super::{Clock, EvictionDriver, evict_clients};
 use crate::base::Rng;
 use crate::cluster::ClusterView;
@@ -24,7 +24,6 @@ pub struct Worker {
     pub table: &'static Table,
     pub clock: Clock,
     pub rng: Rng,
-    pub(super) lock_duration: LockDuration,
     eviction: EvictionDriver,
     expiry: ExpiryAssist,
     settings: Cache<Arc<ArcSwap<Settings>>, Arc<Settings>>,
@@ -40,7 +39,6 @@ impl Worker {
             table: Table::get(),
             clock: Clock::new(),
             rng,
-            lock_duration: LockDuration::Short,
             eviction: EvictionDriver::default(),
             expiry: ExpiryAssist::default(),
             settings: Cache::new(Arc::clone(&server.settings)),
@@ -67,7 +65,7 @@ impl Worker {
             clock: &self.clock,
             rng: &mut self.rng,
             conditions: Condition::empty(),
-            stay: self.lock_duration,
+            suspender: None,
         };
         (&mut self.eviction, refs)
     }
@@ -75,10 +73,7 @@ impl Worker {
     /// Helps active expiry after a batch that began at `began`, if that has a backlog.
     #[inline]
     pub(super) fn assist_expiry(&mut self, began: Instant) {
-        if let Some(growth) = self.expiry.report(&self.server, self.index)
-            // A long-script thread is not covered by the barrier of slot reservations.
-            && self.lock_duration == LockDuration::Short
-        {
+        if let Some(growth) = self.expiry.report(&self.server, self.index) {
             expiry::assist(&self.server, self.index, &self.clock, began, growth);
         }
     }

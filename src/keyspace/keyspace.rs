@@ -158,7 +158,8 @@ impl Keyspace {
         self.allocated_databases().map(Database::spare_bytes).sum::<usize>() as u64
     }
 
-    /// Whether a slot is reserved for long work. Active expiry and eviction skip such slots.
+    /// Whether a slot is reserved by a script or MIGRATE. Only a negative answer under the slot's
+    /// lock permits a change.
     #[inline]
     #[must_use]
     pub fn is_reserved(&self, place: Place) -> bool {
@@ -180,6 +181,18 @@ impl Keyspace {
         let (keys, expires) = (after.0 as i64 - before.0 as i64, after.1 as i64 - before.1 as i64);
         self.count(place.db, place.slot, keys, expires);
         result
+    }
+
+    /// Like [`Keyspace::with_slot`], but returns `None` instead if the slot is reserved.
+    pub(super) fn with_unreserved_slot<R>(
+        &self,
+        place: Place,
+        work: impl FnOnce(&mut SlotStore) -> R,
+    ) -> Option<R> {
+        if self.is_reserved(place) {
+            return None;
+        }
+        self.with_slot(place, |store| (!self.is_reserved(place)).then(|| work(store)))
     }
 
     /// Updates the occupancy bitmaps, the counts of a hidden slot and the expiry schedule. `before`

@@ -5,15 +5,19 @@
 //! line that no other thread writes. The exclusive lock takes all shards, in order, so two
 //! exclusive threads cannot deadlock. A thread holds one guard ([`KeyspaceGuard`]) at a time.
 //!
-//! Long work reserves its slots ([`super::reservations`]), and the exclusive lock waits until there
-//! are no reservations. It checks for them while it holds the first shard, which every reserving
-//! thread has to acquire once.
+//! A suspended script holds no shard, only a reservation ([`super::reservations`]). The exclusive
+//! lock waits until there are no reservations. It checks for them once it has all shards, because a
+//! running script can reserve until then.
 
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::reservations::{Reservation, ReservationRequest, ReservationScope, Reservations};
+use super::reservations::{Reservation, Reservations, Scope};
+use crate::base::Millis;
+
+/// How often a thread that waits for the exclusive lock may act on its wait.
+const WAIT_PERIOD: Duration = Duration::from_millis(10);
 
 /// One thread's shard of the lock. It takes two cache lines, because the adjacent-line prefetcher
 /// would otherwise cause false sharing.
@@ -21,9 +25,10 @@ use super::reservations::{Reservation, ReservationRequest, ReservationScope, Res
 #[derive(Default)]
 struct LockShard(Mutex<()>);
 
-/// The keyspace lock, together with the slot reservations.
+/// The keyspace lock, together with the script token and the slot reservations.
 pub struct KeyspaceLock {
     lanes: Box<[LockShard]>,
+    token: LockShard,
     reservations: Reservations,
 }
 
@@ -33,22 +38,6 @@ pub enum KeyspaceGuard<'g> {
     Shared(MutexGuard<'g, ()>),
     /// Exclusive access: no other thread accesses any slot.
     Exclusive(Vec<MutexGuard<'g, ()>>),
-    /// Access for long work: no other thread accesses the reserved slots.
-    Long(LongGuard<'g>),
-}
-
-/// The guard of long work: its reservation and the lock shards that it holds.
-pub struct LongGuard<'g> {
-    lanes: Vec<MutexGuard<'g, ()>>,
-    reservations: &'g Reservations,
-    claim: Reservation,
-}
-
-impl Drop for LongGuard<'_> {
-    fn drop(&mut self) {
-        self.lanes.clear();
-        self.reservations.give_up(&self.claim);
-    }
 }
 
 impl KeyspaceLock {
@@ -56,7 +45,7 @@ impl KeyspaceLock {
     #[must_use]
     pub fn new(threads: usize) -> KeyspaceLock {
         let lanes = (0..threads.max(1)).map(|_| LockShard::default()).collect();
-        KeyspaceLock { lanes, reservations: Reservations::default() }
+        KeyspaceLock { lanes, token: LockShard::default(), reservations: Reservations::default() }
     }
 
     /// The slot reservations.
@@ -87,10 +76,19 @@ impl KeyspaceLock {
     /// can access slots only this way.
     #[cold]
     pub fn exclusive(&self) -> KeyspaceGuard<'_> {
+        self.exclusive_with(|| ())
+    }
+
+    /// Like [`KeyspaceLock::exclusive`], and calls `on_wait` periodically while reservations last.
+    /// New scripts do not start meanwhile.
+    #[cold]
+    pub fn exclusive_with(&self, mut on_wait: impl FnMut()) -> KeyspaceGuard<'_> {
         self.exclusive_unless_reserved().unwrap_or_else(|_| {
-            let waiter = self.reservations.keep_out();
+            let _ticket = self.reservations.queue().join(Scope::WHOLE, Millis::ZERO, None);
             loop {
-                waiter.wait();
+                if !self.reservations.wait_until_empty(WAIT_PERIOD) {
+                    on_wait();
+                }
                 if let Ok(guard) = self.exclusive_unless_reserved() {
                     return guard;
                 }
@@ -104,19 +102,29 @@ impl KeyspaceLock {
     /// A reservation, if there is one.
     #[cold]
     pub fn exclusive_unless_reserved(&self) -> Result<KeyspaceGuard<'_>, Reservation> {
-        let (first, others) = self.lanes.split_first().expect("the lock has at least one shard");
-        let first = first.0.lock();
-        if let Some(reservation) = self.reservations.first() {
-            return Err(reservation);
-        }
-        let others = others.iter().map(|lane| lane.0.lock());
-        Ok(KeyspaceGuard::Exclusive(std::iter::once(first).chain(others).collect()))
+        self.reservations.first().map_or(Ok(()), Err)?;
+        let guard = self.all_lanes();
+        self.reservations.first().map_or(Ok(guard), Err)
+    }
+
+    /// Locks all shards, whatever is reserved.
+    #[cold]
+    pub(super) fn all_lanes(&self) -> KeyspaceGuard<'_> {
+        KeyspaceGuard::Exclusive(self.lanes.iter().map(|lane| lane.0.lock()).collect())
+    }
+
+    /// Locks the script token. The caller holds its shard and no slot.
+    pub(super) fn token(&self) -> MutexGuard<'_, ()> {
+        self.token.0.lock()
     }
 
     /// Takes the exclusive lock, unless there is a reservation or a shard stays locked for
     /// `timeout`.
     #[cold]
     pub fn try_exclusive(&self, timeout: Duration) -> Option<KeyspaceGuard<'_>> {
+        if self.reservations.any() {
+            return None;
+        }
         let lanes = self.lanes.iter().map(|lane| lane.0.try_lock_for(timeout));
         let lanes = lanes.collect::<Option<_>>()?;
         self.reservations.first().is_none().then_some(KeyspaceGuard::Exclusive(lanes))
@@ -125,33 +133,6 @@ impl KeyspaceLock {
     /// Whether any thread holds a shard.
     pub(super) fn is_held(&self) -> bool {
         self.lanes.iter().any(|lane| lane.0.is_locked())
-    }
-
-    /// Reserves the requested slots for long work on `thread`, once no other reservation overlaps
-    /// them. The first `checking` threads check for reservations after they have locked their shard
-    /// and before they lock a slot. If all slots are requested, the shards of the remaining threads
-    /// stay locked.
-    ///
-    /// # Errors
-    /// The conflicting reservation, if it has lasted too long.
-    #[cold]
-    pub fn reserve(
-        &self,
-        (thread, checking): (usize, usize),
-        request: &ReservationRequest<'_>,
-    ) -> Result<KeyspaceGuard<'_>, Reservation> {
-        debug_assert!(thread >= checking, "the barrier would wait for this thread");
-        let is_all = request.extent == ReservationScope::All;
-        let reservation = self.reservations.take(request)?;
-        // The barrier: wait for the threads that have not seen the reservation.
-        self.lanes[..checking].iter().for_each(|lane| drop(lane.0.lock()));
-        let kept = if is_all { checking..self.lanes.len() } else { thread..thread + 1 };
-        let lanes = self.lanes[kept].iter().map(|lane| lane.0.lock()).collect();
-        Ok(KeyspaceGuard::Long(LongGuard {
-            lanes,
-            reservations: &self.reservations,
-            claim: reservation,
-        }))
     }
 }
 

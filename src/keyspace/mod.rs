@@ -7,6 +7,7 @@
 
 pub mod access;
 mod accounting;
+mod batch_lock;
 mod cells;
 mod database;
 mod defrag;
@@ -37,9 +38,10 @@ pub mod table;
 
 pub use access::{
     CollectionMut, Counters, Expiry, Garbage, Key, Lifetime, LockedSlots, SideEffect,
-    SideEffectKind, WrongType,
+    SideEffectKind, UnlockedSlots, WrongType,
 };
 pub use accounting::MemoryAccounting;
+pub use batch_lock::BatchLock;
 pub use cells::Shrinker;
 pub use defrag::{DefragPass, DefragStep};
 pub use entry::{Entry, EntryMut, EntryRef};
@@ -48,7 +50,7 @@ pub use keyspace::{Keyspace, Place};
 pub use lock::{KeyspaceGuard, KeyspaceLock};
 pub use lru::{Clock, LruMode};
 pub use pacer::{Pacer, Progress};
-pub use reservations::{Reservation, ReservationRequest, ReservationScope, Reservations, Work};
+pub use reservations::{Precedence, Reservation, Reservations, Scope, Signal, Ticket, Work};
 pub use scan::AllSlots;
 pub use slot_store::SlotStore;
 pub use snapshot::{Chunk, Encode, Preempted, SnapshotIter};

@@ -38,6 +38,11 @@ impl<'k> SlotLock<'k> {
     pub(super) fn try_lock(self) -> Option<MutexGuard<'k, SlotStore>> {
         self.cells.try_lock(self.slot)
     }
+
+    /// Locks the slot, even an empty one, unless that would wait.
+    pub(super) fn lock_if_free(self) -> Option<MutexGuard<'k, SlotStore>> {
+        self.cells.lock_if_free(self.slot)
+    }
 }
 
 impl Keyspace {

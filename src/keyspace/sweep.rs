@@ -190,13 +190,14 @@ impl BlockSweep {
                 self.move_to(slot);
             }
             let place = self.place;
-            let ended = if keyspace.is_hidden(place.slot) || keyspace.is_reserved(place) {
+            let visit = |store: &mut SlotStore| self.visit_measured(store, step);
+            let is_visible = !keyspace.is_hidden(place.slot);
+            let visited = is_visible.then(|| keyspace.with_unreserved_slot(place, visit));
+            let ended = visited.flatten().unwrap_or_else(|| {
                 // A slot that cannot be visited now is scheduled for the next round.
                 keyspace.database(place.db).schedule.note(place.slot, Millis::ZERO);
                 true
-            } else {
-                keyspace.with_slot(place, |store| self.visit_measured(store, step))
-            };
+            });
             step.swept.visited += 1;
             if ended {
                 step.swept.progress.scanned += SLOT_BYTES;

@@ -85,11 +85,11 @@ impl ActiveExpiry {
         let Some(Name { db, key: name }) = server.own_expiries.take_due(now) else { return false };
         let keyspace = &server.keyspace;
         let mut keys = [Key::new(&name, keyspace.hash(&name), Slot::of(&name))];
+        let mut locked = LockedSlots::lock(keyspace, db, &mut keys, now);
         if keyspace.is_reserved(Place { db, slot: keys[0].slot }) {
-            server.own_expiries.note(Name { db, key: name }, now);
+            server.own_expiries.note(Name::new(db, &name), now);
             return false;
         }
-        let mut locked = LockedSlots::lock(keyspace, db, &mut keys, now);
         let [key] = keys;
         locked.expiry = Expiry::Delete;
         match locked.expiry_of(&key) {

@@ -33,7 +33,7 @@ use super::snapshot::{self, Saver};
 use super::supervisor::Supervisor;
 use super::unsupported::{self, Unsupported};
 use super::workers::{self, Order, WorkerHandle};
-use super::{crash, dir, logging, long_scripts, process, thread_caches};
+use super::{crash, dir, logging, process, thread_caches};
 use crate::base::error::with_causes;
 use crate::base::{KeyHasher, ReplId, Rng};
 use crate::cluster::state::State;
@@ -214,7 +214,8 @@ fn run_control(control: ControlLoop) -> Result<(), StartError> {
     let runtime = Builder::new_current_thread().enable_all().build().map_err(StartError::Thread)?;
     let local = tokio::task::LocalSet::new();
     let result = local.block_on(&runtime, control.run());
-    long_scripts::stop(&server);
+    // Other threads may wait for suspended scripts, whose partial writes are not persisted.
+    server.scripts.kill_all();
     Ok(result?)
 }
 
@@ -323,9 +324,6 @@ fn start_workers(server: &Arc<Server>, replicator: &Replicator) -> Result<Worker
         .collect();
     let (handles, threads): (Vec<_>, Vec<_>) =
         started.map_err(StartError::Thread)?.into_iter().unzip();
-    if !server.identity.is_sentinel {
-        long_scripts::start(server).map_err(StartError::Thread)?;
-    }
     Ok((handles.into(), threads))
 }
 

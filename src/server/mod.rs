@@ -22,7 +22,6 @@ mod dir;
 mod file_writer;
 mod listeners;
 mod logging;
-mod long_scripts;
 mod membership;
 mod migrate_client;
 mod migration;

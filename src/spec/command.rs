@@ -189,8 +189,16 @@ pub enum Plan {
     /// unless both are small. If it is a blocking command, it must not block while its first key
     /// exists.
     ByData,
-    /// Runs a cached script. It runs by itself unless that script has always been fast.
+    /// Uses a script interpreter, and may be suspended. It runs by itself unless its script has
+    /// always been fast.
     Script,
+    /// Runs by itself, and is suspended while it waits for another node.
+    Transfer,
+    /// Runs by itself, and also locks its last key in the database that it names.
+    TwoDatabases,
+    /// Runs by itself. It needs the exclusive lock if an option contains `*`, which makes a key
+    /// name of each element.
+    Patterns,
     /// Visits slots that it does not name, one at a time. It runs by itself and holds no key's
     /// lock. Inside a transaction or script, which holds slot locks, it needs the exclusive lock.
     AllSlots,

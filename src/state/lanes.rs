@@ -4,8 +4,6 @@
 pub const LOADERS_MAX: usize = 8;
 /// The maximum number of threads that help the replication thread to apply the primary's stream.
 pub const APPLY_THREADS_MAX: usize = 7;
-/// The maximum number of long scripts that run in parallel.
-pub const SCRIPTS_MAX: usize = 4;
 
 /// The thread that uses a shard of the keyspace lock. Each worker uses the shard with its own
 /// number, and these come after.
@@ -20,8 +18,6 @@ pub enum Lane {
     Saver,
     /// The thread that exports slots to another node. Only one uses the shard at a time.
     Export,
-    /// One of [`SCRIPTS_MAX`].
-    Script(usize),
     /// One of [`APPLY_THREADS_MAX`].
     Apply(usize),
     /// One of [`LOADERS_MAX`].
@@ -41,9 +37,8 @@ impl Lane {
                 Lane::AppendOnly => 4,
                 Lane::Saver => 5,
                 Lane::Export => 6,
-                Lane::Script(index) => 7 + index,
-                Lane::Apply(index) => 7 + SCRIPTS_MAX + index,
-                Lane::Loader(index) => 7 + SCRIPTS_MAX + APPLY_THREADS_MAX + index,
+                Lane::Apply(index) => 7 + index,
+                Lane::Loader(index) => 7 + APPLY_THREADS_MAX + index,
             }
     }
 
@@ -51,13 +46,6 @@ impl Lane {
     #[must_use]
     pub const fn count(workers: usize) -> usize {
         Lane::Loader(LOADERS_MAX).number(workers)
-    }
-
-    /// The number of leading shards whose threads check for slot reservations before they lock a
-    /// slot (see [`crate::keyspace::claims`]).
-    #[must_use]
-    pub const fn checking_reservations(workers: usize) -> usize {
-        Lane::FullSync.number(workers)
     }
 
     /// The number of leading shards whose threads have their own statistics: all but the loaders.
@@ -86,7 +74,6 @@ mod tests {
             ]
             .map(|lane| lane.number(3)),
         );
-        numbers.extend((0..SCRIPTS_MAX).map(|index| Lane::Script(index).number(3)));
         numbers.extend((0..APPLY_THREADS_MAX).map(|index| Lane::Apply(index).number(3)));
         assert_eq!(numbers.len(), Lane::counted(3));
         numbers.extend((0..LOADERS_MAX).map(|index| Lane::Loader(index).number(3)));

@@ -45,6 +45,5 @@ pub use replication::Replication;
 pub use replication::durability::Durability;
 pub use replication::shard::Shard;
 pub use scripting::functions::Functions;
-pub use scripting::long_scripts::{LongCall, LongScripts};
 pub use scripting::scripts::Scripts;
 pub use server::{Identity, Server};

@@ -14,8 +14,8 @@ use super::replication::own_expiries::OwnExpiries;
 use super::tls::Certificates;
 use super::{
     Acl, Aof, Conditions, Control, Durability, Functions, Lane, LatencyMonitor, LazyFree, Loading,
-    LongScripts, Mail, Monitors, Persistence, PubSub, Registry, Replication, Scripts, Shard,
-    SlowLog, Stats, Tracking, Waiters, Watches,
+    Mail, Monitors, Persistence, PubSub, Registry, Replication, Scripts, Shard, SlowLog, Stats,
+    Tracking, Waiters, Watches,
 };
 use crate::acl::{Catalog, Users};
 use crate::base::{Millis, ReplId};
@@ -77,7 +77,6 @@ pub struct Server {
     /// The status of saving and loading snapshots.
     pub persistence: Persistence,
     pub scripts: Scripts,
-    pub long_scripts: LongScripts,
     pub functions: Functions,
     pub pubsub: PubSub,
     pub tracking: Tracking,
@@ -150,7 +149,6 @@ impl Server {
             persistence: Persistence::default(),
             functions: Functions::new(scripts.random()),
             scripts,
-            long_scripts: LongScripts::default(),
             pubsub: PubSub::default(),
             tracking: Tracking::default(),
             waiters: Waiters::default(),

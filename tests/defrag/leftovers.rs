@@ -42,14 +42,14 @@ fn idempotency_records_are_small_and_are_freed_without_a_command() {
 }
 
 #[test]
-fn idle_script_and_replication_threads_pin_no_slabs() {
+fn idle_worker_and_replication_threads_pin_no_slabs() {
     let servers = [(); 2].map(|()| TestServer::start(&["--repl-diskless-sync-delay", "0"]));
     let [mut primary, mut replica] = servers.each_ref().map(TestServer::client);
     ok(&mut replica, &format!("REPLICAOF 127.0.0.1 {}", servers[0].port()));
     eventually("the replica is connected", || {
         replica.run("INFO replication").text().contains("master_link_status:up")
     });
-    // A slow script is offloaded. It frees a block of each size class.
+    // A slow script frees a block of each size class.
     let script = "for i = 1, 3e6 do end \
                   for i = 1, 2000, 4 do redis.call('SET', KEYS[1], ('x'):rep(i)) end";
     for _ in 0..4 {

@@ -45,20 +45,22 @@ fn long_script_does_not_block_clients_of_other_keys() {
 }
 
 #[test]
-fn script_that_locks_all_keys_does_not_block_keyless_commands() {
+fn script_that_holds_the_whole_keyspace_makes_ping_busy_but_not_info() {
     for workers in ["1", "2"] {
         let server = start(workers, &[]);
-        let script = "redis.call('get', 'undeclared') while true do end";
+        let script = "redis.call('randomkey') while true do end";
         let mut caller = begin_script(&server, &["EVAL", script, "0"], "any");
         let mut client = server.client();
-        assert_eq!(show(&client.run("PING")), "+PONG");
-        assert_eq!(show(&client.run("SET other 1")), BUSY);
+        for line in ["PING", "DBSIZE", "SET other 1"] {
+            assert_eq!(show(&client.run(line)), BUSY, "{line}");
+        }
         assert!(client.run("INFO").text().contains("connected_clients:"));
         assert_eq!(show(&client.run("MULTI")), "+OK");
         assert_eq!(show(&client.run("SET other 1")), BUSY);
         assert!(show(&client.run("EXEC")).starts_with("-EXECABORT"));
         assert_eq!(show(&client.run("SCRIPT KILL")), "+OK");
         assert!(reply(&mut caller).starts_with(KILLED));
+        assert_eq!(show(&client.run("PING")), "+PONG");
         assert_eq!(show(&client.run("SET other 1")), "+OK");
     }
 }

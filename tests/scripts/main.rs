@@ -1,13 +1,19 @@
 //! Scripts and functions on running nodes: long scripts, limits, flags and the Lua libraries.
 
 mod busy;
+mod classes;
+mod fairness;
 mod flags;
 mod functions;
+mod gate;
 mod interpreters;
+mod isolation;
 mod libraries;
 mod limits;
 mod load;
+mod maintenance;
 mod restore;
+mod suspension;
 
 use support::{Client, TestServer, Value, encode, eventually};
 

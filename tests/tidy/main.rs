@@ -112,8 +112,8 @@ const ENGINE: &[&str] = &[
     "serve",
     "apply",
     "batch",
-    "long_scripts",
     "turn",
+    "coroutines",
     "replay",
 ];
 

@@ -7,7 +7,7 @@
 
 use crate::base::Slot;
 use crate::cluster::redirect::{Refusal, decide};
-use crate::cluster::{ClientRouting, KeyPresence, RoutingFlags};
+use crate::cluster::{ClientRouting, ClusterView, KeyPresence, RoutingFlags};
 use crate::commands::Ctx;
 use crate::keyspace::Key;
 use crate::spec::{CmdError, CmdResult, Flags};
@@ -36,9 +36,20 @@ pub(super) fn is_simply_served(cx: &Ctx<'_>, keys: &[Key<'_>]) -> bool {
 
 #[cold]
 fn decide_slowly(cx: &mut Ctx<'_>, flags: Flags, keys: &[Key<'_>]) -> CmdResult<()> {
-    let Some(view) = cx.view else {
-        return Ok(());
-    };
+    cx.view.map_or(Ok(()), |view| check_in(view, cx, flags, keys))
+}
+
+/// As [`check`], with the latest view. A script needs it for a slot that it has locked late, whose
+/// keys may have migrated since its batch began.
+///
+/// # Errors
+/// As [`check`].
+pub fn check_latest(cx: &mut Ctx<'_>, flags: Flags, keys: &[Key<'_>]) -> CmdResult<()> {
+    let latest = cx.view.and(cx.server.cluster.as_ref()).map(|view| view.load());
+    latest.map_or(Ok(()), |view| check_in(&view, cx, flags, keys))
+}
+
+fn check_in(view: &ClusterView, cx: &mut Ctx<'_>, flags: Flags, keys: &[Key<'_>]) -> CmdResult<()> {
     let is_arriving = |key: &Key<'_>| view.arriving.contains(key.slot);
     if cx.client.flags.contains(ClientFlags::IMPORTS) && keys.iter().all(is_arriving) {
         return Ok(());

@@ -164,6 +164,9 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let view = Arc::clone(cx.view.ok_or(CmdError::ClusterDisabled)?);
     // A migrating slot accepts no new keys, so this count cannot grow.
     let keys = cx.db.all_slots(args.plan())?.slot_len(slot) as u64;
+    if cx.db.has_met_reservation() {
+        return Ok(Reply::Written); // the engine retries the command
+    }
     let change = validate_set_slot(&*view, slot, &action, || keys).map_err(refused)?;
     let notice = propagation(&view, slot, change);
     let listeners =

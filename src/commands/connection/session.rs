@@ -30,6 +30,7 @@ fn ping(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if args.left() > 1 {
         return Err(args.wrong_arity());
     }
+    cx.check_keyspace_is_available()?;
     if cx.client.is_resp2_subscriber() {
         cx.out.array(2);
         cx.out.bulk(b"pong");

@@ -105,7 +105,7 @@ pub const COPY: Command = Command::new(
             Arg::int("destination-db").token("DB").optional(),
             Arg::pure_token("replace", "REPLACE").optional(),
         ],
-        plan: Plan::Exclusive,
+        plan: Plan::TwoDatabases,
         databases: DatabaseUse::DbOptionFrom(3),
         ..CommandSpec::BASE
     },
@@ -155,7 +155,7 @@ pub const MOVE: Command = Command::new(
         flags: Flags::WRITE.union(Flags::FAST),
         keys: &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE))],
         args: &[Arg::key("key"), Arg::int("db")],
-        plan: Plan::Exclusive,
+        plan: Plan::TwoDatabases,
         databases: DatabaseUse::NamedFrom(2),
         ..CommandSpec::BASE
     },

@@ -1,7 +1,7 @@
 //! SORT and SORT_RO for lists, sets and sorted sets.
 //!
-//! BY and GET derive key names from the elements, and these keys may be in any slot. Both commands
-//! therefore take the exclusive lock, and cluster mode refuses these options.
+//! BY and GET derive key names from the elements, and these keys may be in any slot. A request
+//! with such a pattern therefore takes the exclusive lock, and cluster mode refuses these options.
 
 use std::ops::Range;
 
@@ -74,7 +74,7 @@ pub const SORT: Command = Command::new(
             Arg::pure_token("sorting", "ALPHA").optional(),
             Arg::new("destination", ArgKind::Key(2)).token("STORE").optional(),
         ],
-        plan: Plan::Exclusive,
+        plan: Plan::Patterns,
         ..CommandSpec::BASE
     },
     sort,
@@ -126,7 +126,7 @@ pub const SORT_RO: Command = Command::new(
                 .optional(),
             Arg::pure_token("sorting", "ALPHA").optional(),
         ],
-        plan: Plan::Exclusive,
+        plan: Plan::Patterns,
         ..CommandSpec::BASE
     },
     sort_ro,

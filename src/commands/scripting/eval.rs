@@ -4,17 +4,16 @@ use std::sync::Arc;
 
 use sha1::{Digest, Sha1};
 
+use super::proof::prove;
 use super::run::{Program, ScriptArgs, run};
 use crate::base::same_bytes;
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::resp::RawRequest;
 use crate::script::header;
 use crate::script::{Interpreter, Script, Sha};
 use crate::spec::{
     Arg, Arity, Begin, CmdError, CmdResult, CommandSpec, Find, Flags, Group, KeyFlags, KeySpec,
     Plan,
 };
-use crate::state::Server;
 use crate::state::scripting::scripts::{CachedScript, Form};
 
 pub(super) const FLAGS: Flags =
@@ -57,6 +56,7 @@ const BASE: CommandSpec = CommandSpec {
     flags: FLAGS.union(Flags::MAY_REPLICATE),
     keys: WRITTEN,
     args: ARGS_BY_TEXT,
+    plan: Plan::Script,
     ..CommandSpec::BASE
 };
 
@@ -66,7 +66,6 @@ pub const EVAL: Command =
 pub const EVALSHA: Command = Command::new(
     CommandSpec {
         name: "evalsha",
-        plan: Plan::Script,
         args: ARGS_BY_SHA,
         keys: &[declared(KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE), "")],
         ..BASE
@@ -89,7 +88,6 @@ pub const EVAL_RO: Command = Command::new(
 pub const EVALSHA_RO: Command = Command::new(
     CommandSpec {
         name: "evalsha_ro",
-        plan: Plan::Script,
         summary: "Execute a read-only Lua script server side",
         since: "7.0.0",
         flags: FLAGS.union(Flags::READONLY),
@@ -153,12 +151,6 @@ fn run_text(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResul
     result
 }
 
-/// Whether the request names, by its SHA, a script that is as fast as an ordinary command.
-pub fn is_quick(server: &Server, request: RawRequest<'_>) -> bool {
-    let sha = request.get(1).and_then(parse_sha);
-    sha.is_some_and(|sha| server.scripts.is_quick(&sha))
-}
-
 fn run_known(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResult<Reply> {
     let Ok(text) = <&[u8; SHA_DIGITS]>::try_from(args.bytes()?) else { return Err(UNKNOWN) };
     let script_args = ScriptArgs::read(args, CmdError::NotInteger)?;
@@ -189,7 +181,11 @@ pub(super) fn compile_and_cache(
 ) -> CmdResult<Arc<CachedScript>> {
     let (flags, start) = header::read(text)?;
     interpreter.compile(sha, &text[start..])?;
-    let script = CachedScript::new(sha, text, flags, start);
+    let mut script = CachedScript::new(sha, text, flags, start);
+    script.proof = match cx.server.scripts.find(&sha, cx.now) {
+        Some(known) => known.proof.clone(),
+        None => prove(cx.table, script.body()),
+    };
     Ok(cx.server.scripts.keep(script, is_loaded, cx.now))
 }
 

@@ -1,13 +1,10 @@
 //! FCALL and FCALL_RO: calling a function.
 
-use std::sync::Arc;
-
 use super::eval::{FLAGS, READ, WRITTEN};
 use super::run::{Program, ScriptArgs, run};
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::keyspace::Reservations;
 use crate::script::Arguments;
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::state::scripting::scripts::Form;
 
 const BASE: CommandSpec = CommandSpec {
@@ -15,6 +12,7 @@ const BASE: CommandSpec = CommandSpec {
     complexity: "Depends on the function that is executed.",
     group: Group::Scripting,
     arity: Arity::AtLeast(3),
+    plan: Plan::Script,
     args: &[
         Arg::string("function"),
         Arg::int("numkeys"),
@@ -48,16 +46,14 @@ pub const FCALL_RO: Command = Command::new(
 
 fn call(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResult<Reply> {
     let name = args.bytes()?;
-    if cx.waits_for_reservation(Reservations::on_functions) {
-        return Ok(Reply::Written);
-    }
+    debug_assert!(cx.lock.has_token(), "the token protects the interpreter");
     let functions = &cx.server.functions;
     let mut libraries = functions.lock(cx.settings.script_memory_max);
     let function = libraries.find(name).ok_or(CmdError::text("ERR Function not found"))?;
-    let (flags, profile) = (function.flags, Arc::clone(&function.profile));
+    let (flags, profile) = (function.flags, &functions.profile);
     let script_args = ScriptArgs::read(args, CmdError::text("ERR Bad number of keys provided"))?;
     let arguments = Arguments { keys: script_args.keys, args: script_args.args };
-    let program = Program { form: Form::Function, flags, profile: &profile, only_reads };
+    let program = Program { form: Form::Function, flags, profile, only_reads };
     let result = run(cx, args, &program, &script_args, |host, out, on_error| {
         libraries.call(name, &arguments, host, out, on_error)
     });

@@ -4,17 +4,21 @@ use std::sync::OnceLock;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use super::undo_log::UndoLog;
-use crate::base::{Millis, Slot};
+use super::class::may_be_optimistic;
+use crate::base::{Millis, Slot, SlotSet};
+use crate::commands::admission::routing;
+use crate::commands::suspension::LateLockError;
 use crate::commands::{
-    AdmissionChecks, Args, Ctx, NestedCommand, Observers, Registered, Retry, keys, permission,
+    AdmissionChecks, Args, Ctx, NestedCommand, Observers, Registered, Requirements, keys,
+    permission,
 };
+use crate::keyspace::Key;
 use crate::resp::{Encoder, OwnedRequest, RawRequest};
 use crate::script::header::ScriptFlags;
-use crate::script::{Host, PropagationTargets, ScriptLogLevel, ScriptProfile};
+use crate::script::{Host, KILLED, PropagationTargets, ScriptLogLevel, ScriptProfile};
 use crate::spec::{CmdError, CmdResult, Flags};
 use crate::state::conditions::Condition;
-use crate::state::scripting::scripts::Running;
+use crate::state::scripting::scripts::{Form, Running};
 
 /// One run of a script.
 pub struct Run<'r, 'a> {
@@ -24,16 +28,15 @@ pub struct Run<'r, 'a> {
     request: RawRequest<'r>,
     running: &'r Running,
     flags: ScriptFlags,
-    images: UndoLog,
-    /// Set once the script must be retried. The rest of this run is discarded.
-    retry: Option<Retry>,
-    /// The script may be offloaded to the long-script thread, as long as it can be rolled back.
-    may_offload: bool,
     profile: &'r ScriptProfile,
+    /// While the script is on probation: its database and declared slots.
+    declared: Option<Box<(u8, SlotSet)>>,
     /// The script has called a write command, so admission checks may no longer reject it.
     wrote: bool,
     /// In a cluster, the slot that all its keys must hash to.
     slot: Option<Slot>,
+    /// In a cluster, the slot of its declared keys.
+    declared_slot: Option<Slot>,
     propagation: PropagationTargets,
     /// When timing started. A quick script is mostly timed from its first command, or not at all.
     began: Option<Instant>,
@@ -64,6 +67,10 @@ mod refusal {
     pub const CLUSTER_DOWN_FOR_WRITES: CmdError = CmdError::text(
         "ERR Script attempted to execute a write command while the cluster is down and readonly",
     );
+    pub const DEADLOCK: CmdError = CmdError::text(
+        "ERR Script deadlock: an undeclared key is locked by a script that waits for this one. \
+         Declare all keys, or set script-locking to strict",
+    );
     pub const NO_COMMAND: CmdError =
         CmdError::text("ERR The user executing the script can't run this command or subcommand");
     pub const NO_KEY: CmdError = CmdError::text(
@@ -77,18 +84,8 @@ mod refusal {
     );
 }
 
-/// The error for the commands of a script that will be retried. No client sees it.
-const WILL_RETRY: CmdError = CmdError::text("ERR The script will be retried");
-
-/// The longest time that other clients wait for a script before it is offloaded.
-pub(super) const SHORT: Duration = Duration::from_millis(10);
 /// One of so many runs of a quick script is timed.
 const TIMED_ONE_IN: u64 = 32;
-
-/// Whether a command can be rolled back: it changes only the keys that it names.
-fn is_revocable(command: &Registered) -> bool {
-    !command.flags.contains(Flags::WRITE) || !command.needs_exclusive_lock()
-}
 
 impl<'r, 'a> Run<'r, 'a> {
     #[inline]
@@ -103,18 +100,22 @@ impl<'r, 'a> Run<'r, 'a> {
         let is_timed = !profile.is_quick() || cx.unix_micros.is_multiple_of(TIMED_ONE_IN);
         let began = is_timed.then(cx.read_clock);
         let lap = began.unwrap_or(cx.began);
+        let is_on_probation = profile.is_on_probation()
+            && running.form() == Form::Script
+            && may_be_optimistic(cx.server, cx.settings);
+        let declared =
+            is_on_probation.then(|| Box::new((cx.client.db, keys.args().map(Slot::of).collect())));
         Run {
-            may_offload: cx.may_offload,
             cx,
             command: args.command(),
             request: args.request(),
             running,
             flags,
-            images: UndoLog::default(),
-            retry: None,
+            declared,
             profile,
             wrote: false,
             slot,
+            declared_slot: slot,
             propagation: PropagationTargets { file: true, replicas: true },
             began,
             is_timed,
@@ -123,28 +124,23 @@ impl<'r, 'a> Run<'r, 'a> {
         }
     }
 
-    /// Ends the run. If the script must be retried, rolls back its writes and returns the retry
-    /// mode.
-    pub fn finish(&mut self) -> Option<Retry> {
-        if self.retry.is_some() {
-            self.cx.discard_deferred();
-            std::mem::take(&mut self.images).restore(self.cx);
-            self.cx.db.side_effects.clear(); // nothing came to be
-            return self.retry;
-        }
-        self.cx.send_deferred();
+    /// Ends the run, and updates the script's profile.
+    pub fn finish(&mut self) {
         // The time since the last reading is less than one poll interval, and a quick script needs
         // to be timed only occasionally.
-        if self.is_timed {
+        if self.is_timed || self.cx.lock.has_reserved() {
             self.read_clock();
             self.profile.record_duration(self.took());
         }
-        if self.took() >= SHORT {
-            self.profile.record_long();
-        } else if !self.profile.is_short() {
-            self.profile.record_short();
+        if self.declared.is_some() {
+            self.profile.record_probation_run();
         }
-        self.retry
+        // The next script on these keys must see a later time.
+        if let Some(micros) = self.cx.effects.script_time.take() {
+            while (self.cx.read_unix_clock)().as_micros() as u64 == micros {
+                std::hint::spin_loop();
+            }
+        }
     }
 
     fn read_clock(&mut self) {
@@ -157,19 +153,57 @@ impl<'r, 'a> Run<'r, 'a> {
         self.began.map_or(Duration::ZERO, |began| self.lap.saturating_duration_since(began))
     }
 
-    /// Aborts the script so that it is retried.
-    fn abort_for_retry(&mut self, retry: Retry) -> CmdError {
-        self.retry = Some(retry);
-        WILL_RETRY
+    /// Suspends the script if it had used up its time slice at the latest clock reading.
+    #[inline]
+    fn yield_if_due(&mut self) {
+        if self.cx.is_slice_over(self.lap) {
+            self.running.describe(self.request.args());
+            self.cx.yield_turn(self.running.form().into());
+            self.read_clock();
+        }
     }
 
-    /// Moves a slow script to a thread for long scripts, if it can still be rolled back.
-    fn offload_if_slow(&mut self, took: Duration) -> bool {
-        let leaves = self.may_offload && took >= SHORT && self.retry.is_none();
-        if leaves {
-            self.retry = Some(Retry::Offload { work: self.running.form().into() });
+    /// When `script-time-max` ends the script, if it applies.
+    fn deadline(&self) -> Option<Instant> {
+        let limit = self.cx.settings.script_time_max;
+        let applies = limit > Millis::ZERO && !self.wrote && !self.cx.client.is_trusted();
+        self.began.filter(|_| applies)?.checked_add(limit.to_duration())
+    }
+
+    /// Locks what the batch lacks, and waits if another script has it.
+    fn lock_late(&mut self, needed: &Requirements) -> CmdResult<()> {
+        if self.began.is_none() {
+            self.read_clock();
         }
-        leaves
+        let (running, deadline, clock) = (self.running, self.deadline(), self.cx.read_clock);
+        let request = self.request;
+        let may_wait = || {
+            running.describe(request.args());
+            !running.is_killed() && deadline.is_none_or(|deadline| clock() < deadline)
+        };
+        let result = self.cx.lock_late(needed, running.form().into(), &may_wait);
+        if self.cx.lock.has_reserved() {
+            self.read_clock();
+        }
+        result.map_err(|error| match error {
+            LateLockError::Killed => killed(),
+            LateLockError::Deadlock => {
+                self.cx.server.stats.script_deadlock_errors.fetch_add(1, Ordering::Relaxed);
+                tracing::warn!("script deadlock: a command on an undeclared key has failed");
+                refusal::DEADLOCK
+            }
+        })
+    }
+
+    /// Sends the deferred messages, because there are too many. An open script first takes the
+    /// whole keyspace, so that no subscriber can see a part of its effects.
+    #[cold]
+    fn flush_messages(&mut self) -> CmdResult<()> {
+        if self.cx.lock.has_token() && !self.cx.db.is_exclusive() {
+            self.lock_late(&Requirements { whole: true, ..Requirements::default() })?;
+        }
+        self.cx.send_deferred();
+        Ok(())
     }
 
     fn find(&self, request: RawRequest<'_>) -> CmdResult<&'static Registered> {
@@ -249,7 +283,13 @@ impl<'r, 'a> Run<'r, 'a> {
             );
             crate::commands::admission::node_state::check_nested(self.cx, flags)?;
         }
-        inner.admit(self.cx, AdmissionChecks::SLOTS).map_err(|refused| {
+        let is_elsewhere = self.cx.view.is_some()
+            && inner.keys.first().is_some_and(|key| Some(key.slot) != self.declared_slot);
+        let routed = match is_elsewhere {
+            true => routing::check_latest(self.cx, inner.command.flags, &inner.keys),
+            false => inner.admit(self.cx, AdmissionChecks::SLOTS),
+        };
+        routed.map_err(|refused| {
             let is_down = refused.to_string().starts_with("CLUSTERDOWN The cluster is down");
             match (is_down, inner.command.flags.contains(Flags::WRITE)) {
                 (false, _) => refusal::ELSEWHERE,
@@ -261,34 +301,15 @@ impl<'r, 'a> Run<'r, 'a> {
         })
     }
 
-    /// Adds the keys that a command will change to the undo log, while a retry is still possible.
-    fn save_undo(&mut self, inner: &NestedCommand<'_>) -> CmdResult<()> {
-        let is_exclusive = self.cx.db.is_exclusive();
-        if is_exclusive && !self.may_offload {
-            return Ok(());
+    /// Ends the probation of a script that leaves its declared slots. A late lock does not show
+    /// that, because the batch may hold the slot for another request.
+    fn check_probation(&self, inner: &NestedCommand<'_>) {
+        let Some((db, slots)) = self.declared.as_deref() else { return };
+        let is_declared = |key: &Key<'_>| *db == self.cx.client.db && slots.contains(key.slot);
+        if inner.command.needs_exclusive_lock(inner.request) || !inner.keys.iter().all(is_declared)
+        {
+            self.profile.record_undeclared_slot();
         }
-        let has_room =
-            self.cx.effects.deferred_messages.as_ref().is_none_or(|kept| !kept.is_full());
-        if has_room && is_revocable(inner.command) && self.is_in_undo_log(inner) {
-            return Ok(());
-        }
-        if !is_exclusive {
-            return Err(self.abort_for_retry(Retry::Exclusive));
-        }
-        if !self.profile.is_short() {
-            let work = self.running.form().into();
-            return Err(self.abort_for_retry(Retry::Offload { work }));
-        }
-        self.may_offload = false;
-        self.cx.send_deferred();
-        Ok(())
-    }
-
-    /// Whether the undo log has every key that a command will change.
-    fn is_in_undo_log(&mut self, inner: &NestedCommand<'_>) -> bool {
-        let db = self.cx.client.db;
-        !inner.command.flags.contains(Flags::WRITE)
-            || inner.keys.iter().all(|key| self.images.take(self.cx, db, key))
     }
 
     fn bind<'q>(
@@ -300,10 +321,18 @@ impl<'r, 'a> Run<'r, 'a> {
         self.check_permission(command, request)?;
         self.check_writing(command)?;
         self.check_slots(command, request)?;
-        let inner = NestedCommand::bind(self.cx, self.cx.client.db, command, request);
-        let inner = inner.ok_or_else(|| self.abort_for_retry(Retry::Exclusive))?;
+        if self.cx.effects.deferred_messages.as_ref().is_some_and(|kept| kept.is_full()) {
+            self.flush_messages()?;
+        }
+        let inner = loop {
+            if let Some(inner) = NestedCommand::bind(self.cx, self.cx.client.db, command, request) {
+                break inner;
+            }
+            self.profile.record_undeclared_slot();
+            self.lock_late(&Requirements::missing(self.cx, command, request))?;
+        };
+        self.check_probation(&inner);
         self.admit(&inner)?;
-        self.save_undo(&inner)?;
         Ok(inner)
     }
 
@@ -311,6 +340,10 @@ impl<'r, 'a> Run<'r, 'a> {
         if inner.command.flags.contains(Flags::WRITE) && !self.wrote {
             self.wrote = true;
             self.running.record_write();
+        }
+        // A killed script runs until its next poll, but must not start to write.
+        if self.running.is_killed() {
+            return Err(killed());
         }
         let is_logged = self.cx.observers.contains(Observers::LOGGED);
         // A slot export reads the writes to its slots from the replication log. While one runs,
@@ -328,6 +361,11 @@ impl<'r, 'a> Run<'r, 'a> {
     }
 }
 
+#[cold]
+fn killed() -> CmdError {
+    CmdError::owned(format!("ERR {KILLED}"))
+}
+
 const NO_PROPAGATION: PropagationTargets = PropagationTargets { file: false, replicas: false };
 
 /// Writes a script's message into the server's log.
@@ -342,23 +380,16 @@ pub(super) fn log(importance: ScriptLogLevel, text: &[u8]) {
 
 impl Host for Run<'_, '_> {
     fn call(&mut self, request: &OwnedRequest, reply: &mut Encoder) -> CmdResult<()> {
-        if self.retry.is_some() {
-            return Err(WILL_RETRY);
-        }
         let request = request.as_raw();
         let command = self.find(request).inspect_err(|error| self.cx.count_error(error))?;
         let inner = self.bind(command, request).inspect_err(|error| {
-            if self.retry.is_none() {
-                self.cx.stats.by_command[command.index].rejected.add(1);
-                self.cx.count_error(error);
-            }
+            self.cx.stats.by_command[command.index].rejected.add(1);
+            self.cx.count_error(error);
         })?;
         std::mem::swap(self.cx.out, reply);
         let result = self.run(&inner);
         std::mem::swap(self.cx.out, reply);
-        if self.offload_if_slow(self.took()) {
-            return Err(WILL_RETRY);
-        }
+        self.yield_if_due();
         result.inspect_err(|error| self.cx.count_error(error))
     }
 
@@ -369,9 +400,7 @@ impl Host for Run<'_, '_> {
     }
 
     fn log(&mut self, importance: ScriptLogLevel, text: &[u8]) {
-        if self.retry.is_none() {
-            log(importance, text);
-        }
+        log(importance, text);
     }
 
     fn set_propagation(&mut self, audience: PropagationTargets) {
@@ -385,9 +414,9 @@ impl Host for Run<'_, '_> {
     }
 
     fn should_continue(&mut self) -> bool {
-        self.running.describe(self.request.args());
         let threshold = self.cx.settings.busy_reply_threshold;
         self.read_clock();
+        self.yield_if_due();
         let took = self.took();
         if !self.is_reported
             && threshold > Millis::ZERO
@@ -397,12 +426,6 @@ impl Host for Run<'_, '_> {
             let millis = took.as_millis() as u64;
             tracing::warn!(millis, "slow script: SCRIPT KILL ends it if it has not written");
         }
-        let limit = self.cx.settings.script_time_max;
-        let is_late = limit > Millis::ZERO && took.as_millis() >= u128::from(limit.0);
-        let is_free = !self.wrote && !self.cx.client.is_trusted();
-        !(self.offload_if_slow(took)
-            || self.retry.is_some()
-            || self.running.is_killed()
-            || (is_late && is_free))
+        !self.running.is_killed() && self.deadline().is_none_or(|deadline| self.lap < deadline)
     }
 }

@@ -1,8 +1,9 @@
 //! Lua scripts and functions: EVAL, FCALL and their variants, SCRIPT and FUNCTION.
 //!
-//! A script runs under the locks of its declared keys. If it accesses other keys, its writes are
-//! rolled back and it is retried under the exclusive lock: see [`undo_log`].
+//! A script runs once. It starts with the locks of its declared keys, and locks other slots when it
+//! needs them ([`super::suspension`]). Its [`class`] decides which scripts may run in parallel.
 
+mod class;
 mod eval;
 mod fcall;
 pub mod flags;
@@ -11,9 +12,8 @@ mod host;
 pub mod proof;
 mod run;
 mod script;
-mod undo_log;
 
-pub use eval::is_quick;
+pub use class::Classifier;
 
 use super::Command;
 

@@ -5,7 +5,7 @@ use crate::commands::{Registered, Table};
 use crate::script::{CallSite, CommandKeys, Proof};
 use crate::spec::{Begin, DatabaseUse, Find, Flags, KeyFlags, KeySpec};
 
-/// Analyzes the body of a script that has compiled.
+/// Analyzes the body of a script. Source that does not compile is not proved.
 #[must_use]
 pub fn prove(table: &Table, body: &[u8]) -> Proof {
     Proof::of(body, table)

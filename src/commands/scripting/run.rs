@@ -3,8 +3,7 @@
 use super::flags::apply;
 use super::host::Run;
 use crate::commands::admission::node_state;
-use crate::commands::{Args, CallContext, Ctx, DeferredMessages, Reply, Retry};
-use crate::keyspace::Reservations;
+use crate::commands::{Args, CallContext, Ctx, Observers, Reply};
 use crate::replication::Journal;
 use crate::resp::{Encoder, RawRequest};
 use crate::script::header::ScriptFlags;
@@ -12,6 +11,7 @@ use crate::script::{Host, ScriptError, ScriptProfile};
 use crate::spec::{CmdError, CmdResult, Flags};
 use crate::state::conditions::Condition;
 use crate::state::scripting::scripts::Form;
+use crate::state::{ClientFlags, Mail};
 
 /// A script or function to run.
 pub(super) struct Program<'p> {
@@ -68,20 +68,12 @@ fn check_flags(cx: &Ctx<'_>, flags: ScriptFlags, only_reads: bool) -> CmdResult<
     Ok(())
 }
 
-/// The retry mode that the program's profile calls for before it starts, if any.
-fn preparation(cx: &Ctx<'_>, program: &Program<'_>) -> Option<Retry> {
-    if cx.may_offload && program.profile.is_long() {
-        return Some(Retry::Offload { work: program.form.into() });
-    }
-    (!cx.db.is_exclusive() && program.profile.uses_undeclared_keys()).then_some(Retry::Exclusive)
-}
-
 /// A callback for errors in a reply.
 type OnError<'e> = &'e mut dyn FnMut(&[u8]);
 
-/// Runs a program through `work`, unless a check rejects it or it must first be retried with the
-/// exclusive lock or offloaded. `work` gets the host, the client's reply buffer, and a callback for
-/// errors in the reply that the error statistics do not include yet.
+/// Runs a program through `work`, unless a check rejects it. `work` gets the host, the client's
+/// reply buffer, and a callback for errors in the reply that the error statistics do not include
+/// yet.
 pub(super) fn run(
     cx: &mut Ctx<'_>,
     args: &Args<'_>,
@@ -90,17 +82,7 @@ pub(super) fn run(
     work: impl FnOnce(&mut dyn Host, &mut Encoder, OnError<'_>) -> Result<(), ScriptError>,
 ) -> CmdResult<Reply> {
     check_flags(cx, program.flags, program.only_reads)?;
-    // This script needs the exclusive lock. Wait for a running long script first: a client that
-    // waits for the lock cannot be sent a BUSY error.
-    if program.profile.uses_undeclared_keys() && cx.waits_for_reservation(Reservations::first) {
-        return Ok(Reply::Written);
-    }
-    if let Some(retry) = preparation(cx, program) {
-        cx.effects.retry = Some(retry);
-        return Ok(Reply::Written);
-    }
-    let may_retry = cx.may_offload || !cx.db.is_exclusive();
-    cx.effects.deferred_messages = may_retry.then(DeferredMessages::default);
+    let defers = cx.defer_messages();
     cx.show_first(args.command(), args.request());
     let (server, stats, lane) = (cx.server, cx.stats, cx.lane);
     let running = server.scripts.begin(lane, cx.now, program.form, cx.client.is_trusted());
@@ -114,30 +96,21 @@ pub(super) fn run(
     // Keep the client's replies separate from the replies to the script's commands.
     let mut out = std::mem::take(cx.out);
     let mark = out.mark();
-    let (result, retry) = cx.run_nested(CallContext::Script, |cx| {
+    let result = cx.run_nested(CallContext::Script, |cx| {
         let mut host = Run::new(cx, args, running, (flags, program.profile), argv.keys);
         let result = work(&mut host, &mut out, on_error);
-        (result, host.finish())
+        host.finish();
+        if defers {
+            cx.send_deferred();
+        }
+        result
     });
-    server.scripts.end(lane);
+    running.end();
     if result.is_err() && server.scripts.are_ending() {
-        cx.effects.journal = Journal::default();
+        abandon_batch(cx);
     }
     *cx.out = out;
     cx.client.db = db;
-    if cx.db.is_exclusive() {
-        cx.db.select(db);
-    }
-    if let Some(retry) = retry {
-        match retry {
-            Retry::Exclusive => program.profile.record_undeclared_key(),
-            Retry::Offload { .. } => program.profile.record_long(),
-            Retry::After(_) | Retry::Alone => {}
-        }
-        cx.out.rewind(mark);
-        cx.effects.retry = Some(retry);
-        return Ok(Reply::Written);
-    }
     match result {
         Ok(()) => Ok(Reply::Written),
         Err(error) if error.is_counted => {
@@ -148,4 +121,14 @@ pub(super) fn run(
         }
         Err(error) => Err(CmdError::echoing(&[&error.text])),
     }
+}
+
+/// Ends the connection of a script that was killed because the process exits. No change of its
+/// batch is propagated, not even one that the rest of a transaction makes.
+#[cold]
+fn abandon_batch(cx: &mut Ctx<'_>) {
+    cx.effects.journal = Journal::default();
+    cx.observers.remove(Observers::LOGGED);
+    cx.client.shared.post(Mail::Kill);
+    cx.client.set(ClientFlags::CLOSE_AFTER_REPLY, true);
 }

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use crate::commands::generic::database;
 use crate::commands::{Args, CallContext, Command, Ctx, Reply};
+use crate::keyspace::Reservations;
 use crate::spec::{
     Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, DatabaseUse, Flags, Group, Plan,
 };
@@ -28,6 +29,10 @@ pub const DBSIZE: Command = Command::new(
 );
 
 fn dbsize(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
+    // A script that holds the whole keyspace publishes some of its counts before it ends.
+    if cx.waits_for_reservation(Reservations::on_keyspace) {
+        return Ok(Reply::Written);
+    }
     Ok(Reply::Int(cx.db.size(cx.client.db) as i64))
 }
 

@@ -22,7 +22,7 @@ pub const TIME: Command = Command::new(
 );
 
 fn time(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
-    let micros = cx.unix_micros;
+    let micros = cx.time_micros();
     cx.out.array(2);
     cx.out.bulk((micros / 1_000_000).to_string().as_bytes());
     cx.out.bulk((micros % 1_000_000).to_string().as_bytes());

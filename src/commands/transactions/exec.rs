@@ -4,11 +4,13 @@ use std::time::Instant;
 
 use crate::commands::{
     AdmissionChecks, Args, CallContext, Command, Ctx, DeferredPosition, NestedCommand, Registered,
-    Reply, Retry,
+    Reply,
 };
-use crate::keyspace::Work;
 use crate::spec::{Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::state::clients::transaction::{Execution, Queued};
+
+const SELECT_FAILED: CmdError =
+    CmdError::text("ERR The command was not executed because an earlier SELECT failed");
 
 pub const EXEC: Command = Command::new(
     CommandSpec {
@@ -39,16 +41,11 @@ fn exec(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if is_outdated(cx, execution) {
         return Ok(Reply::NilArray);
     }
-    if cx.may_offload && takes_long(cx, execution) {
-        // The transaction will hold the exclusive lock, and therefore the functions' interpreter
-        // too.
-        cx.effects.retry = Some(Retry::Offload { work: Work::Scripts });
-        return Ok(Reply::Written);
-    }
-    cx.may_offload = false;
     cx.out.array(execution.transaction.queued.len());
     cx.run_nested(CallContext::Transaction, |cx| {
         let mut lap = (cx.read_clock)();
+        // A script may lock more slots after an earlier command has sent a message.
+        let defers = has_script(cx, execution) && cx.defer_messages();
         for queued in &execution.transaction.queued {
             let (mark, was_over_limit) = (cx.out.mark(), cx.out.is_over_limit());
             match run(cx, queued, args.command(), &mut lap) {
@@ -67,19 +64,16 @@ fn exec(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
                 cx.out.rewind(mark);
             }
         }
+        if defers {
+            cx.send_deferred();
+        }
     });
     Ok(Reply::Written)
 }
 
-/// Whether to offload the transaction to a long-script thread. That is so if it contains a script,
-/// which may run for any time, and no keyless command, which could concern the connection.
-fn takes_long(cx: &Ctx<'_>, execution: &Execution) -> bool {
-    let queued = &execution.transaction.queued;
-    let command = |queued: &Queued| cx.table.by_index(queued.command);
-    let is_script = |command: &Registered| command.spec.group == Group::Scripting;
-    let may_move = |command: &Registered| command.has_keys || is_script(command);
-    queued.iter().filter_map(command).any(is_script)
-        && queued.iter().filter_map(command).all(may_move)
+fn has_script(cx: &Ctx<'_>, execution: &Execution) -> bool {
+    let mut commands = execution.transaction.queued.iter().map(|it| cx.table.by_index(it.command));
+    commands.any(|command| command.is_some_and(|command| command.spec.plan == Plan::Script))
 }
 
 /// Whether a watched key has changed or expired.
@@ -102,7 +96,8 @@ fn run(
     let command = cx.table.by_index(queued.command).expect("a queued command has a valid index");
     // An earlier SELECT in the transaction may have changed the database.
     let inner = NestedCommand::bind(cx, cx.client.db, command, queued.request.as_raw());
-    let inner = inner.expect("EXEC has the locks of all its keys");
+    // Planning cannot foresee that a concurrent ACL change makes a SELECT fail.
+    let inner = inner.ok_or(SELECT_FAILED)?;
     cx.refresh_permissions();
     match inner.admit(cx, AdmissionChecks::PERMISSION) {
         Ok(()) => inner.call(cx, lap),

@@ -18,6 +18,7 @@ pub use cluster::PreferredEndpoint;
 pub use compat::{OomScoreAdj, SyslogFacility};
 pub use memory::MaxmemoryPolicy;
 pub use newer::{CertificateUser, LogTimestamp, SaveBehavior, VersionCheck};
+pub use observe::ScriptLocking;
 pub use persistence::Fsync;
 pub use process::{LogFormat, LogLevel, Supervised};
 pub use replication::{DisklessLoad, PropagationError};

@@ -1,5 +1,16 @@
 //! Observability settings: the slow log, latency, keyspace notifications and script time limits.
 
+use crate::config::kind::choices;
+
+choices! {
+    /// Which scripts may run in parallel without a proof that they use only their declared keys.
+    pub enum ScriptLocking {
+        Auto = "auto",
+        Strict = "strict",
+        Optimistic = "optimistic",
+    }
+}
+
 macro_rules! observe {
     ($done:tt $later:tt) => {
         $crate::config::declare::collect! { $done $later "Observation" {
@@ -53,6 +64,14 @@ macro_rules! observe {
             ///
             /// Unit: milliseconds. Zero means no limit.
             script_time_max: Millis = Millis::ZERO, Int(0..=i64::MAX), AtRuntime + OURS;
+
+            /// Whether scripts run in parallel once they have stayed within their declared slots
+            /// for 32 runs.
+            ///
+            /// Such a script can get a deadlock error if it later accesses another slot.
+            /// `optimistic` allows that, `strict` does not, and `auto` allows it in a cluster.
+            /// Scripts that provably use only their declared keys always run in parallel.
+            script_locking: ScriptLocking = ScriptLocking::Auto, Choice, AtRuntime + OURS;
         } }
     };
 }

@@ -10,7 +10,7 @@ use super::round::{Item, PARTITIONS, Round};
 use crate::commands::{CommandRecorder, Ctx, Effects, ReadyKeys, admission};
 use crate::engine::command_stats;
 use crate::engine::plan::{Batch, Step, prefetch_elements};
-use crate::engine::stage::{self, Caller, Locks};
+use crate::engine::stage::{self, Caller, Locks, Needs};
 use crate::engine::worker::Worker;
 use crate::keyspace::Key;
 use crate::resp::{Encoder, Proto};
@@ -113,7 +113,8 @@ impl Applier {
         let Batch { steps, keys, has_elements, .. } = &mut batch;
         let effects = &mut Effects::default();
         let caller = Caller { client, out, tickets, execution: None, effects };
-        let entered = stage::enter(refs, caller, Locks { keys, exclusive: false }, |cx, keys| {
+        let locks = Locks { keys, needs: &Needs::default(), ticket: None };
+        let entered = stage::enter(refs, caller, locks, |cx, keys| {
             if *has_elements {
                 prefetch_elements(steps, keys, &cx.db);
             }

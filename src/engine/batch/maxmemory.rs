@@ -2,7 +2,7 @@
 
 use crate::engine::eviction::{self, Allowance, EvictionContext, EvictionDriver, Headroom};
 use crate::engine::plan::{Batch, Step};
-use crate::engine::stage::{LockDuration, WorkerRefs};
+use crate::engine::stage::WorkerRefs;
 use crate::resp::Encoder;
 use crate::spec::Flags;
 use crate::state::Client;
@@ -43,7 +43,7 @@ impl Batch<'_> {
             }
             wanted
         });
-        if settings.maxmemory > 0 && refs.stay == LockDuration::Short {
+        if settings.maxmemory > 0 {
             eviction::write_eviction_notices(client, out);
         }
         if room != Headroom::Enough {

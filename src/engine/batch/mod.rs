@@ -18,39 +18,48 @@ mod value_size;
 
 use steps::BatchOutcome;
 
+use super::clock::Clock;
 use super::command_stats::{self, DeferredCommand};
 use super::plan::{Batch, PlanContext, prefetch_elements, take_execution};
 use super::serve;
 use super::session::Session;
-use super::stage::{self, Caller, Locks};
+use super::stage::{self, Caller, Locks, Stack};
 use super::wait::{DeferredReplies, Outcome, Wait};
 use super::worker::Worker;
 use crate::commands::{CommandRecorder, Effects, ReadyKeys, Registered, Retry, reply_limit};
+use crate::keyspace::{Scope, Ticket};
 use crate::spec::CmdError;
 use crate::state::clients::transaction::Execution;
 use crate::state::{Client, ClientFlags, Server};
 
-/// Runs the next batch of the session's parsed requests. Returns the number of requests consumed.
-pub(super) fn run(session: &mut Session, worker: &mut Worker) -> usize {
+/// Runs the next batch of the session's parsed requests. Returns the number of requests consumed,
+/// or `None` if the batch cannot run on this stack.
+pub(super) fn run(session: &mut Session, worker: &mut Worker, stack: Stack<'_>) -> Option<usize> {
     if !session.client.is_authorized() && !logins::may_continue(session, worker) {
-        return 0;
+        return Some(0);
     }
     let mut options = RetryOptions::default();
     loop {
-        match run_once(session, worker, &options) {
-            Ok(taken) => return taken,
+        match run_once(session, worker, stack, &options) {
+            Ok(taken) => {
+                session.queued = None;
+                return Some(taken);
+            }
+            Err(Retry::OnCoroutine) => return None,
             Err(Retry::Alone) => options.one_by_one = true,
             Err(Retry::Exclusive) => options.exclusive = true,
-            Err(Retry::Offload { work }) => {
-                postpone::offload(session, &worker.server, work);
-                return 1;
-            }
             // Retry with the first request only: perhaps only a later one needs the reserved slots.
-            Err(Retry::After(_)) if !options.one_by_one => options.one_by_one = true,
+            Err(Retry::After(_) | Retry::Behind(_)) if !options.one_by_one => {
+                options.one_by_one = true;
+            }
+            Err(Retry::Behind(older)) => {
+                postpone::wait_behind(session, &worker.server, &older);
+                return Some(0);
+            }
             Err(Retry::After(reservation)) => {
                 let refusal = postpone::wait(session, worker, &reservation);
                 if refusal.is_none() {
-                    return 0;
+                    return Some(0);
                 }
                 options = RetryOptions { exclusive: false, one_by_one: true, refusal };
             }
@@ -72,10 +81,7 @@ struct RetryOptions {
 impl RetryOptions {
     #[inline]
     fn apply(&self, group: &mut Batch<'_>) {
-        group.exclusive |= self.exclusive;
-        if self.one_by_one {
-            group.keep_first();
-        }
+        group.needs.exclusive |= self.exclusive;
         if let Some(error) = &self.refusal {
             group.refuse(error.clone());
         }
@@ -91,59 +97,87 @@ impl RetryOptions {
 fn run_once(
     session: &mut Session,
     worker: &mut Worker,
+    stack: Stack<'_>,
     options: &RetryOptions,
 ) -> Result<usize, Retry> {
-    let Session { client, requests, out, tickets, pending_stream, deferred_command, .. } = session;
-    let execution = take_execution(client, requests, worker.table);
-    let (driver, mut refs) = worker.lend();
-    let stage::WorkerRefs { lane, server, table, settings, clock, .. } = refs;
+    let execution = take_execution(&mut session.client, &session.requests, worker.table);
     let effects = &mut Effects::default();
-    let outcome = {
-        let mut group = Batch::default();
-        let context = PlanContext { server, table, settings, execution: execution.as_ref() };
-        group.plan(context, client, requests);
-        if group.hostile {
-            close_hostile(client);
-        }
-        if group.steps.is_empty() {
-            return Ok(0);
-        }
-        options.apply(&mut group);
-        let allowance = group.enforce_maxmemory(client, out, driver, &mut refs);
-
-        let Batch { steps, keys, exclusive, has_elements, .. } = &mut group;
-        let caller = Caller { client, out, tickets, execution: execution.as_ref(), effects };
-        let locks = Locks { keys, exclusive: *exclusive };
-        let entered = stage::enter(refs, caller, locks, |cx, keys| {
-            if *has_elements {
-                prefetch_elements(steps, keys, &cx.db);
-            }
-            let ran = steps::run(cx, steps, keys, clock, allowance);
-            if let Some(stream) = pending_stream {
-                stream.record(requests, ran.taken, cx);
-            }
-            ran
-        });
-
-        let outcome = entered.map_err(Retry::After);
-        let outcome = outcome.and_then(|ran| effects.retry.map_or(Ok(ran), Err));
-        if let Ok(ran) = &outcome
-            && ran.taken > 0
-        {
-            let elapsed = clock.read().saturating_duration_since(ran.began);
-            *deferred_command =
-                effects.awaiting.and_then(|_| DeferredCommand::of(&steps[0], ran.began));
-            let (stats, client) = (server.stats.worker(lane), &*client.shared);
-            let account = CommandRecorder { server, settings, stats, now: ran.now, client };
-            let is_answered = ran.blocked.is_none() && deferred_command.is_none();
-            command_stats::record_batch(&account, &steps[..ran.taken], elapsed, is_answered);
-            command_stats::record_slots(&account, steps, keys, elapsed, (requests, &execution));
-        }
-        outcome
-    };
-    match outcome {
-        Ok(ran) => Ok(conclude(session, worker, execution, ran, effects)),
+    match attempt(session, worker, (stack, options), &execution, effects) {
+        Ok(Some(ran)) => Ok(conclude(session, worker, (stack, execution), ran, effects)),
+        Ok(None) => Ok(0),
         Err(retry) => Err(abandon(session, execution, retry)),
+    }
+}
+
+/// Plans a batch, runs it and records its statistics. Returns `None` if it has no request.
+#[inline(always)]
+fn attempt(
+    session: &mut Session,
+    worker: &mut Worker,
+    (stack, options): (Stack<'_>, &RetryOptions),
+    execution: &Option<Execution>,
+    effects: &mut Effects,
+) -> Result<Option<BatchOutcome>, Retry> {
+    let Session { client, requests, out, tickets, pending_stream, queued, .. } = session;
+    let (driver, mut refs) = worker.lend();
+    refs.suspender = stack.suspender();
+    let stage::WorkerRefs { lane, server, table, settings, clock, .. } = refs;
+    let (one_by_one, may_suspend) = (options.one_by_one, !matches!(stack, Stack::Worker));
+    let (mut group, planned) = (Batch::default(), execution.as_ref());
+    let context =
+        PlanContext { server, table, settings, execution: planned, one_by_one, may_suspend };
+    group.plan(context, client, requests);
+    if group.needs.suspends && !may_suspend {
+        return Err(Retry::OnCoroutine);
+    }
+    if group.hostile {
+        close_hostile(client);
+    }
+    if group.steps.is_empty() {
+        return Ok(None);
+    }
+    options.apply(&mut group);
+    let allowance = group.enforce_maxmemory(client, out, driver, &mut refs);
+
+    let Batch { steps, keys, needs, has_elements, .. } = &mut group;
+    let caller = Caller { client, out, tickets, execution: planned, effects };
+    let locks = Locks { keys, needs, ticket: queued.as_ref() };
+    let entered = stage::enter(refs, caller, locks, |cx, keys| {
+        if *has_elements {
+            prefetch_elements(steps, keys, &cx.db);
+        }
+        let ran = steps::run(cx, steps, keys, clock, allowance);
+        if let Some(stream) = pending_stream {
+            stream.record(requests, ran.taken, cx);
+        }
+        ran
+    });
+    let outcome = entered.and_then(|ran| effects.retry.map_or(Ok(ran), Err));
+    if let (Err(Retry::After(_)), true) = (&outcome, one_by_one) {
+        // A handler that waits for a reservation needs more than its keys.
+        let locks = effects.retry.is_none().then_some(Locks { keys, needs, ticket: None });
+        enqueue(queued, server, locks.map_or(Scope::WHOLE, |it| it.scope(client.db)), clock);
+    }
+    let ran = outcome?;
+    if ran.taken > 0 {
+        let elapsed = clock.read().saturating_duration_since(ran.began);
+        let deferred = effects.awaiting.and_then(|_| DeferredCommand::of(&steps[0], ran.began));
+        let (stats, client) = (server.stats.worker(lane), &*client.shared);
+        let account = CommandRecorder { server, settings, stats, now: ran.now, client };
+        let is_answered = ran.blocked.is_none() && deferred.is_none();
+        command_stats::record_batch(&account, &steps[..ran.taken], elapsed, is_answered);
+        command_stats::record_slots(&account, steps, keys, elapsed, (requests, execution));
+        session.deferred_command = deferred;
+    }
+    Ok(Some(ran))
+}
+
+/// Enters a request into the queue of those that wait for reservations, unless it is there already.
+#[cold]
+fn enqueue(ticket: &mut Option<Ticket>, server: &Server, scope: Scope, clock: &Clock) {
+    if ticket.is_none() {
+        let queue = server.keyspace.keyspace_lock().reservations().queue();
+        *ticket = queue.join(scope, clock.time().0, None);
     }
 }
 
@@ -160,7 +194,7 @@ fn abandon(session: &mut Session, execution: Option<Execution>, retry: Retry) ->
 fn conclude(
     session: &mut Session,
     worker: &mut Worker,
-    execution: Option<Execution>,
+    (stack, execution): (Stack<'_>, Option<Execution>),
     ran: BatchOutcome,
     effects: &mut Effects,
 ) -> usize {
@@ -178,7 +212,8 @@ fn conclude(
     if !ready.is_empty() {
         serve::separately(worker, ready);
     }
-    if !session.client.is_trusted() {
+    // After a turn on a coroutine, the thread's own worker state assists.
+    if !session.client.is_trusted() && stack.suspender().is_none() {
         worker.assist_expiry(began);
     }
     taken

@@ -4,10 +4,9 @@ use std::time::Instant;
 
 use super::value_size;
 use crate::base::Millis;
-use crate::base::number::parse_i64;
 use crate::cluster::ClusterView;
 use crate::commands::admission::{self, AdmissionRequest, Refusal};
-use crate::commands::{Ctx, Observers, Registered, reply_limit};
+use crate::commands::{Ctx, Observers, Registered, Retry, parse_database, reply_limit};
 use crate::engine::clock::Clock;
 use crate::engine::eviction::Allowance;
 use crate::engine::plan::Step;
@@ -60,7 +59,7 @@ impl BatchOutcome {
 }
 
 /// Runs the requests in order. After each one, serves the clients blocked on keys that it made
-/// ready. Stops early when the requests have used up the `allowance`.
+/// ready. Stops early after a suspension, and when the requests have used up the `allowance`.
 #[inline]
 pub(super) fn run(
     cx: &mut Ctx<'_>,
@@ -87,11 +86,7 @@ pub(super) fn run(
             break;
         }
         if cx.effects.retry.is_some() {
-            cx.end_unit();
-            cx.effects.calls -= 1;
-            // Unless this is the first request, just end the batch. The request then starts the
-            // next batch, where it may restart.
-            cx.effects.retry.take_if(|_| ran.taken > 0);
+            withdraw(cx, ran.taken);
             break;
         }
         ran.taken += 1;
@@ -115,12 +110,22 @@ pub(super) fn run(
         let is_trusted = cx.client.is_trusted();
         if (is_trusted && cx.effects.unsupported)
             || (!cx.effects.ready.is_empty() && (is_trusted || !serve::under_locks(cx, clock)))
+            || cx.lock.has_reserved()
             || allowance.is_some_and(Allowance::is_used_up)
         {
             break;
         }
     }
     ran
+}
+
+/// Ends the batch before a request that must be retried. Unless it is the first, it just starts the
+/// next batch.
+#[cold]
+fn withdraw(cx: &mut Ctx<'_>, taken: usize) {
+    cx.end_unit();
+    cx.effects.calls -= 1;
+    cx.effects.retry.take_if(|_| taken > 0);
 }
 
 /// Runs or queues one planned request and writes its reply. Returns false if the request must wait
@@ -139,6 +144,9 @@ fn execute(cx: &mut Ctx<'_>, step: &mut Step<'_>, keys: &[Key<'_>]) -> bool {
             if let Err(error) = cx.call(command, step.request, own) {
                 cx.write_error(&error);
             }
+            if cx.db.has_met_reservation() {
+                discard_iteration(cx, mark);
+            }
             if cx.effects.retry.is_some() {
                 return true; // as if it had not run: flags for one command are still there
             }
@@ -154,6 +162,14 @@ fn execute(cx: &mut Ctx<'_>, step: &mut Step<'_>, keys: &[Key<'_>]) -> bool {
         settle_flags(cx, mark, step);
     }
     true
+}
+
+/// Discards the reply of a command that has visited a reserved slot, such as KEYS. Under the
+/// exclusive lock it cannot meet one again.
+#[cold]
+fn discard_iteration(cx: &mut Ctx<'_>, mark: Mark) {
+    cx.out.rewind(mark);
+    cx.effects.retry = Some(Retry::Exclusive);
 }
 
 /// Writes the invalidations that a command caused for its own connection, after its reply. They
@@ -198,9 +214,8 @@ fn admit(
 fn queue(cx: &mut Ctx<'_>, command: &'static Registered, request: RawRequest<'_>) {
     let transaction = &mut cx.client.transaction;
     if command.flags.contains(Flags::SELECTS) {
-        let db = request.get(1).and_then(parse_i64).and_then(|db| u8::try_from(db).ok());
-        let exists = |db: &u8| usize::from(*db) < cx.server.keyspace.databases();
-        transaction.db = db.filter(exists).or(transaction.db);
+        let db = request.get(1).and_then(|db| parse_database(db, cx.server.keyspace.databases()));
+        transaction.db = db.or(transaction.db);
     }
     // If a watched key has changed, EXEC will run nothing.
     if !cx.client.watching.watcher.is_touched() {
@@ -208,7 +223,7 @@ fn queue(cx: &mut Ctx<'_>, command: &'static Registered, request: RawRequest<'_>
             request.into(),
             command.index,
             command.flags,
-            command.needs_exclusive_lock(),
+            command.needs_exclusive_lock(request),
         );
     }
     let bytes = transaction.heap_bytes() as u64;

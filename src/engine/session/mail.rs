@@ -22,9 +22,7 @@ impl Session {
                     tracing::debug!(ticket, "dropping a reply that the client no longer waits for");
                 }
             }
-            Mail::Served { ticket, reply, logged_to }
-                if self.awaits_keys(ticket) || self.awaits_answer(ticket) =>
-            {
+            Mail::Served { ticket, reply, logged_to } if self.awaits_keys(ticket) => {
                 self.stop_waiting();
                 let mark = self.out.mark();
                 self.out.raw_shared(reply);

@@ -16,6 +16,7 @@ use super::command_stats::DeferredCommand;
 use super::requests::Requests;
 use super::wait::{DeferredReplies, DurabilityWait, Outcome, Wait, Wakeup};
 use crate::base::Millis;
+use crate::keyspace::Ticket;
 use crate::resp::{BufferPool, Encoder, Mark, Parser};
 use crate::state::replication::durability::Requirement;
 use crate::state::replication::writer_queue::WriteTurn;
@@ -43,6 +44,8 @@ pub struct Session {
     pub(super) killed: bool,
     /// The connection's place among the writers that flow control delays.
     pub(super) write_turn: Option<Arc<WriteTurn>>,
+    /// The next request's place among those that wait for reservations.
+    pub(super) queued: Option<Ticket>,
     /// The pending replication stream. Set only for the link to this node's primary.
     pub(super) pending_stream: Option<Box<PendingStream>>,
 }
@@ -64,6 +67,7 @@ impl Session {
             wakeup: None,
             killed: false,
             write_turn: None,
+            queued: None,
             pending_stream: None,
         }
     }

@@ -89,12 +89,12 @@ fn replies_are_read_in_the_protocol_of_choice_and_errors_are_values() {
 }
 
 #[test]
-fn nested_command_on_undeclared_keys_needs_the_exclusive_lock() {
+fn nested_command_cannot_bind_keys_whose_locks_are_not_held() {
     let mut local = local();
     local.check(
         r#"
         SET other 1 => +OK
-        RUN k SET k v ; GET other ; KEYS * ; SELECT 1 ; FLUSHDB => ["+OK\r\n" -LOCKS are missing -LOCKS are missing -LOCKS are missing -LOCKS are missing]
+        RUN k SET k v ; GET other ; KEYS * ; MOVE k 1 ; FLUSHDB => ["+OK\r\n" -LOCKS are missing -LOCKS are missing -LOCKS are missing -LOCKS are missing]
         RUNALONE k GET other ; SELECT 1 ; SET there 1 ; KEYS * ; SELECT 0 => ["$1\r\n1\r\n" "+OK\r\n" "+OK\r\n" "*1\r\n$5\r\nthere\r\n" "+OK\r\n"]
         "#,
     );

@@ -63,7 +63,7 @@ fn repl_none_writes_propagate_during_a_slot_migration() {
 }
 
 #[test]
-fn script_restarts_when_it_accesses_undeclared_keys() {
+fn script_with_undeclared_keys_is_propagated_once() {
     let (mut local, mut at) = (Local::default(), 0);
     local.server.log.set_logging(Logging::On);
     local.run(&["RPUSH", "list", "1", "2"]);
@@ -74,23 +74,16 @@ fn script_restarts_when_it_accesses_undeclared_keys() {
         return {n, redis.call('llen', 'other'), redis.call('pttl', KEYS[1]) > 0}";
     let keys = ["count", "list", "fresh"];
     assert_eq!(eval(&mut local, script, &keys, &[]), "[:2 :1 :1]");
-    let lines = logged(&local, &mut at);
-    let restored = lines.iter().position(|line| line == "EXEC").expect("the first try is a unit");
-    assert_eq!(lines[..4], ["MULTI", "incr count", "del list", "set fresh new"]);
-    assert!(lines[4].starts_with("RESTORE count 1"), "{lines:?}");
-    assert!(lines[5].starts_with("RESTORE list 0"), "{lines:?}");
-    assert_eq!(lines[6..restored], ["DEL fresh"]);
     assert_eq!(
-        lines[restored + 1..],
+        logged(&local, &mut at),
         ["MULTI", "incr count", "del list", "set fresh new", "rpush other 2", "EXEC"]
     );
-    // From now on the script takes the exclusive lock from the start.
     assert_eq!(eval(&mut local, script, &keys, &[]), "[:3 :2 :1]");
     assert_eq!(logged(&local, &mut at).len(), 5);
 }
 
 #[test]
-fn client_reply_skip_applies_to_a_restarted_script() {
+fn client_reply_skip_applies_to_a_script() {
     let mut local = Local::default();
     let requests = [
         encode_command(&["CLIENT", "REPLY", "SKIP"]),
@@ -102,7 +95,7 @@ fn client_reply_skip_applies_to_a_restarted_script() {
 }
 
 #[test]
-fn restarted_script_emits_each_notification_once() {
+fn script_emits_each_notification_once_and_in_order() {
     let settings = Settings {
         notify_keyspace_events: EventClass::KEYEVENT | EventClass::STRING | EventClass::EXPIRED,
         save: Vec::new(),
@@ -134,23 +127,11 @@ fn restarted_script_emits_each_notification_once() {
     let published = |lines: &[String]| lines.iter().filter(|it| it.starts_with("publish")).count();
     assert_eq!(published(&logged(&local, &mut at)), 2);
 
-    // Without the exclusive lock, messages are published when the script has finished.
     let script = script.replace("return", "return 1 +");
     assert_eq!(eval(&mut local, &script, &["k", "old"], &[]), ":2");
     assert_eq!(received(&mut listener), ["k", "one", "two"]);
     let lines = logged(&local, &mut at);
     assert_eq!(lines, ["MULTI", "set k 1", "publish c one", "publish c two", "EXEC"]);
-}
-
-#[test]
-fn large_values_are_not_copied() {
-    let mut local = Local::default();
-    for number in 0..2_000 {
-        local.run(&["RPUSH", "list", &number.to_string()]);
-    }
-    let script = "redis.call('set', KEYS[2], 1) return redis.call('rpop', KEYS[1])";
-    assert_eq!(eval(&mut local, script, &["list", "k"], &[]), "\"1999\"");
-    assert_eq!(show(&local.run(&["LLEN", "list"])), ":1999");
 }
 
 #[test]
@@ -229,10 +210,8 @@ fn scripts_cannot_take_more_memory_than_they_may() {
     assert_eq!(eval(&mut local, "return 1", &[], &[]), ":1");
 }
 
-/// A script that turns out to need undeclared keys starts the next batch, and runs alone from then
-/// on.
 #[test]
-fn quick_scripts_share_a_batch_until_one_needs_undeclared_keys() {
+fn quick_script_locks_an_undeclared_key_within_a_shared_batch() {
     const SCRIPT: &str = "if ARGV[1] == 'roam' then redis.call('incr', KEYS[1])
         return redis.call('incr', 'other') end return redis.call('incr', KEYS[1])";
     let mut local = Local::default();
@@ -248,5 +227,5 @@ fn quick_scripts_share_a_batch_until_one_needs_undeclared_keys() {
     let all = [few.clone(), call("a", "roam"), few, encode_command(&["GET", "a"])].concat();
     let replies: Vec<String> = local.feed(&all).iter().map(show).collect();
     assert_eq!(replies, [":1", ":1", ":2", ":1", ":4", ":2", ":5", "\"5\""]);
-    assert!(known.profile.uses_undeclared_keys() && !known.profile.is_quick());
+    assert!(known.profile.has_left_slots());
 }

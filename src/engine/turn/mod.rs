@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 
 use super::batch;
 use super::session::Session;
+use super::stage::Stack;
 use super::wait::Wait;
 use super::worker::Worker;
 use crate::resp::{Limits, ProtocolError};
@@ -34,8 +35,14 @@ pub enum Progress {
 }
 
 impl Session {
-    /// Runs what can be run now.
+    /// Runs what can be run now. A script that must wait blocks the thread, so a worker uses
+    /// [`super::Coroutines::run`] instead.
     pub fn run(&mut self, worker: &mut Worker) -> Progress {
+        self.run_on(worker, Stack::Blocking).expect("every batch can block")
+    }
+
+    /// Runs what can be run now. Returns `None` if the turn must continue on a coroutine.
+    pub(super) fn run_on(&mut self, worker: &mut Worker, stack: Stack<'_>) -> Option<Progress> {
         let mut turn = 0;
         loop {
             let version = worker.server.acl.version();
@@ -50,34 +57,38 @@ impl Session {
             let leaves = self.client.flags.contains(ClientFlags::CLOSE_AFTER_REPLY);
             let awaits_reply = || self.holds_output() || matches!(self.wait, Some(Wait::Reply(_)));
             if self.killed || (leaves && !awaits_reply()) {
-                return Progress::Closing;
+                self.queued = None;
+                return Some(Progress::Closing);
             }
             if self.client.sync.is_some() {
-                return Progress::BecomesReplica;
+                return Some(Progress::BecomesReplica);
             }
             if self.deferred_command.is_some() {
                 self.account_for_answer(worker);
             }
             let locked = self.holds_output();
             if self.is_waiting(worker) {
-                return Progress::Waiting;
+                return Some(Progress::Waiting);
             }
             if locked && !self.holds_output() && self.requests.has_more() {
                 // Yield, or the next write would hold the replies that were just released.
-                return Progress::Yielded;
+                return Some(Progress::Yielded);
             }
             if self.requests.is_done() && !self.parse(worker) {
-                return self.settle();
+                return Some(self.settle());
             }
             // The source of a slot migration always has more input and is not latency-sensitive.
             let imports = self.client.flags.contains(ClientFlags::IMPORTS);
-            if turn >= TURN_MAX || (imports && turn > 0) {
-                return Progress::Yielded;
+            // After a suspension, the mail that has arrived comes first.
+            let was_suspended = stack.suspender().is_some_and(|it| it.has_suspended());
+            if turn >= TURN_MAX || (imports && turn > 0) || was_suspended {
+                return Some(Progress::Yielded);
             }
             if self.is_throttled(worker) {
-                return Progress::Waiting;
+                self.queued = None;
+                return Some(Progress::Waiting);
             }
-            turn += batch::run(self, worker);
+            turn += batch::run(self, worker, stack)?;
         }
     }
 

@@ -65,9 +65,6 @@ impl Session {
         wakeup: Option<Wakeup>,
     ) -> bool {
         let are_free = wakeup == Some(Wakeup::Free);
-        if are_free {
-            worker.server.keyspace.keyspace_lock().reservations().record_retry();
-        }
         let ends = are_free || until.is_some_and(|until| until <= worker.clock.time().0);
         if ends {
             self.stop_waiting();

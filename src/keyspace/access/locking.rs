@@ -1,5 +1,6 @@
-//! Locking and unlocking the slots of a batch, and prefetching the memory that it will touch.
+//! Locking and unlocking the slots of a batch.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -8,8 +9,7 @@ use parking_lot::MutexGuard;
 use smallvec::SmallVec;
 
 use super::{Counters, Expiry, Garbage, SideEffect};
-use crate::base::{Millis, Slot, same_bytes};
-use crate::keyspace::entry::EntryRef;
+use crate::base::{Millis, Slot};
 use crate::keyspace::keyspace::{Keyspace, Place};
 use crate::keyspace::lru::{Clock, LruMode};
 use crate::keyspace::queues::Queues;
@@ -20,10 +20,10 @@ const UNBOUND: u32 = u32::MAX;
 
 /// The number of slot guards that are stored inline. [`LockedSlots`] is moved a few times per
 /// batch, so a larger number slows every batch, while a smaller one slows only long batches.
-const GUARDS_INLINE: usize = 16;
+pub(super) const GUARDS_INLINE: usize = 16;
 
 /// The number of elements that a batch can prefetch without allocating.
-const ELEMENTS_INLINE: usize = 64;
+pub(super) const ELEMENTS_INLINE: usize = 64;
 
 /// A key of a request: hashed once, and bound to its slot's guard.
 #[derive(Clone, Copy, Debug)]
@@ -44,21 +44,26 @@ impl<'a> Key<'a> {
 }
 
 /// A locked slot, with its key counts at the time of locking.
-struct SlotGuard<'k> {
-    place: Place,
-    keys: u32,
-    expires: u32,
+pub(super) struct SlotGuard<'k> {
+    pub place: Place,
+    pub keys: u32,
+    pub expires: u32,
     /// The low bits of [`SlotStore::entry_bytes`].
-    bytes: u32,
-    store: MutexGuard<'k, SlotStore>,
+    pub bytes: u32,
+    pub store: MutexGuard<'k, SlotStore>,
 }
 
 /// The locked slots of a batch, through which commands read and change keys. See [`super`].
 pub struct LockedSlots<'k> {
     pub(in crate::keyspace) keyspace: &'k Keyspace,
     db: u8,
-    guards: SmallVec<[SlotGuard<'k>; GUARDS_INLINE]>,
-    /// In exclusive mode: the index of the guard of each locked slot.
+    /// In ascending order, except for the last `late` ones and in exclusive mode.
+    pub(super) guards: SmallVec<[SlotGuard<'k>; GUARDS_INLINE]>,
+    pub(super) late: u32,
+    pub(super) is_exclusive: bool,
+    /// See [`LockedSlots::has_met_reservation`].
+    pub(in crate::keyspace) met_reservation: Cell<bool>,
+    /// In exclusive mode and after many late locks: the index of the guard of each locked slot.
     pub(super) index: Option<BTreeMap<Place, u32>>,
     pub now: Millis,
     pub clock: Clock,
@@ -71,9 +76,9 @@ pub struct LockedSlots<'k> {
     /// The epoch of the snapshot in progress, or 0 if there is none.
     snapshot_epoch: u16,
     /// Whether memory accounting is on. `grown` accumulates the slots' growth in bytes.
-    metered: bool,
+    pub(super) metered: bool,
     pub(super) queues: Option<Guard<Option<Arc<Queues>>>>,
-    grown: i64,
+    pub(super) grown: i64,
     /// The bytes of the large removed values, as reported to the memory accounting.
     removed: i64,
     pub counters: Counters,
@@ -96,6 +101,9 @@ impl<'k> LockedSlots<'k> {
             keyspace,
             db,
             guards: SmallVec::new(),
+            late: 0,
+            is_exclusive: false,
+            met_reservation: Cell::new(false),
             index: None,
             now,
             clock: Clock::new(now, keyspace.lru_mode()),
@@ -147,6 +155,22 @@ impl<'k> LockedSlots<'k> {
         }
     }
 
+    /// Like [`LockedSlots::take_keys`], together with slots of any database.
+    #[cold]
+    pub fn take_keys_and(&mut self, keys: &mut [Key<'_>], others: &[Place]) {
+        assert!(self.guards.is_empty(), "locks are taken all at once");
+        let db = self.db;
+        let mut places: Vec<Place> = keys.iter().map(|key| Place { db, slot: key.slot }).collect();
+        places.extend_from_slice(others);
+        places.sort_unstable();
+        places.dedup();
+        for place in places {
+            self.take_lock(place);
+        }
+        keys.iter_mut().for_each(|key| self.bind(db, key));
+        self.look_up_queues();
+    }
+
     /// Locks several slots in ascending order.
     fn take_locks(&mut self, keys: &mut [Key<'_>]) {
         let db = self.db;
@@ -170,58 +194,6 @@ impl<'k> LockedSlots<'k> {
         }
     }
 
-    /// Prefetches the keys' buckets and entries. Consecutive repetitions of a key are prefetched
-    /// once.
-    fn prefetch_entries(&self, keys: &[Key<'_>]) {
-        let runs = || keys.chunk_by(|one, next| one.hash == next.hash).map(|run| &run[0]);
-        for key in runs() {
-            self.store(key).table().prefetch_bucket(key.hash);
-        }
-        // One key in ten is in a bucket's tail. Without this pass, its cache miss would cost as
-        // much as the other nine together.
-        let mut below: SmallVec<[&Key<'_>; GUARDS_INLINE]> = SmallVec::new();
-        for key in runs() {
-            if self.store(key).table().prefetch_entry(key.hash) {
-                below.push(key);
-            }
-        }
-        for key in &below {
-            self.store(key).table().prefetch_below(key.hash);
-        }
-    }
-
-    /// Prefetches the memory that lookups of collection elements will read. Each item is a key and
-    /// the hash of one of its elements. The batch's cache misses on elements then overlap, like
-    /// those on keys.
-    pub fn prefetch_elements<'a>(&self, elements: impl Iterator<Item = (&'a Key<'a>, u64)>) {
-        let mut hashes: SmallVec<[u64; ELEMENTS_INLINE]> = SmallVec::new();
-        // Each collection, with the index of its first element in `hashes`.
-        let mut wanted: SmallVec<[(EntryRef<'_>, usize); ELEMENTS_INLINE]> = SmallVec::new();
-        let mut latest: Option<&Key<'_>> = None;
-        for (key, hash) in elements {
-            let is_same = latest
-                .is_some_and(|same| same.hash == key.hash && same_bytes(same.bytes, key.bytes));
-            if !is_same {
-                let Some(entry) = self.store(key).find(key.hash, key.bytes) else { continue };
-                wanted.push((entry, hashes.len()));
-                latest = Some(key);
-            } else if hashes.last() == Some(&hash) {
-                continue;
-            }
-            hashes.push(hash);
-        }
-        let (mut step, mut more) = (0, true);
-        while more {
-            more = false;
-            let mut end = hashes.len();
-            for (entry, start) in wanted.iter().rev() {
-                more |= entry.prefetch_elements(step, &hashes[*start..end]);
-                end = *start;
-            }
-            step += 1;
-        }
-    }
-
     /// Creates a `LockedSlots` in exclusive mode, with access to every slot. The thread must hold
     /// the exclusive keyspace lock.
     pub fn exclusive(
@@ -237,7 +209,7 @@ impl<'k> LockedSlots<'k> {
 
     /// Like [`LockedSlots::exclusive`], on the result of [`LockedSlots::new`].
     pub fn take_all(&mut self, keys: &mut [Key<'_>]) {
-        self.index = Some(BTreeMap::new());
+        self.become_exclusive();
         self.look_up_queues();
         for key in keys {
             self.bind(self.db, key);
@@ -245,18 +217,15 @@ impl<'k> LockedSlots<'k> {
     }
 
     /// Selects the database that [`LockedSlots::key`] refers to.
-    ///
-    /// # Panics
-    /// If this changes the database outside exclusive mode.
+    #[inline]
     pub fn select(&mut self, db: u8) {
-        assert!(self.is_exclusive() || db == self.db, "a batch works on one database");
         self.db = db;
     }
 
     /// Loads the S3-FIFO queues. This must happen under the slot locks, so that the batch knows of
     /// every slot that the queues adopted before it was locked.
     #[inline]
-    fn look_up_queues(&mut self) {
+    pub(super) fn look_up_queues(&mut self) {
         let recording = self.keyspace.lru_mode();
         if recording == LruMode::Uses {
             self.clock = Clock::new(self.now, recording);
@@ -278,7 +247,15 @@ impl<'k> LockedSlots<'k> {
     /// Whether this is exclusive mode, in which any slot may be accessed.
     #[must_use]
     pub fn is_exclusive(&self) -> bool {
-        self.index.is_some()
+        self.is_exclusive
+    }
+
+    /// Whether an iteration has visited a reserved slot. It may have seen a part of a script's
+    /// changes, so the command must be retried.
+    #[inline]
+    #[must_use]
+    pub fn has_met_reservation(&self) -> bool {
+        self.met_reservation.get()
     }
 
     /// Binds a key of the batch's database by its name.
@@ -289,7 +266,7 @@ impl<'k> LockedSlots<'k> {
         self.key_in(self.db, bytes)
     }
 
-    /// Binds a key of any database. A database other than the batch's requires exclusive mode.
+    /// Binds a key of any database.
     ///
     /// # Panics
     /// If the key's slot is not locked, outside exclusive mode.
@@ -318,30 +295,36 @@ impl<'k> LockedSlots<'k> {
     /// If the key's slot is not locked, outside exclusive mode.
     pub fn bind(&mut self, db: u8, key: &mut Key<'_>) {
         let place = Place { db, slot: key.slot };
-        key.lock = match &self.index {
-            Some(index) => match index.get(&place) {
-                Some(&lock) => lock,
-                None => self.take_lock(place),
-            },
-            None => self.lock_of(place).expect("a batch only touches slots it has locked"),
-        };
+        key.lock = self.lock_of(place).unwrap_or_else(|| {
+            assert!(self.is_exclusive, "a batch only touches slots it has locked");
+            self.take_lock(place)
+        });
     }
 
     /// Whether the batch may access a key. Commands whose keys depend on the data check this before
     /// they bind a key.
     #[must_use]
     pub fn may_touch(&self, db: u8, bytes: &[u8]) -> bool {
-        self.is_exclusive() || self.lock_of(Place { db, slot: Slot::of(bytes) }).is_some()
+        self.has(Place { db, slot: Slot::of(bytes) })
     }
 
-    fn lock_of(&self, place: Place) -> Option<u32> {
-        let found = self.guards.binary_search_by_key(&place, |guard| guard.place);
-        found.ok().map(|lock| lock as u32)
+    pub(super) fn lock_of(&self, place: Place) -> Option<u32> {
+        if let Some(index) = &self.index {
+            return index.get(&place).copied();
+        }
+        let (sorted, late) = self.guards.split_at(self.guards.len() - self.late as usize);
+        let found = sorted.binary_search_by_key(&place, |guard| guard.place).ok();
+        let in_late = || Some(sorted.len() + late.iter().position(|guard| guard.place == place)?);
+        found.or_else(in_late).map(|lock| lock as u32)
     }
 
     #[inline(always)]
     fn take_lock(&mut self, place: Place) -> u32 {
-        let store = self.keyspace.slot(place).lock();
+        self.add_guard(place, self.keyspace.slot(place).lock())
+    }
+
+    #[inline(always)]
+    pub(super) fn add_guard(&mut self, place: Place, store: MutexGuard<'k, SlotStore>) -> u32 {
         let lock = self.guards.len() as u32;
         let (keys, expires) = (store.len() as u32, store.expires() as u32);
         if self.metered {
@@ -357,11 +340,7 @@ impl<'k> LockedSlots<'k> {
 
     /// The slot at `place`, if the batch has locked it.
     pub(in crate::keyspace) fn held(&self, place: Place) -> Option<&SlotStore> {
-        let lock = match &self.index {
-            Some(index) => index.get(&place).copied(),
-            None => self.lock_of(place),
-        };
-        Some(&self.guards[lock? as usize].store)
+        Some(&self.guards[self.lock_of(place)? as usize].store)
     }
 
     /// The first slot of a database that may have keys and whose number is at least `from`. The
@@ -482,6 +461,7 @@ impl<'k> LockedSlots<'k> {
                 self.grown += guard.store.bytes() as i64;
             }
         }
+        self.late = 0;
         self.keyspace.count(db, Slot::new(0).expect("slot 0"), keys, expires);
         self.keyspace.accounting().add(std::mem::take(&mut self.grown));
         self.counters

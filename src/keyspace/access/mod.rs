@@ -3,7 +3,7 @@
 //! This is the only module that locks more than one slot at a time, and it does so in ascending
 //! order of [`Place`]. Each key of a batch carries the index of its slot's guard. In *exclusive
 //! mode*, where the thread holds the exclusive keyspace lock, a slot is locked on first use and
-//! stays locked.
+//! stays locked. A script may also lock further slots late, without blocking (`late.rs`).
 //!
 //! A lookup never returns an expired key. On a primary it also deletes the key, and records it in
 //! [`LockedSlots::side_effects`] so that the caller can propagate the deletion. Values that are too
@@ -14,12 +14,15 @@
 
 mod exclusive;
 mod fill;
+mod late;
 mod locking;
+mod prefetch;
 mod removal;
 mod strings;
 
 use std::ops::{Deref, DerefMut};
 
+pub use late::UnlockedSlots;
 pub use locking::{Key, LockedSlots};
 
 use super::entry::{Entry, EntryMut, EntryRef};

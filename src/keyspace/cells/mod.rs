@@ -115,6 +115,15 @@ impl Cells {
         }
     }
 
+    /// Locks a slot, whether or not it has keys, unless that would wait.
+    pub(super) fn lock_if_free(&self, slot: Slot) -> Option<MutexGuard<'_, SlotStore>> {
+        self.try_lock(slot).or_else(|| {
+            let store = self.dense().is_none().then(|| self.sparse().lock_new(slot))?;
+            self.bytes.fetch_max(self.sparse().bytes(), Ordering::Relaxed);
+            store
+        })
+    }
+
     /// Prefetches a slot's cell in a large database. It needs no keyspace lock.
     #[inline]
     pub(super) fn prefetch(&self, slot: Slot) {

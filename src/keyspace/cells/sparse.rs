@@ -276,6 +276,15 @@ impl Sparse {
         }
     }
 
+    /// Assigns a cell of the pool to a slot that has none, and locks it. It never waits for a cell.
+    pub(super) fn lock_new(&self, slot: Slot) -> Option<MutexGuard<'_, SlotStore>> {
+        let mut listed = self.directory.lock();
+        if self.has_array() || self.find(slot).is_some() {
+            return None;
+        }
+        self.reuse(&mut listed, slot).or_else(|| self.grow(&mut listed, slot))
+    }
+
     /// The first of `slots` that has a cell.
     pub(super) fn first_in_use(&self, mut slots: impl Iterator<Item = Slot>) -> Option<Slot> {
         let _directory = self.directory.lock();

@@ -7,9 +7,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::base::{Millis, Rng, Slot};
 use crate::keyspace::cells::needed_bytes;
-use crate::keyspace::{
-    Entry, EntryRef, NewStr, ReservationRequest, ReservationScope, StrRef, Work,
-};
+use crate::keyspace::{BatchLock, Entry, EntryRef, NewStr, StrRef, Work};
 use crate::types::{Hash, Limits};
 
 fn keyspace() -> Keyspace {
@@ -200,13 +198,10 @@ fn a_half_empty_table_shrinks_once() {
 fn a_pass_waits_at_a_reserved_slot_until_it_is_told_to_skip_it() {
     let keyspace = keyspace();
     [0, 1].into_iter().for_each(|key| put(&keyspace, key, Some(string(key, 9))));
-    let request = ReservationRequest {
-        extent: ReservationScope::Places(vec![place(0)]),
-        work: Work::Scripts,
-        now: &|| Millis::ZERO,
-        is_too_long: &|_| true,
-    };
-    let _reserved = keyspace.keyspace_lock().reserve((1, 1), &request).expect("it is free");
+    let mut lock = BatchLock::enter(keyspace.keyspace_lock(), 0, false).expect("it is shared");
+    let mut locked = crate::keyspace::LockedSlots::new(&keyspace, place(0).db, Millis::ZERO);
+    locked.take_keys_and(&mut [], &[place(0)]);
+    let _suspended = lock.suspend(&mut locked, Millis::ZERO, Work::Scripts);
     let (mut pass, mut defrag) = (DefragPass::default(), Defrag::moving_everything(1000));
     let blocked = DefragStep { is_blocked: true, ..DefragStep::default() };
     assert_eq!([(); 2].map(|()| pass.step(&keyspace, &mut defrag)), [blocked; 2]);

@@ -178,15 +178,13 @@ impl Queues {
                 continue;
             };
             let Some((item, queue)) = shard.with(S3Fifo::next) else { continue };
-            if keyspace.is_reserved(item.place) || keyspace.is_hidden(item.place.slot) {
-                shard.with(|fifo| fifo.turn_back(item, queue));
-                continue;
-            }
-            let gone = keyspace.with_slot(item.place, |store| {
-                decide(keyspace, shard, store, (item, queue), &mut evicted)
-            });
-            if let Some(garbage) = gone {
-                return Eviction::Done(garbage);
+            let visit =
+                |store: &mut SlotStore| decide(keyspace, shard, store, (item, queue), &mut evicted);
+            let is_visible = !keyspace.is_hidden(item.place.slot);
+            match is_visible.then(|| keyspace.with_unreserved_slot(item.place, visit)).flatten() {
+                Some(Some(garbage)) => return Eviction::Done(garbage),
+                Some(None) => {}
+                None => shard.with(|fifo| fifo.turn_back(item, queue)),
             }
         }
         Eviction::NotFound

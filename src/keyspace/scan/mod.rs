@@ -7,7 +7,8 @@
 //!
 //! An iteration locks one slot at a time, in any order. That is free of deadlocks only for a thread
 //! that holds no other slot or holds the exclusive keyspace lock, so all iterations are methods of
-//! [`AllSlots`].
+//! [`AllSlots`]. An iteration that visits a reserved slot must be repeated; see
+//! [`LockedSlots::has_met_reservation`].
 
 use std::ops::{Deref, DerefMut};
 
@@ -291,7 +292,7 @@ impl AllSlots<'_, '_> {
                 continue;
             }
             let (place, hash) = (Place { db, slot: Slot::of(&name) }, keyspace.hash(&name));
-            let entry = keyspace.with_slot(place, |store| {
+            let entry = keyspace.with_unreserved_slot(place, |store| {
                 // The key may have been overwritten since the iteration saw it.
                 let spot = store.locate(hash, &name)?;
                 store.at(hash, spot).expiry().filter(|at| at.is_over(now))?;
@@ -300,7 +301,7 @@ impl AllSlots<'_, '_> {
                 gone(place, &name);
                 Some(entry)
             });
-            if let Some(entry) = entry {
+            if let Some(entry) = entry.flatten() {
                 self.counters.expired += 1;
                 removed += 1;
                 self.garbage.extend(Garbage::if_heavy(entry));
@@ -371,7 +372,13 @@ impl AllSlots<'_, '_> {
     fn look_at<R>(&self, place: Place, work: impl FnOnce(&SlotStore) -> R) -> R {
         match self.held(place) {
             Some(store) => work(store),
-            None => work(&self.keyspace.slot(place).lock()),
+            None => {
+                let store = self.keyspace.slot(place).lock();
+                if !self.is_exclusive() && self.keyspace.is_reserved(place) {
+                    self.met_reservation.set(true);
+                }
+                work(&store)
+            }
         }
     }
 }

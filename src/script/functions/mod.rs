@@ -18,7 +18,7 @@ use smallvec::SmallVec;
 use super::header::ScriptFlags;
 use super::interpreter::{ScriptError, push_args, read_error, write_value};
 use super::lua::{BOTTOM_HAS_ROOM, Chunk, Lua};
-use super::{Host, Random, ScriptProfile, sandbox};
+use super::{Host, Random, sandbox};
 use crate::base::tokens;
 use crate::resp::{Encoder, RawRequest};
 use crate::spec::{CmdError, CmdResult};
@@ -29,7 +29,6 @@ pub struct Function {
     pub name: Vec<u8>,
     pub description: Option<Vec<u8>>,
     pub flags: ScriptFlags,
-    pub profile: Arc<ScriptProfile>,
     callback: Chunk,
 }
 

@@ -1,7 +1,5 @@
 //! Function registration (`redis.register_function`) while a library is loaded.
 
-use std::sync::Arc;
-
 use super::{BAD_NAME, Function, Libraries, is_name};
 use crate::script::header::ScriptFlags;
 use crate::script::libraries::redis;
@@ -94,8 +92,7 @@ fn collect(frame: &mut Frame<'_>, list: usize) -> Result<Vec<Function>, Raise> {
         frame.push_field(entry, b"callback")?;
         let callback = frame.keep();
         let flags = ScriptFlags::from_bits_truncate(flags);
-        let profile = Arc::default();
-        functions.push(Function { name, description, flags, profile, callback });
+        functions.push(Function { name, description, flags, callback });
         frame.truncate(entry - 1);
     }
     // Later calls of `redis.register_function` are rejected.

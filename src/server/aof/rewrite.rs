@@ -26,8 +26,10 @@ use crate::base::error::with_causes;
 use crate::config::Settings;
 use crate::config::table::Fsync;
 use crate::engine::{unix_millis, unix_time};
+use crate::keyspace::{Scope, Ticket};
 use crate::persist::aof::{Manifest, Part};
 use crate::server::snapshot_iter::{self, Dataset, Form, SnapshotOptions};
+use crate::state::Server;
 use crate::state::conditions::Condition;
 use crate::state::persistence::aof::{Flush, Phase};
 
@@ -51,11 +53,18 @@ struct RewriteStart {
     point: LogPoint,
 }
 
+/// Keeps new scripts from starting, so that the exclusive lock becomes available.
+fn join_queue(server: &Server) -> Option<Ticket> {
+    server.keyspace.keyspace_lock().reservations().queue().join(Scope::WHOLE, unix_millis(), None)
+}
+
 impl Writer {
     /// Starts a rewrite that was requested, or an automatic one that is due.
     pub(super) fn rewrite_if_wanted(&mut self) {
         let server = Arc::clone(&self.server);
         let has_to_begin = self.open.is_none() && server.settings.load().appendonly;
+        // Unless the first base needs the ticket, it is kept only while this rewrite must wait.
+        let ticket = self.queued.take_if(|_| !has_to_begin);
         let is_beginning = has_to_begin || server.aof.phase() == Phase::WritingFirstBase;
         if self.rewrite.is_some() || is_beginning || self.is_loading() {
             return;
@@ -64,7 +73,11 @@ impl Writer {
         if !is_wanted {
             return;
         }
-        if server.keyspace.has_snapshot() || server.keyspace.keyspace_lock().reservations().any() {
+        let reservations = server.keyspace.keyspace_lock().reservations();
+        if server.keyspace.has_snapshot() || reservations.any() {
+            if !server.keyspace.has_snapshot() {
+                self.queued = ticket.or_else(|| join_queue(&server));
+            }
             server.aof.reschedule_rewrite();
             return;
         }
@@ -101,10 +114,14 @@ impl Writer {
 
     /// Starts the snapshot for a base and records the log position. Returns `None` if another
     /// snapshot is running, the dataset is being replaced, or a long script is running.
-    fn start_snapshot(&self, settings: &Settings) -> Option<RewriteStart> {
+    fn start_snapshot(&mut self, settings: &Settings) -> Option<RewriteStart> {
         let (server, form) = (&self.server, base::form(settings));
         // Do not wait for a long script: this thread must keep writing the AOF.
-        let alone = server.keyspace.keyspace_lock().exclusive_unless_reserved().ok()?;
+        let ticket = self.queued.take();
+        let Ok(alone) = server.keyspace.keyspace_lock().exclusive_unless_reserved() else {
+            self.queued = ticket.or_else(|| join_queue(server));
+            return None;
+        };
         if self.open.is_none() && self.is_urgent() {
             server.keyspace.preempt_snapshot(&alone);
         }

@@ -26,6 +26,7 @@ use crate::base::error::with_causes;
 use crate::config::Settings;
 use crate::config::table::Fsync;
 use crate::engine::{unix_millis, unix_time};
+use crate::keyspace::Ticket;
 use crate::persist::aof::Manifest;
 use crate::replication::WritePosition;
 use crate::state::conditions::Condition;
@@ -69,6 +70,8 @@ pub(super) struct Writer {
     events: Receiver<Event>,
     pub open: Option<Open>,
     pub rewrite: Option<Rewrite>,
+    /// While a rewrite waits for reservations: the ticket that keeps new scripts from starting.
+    pub queued: Option<Ticket>,
     /// Rewrites begun so far.
     pub rewrites: u64,
     pub syncer: Syncer,
@@ -96,6 +99,7 @@ impl Writer {
             events,
             open: None,
             rewrite: None,
+            queued: None,
             rewrites: 0,
             synced: WritePosition::default(),
             synced_at: Duration::ZERO,

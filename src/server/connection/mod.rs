@@ -3,6 +3,7 @@
 pub(super) mod clients_cron;
 mod limit;
 mod output;
+mod suspension;
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -12,7 +13,7 @@ use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::BufMut;
@@ -24,7 +25,7 @@ use super::net::{Stream, is_tls_hello, log_rejection};
 use super::replication::{self, Replicator};
 use super::thread_caches::WorkerCaches;
 use crate::base::Millis;
-use crate::engine::{Progress, Session, Worker};
+use crate::engine::{Coroutines, Progress, Session, Suspended, Worker};
 use crate::resp::{BufferPool, OutputQueue};
 use crate::state::Mail;
 
@@ -45,6 +46,7 @@ pub(super) struct WorkerContext {
     pub replicator: Replicator,
     pub buffers: RefCell<BufferPool>,
     pub caches: RefCell<WorkerCaches>,
+    coroutines: RefCell<Coroutines>,
     /// Messages on their way from a mailbox to its session; empty in between.
     mail: RefCell<VecDeque<Mail>>,
 }
@@ -54,7 +56,7 @@ impl WorkerContext {
         let caches = RefCell::new(WorkerCaches::new(worker.index));
         let (worker, buffers, mail) =
             (RefCell::new(worker), RefCell::default(), RefCell::default());
-        WorkerContext { worker, replicator, buffers, caches, mail }
+        WorkerContext { worker, replicator, buffers, caches, coroutines: RefCell::default(), mail }
     }
 }
 
@@ -63,6 +65,8 @@ impl WorkerContext {
 pub(super) struct Connection {
     stream: Stream,
     session: Session,
+    /// The turn that is suspended in a script. It has the real session, and cannot change threads.
+    suspended: Option<Box<Suspended>>,
     context: Rc<WorkerContext>,
     /// Output that the socket did not take at once; never empty.
     backlog: Option<Box<OutputQueue>>,
@@ -102,6 +106,7 @@ impl Connection {
         Connection {
             stream,
             session,
+            suspended: None,
             context,
             backlog: None,
             runnable: false,
@@ -143,6 +148,9 @@ impl Connection {
 
     /// Ready when the connection is over.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.suspended.is_some() {
+            ready!(self.resume(cx));
+        }
         let mut has_run = false;
         loop {
             self.released = false;
@@ -154,6 +162,9 @@ impl Connection {
                     return yield_to_others(cx);
                 }
                 self.run();
+                if self.suspended.is_some() {
+                    return self.await_resumption(cx);
+                }
                 if self.postpones_write(cx) {
                     return Poll::Pending;
                 }
@@ -259,7 +270,16 @@ impl Connection {
         }
         let mut buffers = self.context.buffers.borrow_mut();
         self.session.borrow_buffers(&mut buffers);
-        self.progress = self.session.run(&mut self.context.worker.borrow_mut());
+        let mut coroutines = self.context.coroutines.borrow_mut();
+        let turn = coroutines.run(&mut self.session, &mut self.context.worker.borrow_mut());
+        drop(coroutines);
+        match turn {
+            Ok(progress) => self.progress = progress,
+            Err(suspended) => {
+                self.suspended = Some(suspended);
+                return;
+            }
+        }
         self.session.give_buffers_back(&mut buffers);
         self.context.caches.borrow_mut().after_turn(&mut buffers);
         drop(buffers);

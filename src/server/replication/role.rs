@@ -13,11 +13,7 @@ use crate::state::{ControlRequest, Mail, Request, Server};
 
 /// Takes the exclusive lock. A role change does not wait for a long read-only script, but kills it.
 fn lock_exclusively(server: &Server) -> KeyspaceGuard<'_> {
-    let keyspace_lock = server.keyspace.keyspace_lock();
-    keyspace_lock.exclusive_unless_reserved().unwrap_or_else(|_| {
-        server.scripts.kill_read_only(unix_millis());
-        keyspace_lock.exclusive()
-    })
+    server.keyspace.keyspace_lock().exclusive_with(|| server.scripts.kill_read_only(unix_millis()))
 }
 
 /// Changes the role under the exclusive lock. `input` gets the replication offset at that time.

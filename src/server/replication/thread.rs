@@ -12,7 +12,7 @@ use tokio::task::LocalSet;
 
 use super::full_sync::FullSyncs;
 use super::link::PrimaryLink;
-use super::role::{change, forget_disconnected, promote, release_writes};
+use super::role::{change, forget_disconnected, promote, release_writes, replicate_from};
 use super::{Order, Replicator};
 use crate::base::{Millis, ReplId};
 use crate::cluster::ExpectedPrimary;
@@ -142,14 +142,14 @@ impl ReplicationLoop {
         let waiting = match order {
             Order::ReplicateFrom { host, port, waiting } => {
                 tracing::info!(host, port, "REPLICAOF enabled: replicating from a primary");
-                change(&self.server, |end| Input::ReplicateFrom { host, port, end });
+                replicate_from(&self.server, host, port);
                 waiting
             }
             Order::ReplicateFromNode(primary) => {
                 let ExpectedPrimary { node, ip: host, port } = primary.expected.clone();
                 tracing::info!(%node, host, port, "connecting to the primary");
                 self.link.cluster_primary = Some(primary);
-                change(&self.server, |end| Input::ReplicateFrom { host, port, end });
+                replicate_from(&self.server, host, port);
                 None
             }
             Order::Promote { done, waiting } => {

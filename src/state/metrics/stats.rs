@@ -113,6 +113,7 @@ pub struct Stats {
     pub connections_rejected: AtomicU64,
     pub client_query_buffer_limit_disconnections: AtomicU64,
     pub client_output_buffer_limit_disconnections: AtomicU64,
+    pub script_deadlock_errors: AtomicU64,
     pub acl_access_denied_auth: AtomicU64,
     pub acl_access_denied_cmd: AtomicU64,
     pub acl_access_denied_key: AtomicU64,

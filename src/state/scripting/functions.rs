@@ -1,8 +1,8 @@
 //! The loaded function libraries (FUNCTION LOAD).
 //!
-//! All libraries share one interpreter, so one function runs at a time. A caller locks its keys
-//! before it takes the interpreter, and never waits for locks while it holds the interpreter. No
-//! deadlock is therefore possible.
+//! All libraries share one interpreter, so one function runs at a time. A command uses it only
+//! while its batch has the script token or the exclusive lock. No worker therefore waits for the
+//! interpreter of a suspended function.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard, RwLock};
 
 use crate::script::header::ScriptFlags;
-use crate::script::{Directory, Libraries, Random};
+use crate::script::{Directory, Libraries, Random, ScriptProfile};
 
 /// The source code of some libraries.
 pub type Sources = Vec<Arc<[u8]>>;
@@ -24,6 +24,8 @@ pub struct Functions {
     /// The list of the directory's sources, once a reader has asked for it. Locked after
     /// `directory`.
     sources: Mutex<Option<Arc<Sources>>>,
+    /// The common profile of all functions, which decides whether their calls share a batch.
+    pub profile: ScriptProfile,
     interpreter_bytes: AtomicUsize,
 }
 
@@ -41,6 +43,7 @@ impl Functions {
             random,
             directory: RwLock::default(),
             sources: Mutex::new(None),
+            profile: ScriptProfile::default(),
             interpreter_bytes: AtomicUsize::new(0),
         }
     }

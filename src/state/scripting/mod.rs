@@ -1,5 +1,4 @@
-//! Scripting state: cached scripts, function libraries and long-running scripts.
+//! Scripting state: cached scripts, running scripts and function libraries.
 
 pub mod functions;
-pub mod long_scripts;
 pub mod scripts;

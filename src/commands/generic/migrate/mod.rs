@@ -1,21 +1,21 @@
 //! MIGRATE: moves keys to another node, and deletes each one only after the target has accepted it.
 //!
-//! The keys' slots stay locked from the dump to the deletion, so no client can change a key in
-//! transit. The thread blocks meanwhile, so the command runs on a long-script thread. Only clients
-//! that need these slots wait.
+//! The keys' slots stay reserved from the dump to the deletion, so no client can change a key in
+//! transit. The command is suspended while a helper thread talks to the target. Only clients that
+//! need these slots wait.
 
 use crate::base::Millis;
 use crate::base::number::parse_i64;
 use crate::commands::keys::Found;
-use crate::commands::{Args, CallContext, Command, Ctx, Reply, Retry};
-use crate::keyspace::{Key, Work};
+use crate::commands::{Args, Command, Ctx, Reply};
+use crate::keyspace::Key;
 use crate::persist::rdb::Object;
 use crate::persist::rdb::dump;
 use crate::resp::RawRequest;
 use crate::resp::client::encode_command;
 use crate::spec::{
     Arg, ArgKind, Arity, Begin, Categories, CmdError, CmdResult, CommandSpec, Event, Find, Flags,
-    Group, KeyFlags, KeySpec,
+    Group, KeyFlags, KeySpec, Plan,
 };
 use crate::state::control::migrate_client::{Failure, MigrateOutcome, MigrateTarget};
 
@@ -88,6 +88,7 @@ pub const MIGRATE: Command = Command::new(
             ("4.0.7", "Added the `AUTH` option."),
             ("6.0.0", "Added the `AUTH2` option."),
         ],
+        plan: Plan::Transfer,
         ..CommandSpec::BASE
     },
     migrate,
@@ -166,20 +167,13 @@ fn migrate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     } else {
         keys.push(only.key()?);
     }
-    if cx.may_offload && cx.within == CallContext::TopLevel {
-        cx.effects.retry = Some(Retry::Offload { work: Work::Transfer });
-        return Ok(Reply::Written);
-    }
     let (keys, requests) = pack(cx, keys, options.replace);
     if keys.is_empty() {
         return Ok(Reply::Simple("NOKEY"));
     }
     let (is_tls, timeout) = (cx.settings.tls_cluster, timeout.unwrap_or(TIMEOUT));
     let to = MigrateTarget { host, port, is_tls, db, auth: options.auth, timeout };
-    let outcome = match cx.server.migrate_client.get() {
-        Some(client) => client.deliver(to, &requests),
-        None => MigrateOutcome { done: Vec::new(), failure: Some(Failure::Connect) },
-    };
+    let outcome = deliver(cx, to, requests);
     let mut removal: Vec<&[u8]> = Vec::with_capacity(keys.len() + 1);
     removal.push(b"DEL");
     for (key, _) in keys.iter().zip(&outcome.done).filter(|(_, done)| **done && !options.copy) {
@@ -195,6 +189,21 @@ fn migrate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         None => Ok(Reply::Ok),
         Some(failure) => Err(CmdError::owned(failure.to_string())),
     }
+}
+
+/// Sends the requests to the target, while the batch is suspended.
+fn deliver(cx: &mut Ctx<'_>, to: MigrateTarget<'_>, requests: Vec<Vec<u8>>) -> MigrateOutcome {
+    let (host, port, db, timeout) = (to.host.to_vec(), to.port.to_vec(), to.db, to.timeout);
+    let is_tls = to.is_tls;
+    let auth = to.auth.map(|(user, password)| (user.map(<[u8]>::to_vec), password.to_vec()));
+    let outcome = cx.run_blocking(move |server| {
+        let auth = auth.as_ref().map(|(user, password)| (user.as_deref(), &password[..]));
+        let to = MigrateTarget { host: &host, port: &port, db, auth, timeout, is_tls };
+        server.migrate_client.get().map(|client| client.deliver(to, &requests))
+    });
+    outcome
+        .flatten()
+        .unwrap_or(MigrateOutcome { done: Vec::new(), failure: Some(Failure::Connect) })
 }
 
 /// Returns the keys that exist, and the RESTORE commands that create them on the target.

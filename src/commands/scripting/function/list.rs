@@ -3,10 +3,9 @@
 use super::BASE;
 use crate::base::glob;
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::keyspace::Reservations;
 use crate::resp::Encoder;
 use crate::script::{Function, Library};
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Plan};
 
 pub const FUNCTION_LIST: Command = Command::new(
     CommandSpec {
@@ -19,6 +18,7 @@ pub const FUNCTION_LIST: Command = Command::new(
             Arg::pure_token("withcode", "WITHCODE").optional(),
         ],
         tips: &["nondeterministic_output_order"],
+        plan: Plan::Script,
         ..BASE
     },
     list,
@@ -38,9 +38,6 @@ fn list(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         } else {
             return Err(CmdError::echoing(&[b"ERR Unknown argument ", option]));
         }
-    }
-    if cx.waits_for_reservation(Reservations::on_functions) {
-        return Ok(Reply::Written);
     }
     let libraries = cx.server.functions.lock(cx.settings.script_memory_max);
     let is_wanted = |library: &&Library| {

@@ -149,6 +149,11 @@ pub(super) const FIELDS: &[Field] = &[
         "Clients disconnected because of `client-output-buffer-limit`.",
         |it| &it.stats.client_output_buffer_limit_disconnections,
     ),
+    counter(
+        "script_deadlock_errors",
+        "Commands in scripts that failed because two scripts needed each other's slots.",
+        |it| &it.stats.script_deadlock_errors,
+    ),
     always("reply_buffer_shrinks", "0"),
     always("reply_buffer_expands", "0"),
     counter("acl_access_denied_auth", "Failed authentications.", |it| {

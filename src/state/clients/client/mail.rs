@@ -31,7 +31,7 @@ pub enum Mail {
     UserChanged,
     /// CLIENT PAUSE has ended.
     Wake,
-    /// A slot reservation that the connection waits for has ended.
+    /// A slot reservation or an older request that the connection waits for has ended.
     ReservationEnded,
     /// The connection must recheck its wait: its keys may have moved, or the settings changed.
     Recheck,

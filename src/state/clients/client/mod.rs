@@ -85,34 +85,6 @@ impl Client {
         Client { db, proto, ..Client::new(shared, true) }
     }
 
-    /// Creates a stand-in that runs the next command on another thread. The queued transaction, the
-    /// watches and the flags that apply to one command move to the stand-in.
-    #[must_use]
-    pub fn detach_for_next_command(&mut self) -> Client {
-        const REPLIES: ClientFlags = ClientFlags::REPLY_OFF
-            .union(ClientFlags::REPLY_SKIP)
-            .union(ClientFlags::REPLY_SKIP_NEXT);
-        let other = Client {
-            db: self.db,
-            proto: self.proto,
-            user: self.user.clone(),
-            user_version: self.user_version,
-            flags: self.flags.difference(REPLIES),
-            transaction: std::mem::take(&mut self.transaction),
-            watching: std::mem::take(&mut self.watching),
-            prefixes: self.prefixes.clone(),
-            ..Client::new(Arc::clone(&self.shared), true)
-        };
-        let once = ClientFlags::ASKING
-            .union(ClientFlags::ASKING_NEXT)
-            .union(ClientFlags::CACHING)
-            .union(ClientFlags::POSTPONED)
-            .union(REPLIES.difference(ClientFlags::REPLY_OFF));
-        self.set(once.union(ClientFlags::MULTI), false);
-        self.publish_queue();
-        other
-    }
-
     /// Resets the connection to the default user, as if it had never authenticated.
     pub fn log_out(&mut self, default: &Arc<User>) {
         self.authenticated = default.is_open();

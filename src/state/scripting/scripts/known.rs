@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::base::Millis;
 use crate::script::header::ScriptFlags;
-use crate::script::{ScriptProfile, Sha};
+use crate::script::{Proof, ScriptProfile, Sha};
 
 /// A script in the script cache.
 #[derive(Debug)]
@@ -14,6 +14,8 @@ pub struct CachedScript {
     /// The start of the body in `text`, after the `#!` line if there is one.
     pub start: usize,
     pub flags: ScriptFlags,
+    /// What the source shows about the keys that the script uses.
+    pub proof: Proof,
     pub profile: ScriptProfile,
     /// Kept until SCRIPT FLUSH.
     pub(super) is_loaded: AtomicBool,
@@ -31,6 +33,7 @@ impl CachedScript {
             text: text.into(),
             start,
             flags,
+            proof: Proof::default(),
             profile: ScriptProfile::default(),
             is_loaded: AtomicBool::new(false),
             is_evicted: AtomicBool::new(false),

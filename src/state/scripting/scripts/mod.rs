@@ -1,93 +1,41 @@
 //! The script cache, the Lua interpreters and the state of running scripts.
 //!
-//! Each thread that runs commands has its own interpreter, created on first use. The thread takes
-//! the interpreter out of its mutex while a script runs, so no other thread blocks on it.
+//! Each thread that runs commands has its own interpreters, created on first use. It takes one out
+//! while a script runs. A suspended script keeps its interpreter, so the next script gets another.
 
 mod known;
+mod running;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 
 pub use self::known::CachedScript;
+use self::running::{BY_PRIMARY, FUNCTION, KILLED};
+pub use self::running::{Form, Running};
 use crate::base::Millis;
-use crate::keyspace::Work;
 use crate::script::header::ScriptFlags;
 use crate::script::{Interpreter, PoolState, Random, Sha};
 
 /// The maximum number of cached scripts that came from EVAL rather than SCRIPT LOAD.
 const EVAL_SCRIPTS_MAX: usize = 500;
 
+/// The maximum number of suspended scripts and MIGRATE calls on one worker. Further ones wait.
+pub const SUSPENDED_MAX: usize = 16;
+/// The maximum number of idle interpreters of one thread.
+const IDLE_INTERPRETERS_MAX: usize = 4;
+
 /// One thread's scripting state.
 #[repr(align(128))]
 struct ThreadScriptState {
-    interpreter: Mutex<Option<Box<Lease>>>,
-    running: Running,
-    /// The interpreter's memory usage in bytes.
+    /// The idle interpreters, with the most recently used one last.
+    #[expect(clippy::vec_box, reason = "an interpreter is large, and moves for every script")]
+    interpreters: Mutex<Vec<Box<Lease>>>,
+    running: [Running; SUSPENDED_MAX],
+    /// The idle interpreters' memory usage in bytes.
     memory: AtomicUsize,
-}
-
-/// The state of a running script that other threads can see.
-#[derive(Debug, Default)]
-pub struct Running {
-    /// The start time in Unix milliseconds, or 0 if no script is running.
-    since: AtomicU64,
-    state: AtomicU8,
-    /// The request's arguments. Recorded only if the script runs for long.
-    call: Mutex<Vec<Box<[u8]>>>,
-}
-
-const WROTE: u8 = 1 << 0;
-const KILLED: u8 = 1 << 1;
-const BY_PRIMARY: u8 = 1 << 2;
-const FUNCTION: u8 = 1 << 3;
-/// The request has been recorded in `Running::call`.
-const DESCRIBED: u8 = 1 << 4;
-
-/// Whether a script or a function is running.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
-    Script,
-    Function,
-}
-
-impl From<Form> for Work {
-    fn from(form: Form) -> Work {
-        match form {
-            Form::Script => Work::Scripts,
-            Form::Function => Work::Functions,
-        }
-    }
-}
-
-impl Running {
-    /// Records that the script has written, so SCRIPT KILL can no longer stop it.
-    pub fn record_write(&self) {
-        self.state.fetch_or(WROTE, Ordering::Relaxed);
-    }
-
-    /// Records the request's arguments, unless they are already recorded.
-    pub fn describe<'a>(&self, args: impl Iterator<Item = &'a [u8]>) {
-        if self.state.load(Ordering::Relaxed) & DESCRIBED == 0 {
-            *self.call.lock() = args.map(Box::from).collect();
-            self.state.fetch_or(DESCRIBED, Ordering::Relaxed);
-        }
-    }
-
-    #[must_use]
-    pub fn form(&self) -> Form {
-        match self.state.load(Ordering::Relaxed) & FUNCTION {
-            0 => Form::Script,
-            _ => Form::Function,
-        }
-    }
-
-    #[must_use]
-    pub fn is_killed(&self) -> bool {
-        self.state.load(Ordering::Relaxed) & KILLED != 0
-    }
 }
 
 /// The reason why SCRIPT KILL or FUNCTION KILL fails.
@@ -139,8 +87,8 @@ impl Scripts {
     #[must_use]
     pub fn new(threads: usize) -> Scripts {
         let lane = || ThreadScriptState {
-            interpreter: Mutex::new(None),
-            running: Running::default(),
+            interpreters: Mutex::default(),
+            running: Default::default(),
             memory: AtomicUsize::new(0),
         };
         Scripts {
@@ -161,12 +109,6 @@ impl Scripts {
         let script = known.get(sha)?;
         script.record_use(now);
         Some(Arc::clone(script))
-    }
-
-    /// Whether a cached script has always been quick.
-    #[must_use]
-    pub fn is_quick(&self, sha: &Sha) -> bool {
-        self.known.read().get(sha).is_some_and(|script| script.profile.is_quick())
     }
 
     /// The flags of a cached script.
@@ -221,7 +163,7 @@ impl Scripts {
         self.evictable.lock().clear();
         self.text_bytes.store(0, Ordering::Relaxed);
         for lane in &self.lanes {
-            drop(lane.interpreter.lock().take());
+            lane.interpreters.lock().clear();
             lane.memory.store(0, Ordering::Relaxed);
         }
         std::mem::take(&mut *known).into_values().collect()
@@ -249,7 +191,7 @@ impl Scripts {
     #[must_use]
     pub fn lend(&self, lane: usize, memory_max: u64) -> Box<Lease> {
         let flushes = self.flushes.load(Ordering::Relaxed);
-        let kept = self.lanes[lane].interpreter.lock().take();
+        let kept = self.lanes[lane].interpreters.lock().pop();
         let memory_max = usize::try_from(memory_max).unwrap_or(usize::MAX);
         let mut lease = kept.unwrap_or_else(|| {
             let interpreter = Interpreter::new(memory_max, Arc::clone(&self.random));
@@ -264,30 +206,42 @@ impl Scripts {
     /// Takes an interpreter back, unless all has been flushed meanwhile.
     pub fn take_back(&self, lane: usize, lease: Box<Lease>) {
         let lane = &self.lanes[lane];
-        let mut interpreter = lane.interpreter.lock();
+        let mut idle = lane.interpreters.lock();
         if lease.flushes == self.flushes.load(Ordering::Relaxed) {
-            lane.memory.store(lease.interpreter.memory(), Ordering::Relaxed);
-            *interpreter = Some(lease);
+            if idle.len() == IDLE_INTERPRETERS_MAX {
+                idle.remove(0);
+            }
+            idle.push(lease);
+            lane.memory
+                .store(idle.iter().map(|it| it.interpreter.memory()).sum(), Ordering::Relaxed);
         }
     }
 
-    /// Frees a thread's interpreter if it is larger than `bytes_max` and has not run since the
-    /// previous call.
+    /// Frees those of a thread's interpreters that have not run since the previous call. The most
+    /// recently used one stays unless it is larger than `bytes_max`.
     pub fn free_idle_interpreter(&self, lane: usize, bytes_max: usize) {
         let lane = &self.lanes[lane];
-        let idle = lane.interpreter.lock().take_if(|lease| {
-            !std::mem::take(&mut lease.was_used) && lease.interpreter.memory() > bytes_max
+        let mut idle = lane.interpreters.lock();
+        let (mut newer, count) = (idle.len(), idle.len());
+        idle.retain_mut(|lease| {
+            newer -= 1;
+            let is_cheap = newer == 0 && lease.interpreter.memory() <= bytes_max;
+            std::mem::take(&mut lease.was_used) || is_cheap
         });
-        if let Some(lease) = idle {
-            drop(lease);
-            lane.memory.store(0, Ordering::Relaxed);
+        if idle.len() < count {
+            lane.memory
+                .store(idle.iter().map(|it| it.interpreter.memory()).sum(), Ordering::Relaxed);
         }
+    }
+
+    fn all_running(&self) -> impl Iterator<Item = &Running> {
+        self.lanes.iter().flat_map(|lane| &lane.running)
     }
 
     /// Whether a script or function has been running for at least `duration`.
     #[must_use]
     pub fn any_has_run_for(&self, duration: Millis, now: Millis) -> bool {
-        let mut starts = self.lanes.iter().map(|lane| lane.running.since.load(Ordering::Relaxed));
+        let mut starts = self.all_running().map(|running| running.since.load(Ordering::Relaxed));
         starts.any(|since| since > 0 && now.since(Millis(since)) >= duration)
     }
 
@@ -297,9 +251,11 @@ impl Scripts {
         Arc::clone(&self.random)
     }
 
-    /// Notes that a thread runs a script or a function.
+    /// Notes that a thread runs a script or a function. It has fewer than [`SUSPENDED_MAX`] others.
     pub fn begin(&self, lane: usize, now: Millis, form: Form, by_primary: bool) -> &Running {
-        let running = &self.lanes[lane].running;
+        let [first, ..] = &self.lanes[lane].running;
+        let is_free = |running: &&Running| running.since.load(Ordering::Relaxed) == 0;
+        let running = self.lanes[lane].running.iter().find(is_free).unwrap_or(first);
         let state = if by_primary { BY_PRIMARY } else { 0 };
         let form = if form == Form::Function { FUNCTION } else { 0 };
         running.state.store(state | form, Ordering::SeqCst);
@@ -310,19 +266,10 @@ impl Scripts {
         running
     }
 
-    /// Notes that the thread's script has ended.
-    pub fn end(&self, lane: usize) {
-        let running = &self.lanes[lane].running;
-        running.since.store(0, Ordering::Relaxed);
-        if running.state.load(Ordering::Relaxed) & DESCRIBED != 0 {
-            running.call.lock().clear();
-        }
-    }
-
     /// The request of a long-running function, and its run time in milliseconds.
     #[must_use]
     pub fn running_function(&self, now: Millis) -> Option<(Vec<Box<[u8]>>, u64)> {
-        self.lanes.iter().find_map(|ThreadScriptState { running, .. }| {
+        self.all_running().find_map(|running| {
             let since = running.since.load(Ordering::Relaxed);
             let call = running.call.lock();
             let is_function = since > 0 && !call.is_empty() && running.form() == Form::Function;
@@ -343,8 +290,8 @@ impl Scripts {
     /// exiting.
     pub fn kill_all(&self) {
         self.is_ending.store(true, Ordering::SeqCst);
-        for lane in &self.lanes {
-            lane.running.state.fetch_or(KILLED, Ordering::SeqCst);
+        for running in self.all_running() {
+            running.state.fetch_or(KILLED, Ordering::SeqCst);
         }
     }
 
@@ -360,7 +307,7 @@ impl Scripts {
     /// If there is none, or none may be killed.
     pub fn kill(&self, now: Millis, threshold: Millis, form: Form) -> Result<(), Unkillable> {
         let mut outcome = Err(Unkillable::NotBusy);
-        for ThreadScriptState { running, .. } in &self.lanes {
+        for running in self.all_running() {
             let since = running.since.load(Ordering::Relaxed);
             if since == 0 || threshold == Millis::ZERO || now.0 < since + threshold.0 {
                 continue;
@@ -370,10 +317,9 @@ impl Scripts {
                 outcome = worse(outcome, Unkillable::Other);
             } else if state & BY_PRIMARY != 0 {
                 outcome = worse(outcome, Unkillable::ByPrimary);
-            } else if state & WROTE != 0 {
+            } else if !running.kill_if_read_only() {
                 outcome = worse(outcome, Unkillable::Wrote);
             } else {
-                running.state.fetch_or(KILLED, Ordering::Relaxed);
                 outcome = Ok(());
             }
         }

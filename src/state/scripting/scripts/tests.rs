@@ -35,9 +35,9 @@ fn only_scripts_that_run_long_and_have_not_written_are_ended() {
     let scripts = Scripts::new(2);
     let kill = |now| scripts.kill(Millis(now), Millis(100), Form::Script);
     assert_eq!(kill(1_000), Err(Unkillable::NotBusy));
-    scripts.begin(0, Millis(1_000), Form::Function, false);
+    let function = scripts.begin(0, Millis(1_000), Form::Function, false);
     assert_eq!(kill(1_100), Err(Unkillable::Other));
-    scripts.end(0);
+    function.end();
     let running = scripts.begin(1, Millis(1_000), Form::Script, false);
     assert_eq!(kill(1_099), Err(Unkillable::NotBusy));
     running.record_write();
@@ -46,7 +46,7 @@ fn only_scripts_that_run_long_and_have_not_written_are_ended() {
     let other = scripts.begin(0, Millis(1_000), Form::Script, false);
     assert_eq!(kill(1_100), Ok(()));
     assert!(other.is_killed() && !running.is_killed());
-    scripts.end(0);
-    scripts.end(1);
+    other.end();
+    running.end();
     assert_eq!(kill(9_000), Err(Unkillable::NotBusy));
 }

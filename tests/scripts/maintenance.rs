@@ -1,0 +1,182 @@
+//! Snapshots, replication, migration, expiry and eviction while a script is suspended.
+
+use support::{TestCluster, TestServer, eventually};
+
+use crate::gate::{arrivals, begin_gated, begin_postponed, gated, info, open, start_patient};
+use crate::{reply, show};
+
+const FILL: &str = "for i = 1, 300 do redis.call('set', 'key:' .. i, 'old') end";
+/// A snapshot of the keys of [`FILL`] takes five minutes, unless the delay is removed.
+const SLOW_SNAPSHOTS: [&str; 2] = ["--rdb-key-save-delay", "1000000"];
+
+fn follow(primary: &TestServer) -> TestServer {
+    start_patient("1", &["--replicaof", "127.0.0.1", &primary.port().to_string()])
+}
+
+fn is_linked(replica: &TestServer) -> bool {
+    info(replica, "master_link_status") == "up"
+}
+
+/// The snapshot ends while the script is still suspended, so the script holds no lock.
+#[test]
+fn snapshot_passes_reserved_slots_and_has_none_of_the_script_s_changes() {
+    for change in [
+        "for i = 1, 300 do redis.call('del', 'key:' .. i) end redis.call('set', 'new', 1)",
+        "redis.call('flushdb') redis.call('set', 'new', 1)",
+        "redis.call('swapdb', 0, 1) redis.call('set', 'key:7', 'new')",
+    ] {
+        let mut server = start_patient("2", &["--rdb-key-save-delay", "3000", "--save", ""]);
+        let mut client = server.client();
+        client.call(&["EVAL", FILL, "0"]);
+        assert!(!client.run("BGSAVE").is_error());
+        eventually("the snapshot has begun", || {
+            info(&server, "current_save_keys_total") == "300"
+                || info(&server, "rdb_bgsave_in_progress") == "0"
+        });
+        let _caller = begin_gated(&server, &["EVAL", &gated(&format!("{change} GATE")), "0"]);
+        eventually("the snapshot ends", || info(&server, "rdb_bgsave_in_progress") == "0");
+        assert_eq!(info(&server, "rdb_last_bgsave_status"), "ok");
+        server.kill();
+        server.restart();
+        let mut client = server.client();
+        eventually("the snapshot is loaded", || show(&client.run("GET key:7")) == "\"old\"");
+        assert_eq!(show(&client.run("DBSIZE")), ":300", "{change}");
+    }
+}
+
+#[test]
+fn flushall_in_a_script_cancels_a_running_snapshot() {
+    let server = start_patient("1", &SLOW_SNAPSHOTS);
+    let mut client = server.client();
+    client.call(&["EVAL", FILL, "0"]);
+    assert!(!client.run("BGSAVE").is_error());
+    let script = gated("redis.call('flushall') GATE return redis.call('incr', 'new')");
+    let mut caller = begin_gated(&server, &["EVAL", &script, "0"]);
+    client.run("CONFIG SET rdb-key-save-delay 0");
+    let _gate = open(&server);
+    assert_eq!(reply(&mut caller), ":1");
+    eventually("the snapshot ends", || info(&server, "rdb_bgsave_in_progress") == "0");
+    assert_eq!(show(&client.run("KEYS *")), "[\"new\"]");
+}
+
+#[test]
+fn full_sync_waits_for_a_script_and_has_all_its_changes() {
+    let primary = start_patient("1", &["--repl-diskless-sync-delay", "0"]);
+    primary.client().run("SET kept 1");
+    let script = gated("redis.call('del', 'kept') GATE redis.call('mset', 'kept', 2, 'late', 2)");
+    let _caller = begin_gated(&primary, &["EVAL", &script, "0"]);
+    let replica = follow(&primary);
+    eventually("the replica has asked", || info(&primary, "connected_slaves") == "1");
+    assert!(!is_linked(&replica));
+    let _gate = open(&primary);
+    eventually("the replica is in sync", || is_linked(&replica));
+    assert_eq!(show(&replica.client().run("MGET kept late")), "[\"2\", \"2\"]");
+}
+
+#[test]
+fn expiry_and_eviction_skip_reserved_slots() {
+    for policy in ["allkeys-lru", "allkeys-random", "allkeys-s3fifo"] {
+        let server = start_patient("1", &["--maxmemory-policy", policy, "--maxmemory", "32mb"]);
+        let mut client = server.client();
+        client.run("SET kept 1");
+        let script = gated(
+            "redis.call('get', 'kept') redis.call('set', KEYS[1], 1, 'px', 1) GATE
+            return redis.call('exists', 'kept', KEYS[1])",
+        );
+        client.run("SET {brief}older 1 PX 500");
+        let mut caller = begin_gated(&server, &["EVAL", &script, "1", "brief"]);
+        client.run("SET other 1 PX 600");
+        let expired = || info(&server, "expired_keys").parse::<u32>().expect("a number");
+        let before = expired();
+        eventually("another key expires", || expired() > before);
+        (0..300).for_each(|number| drop(client.run(&format!("SETRANGE large:{number} 1000000 x"))));
+        assert!(info(&server, "evicted_keys").parse::<u32>().expect("a number") > 200, "{policy}");
+        client.run("CONFIG SET maxmemory 0");
+        let before = expired();
+        let _gate = open(&server);
+        assert_eq!(reply(&mut caller), ":2", "{policy}");
+        eventually("the slot is swept later", || expired() >= before + 2);
+    }
+}
+
+#[test]
+fn demotion_kills_readers_and_awaits_writers() {
+    let (server, other) = (start_patient("1", &[]), start_patient("1", &[]));
+    let mut reader = begin_gated(&server, &["EVAL", &gated("GATE"), "1", "read"]);
+    let script = gated("redis.call('incr', KEYS[1]) GATE return redis.call('incr', 'late')");
+    let mut writer = begin_gated(&server, &["EVAL", &script, "1", "written"]);
+    let _operator = crate::begin(&server, &["REPLICAOF", "127.0.0.1", &other.port().to_string()]);
+    assert!(reply(&mut reader).starts_with("-ERR Script killed"));
+    assert_eq!(info(&server, "role"), "master");
+    let _gate = open(&server);
+    assert_eq!(reply(&mut writer), ":1");
+    eventually("the node is a replica", || info(&server, "role") == "slave");
+}
+
+#[test]
+fn reply_of_a_suspended_script_obeys_min_replicas_to_ack() {
+    let acks = ["--min-replicas-to-ack", "1", "--min-replicas-ack-timeout", "50"];
+    let server = start_patient("1", &acks);
+    let script = gated("redis.call('incr', KEYS[1]) GATE return redis.call('incr', 'late')");
+    let mut writer = begin_gated(&server, &["EVAL", &script, "1", "written"]);
+    let _gate = open(&server);
+    assert!(reply(&mut writer).starts_with("-NOACK"));
+}
+
+#[test]
+fn replica_s_script_reads_one_state_while_the_stream_waits_for_it() {
+    let primary = start_patient("1", &["--repl-diskless-sync-delay", "0"]);
+    let (replica, mut writer) = (follow(&primary), primary.client());
+    eventually("the replica is in sync", || is_linked(&replica));
+    writer.run("MSET early 1 late 1");
+    assert_eq!(show(&writer.run("WAIT 1 0")), ":1");
+    let script = gated(
+        "local early = redis.call('get', 'early') GATE return {early, redis.call('get', 'late')}",
+    );
+    let mut caller = begin_gated(&replica, &["EVAL_RO", &script, "0"]);
+    writer.run("MSET early 2 late 2");
+    assert_eq!(show(&writer.run("WAIT 1 100")), ":0");
+    let _gate = open(&replica);
+    assert_eq!(reply(&mut caller), "[\"1\", \"1\"]");
+    assert_eq!(show(&writer.run("WAIT 1 0")), ":1");
+}
+
+/// The slots of `{b}` (3300) and `{f}` (3168) are on the first of two nodes.
+#[test]
+fn migration_waits_for_a_reserved_slot_and_a_script_does_not_recreate_a_migrated_key() {
+    let cluster = TestCluster::start(2);
+    let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let id = |node: &TestServer| node.client().run("CLUSTER MYID").text();
+    let (mut client, port) = (source.client(), target.port().to_string());
+    for line in ["CONFIG SET busy-reply-threshold 600000", "SET b 1", "SET f 1"] {
+        assert!(client.run(line).is_ok(), "{line}");
+    }
+    let script =
+        gated("redis.call('del', 'b') GATE redis.call('set', 'b', 2) redis.call('incr', 'f')");
+    let mut caller = begin_gated(source, &["EVAL", &script, "1", "b"]);
+    assert!(target.client().run(&format!("CLUSTER SETSLOT 3168 IMPORTING {}", id(source))).is_ok());
+    assert!(client.run(&format!("CLUSTER SETSLOT 3168 MIGRATING {}", id(target))).is_ok());
+    assert!(client.run(&format!("MIGRATE 127.0.0.1 {port} f 0 60000")).is_ok());
+    let mut counter = begin_postponed(source, &["CLUSTER", "COUNTKEYSINSLOT", "3300"]);
+    let _gate = open(source);
+    assert!(reply(&mut caller).contains("non local key"));
+    assert_eq!(reply(&mut counter), ":1");
+    assert_eq!(show(&client.run("CLUSTER COUNTKEYSINSLOT 3168")), ":0");
+    assert_eq!(arrivals(source), 1);
+}
+
+#[test]
+fn atomic_migration_includes_the_writes_of_a_suspended_script() {
+    let cluster = TestCluster::start(2);
+    let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let mut client = source.client();
+    client.run("SET b 1");
+    let script = gated("redis.call('del', 'b') GATE return redis.call('set', 'b', 2)");
+    let mut caller = begin_gated(source, &["EVAL", &script, "1", "b"]);
+    let id = target.client().run("CLUSTER MYID").text();
+    assert!(client.run(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {id}")).is_ok());
+    let _gate = open(source);
+    assert_eq!(reply(&mut caller), "+OK");
+    let mut reader = target.client();
+    eventually("the slot has moved", || show(&reader.run("GET b")) == "\"2\"");
+}
