@@ -128,6 +128,7 @@ fn binary_replies_are_exact_in_json_and_escaped_on_a_terminal() {
 
 #[test]
 fn timeout_names_the_command_that_got_no_reply() {
+    let _plain = support::tls::disable(); // a paused server answers no handshake
     let cluster = TestCluster::start(1);
     cluster.nodes[0].pause();
     let failed = run(&["slots", &address(&cluster.nodes[0])]);

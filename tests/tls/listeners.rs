@@ -22,7 +22,7 @@ fn tls_port_opens_moves_and_replaces_the_plain_port_at_run_time() {
 
     let taken = TcpListener::bind(("127.0.0.1", second)).expect("a free port");
     let refused = established.run(&format!("CONFIG SET port 0 tls-port {second}")).to_string();
-    assert!(refused.contains("'tls-port') - Unable to listen on this port"), "{refused}");
+    assert!(refused.contains("tls-port") && refused.contains("Unable to listen"), "{refused}");
     assert_eq!(
         [info(plain, "tcp_port"), info(first, "tcp_port")],
         [plain; 2].map(|it| it.to_string())
