@@ -1,5 +1,6 @@
 //! Sentinel processes: redpoll and redis-sentinel in one quorum, monitoring servers of both kinds.
 
+mod busy;
 mod deployment;
 mod failover;
 mod group;
