@@ -27,6 +27,10 @@ use crate::resp::RawRequest;
 /// The commands that a script may name through ARGV and still be closed.
 const PUBLISHING: [&[u8]; 2] = [b"publish", b"spublish"];
 
+/// The worst is assumed of a larger script. This bounds the time and memory of the analysis, which
+/// `script-memory-max` does not cover.
+const SOURCE_BYTES_MAX: usize = 1 << 20;
+
 /// A command as it appears in a script's source.
 #[derive(Clone, Copy, Debug)]
 pub struct CallSite<'a> {
@@ -56,10 +60,13 @@ pub struct Proof {
 }
 
 impl Proof {
-    /// Analyzes a script's body, which must have compiled. Takes one pass over the source for each
-    /// of the two results.
+    /// Analyzes a script's body, in one pass for each of the two results. The body may be any
+    /// bytes; if it does not compile, the results mean nothing.
     #[must_use]
     pub fn of(body: &[u8], commands: &dyn CommandKeys) -> Proof {
+        if body.len() > SOURCE_BYTES_MAX {
+            return Proof { command_args: None, names_whole_keyspace_command: true };
+        }
         let names_whole_keyspace_command = Lexer::new(body).any(|token| match token {
             Token::String(Some(text)) => commands.needs_whole_keyspace(text),
             _ => false,

@@ -281,7 +281,7 @@ fn deep_nesting_and_invalid_source_are_not_proved() {
     let nested = |depth: usize| format!("{}{}", "do ".repeat(depth), "end ".repeat(depth));
     assert!(is_closed(&nested(DEPTH_MAX)) && !is_closed(&nested(DEPTH_MAX + 1)));
     for opening in ["(", "{", "function() return ", "KEYS[", "type("] {
-        assert!(!is_closed(&format!("return {}", opening.repeat(100_000))));
+        assert!(!is_closed(&format!("return {}", opening.repeat(10_000))));
     }
     let script = "local function f(a, ...) return {[[x]], b = '\\'' .. 1e+3} end --[=[ ]=] f()";
     let closed = (0..=script.len()).filter(|&end| is_closed(&script[..end]));
@@ -289,6 +289,25 @@ fn deep_nesting_and_invalid_source_are_not_proved() {
     assert!(
         !is_closed("return 1 \0") && !Proof::default().is_closed(OwnedRequest::default().as_raw())
     );
+}
+
+#[test]
+fn oversized_script_is_not_analyzed() {
+    let proof = |bytes| Proof::of(&vec![b' '; bytes], &Commands);
+    assert_eq!(proof(SOURCE_BYTES_MAX), proof(0));
+    let oversized = proof(SOURCE_BYTES_MAX + 1);
+    assert!(oversized.names_whole_keyspace_command() && oversized.command_args.is_none());
+}
+
+#[test]
+fn any_sequence_of_tokens_is_analyzed_without_a_panic() {
+    let tokens = "local function f ( ) end , = KEYS [ ] redis . call ' \\ [[ ]] -- 1e { } for do";
+    let (tokens, mut rng) = (tokens.split(' ').collect::<Vec<_>>(), crate::base::Rng::from_seed(1));
+    let closed = (0..20_000).filter(|length| {
+        let source: Vec<_> = (0..=length % 12).map(|_| tokens[rng.index(tokens.len())]).collect();
+        is_closed(&source.join(" "))
+    });
+    assert!(closed.count() < 5_000);
 }
 
 #[test]
