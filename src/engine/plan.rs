@@ -79,8 +79,13 @@ fn is_alone(command: &Registered, request: RawRequest<'_>, expects_large: bool) 
     match command.spec.plan {
         Plan::Batch => command.count.is_some_and(takes_many),
         Plan::BySize => request.bytes_total() > SMALL_BYTES_MAX,
-        Plan::ByData => expects_large || request.bytes_total() > SMALL_BYTES_MAX,
-        _ => true,
+        Plan::ByData | Plan::TwoDatabases | Plan::Patterns => {
+            expects_large
+                || request.bytes_total() > SMALL_BYTES_MAX
+                || command.has_patterns(request)
+        }
+        Plan::Alone | Plan::AllSlots | Plan::Exclusive => true,
+        Plan::Script | Plan::Transfer | Plan::Transaction => true,
     }
 }
 

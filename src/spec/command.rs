@@ -194,10 +194,10 @@ pub enum Plan {
     Script,
     /// Runs by itself, and is suspended while it waits for another node.
     Transfer,
-    /// Runs by itself, and also locks its last key in the database that it names.
+    /// Like [`Plan::ByData`], and also locks its last key in the database that it names.
     TwoDatabases,
-    /// Runs by itself. It needs the exclusive lock if an option contains `*`, which makes a key
-    /// name of each element.
+    /// Like [`Plan::ByData`], but needs the exclusive lock if an option contains `*`, which makes a
+    /// key name of each element.
     Patterns,
     /// Visits slots that it does not name, one at a time. It runs by itself and holds no key's
     /// lock. Inside a transaction or script, which holds slot locks, it needs the exclusive lock.
@@ -209,6 +209,13 @@ pub enum Plan {
 }
 
 impl Plan {
+    /// Whether the command shares a batch only if its keys' values are small.
+    #[inline]
+    #[must_use]
+    pub const fn depends_on_data(self) -> bool {
+        matches!(self, Plan::ByData | Plan::TwoDatabases | Plan::Patterns)
+    }
+
     /// Whether the command may lock slots that it does not name.
     #[must_use]
     pub const fn visits_all_slots(self) -> bool {

@@ -36,6 +36,28 @@ fn sort_copy_move_and_select_do_not_wait_for_a_script_on_other_keys() {
     }
 }
 
+#[test]
+fn pipelined_copy_move_and_sort_reach_other_databases_and_patterns() {
+    let server = start("1", &[]);
+    let mut client = server.client();
+    let lines = [
+        ("RPUSH list 1 2", ":2"),
+        ("MSET weight:1 9 weight:2 8", "+OK"),
+        ("COPY list list DB 1", ":1"),
+        ("SORT list DESC STORE sorted", ":2"),
+        ("MOVE sorted 1", ":1"),
+        ("SORT list BY weight:* GET weight:*", "[\"8\", \"9\"]"),
+        ("EXISTS list sorted", ":1"),
+        ("SELECT 1", "+OK"),
+        ("DBSIZE", ":2"),
+    ];
+    let pipeline = lines.map(|(line, _)| format!("{line}\r\n")).concat();
+    client.send(pipeline.as_bytes()).expect("sent");
+    lines
+        .into_iter()
+        .for_each(|(line, expected)| assert_eq!(reply(&mut client), expected, "{line}"));
+}
+
 /// At any moment some script runs, and two of them compete for each key.
 #[test]
 fn requests_get_their_turn_between_overlapping_scripts() {

@@ -7,7 +7,7 @@
 use crate::commands::{Ctx, Retry};
 use crate::engine::plan::Step;
 use crate::keyspace::Key;
-use crate::spec::{Flags, Plan};
+use crate::spec::Flags;
 
 /// The most bytes that the values of a request may take in all. A command needs at most some
 /// microseconds for them.
@@ -24,7 +24,7 @@ pub(super) fn must_leave(
     keys: &[Key<'_>],
     (index, len): (usize, usize),
 ) -> bool {
-    let leaves = step.command.is_some_and(|command| command.spec.plan == Plan::ByData)
+    let leaves = step.command.is_some_and(|command| command.spec.plan.depends_on_data())
         && (len > 1 || cx.client.unbatched > 0)
         && !step.queued
         && check(cx, step, &keys[step.first_key..step.end_key])
