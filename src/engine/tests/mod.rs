@@ -52,8 +52,9 @@ fn small_payloads_are_restored_together_and_refused_one_by_one() {
     let bytes = all.map(|(key, payload)| restore(key, payload)).concat();
     local.session.feed(&bytes);
     local.session.requests.parse(&Limits::OF_DATASET, all.len()).expect("well formed");
-    let groups = [(); 3].map(|()| super::batch::run(&mut local.session, &mut local.worker));
-    assert_eq!(groups, [4, 1, 1]);
+    let stack = super::stage::Stack::Blocking;
+    let groups = [(); 3].map(|()| super::batch::run(&mut local.session, &mut local.worker, stack));
+    assert_eq!(groups, [4, 1, 1].map(Some));
     let refused: Vec<bool> = local.feed(b"").iter().map(|reply| reply.error().is_some()).collect();
     assert_eq!(refused, [false, true, true, false, false, false]);
 }
