@@ -39,6 +39,7 @@ pub const MEMORY_USAGE: Command = Command::new(
         flags: Flags::READONLY,
         keys: &[KeySpec::one(2, KeyFlags::RO)],
         args: &[Arg::key("key"), Arg::int("count").token("SAMPLES").optional()],
+        plan: Plan::Batch,
         ..CommandSpec::BASE
     },
     memory_usage,
