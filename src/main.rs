@@ -60,6 +60,8 @@ enum Command {
         action: redpoll::tools::local::Action,
     },
     Cluster(Box<redpoll::tools::cluster::Arguments>),
+    #[command(hide = true)]
+    BenchThreads(redpoll::tools::bench_threads::Arguments),
     /// Print completions for a shell.
     Completions {
         /// The shell for which to print completions.
@@ -115,6 +117,7 @@ fn main() -> ExitCode {
         Command::CheckRdb { file } => redpoll::tools::check_rdb::run(&file),
         Command::Local { action } => redpoll::tools::local::run(action),
         Command::Cluster(arguments) => redpoll::tools::cluster::run(*arguments),
+        Command::BenchThreads(arguments) => redpoll::tools::bench_threads::run(&arguments),
         Command::Completions { shell } => {
             redpoll::tools::manual::completions(Arguments::command(), shell)
         }

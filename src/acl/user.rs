@@ -113,9 +113,11 @@ impl User {
     /// Whether AUTH as this user succeeds with this password.
     #[must_use]
     pub fn accepts(&self, password: &[u8]) -> bool {
+        if self.enabled && self.no_password {
+            return true;
+        }
         let digest = Digest::of(password);
-        self.enabled
-            && (self.no_password || self.passwords.iter().any(|known| known.is_same(digest)))
+        self.enabled && self.passwords.iter().any(|known| known.is_same(digest))
     }
 
     #[must_use]

@@ -126,7 +126,7 @@ impl Ctx<'_> {
     /// Counts an error reply in the statistics.
     #[cold]
     pub fn count_error(&self, error: &CmdError) {
-        self.server.stats.count_error(&error.to_string());
+        self.server.stats.count_error(self.lane, &error.to_string());
         self.stats.errors.add(1);
     }
 }

@@ -7,6 +7,7 @@
 use std::sync::OnceLock;
 
 use super::monitor::Secrets;
+use super::server::Descriptions;
 use super::{Command, Handler, KeyFinder};
 use crate::acl::{Catalog, Entry};
 use crate::resp::RawRequest;
@@ -82,6 +83,9 @@ pub struct Table {
     /// An open-addressing index of the top-level commands by case-folded name. `u16::MAX` marks an
     /// empty bucket.
     by_name: Box<[u16; Table::BUCKETS]>,
+    top_level_count: usize,
+    /// The reply to COMMAND in RESP2 and in RESP3, encoded on first use.
+    pub(super) descriptions: [OnceLock<Descriptions>; 2],
 }
 
 static TABLE: OnceLock<Table> = OnceLock::new();
@@ -134,7 +138,13 @@ impl Table {
             is_newer: command.spec.is_newer_than_7_0(),
         };
         let catalog = Catalog::new(commands.iter().map(entry).collect());
-        let mut table = Table { commands, catalog, by_name: Box::new([u16::MAX; Table::BUCKETS]) };
+        let mut table = Table {
+            top_level_count: commands.iter().filter(|command| !command.is_subcommand).count(),
+            commands,
+            catalog,
+            by_name: Box::new([u16::MAX; Table::BUCKETS]),
+            descriptions: Default::default(),
+        };
         table.index_names();
         table
     }
@@ -195,9 +205,10 @@ impl Table {
     /// Looks up a subcommand of `container` by name, ignoring case.
     #[must_use]
     pub fn find_subcommand(&self, container: &Registered, name: &[u8]) -> Option<&Registered> {
+        // The full name of a subcommand is `container|name`.
+        let skipped = container.spec.name.len() + 1;
         let named = |index: &&usize| {
-            let sub = self.commands[**index].spec.subcommand();
-            sub.is_some_and(|sub| sub.as_bytes().eq_ignore_ascii_case(name))
+            self.commands[**index].spec.name.as_bytes()[skipped..].eq_ignore_ascii_case(name)
         };
         container.subcommands.iter().find(named).map(|&index| &self.commands[index])
     }
@@ -231,6 +242,12 @@ impl Table {
     #[must_use]
     pub fn all(&self) -> &[Registered] {
         &self.commands
+    }
+
+    /// The number of commands without their subcommands.
+    #[must_use]
+    pub fn top_level_count(&self) -> usize {
+        self.top_level_count
     }
 
     /// All commands except subcommands.

@@ -26,6 +26,9 @@ pub use maxmemory::MemoryBase;
 pub use set::{Caller, SetError};
 pub use table::{Settings, TABLE};
 
+use std::cmp::Ordering;
+use std::sync::LazyLock;
+
 use crate::spec::config::{ConfigFlags, ConfigSpec};
 use kind::{Source, ValueError};
 
@@ -46,7 +49,15 @@ impl Setting {
     /// Looks up a setting by name or alias, ignoring case.
     #[must_use]
     pub fn find(name: &[u8]) -> Option<&'static Setting> {
-        TABLE.iter().find(|setting| setting.spec.is_called(name))
+        static BY_NAME: LazyLock<Vec<(&str, &Setting)>> = LazyLock::new(|| {
+            let named =
+                |setting: &'static Setting| setting.spec.names().map(move |it| (it, setting));
+            let mut all: Vec<_> = TABLE.iter().flat_map(named).collect();
+            all.sort_by(|one, other| compare_names(one.0.as_bytes(), other.0.as_bytes()));
+            all
+        });
+        let found = BY_NAME.binary_search_by(|(known, _)| compare_names(known.as_bytes(), name));
+        found.ok().map(|index| BY_NAME[index].1)
     }
 
     /// Whether the value must never be logged.
@@ -107,6 +118,12 @@ impl Setting {
     pub fn show(&self, settings: &Settings) -> Vec<u8> {
         (self.show)(settings)
     }
+}
+
+/// An order of names that ignores case. It compares lengths first, which decides most comparisons.
+fn compare_names(one: &[u8], other: &[u8]) -> Ordering {
+    let lower = u8::to_ascii_lowercase;
+    one.len().cmp(&other.len()).then_with(|| one.iter().map(lower).cmp(other.iter().map(lower)))
 }
 
 /// Two settings are equal if they are the same row.

@@ -57,7 +57,9 @@ impl Settings {
     #[must_use]
     pub fn get(&self, patterns: &[&[u8]]) -> Vec<(Vec<u8>, Vec<u8>)> {
         let mut found = Vec::new();
-        for setting in TABLE {
+        // Most clients ask for one setting by its name, which needs no search of the table.
+        let named = if let [name] = patterns { Setting::find(name) } else { None };
+        for setting in named.map_or(TABLE, std::slice::from_ref) {
             for name in setting.spec.names() {
                 let asked = patterns.iter().find(|pattern| answers_to(setting, name, pattern));
                 if let Some(pattern) = asked {

@@ -20,7 +20,7 @@ use crate::state::{
     Client, ClientFlags, ClientShared, Control, ControlQueue, Identity, Lane, Mail, Server, Stats,
 };
 
-/// The maximum number of workers.
+/// The usual number of workers.
 const THREADS: usize = 4;
 
 /// A server without sockets, and one connection to it with its own worker.
@@ -46,6 +46,12 @@ impl Local {
     /// A standalone server with this command table.
     #[must_use]
     pub fn with_table(settings: Settings, table: &'static Table) -> Local {
+        Local::with_workers(settings, table, THREADS)
+    }
+
+    /// A standalone server with this command table and this number of workers.
+    #[must_use]
+    pub fn with_workers(settings: Settings, table: &'static Table, workers: usize) -> Local {
         let mut rng = Rng::from_seed(1);
         let identity = Identity {
             run_id: ReplId::random(&mut rng),
@@ -54,12 +60,12 @@ impl Local {
             executable: "redpoll".to_owned(),
             os: "Linux".to_owned(),
             config_file: None,
-            worker_threads: THREADS,
+            worker_threads: workers,
             is_sentinel: false,
         };
         let (databases, hasher) = (settings.databases as usize, KeyHasher::seeded(&mut rng));
-        let keyspace = Keyspace::new(databases, hasher, Lane::count(THREADS));
-        let stats = Stats::new(Lane::counted(THREADS), table.all().len());
+        let keyspace = Keyspace::new(databases, hasher, Lane::count(workers));
+        let stats = Stats::new(Lane::counted(workers), table.all().len());
         let control = Control::default();
         let queue = Arc::clone(&control.requests);
         let server = Arc::new(Server::new(

@@ -6,12 +6,15 @@
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
+use crate::base::CachePadded;
+
 /// The running estimate of used memory. It has its own cache lines, because every batch that
 /// changes a size writes to it.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub struct MemoryAccounting {
-    on: AtomicBool,
+    /// Every batch reads this, so it is kept apart from the counters.
+    on: CachePadded<AtomicBool>,
     used: AtomicI64,
     removed: AtomicI64,
 }

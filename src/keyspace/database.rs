@@ -1,25 +1,16 @@
 //! One numbered database: 16384 slots, each with its lock, and the key counts.
 
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::cells::{Cells, needed_bytes};
+use super::counts::KeyCounts;
 use super::occupancy::Occupancy;
 use super::schedule::ExpirySchedule;
 use crate::base::{Rng, Slot};
 
-/// The key counts are sharded over this many cache lines, so that workers rarely contend.
-const SHARDS: usize = 16;
-
 /// The number of random cells that are tried before the occupied slots are counted. It is enough if
 /// one cell in four has keys.
 const DRAWS: usize = 8;
-
-#[repr(align(128))]
-#[derive(Default)]
-struct Shard {
-    keys: AtomicI64,
-    expires: AtomicI64,
-}
 
 /// The numbers of slots that have keys, and keys with an expiry. They have their own cache lines,
 /// because every request reads the fields around them.
@@ -31,7 +22,7 @@ struct SlotCounts([AtomicUsize; 2]);
 #[derive(Default)]
 pub(super) struct Database {
     pub cells: Cells,
-    shards: [Shard; SHARDS],
+    pub key_counts: KeyCounts,
     /// The slots that have keys. `expiring` is those that have keys with an expiry.
     occupied: Occupancy,
     expiring: Occupancy,
@@ -97,19 +88,8 @@ impl Database {
         if expiring { &self.expiring } else { &self.occupied }
     }
 
-    /// Adds to the counts. Called once per batch and database, and only if something changed.
-    pub(super) fn count(&self, thread: usize, keys: i64, expires: i64) {
-        let shard = &self.shards[thread % SHARDS];
-        shard.keys.fetch_add(keys, Ordering::Relaxed);
-        shard.expires.fetch_add(expires, Ordering::Relaxed);
-    }
-
     /// (keys, keys with an expiry). Exact when no thread is writing.
     pub(super) fn counts(&self) -> (usize, usize) {
-        let sum = |field: fn(&Shard) -> &AtomicI64| {
-            let total: i64 = self.shards.iter().map(|s| field(s).load(Ordering::Relaxed)).sum();
-            usize::try_from(total).unwrap_or(0)
-        };
-        (sum(|shard| &shard.keys), sum(|shard| &shard.expires))
+        self.key_counts.sum()
     }
 }

@@ -179,7 +179,7 @@ impl Keyspace {
         drop(store);
         self.accounting.add(grown);
         let (keys, expires) = (after.0 as i64 - before.0 as i64, after.1 as i64 - before.1 as i64);
-        self.count(place.db, place.slot, keys, expires);
+        self.count(place.db, keys, expires);
         result
     }
 
@@ -341,9 +341,10 @@ impl Keyspace {
         self.reset_queues();
     }
 
-    pub(super) fn count(&self, db: u8, slot: Slot, keys: i64, expires: i64) {
+    /// Adds to the key counts of a database.
+    pub(super) fn count(&self, db: u8, keys: i64, expires: i64) {
         if (keys, expires) != (0, 0) {
-            self.database(db).count(slot.index(), keys, expires);
+            self.database(db).key_counts.add(keys, expires);
         }
     }
 

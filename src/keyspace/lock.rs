@@ -65,6 +65,7 @@ impl KeyspaceLock {
     /// exclusive lock. With `exclusive`, takes the exclusive lock instead.
     #[inline]
     pub fn enter(&self, thread: usize, exclusive: bool) -> KeyspaceGuard<'_> {
+        super::counts::use_shard_of(thread);
         if exclusive {
             self.exclusive()
         } else {

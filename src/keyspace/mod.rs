@@ -9,6 +9,7 @@ pub mod access;
 mod accounting;
 mod batch_lock;
 mod cells;
+mod counts;
 mod database;
 mod defrag;
 mod elements;

@@ -26,6 +26,12 @@ pub enum Value {
     },
     BigNumber(Bytes),
     Push(Vec<Value>),
+    /// A push of `len` bulk strings that are encoded already, for a message with many recipients.
+    /// The decoder never produces it.
+    EncodedPush {
+        len: usize,
+        elements: Bytes,
+    },
 }
 
 impl Value {

@@ -8,6 +8,7 @@ mod aof;
 mod arenas;
 mod argv;
 mod background;
+mod balance;
 mod boot;
 mod bus;
 mod cgroup;

@@ -181,3 +181,23 @@ fn moved_bytes() -> u64 {
     let freed = thread::deallocatedp::read().map_or(0, |bytes| bytes.get());
     allocated.wrapping_add(freed)
 }
+
+/// The user and system CPU time of the calling thread, in microseconds.
+#[cfg(target_os = "linux")]
+#[expect(unsafe_code, reason = "`getrusage` has no safe form")]
+pub(super) fn thread_cpu_micros() -> (u64, u64) {
+    // SAFETY: all zeros is a valid `rusage`, and the call writes only to that struct.
+    let usage = unsafe {
+        let mut usage: libc::rusage = std::mem::zeroed();
+        libc::getrusage(libc::RUSAGE_THREAD, &raw mut usage);
+        usage
+    };
+    let micros = |time: libc::timeval| time.tv_sec as u64 * 1_000_000 + time.tv_usec as u64;
+    (micros(usage.ru_utime), micros(usage.ru_stime))
+}
+
+/// Zero: other systems do not report the CPU time of a thread in this form.
+#[cfg(not(target_os = "linux"))]
+pub(super) fn thread_cpu_micros() -> (u64, u64) {
+    (0, 0)
+}

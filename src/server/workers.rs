@@ -1,32 +1,37 @@
-//! The worker threads. Each has its own runtime, and a connection stays on the worker that it was
-//! assigned to.
+//! The worker threads. Each has its own runtime and serves its own connections. A busy connection
+//! may move to another worker ([`super::balance`]).
 
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::thread::JoinHandle;
 
-use tokio::runtime::{Builder, LocalOptions};
+use tokio::runtime::{Builder, Handle, LocalOptions};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::accept::Acceptor;
+use super::balance::Balancer;
+use super::connection::moving::Moving;
 use super::connection::{Connection, WorkerContext};
 use super::net::{Socket, tls};
 use super::replication::Replicator;
-use super::resources::ThreadCache;
+use super::resources::{ThreadCache, thread_cpu_micros};
 use crate::base::{Millis, Rng};
 use crate::engine::{Session, Worker, unix_millis};
 use crate::state::clients::client::Origin;
 use crate::state::{Client, ClientShared, Server};
 
-/// How often a worker resynchronizes its clock with the system's.
-const RESYNC_EVERY: Millis = Millis(100);
+/// How often a worker resynchronizes its clock, trims its caches and reports its load.
+const TICK_EVERY: Millis = Millis(100);
 
 /// An order to a worker thread.
 pub(super) enum Order {
     /// Serve this connection.
     Serve(Socket, Origin),
+    /// Serve this connection, which another worker has served so far.
+    Adopt(Box<Moving>),
     /// Accept connections here, for all workers.
     Accept(Acceptor),
     /// End: drop every connection.
@@ -54,6 +59,7 @@ pub(super) fn spawn(
     replicator: Replicator,
 ) -> std::io::Result<(WorkerHandle, JoinHandle<()>)> {
     let (sender, receiver) = unbounded_channel();
+    let own = WorkerHandle(sender.clone());
     let (report, started) = std::sync::mpsc::channel();
     let thread = std::thread::Builder::new().name(format!("worker-{index}")).spawn(move || {
         super::arenas::bind_worker(index);
@@ -65,8 +71,9 @@ pub(super) fn spawn(
             Err(error) => return drop(report.send(error)),
         };
         drop(report);
+        let balancer = Balancer::new(index, Arc::clone(&server), own);
         let worker = Worker::new(index, server, Rng::from_entropy());
-        runtime.block_on(run(Rc::new(WorkerContext::new(worker, replicator)), receiver));
+        runtime.block_on(run(Rc::new(WorkerContext::new(worker, replicator, balancer)), receiver));
     })?;
     if let Ok(error) = started.recv() {
         return Err(error);
@@ -75,27 +82,38 @@ pub(super) fn spawn(
 }
 
 async fn run(context: Rc<WorkerContext>, mut orders: UnboundedReceiver<Order>) {
-    let clock = Rc::clone(&context);
-    tokio::task::spawn_local(async move {
-        let mut ticks = tokio::time::interval(RESYNC_EVERY.to_duration());
-        let mut thread_cache = ThreadCache::default();
-        loop {
-            ticks.tick().await;
-            clock.worker.borrow_mut().clock.resync();
-            thread_cache.tick();
-            let server = &clock.worker.borrow().server;
-            clock.caches.borrow_mut().tick(server, &mut clock.buffers.borrow_mut());
-        }
-    });
+    tokio::task::spawn_local(tick(Rc::clone(&context)));
     tokio::task::spawn_local(notify_durable(Rc::clone(&context)));
     while let Some(order) = orders.recv().await {
         match order {
             Order::Serve(socket, origin) => serve(socket, origin, &context),
+            Order::Adopt(moving) => {
+                if let Some(connection) = moving.arrive(&context) {
+                    converse(connection);
+                }
+            }
             Order::Accept(acceptor) => {
                 tokio::task::spawn_local(acceptor.run());
             }
             Order::Stop => return,
         }
+    }
+}
+
+/// Does a worker's periodic work.
+async fn tick(context: Rc<WorkerContext>) {
+    let mut ticks = tokio::time::interval(TICK_EVERY.to_duration());
+    let (mut thread_cache, runtime) = (ThreadCache::default(), Handle::current().metrics());
+    loop {
+        ticks.tick().await;
+        context.worker.borrow_mut().clock.resync();
+        thread_cache.tick();
+        context.balancer.tick(runtime.worker_total_busy_duration(0));
+        let (stats, (user, system)) = (context.balancer.stats(), thread_cpu_micros());
+        stats.cpu_user_micros.store(user, Ordering::Relaxed);
+        stats.cpu_system_micros.store(system, Ordering::Relaxed);
+        let server = &context.worker.borrow().server;
+        context.caches.borrow_mut().tick(server, &mut context.buffers.borrow_mut());
     }
 }
 
@@ -133,7 +151,9 @@ fn serve(socket: Socket, origin: Origin, context: &Rc<WorkerContext>) {
 fn converse(mut connection: Connection) {
     // Keep this future small: every idle connection pays for its size.
     let life = async move {
-        poll_fn(|cx| connection.poll(cx)).await;
+        if let Some(worker) = poll_fn(|cx| connection.turn(cx)).await {
+            return connection.move_to(worker);
+        }
         if let Some(feeding) = connection.end() {
             feeding.await;
         }

@@ -53,10 +53,4 @@ impl ConfigSpec {
     pub fn names(&self) -> impl Iterator<Item = &'static str> {
         std::iter::once(self.name).chain(self.aliases.iter().copied())
     }
-
-    /// Whether `arg` is the name or an alias, in any case.
-    #[must_use]
-    pub fn is_called(&self, arg: &[u8]) -> bool {
-        self.names().any(|name| name.as_bytes().eq_ignore_ascii_case(arg))
-    }
 }

@@ -17,6 +17,7 @@ const BATCH_MAX: usize = 64;
 /// The background thread's work queue. Garbage is memory that is no longer reachable, so it is
 /// bounded by what the keyspace held.
 #[derive(Default)]
+#[repr(align(128))]
 pub struct LazyFree {
     waiting: Mutex<LazyFreeWork>,
     /// Objects as INFO counts them.

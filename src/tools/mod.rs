@@ -1,5 +1,6 @@
 //! L8: the tools in the same binary: what an operator runs besides the server.
 
+pub mod bench_threads;
 pub mod check_aof;
 pub mod check_rdb;
 pub mod cluster;

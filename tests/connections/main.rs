@@ -2,8 +2,10 @@
 
 mod control;
 mod messages;
+mod moving;
 mod reply_limits;
 mod waiting;
+mod workers;
 
 use support::{Client, TestServer, Value, encode, eventually, start_oracle};
 

@@ -43,14 +43,22 @@ fn variable(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(default)
 }
 
+/// Runs a stress test twice: with the usual settings, and with connections that move to another
+/// worker after every turn.
+fn run(act: impl Fn(&Run)) {
+    run_with("busy", &act);
+    run_with("always", &act);
+}
+
 /// Runs a stress test on its own server, and prints the seed.
-fn run(act: impl FnOnce(&Run)) {
+fn run_with(moves: &str, act: impl FnOnce(&Run)) {
     // Subscribers may read slowly.
     let unlimited = ["--client-output-buffer-limit", "pubsub 0 0 0"];
-    let server = TestServer::start(&[&["--worker-threads", "3"], &unlimited[..]].concat());
+    let workers = ["--worker-threads", "3", "--move-connections", moves];
+    let server = TestServer::start(&[&workers[..], &unlimited[..]].concat());
     let seed = variable("REDPOLL_STRESS_SEED", 1);
     let length = Duration::from_secs(variable("REDPOLL_STRESS_SECONDS", 4));
-    println!("REDPOLL_STRESS_SEED={seed}");
+    println!("REDPOLL_STRESS_SEED={seed}, move-connections {moves}");
     let until = Instant::now() + length;
     act(&Run { port: server.port(), seed, until, done: AtomicBool::new(false) });
     assert_eq!(server.client().run("PING").to_string(), "+PONG");

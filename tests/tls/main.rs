@@ -5,6 +5,7 @@ mod bus;
 mod certificates;
 mod links;
 mod listeners;
+mod moving;
 mod pki;
 mod reload;
 mod sentinels;

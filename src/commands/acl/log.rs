@@ -2,7 +2,7 @@
 
 use super::change::FLAGS;
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::spec::{Arg, Arity, CmdResult, CommandSpec, Group};
+use crate::spec::{Arg, Arity, CmdResult, CommandSpec, Group, Plan};
 
 /// The default number of entries shown.
 const SHOWN: usize = 10;
@@ -18,6 +18,7 @@ pub const ACL_LOG: Command = Command::new(
         flags: FLAGS,
         args: &[Arg::one_of("operation", &[Arg::int("count"), Arg::pure_token("reset", "RESET")])
             .optional()],
+        plan: Plan::BySize,
         ..CommandSpec::BASE
     },
     acl_log,

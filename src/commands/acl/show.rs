@@ -3,7 +3,7 @@
 use super::change::FLAGS;
 use crate::acl::Selector;
 use crate::commands::{Args, Command, Ctx, Reply, help};
-use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group};
+use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 
 pub const ACL: Command = Command::new(
     CommandSpec {
@@ -173,6 +173,7 @@ pub const ACL_WHOAMI: Command = Command::new(
         group: Group::Server,
         arity: Arity::Exact(2),
         flags: Flags::NO_SCRIPT.union(Flags::LOADING).union(Flags::STALE),
+        plan: Plan::Batch,
         ..CommandSpec::BASE
     },
     acl_whoami,

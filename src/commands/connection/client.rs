@@ -3,7 +3,7 @@
 use super::describe::describe;
 use super::session::{is_printable_token, set_name};
 use crate::commands::{Args, Command, Ctx, Reply, reply_limit};
-use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group};
+use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::state::ClientFlags;
 
 pub const CLIENT: Command = Command::new(
@@ -34,6 +34,7 @@ pub const CLIENT_GETNAME: Command = Command::new(
         group: Group::Connection,
         arity: Arity::Exact(2),
         flags: Flags::NO_SCRIPT.union(Flags::LOADING).union(Flags::STALE),
+        plan: Plan::Batch,
         ..CommandSpec::BASE
     },
     client_getname,
@@ -57,6 +58,7 @@ pub const CLIENT_ID: Command = Command::new(
         group: Group::Connection,
         arity: Arity::Exact(2),
         flags: Flags::NO_SCRIPT.union(Flags::LOADING).union(Flags::STALE),
+        plan: Plan::Batch,
         ..CommandSpec::BASE
     },
     client_id,
@@ -99,6 +101,7 @@ pub const CLIENT_SETNAME: Command = Command::new(
         arity: Arity::Exact(3),
         flags: Flags::NO_SCRIPT.union(Flags::LOADING).union(Flags::STALE),
         args: &[Arg::string("connection-name")],
+        plan: Plan::BySize,
         ..CommandSpec::BASE
     },
     client_setname,
@@ -122,6 +125,7 @@ pub const CLIENT_SETINFO: Command = Command::new(
             "attr",
             &[Arg::string("libname").token("LIB-NAME"), Arg::string("libver").token("LIB-VER")],
         )],
+        plan: Plan::BySize,
         ..CommandSpec::BASE
     },
     client_setinfo,

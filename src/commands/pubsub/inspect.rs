@@ -1,7 +1,7 @@
 //! PUBSUB: introspection of channels and subscribers.
 
 use crate::commands::{Args, Command, Ctx, Reply, help};
-use crate::spec::{Arg, ArgKind, Arity, Categories, CmdResult, CommandSpec, Flags, Group};
+use crate::spec::{Arg, ArgKind, Arity, Categories, CmdResult, CommandSpec, Flags, Group, Plan};
 
 const FLAGS: Flags = Flags::PUBSUB.union(Flags::LOADING).union(Flags::STALE);
 const PATTERN: &[Arg] = &[Arg::new("pattern", ArgKind::Pattern).optional()];
@@ -72,6 +72,7 @@ pub const PUBSUB_NUMPAT: Command = Command::new(
         group: Group::Pubsub,
         arity: Arity::Exact(2),
         flags: FLAGS,
+        plan: Plan::Batch,
         ..CommandSpec::BASE
     },
     |cx, _| Ok(Reply::Int(cx.server.pubsub.patterns() as i64)),
@@ -87,6 +88,7 @@ pub const PUBSUB_NUMSUB: Command = Command::new(
         arity: Arity::AtLeast(2),
         flags: FLAGS,
         args: &[Arg::string("channel").optional().multiple()],
+        plan: Plan::BySize,
         ..CommandSpec::BASE
     },
     |cx, args| subscribers(cx, args, false),
@@ -103,6 +105,7 @@ pub const PUBSUB_SHARDNUMSUB: Command = Command::new(
         arity: Arity::AtLeast(2),
         flags: FLAGS,
         args: &[Arg::string("shardchannel").optional().multiple()],
+        plan: Plan::BySize,
         ..CommandSpec::BASE
     },
     |cx, args| subscribers(cx, args, true),

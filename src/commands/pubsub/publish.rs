@@ -55,15 +55,16 @@ pub const SPUBLISH: Command = Command::new(
 );
 
 fn publish(cx: &mut Ctx<'_>, args: &mut Args<'_>, shard: bool) -> CmdResult<Reply> {
-    let channel = Bytes::copy_from_slice(args.bytes()?);
-    let message = Bytes::copy_from_slice(args.bytes()?);
+    let (channel, message) = (args.bytes()?, args.bytes()?);
     // Replica-local writes only go to the AOF, which does not need messages. In a cluster, the bus
     // delivers messages instead of replication.
     let is_propagated = cx.view.is_none() && !cx.server.log.is_local();
-    let is_logged = is_propagated && cx.observers.contains(Observers::LOGGED);
-    let request = is_logged.then(|| args.request());
-    if cx.defer_publish((&channel, &message), shard, request) {
-        return Ok(Reply::Int(count(cx, &channel, &message, shard) as i64));
+    if cx.effects.deferred_messages.is_some() {
+        let is_logged = is_propagated && cx.observers.contains(Observers::LOGGED);
+        let (name, payload) = (Bytes::copy_from_slice(channel), Bytes::copy_from_slice(message));
+        if cx.defer_publish((&name, &payload), shard, is_logged.then(|| args.request())) {
+            return Ok(Reply::Int(count(cx, channel, shard) as i64));
+        }
     }
     if is_propagated {
         cx.propagate_always();
@@ -72,22 +73,23 @@ fn publish(cx: &mut Ctx<'_>, args: &mut Args<'_>, shard: bool) -> CmdResult<Repl
 }
 
 /// The number of connections that would receive a message.
-fn count(cx: &Ctx<'_>, channel: &Bytes, message: &Bytes, shard: bool) -> usize {
+fn count(cx: &Ctx<'_>, channel: &[u8], shard: bool) -> usize {
     let pubsub = &cx.server.pubsub;
     let nothing = |_: &Arc<ClientShared>, _| {};
     match shard {
-        true => pubsub.publish_to_shard(channel, message, nothing),
-        false => pubsub.publish(channel, message, nothing),
+        true => pubsub.publish_to_shard(channel, b"", nothing),
+        false => pubsub.publish(channel, b"", nothing),
     }
 }
 
 /// Delivers a message to all subscribers. Returns the number of receivers on this node.
 pub(in crate::commands) fn deliver(
     cx: &mut Ctx<'_>,
-    channel: Bytes,
-    message: Bytes,
+    channel: impl AsRef<[u8]>,
+    message: impl AsRef<[u8]>,
     shard: bool,
 ) -> usize {
+    let (channel, message) = (channel.as_ref(), message.as_ref());
     // A client that publishes to its own subscription expects the message before the reply. That
     // does not apply inside a transaction's reply, or when replies are off.
     let before_reply = cx.may_block && !cx.client.is_muted();
@@ -97,11 +99,12 @@ pub(in crate::commands) fn deliver(
         if is_own { out.value(&message) } else { pubsub::post(client, message) }
     };
     let count = if shard {
-        cx.server.pubsub.publish_to_shard(&channel, &message, deliver)
+        cx.server.pubsub.publish_to_shard(channel, message, deliver)
     } else {
-        cx.server.pubsub.publish(&channel, &message, deliver)
+        cx.server.pubsub.publish(channel, message, deliver)
     };
     if cx.view.is_some() {
+        let (channel, message) = (Bytes::copy_from_slice(channel), Bytes::copy_from_slice(message));
         cx.server.control.outbox.post(me, Published { channel, message, shard });
     }
     count

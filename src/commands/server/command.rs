@@ -1,11 +1,15 @@
 //! COMMAND: command metadata for clients and proxies.
 
+use std::ops::Range;
+
+use bytes::Bytes;
+
 use crate::base::glob;
 use crate::commands::{Args, Command, Ctx, Registered, Reply, Table, help};
-use crate::resp::Encoder;
+use crate::resp::{Encoder, Proto};
 use crate::spec::{
     Arg, ArgKind, Arity, Begin, Categories, CmdError, CmdResult, CommandSpec, Find, Flags, Group,
-    KeySpec,
+    KeySpec, Plan,
 };
 
 pub const COMMAND: Command = Command::new(
@@ -25,13 +29,29 @@ pub const COMMAND: Command = Command::new(
 );
 
 fn command(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
-    describe_all(cx.out, cx.table);
+    let all = &Descriptions::of(cx.table, cx.out.proto()).all;
+    cx.out.raw_shared(all.clone());
     Ok(Reply::Written)
 }
 
-fn describe_all(out: &mut Encoder, table: &Table) {
-    out.array(table.top_level().count());
-    table.top_level().for_each(|command| describe(out, table, command));
+/// The encoded reply to COMMAND. It is cached, because the command table never changes.
+#[derive(Debug)]
+pub(in crate::commands) struct Descriptions {
+    all: Bytes,
+    /// The position of each command's entry in `all`, by the command's index.
+    entries: Vec<Range<usize>>,
+}
+
+impl Descriptions {
+    fn of(table: &Table, proto: Proto) -> &Descriptions {
+        table.descriptions[usize::from(proto == Proto::Resp3)].get_or_init(|| {
+            let mut out = Encoder::new(proto);
+            let mut entries = vec![Range::default(); table.all().len()];
+            out.array(table.top_level_count());
+            table.top_level().for_each(|command| describe(&mut out, table, command, &mut entries));
+            Descriptions { all: out.into_bytes().into_boxed_slice().into(), entries }
+        })
+    }
 }
 
 pub const COMMAND_COUNT: Command = Command::new(
@@ -44,13 +64,14 @@ pub const COMMAND_COUNT: Command = Command::new(
         arity: Arity::Exact(2),
         flags: Flags::LOADING.union(Flags::STALE),
         categories: Some(Categories::CONNECTION),
+        plan: Plan::Batch,
         ..CommandSpec::BASE
     },
     command_count,
 );
 
 fn command_count(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
-    Ok(Reply::Int(cx.table.top_level().count() as i64))
+    Ok(Reply::Int(cx.table.top_level_count() as i64))
 }
 
 pub const COMMAND_INFO: Command = Command::new(
@@ -67,6 +88,7 @@ pub const COMMAND_INFO: Command = Command::new(
         args: &[Arg::string("command-name").optional().multiple()],
         tips: &["nondeterministic_output_order"],
         history: &[("7.0.0", "Allowed to be called with no argument to get info on all commands.")],
+        plan: Plan::BySize,
         ..CommandSpec::BASE
     },
     command_info,
@@ -74,22 +96,22 @@ pub const COMMAND_INFO: Command = Command::new(
 
 fn command_info(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if args.left() == 0 {
-        describe_all(cx.out, cx.table);
-        return Ok(Reply::Written);
+        return command(cx, args);
     }
+    let Descriptions { all, entries } = Descriptions::of(cx.table, cx.out.proto());
     cx.out.array(args.left());
     while args.left() > 0 {
         match cx.table.find_full(args.bytes()?) {
-            Some(command) => describe(cx.out, cx.table, command),
+            Some(command) => cx.out.raw(&all[entries[command.index].clone()]),
             None => cx.out.null_array(),
         }
     }
     Ok(Reply::Written)
 }
 
-/// One command's entry, with those of its subcommands.
-fn describe(out: &mut Encoder, table: &Table, command: &Registered) {
-    let spec = command.spec;
+/// Writes one command's entry with those of its subcommands, and records their positions.
+fn describe(out: &mut Encoder, table: &Table, command: &Registered, entries: &mut [Range<usize>]) {
+    let (spec, start) = (command.spec, out.len());
     let (first, last, step) = spec.legacy_range();
     out.array(10);
     out.bulk(spec.name.as_bytes());
@@ -111,7 +133,8 @@ fn describe(out: &mut Encoder, table: &Table, command: &Registered) {
         count => out.array(count),
     }
     let subcommands = command.subcommands.iter().filter_map(|&sub| table.by_index(sub));
-    subcommands.for_each(|subcommand| describe(out, table, subcommand));
+    subcommands.for_each(|subcommand| describe(out, table, subcommand, entries));
+    entries[command.index] = start..out.len();
 }
 
 fn describe_key(out: &mut Encoder, key: &KeySpec) {

@@ -2,7 +2,7 @@
 
 use crate::commands::{Args, Command, Ctx, Reply, Table, keys};
 use crate::resp::OwnedRequest;
-use crate::spec::{Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group};
+use crate::spec::{Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 
 pub const COMMAND_GETKEYS: Command = Command::new(
     CommandSpec {
@@ -14,6 +14,7 @@ pub const COMMAND_GETKEYS: Command = Command::new(
         arity: Arity::AtLeast(4),
         flags: Flags::LOADING.union(Flags::STALE),
         categories: Some(Categories::CONNECTION),
+        plan: Plan::BySize,
         ..CommandSpec::BASE
     },
     command_getkeys,
@@ -63,6 +64,7 @@ pub const COMMAND_GETKEYSANDFLAGS: Command = Command::new(
         arity: Arity::AtLeast(4),
         flags: Flags::LOADING.union(Flags::STALE),
         categories: Some(Categories::CONNECTION),
+        plan: Plan::BySize,
         ..CommandSpec::BASE
     },
     command_getkeysandflags,

@@ -23,6 +23,7 @@ pub const DBSIZE: Command = Command::new(
         flags: Flags::READONLY.union(Flags::FAST),
         categories: Some(Categories::KEYSPACE),
         tips: &["request_policy:all_shards", "response_policy:agg_sum"],
+        plan: Plan::Batch,
         ..CommandSpec::BASE
     },
     dbsize,

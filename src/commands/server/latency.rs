@@ -2,7 +2,7 @@
 
 use crate::commands::{Args, Command, Ctx, Registered, Reply, help};
 use crate::resp::Encoder;
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::state::Stats;
 use crate::state::metrics::histogram::{BUCKETS, bucket_limit};
 use crate::state::metrics::latency::Spikes;
@@ -35,6 +35,7 @@ pub const LATENCY_LATEST: Command = Command::new(
         arity: Arity::Exact(2),
         flags: Flags::ADMIN.union(Flags::NO_SCRIPT).union(Flags::LOADING).union(Flags::STALE),
         tips: &["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"],
+        plan: Plan::Batch,
         ..CommandSpec::BASE
     },
     latency_latest,

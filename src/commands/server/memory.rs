@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering;
 
 use crate::commands::{Args, Command, Ctx, Reply, help};
-use crate::keyspace::Reservations;
 use crate::spec::{
     Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan,
 };
@@ -73,22 +72,20 @@ pub const MEMORY_STATS: Command = Command::new(
         group: Group::Server,
         arity: Arity::Exact(2),
         tips: &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"],
-        plan: Plan::AllSlots,
         ..CommandSpec::BASE
     },
     memory_stats,
 );
 
-fn memory_stats(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    if cx.waits_for_reservation(Reservations::first) {
-        return Ok(Reply::Written);
-    }
+fn memory_stats(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
     let memory = cx.server.read_memory(cx.now);
     let peak = cx.server.stats.peak_memory_bytes.load(Ordering::Relaxed).max(memory.allocated);
     let clients = cx.server.clients.memory();
-    let (keys, dataset) = cx.db.all_slots(args.plan())?.total_size();
-    let keys = keys as u64;
+    let keyspace = &cx.server.keyspace;
+    let allocated = keyspace.database_numbers().filter(|&db| keyspace.is_allocated(db));
+    let keys = allocated.map(|db| cx.db.size(db) as u64).sum::<u64>();
     let overhead = memory.startup + clients;
+    let dataset = memory.allocated.saturating_sub(overhead);
     let net = memory.allocated.saturating_sub(memory.startup).max(1);
     let ratio = |part: u64, whole: u64| part as f64 / whole.max(1) as f64;
     let integers = [

@@ -2,7 +2,7 @@
 
 use crate::base::number::parse_i64;
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::state::Request;
 use crate::state::control::Shutdown;
 
@@ -16,6 +16,7 @@ pub const TIME: Command = Command::new(
         arity: Arity::Exact(1),
         flags: Flags::LOADING.union(Flags::STALE).union(Flags::FAST),
         tips: &["nondeterministic_output"],
+        plan: Plan::Batch,
         ..CommandSpec::BASE
     },
     time,

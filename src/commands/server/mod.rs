@@ -18,6 +18,7 @@ mod slowlog;
 
 pub use digest::value_digest;
 
+pub(super) use self::command::Descriptions;
 use super::Command;
 
 pub const COMMANDS: &[&Command] = &[

@@ -1,7 +1,7 @@
 //! MODULE: redpoll has no modules and cannot load any.
 
 use crate::commands::{Args, Command, Ctx, Reply, help};
-use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group};
+use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 
 const NOT_LOADED: CmdError = CmdError::text("ERR redpoll does not load modules");
 const NO_SUCH: CmdError =
@@ -39,6 +39,7 @@ pub const MODULE_LIST: Command = Command::new(
         arity: Arity::Exact(2),
         flags: Flags::ADMIN.union(Flags::NO_SCRIPT),
         tips: &["nondeterministic_output_order"],
+        plan: Plan::Batch,
         ..CommandSpec::BASE
     },
     module_list,

@@ -68,6 +68,7 @@ pub const LASTSAVE: Command = Command::new(
         flags: Flags::LOADING.union(Flags::STALE).union(Flags::FAST),
         categories: Some(Categories::ADMIN.union(Categories::DANGEROUS)),
         tips: &["nondeterministic_output"],
+        plan: Plan::Batch,
         ..CommandSpec::BASE
     },
     lastsave,

@@ -1,7 +1,7 @@
 //! SLOWLOG: the most recent slow commands.
 
 use crate::commands::{Args, Command, Ctx, Reply, help};
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 
 /// The default number of entries that SLOWLOG GET returns.
 const SHOWN: usize = 10;
@@ -73,6 +73,7 @@ pub const SLOWLOG_LEN: Command = Command::new(
         arity: Arity::Exact(2),
         flags: Flags::ADMIN.union(Flags::LOADING).union(Flags::STALE),
         tips: &["request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"],
+        plan: Plan::Batch,
         ..CommandSpec::BASE
     },
     slowlog_len,

@@ -20,7 +20,7 @@ pub use memory::MaxmemoryPolicy;
 pub use newer::{CertificateUser, LogTimestamp, SaveBehavior, VersionCheck};
 pub use observe::ScriptLocking;
 pub use persistence::Fsync;
-pub use process::{LogFormat, LogLevel, Supervised};
+pub use process::{LogFormat, LogLevel, MoveConnections, Supervised};
 pub use replication::{DisklessLoad, PropagationError};
 pub use security::{EnableFor, PubsubDefault, SanitizeDump};
 pub use tls::AuthClients;

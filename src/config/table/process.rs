@@ -22,6 +22,13 @@ choices! {
         Logfmt = "logfmt",
     }
 
+    /// When connections move from one worker to another.
+    pub enum MoveConnections {
+        No = "no",
+        Busy = "busy",
+        Always = "always",
+    }
+
     /// The service manager to notify of readiness.
     pub enum Supervised {
         Upstart = "upstart",
@@ -36,6 +43,11 @@ macro_rules! process {
         $crate::config::declare::collect! { $done $later "Process" {
             /// How many threads serve clients. Zero is one per processor core.
             worker_threads: u32 = 0, Int(0..=512), AtStart + OURS;
+
+            /// When connections move between workers. With `busy`, a worker that stays much busier
+            /// than another passes some of its active connections to that one. With `always`, a
+            /// connection moves after every turn, which is slow and meant for tests.
+            move_connections: MoveConnections = MoveConnections::Busy, Choice, AtRuntime + OURS;
 
             /// How many databases SELECT chooses from. A cluster has only database 0.
             databases: u32 = 16, Int(1..=256), AtStart;

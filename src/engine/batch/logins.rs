@@ -25,7 +25,7 @@ pub(super) fn may_continue(session: &mut Session, worker: &mut Worker) -> bool {
         shared.post(Mail::Kill);
     } else if let Err(error) = check(requests.first(), settings) {
         tracing::debug!(client = shared.id, %error, "protocol error");
-        stats.count_error("ERR");
+        stats.count_error(refs.lane, "ERR");
         out.raw(&error.reply().unwrap_or_default());
     } else {
         return true;

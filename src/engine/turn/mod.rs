@@ -150,7 +150,7 @@ impl Session {
         match error.reply() {
             Some(reply) => {
                 tracing::debug!(client, %error, "protocol error");
-                stats.count_error("ERR");
+                stats.count_error(worker.index, "ERR");
                 self.out.raw(&reply);
             }
             None => {

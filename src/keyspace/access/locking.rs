@@ -445,7 +445,7 @@ impl<'k> LockedSlots<'k> {
         let (mut db, mut keys, mut expires) = (self.db, 0, 0);
         for guard in self.guards.drain(..) {
             if guard.place.db != db {
-                self.keyspace.count(db, guard.place.slot, keys, expires);
+                self.keyspace.count(db, keys, expires);
                 (db, keys, expires) = (guard.place.db, 0, 0);
             }
             let before = (guard.keys as usize, guard.expires as usize);
@@ -462,7 +462,7 @@ impl<'k> LockedSlots<'k> {
             }
         }
         self.late = 0;
-        self.keyspace.count(db, Slot::new(0).expect("slot 0"), keys, expires);
+        self.keyspace.count(db, keys, expires);
         self.keyspace.accounting().add(std::mem::take(&mut self.grown));
         self.counters
     }

@@ -116,7 +116,7 @@ impl Evictor {
             keys += store.len() as i64 - before.0 as i64;
             expires += store.expires() as i64 - before.1 as i64;
             if locked.peek().is_none_or(|(next, ..)| next.db != place.db) {
-                keyspace.count(place.db, place.slot, keys, expires);
+                keyspace.count(place.db, keys, expires);
                 (keys, expires) = (0, 0);
             }
         }

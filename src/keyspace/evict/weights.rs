@@ -6,6 +6,9 @@ use crate::keyspace::keyspace::Keyspace;
 /// The keys are counted again after this many draws for each database that had keys, so that a
 /// draw costs about the same with any number of databases.
 const DRAWS_PER_DATABASE: usize = 16;
+/// Counting reads a cache line of each thread, so the interval is at least this many draws per
+/// thread.
+const DRAWS_PER_THREAD: usize = 4;
 
 /// The recent key counts of the databases that have keys.
 #[derive(Default)]
@@ -44,6 +47,7 @@ impl DatabaseWeights {
                 self.sums.push((db, sum));
             }
         }
-        self.draws_left = self.sums.len() * DRAWS_PER_DATABASE;
+        let threads = keyspace.keyspace_lock().threads();
+        self.draws_left = self.sums.len() * DRAWS_PER_DATABASE.max(threads * DRAWS_PER_THREAD);
     }
 }

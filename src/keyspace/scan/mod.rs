@@ -204,15 +204,6 @@ impl AllSlots<'_, '_> {
         self.look(slot, |store| (store.len(), store.bytes()))
     }
 
-    /// Number of keys in all databases, and the bytes that they take.
-    #[must_use]
-    pub fn total_size(&self) -> (usize, u64) {
-        let places = |db| self.slots_from(db, 0).map(move |slot| Place { db, slot });
-        let places = self.keyspace.database_numbers().flat_map(places);
-        let sizes = places.map(|place| self.look_at(place, |store| (store.len(), store.bytes())));
-        sizes.fold((0, 0), |sum, size| (sum.0 + size.0, sum.1 + size.1))
-    }
-
     /// Empties a slot. The caller frees the table, on another thread if it is large.
     pub fn flush_slot(&mut self, slot: Slot) -> Table {
         let (keyspace, place) = (self.keyspace, Place { db: self.db(), slot });

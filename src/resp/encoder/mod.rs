@@ -10,7 +10,6 @@
 use bytes::Bytes;
 
 use super::buffer_pool::BufferPool;
-use super::value::Value;
 use crate::base::copy_bytes;
 use crate::base::number::{format_double, with_plain_double};
 
@@ -64,6 +63,12 @@ impl Encoder {
     pub fn new(proto: Proto) -> Encoder {
         let (buf, shared) = (Vec::new(), Vec::new());
         Encoder { buf, shared, shared_bytes: 0, proto, limit: usize::MAX, dropped_at: None }
+    }
+
+    /// An empty RESP2 encoder with room for `bytes`.
+    #[must_use]
+    pub fn with_capacity(bytes: usize) -> Encoder {
+        Encoder { buf: Vec::with_capacity(bytes), ..Encoder::default() }
     }
 
     /// Takes a buffer from the pool, unless the encoder already has one.
@@ -375,41 +380,6 @@ impl Encoder {
         self.insert_length(mark, self.pick(b'*', b'~'), len);
     }
 
-    /// Writes a reply held as a tree; recurses as deep as the tree is.
-    pub fn value(&mut self, value: &Value) {
-        match value {
-            Value::Simple(text) => self.line(b'+', text),
-            Value::Error(text) => self.error(text),
-            Value::Int(value) => self.int(*value),
-            Value::Bulk(bytes) => self.bulk_shared(bytes.clone()),
-            Value::Null => self.null(),
-            Value::NullArray => self.null_array(),
-            Value::Double(value) => self.double(*value),
-            Value::Bool(value) => self.bool(*value),
-            Value::Verbatim { format, text } => self.verbatim(*format, text),
-            Value::BigNumber(digits) => self.big_number(digits),
-            Value::Array(items) => {
-                self.array(items.len());
-                items.iter().for_each(|item| self.value(item));
-            }
-            Value::Set(items) => {
-                self.set(items.len());
-                items.iter().for_each(|item| self.value(item));
-            }
-            Value::Push(items) => {
-                self.push(items.len());
-                items.iter().for_each(|item| self.value(item));
-            }
-            Value::Map(pairs) => {
-                self.map(pairs.len());
-                for (key, value) in pairs {
-                    self.value(key);
-                    self.value(value);
-                }
-            }
-        }
-    }
-
     /// Everything written, in one piece: for callers that do not queue it.
     #[must_use]
     pub fn into_bytes(self) -> Vec<u8> {
@@ -488,3 +458,4 @@ impl Encoder {
 mod limit;
 #[cfg(test)]
 mod tests;
+mod tree;

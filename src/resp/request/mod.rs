@@ -199,6 +199,17 @@ impl Parser {
         self.failed.is_some()
     }
 
+    /// Whether the last `parse` stopped inside an argument that usually takes several reads.
+    #[inline]
+    #[must_use]
+    pub fn awaits_large_argument(&self) -> bool {
+        match self.stage {
+            Stage::Request | Stage::Length { .. } => false,
+            Stage::Small { len, .. } => len >= INPUT_START / 2,
+            Stage::Big { .. } | Stage::BigEnd { .. } => true,
+        }
+    }
+
     /// Bytes received and not yet consumed.
     #[must_use]
     pub fn buffered(&self) -> usize {

@@ -1,14 +1,15 @@
 //! One connection's task: moves bytes between its socket and its session.
 
 pub(super) mod clients_cron;
+mod input;
 mod limit;
+pub(super) mod moving;
 mod output;
 mod suspension;
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::future::Future;
-use std::io;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -16,12 +17,12 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::BufMut;
-use tokio::io::AsyncReadExt;
 use tokio::time::Sleep;
 
+use self::input::LARGE_READS_MAX;
 use self::limit::SoftLimitTimer;
-use super::net::{Stream, is_tls_hello, log_rejection};
+use super::balance::{Balancer, Usage};
+use super::net::Stream;
 use super::replication::{self, Replicator};
 use super::thread_caches::WorkerCaches;
 use crate::base::Millis;
@@ -46,17 +47,26 @@ pub(super) struct WorkerContext {
     pub replicator: Replicator,
     pub buffers: RefCell<BufferPool>,
     pub caches: RefCell<WorkerCaches>,
+    pub balancer: Balancer,
     coroutines: RefCell<Coroutines>,
     /// Messages on their way from a mailbox to its session; empty in between.
     mail: RefCell<VecDeque<Mail>>,
 }
 
 impl WorkerContext {
-    pub(super) fn new(worker: Worker, replicator: Replicator) -> WorkerContext {
+    pub(super) fn new(worker: Worker, replicator: Replicator, balancer: Balancer) -> WorkerContext {
         let caches = RefCell::new(WorkerCaches::new(worker.index));
         let (worker, buffers, mail) =
             (RefCell::new(worker), RefCell::default(), RefCell::default());
-        WorkerContext { worker, replicator, buffers, caches, coroutines: RefCell::default(), mail }
+        WorkerContext {
+            worker,
+            replicator,
+            buffers,
+            caches,
+            balancer,
+            coroutines: RefCell::default(),
+            mail,
+        }
     }
 }
 
@@ -91,6 +101,7 @@ pub(super) struct Connection {
     overdue: SoftLimitTimer,
     /// The timer of the current wait, with its deadline.
     alarm: Option<(Millis, Pin<Box<Sleep>>)>,
+    usage: Usage,
 }
 
 /// Yields until the runtime has polled all other sockets. A task that simply wakes itself would get
@@ -120,6 +131,7 @@ impl Connection {
             ended: false,
             overdue: SoftLimitTimer::default(),
             alarm: None,
+            usage: Usage::default(),
         }
     }
 
@@ -147,11 +159,11 @@ impl Connection {
     }
 
     /// Ready when the connection is over.
-    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.suspended.is_some() {
             ready!(self.resume(cx));
         }
-        let mut has_run = false;
+        let (mut has_run, mut budget) = (false, LARGE_READS_MAX);
         loop {
             self.released = false;
             self.read_mail(cx);
@@ -164,6 +176,10 @@ impl Connection {
                 self.run();
                 if self.suspended.is_some() {
                     return self.await_resumption(cx);
+                }
+                if self.continues_large_argument(cx, &mut budget) {
+                    has_run = false;
+                    continue;
                 }
                 if self.postpones_write(cx) {
                     return Poll::Pending;
@@ -205,44 +221,6 @@ impl Connection {
             }
             Progress::NeedsInput => None,
         }
-    }
-
-    /// Reads from the socket. Returns `None` if bytes arrived.
-    fn receive(&mut self, cx: &mut Context<'_>) -> Option<Poll<()>> {
-        match self.read(cx) {
-            Poll::Pending => {
-                self.rest();
-                Some(Poll::Pending)
-            }
-            Poll::Ready(Ok(0)) if self.session.expects_reply() => {
-                self.ended = true;
-                Some(Poll::Pending)
-            }
-            Poll::Ready(Ok(0) | Err(_)) => Some(Poll::Ready(())),
-            Poll::Ready(Ok(_)) if self.is_new && self.rejects_first_bytes() => {
-                Some(Poll::Ready(()))
-            }
-            Poll::Ready(Ok(read)) => {
-                let worker = self.context.worker.borrow();
-                let stats = worker.server.stats.worker(worker.index);
-                stats.reads.add(1);
-                stats.net_in_bytes.add(read as u64);
-                self.has_read = true;
-                self.runnable = self.progress != Progress::Waiting;
-                None
-            }
-        }
-    }
-
-    /// Whether the client has begun a TLS handshake, for whose answer it would wait in vain.
-    #[cold]
-    fn rejects_first_bytes(&mut self) -> bool {
-        self.is_new = false;
-        let is_hello = is_tls_hello(self.session.parser().input());
-        if is_hello {
-            log_rejection(&self.session.client.shared.peer, "TLS handshake on the plain port");
-        }
-        is_hello
     }
 
     /// Whether the outbox's backpressure blocks this connection. A connection that waits for
@@ -376,14 +354,5 @@ impl Connection {
         let chunks = self.backlog.as_ref().map_or(0, |backlog| backlog.chunks());
         self.session.publish_sizes(self.pending(), chunks);
         self.context.worker.borrow_mut().update_client_memory(&self.session.client.shared);
-    }
-
-    /// Reads from the socket into the session's parser. Zero means end of file.
-    fn read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        let parser = self.session.parser();
-        parser.borrow(&mut self.context.buffers.borrow_mut());
-        let mut spare = parser.spare();
-        debug_assert!(spare.has_remaining_mut(), "the parser always has room");
-        pin!(self.stream.read_buf(&mut spare)).poll(cx)
     }
 }

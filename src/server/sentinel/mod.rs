@@ -218,8 +218,7 @@ impl SentinelDriver {
             Level::Warning => tracing::warn!("{name} {text}"),
         }
         if let Some(server) = self.server.as_ref().filter(|_| *level != Level::Debug) {
-            let (channel, payload) = (name.as_bytes().into(), text.clone().into());
-            server.pubsub.publish(&channel, &payload, pubsub::post);
+            server.pubsub.publish(name.as_bytes(), text.as_bytes(), pubsub::post);
         }
     }
 }

@@ -26,6 +26,9 @@ impl Monitors {
 
     /// Takes a connection out, if it is there.
     pub fn remove(&self, id: u64) {
+        if self.count() == 0 {
+            return; // every batch reads the count, so its cache line is not written needlessly
+        }
         let mut clients = self.clients.write();
         clients.retain(|client| client.id != id);
         self.count.store(clients.len(), Ordering::Relaxed);

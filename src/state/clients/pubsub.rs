@@ -12,9 +12,9 @@ use bytes::Bytes;
 use dashmap::DashMap;
 use parking_lot::{Mutex, RwLock};
 
-use crate::base::{Slot, glob};
+use crate::base::{CachePadded, Slot, glob};
 use crate::cluster::ClusterView;
-use crate::resp::Value;
+use crate::resp::{Encoder, Value};
 use crate::state::{ClientShared, Mail};
 
 /// The kind of a subscription.
@@ -117,10 +117,10 @@ impl Subscribers {
 pub struct PubSub {
     channels: DashMap<Bytes, Subscribers>,
     shard_channels: DashMap<Bytes, Subscribers>,
-    patterns: RwLock<BTreeMap<Bytes, Subscribers>>,
-    /// The number of subscriptions to channels and patterns. Asking the tables instead would lock
-    /// each of their shards, of which there are four per processor.
-    global_count: AtomicUsize,
+    patterns: CachePadded<RwLock<BTreeMap<Bytes, Subscribers>>>,
+    /// The number of names in each table, by [`SubscriptionKind`]. Asking the tables instead would
+    /// lock each of their shards, of which there are four per processor.
+    names: [AtomicUsize; 3],
     /// The version of the cluster's view that all shard channels were compared with.
     dropped_for: Mutex<Option<u64>>,
 }
@@ -137,14 +137,19 @@ impl PubSub {
         if !own.of_mut(kind).insert(name.clone()) {
             return false;
         }
+        // A name is counted under its table's lock, so a later subscriber finds it counted.
+        let add = |subscribers: &mut Subscribers| {
+            if subscribers.0.is_empty() {
+                self.names[kind as usize].fetch_add(1, Ordering::SeqCst);
+            }
+            subscribers.add(client);
+        };
         match self.table(kind) {
-            Some(table) => table.entry(name.clone()).or_default().add(client),
-            None => self.patterns.write().entry(name.clone()).or_default().add(client),
+            Some(table) => add(&mut table.entry(name.clone()).or_default()),
+            None => add(self.patterns.write().entry(name.clone()).or_default()),
         }
         if kind == SubscriptionKind::ShardChannel {
             *self.dropped_for.lock() = None;
-        } else {
-            self.global_count.fetch_add(1, Ordering::SeqCst);
         }
         true
     }
@@ -160,25 +165,36 @@ impl PubSub {
         if !own.of_mut(kind).remove(name) {
             return false;
         }
-        match self.table(kind) {
-            Some(table) => {
-                table.remove_if_mut(name, |_, subscribers| subscribers.remove(client.id));
-            }
+        let leave = |subscribers: &mut Subscribers| subscribers.remove(client.id);
+        let was_last = match self.table(kind) {
+            Some(table) => table.remove_if_mut(name, |_, subscribers| leave(subscribers)).is_some(),
             None => {
                 let mut patterns = self.patterns.write();
-                if patterns.get_mut(name).is_some_and(|subscribers| subscribers.remove(client.id)) {
-                    patterns.remove(name);
-                }
+                patterns.get_mut(name).is_some_and(leave) && patterns.remove(name).is_some()
             }
-        }
-        if kind != SubscriptionKind::ShardChannel {
-            self.global_count.fetch_sub(1, Ordering::SeqCst);
+        };
+        if was_last {
+            self.uncount(kind);
         }
         true
     }
 
+    /// Records that a name was removed from its table.
+    fn uncount(&self, kind: SubscriptionKind) {
+        self.names[kind as usize].fetch_sub(1, Ordering::SeqCst);
+    }
+
+    /// The number of names of a kind that have a subscriber.
+    #[inline]
+    fn count(&self, kind: SubscriptionKind) -> usize {
+        self.names[kind as usize].load(Ordering::SeqCst)
+    }
+
     /// Ends all subscriptions of a closing connection.
     pub fn leave(&self, own: &mut Subscriptions, client: &ClientShared) {
+        if own.is_empty() {
+            return;
+        }
         for kind in
             [SubscriptionKind::Channel, SubscriptionKind::Pattern, SubscriptionKind::ShardChannel]
         {
@@ -191,13 +207,16 @@ impl PubSub {
     /// Ends the subscriptions of killed connections before their own threads do. Visits all
     /// channels and patterns.
     pub fn drop_killed(&self) {
-        let keeps = |subscribers: &mut Subscribers| {
+        let keeps = |kind, subscribers: &mut Subscribers| {
             subscribers.0.retain(|client| !client.is_killed());
+            if subscribers.0.is_empty() {
+                self.uncount(kind);
+            }
             !subscribers.0.is_empty()
         };
-        self.channels.retain(|_, subscribers| keeps(subscribers));
-        self.shard_channels.retain(|_, subscribers| keeps(subscribers));
-        self.patterns.write().retain(|_, subscribers| keeps(subscribers));
+        self.channels.retain(|_, it| keeps(SubscriptionKind::Channel, it));
+        self.shard_channels.retain(|_, it| keeps(SubscriptionKind::ShardChannel, it));
+        self.patterns.write().retain(|_, it| keeps(SubscriptionKind::Pattern, it));
     }
 
     /// The hash table for a kind of channel. Patterns have none, because each message is matched
@@ -213,25 +232,31 @@ impl PubSub {
     /// Whether there are no subscriptions other than to shard channels.
     #[must_use]
     pub fn is_quiet(&self) -> bool {
-        self.global_count.load(Ordering::SeqCst) == 0
+        self.count(SubscriptionKind::Channel) == 0 && self.patterns() == 0
     }
 
     /// Calls `deliver` for each subscriber of the channel or of a matching pattern. Returns the
     /// number of deliveries.
     pub fn publish(
         &self,
-        channel: &Bytes,
-        payload: &Bytes,
+        channel: &[u8],
+        payload: &[u8],
         mut deliver: impl FnMut(&Arc<ClientShared>, Arc<Value>),
     ) -> usize {
         let mut count = 0;
-        if let Some(subscribers) = self.channels.get(channel) {
+        // Taking a read lock writes to shared memory, so an empty table is not locked.
+        if self.count(SubscriptionKind::Channel) > 0
+            && let Some(subscribers) = self.channels.get(channel)
+        {
             let message = message(b"message", &[channel, payload]);
             count += subscribers.deliver(&message, &mut deliver);
         }
+        if self.patterns() == 0 {
+            return count;
+        }
         for (pattern, subscribers) in self.patterns.read().iter() {
             if glob::matches(pattern, channel, false) {
-                let message = message(b"pmessage", &[pattern, channel, payload]);
+                let message = message(b"pmessage", &[&pattern[..], channel, payload]);
                 count += subscribers.deliver(&message, &mut deliver);
             }
         }
@@ -241,10 +266,13 @@ impl PubSub {
     /// As [`PubSub::publish`], for shard channels.
     pub fn publish_to_shard(
         &self,
-        channel: &Bytes,
-        payload: &Bytes,
+        channel: &[u8],
+        payload: &[u8],
         mut deliver: impl FnMut(&Arc<ClientShared>, Arc<Value>),
     ) -> usize {
+        if self.count(SubscriptionKind::ShardChannel) == 0 {
+            return 0;
+        }
         let Some(subscribers) = self.shard_channels.get(channel) else {
             return 0;
         };
@@ -269,7 +297,8 @@ impl PubSub {
         let all = self.shard_channels.iter().map(|entry| entry.key().clone());
         let lost: Vec<Bytes> = all.filter(|channel| !is_served(Slot::of(channel))).collect();
         for channel in lost {
-            let (_, subscribers) = self.shard_channels.remove(&channel).unwrap_or_default();
+            let Some((_, subscribers)) = self.shard_channels.remove(&channel) else { continue };
+            self.uncount(SubscriptionKind::ShardChannel);
             for client in subscribers.0 {
                 client.post(Mail::ShardChannelGone(channel.clone()));
             }
@@ -296,13 +325,13 @@ impl PubSub {
     /// Distinct patterns subscribed to.
     #[must_use]
     pub fn patterns(&self) -> usize {
-        self.patterns.read().len()
+        self.count(SubscriptionKind::Pattern)
     }
 
     /// Channels with a subscriber: global ones and those of shards.
     #[must_use]
     pub fn channel_counts(&self) -> (usize, usize) {
-        (self.channels.len(), self.shard_channels.len())
+        (self.count(SubscriptionKind::Channel), self.count(SubscriptionKind::ShardChannel))
     }
 }
 
@@ -311,8 +340,13 @@ pub fn post(client: &Arc<ClientShared>, message: Arc<Value>) {
     client.post(Mail::Push(message));
 }
 
-fn message(kind: &'static [u8], parts: &[&Bytes]) -> Arc<Value> {
-    let kind = Value::Bulk(Bytes::from_static(kind));
-    let parts = parts.iter().map(|&part| Value::Bulk(part.clone()));
-    Arc::new(Value::Push(std::iter::once(kind).chain(parts).collect()))
+/// Encodes a message once for all its recipients.
+fn message(kind: &[u8], parts: &[&[u8]]) -> Arc<Value> {
+    /// More than the header and the line break of a bulk string take.
+    const FRAMING: usize = 32;
+    let bytes = parts.iter().map(|part| part.len() + FRAMING).sum::<usize>();
+    let mut out = Encoder::with_capacity(kind.len() + FRAMING + bytes);
+    out.bulk(kind);
+    parts.iter().for_each(|part| out.bulk(part));
+    Arc::new(Value::EncodedPush { len: 1 + parts.len(), elements: out.into_bytes().into() })
 }

@@ -11,11 +11,16 @@ use super::client::EvictionNotices;
 use super::kill::DeferredReply;
 use crate::state::{ClientFlags, ClientShared};
 
+/// The shards of the table of connections. INFO locks each, so their number does not depend on the
+/// number of processors.
+const SHARDS: usize = 8;
+
 /// A killed connection, and the reply that waits until it is closed.
 type Killed = (Arc<ClientShared>, Arc<DeferredReply>);
 
 /// Every connection by id. A side table that any thread may read; ids are never used twice.
 #[derive(Debug)]
+#[repr(align(128))]
 pub struct Registry {
     by_id: DashMap<u64, Arc<ClientShared>>,
     /// Killed connections that are not closed yet.
@@ -36,7 +41,7 @@ impl Registry {
     #[must_use]
     pub fn new(workers: usize) -> Registry {
         Registry {
-            by_id: DashMap::new(),
+            by_id: DashMap::with_shard_amount(SHARDS),
             closing: Mutex::default(),
             next_id: AtomicU64::default(),
             count: AtomicUsize::default(),
@@ -87,6 +92,14 @@ impl Registry {
         least
     }
 
+    /// Assigns a connection to another worker. Its present worker calls this when it has stopped
+    /// serving the connection.
+    pub fn reassign(&self, client: &ClientShared, worker: usize) {
+        self.per_worker[client.worker()].fetch_sub(1, Ordering::Relaxed);
+        self.per_worker[worker].fetch_add(1, Ordering::Relaxed);
+        client.move_to(worker);
+    }
+
     pub fn insert(&self, client: Arc<ClientShared>) {
         self.by_id.insert(client.id, client);
     }
@@ -101,7 +114,7 @@ impl Registry {
 
     /// Forgets an admitted and assigned connection.
     pub fn remove(&self, client: &ClientShared) {
-        self.per_worker[client.worker].fetch_sub(1, Ordering::Relaxed);
+        self.per_worker[client.worker()].fetch_sub(1, Ordering::Relaxed);
         self.forget(client, || self.dismiss());
     }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use dashmap::DashMap;
+use smallvec::SmallVec;
 
 /// A key of a database.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -23,38 +24,39 @@ impl Name {
     }
 }
 
-/// A connection's flag that a watched key has changed. EXEC checks it.
+/// The flag through which writers tell a connection that a watched key has changed.
+type Touched = Arc<AtomicBool>;
+
+/// A connection's flag that a watched key has changed. EXEC checks it. It is allocated with the
+/// first watched key.
 #[derive(Debug, Default)]
-pub struct Watcher(AtomicBool);
+pub struct Watcher(Option<Touched>);
 
 impl Watcher {
     #[must_use]
     pub fn is_touched(&self) -> bool {
-        self.0.load(Ordering::Acquire)
-    }
-
-    pub fn touch(&self) {
-        self.0.store(true, Ordering::Release);
+        self.0.as_ref().is_some_and(|touched| touched.load(Ordering::Acquire))
     }
 }
 
 /// The keys a connection watches.
 #[derive(Debug, Default)]
 pub struct Watching {
-    pub watcher: Arc<Watcher>,
+    pub watcher: Watcher,
     /// The watched keys, each with whether it existed when WATCH ran.
     pub keys: BTreeMap<Name, bool>,
 }
 
 /// Every watched key with its watchers.
 #[derive(Debug, Default)]
+#[repr(align(128))]
 pub struct Watches {
     count: AtomicUsize,
     /// The watchers of each key, sorted by address for binary search.
-    watchers: DashMap<Name, Vec<Arc<Watcher>>>,
+    watchers: DashMap<Name, SmallVec<[Touched; 2]>>,
 }
 
-fn place(watchers: &[Arc<Watcher>], watcher: &Arc<Watcher>) -> Result<usize, usize> {
+fn place(watchers: &[Touched], watcher: &Touched) -> Result<usize, usize> {
     watchers.binary_search_by_key(&Arc::as_ptr(watcher), Arc::as_ptr)
 }
 
@@ -72,8 +74,9 @@ impl Watches {
         }
         self.count.fetch_add(1, Ordering::Relaxed);
         let mut watchers = self.watchers.entry(name.clone()).or_default();
-        if let Err(place) = place(&watchers, &watching.watcher) {
-            watchers.insert(place, Arc::clone(&watching.watcher));
+        let watcher = watching.watcher.0.get_or_insert_default();
+        if let Err(place) = place(&watchers, watcher) {
+            watchers.insert(place, Arc::clone(watcher));
         }
         drop(watchers);
         watching.keys.insert(name, existed);
@@ -81,9 +84,11 @@ impl Watches {
 
     /// Forgets everything that one connection watches.
     pub fn remove(&self, watching: &Watching) {
+        // Every batch reads the count, so a transaction without WATCH must not write to it.
+        let Some(watcher) = &watching.watcher.0 else { return };
         for name in watching.keys.keys() {
             self.watchers.remove_if_mut(name, |_, watchers| {
-                if let Ok(place) = place(watchers, &watching.watcher) {
+                if let Ok(place) = place(watchers, watcher) {
                     watchers.remove(place);
                 }
                 watchers.is_empty()
@@ -95,7 +100,7 @@ impl Watches {
     /// Marks a key's watchers as touched.
     pub fn touch(&self, db: u8, key: &[u8]) {
         if let Some(watchers) = self.watchers.get(&Name::new(db, key)) {
-            watchers.iter().for_each(|watcher| watcher.touch());
+            watchers.iter().for_each(|watcher| watcher.store(true, Ordering::Release));
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::exempt::{Corrector, Exempt, Sample};
-use crate::base::Millis;
+use crate::base::{CachePadded, Millis};
 use crate::state::Server;
 
 /// A sample is unreliable if more bytes than this were allocated or freed while it was taken,
@@ -50,8 +50,9 @@ pub struct MemorySampler {
     /// The duration of the latest sample between ticks, in microseconds.
     cost_micros: AtomicU64,
     exceeded: Exceeded,
-    /// [`Resources::system`] of the latest sample, readable without the mutex.
-    system: AtomicU64,
+    /// [`Resources::system`] of the latest sample, readable without the mutex. Every batch reads
+    /// it.
+    system: CachePadded<AtomicU64>,
 }
 
 /// The proof that a snapshot holds old values. They are exempt from `maxmemory` while it exists.

@@ -19,6 +19,7 @@ pub struct SlowEntry {
 
 /// Bounded by `slowlog-max-len`; newest first.
 #[derive(Debug, Default)]
+#[repr(align(128))]
 pub struct SlowLog(Mutex<Entries>);
 
 #[derive(Debug, Default)]

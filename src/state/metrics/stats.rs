@@ -1,11 +1,11 @@
 //! Server statistics since startup or the last CONFIG RESETSTAT.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use crate::base::Slot;
+use crate::base::{CachePadded, Slot};
 use crate::state::{BySlot, Histogram};
 
 /// The maximum number of distinct error codes counted. Redis has the same limit, which keeps
@@ -83,8 +83,15 @@ pub struct WorkerStats {
     pub net_out_bytes: Counter,
     pub reads: Counter,
     pub writes: Counter,
+    /// The connections that this worker has passed to another.
+    pub moved_connections: Counter,
     pub dirty: Counter,
     pub errors: Counter,
+    /// The error replies by code. Other threads lock it only for INFO and CONFIG RESETSTAT.
+    errors_by_code: Mutex<BTreeMap<String, u64>>,
+    /// The CPU time of a worker's thread in microseconds, as of its latest tick.
+    pub cpu_user_micros: AtomicU64,
+    pub cpu_system_micros: AtomicU64,
     /// Indexed by the command's number in the command table.
     pub by_command: Box<[CommandStats]>,
     /// Used in clusters.
@@ -97,6 +104,12 @@ impl WorkerStats {
         WorkerStats { by_command, by_slot: BySlot::new(), ..WorkerStats::default() }
     }
 
+    /// Whether this thread has a latency histogram for the command with this index.
+    #[must_use]
+    pub fn has_latencies(&self, command: usize) -> bool {
+        self.by_command[command].latency.get().is_some()
+    }
+
     /// Resets the per-command statistics.
     pub fn reset_commands(&self) {
         self.by_command.iter().for_each(CommandStats::reset);
@@ -106,7 +119,8 @@ impl WorkerStats {
 /// All statistics of the server.
 #[derive(Debug, Default)]
 pub struct Stats {
-    workers: Box<[WorkerStats]>,
+    /// Every batch reads this, so it is kept apart from the shared counters.
+    workers: CachePadded<Box<[WorkerStats]>>,
     /// The per-slot counters that all workers use if their own would take too much memory.
     pub shared_by_slot: BySlot,
     pub connections_received: AtomicU64,
@@ -132,14 +146,15 @@ pub struct Stats {
     pub lazyfreed_objects: AtomicU64,
     pub peak_memory_bytes: AtomicU64,
     pub rates: Mutex<Rates>,
-    errors: Mutex<BTreeMap<String, u64>>,
+    /// The error codes that the threads may count.
+    error_codes: Mutex<BTreeSet<String>>,
 }
 
 impl Stats {
     /// For `workers` threads that touch keys and a table of `commands` commands.
     #[must_use]
     pub fn new(workers: usize, commands: usize) -> Stats {
-        let workers = (0..workers).map(|_| WorkerStats::new(commands)).collect();
+        let workers = CachePadded((0..workers).map(|_| WorkerStats::new(commands)).collect());
         Stats { workers, shared_by_slot: BySlot::new(), ..Stats::default() }
     }
 
@@ -160,18 +175,22 @@ impl Stats {
         self.workers.iter().map(|worker| counter(worker).get()).fold(0, u64::wrapping_add)
     }
 
-    /// Counts an error reply under its code, the first word of its text; a text without one is an
-    /// `ERR`.
-    pub fn count_error(&self, text: &str) {
+    /// Counts an error reply of the thread with this lane under its code, the first word of its
+    /// text; a text without one is an `ERR`.
+    pub fn count_error(&self, lane: usize, text: &str) {
         let is_code = |token: &&str| {
             (1..ERROR_CODE_MAX).contains(&token.len())
                 && token.bytes().all(|it| it.is_ascii_graphic())
         };
         let code = text.split_once(' ').map(|(code, _)| code).filter(is_code).unwrap_or("ERR");
-        let mut errors = self.errors.lock();
+        let mut errors = self.worker(lane).errors_by_code.lock();
         if let Some(count) = errors.get_mut(code) {
             *count += 1;
-        } else if errors.len() < ERROR_CODES_MAX {
+            return;
+        }
+        let mut codes = self.error_codes.lock();
+        if codes.len() < ERROR_CODES_MAX || codes.contains(code) {
+            codes.insert(code.to_owned());
             errors.insert(code.to_owned(), 1);
         }
     }
@@ -179,14 +198,21 @@ impl Stats {
     /// Every error code with its count, by code.
     #[must_use]
     pub fn errors(&self) -> Vec<(String, u64)> {
-        self.errors.lock().iter().map(|(code, &count)| (code.clone(), count)).collect()
+        let mut sums = BTreeMap::new();
+        for worker in self.workers() {
+            for (code, count) in &*worker.errors_by_code.lock() {
+                *sums.entry(code.clone()).or_default() += count;
+            }
+        }
+        sums.into_iter().collect()
     }
 
     /// Resets the statistics per command, slot and error code, and the rates.
     pub fn reset_groups(&self) {
         self.workers.iter().for_each(WorkerStats::reset_commands);
         Slot::all().for_each(|slot| self.reset_slot(slot));
-        self.errors.lock().clear();
+        self.workers.iter().for_each(|worker| worker.errors_by_code.lock().clear());
+        self.error_codes.lock().clear();
         *self.rates.lock() = Rates::default();
     }
 }
@@ -245,16 +271,16 @@ mod tests {
     fn error_without_a_code_counts_as_err() {
         let stats = Stats::new(1, 0);
         for text in ["nothing", "", " x", "two\r\nlines here", &format!("{} x", "x".repeat(99))] {
-            stats.count_error(text);
+            stats.count_error(0, text);
         }
         assert_eq!(stats.errors(), [("ERR".to_owned(), 5)]);
     }
 
     #[test]
     fn errors_are_counted_by_code_up_to_a_bound() {
-        let stats = Stats::new(1, 0);
-        (0..1000).for_each(|n| stats.count_error(&format!("E{n} text")));
-        stats.count_error("E5 other");
+        let stats = Stats::new(2, 0);
+        (0..1000).for_each(|n| stats.count_error(n % 2, &format!("E{n} text")));
+        stats.count_error(0, "E5 on another thread");
         assert_eq!(stats.errors().len(), ERROR_CODES_MAX);
         assert!(stats.errors().contains(&("E5".to_owned(), 2)));
         stats.reset_groups();

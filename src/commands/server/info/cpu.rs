@@ -1,6 +1,10 @@
 //! INFO's CPU section.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use super::field::{Field, Value, always, gauge};
+use super::reading::Reading;
+use crate::state::WorkerStats;
 
 pub(super) const FIELDS: &[Field] = &[
     gauge("used_cpu_sys", "System CPU seconds of the process.", |it| {
@@ -12,9 +16,16 @@ pub(super) const FIELDS: &[Field] = &[
     always("used_cpu_sys_children", "0.000000"),
     always("used_cpu_user_children", "0.000000"),
     gauge("used_cpu_sys_main_thread", "System CPU seconds of the busiest worker.", |it| {
-        Value::Seconds(it.busiest_worker().0)
+        busiest_worker(it, |worker| &worker.cpu_system_micros)
     }),
     gauge("used_cpu_user_main_thread", "User CPU seconds of the busiest worker.", |it| {
-        Value::Seconds(it.busiest_worker().1)
+        busiest_worker(it, |worker| &worker.cpu_user_micros)
     }),
 ];
+
+/// The highest CPU time among the workers. It stands in for the time of Redis' main thread, and
+/// shows how close a worker is to saturating its core. It only grows.
+fn busiest_worker(reading: &Reading<'_>, micros: fn(&WorkerStats) -> &AtomicU64) -> Value {
+    let times = reading.server.stats.workers().iter().map(|it| micros(it).load(Ordering::Relaxed));
+    Value::Seconds(times.max().unwrap_or(0) as f64 / 1e6)
+}

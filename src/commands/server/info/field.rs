@@ -1,9 +1,9 @@
 //! The declaration of an INFO field: its name, description and source. INFO's output, CONFIG
 //! RESETSTAT and the reference page are derived from it.
 
-use std::fmt::{self, Display, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+pub(super) use super::lines::Lines;
 use super::reading::Reading;
 use crate::state::metrics::stats::Counter;
 use crate::state::{Server, WorkerStats};
@@ -95,21 +95,16 @@ impl Field {
     pub(super) fn write(&self, lines: &mut Lines, reading: &Reading<'_>) {
         match self.source {
             Source::Counter(place) => {
-                lines.put(self.name, place(reading.server).load(Ordering::Relaxed));
+                lines.field(self.name, &place(reading.server).load(Ordering::Relaxed).into());
             }
-            Source::Workers(place) => lines.put(self.name, reading.server.stats.sum(place)),
+            Source::Workers(place) => {
+                lines.field(self.name, &reading.server.stats.sum(place).into());
+            }
             Source::Counted { read, .. } | Source::Gauge(read) | Source::Text(read) => {
-                match read(reading) {
-                    Value::Missing => {}
-                    value => lines.put(self.name, value),
-                }
+                lines.field(self.name, &read(reading));
             }
-            Source::Bytes(read) => {
-                let bytes = read(reading);
-                lines.put(self.name, bytes);
-                lines.put(&format!("{}_human", self.name), human(bytes));
-            }
-            Source::Always(value) => lines.put(self.name, value),
+            Source::Bytes(read) => lines.size(self.name, read(reading)),
+            Source::Always(value) => lines.constant(self.name, value),
             Source::Each(write) => write(lines, reading),
         }
     }
@@ -139,21 +134,9 @@ pub(super) enum Value {
     Percent(f64),
     /// Shown to the microsecond.
     Seconds(f64),
+    /// A number of bytes, shown like `1.50M`.
+    Human(u64),
     Text(String),
-}
-
-impl Display for Value {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Value::Missing => Ok(()),
-            Value::Count(number) => write!(f, "{number}"),
-            Value::Signed(number) => write!(f, "{number}"),
-            Value::Ratio(number) => write!(f, "{number:.2}"),
-            Value::Percent(number) => write!(f, "{number:.2}%"),
-            Value::Seconds(number) => write!(f, "{number:.6}"),
-            Value::Text(text) => f.write_str(text),
-        }
-    }
 }
 
 /// Implements `From` for the types that field readers return.
@@ -182,41 +165,5 @@ values! {
 impl<T: Into<Value>> From<Option<T>> for Value {
     fn from(value: Option<T>) -> Value {
         value.map_or(Value::Missing, Into::into)
-    }
-}
-
-/// INFO's output so far, as `name:value` lines.
-#[derive(Default)]
-pub(super) struct Lines(String);
-
-impl Lines {
-    /// Begins a section.
-    pub(super) fn head(&mut self, title: &str) {
-        let gap = if self.0.is_empty() { "" } else { "\r\n" };
-        write!(self.0, "{gap}# {title}\r\n").expect("writing to a String cannot fail");
-    }
-
-    pub(super) fn put(&mut self, name: &str, value: impl Display) {
-        let start = self.0.len();
-        write!(self.0, "{name}:{value}").expect("writing to a String cannot fail");
-        if self.0[start..].contains(char::is_control) {
-            // A path or address may contain control characters, which must not break the line.
-            let shown = self.0.split_off(start).replace(char::is_control, "_");
-            self.0.push_str(&shown);
-        }
-        self.0.push_str("\r\n");
-    }
-
-    pub(super) fn as_bytes(&self) -> &[u8] {
-        self.0.as_bytes()
-    }
-}
-
-/// Formats a byte count for humans, such as `1.50M`.
-pub(super) fn human(bytes: u64) -> String {
-    let units = [(1 << 40, 'T'), (1 << 30, 'G'), (1 << 20, 'M'), (1 << 10, 'K')];
-    match units.into_iter().find(|&(unit, _)| bytes >= unit) {
-        Some((unit, letter)) => format!("{:.2}{letter}", bytes as f64 / unit as f64),
-        None => format!("{bytes}B"),
     }
 }

@@ -3,9 +3,9 @@
 use super::super::latency::counts_of;
 use super::field::{Field, Lines, each, gauge};
 use super::reading::Reading;
-use crate::state::CommandStats;
 use crate::state::metrics::histogram::percentile;
 use crate::state::metrics::stats::Counter;
+use crate::state::{CommandStats, WorkerStats};
 
 pub(super) const COMMANDS: &[Field] =
     &[each("cmdstat_<command>", "A command's calls, time, rejections and failures.", commands)];
@@ -25,8 +25,17 @@ pub(super) const CLUSTER: &[Field] =
 pub(super) const KEYSPACE: &[Field] =
     &[each("db<n>", "The number of keys in a database, and of those with a TTL.", keyspace)];
 
+/// The statistics of the threads that have run or rejected a command. A thread counts its commands
+/// after each batch, so the calling thread is always among them.
+fn active_threads<'a>(reading: &Reading<'a>) -> Vec<&'a WorkerStats> {
+    let all = reading.server.stats.workers().iter().enumerate();
+    all.filter(|(lane, it)| *lane == reading.lane || it.commands.get() > 0 || it.errors.get() > 0)
+        .map(|(_, stats)| stats)
+        .collect()
+}
+
 fn commands(lines: &mut Lines, reading: &Reading<'_>) {
-    let workers = reading.server.stats.workers();
+    let workers = active_threads(reading);
     for command in reading.table.all() {
         let sum = |counter: fn(&CommandStats) -> &Counter| {
             workers.iter().map(|it| counter(&it.by_command[command.index]).get()).sum::<u64>()
@@ -56,7 +65,9 @@ fn errors(lines: &mut Lines, reading: &Reading<'_>) {
 
 fn latencies(lines: &mut Lines, reading: &Reading<'_>) {
     let wanted = &reading.settings.latency_tracking_info_percentiles;
-    for command in reading.table.all() {
+    let workers = active_threads(reading);
+    let is_timed = |index| workers.iter().any(|it| it.has_latencies(index));
+    for command in reading.table.all().iter().filter(|command| is_timed(command.index)) {
         let counts = counts_of(&reading.server.stats, command.index);
         if counts.iter().all(|&count| count == 0) {
             continue;

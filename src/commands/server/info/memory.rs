@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::field::{Field, Value, always, bytes, counter, gauge, human, text};
+use super::field::{Field, Value, always, bytes, counter, gauge, text};
 use super::reading::Reading;
 use crate::config::kind::Choices;
 use crate::state::metrics::memory::Resources;
@@ -48,7 +48,7 @@ pub(super) const FIELDS: &[Field] = &[
         it.server.scripts.interpreter_bytes().into()
     }),
     text("used_memory_lua_human", "`used_memory_lua`, rounded.", |it| {
-        Value::Text(human(it.server.scripts.interpreter_bytes() as u64))
+        Value::Human(it.server.scripts.interpreter_bytes() as u64)
     }),
     gauge("used_memory_scripts_eval", "Bytes of cached scripts.", |it| {
         it.server.scripts.text_bytes().into()

@@ -7,6 +7,7 @@ mod clients;
 mod cpu;
 mod field;
 mod groups;
+mod lines;
 mod memory;
 pub mod page;
 mod persistence;
@@ -16,7 +17,6 @@ mod server;
 mod stats;
 #[cfg(test)]
 mod tests;
-mod threads;
 mod tls;
 
 use self::field::{Field, Lines, Source};
@@ -77,12 +77,7 @@ pub const INFO: Command = Command::new(
 );
 
 fn info(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let mut argv = Vec::new();
-    while args.left() > 0 {
-        argv.push(args.bytes()?);
-    }
-    let titles: Vec<&str> = SECTIONS.iter().map(|section| section.title).collect();
-    let text = sections(cx, &argv, &titles);
+    let text = render(cx, args.request().args().skip(1), |_| true);
     cx.out.verbatim(*b"txt", &text);
     Ok(Reply::Written)
 }
@@ -90,36 +85,43 @@ fn info(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 /// Renders the sections that `args` selects among those in `titles`. Without arguments, it selects
 /// the default sections.
 pub fn sections(cx: &Ctx<'_>, args: &[&[u8]], titles: &[&str]) -> Vec<u8> {
-    let mut wanted: Vec<bool> = SECTIONS.iter().map(|_| false).collect();
-    if args.is_empty() {
-        choose(&mut wanted, b"default");
+    render(cx, args.iter().copied(), |title| titles.contains(&title))
+}
+
+fn render<'a>(
+    cx: &Ctx<'_>,
+    args: impl ExactSizeIterator<Item = &'a [u8]>,
+    is_offered: impl Fn(&str) -> bool,
+) -> Vec<u8> {
+    let mut wanted = [false; SECTIONS.len()];
+    let mut wants_default = args.len() == 0;
+    for arg in args {
+        wants_default |= arg.eq_ignore_ascii_case(b"default");
+        choose(&mut wanted, arg);
     }
-    args.iter().for_each(|arg| choose(&mut wanted, arg));
-    // The TLS section is a default one while TLS is on.
-    let wants_default =
-        args.is_empty() || args.iter().any(|arg| arg.eq_ignore_ascii_case(b"default"));
-    if wants_default && cx.server.certificates.load().server.is_some() {
-        choose(&mut wanted, b"tls");
+    if wants_default {
+        wanted.iter_mut().zip(SECTIONS).for_each(|(wanted, it)| *wanted |= it.by_default);
+        // The TLS section is a default one while TLS is on.
+        if cx.server.certificates.load().server.is_some() {
+            choose(&mut wanted, b"tls");
+        }
     }
-    let (mut lines, reading) = (Lines::default(), Reading::new(cx));
+    let (mut lines, reading) = (Lines::new(), Reading::new(cx));
     for (section, wanted) in SECTIONS.iter().zip(wanted) {
-        if wanted && titles.contains(&section.title) {
+        if wanted && is_offered(section.title) {
             lines.head(section.title);
             section.fields.iter().for_each(|field| field.write(&mut lines, &reading));
         }
     }
-    lines.as_bytes().to_vec()
+    lines.into_bytes()
 }
 
-/// Marks the sections that an argument selects. An unknown name selects none.
+/// Marks the section that an argument names, or all of them. An unknown name selects none.
 fn choose(wanted: &mut [bool], arg: &[u8]) {
-    let arg = arg.to_ascii_lowercase();
+    let is = |name: &str| name.as_bytes().eq_ignore_ascii_case(arg);
+    let is_all = is("all") || is("everything");
     for (section, wanted) in SECTIONS.iter().zip(wanted) {
-        *wanted |= match arg.as_slice() {
-            b"all" | b"everything" => true,
-            b"default" => section.by_default,
-            name => section.title.as_bytes().eq_ignore_ascii_case(name),
-        };
+        *wanted |= is_all || is(section.title);
     }
 }
 

@@ -6,7 +6,6 @@ use super::clients::Clients;
 use super::memory::Memory;
 use super::persistence::{Rewriting, Saving};
 use super::replication::ReplicationStatus;
-use super::threads;
 use crate::base::Millis;
 use crate::cluster::ClusterView;
 use crate::commands::{Ctx, Table};
@@ -22,6 +21,8 @@ pub(super) struct Reading<'a> {
     pub table: &'static Table,
     /// `None` when cluster mode is off.
     pub view: Option<&'a ClusterView>,
+    /// The lane of the thread that runs the command.
+    pub lane: usize,
     pub now: Millis,
     pub unix_micros: u64,
     clients: OnceCell<Clients>,
@@ -29,7 +30,6 @@ pub(super) struct Reading<'a> {
     saving: OnceCell<Saving>,
     rewriting: OnceCell<Rewriting>,
     replication: OnceCell<ReplicationStatus>,
-    busiest_worker: OnceCell<(f64, f64)>,
 }
 
 impl<'a> Reading<'a> {
@@ -39,6 +39,7 @@ impl<'a> Reading<'a> {
             settings: cx.settings,
             table: cx.table,
             view: cx.view.map(|view| &**view),
+            lane: cx.lane,
             now: cx.now,
             unix_micros: cx.unix_micros,
             clients: OnceCell::new(),
@@ -46,7 +47,6 @@ impl<'a> Reading<'a> {
             saving: OnceCell::new(),
             rewriting: OnceCell::new(),
             replication: OnceCell::new(),
-            busiest_worker: OnceCell::new(),
         }
     }
 
@@ -73,10 +73,5 @@ impl<'a> Reading<'a> {
 
     pub(super) fn replication(&self) -> &ReplicationStatus {
         self.replication.get_or_init(|| ReplicationStatus::read(self))
-    }
-
-    /// System and user CPU seconds; see [`threads::busiest_worker`].
-    pub(super) fn busiest_worker(&self) -> (f64, f64) {
-        *self.busiest_worker.get_or_init(threads::busiest_worker)
     }
 }

@@ -137,6 +137,9 @@ pub(super) const FIELDS: &[Field] = &[
     always("dump_payload_sanitizations", "0"),
     by_workers("total_reads_processed", "Reads from connections.", |it| &it.reads),
     by_workers("total_writes_processed", "Writes to connections.", |it| &it.writes),
+    by_workers("moved_connections", "Moves of a connection to another worker.", |it| {
+        &it.moved_connections
+    }),
     always("io_threaded_reads_processed", "0"),
     always("io_threaded_writes_processed", "0"),
     counter(

@@ -14,6 +14,8 @@ use crate::spec::CmdError;
 
 /// The capacity that an empty mailbox retains.
 const MAIL_KEPT: usize = 4;
+/// The capacity to which it grows at once when a burst exceeds that.
+const MAIL_BURST: usize = 64;
 
 /// A message for a connection.
 #[derive(Debug)]
@@ -81,6 +83,9 @@ impl Mailbox {
             if inner.closed {
                 return false;
             }
+            if inner.mail.len() == MAIL_KEPT {
+                inner.mail.reserve(MAIL_BURST - MAIL_KEPT);
+            }
             inner.mail.push_back(mail);
             inner.notices += notices;
             self.quiet.store(false, Ordering::Release);
@@ -95,8 +100,8 @@ impl Mailbox {
     /// Moves the pending messages into `mail`, which must be empty, and registers `waker` for the
     /// next one.
     ///
-    /// Without messages this is one atomic load. The connection's task keeps one waker for life, so
-    /// a registered waker need not be compared again.
+    /// Without messages this is one atomic load. A task keeps one waker for life, so a registered
+    /// waker is not compared again; see [`Mailbox::forget_waker`].
     #[inline]
     pub fn collect(&self, waker: &Waker, mail: &mut VecDeque<Mail>) {
         if self.quiet.load(Ordering::Acquire) {
@@ -111,6 +116,13 @@ impl Mailbox {
         if inner.notices > 0 {
             self.collected_notices.fetch_add(std::mem::take(&mut inner.notices), Ordering::Relaxed);
         }
+    }
+
+    /// Makes the next [`Mailbox::collect`] register its waker, which belongs to another task.
+    pub fn forget_waker(&self) {
+        let mut inner = self.inner.lock();
+        inner.waker = None;
+        self.quiet.store(false, Ordering::Release);
     }
 
     /// Stops counting the eviction notices so far, and returns their bytes.

@@ -94,7 +94,7 @@ impl Client {
     /// Switches the connection to a user, or to a new version of its user.
     pub fn become_user(&mut self, user: Arc<User>) {
         self.set(ClientFlags::LIMITED, !user.is_unrestricted());
-        self.shared.details.lock().user = user.name.to_vec();
+        user.name[..].clone_into(&mut self.shared.details.lock().user);
         self.user = Some(user);
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::task::Waker;
 
 use parking_lot::Mutex;
@@ -22,7 +22,7 @@ pub struct ClientShared {
     /// `ip:port` of this end.
     pub local: String,
     pub fd: i32,
-    pub worker: usize,
+    worker: AtomicUsize,
     /// The other end is on this machine.
     pub loopback: bool,
     pub tls: bool,
@@ -112,7 +112,7 @@ impl ClientShared {
             peer: origin.peer,
             local: origin.local,
             fd: origin.fd,
-            worker: origin.worker,
+            worker: AtomicUsize::new(origin.worker),
             loopback: origin.loopback,
             tls: origin.tls,
             created: now,
@@ -134,6 +134,18 @@ impl ClientShared {
             details: Mutex::new(details),
             mailbox: Mailbox::default(),
         }
+    }
+
+    /// The worker that serves the connection.
+    #[must_use]
+    pub fn worker(&self) -> usize {
+        self.worker.load(Ordering::Relaxed)
+    }
+
+    /// Records that the connection continues in a new task on another worker.
+    pub(in crate::state) fn move_to(&self, worker: usize) {
+        self.worker.store(worker, Ordering::Relaxed);
+        self.mailbox.forget_waker();
     }
 
     /// The connection's memory usage as last published: its buffers, its queued transaction and

@@ -149,6 +149,7 @@ type Queue = BTreeMap<QueuePosition, Arc<Waiter>>;
 
 /// Every waiter by key, and by connection.
 #[derive(Debug, Default)]
+#[repr(align(128))]
 pub struct Waiters {
     count: AtomicUsize,
     arrivals: AtomicU64,

@@ -64,6 +64,7 @@ const NOTHING: u64 = u64::MAX;
 
 /// The durable offsets of the replication log, and the connections that wait for them.
 #[derive(Debug)]
+#[repr(align(128))]
 pub struct Durability {
     /// The log offset that is fsynced locally, or [`NOTHING`].
     on_disk: AtomicU64,
@@ -196,7 +197,7 @@ impl Durability {
 
     /// Sends the connection [`Mail::Durable`] once `need` is met, perhaps at once.
     pub fn enter(&self, need: Requirement, client: &Arc<ClientShared>, ticket: u64) {
-        let mut line = self.queues[client.worker.min(self.queues.len() - 1)].lock();
+        let mut line = self.queues[client.worker().min(self.queues.len() - 1)].lock();
         // Checked under the queue's lock, so any later progress will find this entry.
         if self.is_met(&need) {
             drop(line);
