@@ -72,20 +72,21 @@ const LONG_COUNT_DIGITS: usize = 4;
 /// A payload up to this size is decoded in microseconds, so it may share a batch.
 const SMALL_BYTES_MAX: usize = 512;
 
-/// Whether a request must run in a batch of its own. With `expects_large`, the client has recently
-/// used large values.
-fn is_alone(command: &Registered, request: RawRequest<'_>, expects_large: bool) -> bool {
+/// Whether a request of this client must run in a batch of its own.
+fn is_alone(command: &Registered, request: RawRequest<'_>, client: &Client) -> bool {
     let takes_many = |at| request.get(at).is_some_and(|count| count.len() >= LONG_COUNT_DIGITS);
     match command.spec.plan {
         Plan::Batch => command.count.is_some_and(takes_many),
         Plan::BySize => request.bytes_total() > SMALL_BYTES_MAX,
         Plan::ByData | Plan::TwoDatabases | Plan::Patterns => {
-            expects_large
+            client.unbatched > 0
                 || request.bytes_total() > SMALL_BYTES_MAX
                 || command.has_patterns(request)
         }
         Plan::Alone | Plan::AllSlots | Plan::Exclusive => true,
         Plan::Script | Plan::Transfer | Plan::Transaction => true,
+        // A replica's offset advances by whole batches, and must not end inside a transaction.
+        Plan::Boundary => client.carries_dataset(),
     }
 }
 
@@ -121,6 +122,7 @@ impl<'a> Batch<'a> {
             if one_by_one || wants_exact_times(context.settings) { 1 } else { STEPS_MAX };
         let (mut latest, is_pipelined) = (None, requests.left().len() > 1);
         let (mut arguments, mut scripts) = (0, Classifier::default());
+        let mut in_multi = client.flags.contains(ClientFlags::MULTI);
         for request in requests.left() {
             let is_large = self.keys.len() >= KEYS_MAX || arguments >= ARGUMENTS_MAX;
             if self.steps.len() == steps_max || is_large {
@@ -132,9 +134,16 @@ impl<'a> Batch<'a> {
                 self.hostile = true;
                 break;
             }
-            let queued = found.as_ref().is_ok_and(|command| is_queued(command, client));
-            let mut alone = !queued
-                && found.as_ref().is_ok_and(|it| is_alone(it, request, client.unbatched > 0));
+            let has = |flag| found.as_ref().is_ok_and(|command| command.flags.contains(flag));
+            let queued = in_multi && found.is_ok() && !has(Flags::NOT_QUEUED);
+            // The checks without locks do not know of a transaction that this batch begins.
+            if queued && has(Flags::NO_MULTI) && !self.steps.is_empty() {
+                break;
+            }
+            // The permissions of the next request depend on the database that a SELECT queues.
+            let selects = queued && has(Flags::SELECTS);
+            let is_boundary = found.as_ref().is_ok_and(|it| it.spec.plan == Plan::Boundary);
+            let mut alone = !queued && found.as_ref().is_ok_and(|it| is_alone(it, request, client));
             if let (true, Ok(command)) = (alone, &found) {
                 let shares = is_pipelined && self.steps.len() < SCRIPTS_MAX;
                 alone =
@@ -149,11 +158,8 @@ impl<'a> Batch<'a> {
             if let Ok(command) = found {
                 latest = Some(Latest { name: request.arg(0), command });
             }
-            // The permissions of the next request depend on the database that a SELECT queues.
-            let selects =
-                queued && found.as_ref().is_ok_and(|it| it.flags.contains(Flags::SELECTS));
             self.add(context, client, request, found, queued);
-            if alone || selects {
+            if alone || selects || (is_boundary && std::mem::replace(&mut in_multi, true)) {
                 break;
             }
         }
@@ -217,7 +223,7 @@ impl<'a> Batch<'a> {
             routed_end = self.keys.len();
             self.has_elements |= !queued && command.element.is_some();
             match (command.spec.plan, context.execution) {
-                (Plan::Batch, _) => {}
+                (Plan::Batch | Plan::Boundary, _) => {}
                 (Plan::Transaction, Some(execution)) => {
                     routed_end = self.add_transaction(context, client, execution);
                 }
@@ -328,12 +334,6 @@ pub(super) fn prefetch_elements(steps: &[Step<'_>], keys: &[Key<'_>], db: &Locke
     }));
 }
 
-/// Whether a command is queued for EXEC instead of being run.
-#[inline]
-fn is_queued(command: &'static Registered, client: &Client) -> bool {
-    client.flags.contains(ClientFlags::MULTI) && !command.flags.contains(Flags::NOT_QUEUED)
-}
-
 /// The flags of a command and, for EXEC, of everything that it will run.
 #[inline]
 fn all_flags(
@@ -386,7 +386,7 @@ mod tests {
     fn runs_alone(args: &str) -> bool {
         let request = OwnedRequest::from_args(args.split(' ').map(str::as_bytes));
         let command = admission::look_up(Table::get(), request.as_raw(), None).expect("a command");
-        is_alone(command, request.as_raw(), false)
+        is_alone(command, request.as_raw(), crate::engine::testing::Local::default().client())
     }
 
     #[test]

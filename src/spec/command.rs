@@ -204,6 +204,9 @@ pub enum Plan {
     AllSlots,
     /// Needs the exclusive keyspace lock.
     Exclusive,
+    /// Begins or discards a transaction, and may share a batch. The requests that follow a
+    /// beginning are planned as queued.
+    Boundary,
     /// Runs the queued requests of the connection, holding the locks of all their keys.
     Transaction,
 }

@@ -3,6 +3,7 @@
 mod control;
 mod messages;
 mod moving;
+mod pipelines;
 mod reply_limits;
 mod waiting;
 mod workers;

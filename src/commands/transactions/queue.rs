@@ -20,7 +20,7 @@ pub const MULTI: Command = Command::new(
         group: Group::Transactions,
         arity: Arity::Exact(1),
         flags: FLAGS.union(Flags::NOT_QUEUED),
-        plan: Plan::Alone,
+        plan: Plan::Boundary,
         ..CommandSpec::BASE
     },
     multi,
@@ -43,7 +43,7 @@ pub const DISCARD: Command = Command::new(
         group: Group::Transactions,
         arity: Arity::Exact(1),
         flags: FLAGS.union(Flags::NOT_QUEUED),
-        plan: Plan::Alone,
+        plan: Plan::Boundary,
         ..CommandSpec::BASE
     },
     discard,

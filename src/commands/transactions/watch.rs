@@ -1,7 +1,7 @@
 //! WATCH and UNWATCH.
 
 use super::queue::FLAGS;
-use crate::commands::{Args, Command, Ctx, Reply};
+use crate::commands::{Args, Command, Ctx, Observers, Reply};
 use crate::spec::{
     Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan,
 };
@@ -18,7 +18,7 @@ pub const WATCH: Command = Command::new(
         flags: FLAGS.union(Flags::NOT_QUEUED),
         keys: &[KeySpec::range(1, -1, 1, KeyFlags::RO)],
         args: &[Arg::key("key").multiple()],
-        plan: Plan::Alone,
+        plan: Plan::BySize,
         ..CommandSpec::BASE
     },
     watch,
@@ -41,6 +41,8 @@ fn watch(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         }
         let name = cx.name_of(&key);
         cx.server.watches.add(&mut cx.client.watching, name, existed);
+        // The batch read its observers before this watch existed.
+        cx.observers.insert(Observers::WATCHED);
     }
     Ok(Reply::Ok)
 }

@@ -74,7 +74,9 @@ pub(super) fn run(
     cx.out.set_limit(reply_limit::bytes_max(cx.server, cx.settings, cx.client.flags));
     let len = steps.len();
     for step in steps {
-        if value_size::must_leave(cx, step, keys, (ran.taken, len)) {
+        // Planning has assumed that MULTI succeeds.
+        let is_misplanned = step.queued && !cx.client.flags.contains(ClientFlags::MULTI);
+        if is_misplanned || value_size::must_leave(cx, step, keys, (ran.taken, len)) {
             break;
         }
         let (changes, written) = (cx.effects.changes, cx.out.len());
