@@ -4,7 +4,19 @@ import pathlib
 import re
 from typing import Any
 
-from . import commands, cpu, defrag, drift, footprint, operations, probe, scripting, tables, tls
+from . import (
+    commands,
+    cpu,
+    defrag,
+    drift,
+    footprint,
+    operations,
+    probe,
+    replication,
+    scripting,
+    tables,
+    tls,
+)
 from .run import Section
 
 SECTIONS = [
@@ -17,6 +29,7 @@ SECTIONS = [
     drift.SECTION,
     defrag.SECTION,
     operations.SNAPSHOT,
+    replication.SECTION,
     operations.FAILOVER,
     operations.MIGRATION,
 ]

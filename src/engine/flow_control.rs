@@ -14,6 +14,7 @@ const SENTINEL_CHANNEL: &[u8] = b"__sentinel__:hello";
 
 impl Session {
     /// Whether the next batch must wait for its turn. While replicas keep up, this loads one flag.
+    /// The caller drops the turn after the batch, which may first have to move to a coroutine.
     #[inline]
     pub(super) fn is_throttled(&mut self, worker: &Worker) -> bool {
         (self.write_turn.is_some() || worker.server.log.is_at_limit()) && self.awaits_turn(worker)
@@ -21,17 +22,15 @@ impl Session {
 
     #[cold]
     fn awaits_turn(&mut self, worker: &Worker) -> bool {
-        if self.write_turn.is_some() {
-            self.write_turn.take_if(|turn| turn.is_granted());
-        } else if let Some(bytes) = self.bytes_to_write(worker) {
+        if self.write_turn.is_none() {
+            let Some(bytes) = self.bytes_to_write(worker) else { return false };
             let (server, now) = (&worker.server, worker.clock.time().0);
             let writers = &server.replication.writers;
             self.write_turn = writers.enter(&server.log, &self.client.shared, bytes, now);
-        } else {
-            return false;
         }
-        self.client.set(ClientFlags::BLOCKED, self.write_turn.is_some());
-        self.write_turn.is_some()
+        let waits = self.write_turn.as_ref().is_some_and(|turn| !turn.is_granted());
+        self.client.set(ClientFlags::BLOCKED, waits);
+        waits
     }
 
     /// An estimate of what the next batch appends to the log. `None` if it does not write.

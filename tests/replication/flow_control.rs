@@ -65,6 +65,8 @@ fn paused_replica_stays_connected_under_saturating_writers() {
             wait_until_slowed(&primary);
             assert_eq!(primary.client().run("PING").text(), "PONG");
             assert_eq!(primary.client().run("GET 0").text().len(), size);
+            let script = ["EVAL", "return redis.call('SET', KEYS[1], 1)", "1", "by-script"];
+            assert!(primary.client().call(&script).is_ok(), "a small write gets its turn");
             expect_no_disconnection(&primary);
             assert!(number(&primary, "repl_max_lag_bytes") > 4 << 20);
             eventually("the lag is a second", || number(&primary, "repl_max_lag_ms") > 1_000);

@@ -89,6 +89,7 @@ impl Session {
                 return Some(Progress::Waiting);
             }
             turn += batch::run(self, worker, stack)?;
+            self.write_turn = None;
         }
     }
 
