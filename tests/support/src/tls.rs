@@ -157,12 +157,12 @@ fn write_certificates(directory: &Path) -> Result<(), Box<dyn std::error::Error>
     ca.distinguished_name.push(DnType::CommonName, "redpoll test CA");
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     ca.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    let ca_key = KeyPair::generate()?;
+    let ca_key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     fs::write(directory.join("ca.crt"), ca.self_signed(&ca_key)?.pem())?;
     let mut node = CertificateParams::new(["localhost", "127.0.0.1", "::1"].map(String::from))?;
     node.distinguished_name.push(DnType::CommonName, "node");
     node.use_authority_key_identifier_extension = true;
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     fs::write(directory.join("node.crt"), node.signed_by(&key, &Issuer::new(ca, ca_key))?.pem())?;
     Ok(fs::write(directory.join("node.key"), key.serialize_pem())?)
 }
