@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use support::Kind::{Redis, Redpoll};
 use support::network::{Machine, rerun_in_namespaces};
-use support::{Client, TestServer, eventually, nodes_seen_by, tls};
+use support::{Client, TestServer, encode, eventually, nodes_seen_by, tls};
 
 use super::load::under_load;
 use super::{bus_port, count, join, meet, ok, start, wait_for_links};
@@ -81,6 +81,32 @@ fn secret_is_turned_on_rotated_and_turned_off_under_load() {
         shown += &node.log();
     }
     assert!(!shown.contains(FIRST) && !shown.contains(SECOND));
+}
+
+#[test]
+fn replaced_link_delivers_its_queued_messages_first() {
+    let directives = format!("--cluster-secret {FIRST} --cluster-secret-alternate {SECOND}");
+    let (sender, receiver) = (start(Redpoll, &directives), start(Redpoll, &directives));
+    meet(&sender, &receiver);
+    eventually("the nodes are linked", || sender.client().run("CLUSTER LINKS").items().len() == 2);
+    let (mut publisher, mut subscriber) = (sender.client(), receiver.client());
+    subscriber.run("SUBSCRIBE large");
+    // Enough to fill the sockets, so that the link's own queue is in use when it is replaced.
+    let messages: Vec<String> =
+        (0..200).map(|index| format!("{index:03}").repeat(20_000)).collect();
+    for (secret, alternate) in [(SECOND, FIRST), (FIRST, SECOND)].repeat(2) {
+        let mut requests: Vec<_> =
+            messages.iter().map(|it| encode(&["PUBLISH", "large", it])).collect();
+        let set =
+            ["CONFIG", "SET", "cluster-secret", secret, "cluster-secret-alternate", alternate];
+        requests.insert(100, encode(&set));
+        publisher.send(&requests.concat()).expect("open");
+        for message in &messages {
+            let received = subscriber.read().expect("a message").items()[2].text();
+            assert_eq!(received[..3], message[..3]);
+        }
+    }
+    assert_eq!(count(&sender, FAILURES), 0);
 }
 
 #[test]

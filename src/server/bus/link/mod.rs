@@ -25,8 +25,6 @@ use crate::server::net::{Address, Stream, is_tls_hello, log_rejection};
 
 /// The initial size of the read buffer, which grows for longer frames.
 const READ_BYTES: usize = 64 * 1024;
-/// The longest time for which a link waits for the one that it replaces.
-const DRAIN_MAX: Duration = Duration::from_secs(1);
 
 /// An event for the control loop, from a bus task or a helper thread.
 pub(in crate::server) enum Event {
@@ -107,12 +105,13 @@ impl LinkTasks {
     }
 
     /// Closes `old` after its queued frames, and holds this link's frames back until the peer has
-    /// closed its end too. The peer thus receives the frames of both links, in order.
+    /// closed its end too. The peer thus receives the frames of both links, in order. The wait ends
+    /// after a quarter of the node timeout, so that heartbeats and the lease stay in time.
     pub(super) fn send_after(&self, old: LinkTasks, node_timeout: Duration) {
         let LinkTasks { queue, mut tasks, .. } = old;
         drop(queue);
         self.queue.wait_for(tokio::task::spawn_local(async move {
-            drop(tokio::time::timeout(DRAIN_MAX.min(node_timeout / 4), &mut tasks.reader).await);
+            drop(tokio::time::timeout(node_timeout / 4, &mut tasks.reader).await);
             drop(tasks);
         }));
     }
