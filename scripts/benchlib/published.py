@@ -15,6 +15,7 @@ from . import (
     replication,
     scripting,
     tables,
+    threads,
     tls,
 )
 from .run import Section
@@ -22,6 +23,7 @@ from .run import Section
 SECTIONS = [
     cpu.SECTION,
     commands.SECTION,
+    threads.SECTION,
     tls.SECTION,
     scripting.SECTION,
     footprint.KEYS,
