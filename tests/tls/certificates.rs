@@ -226,7 +226,8 @@ fn server_loads_every_common_key_format() {
         (encrypt, "not-sesame", "the passphrase is wrong"),
         (&format!("{encrypt} -v1 PBE-SHA1-3DES"), "sesame", convert),
         ("ec -in node.key -aes256 -passout pass:sesame", "sesame", convert),
-        ("ecparam -name secp521r1 -genkey", "", "P-256 or P-384"),
+        ("ecparam -name secp521r1 -genkey", "", ""),
+        ("ecparam -name secp256k1 -genkey", "", "P-256, P-384 or P-521"),
     ] {
         pki.openssl(&format!("{make} -out own.key"));
         pki.openssl("req -new -key own.key -passin pass:sesame -subj /CN=own -out request");

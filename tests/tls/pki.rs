@@ -133,9 +133,8 @@ impl Pki {
     }
 }
 
-#[allow(deprecated, reason = "ring has no post-quantum key exchange")]
 pub fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(rustls::crypto::aws_lc_rs::default_provider())
 }
 
 /// Connects, and waits for a first reply: TLS 1.3 refuses a client only after its handshake.

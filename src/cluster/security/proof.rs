@@ -14,7 +14,7 @@
 //! - A process refuses its own ID, so its outbound link cannot be looped to its own bus port.
 //! - The acceptor proves last, so a connecting stranger gets nothing to test guesses against.
 
-use ring::hmac;
+use aws_lc_rs::hmac;
 
 use super::Secret;
 

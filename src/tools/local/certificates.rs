@@ -97,7 +97,7 @@ fn generate(dir: &Path) -> Result<(), Box<dyn Error + Send + Sync>> {
     ca.distinguished_name.push(DnType::CommonName, "redpoll local CA");
     ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     ca.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    let ca_key = KeyPair::generate()?;
+    let ca_key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     write("ca.crt".to_owned(), 0o644, ca.self_signed(&ca_key)?.pem())?;
     let issuer = Issuer::new(ca, ca_key);
     let hosts = ["localhost", "127.0.0.1"].map(String::from).to_vec();
@@ -109,7 +109,7 @@ fn generate(dir: &Path) -> Result<(), Box<dyn Error + Send + Sync>> {
         leaf.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         leaf.extended_key_usages = purposes;
         leaf.use_authority_key_identifier_extension = true;
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         write(format!("{name}.crt"), 0o644, leaf.signed_by(&key, &issuer)?.pem())?;
         write(format!("{name}.key"), 0o600, key.serialize_pem())?;
     }

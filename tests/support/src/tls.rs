@@ -133,8 +133,7 @@ pub fn client_config(versions: &[&'static SupportedProtocolVersion]) -> Arc<Clie
     let key = PrivateKeyDer::from_pem_file(path("node.key")).expect("a key");
     let mut roots = RootCertStore::empty();
     roots.add(certificate("ca.crt")).expect("a root");
-    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(versions);
     let builder = builder.expect("known versions").with_root_certificates(roots);
     Arc::new(builder.with_client_auth_cert(vec![certificate("node.crt")], key).expect("a pair"))

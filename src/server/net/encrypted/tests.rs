@@ -69,8 +69,7 @@ fn connected(version: &'static SupportedProtocolVersion, capacity: usize) -> (En
     let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
     let mut roots = RootCertStore::empty();
     roots.add(made.cert.der().clone()).expect("a root");
-    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let server = ServerConfig::builder_with_provider(Arc::clone(&provider));
     let server = server.with_protocol_versions(&[version]).expect("known").with_no_client_auth();
     let mut server = server.with_single_cert(vec![made.cert.der().clone()], key).expect("a pair");

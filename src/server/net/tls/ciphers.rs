@@ -5,7 +5,7 @@
 
 use std::sync::{Arc, LazyLock};
 
-use rustls::crypto::ring::cipher_suite as suite;
+use rustls::crypto::aws_lc_rs::cipher_suite as suite;
 use rustls::crypto::{CipherSuiteCommon, CryptoProvider};
 use rustls::version::{TLS12, TLS13};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion, Tls12CipherSuite};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use pkcs8::EncryptedPrivateKeyInfo;
 use pkcs8::pkcs5::pbes2::{Kdf, Pbkdf2Prf};
-use rustls::crypto::ring::sign::any_supported_type;
+use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::sign::CertifiedKey;
@@ -18,8 +18,8 @@ const SCRYPT_BYTES_MAX: u64 = 64 << 20;
 
 const UNSUPPORTED_ENCRYPTION: &str = "the key's encryption is not supported: convert the key with \
     `openssl pkcs8 -topk8 -v2 aes-256-cbc -in OLD -out NEW`";
-const UNSUPPORTED_KEY: &str = "the key is malformed or not supported: use RSA with 2048 to 4096 \
-    bits, ECDSA with P-256 or P-384, or Ed25519";
+const UNSUPPORTED_KEY: &str = "the key is malformed or not supported: use RSA with 2048 to 8192 \
+    bits, ECDSA with P-256, P-384 or P-521, or Ed25519";
 
 /// Loads a pair, and checks that the key belongs to the first certificate.
 pub(super) fn load(

@@ -67,9 +67,8 @@ pub(in crate::server) fn install(context: Option<Arc<Context>>) {
 }
 
 /// The cryptographic primitives.
-#[allow(deprecated, reason = "rustls deprecates ring only for its lack of post-quantum algorithms")]
 fn provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    rustls::crypto::aws_lc_rs::default_provider()
 }
 
 /// The name under which rustls dials `host`. Only a DNS name is sent to the peer, as SNI.
