@@ -37,9 +37,11 @@ pub struct CallPlan {
 /// Plans the calls of one batch. It remembers the latest script, which most pipelines repeat.
 #[derive(Default)]
 pub struct Classifier<'a> {
-    /// The command's index, the script's text or digest, and what is known of the script.
-    latest: Option<(usize, &'a [u8], Option<Arc<CachedScript>>)>,
+    latest: Option<Call<'a>>,
 }
+
+/// The command's index, the script's text or digest, and what is known of the script.
+type Call<'a> = (usize, &'a [u8], Option<Arc<CachedScript>>);
 
 /// Whether the settings allow the optimistic class. In a cluster, a call that leaves its slot can
 /// fail anyway, because the other slot may be on another node.

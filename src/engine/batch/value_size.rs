@@ -24,11 +24,12 @@ pub(super) fn must_leave(
     keys: &[Key<'_>],
     (index, len): (usize, usize),
 ) -> bool {
-    let leaves = step.command.is_some_and(|command| command.spec.plan.depends_on_data())
+    // A request that runs alone is checked too, because that updates the backoff.
+    let is_large = step.command.is_some_and(|command| command.spec.plan.depends_on_data())
         && (len > 1 || cx.client.unbatched > 0)
         && !step.queued
-        && check(cx, step, &keys[step.first_key..step.end_key])
-        && len > 1;
+        && check(cx, step, &keys[step.first_key..step.end_key]);
+    let leaves = is_large && len > 1;
     if leaves && index == 0 {
         cx.effects.retry = Some(Retry::Alone);
     }

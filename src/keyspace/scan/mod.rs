@@ -25,6 +25,8 @@ use crate::spec::{CmdError, Plan};
 const BUCKETS_PER_KEY_MAX: usize = 10;
 /// The number of random cells that RANDOMKEY tries before it lists the slots that have keys.
 const RANDOM_TRIES: usize = 512;
+/// RANDOMKEY lists at most this many occupied slots without trying random ones first.
+const LISTED_SLOTS_MAX: usize = 8;
 /// How often RANDOMKEY may draw an expired key that it cannot delete.
 const LIVE_TRIES: usize = 100;
 
@@ -311,14 +313,15 @@ impl AllSlots<'_, '_> {
         // The occupancy bitmap lacks the new keys of a transaction or script.
         let occupied = Some(database.slot_count(false)).filter(|_| !self.is_exclusive());
         let bound = match occupied {
-            Some(occupied) => 2 * keys / occupied.max(1) + 1,
+            Some(occupied) => 2 * keys / occupied.max(1) + 2,
             None => 2 * (keys / cells.max(1)) + 4,
         };
         let len = |slot: Slot| match self.may_have_keys(slot) && !self.keyspace.is_hidden(slot) {
             true => self.look(slot, SlotStore::len),
             false => 0,
         };
-        for _ in 0..RANDOM_TRIES.min(cells) {
+        let is_few = occupied.is_some_and(|occupied| occupied <= LISTED_SLOTS_MAX);
+        for _ in 0..if is_few { 0 } else { RANDOM_TRIES.min(cells) } {
             let slot = match occupied {
                 Some(_) => database.random_slot(false, rng),
                 None => database.cells.draw(rng),

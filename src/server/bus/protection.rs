@@ -52,9 +52,12 @@ impl Bus {
 
     /// Closes the links that the policy no longer allows.
     pub(super) fn close_forbidden_links(&mut self) {
-        let forbidden = self.links.extract_if(.., |_, link| !self.policy.allows(&link.protection));
         let before = self.cut.len();
-        self.cut.extend(forbidden.map(|(id, _)| id));
+        self.links.retain(|id, link| {
+            let is_allowed = self.policy.allows(&link.protection);
+            self.cut.extend((!is_allowed).then_some(*id));
+            is_allowed
+        });
         if self.cut.len() > before {
             let links = self.cut.len() - before;
             tracing::info!(links, "closing bus links that the new settings do not allow");
