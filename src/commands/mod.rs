@@ -15,6 +15,7 @@ pub mod cluster;
 pub mod connection;
 mod context;
 mod deferred_messages;
+mod difference;
 mod durable;
 pub mod expiry;
 pub mod generic;

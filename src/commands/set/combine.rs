@@ -4,6 +4,7 @@
 
 use smallvec::SmallVec;
 
+use crate::commands::difference::merge_threshold;
 use crate::commands::{Args, Command, Ctx, Reply, bulk_value};
 use crate::keyspace::{Key, LockedSlots};
 use crate::spec::{
@@ -216,7 +217,7 @@ fn reply(cx: &mut Ctx<'_>, args: &mut Args<'_>, operation: Operation) -> CmdResu
     };
     match operation {
         Operation::Intersection => intersection(&sets).for_each(put),
-        Operation::Difference => difference(&sets).for_each(put),
+        Operation::Difference => difference(&sets, &limits).for_each(put),
         Operation::Union if sets.len() <= UNION_LOOKUPS_MAX => union(&sets).for_each(put),
         Operation::Union => sum(&sets, &limits).iter().for_each(&mut put),
     }
@@ -239,7 +240,7 @@ fn store(
     let result = match operation {
         Operation::Intersection => collect(intersection(&sets), &limits),
         Operation::Difference if is_cheaper_to_remove(&sets) => remainder(&sets, &limits),
-        Operation::Difference => collect(difference(&sets), &limits),
+        Operation::Difference => collect(difference(&sets, &limits), &limits),
         Operation::Union => sum(&sets, &limits),
     };
     drop(sets);
@@ -275,9 +276,19 @@ fn select<'a>(
 }
 
 /// The members of the first set that no other has.
-fn difference<'a>(sets: &[Option<&'a Set>]) -> impl Iterator<Item = ValueRef<'a>> {
+fn difference<'a>(sets: &[Option<&'a Set>], limits: &Limits) -> impl Iterator<Item = ValueRef<'a>> {
     let (first, others) = sets.split_first().expect("a first key");
-    select(*first, others.iter().copied().flatten(), false)
+    let others = others.iter().copied().flatten();
+    // A set minus itself is empty.
+    let first = first.filter(|&first| !others.clone().any(|other| std::ptr::eq(first, other)));
+    let threshold =
+        merge_threshold(first.map_or(0, Collection::len), others.clone().map(Collection::len));
+    let small = others.clone().filter(|set| set.len() < threshold);
+    let merged = (threshold > 0).then(|| merge(small, limits));
+    let large = others.filter(move |set| set.len() >= threshold);
+    select(first, large, false).filter(move |member| {
+        merged.as_ref().is_none_or(|set| !set.contains(member.text(&mut itoa::Buffer::new())))
+    })
 }
 
 /// Whether to compute the difference by removing members from a copy of the first set. This is
@@ -311,8 +322,13 @@ fn sum(sets: &[Option<&Set>], limits: &Limits) -> Set {
     if sets.len() <= UNION_LOOKUPS_MAX {
         return collect(union(sets), limits);
     }
+    merge(sets.iter().copied().flatten(), limits)
+}
+
+/// Inserts the members of all sets into a new one.
+fn merge<'a>(sets: impl Iterator<Item = &'a Set>, limits: &Limits) -> Set {
     let (mut set, mut digits) = (Set::default(), itoa::Buffer::new());
-    for member in sets.iter().flatten().flat_map(|set| set.iter()) {
+    for member in sets.flat_map(Set::iter) {
         set.insert(member.text(&mut digits), limits);
     }
     set

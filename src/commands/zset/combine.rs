@@ -96,7 +96,7 @@ impl<'a> Combination<'a> {
         Ok(match self.operation {
             Operation::Union => inputs.union(self.aggregate, limits),
             Operation::Intersection => inputs.intersection(self.aggregate),
-            Operation::Difference => inputs.difference(),
+            Operation::Difference => inputs.difference(limits),
         })
     }
 }

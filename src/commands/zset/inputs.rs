@@ -5,6 +5,7 @@ use smallvec::SmallVec;
 
 use crate::base::float::parse_double;
 use crate::base::{KeyHasher, same_bytes};
+use crate::commands::difference::merge_threshold;
 use crate::commands::{Args, Ctx};
 use crate::keyspace::{Key, LockedSlots, WrongType};
 use crate::spec::{CmdError, CmdResult};
@@ -114,6 +115,15 @@ impl<'a> Source<'a> {
             Source::Nothing => 0,
             Source::Set(set) => set.len(),
             Source::Zset(zset) => zset.len(),
+        }
+    }
+
+    /// Whether both inputs are the value of the same key.
+    fn is_same_as(self, other: Source<'_>) -> bool {
+        match (self, other) {
+            (Source::Set(one), Source::Set(other)) => std::ptr::eq(one, other),
+            (Source::Zset(one), Source::Zset(other)) => std::ptr::eq(one, other),
+            _ => false,
         }
     }
 
@@ -240,15 +250,31 @@ impl<'a> Inputs<'a> {
     }
 
     /// Members of the first input that no other has.
-    pub fn difference(self) -> Elements {
+    pub fn difference(self, limits: &Limits) -> Elements {
         let mut elements = Elements::with_capacity(USUAL_RESULT);
         let Some((&(first, _), others)) = self.sources.split_first() else {
             return elements;
         };
-        let mut digits = itoa::Buffer::new();
+        if others.iter().any(|&(other, _)| first.is_same_as(other)) {
+            return elements;
+        }
+        let threshold = merge_threshold(first.len(), others.iter().map(|(other, _)| other.len()));
+        let (mut merged, mut digits) = (Set::default(), itoa::Buffer::new());
+        let mut subtracted: SmallVec<[Source<'_>; 8]> = SmallVec::new();
+        for &(other, _) in others {
+            if other.len() < threshold {
+                other.walk(|member, _| {
+                    merged.insert(member.text(&mut digits), limits);
+                    true
+                });
+            } else if other.len() > 0 {
+                subtracted.push(other);
+            }
+        }
+        let is_merged = |member: &[u8]| threshold > 0 && merged.contains(member);
         first.walk(|member, score| {
             let member = member.text(&mut digits);
-            if others.iter().all(|(other, _)| other.score(member).is_none()) {
+            if subtracted.iter().all(|other| other.score(member).is_none()) && !is_merged(member) {
                 elements.push(member, score);
             }
             true
