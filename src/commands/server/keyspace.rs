@@ -174,13 +174,16 @@ fn swapdb(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let one = args.int32().map_err(|_| BAD_FIRST)?;
     let other = args.int32().map_err(|_| BAD_SECOND)?;
     let (one, other) = (database(cx, one)?, database(cx, other)?);
+    cx.effects.changes += 1;
+    if one == other {
+        return Ok(Reply::Ok);
+    }
     // Watched keys and keys with blocked clients may exist in either database, before or after the
     // swap.
     [one, other].into_iter().for_each(|db| cx.changing_all(db));
     cx.invalidate_all_if_tracked();
     cx.db.swap(one, other);
     [one, other].into_iter().for_each(|db| cx.changing_all(db));
-    cx.effects.changes += 1;
     Ok(Reply::Ok)
 }
 
