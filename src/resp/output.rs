@@ -98,7 +98,8 @@ impl OutputQueue {
         }
         let mut from = 0;
         for (at, part) in &encoder.shared {
-            self.push_copy(&encoder.buf[from..*at]);
+            // Nothing is appended to the bytes before a shared part, so they need no spare room.
+            self.copy_into_chunk(&encoder.buf[from..*at], 0);
             self.push(part.clone());
             from = *at;
         }
@@ -117,6 +118,11 @@ impl OutputQueue {
 
     /// Queues a copy of `bytes`.
     pub fn push_copy(&mut self, bytes: &[u8]) {
+        self.copy_into_chunk(bytes, SHARED_MIN);
+    }
+
+    /// Copies `bytes` into the last chunk, or into a new one of at least `capacity_min` bytes.
+    fn copy_into_chunk(&mut self, bytes: &[u8], capacity_min: usize) {
         let was_empty = self.pending == 0;
         self.pending += bytes.len();
         let last = match self.chunks.back_mut() {
@@ -130,7 +136,7 @@ impl OutputQueue {
                 last.extend_from_slice(bytes);
             }
             _ => {
-                let mut chunk = Vec::with_capacity(bytes.len().max(SHARED_MIN));
+                let mut chunk = Vec::with_capacity(bytes.len().max(capacity_min));
                 chunk.extend_from_slice(bytes);
                 self.chunks.push_back(Chunk::Owned(chunk));
             }

@@ -1,5 +1,6 @@
 //! In-process command tests, for behaviour that the differential test cannot show.
 
+mod costs;
 mod dumps;
 mod hashes;
 mod keys;

@@ -4,7 +4,7 @@ use super::{forward, local_key_stats, refused};
 use crate::cluster::Admin;
 use crate::cluster::report::Topic;
 use crate::commands::{Args, CallContext, Command, Ctx, Reply};
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Deprecated, Flags, Group};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Deprecated, Flags, Group, Plan};
 use crate::state::Request;
 
 /// Answers from the published report, with the ports of the client's kind.
@@ -100,6 +100,7 @@ pub const CLUSTER_MYID: Command = Command::new(
         group: Group::Cluster,
         arity: Arity::Exact(2),
         flags: Flags::LOADING.union(Flags::STALE),
+        plan: Plan::Batch,
         ..CommandSpec::BASE
     },
     cluster_myid,
@@ -118,6 +119,7 @@ pub const CLUSTER_MYSHARDID: Command = Command::new(
         group: Group::Cluster,
         arity: Arity::Exact(2),
         flags: Flags::LOADING.union(Flags::STALE),
+        plan: Plan::Batch,
         ..CommandSpec::BASE
     },
     cluster_myshardid,
@@ -223,6 +225,7 @@ pub const CLUSTER_SLOTS: Command = Command::new(
             ("7.0.0", "Added additional networking metadata field."),
         ],
         deprecated: Some(Deprecated { since: "7.0.0", replaced_by: "`CLUSTER SHARDS`" }),
+        plan: Plan::Batch,
         ..CommandSpec::BASE
     },
     cluster_slots,

@@ -2,7 +2,7 @@
 
 use super::enabled;
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::spec::{Arity, Categories, CmdResult, CommandSpec, Flags, Group};
+use crate::spec::{Arity, Categories, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::state::ClientFlags;
 
 pub const ASKING: Command = Command::new(
@@ -36,6 +36,7 @@ pub const READONLY: Command = Command::new(
         arity: Arity::Exact(1),
         flags: Flags::LOADING.union(Flags::STALE).union(Flags::FAST),
         categories: Some(Categories::CONNECTION),
+        plan: Plan::Batch,
         ..CommandSpec::BASE
     },
     readonly,
@@ -57,6 +58,7 @@ pub const READWRITE: Command = Command::new(
         arity: Arity::Exact(1),
         flags: Flags::LOADING.union(Flags::STALE).union(Flags::FAST),
         categories: Some(Categories::CONNECTION),
+        plan: Plan::Batch,
         ..CommandSpec::BASE
     },
     readwrite,

@@ -4,7 +4,7 @@ use super::refuse;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::Expiry;
 use crate::spec::{
-    Arg, Arity, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec, Plan,
+    Arg, Arity, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec, Plan,
 };
 use crate::types::hyperloglog::{self, REGISTERS};
 
@@ -25,7 +25,8 @@ pub const PFCOUNT: Command = Command::new(
             propagate to replicas",
         )],
         args: &[Arg::key("key").multiple()],
-        plan: Plan::ByData,
+        // The cost per key is bounded by the number of registers.
+        plan: Plan::BySize,
         ..CommandSpec::BASE
     },
     pfcount,
@@ -37,16 +38,19 @@ fn pfcount(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     let key = args.key()?;
     let mut digits = itoa::Buffer::new();
-    let Some(value) = cx.db.string(&key)? else {
+    let Some(entry) = cx.db.read(&key) else {
         return Ok(Reply::Int(0));
     };
-    let bytes = value.text(&mut digits);
+    let bytes = entry.string().ok_or(CmdError::WrongType)?.text(&mut digits);
     hyperloglog::validate(bytes).map_err(refuse)?;
     let cached = hyperloglog::cached_count(bytes);
     let count = match cached {
         Some(count) => count,
         None => hyperloglog::count(bytes).map_err(refuse)?,
     };
+    if cached.is_some() && entry.encoding() == "raw" {
+        return Ok(Reply::Int(count as i64));
+    }
     if cx.db.expiry == Expiry::Hide {
         // A replica does not cache the count: its value must stay identical to the primary's.
         return Ok(Reply::Int(count as i64));

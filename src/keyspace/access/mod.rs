@@ -32,9 +32,10 @@ use super::string::StrRef;
 use super::table::{Spot, Table};
 use crate::base::{Millis, same_bytes};
 use crate::spec::CmdError;
-use crate::types::{Collection, Kind};
+use crate::types::{Collection, Kind, List};
 
 /// A collection with more elements than this is freed lazily, by the owner of the garbage list.
+/// A list must also have more nodes than this, or more bytes than [`LIGHT_STRING_MAX`].
 const LIGHT_ELEMENTS_MAX: usize = 64;
 
 /// A longer string is freed lazily. Freeing a shorter one costs less than waking another thread.
@@ -113,7 +114,10 @@ impl Garbage {
         let view = entry.view();
         let heavy = match view.string() {
             Some(text) => matches!(text, StrRef::Big(it) if it.capacity() > LIGHT_STRING_MAX),
-            None => view.elements() > LIGHT_ELEMENTS_MAX,
+            None if view.elements() <= LIGHT_ELEMENTS_MAX => false,
+            None => view.get::<List>().is_none_or(|list| {
+                list.listpacks().len() > LIGHT_ELEMENTS_MAX || list.heap_bytes() > LIGHT_STRING_MAX
+            }),
         };
         heavy.then_some(Garbage::Entry(entry))
     }

@@ -271,8 +271,8 @@ impl Scripts {
     pub fn running_function(&self, now: Millis) -> Option<(Vec<Box<[u8]>>, u64)> {
         self.all_running().find_map(|running| {
             let since = running.since.load(Ordering::Relaxed);
-            let call = running.call.lock();
-            let is_function = since > 0 && !call.is_empty() && running.form() == Form::Function;
+            let call = (since > 0).then(|| running.call.lock())?;
+            let is_function = !call.is_empty() && running.form() == Form::Function;
             is_function.then(|| (call.clone(), now.0.saturating_sub(since)))
         })
     }
