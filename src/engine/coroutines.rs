@@ -5,10 +5,8 @@
 //! it during a suspension. A turn that is never suspended pays for that once, not for each script.
 
 use std::cell::{Cell, OnceCell};
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
-use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use corosensei::stack::DefaultStack;
@@ -25,7 +23,7 @@ use crate::keyspace::Signal;
 use crate::resp::Value;
 use crate::state::clients::client::Origin;
 use crate::state::metrics::running;
-use crate::state::{Client, ClientShared, Mail, Server};
+use crate::state::{Client, ClientShared, Server};
 
 /// The size of a coroutine's stack. The interpreter stops nested calls at 1.25 MiB.
 const STACK_BYTES: usize = 2 << 20;
@@ -62,9 +60,10 @@ pub struct Suspended {
     turn: Option<Turn>,
     pause: Pause,
     client: Arc<ClientShared>,
-    /// The messages that have arrived for the session, and the bytes of the pushes among them.
-    mail: Vec<Mail>,
+    /// The number of messages in the connection's mailbox, and the bytes of their pushes.
+    messages: usize,
     pushed_bytes: usize,
+    is_over_limit: bool,
 }
 
 impl Coroutines {
@@ -110,21 +109,27 @@ impl Coroutines {
             }
             CoroutineResult::Yield(pause) => {
                 self.script_ran = Some(worker.clock.read());
-                let turn = Some(turn);
-                Err(Box::new(Suspended { turn, pause, client, mail: Vec::new(), pushed_bytes: 0 }))
+                Err(Box::new(Suspended {
+                    turn: Some(turn),
+                    pause,
+                    client,
+                    messages: 0,
+                    pushed_bytes: 0,
+                    is_over_limit: false,
+                }))
             }
         }
     }
 
     /// Continues a suspended turn. Returns its result once it has ended and `session` is the
-    /// connection's session again, which must then run. `waker` is the connection's.
+    /// connection's session again, which must then run.
     pub fn resume(
         &mut self,
         suspended: &mut Suspended,
-        (session, worker): (&mut Session, &mut Worker),
-        waker: &Waker,
+        session: &mut Session,
+        worker: &mut Worker,
     ) -> Option<Progress> {
-        suspended.collect_mail(worker, waker);
+        suspended.limit_pushes(worker);
         let mut turn = suspended.turn.take()?;
         // Scripts get as much time as the other connections have had since one last ran.
         let elsewhere = self.script_ran.filter(|_| suspended.signal().is_none());
@@ -134,7 +139,7 @@ impl Coroutines {
         match result {
             CoroutineResult::Return((job, progress)) => {
                 self.finish(turn, job, session);
-                suspended.mail.drain(..).for_each(|mail| session.deliver(mail));
+                session.killed |= suspended.is_over_limit;
                 Some(progress)
             }
             CoroutineResult::Yield(pause) => {
@@ -218,27 +223,21 @@ impl Suspended {
         }
     }
 
-    /// Keeps the connection's messages until the turn ends. They count as its output.
-    fn collect_mail(&mut self, worker: &mut Worker, waker: &Waker) {
-        let mut mail = VecDeque::new();
-        self.client.collect(waker, &mut mail);
-        if mail.is_empty() {
+    /// Applies the output limit to the pushes that wait in the connection's mailbox.
+    fn limit_pushes(&mut self, worker: &mut Worker) {
+        let before = self.pushed_bytes;
+        let count = |value: &Value| self.pushed_bytes += pushed_bytes(value);
+        self.messages = self.client.inspect_pushes(self.messages, count);
+        if self.pushed_bytes == before {
             return;
         }
         let (_, refs) = worker.lend();
-        let limit = reply_limit::bytes_max(refs.server, refs.settings, self.client.flags());
-        for mail in mail {
-            if self.pushed_bytes > limit {
-                return;
-            }
-            if let Mail::Push(value) = &mail {
-                self.pushed_bytes += pushed_bytes(value);
-            }
-            self.mail.push(mail);
-            if self.pushed_bytes > limit {
-                reply_limit::record_excess(refs.server, &self.client);
-                self.mail = vec![Mail::Kill];
-            }
+        if self.pushed_bytes
+            > reply_limit::bytes_max(refs.server, refs.settings, self.client.flags())
+        {
+            reply_limit::record_excess(refs.server, &self.client);
+            self.client.close_mailbox();
+            self.is_over_limit = true;
         }
     }
 }

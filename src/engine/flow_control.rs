@@ -124,6 +124,20 @@ mod tests {
     }
 
     #[test]
+    fn writer_that_waits_for_a_reservation_keeps_its_turn() {
+        let local = at_limit();
+        let mut writer = local.another(1);
+        assert!(writer.feed(b"APPEND k 0123456789\r\n").is_empty());
+        crate::engine::tests::reservations::while_reserved(&local, b"k", || {
+            allow(&local, 1, 5, 0);
+            assert!(writer.collect().is_empty());
+            // The log is at its limit again when the reservation ends.
+            allow(&local, 1, 0, 0);
+        });
+        assert_eq!(writer.collect().len(), 1);
+    }
+
+    #[test]
     fn small_write_passes_a_large_one_with_spare_bytes() {
         let local = at_limit();
         let (mut large, mut small) = (local.another(1), local.another(2));

@@ -271,6 +271,7 @@ impl<'a> Batch<'a> {
                     .extend(self.keys.drain(first..).map(|key| Place { db, slot: key.slot }));
             }
             self.add_needs(server, command, request);
+            self.needs.counts_keys |= command.flags.contains(Flags::READONLY);
             if command.spec.plan == Plan::Script {
                 self.needs.suspends = true;
                 self.needs.token |= client.is_trusted()

@@ -6,6 +6,7 @@
 //! only receives the reply.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use smallvec::SmallVec;
 
@@ -114,7 +115,7 @@ fn redirect_away(cx: &mut Ctx<'_>, waiter: &Arc<Waiter>, name: &Name) {
 /// the client is no longer blocked or the slots are reserved.
 fn with_locks_of<R>(
     worker: &mut Worker,
-    waiter: &Waiter,
+    waiter: &Arc<Waiter>,
     name: &Name,
     work: impl FnOnce(&mut Ctx<'_>) -> R,
 ) -> Option<R> {
@@ -154,11 +155,19 @@ fn with_locks_of<R>(
 
 /// Makes a blocked client recheck its keys when a slot reservation ends.
 #[cold]
-fn recheck_after(server: &Server, waiter: &Waiter, reservation: &Reservation) {
-    let client = Arc::clone(&waiter.client);
-    let wake = Box::new(move || client.post(Mail::Recheck));
-    if !server.keyspace.keyspace_lock().reservations().notify_on_end(reservation, wake) {
+fn recheck_after(server: &Server, waiter: &Arc<Waiter>, reservation: &Reservation) {
+    // One callback is enough: a recheck that meets another reservation registers the next.
+    if waiter.awaits_reservation.swap(true, Ordering::AcqRel) {
+        return;
+    }
+    let waiter = Arc::clone(waiter);
+    let wake = move || {
+        waiter.awaits_reservation.store(false, Ordering::Release);
         waiter.client.post(Mail::Recheck);
+    };
+    let reservations = server.keyspace.keyspace_lock().reservations();
+    if !reservations.notify_on_end(reservation, Box::new(wake.clone())) {
+        wake();
     }
 }
 

@@ -80,6 +80,8 @@ pub(super) struct Needs {
     pub token: bool,
     /// The batch has a script or MIGRATE, so it may be suspended.
     pub suspends: bool,
+    /// A nested command may count keys, as DBSIZE does. It cannot wait, so the batch must.
+    pub counts_keys: bool,
     /// Slots in other databases.
     pub places: Vec<Place>,
 }
@@ -122,7 +124,9 @@ impl Locks<'_, '_> {
             return reservations.first();
         }
         let on_token = self.needs.token.then(|| reservations.on_token()).flatten();
-        on_token.or_else(|| reservations.on(self.places(db)))
+        let counts_keys = self.needs.counts_keys || self.needs.suspends;
+        let on_counts = || counts_keys.then(|| reservations.on_keyspace()).flatten();
+        on_token.or_else(|| reservations.on(self.places(db))).or_else(on_counts)
     }
 }
 

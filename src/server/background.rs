@@ -3,6 +3,7 @@
 //! It takes slot locks like a worker, one slot at a time and for a bounded number of buckets, so a
 //! worker never waits long for it.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,8 +17,8 @@ use crate::base::{Rng, Slot};
 use crate::cluster::ClusterView;
 use crate::commands::Observers;
 use crate::commands::observers;
-use crate::engine::{EvictionContext, EvictionDriver};
-use crate::keyspace::{LockedSlots, Shrinker, Table};
+use crate::engine::{EvictionContext, EvictionDriver, unix_millis};
+use crate::keyspace::{LockedSlots, Scope, Shrinker, Table, Ticket};
 use crate::state::{Lane, Server};
 
 /// The interval of active expiry cycles. Without a backlog, a cycle uses only a share of it.
@@ -47,14 +48,14 @@ impl BackgroundThread {
                 let lane = server.lane(Lane::Background);
                 let (mut sweep, mut driver) = (ActiveExpiry::new(lane), EvictionDriver::default());
                 let (mut rng, mut is_full) = (Rng::from_entropy(), false);
-                let mut shrinker = Shrinker::default();
+                let (mut shrinker, mut lost) = (Shrinker::default(), LostSlots::default());
                 let mut is_behind = false;
                 let mut thread_cache = ThreadCache::default();
                 let mut round = sweep.clock().read();
                 while !stopped.load(Ordering::Acquire) {
                     let left = round.saturating_duration_since(sweep.clock().read());
                     let is_busy = is_full || is_behind;
-                    run_lazy_free(&server, if is_busy { Duration::ZERO } else { left });
+                    run_lazy_free(&server, &mut lost, if is_busy { Duration::ZERO } else { left });
                     // Lazy-free work may wake this thread often, which must not add expiry cycles.
                     let now = sweep.clock().read();
                     if now >= round {
@@ -85,31 +86,45 @@ impl BackgroundThread {
     }
 }
 
+/// The slots that went to another node and are not emptied yet.
+#[derive(Default)]
+struct LostSlots {
+    slots: VecDeque<Slot>,
+    /// While they wait for reservations: the ticket that keeps new scripts from starting.
+    ticket: Option<Ticket>,
+}
+
 /// Frees queued garbage and empties lost slots.
-fn run_lazy_free(server: &Server, timeout: Duration) {
+fn run_lazy_free(server: &Server, lost: &mut LostSlots, timeout: Duration) {
     let work = server.garbage.collect(timeout);
     work.garbage.into_iter().for_each(|garbage| server.garbage.free(garbage));
     // This includes objects that other threads freed because they needed the memory.
     server.stats.lazyfreed_objects.fetch_add(server.garbage.take_freed(), Ordering::Relaxed);
-    for table in empty(server, &work.lost_slots) {
+    lost.slots.extend(work.lost_slots);
+    for table in empty(server, lost) {
         drop(table);
         yield_core();
     }
 }
 
-/// Detaches the tables of slots that went to another node and have not come back.
-fn empty(server: &Server, lost: &[Slot]) -> Vec<Table> {
+/// Detaches the tables of slots that went to another node and have not come back. While a script
+/// holds a reservation, they are left for a later round, so that expiry and eviction continue.
+fn empty(server: &Server, lost: &mut LostSlots) -> Vec<Table> {
     let mut tables = Vec::new();
-    let mut lost = lost.iter();
-    while let Some(published) = server.cluster.as_ref().filter(|_| lost.len() > 0) {
+    let (keyspace_lock, ticket) = (server.keyspace.keyspace_lock(), lost.ticket.take());
+    while let Some(published) = server.cluster.as_ref().filter(|_| !lost.slots.is_empty()) {
         yield_core();
         // Once this lock is granted, every command that began while this node owned the slots has
         // ended.
-        let _alone = server.keyspace.keyspace_lock().exclusive();
+        let Ok(_alone) = keyspace_lock.exclusive_unless_reserved() else {
+            let queue = keyspace_lock.reservations().queue();
+            lost.ticket = ticket.or_else(|| queue.join(Scope::WHOLE, unix_millis(), None));
+            break;
+        };
         let view = published.load();
         let followers = Observers::of(server, &server.settings.load());
         let mut told = 0;
-        for &slot in lost.by_ref() {
+        while let Some(slot) = lost.slots.pop_front() {
             if is_lost(&view, slot) {
                 LockedSlots::in_background(&server.keyspace, 0, |all| {
                     told += KEYS_PER_SLOT

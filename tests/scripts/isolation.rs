@@ -2,7 +2,7 @@
 
 use support::{encode, eventually};
 
-use crate::gate::{arrivals, begin_gated, begin_postponed, gated, open, start_patient};
+use crate::gate::{arrivals, begin_gated, begin_postponed, gated, info, open, start_patient};
 use crate::{begin, reply, show};
 
 #[test]
@@ -162,4 +162,20 @@ fn scripts_on_one_key_see_increasing_times() {
     for client in &mut clients {
         (0..=500).for_each(|_| assert!(client.read().expect("a reply").int() > 0));
     }
+}
+
+#[test]
+fn nested_dbsize_waits_for_a_script_that_holds_the_whole_keyspace() {
+    let server = start_patient("1", &[]);
+    let mut client = server.client();
+    for line in ["MSET a 1 b 2", "MULTI", "DBSIZE"] {
+        client.run(line);
+    }
+    let script = gated("redis.call('flushdb') GATE redis.call('mset', 'a', 1, 'b', 2)");
+    let _caller = begin_gated(&server, &["EVAL", &script, "0"]);
+    client.send(&encode(&["EXEC"])).expect("sent");
+    eventually("EXEC waits", || info(&server, "blocked_clients") == "1");
+    let mut counter = begin_postponed(&server, &["EVAL", "return redis.call('dbsize')", "0"]);
+    let _gate = open(&server);
+    assert_eq!([reply(&mut client), reply(&mut counter)], ["[:2]", ":2"]);
 }

@@ -1,6 +1,8 @@
 //! Snapshots, replication, migration, expiry and eviction while a script is suspended.
 
-use support::{TestCluster, TestServer, eventually};
+use std::time::Duration;
+
+use support::{TestCluster, TestServer, eventually, until};
 
 use crate::gate::{arrivals, begin_gated, begin_postponed, gated, info, open, start_patient};
 use crate::{reply, show};
@@ -179,4 +181,68 @@ fn atomic_migration_includes_the_writes_of_a_suspended_script() {
     assert_eq!(reply(&mut caller), "+OK");
     let mut reader = target.client();
     eventually("the slot has moved", || show(&reader.run("GET b")) == "\"2\"");
+}
+
+#[test]
+fn replica_stops_reading_its_stream_while_that_waits_for_a_script() {
+    let limits = ["--repl-diskless-sync-delay", "0", "--repl-timeout", "600"];
+    let primary = start_patient("1", &limits);
+    let (replica, mut writer) = (follow(&primary), primary.client());
+    eventually("the replica is in sync", || is_linked(&replica));
+    let _caller = begin_gated(&replica, &["EVAL_RO", &gated("GATE"), "1", "key"]);
+    let value = "x".repeat(1 << 20);
+    (0..24).for_each(|_| assert!(writer.call(&["SET", "key", &value]).is_ok()));
+    let received =
+        || info(&replica, "total_net_repl_input_bytes").parse::<u64>().expect("a number");
+    eventually("the replica reads ahead", || received() > 1 << 20);
+    assert!(!until(Duration::from_millis(1_500), || received() > 6 << 20));
+    let _gate = open(&replica);
+    assert_eq!(show(&writer.run("WAIT 1 0")), ":1");
+    assert_eq!(info(&primary, "sync_full"), "1");
+}
+
+#[test]
+fn replication_thread_kills_the_readers_in_its_way() {
+    let primary = start_patient("1", &["--repl-diskless-sync-delay", "0"]);
+    let replica = follow(&primary);
+    eventually("the replica is in sync", || is_linked(&replica));
+    let kills = |reading: &TestServer, operated: &TestServer, lines: &[&str]| {
+        let mut reader = begin_gated(reading, &["EVAL_RO", &gated("GATE"), "1", "key"]);
+        let mut operator = operated.client();
+        lines.iter().for_each(|line| assert!(!operator.run(line).is_error(), "{line}"));
+        assert!(reply(&mut reader).starts_with("-ERR Script killed"), "{lines:?}");
+    };
+    kills(&primary, &primary, &["FAILOVER"]);
+    eventually("the roles are swapped", || is_linked(&primary));
+    let (primary, replica) = (replica, primary);
+    // Another primary means a full sync, which is delayed until the script runs.
+    let unrelated = start_patient("1", &["--repl-diskless-sync-delay", "600"]);
+    let mut client = replica.client();
+    assert!(client.run(&format!("REPLICAOF 127.0.0.1 {}", unrelated.port())).is_ok());
+    kills(&replica, &unrelated, &["CONFIG SET repl-diskless-sync-delay 0"]);
+    kills(&primary, &primary, &["CONFIG SET min-replicas-to-ack 1"]);
+}
+
+#[test]
+fn active_expiry_continues_while_a_lost_slot_waits_for_a_script() {
+    let cluster = TestCluster::start(2);
+    let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let id = |node: &TestServer| node.client().run("CLUSTER MYID").text();
+    let (mut client, mut operator) = (source.client(), target.client());
+    client.run("SET f 1");
+    let _caller = begin_gated(source, &["EVAL", &gated("GATE"), "0"]);
+    for line in [format!("IMPORTING {}", id(source)), format!("NODE {}", id(target))] {
+        assert!(operator.run(&format!("CLUSTER SETSLOT 3168 {line}")).is_ok());
+    }
+    // The takeover loses if the source has the greater epoch, so the operator raises the target's.
+    eventually("the slot is lost", || {
+        operator.run("CLUSTER BUMPEPOCH");
+        client.run("GET f").is_error_of("MOVED")
+    });
+    for count in ["1", "2"] {
+        client.run("SET b 1 PX 1");
+        eventually("a key expires", || info(source, "expired_keys") == count);
+    }
+    let _gate = open(source);
+    eventually("the slot is emptied", || client.run("CLUSTER COUNTKEYSINSLOT 3168").int() == 0);
 }

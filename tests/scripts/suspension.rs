@@ -194,3 +194,37 @@ fn only_worker_serves_other_keys_while_migrate_waits_for_its_target() {
         assert!(last.contains("IOERR"), "{last}");
     }
 }
+
+#[test]
+fn served_client_does_not_wait_for_a_later_script_of_the_pipeline() {
+    let server = start_patient("1", &[]);
+    let (mut client, script) = (server.client(), gated("if ARGV[1] then GATE end"));
+    // Only a script that has been quick shares a batch.
+    let sha = client.call(&["SCRIPT", "LOAD", &script]).text();
+    client.send(&encode(&["EVALSHA", &sha, "0"]).repeat(200)).expect("sent");
+    (0..200).for_each(|_| drop(reply(&mut client)));
+    let mut consumer = begin_postponed(&server, &["BLPOP", "queue", "0"]);
+    let pipeline = [&["RPUSH", "queue", "job"][..], &["EVALSHA", &sha, "0", "long"]];
+    client.send(&pipeline.map(encode).concat()).expect("sent");
+    assert_eq!(reply(&mut consumer), "[\"queue\", \"job\"]");
+}
+
+#[test]
+fn no_message_follows_an_unsubscribe_in_a_suspended_transaction() {
+    let server = start_patient("1", &[]);
+    let (mut client, script) = (server.client(), gated("GATE"));
+    for args in [&["HELLO", "3"][..], &["SUBSCRIBE", "news"], &["MULTI"], &["EVAL", &script, "0"]] {
+        client.call(args);
+    }
+    client.run("UNSUBSCRIBE news");
+    client.send(b"EXEC\r\nECHO end\r\n").expect("sent");
+    eventually("the script is at its gate", || arrivals(&server) == 1);
+    assert_eq!(show(&server.client().run("PUBLISH news hello")), ":1");
+    let _gate = open(&server);
+    let mut output = String::new();
+    while !output.ends_with("\"end\"") {
+        output += &reply(&mut client);
+    }
+    let positions = ["hello", "unsubscribe"].map(|text| output.find(text).expect("it was sent"));
+    assert!(positions.is_sorted(), "{output}");
+}

@@ -112,6 +112,7 @@ pub(super) fn run(
         let is_trusted = cx.client.is_trusted();
         if (is_trusted && cx.effects.unsupported)
             || (!cx.effects.ready.is_empty() && (is_trusted || !serve::under_locks(cx, clock)))
+            || withholds_a_reply(cx)
             || cx.lock.has_reserved()
             || allowance.is_some_and(Allowance::is_used_up)
         {
@@ -119,6 +120,13 @@ pub(super) fn run(
         }
     }
     ran
+}
+
+/// Whether the batch has served a blocked client and may have more scripts to run. That client's
+/// reply is sent when the batch ends, and must not wait for a long script.
+#[inline]
+fn withholds_a_reply(cx: &Ctx<'_>) -> bool {
+    cx.suspender.is_some() && !cx.effects.served.is_empty()
 }
 
 /// Ends the batch before a request that must be retried. Unless it is the first, it just starts the

@@ -46,7 +46,11 @@ impl Session {
                 tracing::debug!(ticket, "dropping a reply that the client no longer waits for");
             }
             Mail::Push(value) => self.placeholders.end(&mut self.out).value(&value),
-            Mail::ReservationEnded => self.wake(Wakeup::Free),
+            Mail::ReservationEnded => {
+                if matches!(self.wait, Some(Wait::Reservation(_))) {
+                    self.stop_waiting();
+                }
+            }
             Mail::Wake => {
                 if matches!(self.wait, Some(Wait::Pause)) {
                     self.stop_waiting();

@@ -5,6 +5,7 @@ mod fuzz;
 mod inside;
 mod logins;
 mod pauses;
+pub(super) mod reservations;
 mod scripts;
 mod tables;
 mod waits;

@@ -89,7 +89,8 @@ impl Session {
                 return Some(Progress::Waiting);
             }
             turn += batch::run(self, worker, stack)?;
-            self.write_turn = None;
+            // A request that waits for a reservation keeps its turn, and with it its ticket.
+            self.write_turn.take_if(|_| !matches!(self.wait, Some(Wait::Reservation(_))));
         }
     }
 

@@ -50,7 +50,7 @@ impl Session {
             Some(Wait::Reply(_) | Wait::Pause) => true,
             Some(Wait::Reservation(until)) => {
                 let until = *until;
-                self.is_waiting_for_slots(worker, until, wakeup)
+                self.is_waiting_for_slots(worker, until)
             }
             Some(Wait::Keys(_)) => self.is_waiting_for_keys(worker, wakeup),
             Some(Wait::Durability(_)) => self.is_waiting_for_durability(worker, wakeup),
@@ -58,14 +58,8 @@ impl Session {
     }
 
     #[cold]
-    fn is_waiting_for_slots(
-        &mut self,
-        worker: &Worker,
-        until: Option<Millis>,
-        wakeup: Option<Wakeup>,
-    ) -> bool {
-        let are_free = wakeup == Some(Wakeup::Free);
-        let ends = are_free || until.is_some_and(|until| until <= worker.clock.time().0);
+    fn is_waiting_for_slots(&mut self, worker: &Worker, until: Option<Millis>) -> bool {
+        let ends = until.is_some_and(|until| until <= worker.clock.time().0);
         if ends {
             self.stop_waiting();
         }
@@ -83,7 +77,7 @@ impl Session {
             Some(Wakeup::Demoted) => Err(DEMOTED),
             Some(Wakeup::Unblock(false)) => Ok(wait.otherwise),
             _ if is_over => Ok(wait.otherwise),
-            Some(Wakeup::Recheck | Wakeup::Free | Wakeup::Durable) => {
+            Some(Wakeup::Recheck | Wakeup::Durable) => {
                 serve::recheck(worker, &wait.waiter);
                 return true;
             }

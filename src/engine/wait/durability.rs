@@ -85,7 +85,7 @@ impl DurabilityWait {
             Some(Wakeup::Demoted) => self.demoted(),
             _ if self.deadline.is_some_and(|deadline| deadline <= now) => Next::Ends(End::TimedOut),
             Some(Wakeup::Recheck) => self.on_settings_changed(settings, durability),
-            Some(Wakeup::Free | Wakeup::Unblock(_)) | None => Next::Waits,
+            Some(Wakeup::Unblock(_)) | None => Next::Waits,
         }
     }
 

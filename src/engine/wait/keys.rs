@@ -49,6 +49,7 @@ impl KeyWait {
             place: cx.server.waiters.place_in(line),
             call: Mutex::new(Some(call)),
             retry: wanted.retry_at.map(Retry::at),
+            awaits_reservation: false.into(),
         });
         cx.server.waiters.enter(&waiter);
         KeyWait { waiter, deadline: wanted.deadline, otherwise: wanted.timeout_reply }

@@ -72,8 +72,6 @@ impl Wait {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Wakeup {
     Recheck,
-    /// A slot reservation has ended.
-    Free,
     /// This node has become a replica.
     Demoted,
     /// CLIENT UNBLOCK has already ended the wait. `true` asks for an error reply.

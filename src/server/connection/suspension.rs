@@ -16,7 +16,7 @@ impl Connection {
         let Some(suspended) = &mut self.suspended else { return Poll::Ready(()) };
         let mut worker = self.context.worker.borrow_mut();
         let mut coroutines = self.context.coroutines.borrow_mut();
-        let ended = coroutines.resume(suspended, (&mut self.session, &mut *worker), cx.waker());
+        let ended = coroutines.resume(suspended, &mut self.session, &mut worker);
         drop((worker, coroutines));
         let Some(progress) = ended else { return self.await_resumption(cx) };
         (self.suspended, self.alarm) = (None, None);

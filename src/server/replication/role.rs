@@ -11,14 +11,15 @@ use crate::state::control::ReplicationRequest;
 use crate::state::replication::ReplPosition;
 use crate::state::{ControlRequest, Mail, Request, Server};
 
-/// Takes the exclusive lock. A role change does not wait for a long read-only script, but kills it.
-fn lock_exclusively(server: &Server) -> KeyspaceGuard<'_> {
+/// Takes the exclusive lock for the replication thread, and kills the read-only scripts in its way.
+/// While that thread waits, it can neither ping replicas nor perform a failover.
+pub(super) fn lock_exclusively(server: &Server) -> KeyspaceGuard<'_> {
     server.keyspace.keyspace_lock().exclusive_with(|| server.scripts.kill_read_only(unix_millis()))
 }
 
 /// Changes the role under the exclusive lock. `input` gets the replication offset at that time.
 pub(super) fn change(server: &Server, input: impl FnOnce(u64) -> Input) {
-    let guard = server.keyspace.keyspace_lock().exclusive();
+    let guard = lock_exclusively(server);
     change_within(server, &guard, input(server.log.end()));
 }
 

@@ -12,7 +12,10 @@ use tokio::task::LocalSet;
 
 use super::full_sync::FullSyncs;
 use super::link::PrimaryLink;
-use super::role::{change, forget_disconnected, promote, release_writes, replicate_from};
+use super::role::{
+    change, change_within, forget_disconnected, lock_exclusively, promote, release_writes,
+    replicate_from,
+};
 use super::{Order, Replicator};
 use crate::base::{Millis, ReplId};
 use crate::cluster::ExpectedPrimary;
@@ -226,7 +229,7 @@ impl ReplicationLoop {
     fn next_failover_step(&self, now: Millis) -> Next {
         let Some(failover) = &self.failover else { return Next::Wait };
         // Under the exclusive lock the log's end is final, because later writes are paused.
-        let _alone = self.server.keyspace.keyspace_lock().exclusive();
+        let _alone = lock_exclusively(&self.server);
         failover.next(now, &self.server.replication.lock(), self.server.log.end())
     }
 
@@ -249,9 +252,12 @@ impl ReplicationLoop {
         let since = role.alone_since.filter(|_| role.backlog_after.is_some());
         drop(role);
         if ttl > 0 && since.is_some_and(|since| now.since(since) > Millis::from_secs(ttl)) {
+            // This is not worth killing a script for, so a later tick tries again.
+            let keyspace_lock = self.server.keyspace.keyspace_lock();
+            let Ok(guard) = keyspace_lock.exclusive_unless_reserved() else { return };
             tracing::info!("Replication backlog freed: no replica for repl-backlog-ttl");
             let name = ReplId::random(self.link.rng());
-            change(&self.server, |_| Input::DropBacklog { name });
+            change_within(&self.server, &guard, Input::DropBacklog { name });
         }
     }
 }
@@ -267,14 +273,14 @@ fn perform_in_place(server: &Server, order: Order) -> Option<Order> {
         Order::PauseWrites { done } => {
             server.conditions.set(Condition::MANUAL_FAILOVER, true);
             // The exclusive lock waits for the writes that began before the pause.
-            let _alone = server.keyspace.keyspace_lock().exclusive();
+            let _alone = lock_exclusively(server);
             if done.send(server.log.end()).is_err() {
                 tracing::debug!("the requester of the write pause no longer waits");
             }
         }
         Order::ResumeWrites => release_writes(server),
         Order::ApplySettings { waiting } => {
-            let alone = server.keyspace.keyspace_lock().exclusive();
+            let alone = lock_exclusively(server);
             server.log_if_wanted();
             drop(alone);
             server.durability.recheck();

@@ -17,7 +17,7 @@ use crate::server::data_file::{self, Replacement};
 use crate::server::replication::async_load::{self, AsyncLoad, Loaded, LoadingGuard, WhileLoading};
 use crate::server::replication::load;
 use crate::server::replication::receive::{LinkError, Wire};
-use crate::server::replication::role::{change, change_within};
+use crate::server::replication::role::{change, change_within, lock_exclusively};
 use crate::shard::MemberEvent;
 use crate::state::Mail;
 
@@ -105,7 +105,7 @@ impl PrimaryLink {
             load::flush(&server); // drop the partly loaded data
         }
         let copied = filled?;
-        let guard = server.keyspace.keyspace_lock().exclusive();
+        let guard = lock_exclusively(&server);
         self.adopt_position(&guard, id, offset, copied.db);
         drop((guard, shown));
         Ok(())
@@ -115,7 +115,7 @@ impl PrimaryLink {
     fn replace(&mut self, loaded: Loaded, id: Option<ReplId>, offset: u64) {
         let server = Arc::clone(&self.server);
         let _replacing = server.replacing.lock();
-        let guard = server.keyspace.keyspace_lock().exclusive();
+        let guard = lock_exclusively(&server);
         server.notify_member(MemberEvent::FullSync);
         load::replace(&server, &guard, loaded.keyspace);
         self.adopt_position(&guard, id, offset, loaded.copied.db);

@@ -30,12 +30,28 @@ const TICKET: u64 = 0;
 /// The bytes of the stream that are buffered for parallel apply.
 const REFILL_BYTES: usize = 384 * 1024;
 
+/// The bytes of the stream that are buffered while its next command waits for a script. The rest
+/// stays with the primary, whose flow control and output limit then apply.
+const STALLED_BYTES_MAX: usize = 1 << 20;
+
 /// The state of the stream on one connection.
 struct StreamState {
     session: Session,
     parallel: ParallelApply,
     catch_up: CatchUp,
     last_received: Millis,
+}
+
+impl StreamState {
+    /// Whether the primary has been silent for too long. That time does not run while the buffer
+    /// `is_full`, because nothing is read then.
+    fn has_timed_out(&mut self, wire: &Wire, is_full: bool) -> bool {
+        let now = unix_millis();
+        if is_full {
+            self.last_received = now;
+        }
+        now.since(self.last_received).to_duration() > wire.timeout
+    }
 }
 
 impl PrimaryLink {
@@ -66,6 +82,7 @@ impl PrimaryLink {
                 return Err(self.end_of(&state.session));
             }
             let has_more = progress == Progress::Yielded;
+            let is_full = progress == Progress::Waiting && state.session.fed() > STALLED_BYTES_MAX;
             tokio::select! {
                 biased;
                 mail = mail(&listed.client) => {
@@ -81,8 +98,7 @@ impl PrimaryLink {
                     }
                 }
                 _ = ticks.tick() => {
-                    let silence = unix_millis().since(state.last_received).to_duration();
-                    if silence > wire.timeout && !has_more {
+                    if state.has_timed_out(wire, is_full) && !has_more {
                         return Err(LinkError::Timeout);
                     }
                     wire.timeout = self.timeout();
@@ -92,7 +108,7 @@ impl PrimaryLink {
                     }
                 }
                 () = tokio::task::yield_now(), if has_more => {}
-                read = read_noting_wait(wire), if !has_more => {
+                read = read_noting_wait(wire), if !has_more && !is_full => {
                     let (count, has_waited) = read?;
                     self.on_received(&mut state, (count, has_waited), wire.buffer.len());
                 }

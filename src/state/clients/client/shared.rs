@@ -201,6 +201,12 @@ impl ClientShared {
         self.mailbox.collect(waker, mail);
     }
 
+    /// Shows `each` the pushes after the first `seen` messages, and leaves them in the mailbox.
+    /// Returns the number of messages.
+    pub fn inspect_pushes(&self, seen: usize, each: impl FnMut(&Value)) -> usize {
+        self.mailbox.inspect_pushes(seen, each)
+    }
+
     /// Takes the pushes that have arrived, and leaves other mail.
     #[must_use]
     pub fn take_pushes(&self) -> Vec<Arc<Value>> {

@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use dashmap::DashMap;
@@ -42,6 +42,8 @@ pub struct Waiter {
     pub call: Mutex<Option<Call>>,
     /// Set if the waiter claims idle entries of a stream.
     pub retry: Option<Retry>,
+    /// A recheck is arranged for the end of a slot reservation.
+    pub awaits_reservation: AtomicBool,
 }
 
 /// The time at which a waiter's command runs again even if no key has changed.

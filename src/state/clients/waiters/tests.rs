@@ -13,6 +13,7 @@ fn enter(waiters: &Waiters, id: u64, line: WaitQueue, names: &[Name]) -> Arc<Wai
     };
     let waiter = Arc::new(Waiter {
         retry: None,
+        awaits_reservation: false.into(),
         client: Arc::new(ClientShared::new(id, Origin::here(), Millis(1))),
         ticket: 100 + id,
         names: names.to_vec(),
