@@ -130,6 +130,9 @@ impl Coroutines {
         worker: &mut Worker,
     ) -> Option<Progress> {
         suspended.limit_pushes(worker);
+        if suspended.client.is_killed() {
+            worker.server.clients.confirm_kill(&suspended.client);
+        }
         let mut turn = suspended.turn.take()?;
         // Scripts get as much time as the other connections have had since one last ran.
         let elsewhere = self.script_ran.filter(|_| suspended.signal().is_none());
@@ -244,6 +247,9 @@ impl Suspended {
 
 /// An estimate of the memory of a push message.
 fn pushed_bytes(value: &Value) -> usize {
+    if let Value::EncodedPush { elements, .. } = value {
+        return size_of::<Value>() + elements.len();
+    }
     let items = value.items().unwrap_or_default().iter().map(pushed_bytes);
     size_of::<Value>() + value.text().map_or(0, <[u8]>::len) + items.sum::<usize>()
 }

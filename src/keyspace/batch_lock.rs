@@ -85,6 +85,7 @@ impl<'k> BatchLock<'k> {
         };
         *covered = db.slot_count();
         reservations.extend(own, scope);
+        reservations.record_bytes(own, db.locked_bytes());
         let (own, unlocked) = (*own, db.unlock_for_suspension());
         (self.token, self.guard) = (None, None);
         (own, unlocked)

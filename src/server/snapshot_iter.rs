@@ -76,13 +76,14 @@ pub(super) struct Dataset {
     _exemption: SnapshotExemption,
 }
 
-/// Starts a snapshot. Returns `None` if another is running, or the dataset is only partly loaded.
+/// Starts a snapshot. Returns `None` if another is running, the dataset is only partly loaded, or
+/// the process exits. A script that the exit has killed may have left a part of its writes.
 pub(super) fn begin(
     server: &Arc<Server>,
     guard: &KeyspaceGuard<'_>,
     wanted: &SnapshotOptions,
 ) -> Option<Dataset> {
-    if is_loading(server) {
+    if is_loading(server) || server.scripts.are_ending() {
         return None;
     }
     let (settings, needs) = (server.settings(), RequiredVersion::default());
@@ -129,7 +130,7 @@ pub(super) fn begin_when_possible<N>(
                 return Some((dataset, capture(&guard)));
             }
         }
-        if !waits() {
+        if !waits() || server.scripts.are_ending() {
             return None;
         }
         std::thread::sleep(RETRY);

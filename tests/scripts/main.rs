@@ -2,6 +2,7 @@
 
 mod busy;
 mod classes;
+mod expiry;
 mod fairness;
 mod flags;
 mod functions;
@@ -13,6 +14,7 @@ mod limits;
 mod load;
 mod maintenance;
 mod restore;
+mod stopping;
 mod suspension;
 
 use support::{Client, TestServer, Value, encode, eventually};

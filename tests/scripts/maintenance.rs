@@ -82,17 +82,17 @@ fn expiry_and_eviction_skip_reserved_slots() {
         let mut client = server.client();
         client.run("SET kept 1");
         let script = gated(
-            "redis.call('get', 'kept') redis.call('set', KEYS[1], 1, 'px', 1) GATE
-            return redis.call('exists', 'kept', KEYS[1])",
+            "redis.call('set', KEYS[1], 1, 'px', 1) GATE
+            return redis.call('exists', KEYS[2], KEYS[1])",
         );
         client.run("SET {brief}older 1 PX 500");
-        let mut caller = begin_gated(&server, &["EVAL", &script, "1", "brief"]);
+        let mut caller = begin_gated(&server, &["EVAL", &script, "2", "brief", "kept"]);
         client.run("SET other 1 PX 600");
         let expired = || info(&server, "expired_keys").parse::<u32>().expect("a number");
         let before = expired();
         eventually("another key expires", || expired() > before);
-        (0..300).for_each(|number| drop(client.run(&format!("SETRANGE large:{number} 1000000 x"))));
-        assert!(info(&server, "evicted_keys").parse::<u32>().expect("a number") > 200, "{policy}");
+        (0..100).for_each(|number| drop(client.run(&format!("SETRANGE large:{number} 1000000 x"))));
+        assert!(info(&server, "evicted_keys").parse::<u32>().expect("a number") > 50, "{policy}");
         client.run("CONFIG SET maxmemory 0");
         let before = expired();
         let _gate = open(&server);

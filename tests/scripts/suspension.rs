@@ -210,21 +210,41 @@ fn served_client_does_not_wait_for_a_later_script_of_the_pipeline() {
 }
 
 #[test]
-fn no_message_follows_an_unsubscribe_in_a_suspended_transaction() {
+fn no_message_follows_an_unsubscribe_after_a_suspended_script() {
     let server = start_patient("1", &[]);
-    let (mut client, script) = (server.client(), gated("GATE"));
-    for args in [&["HELLO", "3"][..], &["SUBSCRIBE", "news"], &["MULTI"], &["EVAL", &script, "0"]] {
-        client.call(args);
-    }
-    client.run("UNSUBSCRIBE news");
-    client.send(b"EXEC\r\nECHO end\r\n").expect("sent");
+    let mut client = server.client();
+    client.run("HELLO 3");
+    client.run("SUBSCRIBE news");
+    let pipeline = [encode(&["EVAL", &gated("GATE"), "0"]), encode(&["UNSUBSCRIBE"])];
+    client.send(&pipeline.concat()).expect("sent");
     eventually("the script is at its gate", || arrivals(&server) == 1);
     assert_eq!(show(&server.client().run("PUBLISH news hello")), ":1");
     let _gate = open(&server);
-    let mut output = String::new();
-    while !output.ends_with("\"end\"") {
-        output += &reply(&mut client);
+    let [_, message, confirmation] = [(); 3].map(|()| reply(&mut client));
+    assert!(message.contains("hello") && confirmation.contains("unsubscribe"), "{message}");
+}
+
+#[test]
+fn script_that_resumes_coroutines_in_a_loop_can_be_killed() {
+    let server = start("1", &[]);
+    let script = "while true do
+        coroutine.resume(coroutine.create(function() while true do end end)) end";
+    let mut caller = crate::begin_script(&server, &["EVAL", script, "1", "mine"], "mine");
+    assert_eq!(show(&server.client().run("SCRIPT KILL")), "+OK");
+    assert!(reply(&mut caller).starts_with("-ERR Script killed"));
+}
+
+#[test]
+fn operator_s_commands_are_answered_during_an_endless_script_that_has_written() {
+    let mut server = start("1", &[]);
+    let script = "redis.call('set', KEYS[1], 1) while true do end";
+    let _caller = crate::begin_script(&server, &["EVAL", script, "1", "mine"], "mine");
+    let mut client = server.client();
+    for line in ["SAVE", "REPLICAOF NO ONE", "WATCH mine", "CLIENT PAUSE 10 WRITE"] {
+        assert_eq!(show(&client.run(line)), crate::BUSY, "{line}");
     }
-    let positions = ["hello", "unsubscribe"].map(|text| output.find(text).expect("it was sent"));
-    assert!(positions.is_sorted(), "{output}");
+    assert!(client.run("CLIENT KILL TYPE normal").int() >= 1);
+    assert!(client.run("CONFIG SET appendonly yes").is_ok());
+    client.send(&encode(&["SHUTDOWN", "NOSAVE", "FORCE"])).expect("sent");
+    eventually("the server ends", || server.has_exited());
 }

@@ -6,6 +6,7 @@ use super::describe::describe;
 use crate::base::Millis;
 use crate::base::number::parse_i64;
 use crate::commands::{Args, CallContext, Command, Ctx, Reply};
+use crate::keyspace::Reservations;
 use crate::resp::Value;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
 use crate::state::control::{Pause, ReplyHandle};
@@ -335,6 +336,9 @@ fn client_pause(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let millis = parse_i64(timeout)
         .ok_or(CmdError::text("ERR timeout is not an integer or out of range"))?;
     let millis = u64::try_from(millis).map_err(|_| CmdError::text("ERR timeout is negative"))?;
+    if cx.waits_for_reservation(Reservations::first) {
+        return Ok(Reply::Written);
+    }
     let until = Millis(cx.now.0.saturating_add(millis));
     cx.post_control_request(Request::Pause(Some(Pause { until, writes_only })))
 }

@@ -1,6 +1,7 @@
 //! REPLICAOF, SLAVEOF and ROLE.
 
 use crate::base::number::parse_i64;
+use crate::commands::suspension::busy_error;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::replication::Phase;
 use crate::replication::role::{Failover, LinkStatus, Upstream};
@@ -42,6 +43,10 @@ fn replicaof(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Err(CmdError::text("ERR REPLICAOF not allowed in cluster mode."));
     }
     let (host, port) = (args.bytes()?, args.bytes()?);
+    // A role change kills the scripts that only read, but would wait for this one.
+    if let Some(form) = cx.server.scripts.busy_writer(cx.now, cx.settings.busy_reply_threshold) {
+        return Err(busy_error(form.into()));
+    }
     let role = cx.server.replication.lock();
     if role.failover != Failover::None {
         return Err(CmdError::text("ERR REPLICAOF not allowed while failing over."));

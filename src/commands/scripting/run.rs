@@ -5,13 +5,13 @@ use super::host::Run;
 use crate::commands::admission::node_state;
 use crate::commands::{Args, CallContext, Ctx, Observers, Reply};
 use crate::replication::Journal;
-use crate::resp::{Encoder, RawRequest};
+use crate::resp::{Encoder, RawRequest, Value};
 use crate::script::header::ScriptFlags;
 use crate::script::{Host, ScriptError, ScriptProfile};
 use crate::spec::{CmdError, CmdResult, Flags};
+use crate::state::ClientFlags;
 use crate::state::conditions::Condition;
 use crate::state::scripting::scripts::Form;
-use crate::state::{ClientFlags, Mail};
 
 /// A script or function to run.
 pub(super) struct Program<'p> {
@@ -105,8 +105,9 @@ pub(super) fn run(
         }
         result
     });
+    let is_killed = running.is_killed();
     running.end();
-    if result.is_err() && server.scripts.are_ending() {
+    if is_killed && server.scripts.are_ending() {
         abandon_batch(cx);
     }
     *cx.out = out;
@@ -123,12 +124,15 @@ pub(super) fn run(
     }
 }
 
-/// Ends the connection of a script that was killed because the process exits. No change of its
-/// batch is propagated, not even one that the rest of a transaction makes.
+/// Hides the partial writes of a script that was killed because the process exits. No change of its
+/// batch is propagated, not even one that the rest of a transaction makes. All clients are killed
+/// before its slots are released, so none can read them.
 #[cold]
 fn abandon_batch(cx: &mut Ctx<'_>) {
     cx.effects.journal = Journal::default();
     cx.observers.remove(Observers::LOGGED);
-    cx.client.shared.post(Mail::Kill);
+    let mut clients = cx.server.clients.all();
+    clients.retain(|client| !client.flags().contains(ClientFlags::REPLICA));
+    cx.server.kill(&clients, None, Value::ok());
     cx.client.set(ClientFlags::CLOSE_AFTER_REPLY, true);
 }

@@ -1,6 +1,7 @@
 //! SAVE, BGSAVE and LASTSAVE. The control plane does the work.
 
 use crate::commands::{Args, Command, Ctx, Reply};
+use crate::keyspace::Reservations;
 use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::state::Request;
 use crate::state::control::{SnapshotRequest, Start};
@@ -24,6 +25,9 @@ pub const SAVE: Command = Command::new(
 );
 
 fn save(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
+    if cx.waits_for_reservation(Reservations::first) {
+        return Ok(Reply::Written);
+    }
     cx.post_control_request(Request::Snapshot(SnapshotRequest::Save))
 }
 

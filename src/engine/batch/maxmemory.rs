@@ -1,5 +1,6 @@
 //! Enforcement of `maxmemory` for a planned batch.
 
+use crate::commands::Retry;
 use crate::engine::eviction::{self, Allowance, EvictionContext, EvictionDriver, Headroom};
 use crate::engine::plan::{Batch, Step};
 use crate::engine::stage::WorkerRefs;
@@ -12,6 +13,27 @@ use crate::state::conditions::Condition;
 const COUNTED_ARG: usize = 64 * 1024;
 
 impl Batch<'_> {
+    /// Makes a batch that may allocate wait while memory is full and eviction is postponed.
+    #[inline]
+    pub(super) fn await_eviction(
+        &self,
+        client: &Client,
+        refs: &WorkerRefs<'_>,
+    ) -> Result<(), Retry> {
+        let Some(holder) = eviction::postponed_by(refs.server, refs.settings) else {
+            return Ok(());
+        };
+        let is_full = refs.server.keyspace.accounting().used() > refs.settings.maxmemory;
+        let grows =
+            |step: &Step<'_>| step.flags.contains(Flags::DENY_OOM) && step.refusal.is_none();
+        let allocates = self.needs.suspends || self.steps.iter().any(grows);
+        if is_full && allocates && !client.is_trusted() {
+            Err(Retry::After(holder))
+        } else {
+            Ok(())
+        }
+    }
+
     /// Evicts keys for the batch, and shortens the batch if memory is still short. Commands from
     /// the primary are exempt, because the primary has already admitted them. Returns what the
     /// batch may allocate, if that is limited.

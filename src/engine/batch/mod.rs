@@ -137,8 +137,8 @@ fn attempt(
         return Ok(None);
     }
     options.apply(&mut group);
+    group.await_eviction(client, &refs)?;
     let allowance = group.enforce_maxmemory(client, out, driver, &mut refs);
-
     let Batch { steps, keys, needs, has_elements, .. } = &mut group;
     let caller = Caller { client, out, tickets, execution: planned, effects };
     let locks = Locks { keys, needs, ticket: queued.as_ref() };

@@ -28,7 +28,7 @@ pub(super) fn wait(
     let is_told = reservation.work != Work::Transfer
         && threshold > Millis::ZERO
         && !session.client.is_trusted();
-    let waits_on = command.flags.contains(Flags::ALLOW_BUSY);
+    let waits_on = command.flags.contains(Flags::ALLOW_BUSY) && !command.has_keys;
     if is_told && now >= until && !waits_on {
         return Some(busy_error(reservation.work));
     }

@@ -18,7 +18,7 @@ use super::Clock;
 use crate::base::{Millis, Rng};
 use crate::config::Settings;
 use crate::config::table::MaxmemoryPolicy;
-use crate::keyspace::{Criteria, Eviction, Evictor, Order};
+use crate::keyspace::{Criteria, Eviction, Evictor, Order, Reservation};
 use crate::replication::Journal;
 use crate::resp::Encoder;
 use crate::state::conditions::Condition;
@@ -108,6 +108,9 @@ impl EvictionDriver {
             self.limit = 0;
             return Headroom::Enough;
         }
+        if postponed_by(turn.server, turn.settings).is_some() {
+            return Headroom::Enough; // the batch waits instead if memory is full
+        }
         let Server { keyspace, garbage, .. } = turn.server;
         let used = keyspace.accounting().used();
         self.lowest = if self.limit == limit { self.lowest.min(used) } else { used };
@@ -181,7 +184,7 @@ impl EvictionDriver {
         drop(guard);
         let meter = turn.server.keyspace.accounting();
         let excess = || meter.used().saturating_sub(limit);
-        if limit == 0 || excess() == 0 {
+        if limit == 0 || excess() == 0 || postponed_by(turn.server, turn.settings).is_some() {
             return is_more;
         }
         let started = turn.clock.read();
@@ -256,6 +259,15 @@ pub(super) fn write_eviction_notices(client: &Client, out: &mut Encoder) {
     if mode == ClientFlags::TRACKING {
         client.shared.take_pushes().iter().for_each(|push| out.value(push));
     }
+}
+
+/// The reservation whose end eviction waits for. While scripts hold more than half of the memory,
+/// eviction could only remove all other keys, however recently they were used.
+#[inline]
+pub(super) fn postponed_by(server: &Server, settings: &Settings) -> Option<Reservation> {
+    let reservations = server.keyspace.keyspace_lock().reservations();
+    let applies = reservations.any() && settings.maxmemory > 0 && criteria(settings).is_some();
+    applies.then(|| reservations.exceeding(settings.maxmemory / 2)).flatten()
 }
 
 /// Whether this node may evict now. A replica leaves eviction to its primary. Nothing is evicted

@@ -8,6 +8,7 @@
 use std::time::Instant;
 
 use super::Clock;
+use crate::base::Millis;
 use crate::commands::observers;
 use crate::keyspace::sweep::Removed;
 use crate::keyspace::{Garbage, Place, Swept};
@@ -48,8 +49,8 @@ pub fn expire_step(server: &Server, lane: usize, clock: &Clock) -> Option<Swept>
         Removed::Emptied(key) => observers::emptied(server, place, key),
     };
     let (began, mut garbage) = (clock.read(), Vec::new());
-    let swept =
-        server.sweeper.run(&server.keyspace, clock.unix(began), VISITS, &mut garbage, report);
+    let now = sweep_time(server, clock.unix(began));
+    let swept = server.sweeper.run(&server.keyspace, now, VISITS, &mut garbage, report);
     drop(guard);
     let (lazy, inline): (Vec<_>, Vec<_>) = garbage.into_iter().partition(is_slow_to_free);
     if !lazy.is_empty() {
@@ -60,6 +61,17 @@ pub fn expire_step(server: &Server, lane: usize, clock: &Clock) -> Option<Swept>
     stats.expired_keys.add(swept.removed as u64);
     stats.expiry_nanos.add(clock.read().saturating_duration_since(began).as_nanos() as u64);
     Some(swept)
+}
+
+/// The time up to which keys are expired. A suspended open script may yet lock any key, and judges
+/// it by the time at which it began. So expiry waits for it, until it has become busy.
+fn sweep_time(server: &Server, now: Millis) -> Millis {
+    let Some(script) = server.keyspace.keyspace_lock().reservations().on_token() else {
+        return now;
+    };
+    let threshold = server.settings.load().busy_reply_threshold;
+    let is_busy = threshold > Millis::ZERO && now.since(script.since) >= threshold;
+    if is_busy { now } else { script.since.min(now) }
 }
 
 fn is_slow_to_free(garbage: &Garbage) -> bool {

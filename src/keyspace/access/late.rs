@@ -31,6 +31,11 @@ impl<'k> LockedSlots<'k> {
         self.guards.iter().skip(from).map(|guard| guard.place)
     }
 
+    /// The memory of the keys in the locked slots.
+    pub(in crate::keyspace) fn locked_bytes(&self) -> u64 {
+        self.guards.iter().map(|guard| guard.store.bytes()).sum()
+    }
+
     /// Whether the batch may access a slot.
     #[must_use]
     pub fn has(&self, place: Place) -> bool {

@@ -81,6 +81,8 @@ struct Entry {
     /// The holder's shard of the keyspace lock.
     lane: usize,
     scope: Scope,
+    /// The memory of the keys in its slots.
+    bytes: u64,
     /// The callbacks to run when the reservation ends.
     callbacks: Vec<Callback>,
     /// The reservation that the holder waits for, and the signal that wakes the holder.
@@ -213,6 +215,20 @@ impl Reservations {
         entry.map(|entry| entry.reservation)
     }
 
+    /// The largest reservation, if the keys in all reserved slots take more than `bytes`.
+    #[must_use]
+    pub fn exceeding(&self, bytes: u64) -> Option<Reservation> {
+        let inner = self.any().then(|| self.inner.lock())?;
+        let total: u64 = inner.entries.iter().map(|entry| entry.bytes).sum();
+        let largest = inner.entries.iter().max_by_key(|entry| entry.bytes);
+        largest.filter(|_| total > bytes).map(|entry| entry.reservation)
+    }
+
+    /// Records the memory of the keys in a reservation's slots.
+    pub(super) fn record_bytes(&self, own: &Reservation, bytes: u64) {
+        self.inner.lock().entry(own).bytes = bytes;
+    }
+
     fn find(&self, wanted: impl Fn(&Entry) -> bool) -> Option<Reservation> {
         if !self.any() {
             return None;
@@ -237,6 +253,7 @@ impl Reservations {
             reservation,
             lane,
             scope: Scope::default(),
+            bytes: 0,
             callbacks: Vec::new(),
             waits_for: None,
             is_victim: false,

@@ -359,6 +359,9 @@ unsafe fn resume(state: *mut lua_State, index: c_int, upvalue: c_int) -> c_int {
         shared.running.set(if coroutine.is_null() { state } else { coroutine });
         let results = original(state, upvalue);
         shared.running.set(state);
+        // Each coroutine counts its own instructions, and the original catches its errors. So the
+        // caller must check for itself whether the script was killed.
+        super::state::call_hook_soon(state);
         results
     }
 }

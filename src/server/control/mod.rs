@@ -212,11 +212,12 @@ impl ControlLoop {
                 resources::serve(request, waiting).map_err(ControlError::Thread)?;
             }
             Request::LoadAof => self.server.aof.request_reload(waiting),
-            Request::Pause(pause) => {
-                match pause {
-                    Some(pause) => self.pauses.extend(&self.server, pause, unix_millis()),
-                    None => self.pauses.unpause(&self.server),
-                }
+            Request::Pause(Some(pause)) => {
+                self.pauses.extend(&self.server, pause, unix_millis());
+                pauses::confirm(&self.server, waiting);
+            }
+            Request::Pause(None) => {
+                self.pauses.unpause(&self.server);
                 answer_to(waiting, Ok(Value::ok()));
             }
             Request::Shutdown(mut options) => {

@@ -2,9 +2,13 @@
 //!
 //! FAILOVER and CLUSTER FAILOVER hold writes with a condition of their own.
 
+use std::sync::Arc;
+use std::sync::mpsc::channel;
+
 use crate::base::Millis;
+use crate::resp::Value;
 use crate::state::conditions::Condition;
-use crate::state::control::Pause;
+use crate::state::control::{Pause, ReplyHandle};
 use crate::state::{Mail, Server};
 
 /// The pauses in force.
@@ -13,6 +17,23 @@ pub(in crate::server) struct Pauses {
     client: Option<Pause>,
     /// The final snapshot is being saved: all commands wait.
     shutdown: bool,
+}
+
+/// Replies to CLIENT PAUSE once the commands that began before the pause have ended, so that the
+/// replication offset is final. A thread waits for that, because the control plane must not.
+pub(super) fn confirm(server: &Arc<Server>, waiting: Option<ReplyHandle>) {
+    let Some(waiting) = waiting else { return };
+    let (server, (sender, handles)) = (Arc::clone(server), channel::<ReplyHandle>());
+    let thread = std::thread::Builder::new().name("pause".to_owned()).spawn(move || {
+        drop(server.keyspace.keyspace_lock().exclusive());
+        handles.into_iter().for_each(|waiting| waiting.reply(Ok(Value::ok())));
+    });
+    if let Err(error) = thread {
+        tracing::error!(%error, "could not start a thread to wait for running writes");
+    }
+    if let Err(unsent) = sender.send(waiting) {
+        unsent.0.reply(Ok(Value::ok()));
+    }
 }
 
 impl Pauses {

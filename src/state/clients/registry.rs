@@ -16,7 +16,7 @@ use crate::state::{ClientFlags, ClientShared};
 const SHARDS: usize = 8;
 
 /// A killed connection, and the reply that waits until it is closed.
-type Killed = (Arc<ClientShared>, Arc<DeferredReply>);
+type Killed = (Arc<ClientShared>, Option<Arc<DeferredReply>>);
 
 /// Every connection by id. A side table that any thread may read; ids are never used twice.
 #[derive(Debug)]
@@ -108,8 +108,15 @@ impl Registry {
     pub(in crate::state) fn unlist(&self, client: &ClientShared, reply: &Arc<DeferredReply>) {
         let mut closing = self.closing.lock();
         if let Some((id, client)) = self.by_id.remove(&client.id) {
-            closing.insert(id, (client, Arc::clone(reply)));
+            closing.insert(id, (client, Some(Arc::clone(reply))));
         }
+    }
+
+    /// Releases the reply that waits for a killed connection, which cannot be closed until its
+    /// script ends.
+    pub fn confirm_kill(&self, client: &ClientShared) {
+        let reply = self.closing.lock().get_mut(&client.id).and_then(|(_, reply)| reply.take());
+        drop(reply);
     }
 
     /// Forgets an admitted and assigned connection.

@@ -245,6 +245,16 @@ impl Scripts {
         starts.any(|since| since > 0 && now.since(Millis(since)) >= duration)
     }
 
+    /// The form of a script that has written and has run for `threshold`, unless that is zero.
+    #[must_use]
+    pub fn busy_writer(&self, now: Millis, threshold: Millis) -> Option<Form> {
+        let is_busy = |running: &&Running| {
+            let since = running.since.load(Ordering::Relaxed);
+            since > 0 && threshold > Millis::ZERO && now.since(Millis(since)) >= threshold
+        };
+        self.all_running().filter(is_busy).find(|running| running.has_written()).map(Running::form)
+    }
+
     /// The random numbers that scripts get.
     #[must_use]
     pub fn random(&self) -> Arc<Random> {

@@ -46,6 +46,10 @@ impl Running {
         self.state.fetch_or(WROTE, Ordering::Relaxed);
     }
 
+    pub(super) fn has_written(&self) -> bool {
+        self.state.load(Ordering::Relaxed) & WROTE != 0
+    }
+
     /// Kills the script unless it has written, and returns whether it did.
     pub(super) fn kill_if_read_only(&self) -> bool {
         let kill = |state| (state & WROTE == 0).then_some(state | KILLED);
