@@ -138,7 +138,7 @@ fn converse(
     }
     let select = connection.db != Some(to.db);
     if select {
-        preface.extend(encode_command(&[b"SELECT", to.db.to_string().as_bytes()]));
+        preface.extend(encode_command(&[b"SELECT".as_slice(), to.db.to_string().as_bytes()]));
     }
     let bytes = preface.len() + requests.iter().map(Vec::len).sum::<usize>();
     let mut out = BufWriter::with_capacity(bytes.min(CHUNK_BYTES), connection.socket.get_mut());

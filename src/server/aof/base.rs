@@ -98,7 +98,7 @@ impl Base {
         match self {
             Base::Rdb(file) => file.function(source),
             Base::Commands { out, .. } => {
-                out.write_all(&encode_command(&[b"FUNCTION", &b"LOAD"[..], source]))
+                out.write_all(&encode_command(&[b"FUNCTION".as_slice(), &b"LOAD"[..], source]))
             }
         }
     }

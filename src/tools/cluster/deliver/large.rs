@@ -182,7 +182,7 @@ impl<'a> LargeKey<'a> {
         }
         let mut commands = std::mem::take(&mut self.commands);
         self.bytes = 0;
-        commands.push(encode_command(&[b"PEXPIRE", &self.partial[..], TEMPORARY_TTL]));
+        commands.push(encode_command(&[b"PEXPIRE".as_slice(), &self.partial[..], TEMPORARY_TTL]));
         let request = || Request::transaction("a piece of it", Slot::of(self.key), &commands);
         self.writer.router.call(request).map(drop)
     }
@@ -215,11 +215,11 @@ impl<'a> LargeKey<'a> {
     fn build_by_script(&mut self) -> Result<(), ToolError> {
         self.clear()?;
         for piece in self.payload.chunks(PIECE_BYTES) {
-            self.push(encode_command(&[b"RPUSH", &self.partial[..], piece]))?;
+            self.push(encode_command(&[b"RPUSH".as_slice(), &self.partial[..], piece]))?;
         }
         self.send()?;
         let command = encode_command(&[
-            b"EVAL",
+            b"EVAL".as_slice(),
             JOIN_SCRIPT,
             b"2",
             &self.partial,
@@ -242,7 +242,7 @@ impl<'a> LargeKey<'a> {
             let time = super::expiry_argument(expiry, is_absolute);
             let set_expiry = match expiry {
                 Some(_) => encode_command(&[expire, temporary, time.as_bytes()]),
-                None => encode_command(&[b"PERSIST", temporary]),
+                None => encode_command(&[b"PERSIST".as_slice(), temporary]),
             };
             let commands = [set_expiry, encode_command(&[rename, temporary, key])];
             Request::transaction("RENAME", Slot::of(key), &commands)
