@@ -14,11 +14,14 @@ use crate::pki::{CA, EXPIRED, FUTURE, LEAF, Pki, cli, connect, provider, tool};
 /// A leaf with these extensions is verified by the fallback verifier, as is one without any.
 const CA_LEAF: &str = "basicConstraints=CA:TRUE";
 const V3: &str = "basicConstraints=CA:FALSE";
+const POLICY: &str = "certificatePolicies=critical,1.2.3.4";
 
 /// The CAs besides `ca`: name, issuer, extensions and options.
 const AUTHORITIES: &[(&str, &str, &str, &str)] = &[
     ("other", "other", CA, ""),
     ("rsa", "rsa", CA, ""),
+    ("p521", "p521", CA, ""),
+    ("policy", "ca", "basicConstraints=CA:TRUE;certificatePolicies=critical,1.2.3.4", ""),
     ("old-root", "old-root", CA, EXPIRED),
     ("no-ca", "no-ca", V3, ""),
     ("self", "self", CA_LEAF, ""),
@@ -47,6 +50,21 @@ const ROWS: &[Row] = &[
     ("mid", "", "", "mid", "ca", ""),
     ("mid", "", "", "", "mid ca", ""),
     ("last", "", "", "last", "ca", ""),
+    ("ca", "", "-md sha512", "", "ca", ""),
+    ("p521", "", "", "", "p521", ""),
+    ("ca", POLICY, "", "", "ca", ""),
+    ("policy", "", "", "policy", "ca", ""),
+    ("ca", "", "-md sha512", "", "forged", "signature is invalid"),
+    ("ca", POLICY, "", "", "forged", "signature is invalid"),
+    ("leaf", POLICY, "", "leaf", "ca", "not a CA"),
+    (
+        "narrow",
+        "subjectAltName=DNS:b.example;certificatePolicies=critical,1.2.3.4",
+        "",
+        "narrow",
+        "ca",
+        "refused",
+    ),
     ("mid", "", "", "", "ca", "no trusted root"),
     ("mid", "", "", "mid", "mid", "no trusted root"),
     ("other", "", "", "other", "ca", "no trusted root"),
@@ -81,6 +99,7 @@ struct Case {
 static CASES: LazyLock<(Pki, Vec<Case>)> = LazyLock::new(|| {
     let pki = Pki::new();
     pki.openssl("genrsa -out rsa.key 2048");
+    pki.openssl("ecparam -name secp521r1 -genkey -out p521.key");
     pki.openssl("genrsa -out small.key 1024");
     pki.issue("node", "ca", LEAF, "");
     for (name, issuer, extensions, options) in AUTHORITIES {
@@ -243,6 +262,53 @@ fn server_loads_every_common_key_format() {
         );
     }
     assert!(!server.log().contains("sesame"));
+}
+
+#[test]
+fn server_loads_byte_order_marks_and_every_encoding_of_an_ec_key() {
+    let pki = Pki::new();
+    pki.issue("node", "ca", LEAF, "");
+    let (server, port) = pki.serve(Kind::Redpoll, "node", "");
+    pki.openssl("ec -in node.key -out plain.key");
+    pki.openssl("ec -in node.key -no_public -out private.key");
+    pki.openssl("ec -in node.key -conv_form compressed -out compressed.key");
+    for (setting, files) in [
+        ("tls-cert-file", &["node.crt"][..]),
+        ("tls-ca-cert-file", &["node.crt", "ca.crt"]),
+        ("tls-key-file", &["plain.key"]),
+        ("tls-key-file", &["private.key"]),
+        ("tls-key-file", &["compressed.key"]),
+    ] {
+        let marked: Vec<_> = files.iter().map(|it| format!("\u{feff}{}", pki.read(it))).collect();
+        pki.write(setting, marked.concat());
+        let reply = server.client().call(&["CONFIG", "SET", setting, &pki.path(setting)]);
+        assert!(reply.is_ok(), "{files:?}: {}", server.log());
+        assert_eq!(cli(&format!("-p {port} {} PING", pki.client_options("node"))), "PONG");
+    }
+}
+
+#[test]
+fn trusted_certificate_counts_only_if_its_settings_permit_tls() {
+    let pki = Pki::new();
+    pki.issue("node", "ca", LEAF, "");
+    pki.issue("other", "other", CA, "");
+    let (server, port) = pki.serve(Kind::Redpoll, "node", "");
+    for (settings, is_trusted) in [
+        ("", true),
+        ("-setalias name -addreject emailProtection", true),
+        ("-addtrust serverAuth -addtrust clientAuth", true),
+        ("-addtrust anyExtendedKeyUsage", true),
+        ("-addtrust serverAuth", false),
+        ("-addtrust anyExtendedKeyUsage -addreject clientAuth", false),
+        ("-addreject anyExtendedKeyUsage", false),
+    ] {
+        pki.openssl(&format!("x509 -in ca.crt -trustout {settings} -out trusted.crt"));
+        let set = |file: &str| server.client().call(&["CONFIG", "SET", "tls-ca-cert-file", file]);
+        assert_eq!(set(&pki.path("trusted.crt")).is_ok(), is_trusted, "{settings}");
+        assert!(set(&pki.bundle("bundle.pem", "other trusted")).is_ok(), "{settings}");
+        let config = pki.client_config(Some(pki.identity("node", "node")), &TLS13);
+        assert_eq!(connect(port, &config).is_ok(), is_trusted, "{settings}");
+    }
 }
 
 #[test]

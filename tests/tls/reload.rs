@@ -9,7 +9,7 @@ use rustls::version::TLS13;
 use support::{Kind, TestSentinel, Value, encode, eventually, run_to_end, tls};
 
 use crate::info;
-use crate::pki::{EXPIRED, LEAF, Pki, connect};
+use crate::pki::{CA, EXPIRED, LEAF, Pki, connect};
 
 const REFUSED: &str = "Unable to update TLS configuration. Check server logs.";
 
@@ -139,6 +139,28 @@ fn servers_and_sentinels_notice_a_swapped_link() {
         assert!(presents(&pki, port, "second"));
     }
     assert_eq!(server.log().matches("does not match").count(), 1);
+}
+
+#[test]
+fn automatic_reload_refuses_a_certificate_that_breaks_outgoing_links() {
+    let pki = two_pairs();
+    pki.issue("other", "other", CA, "");
+    pki.issue("foreign", "other", LEAF, "");
+    pki.issue("server", "ca", &format!("{LEAF};extendedKeyUsage=serverAuth"), "");
+    mount(&pki, "first", "first");
+    let serve = |more: &str| {
+        pki.serve(Kind::Redpoll, "mount/tls", &format!("--tls-auto-reload-interval 1 {more}")).0
+    };
+    let (dialing, listening) = (serve("--tls-replication yes"), serve("--tls-replication no"));
+    let uses = |port, name| info(port, "tls_server_cert_serial") == pki.serial(name);
+    for (name, reason) in [("server", "its key usage"), ("foreign", "no trusted root")] {
+        mount(&pki, name, name);
+        eventually(reason, || dialing.log().contains(&format!("on outgoing links: {reason}")));
+        eventually("the other server reloads", || uses(listening.port(), name));
+        assert!(uses(dialing.port(), "first"));
+    }
+    pki.bundle("ca.crt", "ca other");
+    eventually("the new CA permits the reload", || uses(dialing.port(), "foreign"));
 }
 
 /// Changes each digit of the base64 text in turn, and so every field of the encoding.

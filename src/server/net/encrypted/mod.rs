@@ -1,5 +1,6 @@
 //! A TCP connection with TLS, async or blocking.
 
+mod hello;
 mod session;
 #[cfg(test)]
 mod tests;
@@ -13,13 +14,15 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 use std::{fmt, net};
 
+use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, ServerConfig};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
+use self::hello::Replayed;
 use self::session::{Session, Transport};
+use super::tls::ServerConfigs;
 
 /// A socket whose TLS handshake is complete. Dropping it sends `close_notify`, if that is possible
 /// without blocking.
@@ -83,8 +86,10 @@ impl<S: AsFd> fmt::Debug for Encrypted<S> {
 
 impl Encrypted<TcpStream> {
     /// Performs the server's side of the handshake.
-    pub(super) async fn accept(socket: TcpStream, config: Arc<ServerConfig>) -> io::Result<Self> {
-        Self::handshake(socket, Session::server(config)?).await
+    pub(super) async fn accept(mut socket: TcpStream, configs: &ServerConfigs) -> io::Result<Self> {
+        let mut received = Vec::new();
+        let config = configs.choose(&hello::read_groups(&mut socket, &mut received).await?);
+        Self::handshake(socket, Session::server(config)?, received).await
     }
 
     /// Performs the client's side of the handshake.
@@ -93,11 +98,20 @@ impl Encrypted<TcpStream> {
         config: Arc<ClientConfig>,
         name: ServerName<'static>,
     ) -> io::Result<Self> {
-        Self::handshake(socket, Session::client(config, name)?).await
+        Self::handshake(socket, Session::client(config, name)?, Vec::new()).await
     }
 
-    async fn handshake(mut socket: TcpStream, mut session: Session) -> io::Result<Self> {
-        poll_fn(|cx| session.handshake(&mut Polled(&mut socket, cx))).await?;
+    /// Performs a handshake whose first bytes were already `received`.
+    async fn handshake(
+        mut socket: TcpStream,
+        mut session: Session,
+        mut received: Vec<u8>,
+    ) -> io::Result<Self> {
+        poll_fn(|cx| {
+            let socket = Polled(&mut socket, cx);
+            session.handshake(&mut Replayed { received: &mut received, socket })
+        })
+        .await?;
         Ok(Encrypted::new(socket, session))
     }
 

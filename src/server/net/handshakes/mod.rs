@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ServerConfig};
 use tokio::net::TcpStream;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 pub(in crate::server) use self::rejections::log_rejection;
 use super::encrypted::Encrypted;
 use super::listener::Listening;
-use super::tls::explain;
+use super::tls::{ServerConfigs, explain};
 use super::{Address, Socket, Stream};
 use crate::config::Settings;
 use crate::server::accept::descriptors::may_keep;
@@ -49,7 +49,7 @@ pub(in crate::server) enum Port {
 /// The kinds of connection that a listening socket accepts, and the bounds of their handshakes.
 pub(in crate::server) struct AcceptPolicy {
     /// With `None`, every connection is taken for a plain one, without waiting for its first byte.
-    pub tls: Option<Arc<ServerConfig>>,
+    pub tls: Option<Arc<ServerConfigs>>,
     pub allows_plain: bool,
     pub timeout: Duration,
     pub pending_max: usize,
@@ -58,7 +58,7 @@ pub(in crate::server) struct AcceptPolicy {
 impl AcceptPolicy {
     pub(in crate::server) fn new(
         settings: &Settings,
-        tls: Option<Arc<ServerConfig>>,
+        tls: Option<Arc<ServerConfigs>>,
         allows_plain: bool,
     ) -> AcceptPolicy {
         let timeout = Duration::from_millis(u64::from(settings.tls_handshake_timeout));
@@ -186,7 +186,7 @@ impl Rejection {
 /// Determines a connection's kind by its first byte, and performs the handshake if it is TLS.
 async fn open(
     socket: std::net::TcpStream,
-    config: Arc<ServerConfig>,
+    config: Arc<ServerConfigs>,
     allows_plain: bool,
 ) -> Result<Socket, Rejection> {
     let socket = TcpStream::from_std(socket).map_err(Rejection::Failed)?;
@@ -194,7 +194,7 @@ async fn open(
     let opened = match (socket.peek(&mut first).await, first) {
         (Ok(0) | Err(_), _) => return Err(Rejection::Unused),
         (_, [HANDSHAKE_RECORD]) => {
-            let accepted = Encrypted::accept(socket, config).await;
+            let accepted = Encrypted::accept(socket, &config).await;
             HANDSHAKES.completed.fetch_add(u64::from(accepted.is_ok()), Ordering::Relaxed);
             accepted.map(Stream::Tls)
         }

@@ -11,6 +11,7 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion, Tls12CipherSuite};
 
 use super::ConfigError;
+use super::groups::Groups;
 
 /// The keywords that select every TLS 1.2 suite of rustls.
 const ALL_SUITES: &str = "ALL DEFAULT HIGH TLSv1.2 ECDH ECDHE EECDH kECDHE kEECDH PROFILE=SYSTEM";
@@ -66,8 +67,9 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    pub(super) fn provider(&self) -> Arc<CryptoProvider> {
-        Arc::new(CryptoProvider { cipher_suites: self.suites.clone(), ..super::provider() })
+    pub(super) fn provider(&self, groups: Groups) -> Arc<CryptoProvider> {
+        let (cipher_suites, kx_groups) = (self.suites.clone(), groups.to_vec());
+        Arc::new(CryptoProvider { cipher_suites, kx_groups, ..super::provider() })
     }
 }
 

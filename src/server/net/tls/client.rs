@@ -19,7 +19,7 @@ use rustls::sign::SingleCertAndKey;
 use super::files::{Pair, PemFile};
 use super::trust::Trust;
 use super::verifier::{Names, Verifier};
-use super::{ConfigError, ciphers, context, identity, server_name};
+use super::{ConfigError, ciphers, context, groups, identity, server_name};
 
 /// A tool's TLS options. Errors name them as `redis-cli` does, without the dashes.
 #[derive(Default)]
@@ -68,7 +68,7 @@ impl Client {
         let trust = (!options.insecure).then(|| load_trust(options)).transpose()?;
         let (ciphers, suites) = (options.ciphers.as_deref(), options.ciphersuites.as_deref());
         let selection = ciphers::select(None, ciphers, suites, &mut Vec::new())?;
-        let builder = ClientConfig::builder_with_provider(selection.provider())
+        let builder = ClientConfig::builder_with_provider(selection.provider(groups::ALL))
             .with_protocol_versions(&selection.versions)
             .map_err(|error| ConfigError::new("tls", error.to_string()))?
             .with_root_certificates(rustls::RootCertStore::empty());

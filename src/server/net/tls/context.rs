@@ -6,10 +6,12 @@ use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, ServerConfig};
+use rustls::{CertificateError, ClientConfig, ServerConfig};
 
 use super::certificate::{self, Period, Role};
+use super::explain::explain_refusal;
 use super::files::{Files, PemFile};
+use super::groups::{self, Groups, ServerConfigs};
 use super::sessions::{SessionCache, Tickets};
 use super::trust::Trust;
 use super::verifier::{Names, Verifier};
@@ -21,9 +23,9 @@ use crate::state::tls::{CertificateStatus, Certificates};
 /// The TLS configuration of a server or a sentinel.
 pub(crate) struct Context {
     /// For `tls-port`. It follows `tls-auth-clients`.
-    pub clients: Arc<ServerConfig>,
+    pub clients: Arc<ServerConfigs>,
     /// For incoming bus links. It always demands a certificate, and resumes no session.
-    pub bus: Arc<ServerConfig>,
+    pub bus: Arc<ServerConfigs>,
     /// For all outgoing links.
     pub outgoing: Arc<ClientConfig>,
     /// The certificates, as INFO reports them.
@@ -32,6 +34,9 @@ pub(crate) struct Context {
     pub warnings: Vec<String>,
     /// The setting of an own certificate that is outside its validity period.
     untimely: Option<&'static str>,
+    /// The pair for outgoing links, and the verifier that this node applies to other nodes.
+    dials_as: Arc<CertifiedKey>,
+    for_nodes: Arc<Verifier>,
     files: Files,
 }
 
@@ -49,13 +54,38 @@ impl Context {
     }
 
     /// Like [`Context::load`] with the settings that this context was built from. Returns `None` if
-    /// no file has changed.
+    /// no file has changed. It also refuses a certificate that would break outgoing links.
     pub(crate) fn reload(&self, settings: &Settings) -> Result<Option<Context>, ConfigError> {
         let files = Files::read(settings)?;
         if files == self.files {
             return Ok(None);
         }
-        Context::build(settings, files)?.replacing(Some(self)).map(Some)
+        let next = Context::build(settings, files)?.replacing(Some(self))?;
+        if dials_with_tls(settings) && next.dials_as.cert != self.dials_as.cert {
+            next.check_dialing(self)?;
+        }
+        Ok(Some(next))
+    }
+
+    /// Refuses a certificate for outgoing links that fails a check which the previous one passes.
+    /// Peers may trust other CAs than this node, so a check that both fail proves nothing.
+    fn check_dialing(&self, previous: &Context) -> Result<(), ConfigError> {
+        let Err(error) = self.verify_as_peer() else { return Ok(()) };
+        let loses_usage = may_dial(&previous.dials_as) && !may_dial(&self.dials_as);
+        if !loses_usage && previous.verify_as_peer().is_err() {
+            return Ok(());
+        }
+        let has_own_pair = self.files.client.is_some();
+        let setting = if has_own_pair { "tls-client-cert-file" } else { "tls-cert-file" };
+        let reason = explain_refusal(&error);
+        let reason = format!("peers would refuse the certificate on outgoing links: {reason}");
+        Err(ConfigError::new(setting, reason))
+    }
+
+    /// Verifies the certificate for outgoing links, as a peer with the same settings would.
+    fn verify_as_peer(&self) -> Result<(), CertificateError> {
+        let (leaf, sent) = self.dials_as.cert.split_first().ok_or(CertificateError::BadEncoding)?;
+        self.for_nodes.verify(leaf, sent, Role::Client, UnixTime::now())
     }
 
     fn replacing(self, previous: Option<&Context>) -> Result<Context, ConfigError> {
@@ -92,7 +122,7 @@ impl Context {
         let failed = |error: rustls::Error| ConfigError::new("tls-protocols", error.to_string());
         Ok(Context {
             clients: Arc::new(builder.clients(&server).map_err(failed)?),
-            bus: Arc::new(builder.server(&server, Some(builder.for_nodes())).map_err(failed)?),
+            bus: Arc::new(builder.bus(&server).map_err(failed)?),
             outgoing: Arc::new(builder.outgoing(dials_as).map_err(failed)?),
             certificates: Certificates {
                 server: server.cert.first().and_then(status),
@@ -101,6 +131,8 @@ impl Context {
             },
             warnings,
             untimely,
+            dials_as: Arc::clone(dials_as),
+            for_nodes: builder.for_nodes(),
             files,
         })
     }
@@ -144,11 +176,9 @@ fn likely_mistakes(
     settings: &Settings,
     dials_as: &CertifiedKey,
 ) -> impl Iterator<Item = &'static str> + use<> {
-    let leaf = dials_as.cert.first().and_then(|der| certificate::parse(der).ok());
-    let may_dial = leaf.is_some_and(|leaf| certificate::permits(&leaf, Role::Client));
     let mistakes = [
         (
-            (settings.tls_cluster || settings.tls_replication) && !may_dial,
+            dials_with_tls(settings) && !may_dial(dials_as),
             "the certificate for outgoing links is not for clients: set tls-client-cert-file",
         ),
         (
@@ -161,6 +191,16 @@ fn likely_mistakes(
         ),
     ];
     mistakes.into_iter().filter_map(|(applies, warning)| applies.then_some(warning))
+}
+
+fn dials_with_tls(settings: &Settings) -> bool {
+    settings.tls_cluster || settings.tls_replication
+}
+
+/// Whether the certificate's usage extensions permit outgoing links.
+fn may_dial(pair: &CertifiedKey) -> bool {
+    let leaf = pair.cert.first().and_then(|der| certificate::parse(der).ok());
+    leaf.is_some_and(|leaf| certificate::permits(&leaf, Role::Client))
 }
 
 fn is_untimely(pair: &CertifiedKey) -> bool {
@@ -199,8 +239,9 @@ impl Builder<'_> {
         &self,
         own: &Arc<CertifiedKey>,
         verifier: Option<Arc<Verifier>>,
+        groups: Groups,
     ) -> Result<ServerConfig, rustls::Error> {
-        let builder = ServerConfig::builder_with_provider(self.selection.provider())
+        let builder = ServerConfig::builder_with_provider(self.selection.provider(groups))
             .with_protocol_versions(&self.selection.versions)?;
         let builder = match verifier {
             Some(verifier) => builder.with_client_cert_verifier(verifier),
@@ -214,25 +255,34 @@ impl Builder<'_> {
         Ok(config)
     }
 
-    fn clients(&self, own: &Arc<CertifiedKey>) -> Result<ServerConfig, rustls::Error> {
+    fn bus(&self, own: &Arc<CertifiedKey>) -> Result<ServerConfigs, rustls::Error> {
+        let config = |groups| self.server(own, Some(self.for_nodes()), groups).map(Arc::new);
+        Ok(ServerConfigs { fast: config(groups::FAST)?, all: config(groups::ALL)? })
+    }
+
+    fn clients(&self, own: &Arc<CertifiedKey>) -> Result<ServerConfigs, rustls::Error> {
         let settings = self.settings;
         let verifier = (settings.tls_auth_clients != AuthClients::No).then(|| {
             let is_mandatory = settings.tls_auth_clients == AuthClients::Yes;
             Verifier::new(Some(Arc::clone(&self.trust)), Names::Unchecked, is_mandatory)
         });
-        let mut config = self.server(own, verifier)?;
+        let mut fast = self.server(own, verifier.clone(), groups::FAST)?;
+        let mut all = self.server(own, verifier, groups::ALL)?;
         let timeout = settings.tls_session_cache_timeout;
         if settings.tls_session_caching && timeout > 0 {
-            let cache = SessionCache::new(settings.tls_session_cache_size, timeout);
-            config.session_storage = Arc::new(cache);
-            config.ticketer = Arc::new(Tickets::new(timeout)?);
-            config.send_tls13_tickets = 1;
+            let cache = Arc::new(SessionCache::new(settings.tls_session_cache_size, timeout));
+            let tickets = Arc::new(Tickets::new(timeout)?);
+            for config in [&mut fast, &mut all] {
+                config.session_storage = Arc::<SessionCache>::clone(&cache);
+                config.ticketer = Arc::<Tickets>::clone(&tickets);
+                config.send_tls13_tickets = 1;
+            }
         }
-        Ok(config)
+        Ok(ServerConfigs { fast: Arc::new(fast), all: Arc::new(all) })
     }
 
     fn outgoing(&self, own: &Arc<CertifiedKey>) -> Result<ClientConfig, rustls::Error> {
-        let mut config = ClientConfig::builder_with_provider(self.selection.provider())
+        let mut config = ClientConfig::builder_with_provider(self.selection.provider(groups::ALL))
             .with_protocol_versions(&self.selection.versions)?
             .dangerous()
             .with_custom_certificate_verifier(self.for_nodes())

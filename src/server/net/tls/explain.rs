@@ -35,7 +35,7 @@ pub(crate) fn explain(error: &io::Error) -> String {
     }
 }
 
-fn explain_refusal(error: &CertificateError) -> String {
+pub(super) fn explain_refusal(error: &CertificateError) -> String {
     match error {
         CertificateError::Expired => "it or one of its CAs has expired",
         CertificateError::NotValidYet => "it or one of its CAs is not valid yet",

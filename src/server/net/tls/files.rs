@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
-use super::{ConfigError, certificate};
+use super::{ConfigError, certificate, trust_settings};
 use crate::config::Settings;
 
 /// The largest file that is read. A bundle of all public CAs has about 200 KB.
@@ -23,7 +23,7 @@ const DIRECTORY_FILES_MAX: usize = 4096;
 pub(super) struct PemFile {
     setting: &'static str,
     path: PathBuf,
-    pub bytes: Vec<u8>,
+    bytes: Vec<u8>,
 }
 
 impl PemFile {
@@ -57,18 +57,35 @@ impl PemFile {
         Ok(files.filter(|file| file.certificates().is_ok()).collect())
     }
 
-    /// The certificates in the file, at least one.
+    /// The contents without byte order marks. Concatenated files may have several.
+    pub(super) fn text(&self) -> String {
+        String::from_utf8_lossy(&self.bytes).replace('\u{feff}', "")
+    }
+
+    /// The certificates in the file, at least one. It omits those whose trust settings exclude TLS.
     pub(super) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
-        let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&self.bytes).collect();
+        // The PEM parser skips sections whose label it does not know.
+        let text = self.text().replace(" TRUSTED CERTIFICATE-----", " CERTIFICATE-----");
+        let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
         // The parser's error may quote a line, and the file may also hold a key.
         let found = found.map_err(|_| self.error("the file is not valid PEM"))?;
         if found.is_empty() {
             return Err(self.error("the file contains no certificate in PEM format"));
         }
-        match found.iter().position(|der| certificate::parse(der).is_err()) {
-            Some(index) => Err(self.error(&format!("certificate {} is malformed", index + 1))),
-            None => Ok(found),
+        let mut trusted = Vec::new();
+        for (index, section) in found.iter().enumerate() {
+            match trust_settings::split(section) {
+                Some((_, false)) => {}
+                Some((der, true)) if certificate::parse(der).is_ok() => {
+                    trusted.push(CertificateDer::from(der.to_vec()));
+                }
+                _ => return Err(self.error(&format!("certificate {} is malformed", index + 1))),
+            }
         }
+        if trusted.is_empty() {
+            return Err(self.error("no certificate is trusted for both serverAuth and clientAuth"));
+        }
+        Ok(trusted)
     }
 
     pub(super) fn error(&self, why: &str) -> ConfigError {

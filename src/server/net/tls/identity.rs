@@ -27,7 +27,7 @@ pub(super) fn load(
     passphrase: Option<&[u8]>,
 ) -> Result<Arc<CertifiedKey>, ConfigError> {
     let chain = pair.chain.certificates()?;
-    let key = private_key(&pair.key.bytes, passphrase).map_err(|why| pair.key.error(why))?;
+    let key = private_key(&pair.key.text(), passphrase).map_err(|why| pair.key.error(why))?;
     let key = any_supported_type(&key).map_err(|_| pair.key.error(UNSUPPORTED_KEY))?;
     // rustls' own comparison cannot parse a version 1 certificate.
     let leaf = chain.first().and_then(|der| certificate::parse(der).ok());
@@ -41,10 +41,9 @@ pub(super) fn load(
 }
 
 fn private_key(
-    pem: &[u8],
+    text: &str,
     passphrase: Option<&[u8]>,
 ) -> Result<PrivateKeyDer<'static>, &'static str> {
-    let text = String::from_utf8_lossy(pem);
     if text.contains("Proc-Type: 4,ENCRYPTED") {
         return Err(UNSUPPORTED_ENCRYPTION);
     }

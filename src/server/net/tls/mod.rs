@@ -11,9 +11,11 @@ mod context;
 mod explain;
 mod fallback;
 mod files;
+mod groups;
 mod identity;
 mod sessions;
 mod trust;
+mod trust_settings;
 mod user;
 mod verifier;
 
@@ -28,6 +30,7 @@ use rustls::pki_types::ServerName;
 pub(crate) use self::client::{Client, ClientOptions};
 pub(crate) use self::context::Context;
 pub(crate) use self::explain::explain;
+pub(crate) use self::groups::ServerConfigs;
 pub(in crate::server) use self::user::log_in;
 use crate::config::Settings;
 

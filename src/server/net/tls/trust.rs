@@ -72,7 +72,12 @@ impl Trust {
         if leaf.version() == X509Version::V1 || leaf.is_ca() {
             return fallback::verify(leaf, &pool, &self.roots, role, now);
         }
-        self.verify_with_webpki(&leaf.as_raw().into(), &pool, role, now)
+        match self.verify_with_webpki(&leaf.as_raw().into(), &pool, role, now) {
+            Err(CertificateError::UnhandledCriticalExtension) => {
+                fallback::verify(leaf, &pool, &self.roots, role, now)
+            }
+            result => result,
+        }
     }
 
     fn verify_with_webpki(

@@ -44,7 +44,7 @@ impl Verifier {
         Arc::new(Verifier { trust, names, is_mandatory, algorithms })
     }
 
-    fn verify(
+    pub(super) fn verify(
         &self,
         leaf: &[u8],
         sent: &[CertificateDer<'_>],
