@@ -17,6 +17,7 @@ mod nodes;
 mod parallel_apply;
 mod proxy;
 mod restarts;
+mod restore;
 mod roles;
 mod shutdown;
 mod slots;

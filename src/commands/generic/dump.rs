@@ -3,11 +3,10 @@
 use crate::base::Millis;
 use crate::base::number::parse_i64;
 use crate::commands::server::value_digest;
-use crate::commands::{Args, Command, Ctx, Reply};
+use crate::commands::{Args, Command, Ctx, Observers, Reply};
 use crate::keyspace::{Clock, Expiry, Key, LruMode};
-use crate::persist::rdb::Object;
 use crate::persist::rdb::dump::{self, DumpError};
-use crate::persist::rdb::{Fault, RdbError};
+use crate::persist::rdb::{Fault, Loaded, Object, RdbError};
 use crate::spec::{
     Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags,
     KeySpec, Plan,
@@ -246,8 +245,41 @@ fn put(
     cx.changed(&key, Event::generic("restore"));
     let mut digits = itoa::Buffer::new();
     let ttl = digits.format(expiry.map_or(0, |at| at.0)).as_bytes();
-    cx.propagate(&[b"RESTORE", key.bytes, ttl, payload, b"REPLACE", b"ABSTTL"]);
+    let needs_conversion = skips_checksum || !dump::has_portable_version(payload);
+    if needs_conversion
+        && cx.observers.contains(Observers::LOGGED)
+        && let Ok(copy) = read(payload, &cx.limits())
+    {
+        propagate_converted(cx, &key, ttl, copy);
+    } else {
+        propagate_restore(cx, &key, ttl, payload);
+    }
     Ok(Reply::Ok)
+}
+
+fn propagate_restore(cx: &mut Ctx<'_>, key: &Key<'_>, ttl: &[u8], payload: &[u8]) {
+    cx.propagate(&[b"RESTORE", key.bytes, ttl, payload, b"REPLACE", b"ABSTTL"]);
+}
+
+/// Propagates a value in the oldest RDB version that can hold it, because a replica refuses a newer
+/// version than its own. Redis and Valkey have no common format for the expiry times of hash
+/// fields, so those follow as commands.
+fn propagate_converted(cx: &mut Ctx<'_>, key: &Key<'_>, ttl: &[u8], mut value: Loaded) {
+    let mut expiring = Vec::new();
+    if let Loaded::Hash(hash) = &mut value {
+        expiring.extend(hash.expiring());
+        for (field, _) in &expiring {
+            hash.set_expiry(field, None);
+        }
+    }
+    let entry = value.into_entry(b"", None, 0);
+    let payload = dump::write(Object::of(entry.view()), cx.settings.rdbcompression);
+    propagate_restore(cx, key, ttl, &payload);
+    let mut digits = itoa::Buffer::new();
+    for (field, at) in &expiring {
+        let at = digits.format(at.0).as_bytes();
+        cx.propagate(&[b"HPEXPIREAT", key.bytes, at, b"FIELDS", b"1", field]);
+    }
 }
 
 /// The expiry time of a restored key. As in Redis, a time that overflows an `i64` counts as already

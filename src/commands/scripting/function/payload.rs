@@ -1,7 +1,10 @@
 //! FUNCTION DUMP and RESTORE: all libraries in one payload.
 
+use std::sync::Arc;
+
 use super::{BASE, CHANGE, Loader};
 use crate::commands::{Args, Command, Ctx, Reply};
+use crate::persist::rdb::dump;
 use crate::persist::rdb::functions::{self, PayloadError};
 use crate::script::Policy;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags};
@@ -47,10 +50,10 @@ pub const FUNCTION_RESTORE: Command = Command::new(
 
 fn restore(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let payload = args.bytes()?;
-    let policy = match args.token().as_ref().map(|policy| policy.upper()) {
-        None | Some(b"APPEND") => Policy::Append,
-        Some(b"FLUSH") => Policy::Flush,
-        Some(b"REPLACE") => Policy::Replace,
+    let (policy, name) = match args.token().as_ref().map(|policy| policy.upper()) {
+        None | Some(b"APPEND") => (Policy::Append, "APPEND"),
+        Some(b"FLUSH") => (Policy::Flush, "FLUSH"),
+        Some(b"REPLACE") => (Policy::Replace, "REPLACE"),
         Some(_) => {
             let text = "ERR Wrong restore policy given, value should be either FLUSH, APPEND or \
                         REPLACE.";
@@ -73,7 +76,14 @@ fn restore(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     change.commit()?;
     functions.publish(&libraries);
+    drop(libraries);
     cx.effects.changes += 1;
+    if !dump::has_portable_version(payload) {
+        // A replica refuses a newer RDB version than its own.
+        let sources: Vec<Arc<[u8]>> = sources.into_iter().map(Arc::from).collect();
+        let payload = functions::write(&sources, cx.settings.rdbcompression);
+        cx.propagate(&[b"FUNCTION", b"RESTORE", &payload, name.as_bytes()]);
+    }
     Ok(Reply::Ok)
 }
 

@@ -8,7 +8,7 @@ use crc_fast::CrcAlgorithm;
 
 use super::object::ValueType;
 use super::{
-    Dialect, Fault, Loaded, Object, RdbError, Reader, VERSION_MAX, VERSION_VALKEY, Writer,
+    Dialect, Fault, Loaded, Object, RdbError, Reader, VERSION, VERSION_MAX, VERSION_VALKEY, Writer,
     read_object, write_object,
 };
 use crate::types::Limits;
@@ -100,6 +100,14 @@ pub fn with_missing_checksum(payload: &[u8]) -> Option<Vec<u8>> {
 #[must_use]
 pub fn has_supported_version(payload: &[u8]) -> bool {
     open(payload).is_some()
+}
+
+/// Whether every server since Redis 7.0 accepts the payload's RDB version.
+#[must_use]
+pub fn has_portable_version(payload: &[u8]) -> bool {
+    let signed = payload.split_last_chunk::<CHECKSUM_BYTES>().map(|(signed, _)| signed);
+    let version = signed.and_then(<[u8]>::last_chunk::<VERSION_BYTES>);
+    version.is_some_and(|version| u16::from_le_bytes(*version) <= VERSION)
 }
 
 /// The value's bytes and dialect, if the payload's version is supported.
