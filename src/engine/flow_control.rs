@@ -5,7 +5,8 @@ use super::worker::Worker;
 use crate::commands::admission;
 use crate::resp::RawRequest;
 use crate::spec::{Flags, Plan};
-use crate::state::ClientFlags;
+use crate::state::replication::writer_queue::Estimate;
+use crate::state::{ClientFlags, Server};
 
 /// The number of requests that are examined: the most that one batch can run.
 const EXAMINED_MAX: usize = 64;
@@ -23,17 +24,26 @@ impl Session {
     #[cold]
     fn awaits_turn(&mut self, worker: &Worker) -> bool {
         if self.write_turn.is_none() {
-            let Some(bytes) = self.bytes_to_write(worker) else { return false };
+            let Some(request) = self.bytes_to_write(worker) else { return false };
             let (server, now) = (&worker.server, worker.clock.time().0);
             let writers = &server.replication.writers;
-            self.write_turn = writers.enter(&server.log, &self.client.shared, bytes, now);
+            let estimate = Estimate { request, excess: self.log_excess };
+            self.write_turn = writers.enter(&server.log, &self.client.shared, estimate, now);
         }
         let waits = self.write_turn.as_ref().is_some_and(|turn| !turn.is_granted());
-        self.client.set(ClientFlags::BLOCKED, waits);
+        self.client.set(ClientFlags::BLOCKED.union(ClientFlags::POSTPONED), waits);
         waits
     }
 
-    /// An estimate of what the next batch appends to the log. `None` if it does not write.
+    /// Charges the connection's turn for the bytes that its batch has `logged`.
+    #[cold]
+    pub(super) fn charge_turn(&mut self, server: &Server, logged: u64) {
+        let Some(turn) = &self.write_turn else { return };
+        server.replication.writers.charge(turn, logged);
+        self.log_excess = Some(turn.estimate.next_excess(logged));
+    }
+
+    /// The size of the next batch's write requests. `None` if it does not write.
     fn bytes_to_write(&self, worker: &Worker) -> Option<u64> {
         if self.client.is_trusted() || !self.client.is_authorized() {
             return None;

@@ -38,6 +38,13 @@ impl Journal {
         self.entries.is_empty()
     }
 
+    /// The size of the commands.
+    #[inline]
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.bytes.len() + self.shared.iter().map(|(_, block)| block.len()).sum::<usize>()
+    }
+
     /// The size of the commands, without the shared arguments.
     pub(super) fn copied_bytes(&self) -> usize {
         self.bytes.len()

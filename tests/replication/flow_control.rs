@@ -24,17 +24,22 @@ fn pair(kind: Kind, directives: &[&str]) -> (TestServer, TestServer) {
 
 /// Runs `test` while four connections write values of `size` bytes as fast as they can.
 fn with_writers(primary: &TestServer, size: usize, test: impl FnOnce()) {
-    let stop = AtomicBool::new(false);
     let (value, count) = ("x".repeat(size), (100_000 / size).max(1));
     let sets: Vec<u8> = (0..count).flat_map(|n| encode(&["SET", &n.to_string(), &value])).collect();
+    with_requests(primary, &sets, count, test);
+}
+
+/// Runs `test` while four connections repeat a pipeline of `count` requests.
+fn with_requests(primary: &TestServer, pipeline: &[u8], count: usize, test: impl FnOnce()) {
+    let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let _stop = StopOnDrop(&stop);
         for _ in 0..4 {
             scope.spawn(|| {
                 let mut client = primary.client();
                 while !stop.load(Ordering::Relaxed) {
-                    client.send(&sets).expect("the primary reads");
-                    (0..count).for_each(|_| assert!(client.read().expect("a reply").is_ok()));
+                    client.send(pipeline).expect("the primary reads");
+                    (0..count).for_each(|_| assert!(!client.read().expect("a reply").is_error()));
                 }
             });
         }
@@ -78,6 +83,31 @@ fn paused_replica_stays_connected_under_saturating_writers() {
         assert!(number(&primary, "repl_flow_control_delay_ms") > 1_000);
         let is_caught_up = || info(&primary, "repl_lag0") == "bytes=0,ms=0,flow_control=idle";
         eventually("the lag is gone", is_caught_up);
+    }
+}
+
+#[test]
+fn writers_are_charged_for_what_they_log() {
+    let script = ["EVAL", "redis.call('SET', KEYS[1], string.rep('x', 200000))", "1", "k"];
+    let pop = [encode(&["SUNIONSTORE", "copy", "set"]), encode(&["SPOP", "copy", "190"])].concat();
+    for (pipeline, count) in [(encode(&script), 1), (pop, 2)] {
+        let (primary, replica) = pair(Redpoll, &[]);
+        let mut client = primary.client();
+        for index in 0..200 {
+            client.call(&["SADD", "set", &format!("{index:01000}")]);
+        }
+        with_requests(&primary, &pipeline, count, || {
+            replica.pause();
+            let is_slowed = || info(&primary, "repl_lag0").ends_with("slowing");
+            let is_dropped = || number(&primary, "connected_slaves") == 0;
+            eventually("writers are slowed", || is_slowed() || is_dropped());
+            expect_no_disconnection(&primary);
+            assert!(!is_dropped());
+            eventually("writers count as blocked", || number(&primary, "blocked_clients") == 4);
+            replica.resume();
+        });
+        expect_equal(&primary, &[&replica]);
+        assert_eq!((number(&primary, "sync_full"), number(&primary, "blocked_clients")), (1, 0));
     }
 }
 

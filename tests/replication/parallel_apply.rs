@@ -1,7 +1,7 @@
 //! Parallel apply: a replica that is behind catches up on several threads.
 
 use support::Kind::{Redis, Redpoll};
-use support::{Kind, TestServer, encode, eventually};
+use support::{Kind, TestCluster, TestServer, encode, eventually};
 
 use crate::nodes::{
     expect_equal, expect_ok, info, number, replicate_from, start, wait_until_in_sync,
@@ -113,5 +113,70 @@ fn tracking_works_in_parallel_and_keyspace_events_keep_their_order() {
     write(&primary, 1);
     for n in 0..250 {
         assert_eq!(subscriber.read().expect("an event").items()[2].text(), format!("h{}", n % 50));
+    }
+}
+
+/// Sends `lines` as one pipeline, and expects no error.
+fn run_all(node: &TestServer, lines: &[String]) {
+    let mut client = node.client();
+    let request = |line: &String| encode(&line.split(' ').collect::<Vec<_>>());
+    client.send(&lines.iter().flat_map(request).collect::<Vec<u8>>()).expect("sent");
+    for line in lines {
+        assert!(!client.read().expect("a reply").is_error(), "{line}");
+    }
+}
+
+#[test]
+fn pfcount_copy_and_sort_are_applied_in_parallel() {
+    let directives = [&TWO_THREADS[..], &["--replica-parallel-apply-lag", "0"]].concat();
+    let (primary, replica) = pair(Redpoll, &directives);
+    let writes = |n: usize| {
+        let (a, b) = (n % 20, (n + 7) % 20);
+        [
+            format!("PFADD p{a} {n}"),
+            format!("PFCOUNT p{a}"),
+            format!("RPUSH l{a} {n}"),
+            format!("COPY l{a} l{b} REPLACE"),
+            format!("SORT l{b} DESC LIMIT 0 5 STORE l{}", n % 19),
+        ]
+    };
+    run_all(&primary, &(0..400).flat_map(writes).collect::<Vec<_>>());
+    expect_equal(&primary, &[&replica]);
+    assert!(number(&replica, "replica_parallel_commands") > 1_500);
+
+    // These access keys or databases that the splitter does not see.
+    let others = ["COPY l1 l2 DB 1", "SET w 1", "SORT l1 BY w* GET w* STORE out", "MOVE l3 1"];
+    run_all(&primary, &others.map(String::from));
+    expect_equal(&primary, &[&replica]);
+}
+
+#[test]
+fn cluster_replica_applies_in_parallel_and_takes_over() {
+    let (cluster, spare) = (TestCluster::start(1), TestCluster::unjoined(&[Redpoll]));
+    let (primary, replica) = (&cluster.nodes[0], &spare.nodes[0]);
+    expect_ok(replica, "CONFIG SET replica-apply-threads 2 replica-parallel-apply-lag 0");
+    expect_ok(replica, &format!("CLUSTER MEET 127.0.0.1 {}", primary.port()));
+    let replicate = format!("CLUSTER REPLICATE {}", primary.client().run("CLUSTER MYID").text());
+    eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
+    wait_until_in_sync(primary, &[replica]);
+    let writes = |n: usize| {
+        let tag = n % 100;
+        let moved = format!("LMOVE {{{tag}}}new {{{tag}}}all LEFT RIGHT");
+        ["MULTI".to_owned(), format!("RPUSH {{{tag}}}new {n}"), moved, "EXEC".to_owned()]
+    };
+    run_all(primary, &(0..1_000).flat_map(writes).collect::<Vec<_>>());
+    wait_until_in_sync(primary, &[replica]);
+    assert!(number(replica, "replica_parallel_commands") > 2_000);
+
+    expect_ok(replica, "CLUSTER FAILOVER TAKEOVER");
+    let mut client = replica.client();
+    eventually("the replica serves the slots", || !client.run("LLEN {0}all").is_error());
+    assert_eq!(client.run("DBSIZE").int(), 100);
+    for tag in 0..100 {
+        let items = client.run(&format!("LRANGE {{{tag}}}all 0 -1")).items();
+        let expected = (tag..1_000).step_by(100).map(|n: usize| n.to_string());
+        assert!(items.iter().map(support::Value::text).eq(expected), "{tag}: {items:?}");
+        let slot = client.run(&format!("CLUSTER KEYSLOT {tag}")).int();
+        assert!(client.run(&format!("CLUSTER COUNTKEYSINSLOT {slot}")).int() > 0);
     }
 }

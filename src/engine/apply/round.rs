@@ -14,7 +14,7 @@ use crate::commands::admission::{self, Latest};
 use crate::commands::{Registered, Table};
 use crate::keyspace::Key;
 use crate::resp::{Batch, RawRequest};
-use crate::spec::{Flags, Plan};
+use crate::spec::{DatabaseUse, Flags, Plan};
 use crate::state::Server;
 
 /// The number of partitions. There are more than threads, so that the threads finish together.
@@ -143,6 +143,9 @@ impl Splitter<'_> {
             return None;
         }
         if !is_plain_write(command) {
+            if changes_only_named_keys(command, request) {
+                return self.place_by_keys(command, request).map(|destination| (destination, None));
+            }
             return self.frame(command, request).map(|()| (Destination::Framing, None));
         }
         if command.key_range != ONE_KEY {
@@ -196,6 +199,21 @@ fn is_plain_write(command: &Registered) -> bool {
     const EXCLUDED: Flags = Flags::BLOCKING.union(Flags::MIGRATES).union(Flags::NO_MULTI);
     command.flags.intersection(Flags::WRITE.union(EXCLUDED)) == Flags::WRITE
         && matches!(command.spec.plan, Plan::Batch | Plan::BySize | Plan::ByData | Plan::Alone)
+}
+
+/// Whether a request is like a plain write although its command is not one: PFCOUNT, COPY without
+/// DB, and SORT without patterns.
+#[inline(never)]
+fn changes_only_named_keys(command: &Registered, request: RawRequest<'_>) -> bool {
+    match (command.spec.plan, command.spec.databases) {
+        (Plan::ByData, _) => command.flags.contains(Flags::READONLY.union(Flags::MAY_REPLICATE)),
+        // The option takes two arguments.
+        (Plan::TwoDatabases, DatabaseUse::DbOptionFrom(first)) => request.len() < first + 2,
+        (Plan::Patterns, _) => {
+            command.flags.contains(Flags::WRITE) && !command.has_patterns(request)
+        }
+        _ => false,
+    }
 }
 
 /// Partitions are ranges, so that two threads rarely write the same word of a bitmap of slots.

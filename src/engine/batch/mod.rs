@@ -233,6 +233,9 @@ fn settle(
         postpone(session, execution, ran.paused);
         return std::mem::take(&mut effects.ready);
     }
+    if session.write_turn.is_some() {
+        session.charge_turn(server, effects.journal.size() as u64);
+    }
     session.requests.advance(ran.taken);
     if let Some(execution) = execution {
         server.watches.remove(&execution.watching);

@@ -19,6 +19,9 @@ use crate::spec::{CmdError, Flags, Group as Family, Plan};
 use crate::state::ClientFlags;
 use crate::state::replication::durability::Requirement;
 
+/// A batch ends once it has propagated this many bytes, because flow control acts between batches.
+const PROPAGATED_MAX: usize = 1 << 20;
+
 /// The outcome of running a batch.
 pub(super) struct BatchOutcome {
     /// The number of requests consumed; the rest go into the next batch. Zero if the first must
@@ -107,14 +110,14 @@ pub(super) fn run(
             cx.client.set(ClientFlags::TIMED, wanted.deadline.is_some());
             ran.blocked = Some(KeyWait::begin(cx, wanted, command, step.request));
         }
-        // Serving a replica's own clients is not part of the replication stream, so it happens
-        // after the batch.
+        // Serving a replica's own clients is not part of the stream, so it follows the batch.
         let is_trusted = cx.client.is_trusted();
         if (is_trusted && cx.effects.unsupported)
             || (!cx.effects.ready.is_empty() && (is_trusted || !serve::under_locks(cx, clock)))
             || withholds_a_reply(cx)
             || cx.lock.has_reserved()
             || allowance.is_some_and(Allowance::is_used_up)
+            || cx.effects.journal.size() >= PROPAGATED_MAX
         {
             break;
         }

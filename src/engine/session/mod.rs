@@ -44,6 +44,8 @@ pub struct Session {
     pub(super) killed: bool,
     /// The connection's place among the writers that flow control delays.
     pub(super) write_turn: Option<Arc<WriteTurn>>,
+    /// The [`crate::state::replication::writer_queue::Estimate::excess`] of its next turn.
+    pub(super) log_excess: Option<u32>,
     /// The next request's place among those that wait for reservations.
     pub(super) queued: Option<Ticket>,
     /// The pending replication stream. Set only for the link to this node's primary.
@@ -67,6 +69,7 @@ impl Session {
             wakeup: None,
             killed: false,
             write_turn: None,
+            log_excess: None,
             queued: None,
             pending_stream: None,
         }

@@ -3,6 +3,9 @@
 //! Each replica's sender publishes a [`Permit`]. The lowest limit goes to the log, which raises a
 //! flag when an append reaches it. Only while that flag is set do writers come here. They get their
 //! turns in arrival order, as the limit advances.
+//!
+//! A script or SPOP may log far more than the size of its request. A turn is therefore granted on
+//! an [`Estimate`], and charged afterwards for the bytes that it has logged.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -17,16 +20,41 @@ use crate::replication::flow_control::Permit;
 use crate::state::{ClientShared, Mail};
 
 /// The most spare bytes that are saved up for small writes.
-const SPARE_MAX: u64 = 256 * 1024;
+const SPARE_MAX: i64 = 256 * 1024;
 /// How long the bytes of a granted turn are set aside, if its connection does not run.
 const SET_ASIDE_FOR: Millis = Millis(100);
+/// The most turns that run at once for connections whose excess is not known yet.
+const UNMEASURED_MAX: usize = 8;
+
+/// The expected size of a turn's writes in the log.
+#[derive(Clone, Copy, Debug)]
+pub struct Estimate {
+    /// The size of the requests.
+    pub request: u64,
+    /// The bytes that the connection's recent turns have logged beyond the size of their requests.
+    /// `None` before its first turn.
+    pub excess: Option<u32>,
+}
+
+impl Estimate {
+    fn bytes(self) -> u64 {
+        self.request.saturating_add(self.excess.unwrap_or(0).into())
+    }
+
+    /// The excess to expect after a turn that has `logged` these bytes. It falls gradually, because
+    /// a connection may alternate between small and large writes.
+    #[must_use]
+    pub fn next_excess(self, logged: u64) -> u32 {
+        let excess = u32::try_from(logged.saturating_sub(self.request)).unwrap_or(u32::MAX);
+        excess.max(self.excess.unwrap_or(0) / 2)
+    }
+}
 
 /// A connection's place in the queue. Dropping it leaves the queue.
 #[derive(Debug)]
 pub struct WriteTurn {
     client: Arc<ClientShared>,
-    /// The estimated size of the writes.
-    bytes: u64,
+    pub estimate: Estimate,
     since: Millis,
     is_granted: AtomicBool,
 }
@@ -58,7 +86,9 @@ struct Inner {
     waiting: VecDeque<Weak<WriteTurn>>,
     /// The granted turns whose writes may not be in the log yet, with the time of the grant.
     granted: Vec<(Weak<WriteTurn>, Millis)>,
-    spare: u64,
+    /// The bytes that small writes may take beyond the limit. Negative after a write has taken
+    /// more than its estimate.
+    spare: i64,
 }
 
 impl Inner {
@@ -68,13 +98,13 @@ impl Inner {
 }
 
 impl WriterQueue {
-    /// Queues a connection that is about to write `bytes`. It gets [`Mail::Wake`] with its turn.
+    /// Queues a connection that is about to write. It gets [`Mail::Wake`] with its turn.
     /// Returns `None` if it need not wait.
     pub fn enter(
         &self,
         log: &Log,
         client: &Arc<ClientShared>,
-        bytes: u64,
+        estimate: Estimate,
         now: Millis,
     ) -> Option<Arc<WriteTurn>> {
         let mut inner = self.inner.lock();
@@ -84,12 +114,22 @@ impl WriterQueue {
             return None;
         }
         let (client, is_granted) = (Arc::clone(client), AtomicBool::new(false));
-        let turn = Arc::new(WriteTurn { client, bytes, since: now, is_granted });
+        let turn = Arc::new(WriteTurn { client, estimate, since: now, is_granted });
         inner.waiting.push_back(Arc::downgrade(&turn));
         let senders = std::mem::take(&mut inner.senders);
         drop(inner);
         senders.into_values().for_each(Waker::wake);
         Some(turn)
+    }
+
+    /// Corrects the spare bytes after `turn` has `logged` more than its estimate. The limit needs
+    /// no correction, because it is compared with the log's end.
+    pub fn charge(&self, turn: &WriteTurn, logged: u64) {
+        let unpaid = logged.saturating_sub(turn.estimate.bytes());
+        if unpaid > 0 {
+            let mut inner = self.inner.lock();
+            inner.spare = inner.spare.saturating_sub_unsigned(unpaid);
+        }
     }
 
     /// Sets or removes a replica's permit, and grants the turns that the limits now allow.
@@ -101,7 +141,7 @@ impl WriterQueue {
         };
         let limit = inner.limit();
         if let Some(permit) = permit.filter(|permit| Some(permit.limit) == limit) {
-            inner.spare = inner.spare.saturating_add(permit.spare).min(SPARE_MAX);
+            inner.spare = inner.spare.saturating_add_unsigned(permit.spare).min(SPARE_MAX);
         }
         let turns = grant(&mut inner, limit.unwrap_or(u64::MAX).saturating_sub(log.end()), now);
         let is_reached = limit.is_some_and(|limit| log.end() >= limit);
@@ -140,18 +180,28 @@ impl WriterQueue {
 /// Takes the turns that may begin when the log is `available` bytes below the limit. The last one
 /// may exceed the limit, or a large write would never run. Small writes may then use spare bytes.
 fn grant(inner: &mut Inner, available: u64, now: Millis) -> Vec<Arc<WriteTurn>> {
-    let Inner { waiting, granted, spare, .. } = inner;
+    let Inner { limits, waiting, granted, spare, .. } = inner;
     granted.retain(|(turn, at)| turn.strong_count() > 0 && now.since(*at) < SET_ASIDE_FOR);
-    let set_aside = granted.iter().filter_map(|(turn, _)| turn.upgrade()).map(|turn| turn.bytes);
-    let mut available = available.saturating_sub(set_aside.sum());
+    let running = || granted.iter().filter_map(|(turn, _)| turn.upgrade()).map(|it| it.estimate);
+    let mut available = available.saturating_sub(running().map(Estimate::bytes).sum());
+    let mut unmeasured = running().filter(|estimate| estimate.excess.is_none()).count();
+    if available > 0 {
+        // The limit has passed every write so far, so they are all paid for.
+        *spare = (*spare).max(0);
+    }
+    // Without a limit, there may be no further call.
+    let unmeasured_max = if limits.is_empty() { usize::MAX } else { UNMEASURED_MAX };
     let mut turns = Vec::new();
     waiting.retain(|entry| {
         let Some(turn) = entry.upgrade() else { return false };
-        if available == 0 && turn.bytes > *spare {
+        let (bytes, is_unmeasured) = (turn.estimate.bytes(), turn.estimate.excess.is_none());
+        let spare_left = spare.saturating_sub_unsigned(bytes);
+        if (available == 0 && spare_left < 0) || (is_unmeasured && unmeasured >= unmeasured_max) {
             return true;
         }
-        available = available.saturating_sub(turn.bytes);
-        *spare = spare.saturating_sub(turn.bytes);
+        available = available.saturating_sub(bytes);
+        *spare = spare_left.max(0);
+        unmeasured += usize::from(is_unmeasured);
         granted.push((Weak::clone(entry), now));
         turns.push(turn);
         false

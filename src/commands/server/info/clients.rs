@@ -28,7 +28,7 @@ pub(super) const FIELDS: &[Field] = &[
     }),
     gauge(
         "blocked_clients",
-        "Clients waiting in a blocking command or for a pause to end.",
+        "Clients waiting in a blocking command, for a pause to end or for flow control.",
         |it| it.clients().blocked.into(),
     ),
     gauge("tracking_clients", "Clients with CLIENT TRACKING on.", |it| {
