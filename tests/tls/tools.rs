@@ -1,7 +1,9 @@
 //! `redpoll cluster` and `redpoll local` over TLS.
 
 use std::fs;
+use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
+use std::process::{Command, Stdio};
 
 use support::{Kind, TestServer, free_port, run_to_end};
 
@@ -131,6 +133,49 @@ fn keys_move_when_the_tool_and_migrate_use_different_ports() {
             "reshard {a} --from {a} --to {b} --slots 1 --protocol classic --yes {options}"
         ));
         assert_eq!(nodes[1].0.client().run("GET 06S").text(), "value");
+    }
+}
+
+/// A target refuses key-by-key moves during an atomic migration, and the reverse.
+#[test]
+fn reshard_takes_slots_from_sources_with_and_without_atomic_migration() {
+    if !Kind::Redis.is_installed() {
+        return;
+    }
+    let pki = Pki::new();
+    pki.issue("node", "ca", LEAF, "");
+    let more = format!("{CLUSTER} --tls-cluster yes --tls-replication yes");
+    let kinds = [Kind::Redpoll, Kind::Redis, Kind::Redpoll];
+    let nodes = kinds.map(|kind| pki.serve(kind, "node", &more));
+    let [a, b, c] = nodes.each_ref().map(|(_, port)| format!("127.0.0.1:{port}"));
+    let options = pki.client_options("node");
+    done(&format!("create {a} {b} {c} --yes {options}"));
+    let output = done(&format!("reshard {a} --to {a} --slots 100 --yes {options}"));
+    assert!(output.contains("100 slots moved") && !output.contains("WARNING"), "{output}");
+}
+
+#[test]
+fn create_and_add_node_warn_of_a_missing_secret_and_continue_when_it_is_set() {
+    const SECRET: &str = "0123456789abcdef";
+    let secrets = [SECRET, SECRET, "", ""];
+    let nodes = secrets.map(|secret| {
+        let node = TestServer::start(&["--cluster-enabled", "yes"]);
+        assert!(node.client().call(&["CONFIG", "SET", "cluster-secret", secret]).is_ok());
+        node
+    });
+    let [a, b, c, d] = nodes.each_ref().map(|node| format!("127.0.0.1:{}", node.port()));
+    let lines = [format!("create {a} {b} {c} --yes"), format!("add-node {d} {a}")];
+    for (line, lacking) in lines.iter().zip(&nodes[2..]) {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_redpoll"));
+        command.arg("cluster").args(line.split(' ')).stdout(Stdio::piped());
+        let mut child = command.spawn().expect("the tool starts");
+        let output = BufReader::new(child.stdout.take().expect("a pipe"));
+        let mut warnings = 0;
+        for _ in output.lines().map_while(Result::ok).filter(|it| it.contains("no common secret")) {
+            warnings += 1;
+            expect_ok(lacking.port(), &format!("CONFIG SET cluster-secret {SECRET}"));
+        }
+        assert!(child.wait().expect("the tool ends").success() && warnings == 1, "{line}");
     }
 }
 

@@ -243,14 +243,17 @@ impl Bus {
                 self.connected(node, connection, ip, bus_port)
             }
             Event::ConnectFailed { node } => Input::ConnectFailed { node },
-            Event::Received { link, frame } if self.links.contains_key(&link) => {
+            Event::Received { link, frame } => {
+                if !self.verify_peer(link) {
+                    return;
+                }
                 Input::Received { link, frame }
             }
             Event::Closed { link } => {
                 self.links.remove(&link);
                 Input::Closed { link }
             }
-            Event::Received { .. } | Event::Drained => return,
+            Event::Drained => return,
             Event::WritesPaused { offset } => Input::WritesPaused { offset },
             Event::ConfirmPrimary { expected, done } => {
                 self.confirmation = Some(done);
@@ -267,6 +270,7 @@ impl Bus {
 
     /// Runs the periodic reports and ticks that are due.
     pub(super) fn tick(&mut self, now: Millis) {
+        self.verify_idle_peers();
         if now.since(self.reported).to_duration() >= REPORT_EVERY {
             self.reported = now;
             self.report_buffers();

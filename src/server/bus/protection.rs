@@ -1,26 +1,29 @@
 //! The driver's enforcement of the link policy (`cluster::security`) on new and open links.
 
 use std::rc::Rc;
+use std::time::{Duration, Instant};
 
 use super::Bus;
 use super::link::{Connection, LinkTasks, ip_text};
 use crate::base::NodeId;
 use crate::cluster::Input;
-use crate::cluster::link::{LinkId, Opened};
+use crate::cluster::link::{Direction, LinkId, Opened};
 use crate::cluster::report::LinkCounts;
 use crate::cluster::security::LinkPolicy;
 use crate::config::Settings;
-use crate::server::net::Address;
+use crate::server::net::{Address, tls};
 
 /// The length below which a secret is likely to be guessed from a recorded exchange.
 const SECRET_LEN_ADVISED: usize = 16;
+/// The most time that one tick spends on verifying the certificates of open links.
+const VERIFY_TIME_MAX: Duration = Duration::from_millis(2);
 
 impl Bus {
     /// Passes an inbound connection to the state machine.
     pub(super) fn accepted(&mut self, connection: Connection, peer: Address) {
         let (peer_ip, local_ip) = (ip_text(Ok(peer)), ip_text(connection.stream.local()));
         let is_tls = connection.protection.is_tls;
-        if let Some(link) = self.adopt(connection) {
+        if let Some(link) = self.adopt(connection, Direction::Inbound) {
             self.step(Input::Accepted { link, peer_ip, local_ip, is_tls });
         }
     }
@@ -35,17 +38,20 @@ impl Bus {
     ) -> Input {
         let (stream, is_tls) = (&connection.stream, connection.protection.is_tls);
         let (peer_ip, local_ip) = (ip_text(stream.peer()), ip_text(stream.local()));
-        let Some(link) = self.adopt(connection) else { return Input::ConnectFailed { node } };
+        let Some(link) = self.adopt(connection, Direction::Outbound) else {
+            return Input::ConnectFailed { node };
+        };
         Input::Connected { node, opened: Opened { link, ip, bus_port, peer_ip, local_ip, is_tls } }
     }
 
     /// Assigns a link ID to a new connection and starts its tasks. Closes the connection instead if
     /// the settings have become stricter while it was being opened.
-    fn adopt(&mut self, connection: Connection) -> Option<LinkId> {
+    fn adopt(&mut self, connection: Connection, direction: Direction) -> Option<LinkId> {
         let opener = self.opener.as_ref().filter(|_| self.policy.allows(&connection.protection))?;
         self.next_link += 1;
         let id = LinkId(self.next_link);
-        let link = LinkTasks::start(id, connection, Rc::clone(opener), self.message_len_max);
+        let link =
+            LinkTasks::start(id, connection, direction, Rc::clone(opener), self.message_len_max);
         self.links.insert(id, link);
         Some(id)
     }
@@ -61,6 +67,34 @@ impl Bus {
         if self.cut.len() > before {
             let links = self.cut.len() - before;
             tracing::info!(links, "closing bus links that the new settings do not allow");
+        }
+    }
+
+    /// Whether a link is open, and the current TLS settings accept its peer's certificate. Closes
+    /// the link if they refuse it.
+    pub(super) fn verify_peer(&mut self, id: LinkId) -> bool {
+        let Some(link) = self.links.get_mut(&id) else { return false };
+        let Some(chain) = &mut link.chain else { return true };
+        let context = tls::current().map_err(|error| error.to_string());
+        let Err(reason) = context.and_then(|context| chain.verify(&context)) else { return true };
+        tracing::warn!(peer = %link.peer, %reason, "closing bus link that the TLS settings refuse");
+        self.links.remove(&id);
+        self.step(Input::Closed { link: id });
+        false
+    }
+
+    /// Verifies some of the links that have received no frame since the TLS settings changed.
+    pub(super) fn verify_idle_peers(&mut self) {
+        let Ok(context) = tls::current() else { return };
+        let unverified = self.links.iter().filter(|(_, link)| {
+            link.chain.as_ref().is_some_and(|chain| !chain.is_accepted_by(&context))
+        });
+        let started_at = Instant::now();
+        for link in unverified.map(|(id, _)| *id).collect::<Vec<LinkId>>() {
+            self.verify_peer(link);
+            if started_at.elapsed() >= VERIFY_TIME_MAX {
+                break;
+            }
         }
     }
 

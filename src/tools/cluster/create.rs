@@ -168,12 +168,14 @@ fn join(
         session.link(&node.me.address)?.call(&["CLUSTER", "SET-CONFIG-EPOCH", &epoch])?;
     }
     operation.record("started introducing the nodes to each other".to_owned());
+    let mut secret = new_node::SecretCheck::start(session, &candidates[0].me.address);
     for node in &candidates[1..] {
         new_node::meet(&mut session.link(&node.me.address)?, &candidates[0].me)?;
     }
     let nodes = candidates.iter().map(|node| Node { me: node.me.clone(), others: Vec::new() });
     let all = Topology { nodes: nodes.collect(), silent: Vec::new() };
     operation.wait_for_views(&all, "all nodes to know each other", |topology| {
+        secret.warn_of_refusals();
         topology.nodes.iter().find_map(|node| {
             candidates.iter().find_map(|other| new_node::missing_link(node, &other.me))
         })

@@ -234,6 +234,8 @@ impl NewNode {
         all.silent.retain(|silent| silent.seen.id != me.id);
         let is_linked = |node: &&Node| node.sees(me.id) && self.node.sees(node.me.id);
         let unlinked: Vec<&Node> = all.nodes.iter().filter(|node| !is_linked(node)).collect();
+        let mut secret =
+            unlinked.first().map(|first| SecretCheck::start(operation.session, &first.me.address));
         // One MEET would be enough, but the other nodes would learn of the new one only by gossip,
         // which is slower.
         for (index, node) in unlinked.iter().enumerate() {
@@ -245,6 +247,7 @@ impl NewNode {
         all.nodes.push(self.node.clone());
         let what = format!("all nodes to know {}", me.address);
         operation.wait_for_views(&all, &what, |topology| {
+            secret.iter_mut().for_each(SecretCheck::warn_of_refusals);
             let own = topology.node(me.id)?;
             topology
                 .nodes
@@ -346,6 +349,43 @@ pub(super) fn missing_link(node: &Node, other: &Member) -> Option<String> {
     let port = other.bus_port.map(|port| format!(" {port}")).unwrap_or_default();
     (!node.sees(other.id)).then(|| {
         let (node, other) = (&node.me.address, &other.address);
-        format!("{node} has no bus link to {other} (is its bus port{port} open?)")
+        format!(
+            "{node} has no bus link to {other} (is its bus port{port} open, and do both have the \
+             same cluster-secret and TLS settings?)"
+        )
     })
+}
+
+/// Detects that a node refuses bus links for lack of a common `cluster-secret`. It watches the
+/// node's failure count, because reading the setting would send the secret over the network.
+pub(super) struct SecretCheck<'a> {
+    session: &'a Session,
+    /// The node that is the target of CLUSTER MEET.
+    node: Address,
+    /// The count at the start. `None` after the warning, or if the node did not report it.
+    failures: Option<u64>,
+}
+
+impl<'a> SecretCheck<'a> {
+    pub(super) fn start(session: &'a Session, node: &Address) -> SecretCheck<'a> {
+        SecretCheck { session, node: node.clone(), failures: auth_failures(session, node) }
+    }
+
+    /// Warns once if the count has grown. The wait continues, because the refused links may come
+    /// from an unrelated host, and the operator can still set the secret.
+    pub(super) fn warn_of_refusals(&mut self) {
+        let (session, node) = (self.session, &self.node);
+        let has_grown = |before: &mut u64| auth_failures(session, node) > Some(*before);
+        if self.failures.take_if(has_grown).is_some() {
+            session.show.say(show::warning(&format!(
+                "{node} refuses bus links that prove no common secret: all nodes need the same \
+                 cluster-secret"
+            )));
+        }
+    }
+}
+
+fn auth_failures(session: &Session, node: &Address) -> Option<u64> {
+    let text = session.link_soon(node).ok()?.text("CLUSTER INFO").ok()?;
+    Some(Info::parse(&text).number("total_cluster_links_auth_failures"))
 }

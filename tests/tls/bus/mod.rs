@@ -4,6 +4,7 @@ mod load;
 mod ports;
 mod rolling;
 mod secret;
+mod trust;
 
 use support::{Client, Kind, TestCluster, TestServer, eventually, tls};
 

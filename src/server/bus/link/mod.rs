@@ -18,9 +18,10 @@ use self::queue::SendQueue;
 use crate::base::{JobId, NodeId};
 use crate::cluster::ExpectedPrimary;
 use crate::cluster::frame::frame_len;
-use crate::cluster::link::LinkId;
+use crate::cluster::link::{Direction, LinkId};
 use crate::cluster::migration::ExportEvent;
 use crate::cluster::security::{Protection, proof};
+use crate::server::net::tls::PeerChain;
 use crate::server::net::{Address, Stream, is_tls_hello, log_rejection};
 
 /// The initial size of the read buffer, which grows for longer frames.
@@ -78,6 +79,10 @@ pub(in crate::server) enum Event {
 pub(super) struct LinkTasks {
     pub queue: SendQueue,
     pub protection: Protection,
+    /// The peer's IP address, for the server log.
+    pub peer: String,
+    /// `None` on a plain link.
+    pub chain: Option<PeerChain>,
     tasks: Tasks,
 }
 
@@ -90,18 +95,21 @@ impl LinkTasks {
     pub(super) fn start(
         id: LinkId,
         Connection { stream, protection, received }: Connection,
+        direction: Direction,
         opener: Rc<Opener>,
         message_len_max: usize,
     ) -> LinkTasks {
         let peer = ip_text(stream.peer());
+        let chain = PeerChain::of(&stream, direction == Direction::Outbound);
         let (socket, write) = tokio::io::split(stream);
         let (queue, sending) = SendQueue::new();
         let writer = tokio::task::spawn_local(sending.run(write, opener.events.clone()));
         let mut buffer = BytesMut::with_capacity(READ_BYTES);
         buffer.extend_from_slice(&received);
-        let reader = Reader { link: id, peer, socket, buffer, opener, message_len_max };
+        let reader =
+            Reader { link: id, peer: peer.clone(), socket, buffer, opener, message_len_max };
         let reader = tokio::task::spawn_local(reader.run());
-        LinkTasks { queue, protection, tasks: Tasks { reader, writer } }
+        LinkTasks { queue, protection, peer, chain, tasks: Tasks { reader, writer } }
     }
 
     /// Closes `old` after its queued frames, and holds this link's frames back until the peer has

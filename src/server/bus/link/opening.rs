@@ -191,14 +191,22 @@ impl Opener {
 
     async fn dial(&self, target: &Target, dialer: &Dialer) -> Option<Connection> {
         let peer = format!("{}:{}", target.ip, target.bus_port);
-        let Protection { is_tls, secret } = self.policy().wanted;
-        let mut stream = match self.dial_transport(target, dialer, is_tls).await {
+        let policy = self.policy();
+        let Protection { is_tls, secret } = policy.wanted;
+        // While plain links are allowed, a refused certificate must not leave the peer without a
+        // link. A plain link is outdated at once, so the node keeps trying to replace it.
+        let may_fall_back = policy.allows_mixed_tls && !target.is_replacement;
+        let has_alternative = may_fall_back || target.is_replacement;
+        let mut opened = self.dial_transport(target, dialer, is_tls, has_alternative).await;
+        if let Some(error) = opened.as_ref().err().filter(|error| is_tls && is_refusal(error)) {
+            log_tls_failure(&peer, error);
+            if may_fall_back {
+                opened = self.dial_transport(target, dialer, false, false).await;
+            }
+        }
+        let mut stream = match opened {
             Ok(stream) => stream,
             Err(error) => {
-                use io::ErrorKind::{ConnectionReset, InvalidData, UnexpectedEof};
-                if is_tls && matches!(error.kind(), InvalidData | UnexpectedEof | ConnectionReset) {
-                    log_tls_failure(&peer, &error);
-                }
                 tracing::debug!(node = %target.node, peer, %error, "bus connection failed");
                 return None;
             }
@@ -215,11 +223,12 @@ impl Opener {
         target: &Target,
         dialer: &Dialer,
         is_tls: bool,
+        awaits_refusal: bool,
     ) -> io::Result<Stream> {
         let config = if is_tls { Some(Arc::clone(&tls::current()?.outgoing)) } else { None };
         let limit = self.node_timeout();
         let mut stream = dialer.dial_with(&target.ip, target.bus_port, limit, config).await?;
-        if is_tls && target.is_replacement {
+        if is_tls && awaits_refusal {
             await_refusal(&mut stream, REFUSAL_WAIT_MAX.min(limit / 4)).await?;
         }
         Ok(stream)
@@ -257,6 +266,12 @@ impl Opener {
     }
 }
 
+/// Whether one end has refused a TLS connection, as opposed to a peer that is unreachable.
+fn is_refusal(error: &io::Error) -> bool {
+    use io::ErrorKind::{ConnectionReset, InvalidData, UnexpectedEof};
+    matches!(error.kind(), InvalidData | UnexpectedEof | ConnectionReset)
+}
+
 pub(super) fn log_tls_failure(peer: &dyn Display, error: &io::Error) {
     log_rejection(peer, &format!("TLS failed on the cluster bus: {}", tls::explain(error)));
 }
@@ -285,7 +300,7 @@ async fn prove(
 }
 
 /// In TLS 1.3 a dialer finishes its handshake before the peer has checked its certificate. This
-/// waits briefly for a refusal, so that a bad certificate does not cost a link that works. A peer
+/// waits briefly for a refusal, so that a bad certificate does not displace a usable link. A peer
 /// that accepts the connection sends nothing until it gets a frame.
 async fn await_refusal(stream: &mut Stream, limit: Duration) -> io::Result<()> {
     match timeout(limit, stream.read_u8()).await {

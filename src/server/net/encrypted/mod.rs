@@ -46,7 +46,12 @@ impl<S: AsFd> Encrypted<S> {
     }
 
     pub(super) fn peer_certificate(&self) -> Option<&CertificateDer<'static>> {
-        self.0.as_ref()?.1.peer_certificate()
+        self.peer_chain()?.first()
+    }
+
+    /// The certificates that the peer presented, its own first.
+    pub(super) fn peer_chain(&self) -> Option<&[CertificateDer<'static>]> {
+        self.0.as_ref()?.1.peer_chain()
     }
 
     /// Converts the socket, to attach it to a runtime or to detach it.

@@ -111,8 +111,8 @@ impl Session {
         }
     }
 
-    pub(super) fn peer_certificate(&self) -> Option<&CertificateDer<'static>> {
-        self.common().peer_certificates()?.first()
+    pub(super) fn peer_chain(&self) -> Option<&[CertificateDer<'static>]> {
+        self.common().peer_certificates()
     }
 
     /// Continues the handshake. Ready when it is complete and its last message is sent.

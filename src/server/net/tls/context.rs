@@ -36,7 +36,7 @@ pub(crate) struct Context {
     untimely: Option<&'static str>,
     /// The pair for outgoing links, and the verifier that this node applies to other nodes.
     dials_as: Arc<CertifiedKey>,
-    for_nodes: Arc<Verifier>,
+    pub(super) for_nodes: Arc<Verifier>,
     files: Files,
 }
 

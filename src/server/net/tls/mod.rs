@@ -13,6 +13,7 @@ mod fallback;
 mod files;
 mod groups;
 mod identity;
+mod peer;
 mod sessions;
 mod trust;
 mod trust_settings;
@@ -31,6 +32,7 @@ pub(crate) use self::client::{Client, ClientOptions};
 pub(crate) use self::context::Context;
 pub(crate) use self::explain::explain;
 pub(crate) use self::groups::ServerConfigs;
+pub(in crate::server) use self::peer::PeerChain;
 pub(in crate::server) use self::user::log_in;
 use crate::config::Settings;
 

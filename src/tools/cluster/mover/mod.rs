@@ -87,6 +87,9 @@ struct Work<'a> {
     indexes: BTreeMap<NodeId, usize>,
     replicas: Replicas,
     steps: Mutex<VecDeque<Step>>,
+    /// The key-by-key steps that wait for the atomic ones to end. A node refuses to open a slot
+    /// during an atomic migration, and the reverse.
+    postponed: Mutex<VecDeque<Step>>,
     /// The slots of the steps under way: key-by-key ones, then atomic ones.
     active: Mutex<[SlotSet; 2]>,
     failure: Mutex<Option<ToolError>>,
@@ -123,17 +126,19 @@ pub(super) fn carry_out(
         indexes: topology.nodes.iter().enumerate().map(|(at, node)| (node.me.id, at)).collect(),
         replicas: Replicas::of(topology),
         steps: Mutex::default(),
+        postponed: Mutex::default(),
         active: Mutex::default(),
         failure: Mutex::default(),
         interrupt: Interrupt::install("the slots that are moving to arrive")?,
         progress: Progress::new(session.show, "moving", moves.len()),
     };
     for steps in phases {
-        let threads = options.parallel.clamp(1, 64).min(steps.len());
-        *work.steps.lock() = steps;
-        std::thread::scope(|scope| {
-            (0..threads).for_each(|_| drop(scope.spawn(|| work.run())));
-        });
+        let (atomic, key_by_key): (VecDeque<Step>, VecDeque<Step>) =
+            steps.into_iter().partition(|step| step.atomic);
+        *work.postponed.lock() = key_by_key;
+        work.run_in_parallel(atomic);
+        let postponed = std::mem::take(&mut *work.postponed.lock());
+        work.run_in_parallel(postponed);
     }
     evictions.warn(session);
     let outcome = Outcome { session, addresses: &work.addresses, replicas: &work.replicas, moves };
@@ -179,6 +184,15 @@ pub(super) fn bring_home(
 }
 
 impl Work<'_> {
+    /// Performs `steps` on up to `--parallel` threads, and waits for them.
+    fn run_in_parallel(&self, steps: VecDeque<Step>) {
+        let threads = self.options.parallel.clamp(1, 64).min(steps.len());
+        *self.steps.lock() = steps;
+        std::thread::scope(|scope| {
+            (0..threads).for_each(|_| drop(scope.spawn(|| self.run())));
+        });
+    }
+
     /// Performs steps until none is left, one has failed, or the user interrupts.
     fn run(&self) {
         let mut links = self.session.links_for(self.options.timeout_ms);
@@ -197,7 +211,7 @@ impl Work<'_> {
                     let counts =
                         link.and_then(|link| databases::count_keys(link, &step.slots).ok());
                     links.forget();
-                    self.steps.lock().extend(step.key_by_key(&counts.unwrap_or_default()));
+                    self.postponed.lock().extend(step.key_by_key(&counts.unwrap_or_default()));
                 }
                 Err(error) => return self.fail(&step, error),
             }

@@ -1,0 +1,81 @@
+//! Open bus links after a change of the trusted CAs or of `tls-expected-peer-name`, and links
+//! between nodes that refuse each other's certificates.
+
+use support::Kind::Redpoll;
+use support::{TestServer, eventually};
+
+use super::{count, field, join, meet, ok, wait_for_links};
+use crate::pki::{CA, LEAF, Pki};
+
+const REJECTED: &str = "tls_connections_rejected";
+
+/// The creation times of the links between `node` and `peer`, as `node` lists them.
+fn links(node: &TestServer, peer: &TestServer) -> Vec<String> {
+    let id = peer.client().run("CLUSTER MYID").text();
+    let all = node.client().run("CLUSTER LINKS");
+    let own = all.items().into_iter().filter(|link| link.items()[3].text() == id);
+    own.map(|link| link.items()[5].to_string()).collect()
+}
+
+#[test]
+fn only_links_with_a_certificate_that_is_now_refused_are_closed() {
+    let pki = Pki::new();
+    pki.issue("old-ca", "old-ca", CA, "");
+    pki.issue("node", "ca", LEAF, "");
+    pki.issue("app", "ca", "subjectAltName=DNS:app.test", "");
+    pki.issue("former", "old-ca", LEAF, "");
+    let new_ca = pki.read("ca.crt");
+    pki.bundle("ca.crt", "ca old-ca");
+    let more = "--cluster-enabled yes --tls-cluster yes --tls-auto-reload-interval 1";
+    let [node, kept, app, former] =
+        ["node", "node", "app", "former"].map(|name| pki.serve(Redpoll, name, more).0);
+    for peer in [&kept, &app, &former] {
+        meet(&node, peer);
+        eventually("the nodes are linked", || links(&node, peer).len() == 2);
+    }
+    let before = links(&node, &kept);
+
+    ok(&node, "CONFIG SET tls-expected-peer-name localhost");
+    eventually("the links with another name are closed", || links(&node, &app).is_empty());
+    assert!(node.log().contains("not for the name localhost"), "{}", node.log());
+    assert_eq!(links(&node, &former).len(), 2);
+
+    pki.write("ca.crt", new_ca);
+    eventually("the links of the removed CA are closed", || links(&node, &former).is_empty());
+    assert_eq!(links(&node, &kept), before);
+
+    ok(&node, "CONFIG SET tls-expected-peer-name ''");
+    eventually("the links are open again", || links(&node, &app).len() == 2);
+}
+
+#[test]
+fn refused_certificate_falls_back_to_plain_links_only_while_they_are_allowed() {
+    let pki = Pki::new();
+    pki.issue("node", "ca", LEAF, "");
+    pki.issue("server-only", "ca", "extendedKeyUsage=serverAuth", "");
+    let more = "--cluster-enabled yes --tls-cluster yes --cluster-allow-mixed-tls yes";
+    let mut cluster = join((0..3).map(|_| pki.serve(Redpoll, "server-only", more).0).collect());
+    wait_for_links(&cluster, "cluster_links_plain", true);
+    cluster.nodes[0].stop();
+    cluster.nodes[0].restart();
+    wait_for_links(&cluster, "cluster_links_plain", true);
+
+    let strict = &cluster.nodes[0];
+    ok(strict, "CONFIG SET cluster-allow-mixed-tls no");
+    let rejected = || {
+        let text = field(&mut strict.client(), "INFO everything", REJECTED);
+        text.parse::<u64>().expect("a number")
+    };
+    let before = rejected();
+    eventually("the nodes have tried again", || {
+        assert_eq!(count(strict, "cluster_links_plain"), 0);
+        rejected() > before + 8
+    });
+
+    ok(strict, "CONFIG SET cluster-allow-mixed-tls yes");
+    let pair = pki.path("node");
+    for node in &cluster.nodes {
+        ok(node, &format!("CONFIG SET tls-cert-file {pair}.crt tls-key-file {pair}.key"));
+    }
+    wait_for_links(&cluster, "cluster_links_tls", true);
+}
