@@ -85,6 +85,8 @@ fn shard_without_a_quorum_is_diagnosed_and_repaired_only_by_giving_up_data() {
         replication(&spare.nodes[1], "shard_members").split(',').count() == 3
             && replication(&spare.nodes[1], "shard_promise") == "kept"
     });
+    // A running primary could remove the dead replica from the members before it is killed itself.
+    cluster.nodes[0].pause();
     spare.nodes[0].kill();
     cluster.nodes[0].kill();
 
