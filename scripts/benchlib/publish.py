@@ -131,7 +131,8 @@ def measure_page(options: argparse.Namespace, results: Results) -> list[str]:
     results.require_origin(records, origin)
     if options.fresh:
         results.clear()
-    missing = [it for it in SECTIONS.values() if it.name not in records and not it.is_optional]
+    current = [name for name, it in records.items() if it["origin"]["binary"] == origin["binary"]]
+    missing = [it for it in SECTIONS.values() if it.name not in current and not it.is_optional]
     return measure_all(sections or missing, run, results, origin)
 
 

@@ -42,11 +42,11 @@ NOT_MEASURED = "Not measured yet; `scripts/bench --publish` measures it."
 REPRODUCING = """## Running the benchmarks
 
 `scripts/bench --publish` builds a release binary, measures, and writes this page, its charts and the README's summary.
-Do not edit those. It takes about 18 minutes, and needs two idle cores, 5 GB of memory, and `redis-benchmark`. It uses
+Do not edit those. It takes about 25 minutes, and needs two idle cores, 5 GB of memory, and `redis-benchmark`. It uses
 the peers that `scripts/test` has installed (`REDPOLL_TEST_TOOLS`), or downloads them.
 
-The raw results of each section are stored in `target/bench`. A repeated run measures only the missing sections, and
-refuses to combine results of different commits, binaries or machines.
+The raw results of each section are stored in `target/bench`. A repeated run measures only the sections that are missing
+or from another binary, and refuses to combine results of different machines or peers.
 
 | option of `--publish` | effect |
 |---|---|
@@ -86,11 +86,22 @@ def summary(records: dict[str, Any], page: str = "") -> list[str]:
     return items
 
 
+def commits(records: dict[str, Any]) -> str:
+    """The commit that was measured or, if there are several, each with its sections."""
+    titles: dict[str, list[str]] = {}
+    for section in SECTIONS:
+        if section.name in records:
+            titles.setdefault(records[section.name]["origin"]["commit"], []).append(section.title)
+    if len(titles) == 1:
+        return f"commit {next(iter(titles))}"
+    return " and ".join(f"commit {commit} ({'; '.join(its)})" for commit, its in titles.items())
+
+
 def method(records: dict[str, Any]) -> list[str]:
     origin = next(iter(records.values()))["origin"]
     rounds = min(record["rounds"] for record in records.values())
     lines = tables.paragraph(f"""
-        All figures are from commit {origin["commit"]}, measured on
+        The figures are from {commits(records)}, measured until
         {max(record["date"] for record in records.values())} on one machine: {origin["machine"]}.
         All servers have their default settings without persistence, unless a section states
         otherwise.""")

@@ -7,8 +7,10 @@ from typing import Any
 
 from .client import BenchError
 
-# The commit, binary, machine, peers and scale of a measurement. All sections of a page share one.
+# The commit, binary, machine, peers and scale of a measurement.
 Origin = dict[str, Any]
+# The sections of a page may differ only in these fields. The page names the commit of each.
+BUILD_FIELDS = ("commit", "binary")
 
 
 class Results:
@@ -34,7 +36,8 @@ class Results:
     def require_origin(self, records: dict[str, Any], origin: Origin) -> None:
         for name, record in records.items():
             for field, value in origin.items():
-                if (stored := record["origin"].get(field)) != value:
+                stored = record["origin"].get(field)
+                if field not in BUILD_FIELDS and stored != value:
                     raise BenchError(
                         f"section {name} in {self.directory} was measured with {field} {stored}, "
                         f"not {value}. A page cannot mix them; --fresh discards the stored results"

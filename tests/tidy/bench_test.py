@@ -54,8 +54,15 @@ class Page(unittest.TestCase):
         self.results.save("keys", ORIGIN, 4, KEYS)
         self.assertIn("Trial run", published.page_text(self.results.load()))
 
+    def test_page_names_the_commit_of_each_section(self):
+        records = self.results.load()
+        records["cpu"] = {"origin": ORIGIN | {"commit": "def", "binary": "2"}}
+        self.results.require_origin(records, ORIGIN)
+        expected = "commit def (CPU time per request) and commit abc (Bytes per key)"
+        self.assertEqual(published.commits(records), expected)
+
     def test_results_of_different_origins_are_refused(self):
-        for field in ORIGIN:
+        for field in ("machine", "peers", "scale"):
             self.results.save("cpu", ORIGIN | {field: "other"}, 5, {})
             with self.assertRaisesRegex(BenchError, f"measured with {field}"):
                 self.results.load()
