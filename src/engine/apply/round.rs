@@ -206,7 +206,7 @@ fn is_plain_write(command: &Registered) -> bool {
 #[inline(never)]
 fn changes_only_named_keys(command: &Registered, request: RawRequest<'_>) -> bool {
     match (command.spec.plan, command.spec.databases) {
-        (Plan::ByData, _) => command.flags.contains(Flags::READONLY.union(Flags::MAY_REPLICATE)),
+        (Plan::BySize, _) => command.flags.contains(Flags::READONLY.union(Flags::MAY_REPLICATE)),
         // The option takes two arguments.
         (Plan::TwoDatabases, DatabaseUse::DbOptionFrom(first)) => request.len() < first + 2,
         (Plan::Patterns, _) => {
