@@ -8,7 +8,9 @@ use crate::nodes::{expect_equal, fill, info, number, replicate_from, start, wait
 
 fn save_and_end(node: &mut TestServer) {
     let save = support::encode(&["SHUTDOWN", "SAVE"]);
-    node.client().send(&save).expect("the server reads");
+    // Redis may drop the request of a TLS client that closes at once.
+    let mut client = node.client();
+    client.send(&save).expect("the server reads");
     eventually("the node exits", || node.has_exited());
     node.stop();
 }
