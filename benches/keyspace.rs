@@ -84,7 +84,9 @@ fn main() {
     let fill = (cpu() - start) as f64 / keys as f64;
     let after = memory();
     let per_key = |total: usize| total as f64 / keys as f64;
-    let (_, counted) = LockedSlots::in_background(&keyspace, 0, |all| all.total_size());
+    let counted: u64 = LockedSlots::in_background(&keyspace, 0, |all| {
+        Slot::all().map(|slot| all.slot_size(slot).1).sum()
+    });
     println!("fill           {fill:7.1} ns/key");
     println!("allocated      {:7.1} bytes/key", per_key(after.0 - before.0));
     println!("resident       {:7.1} bytes/key", per_key(after.1 - before.1));
