@@ -38,10 +38,17 @@ pub(super) fn reap_children() -> impl Iterator<Item = (u32, ExitStatus)> {
 ///
 /// # Errors
 /// If no process can be created.
+#[cfg(target_os = "linux")]
 pub(super) fn daemonize() -> io::Result<()> {
     // SAFETY: the process has one thread, so the child inherits no lock that is held.
     match unsafe { libc::daemon(1, 0) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
     }
+}
+
+/// Only Linux has `daemonize`.
+#[cfg(not(target_os = "linux"))]
+pub(super) fn daemonize() -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }

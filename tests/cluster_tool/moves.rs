@@ -205,6 +205,7 @@ fn atomic_reshard_of_valkey_cli_moves_slots() {
     if !Valkey91.is_installed() {
         return;
     }
+    let _plain = support::tls::disable(); // valkey-cli gets no TLS options here
     let cluster = TestCluster::start(2);
     assert!(cluster.nodes[0].client().run("SET {06S} in-slot-0").is_ok());
     let [from, to] = [0, 1].map(|at| cluster.nodes[at].client().run("CLUSTER MYID").text());

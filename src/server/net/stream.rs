@@ -102,7 +102,10 @@ impl Stream {
     pub(in crate::server) fn cork(&self) {
         if let Some(stream) = self.tcp() {
             // Without the cork the reply is only sent earlier.
+            #[cfg(target_os = "linux")]
             drop(SockRef::from(stream).set_tcp_cork(true));
+            #[cfg(not(target_os = "linux"))]
+            drop(stream.set_nodelay(false));
         }
     }
 
