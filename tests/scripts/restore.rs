@@ -27,7 +27,7 @@ fn payload(client: &mut Client, libraries: &[&str]) -> Vec<u8> {
 }
 
 fn restore(client: &mut Client, payload: &[u8], policy: &str) -> Value {
-    client.call(&[b"FUNCTION", &b"RESTORE"[..], payload, policy.as_bytes()])
+    client.call(&[b"FUNCTION".as_slice(), &b"RESTORE"[..], payload, policy.as_bytes()])
 }
 
 #[test]
