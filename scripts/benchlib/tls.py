@@ -28,7 +28,8 @@ CASES = [
 ]
 KEY_TYPES = {"P-256": "ec -pkeyopt ec_paramgen_curve:P-256", "RSA 2048": "rsa:2048"}
 HANDSHAKES = 300
-IDLE_CLIENTS = 2000
+# Redis 8.8 stops answering handshakes at about 1,000 TLS connections.
+IDLE_CLIENTS = 800
 IDLE = "resident bytes per idle connection"
 
 
