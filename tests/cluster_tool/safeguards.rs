@@ -85,11 +85,11 @@ fn shard_without_a_quorum_is_diagnosed_and_repaired_only_by_giving_up_data() {
         replication(&spare.nodes[1], "shard_members").split(',').count() == 3
             && replication(&spare.nodes[1], "shard_promise") == "kept"
     });
-    // A running primary could remove the dead replica from the members before it is killed itself.
-    cluster.nodes[0].pause();
     spare.nodes[0].kill();
     cluster.nodes[0].kill();
 
+    // The link states in CLUSTER NODES can be one tick old.
+    eventually("the links are down", || run(&["check", &nodes[1]]).out.contains("has no quorum"));
     fails(&["check", &nodes[1]], 3, "has no quorum");
     fails(&["failover", &new_nodes[1], "--force"], 3, "--give-up-lost");
     fails(&["replace-node", &nodes[1], &nodes[0], &new_nodes[2], "--yes"], 3, "has no quorum");
