@@ -128,6 +128,13 @@ impl Batch {
         }
     }
 
+    /// The address of the positions of a request's arguments, for prefetching.
+    #[inline]
+    #[must_use]
+    pub fn first_span(&self, index: usize) -> *const Span {
+        self.spans.as_ptr().wrapping_add(self.requests[index].first as usize)
+    }
+
     /// Every request in the order of arrival.
     pub fn iter<'a>(&'a self, input: &'a [u8]) -> impl Iterator<Item = RawRequest<'a>> + 'a {
         (0..self.len()).map(move |index| self.request(input, index))

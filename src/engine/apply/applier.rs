@@ -109,6 +109,7 @@ impl Applier {
         let (_, refs) = worker.lend();
         let stage::WorkerRefs { lane, server, settings, clock, .. } = refs;
         let mut batch = Batch::default();
+        job.round.prefetch(items);
         items.iter().for_each(|item| add(&mut batch, server, &job.round, item));
         let Batch { steps, keys, has_elements, .. } = &mut batch;
         let effects = &mut Effects::default();

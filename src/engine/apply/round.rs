@@ -16,9 +16,13 @@ use crate::keyspace::Key;
 use crate::resp::{Batch, RawRequest};
 use crate::spec::{DatabaseUse, Flags, Plan};
 use crate::state::Server;
+use crate::types::compact::prefetch;
 
 /// The number of partitions. There are more than threads, so that the threads finish together.
 pub(super) const PARTITIONS: usize = 16;
+/// The most bytes of a request that are prefetched.
+const PREFETCH_MAX: usize = 256;
+const CACHE_LINE: usize = 64;
 /// The key range of a command whose only key is its first argument.
 const ONE_KEY: Option<(u16, i16, u16)> = Some((1, 0, 1));
 
@@ -28,6 +32,9 @@ pub(super) struct Item {
     pub command: &'static Registered,
     /// The request's number in the round.
     pub index: u32,
+    /// The request's offset in [`Round::bytes`], and its size there. Both only guide prefetching.
+    start: u32,
+    len: u16,
     /// The slot of the first argument, if that is the only key.
     pub slot: Option<Slot>,
     pub db: u8,
@@ -98,8 +105,10 @@ impl Round {
                 Destination::Tail => &mut tail,
                 Destination::Framing => &mut framing,
             };
-            list.push(Item { command, index: index as u32, slot, db: splitter.db });
-            position += requests.wire_len(index) as usize;
+            let wire_len = requests.wire_len(index) as usize;
+            let (start, len) = (position as u32, wire_len.min(PREFETCH_MAX) as u16);
+            list.push(Item { command, index: index as u32, start, len, slot, db: splitter.db });
+            position += wire_len;
             if !splitter.in_transaction {
                 complete = (index + 1, position, splitter.db);
             }
@@ -116,6 +125,19 @@ impl Round {
     #[inline]
     pub(super) fn request(&self, item: &Item) -> RawRequest<'_> {
         self.requests.request(&self.bytes, item.index as usize)
+    }
+
+    /// Prefetches requests. They lie far apart, in the cache of the thread that split the round, so
+    /// reading them one after the other would wait for each.
+    #[inline]
+    pub(super) fn prefetch(&self, items: &[Item]) {
+        for item in items {
+            let (start, len) = (item.start as usize, usize::from(item.len));
+            let first = self.bytes.as_ptr().wrapping_add(start);
+            (0..len).step_by(CACHE_LINE).for_each(|at| prefetch(first.wrapping_add(at)));
+            prefetch(first.wrapping_add(len.saturating_sub(1)));
+        }
+        items.iter().for_each(|item| prefetch(self.requests.first_span(item.index as usize)));
     }
 
     /// The size of a request in the stream.
