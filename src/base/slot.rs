@@ -188,6 +188,18 @@ impl SlotSet {
         SlotSet::from_bytes(&std::array::from_fn(|at| self.0[at] & !other.0[at]))
     }
 
+    /// The slots that are in either set.
+    #[must_use]
+    pub fn union(&self, other: &SlotSet) -> SlotSet {
+        SlotSet::from_bytes(&std::array::from_fn(|at| self.0[at] | other.0[at]))
+    }
+
+    /// The slots that are in both sets.
+    #[must_use]
+    pub fn intersection(&self, other: &SlotSet) -> SlotSet {
+        SlotSet::from_bytes(&std::array::from_fn(|at| self.0[at] & other.0[at]))
+    }
+
     /// O(2048).
     #[must_use]
     pub fn len(&self) -> usize {

@@ -30,6 +30,7 @@ mod message;
 mod relay;
 mod sentinel_request;
 mod sentinels;
+pub mod slots;
 mod term;
 
 pub use driver::{Host, Log, RoleChanges, Transport, drive};

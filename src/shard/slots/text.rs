@@ -1,0 +1,290 @@
+//! The text forms of slot entries and of the slot state: printable ASCII, with fields separated by
+//! single spaces. `-` stands for an absent value or an empty list.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Display};
+use std::str::{FromStr, Split};
+
+use super::{Acquisition, Decision, OpenSlot, Release, SlotEntry, SlotState, TransferId};
+use crate::base::{ConfigEpoch, Slot, SlotSet};
+use crate::shard::ParseError;
+
+const MARK: &str = "slots";
+
+/// A value that may be absent.
+struct Optional<T>(Option<T>);
+
+impl<T: Display> Display for Optional<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            Some(value) => value.fmt(f),
+            None => f.write_str("-"),
+        }
+    }
+}
+
+/// Slots as ranges: `0-99,200-200`.
+struct Ranges<'a>(&'a SlotSet);
+
+impl Display for Ranges<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut slots = self.0.iter().map(Slot::number).peekable();
+        let mut separator = "";
+        while let Some(first) = slots.next() {
+            let mut last = first;
+            while let Some(next) = slots.next_if_eq(&(last + 1)) {
+                last = next;
+            }
+            write!(f, "{separator}{first}-{last}")?;
+            separator = ",";
+        }
+        if separator.is_empty() { f.write_str("-") } else { Ok(()) }
+    }
+}
+
+/// Open slots: `5><node>,6<<node>`.
+struct OpenSlots<'a>(&'a BTreeMap<Slot, OpenSlot>);
+
+impl Display for OpenSlots<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (at, (slot, open)) in self.0.iter().enumerate() {
+            write!(f, "{}{slot}{open}", if at == 0 { "" } else { "," })?;
+        }
+        if self.0.is_empty() { f.write_str("-") } else { Ok(()) }
+    }
+}
+
+impl Display for OpenSlot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            OpenSlot::Migrating(target) => write!(f, ">{target}"),
+            OpenSlot::Importing(source) => write!(f, "<{source}"),
+        }
+    }
+}
+
+impl FromStr for OpenSlot {
+    type Err = ParseError;
+    fn from_str(text: &str) -> Result<OpenSlot, ParseError> {
+        match text.split_at_checked(1) {
+            Some((">", target)) => parse(target).map(OpenSlot::Migrating),
+            Some(("<", source)) => parse(source).map(OpenSlot::Importing),
+            _ => Err(ParseError),
+        }
+    }
+}
+
+impl Display for TransferId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}#{}#{}", self.source, self.term, self.number)
+    }
+}
+
+impl FromStr for TransferId {
+    type Err = ParseError;
+    fn from_str(text: &str) -> Result<TransferId, ParseError> {
+        let (source, rest) = text.split_once('#').ok_or(ParseError)?;
+        let (term, number) = rest.rsplit_once('#').ok_or(ParseError)?;
+        Ok(TransferId { source: parse(source)?, term: parse(term)?, number: parse(number)? })
+    }
+}
+
+impl Display for Release {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (job, slots) = (Optional(self.job), Ranges(&self.slots));
+        write!(f, "{job} {slots} {} {} {}", self.target, Optional(self.target_log), self.epoch)
+    }
+}
+
+impl Display for Acquisition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {} {} {}", Optional(self.job), Ranges(&self.slots), self.source, self.epoch)
+    }
+}
+
+fn parse<T: FromStr>(text: &str) -> Result<T, ParseError> {
+    text.parse().map_err(|_| ParseError)
+}
+
+fn parse_slot(text: &str) -> Result<Slot, ParseError> {
+    Slot::new(parse(text)?).ok_or(ParseError)
+}
+
+/// A reader of the fields of a text.
+struct Fields<'a>(Split<'a, char>);
+
+impl<'a> Fields<'a> {
+    fn text(&mut self) -> Result<&'a str, ParseError> {
+        self.0.next().ok_or(ParseError)
+    }
+
+    fn value<T: FromStr>(&mut self) -> Result<T, ParseError> {
+        parse(self.text()?)
+    }
+
+    fn optional<T: FromStr>(&mut self) -> Result<Option<T>, ParseError> {
+        Some(self.text()?).filter(|text| *text != "-").map(parse).transpose()
+    }
+
+    fn list(&mut self) -> Result<impl Iterator<Item = &'a str> + use<'a>, ParseError> {
+        let text = Some(self.text()?).filter(|text| *text != "-");
+        Ok(text.into_iter().flat_map(|text| text.split(',')))
+    }
+
+    /// Reads ranges. They must ascend, which bounds the work.
+    fn slots(&mut self) -> Result<SlotSet, ParseError> {
+        let (mut slots, mut end) = (SlotSet::empty(), None);
+        for range in self.list()? {
+            let (first, last) = range.split_once('-').ok_or(ParseError)?;
+            let (first, last) = (parse_slot(first)?, parse_slot(last)?);
+            if first > last || end.replace(last) >= Some(first) {
+                return Err(ParseError);
+            }
+            (first.number()..=last.number()).filter_map(Slot::new).for_each(|it| slots.insert(it));
+        }
+        Ok(slots)
+    }
+
+    fn open_slots(&mut self) -> Result<BTreeMap<Slot, OpenSlot>, ParseError> {
+        let read = |text: &str| {
+            let (slot, open) = text.split_at(text.find(['<', '>']).ok_or(ParseError)?);
+            Ok((parse_slot(slot)?, parse(open)?))
+        };
+        self.list()?.map(read).collect()
+    }
+
+    fn release(&mut self) -> Result<Release, ParseError> {
+        Ok(Release {
+            job: self.optional()?,
+            slots: self.slots()?,
+            target: self.value()?,
+            target_log: self.optional()?,
+            epoch: ConfigEpoch(self.value()?),
+        })
+    }
+
+    fn acquisition(&mut self) -> Result<Acquisition, ParseError> {
+        Ok(Acquisition {
+            job: self.optional()?,
+            slots: self.slots()?,
+            source: self.value()?,
+            epoch: ConfigEpoch(self.value()?),
+        })
+    }
+}
+
+impl SlotEntry {
+    /// Whether a log record may be a slot entry. This is a cheap check before parsing.
+    #[must_use]
+    pub fn has_prefix(message: &[u8]) -> bool {
+        message.starts_with(MARK.as_bytes())
+    }
+}
+
+impl Display for SlotEntry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{MARK} ")?;
+        match self {
+            SlotEntry::Begin { id, owned, open } => {
+                write!(f, "begin {id} {} {}", Ranges(owned), OpenSlots(open))
+            }
+            SlotEntry::Add(slots) => write!(f, "add {}", Ranges(slots)),
+            SlotEntry::Remove(slots) => write!(f, "remove {}", Ranges(slots)),
+            SlotEntry::GiveAway(slots) => write!(f, "give-away {}", Ranges(slots)),
+            SlotEntry::SetOpen(slot, open) => write!(f, "open {slot} {}", Optional(*open)),
+            SlotEntry::Release(id, release) => write!(f, "release {id} {release}"),
+            SlotEntry::Finish(id) => write!(f, "finish {id}"),
+            SlotEntry::Reclaim(id) => write!(f, "reclaim {id}"),
+            SlotEntry::Acquire(id, acquisition) => write!(f, "acquire {id} {acquisition}"),
+            SlotEntry::Abort(id, source) => write!(f, "abort {id} {source}"),
+            SlotEntry::Forget(lowest) => write!(f, "forget {lowest}"),
+            SlotEntry::AcquireUnconfirmed(acquisition) => write!(f, "unconfirmed {acquisition}"),
+            SlotEntry::Confirm(slots) => write!(f, "confirm {}", Ranges(slots)),
+            SlotEntry::Return(slots) => write!(f, "return {}", Ranges(slots)),
+            SlotEntry::Barrier => f.write_str("barrier"),
+        }
+    }
+}
+
+impl FromStr for SlotEntry {
+    type Err = ParseError;
+    fn from_str(text: &str) -> Result<SlotEntry, ParseError> {
+        let mut fields = Fields(text.split(' '));
+        if fields.text()? != MARK {
+            return Err(ParseError);
+        }
+        let entry = match fields.text()? {
+            "begin" => SlotEntry::Begin {
+                id: fields.value()?,
+                owned: fields.slots()?,
+                open: fields.open_slots()?,
+            },
+            "add" => SlotEntry::Add(fields.slots()?),
+            "remove" => SlotEntry::Remove(fields.slots()?),
+            "give-away" => SlotEntry::GiveAway(fields.slots()?),
+            "open" => SlotEntry::SetOpen(parse_slot(fields.text()?)?, fields.optional()?),
+            "release" => SlotEntry::Release(fields.value()?, fields.release()?),
+            "finish" => SlotEntry::Finish(fields.value()?),
+            "reclaim" => SlotEntry::Reclaim(fields.value()?),
+            "acquire" => SlotEntry::Acquire(fields.value()?, fields.acquisition()?),
+            "abort" => SlotEntry::Abort(fields.value()?, fields.value()?),
+            "forget" => SlotEntry::Forget(fields.value()?),
+            "unconfirmed" => SlotEntry::AcquireUnconfirmed(fields.acquisition()?),
+            "confirm" => SlotEntry::Confirm(fields.slots()?),
+            "return" => SlotEntry::Return(fields.slots()?),
+            "barrier" => SlotEntry::Barrier,
+            _ => return Err(ParseError),
+        };
+        if fields.0.next().is_some() { Err(ParseError) } else { Ok(entry) }
+    }
+}
+
+/// The form for snapshots: five fixed fields, then any number of records that begin with a tag.
+impl Display for SlotState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (owned, given_away) = (Ranges(&self.owned), Ranges(&self.given_away));
+        write!(f, "{} {owned} {given_away} {} {}", self.id, OpenSlots(&self.open), self.transfers)?;
+        for (id, release) in &self.releases {
+            write!(f, " release {id} {release}")?;
+        }
+        for (id, decision) in &self.decisions {
+            match decision {
+                Decision::Acquired(acquisition) => write!(f, " acquired {id} {acquisition}")?,
+                Decision::Aborted(source) => write!(f, " aborted {id} {source}")?,
+            }
+        }
+        self.closed_below.values().try_for_each(|lowest| write!(f, " closed {lowest}"))?;
+        self.unconfirmed.iter().try_for_each(|it| write!(f, " unconfirmed {it}"))
+    }
+}
+
+impl FromStr for SlotState {
+    type Err = ParseError;
+    fn from_str(text: &str) -> Result<SlotState, ParseError> {
+        let mut fields = Fields(text.split(' '));
+        let mut state = SlotState::new(fields.value()?);
+        (state.owned, state.given_away) = (fields.slots()?, fields.slots()?);
+        (state.open, state.transfers) = (fields.open_slots()?, fields.value()?);
+        while let Some(tag) = fields.0.next() {
+            match tag {
+                "release" => {
+                    state.releases.insert(fields.value()?, fields.release()?);
+                }
+                "acquired" => {
+                    let id = fields.value()?;
+                    state.decisions.insert(id, Decision::Acquired(fields.acquisition()?));
+                }
+                "aborted" => {
+                    state.decisions.insert(fields.value()?, Decision::Aborted(fields.value()?));
+                }
+                "closed" => {
+                    let lowest: TransferId = fields.value()?;
+                    state.closed_below.insert(lowest.source, lowest);
+                }
+                "unconfirmed" => state.unconfirmed.push(fields.acquisition()?),
+                _ => return Err(ParseError),
+            }
+        }
+        Ok(state)
+    }
+}
