@@ -6,7 +6,9 @@ use tokio::sync::watch;
 
 use super::accept::descriptors::Descriptors;
 use super::accept::{Acceptor, Admitter};
-use super::net::{Closer, Listener, listen};
+use super::http::HttpThread;
+use super::net::listen::{self, Service};
+use super::net::{Closer, Listener};
 use super::workers::{Order, WorkerHandle};
 use crate::base::error::with_causes;
 use crate::config::{SetError, Settings};
@@ -19,8 +21,9 @@ const ACCEPTING_WORKER: usize = 0;
 pub(super) struct Listeners {
     admitter: Admitter,
     descriptors: Descriptors,
-    /// The sockets of `port` and of `tls-port`.
-    tcp: [Group; 2],
+    http: HttpThread,
+    /// The sockets of each [`Service`].
+    tcp: [Group; Service::ALL.len()],
     /// The Unix socket stays open for the life of the process.
     unix: Group,
 }
@@ -49,6 +52,7 @@ impl Listeners {
         let mut started = Listeners {
             admitter: Admitter { server, workers },
             descriptors,
+            http: HttpThread::default(),
             tcp: Default::default(),
             unix: Group::default(),
         };
@@ -56,8 +60,8 @@ impl Listeners {
         started
     }
 
-    /// Applies a change of `maxclients`, `port`, `tls-port` or `bind`. The old sockets are closed
-    /// first, because an address cannot be bound twice. A port that has not changed stays open.
+    /// Applies a change of `maxclients`, a port or `bind`. The old sockets are closed first,
+    /// because an address cannot be bound twice. A port that has not changed stays open.
     ///
     /// # Errors
     /// If the descriptor limit does not allow that many clients, or the new sockets cannot be
@@ -66,15 +70,14 @@ impl Listeners {
         self.descriptors
             .allow(before, after)
             .map_err(|cause| SetError::Value { name: "maxclients".to_owned(), cause })?;
-        let has_moved = |is_tls| before.client_port(is_tls) != after.client_port(is_tls);
-        let changed = [false, true].into_iter();
-        let changed: Vec<bool> =
-            changed.filter(|&is_tls| has_moved(is_tls) || before.bind != after.bind).collect();
-        changed.iter().for_each(|&is_tls| self.tcp[usize::from(is_tls)].close());
-        let open = |&is_tls: &bool| {
-            listen::open_for_clients(after, is_tls).map_err(|error| (is_tls, error))
-        };
-        let (is_tls, error) = match changed.iter().map(open).collect::<Result<Vec<_>, _>>() {
+        let has_moved = |service: Service| service.port(before) != service.port(after);
+        let changed = Service::ALL.into_iter();
+        let changed: Vec<Service> =
+            changed.filter(|&service| has_moved(service) || before.bind != after.bind).collect();
+        changed.iter().for_each(|&service| self.tcp[service as usize].close());
+        let open =
+            |&service: &Service| listen::open(after, service).map_err(|error| (service, error));
+        let (failed, error) = match changed.iter().map(open).collect::<Result<Vec<_>, _>>() {
             Ok(opened) => {
                 opened.into_iter().flatten().for_each(|listener| self.accept_on(listener));
                 return Ok(());
@@ -82,16 +85,16 @@ impl Listeners {
             Err(failure) => failure,
         };
         tracing::warn!(error = %with_causes(&error), "could not bind new addresses");
-        for &is_tls in &changed {
-            match listen::open_for_clients(before, is_tls) {
+        for &service in &changed {
+            match listen::open(before, service) {
                 Ok(listeners) => listeners.into_iter().for_each(|it| self.accept_on(it)),
                 Err(error) => {
                     tracing::error!(error = %with_causes(&error), "could not listen again");
                 }
             }
         }
-        Err(if has_moved(is_tls) {
-            let argument = if is_tls { "tls-port" } else { "port" };
+        Err(if has_moved(failed) {
+            let argument = failed.setting();
             SetError::not_applied(argument, "Unable to listen on this port. Check server logs.")
         } else {
             SetError::not_applied("bind", "Failed to bind to specified addresses.")
@@ -99,12 +102,15 @@ impl Listeners {
     }
 
     fn accept_on(&mut self, listener: Listener) {
-        let group = match listener.is_unix() {
-            true => &mut self.unix,
-            false => &mut self.tcp[usize::from(listener.is_tls())],
+        let group = match listener.service() {
+            None => &mut self.unix,
+            Some(service) => &mut self.tcp[service as usize],
         };
         group.closers.extend(listener.closer());
         let (admitter, stop) = (self.admitter.clone(), group.stop.subscribe());
+        if listener.service() == Some(Service::Http) {
+            return self.http.serve(&admitter.server, listener, stop);
+        }
         let acceptor = Acceptor { listener, admitter, stop };
         self.admitter.workers[ACCEPTING_WORKER].order(Order::Accept(acceptor));
     }

@@ -21,6 +21,7 @@ mod data_file;
 mod defrag;
 mod dir;
 mod file_writer;
+mod http;
 mod listeners;
 mod logging;
 mod membership;

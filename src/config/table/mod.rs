@@ -3,6 +3,7 @@
 mod clients;
 mod cluster;
 mod compat;
+mod http;
 mod memory;
 mod network;
 mod newer;
@@ -16,6 +17,7 @@ mod types;
 
 pub use cluster::PreferredEndpoint;
 pub use compat::{OomScoreAdj, SyslogFacility};
+pub use http::HttpTls;
 pub use memory::MaxmemoryPolicy;
 pub use newer::{CertificateUser, LogTimestamp, SaveBehavior, VersionCheck};
 pub use observe::ScriptLocking;
@@ -28,6 +30,7 @@ pub use tls::AuthClients;
 use clients::clients;
 use cluster::cluster;
 use compat::compat;
+use http::http;
 use memory::memory;
 use network::network;
 use newer::newer;
@@ -60,5 +63,6 @@ fn to_args(values: &[&str]) -> Vec<Vec<u8>> {
 }
 
 network! { {} [
-    clients tls process security memory types persistence replication cluster observe compat newer
+    clients tls http process security memory types persistence replication cluster observe compat
+    newer
 ] }

@@ -118,14 +118,14 @@ impl Admitter {
 
 /// Rate limiting for the log lines about accept errors.
 #[derive(Default)]
-struct AcceptErrors {
+pub(super) struct AcceptErrors {
     logged_at: Option<Instant>,
 }
 
 impl AcceptErrors {
     /// Backs off after an error such as running out of descriptors or memory, so that other
     /// connections can close. A client that aborted before it was accepted causes no pause.
-    async fn pause_after(&mut self, error: &io::Error) {
+    pub(super) async fn pause_after(&mut self, error: &io::Error) {
         if error.kind() == io::ErrorKind::ConnectionAborted {
             return;
         }

@@ -42,31 +42,63 @@ pub enum ListenError {
     Nothing,
 }
 
-/// Opens `port` and `tls-port` on every `bind` address, and the Unix socket.
+/// One of the TCP ports that CONFIG SET can move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::server) enum Service {
+    Plain,
+    Tls,
+    Http,
+}
+
+impl Service {
+    pub(in crate::server) const ALL: [Service; 3] = [Service::Plain, Service::Tls, Service::Http];
+
+    /// The name of the port's setting.
+    pub(in crate::server) fn setting(self) -> &'static str {
+        match self {
+            Service::Plain => "port",
+            Service::Tls => "tls-port",
+            Service::Http => "http-port",
+        }
+    }
+
+    pub(in crate::server) fn port(self, settings: &Settings) -> u16 {
+        match self {
+            Service::Plain => settings.port,
+            Service::Tls => settings.tls_port,
+            Service::Http => settings.http_port,
+        }
+    }
+}
+
+/// Opens `port`, `tls-port` and `http-port` on every `bind` address, and the Unix socket.
 ///
 /// # Errors
 /// If an address cannot be bound, unless it is marked optional (`-::1`) and does not exist here.
 pub(in crate::server) fn open_all(settings: &Settings) -> Result<Vec<Listener>, ListenError> {
-    let mut listeners = open_for_clients(settings, false)?;
-    listeners.extend(open_for_clients(settings, true)?);
-    if let Some(listener) = open_unix(settings)? {
-        listeners.push(listener);
+    let mut listeners = open(settings, Service::Plain)?;
+    listeners.extend(open(settings, Service::Tls)?);
+    listeners.extend(open_unix(settings)?);
+    if listeners.is_empty() {
+        return Err(ListenError::Nothing);
     }
-    if listeners.is_empty() { Err(ListenError::Nothing) } else { Ok(listeners) }
+    listeners.extend(open(settings, Service::Http)?);
+    Ok(listeners)
 }
 
-/// Opens `tls-port` or `port` on every `bind` address.
+/// Opens a service's port on every `bind` address.
 ///
 /// # Errors
 /// As [`open_all`].
-pub(in crate::server) fn open_for_clients(
+pub(in crate::server) fn open(
     settings: &Settings,
-    is_tls: bool,
+    service: Service,
 ) -> Result<Vec<Listener>, ListenError> {
-    let opened = open_tcp(settings, settings.client_port(is_tls), settings.tcp_backlog as i32)?;
-    let marked = opened.into_iter().map(|listener| match listener {
-        Listener::Tcp(socket) if is_tls => Listener::Tls(socket),
-        other => other,
+    let opened = open_tcp(settings, service.port(settings), settings.tcp_backlog as i32)?;
+    let marked = opened.into_iter().map(|listener| match (listener, service) {
+        (Listener::Tcp(socket), Service::Tls) => Listener::Tls(socket),
+        (Listener::Tcp(socket), Service::Http) => Listener::Http(socket),
+        (other, _) => other,
     });
     Ok(marked.collect())
 }
@@ -105,7 +137,11 @@ pub(in crate::server) fn open_tcp(
 /// The addresses, for the log.
 pub(in crate::server) fn describe(listeners: &[Listener]) -> String {
     let shown = |listener: &Listener| {
-        let kind = if listener.is_tls() { "(tls)" } else { "" };
+        let kind = match listener.service() {
+            Some(Service::Tls) => "(tls)",
+            Some(Service::Http) => "(http)",
+            _ => "",
+        };
         Some(format!("{}{kind}", listener.address().ok()?))
     };
     listeners.iter().filter_map(shown).collect::<Vec<_>>().join(" ")

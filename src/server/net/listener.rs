@@ -6,6 +6,7 @@ use std::net::Shutdown;
 use socket2::SockRef;
 use tokio::net::{TcpListener, UnixListener};
 
+use super::listen::Service;
 use super::{Address, Stream};
 
 /// A listening socket that is not attached to a runtime yet.
@@ -14,12 +15,20 @@ pub(in crate::server) enum Listener {
     Tcp(std::net::TcpListener),
     /// A TCP socket for clients that begin with a TLS handshake.
     Tls(std::net::TcpListener),
+    /// A TCP socket of `http-port`.
+    Http(std::net::TcpListener),
     Unix(std::os::unix::net::UnixListener),
 }
 
 impl Listener {
-    pub(in crate::server) fn is_unix(&self) -> bool {
-        matches!(self, Listener::Unix(_))
+    /// The setting that this socket belongs to; `None` for a Unix socket.
+    pub(in crate::server) fn service(&self) -> Option<Service> {
+        match self {
+            Listener::Tcp(_) => Some(Service::Plain),
+            Listener::Tls(_) => Some(Service::Tls),
+            Listener::Http(_) => Some(Service::Http),
+            Listener::Unix(_) => None,
+        }
     }
 
     pub(in crate::server) fn is_tls(&self) -> bool {
@@ -32,7 +41,7 @@ impl Listener {
     /// If the system does not report it.
     pub(in crate::server) fn address(&self) -> io::Result<Address> {
         Ok(match self {
-            Listener::Tcp(listener) | Listener::Tls(listener) => {
+            Listener::Tcp(listener) | Listener::Tls(listener) | Listener::Http(listener) => {
                 Address::Ip(listener.local_addr()?)
             }
             Listener::Unix(listener) => Address::of_path(listener.local_addr()?.as_pathname()),
@@ -42,7 +51,7 @@ impl Listener {
     /// A handle for closing the socket while another thread accepts from it.
     pub(in crate::server) fn closer(&self) -> Option<Closer> {
         match self {
-            Listener::Tcp(listener) | Listener::Tls(listener) => {
+            Listener::Tcp(listener) | Listener::Tls(listener) | Listener::Http(listener) => {
                 listener.try_clone().ok().map(Closer)
             }
             Listener::Unix(_) => None,
@@ -55,7 +64,7 @@ impl Listener {
     /// If the registration fails.
     pub(in crate::server) fn attach(self) -> io::Result<Listening> {
         Ok(match self {
-            Listener::Tcp(listener) | Listener::Tls(listener) => {
+            Listener::Tcp(listener) | Listener::Tls(listener) | Listener::Http(listener) => {
                 Listening::Tcp(TcpListener::from_std(listener)?)
             }
             Listener::Unix(listener) => Listening::Unix(UnixListener::from_std(listener)?),

@@ -39,6 +39,12 @@ impl Stream {
         matches!(self, Stream::Tls(_))
     }
 
+    /// Whether the peer has resumed a TLS session whose client certificate has since expired.
+    pub(in crate::server) fn has_expired_certificate(&self) -> bool {
+        let Stream::Tls(stream) = self else { return false };
+        stream.peer_certificate().is_some_and(super::tls::has_expired)
+    }
+
     fn tcp(&self) -> Option<&TcpStream> {
         match self {
             Stream::Tcp(stream) => Some(stream),

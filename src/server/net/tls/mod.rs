@@ -33,7 +33,7 @@ pub(crate) use self::context::Context;
 pub(crate) use self::explain::explain;
 pub(crate) use self::groups::ServerConfigs;
 pub(in crate::server) use self::peer::PeerChain;
-pub(in crate::server) use self::user::log_in;
+pub(in crate::server) use self::user::{has_expired, log_in};
 use crate::config::Settings;
 
 static CURRENT: ArcSwapOption<Context> = ArcSwapOption::const_empty();
@@ -55,7 +55,7 @@ impl ConfigError {
 /// Whether the settings turn TLS on for any listener or link, and so need a [`Context`].
 pub(crate) fn is_wanted(settings: &Settings) -> bool {
     let is_for_bus = settings.tls_cluster || settings.cluster_allow_mixed_tls;
-    settings.tls_port != 0 || is_for_bus || settings.tls_replication
+    settings.tls_port != 0 || is_for_bus || settings.tls_replication || settings.http_uses_tls()
 }
 
 /// The context in force.

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use rustls::pki_types::UnixTime;
+use rustls::pki_types::{CertificateDer, UnixTime};
 
 use super::certificate::{self, Period};
 use crate::base::Millis;
@@ -13,6 +13,11 @@ use crate::commands::connection::describe;
 use crate::server::net::Socket;
 use crate::state::acl::{AclEntry, Reason};
 use crate::state::{Client, Server};
+
+/// Whether a peer's certificate is outside its validity period, as it may be in a resumed session.
+pub(in crate::server) fn has_expired(der: &CertificateDer<'_>) -> bool {
+    !certificate::parse(der).is_ok_and(|leaf| Period::of(&leaf).check(UnixTime::now()).is_ok())
+}
 
 /// Makes the client the first enabled user that its verified certificate names. If there is no such
 /// user, the client stays the default user, and the ACL log records the name.

@@ -1,0 +1,52 @@
+//! Settings of the HTTP port.
+
+use crate::config::Settings;
+use crate::config::kind::choices;
+
+choices! {
+    /// Whether the HTTP port uses TLS.
+    pub enum HttpTls {
+        Auto = "auto",
+        Yes = "yes",
+        No = "no",
+    }
+}
+
+macro_rules! http {
+    ($done:tt $later:tt) => {
+        $crate::config::declare::collect! { $done $later "HTTP" {
+            /// The port for health probes, metrics and the console, on the `bind` addresses. Zero
+            /// switches it off.
+            http_port: u16 = 0, Int(0..=65_535), AtRuntime + OURS;
+
+            /// The names that a request's Host header may have, as glob patterns. IP addresses,
+            /// `localhost` and `cluster-announce-hostname` are always allowed.
+            http_allowed_hosts: Vec<Vec<u8>> = Vec::new(),
+                ArgList { max: 64, if_more: "Too many hosts specified." }, AtRuntime + OURS;
+
+            /// Serve `/metrics` only to users that may run INFO. While the default user may run it
+            /// without a password, no login is needed.
+            http_metrics_auth: bool = true, YesNo, AtRuntime + OURS;
+
+            /// How long an HTTP connection may be idle, and how long a request may take.
+            ///
+            /// Unit: milliseconds.
+            http_timeout: u32 = 10_000, Int(1..=INT_MAX), AtRuntime + OURS;
+
+            /// Use TLS on the HTTP port, with the certificates and the `tls-auth-clients` of
+            /// `tls-port`. `auto` does so if `tls-port` is set. The probes also answer without TLS.
+            tls_http: HttpTls = HttpTls::Auto, Choice, AtRuntime + OURS;
+        } }
+    };
+}
+
+pub(super) use http;
+
+impl Settings {
+    /// Whether there is an HTTP port, and it uses TLS.
+    #[must_use]
+    pub fn http_uses_tls(&self) -> bool {
+        let is_automatic = self.tls_http == HttpTls::Auto && self.tls_port != 0;
+        self.http_port != 0 && (self.tls_http == HttpTls::Yes || is_automatic)
+    }
+}

@@ -1,0 +1,78 @@
+//! The paths of the HTTP port.
+
+use std::sync::Arc;
+
+use hyper::StatusCode;
+use hyper::header::{self, HeaderValue};
+
+use super::login::{Credentials, log_in, may_run};
+use super::message::{Request, Response, read_only, response, text};
+use super::{access, readiness};
+use crate::state::Server;
+
+/// The state that the routes share. It lives on the `http` thread.
+pub(super) struct Routes {
+    pub server: Arc<Server>,
+}
+
+impl Routes {
+    pub(super) fn new(server: Arc<Server>) -> Routes {
+        Routes { server }
+    }
+
+    /// Answers a request. The probes are open to every peer.
+    pub(super) async fn answer(&self, request: &Request) -> Response {
+        if let Some(refusal) = access::refuse_host(&self.server.settings.load(), request) {
+            return refusal;
+        }
+        match request.path() {
+            "/healthz" | "/readyz" if !request.is_read() => read_only(),
+            "/healthz" => text(StatusCode::OK, "ok"),
+            "/readyz" => match readiness::obstacle(&self.server) {
+                None => text(StatusCode::OK, "ready"),
+                Some(reason) => text(StatusCode::SERVICE_UNAVAILABLE, reason),
+            },
+            _ => match access::refuse_peer(&self.server, request) {
+                Some(refusal) => refusal,
+                None => self.route(request).await,
+            },
+        }
+    }
+
+    /// Answers a request that has passed all checks of [`access`].
+    async fn route(&self, request: &Request) -> Response {
+        match request.path() {
+            "/metrics" if !request.is_read() => read_only(),
+            "/metrics" => self.metrics(request),
+            _ => text(StatusCode::NOT_FOUND, "not found"),
+        }
+    }
+
+    fn metrics(&self, request: &Request) -> Response {
+        if let Some(refusal) = self.refuse_scrape(request) {
+            return refusal;
+        }
+        response(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", "redis_up 1\n")
+    }
+
+    /// The metrics show what INFO shows, so they need the permission to run it.
+    fn refuse_scrape(&self, request: &Request) -> Option<Response> {
+        if !self.server.settings.load().http_metrics_auth {
+            return None;
+        }
+        let credentials = Credentials::basic(request);
+        match log_in(&self.server, request, credentials.as_ref()) {
+            Some(user) if may_run(&user, "info") => None,
+            Some(_) if credentials.is_some() => {
+                Some(text(StatusCode::FORBIDDEN, "this user may not run INFO"))
+            }
+            _ => {
+                let reason = "log in as a user that may run INFO, or set `http-metrics-auth no`";
+                let mut refusal = text(StatusCode::UNAUTHORIZED, reason);
+                let challenge = HeaderValue::from_static("Basic realm=\"redpoll\"");
+                refusal.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
+                Some(refusal)
+            }
+        }
+    }
+}
