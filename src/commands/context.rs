@@ -102,6 +102,8 @@ pub struct Effects {
     /// The reply is an ASK redirect for keys that were migrated. Their deletion must be durable
     /// before it is sent, or a promoted replica could still serve them.
     pub redirected: bool,
+    /// The running command is a read whose reply the replicas must confirm.
+    pub is_linearizable: bool,
     /// The last command came from the primary or the AOF, and this node does not support it. It
     /// ends the batch. A replica does not log it, because its AOF would no longer load.
     pub unsupported: bool,

@@ -3,6 +3,7 @@
 use super::{Ctx, Reply};
 use crate::base::Millis;
 use crate::replication::WritePosition;
+pub use crate::replication::log::GETACK;
 use crate::resp::Encoder;
 use crate::spec::{CmdError, CmdResult};
 use crate::state::Request;
@@ -48,9 +49,6 @@ pub struct DurabilityRequest {
     pub deadline: Option<Millis>,
     pub report: Report,
 }
-
-/// The command that makes replicas acknowledge their offset immediately.
-pub const GETACK: &[u8] = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n";
 
 impl Ctx<'_> {
     /// Waits until `need` is met, then performs `report`. Does not wait if it is already met or if

@@ -117,14 +117,17 @@ async fn tick(context: Rc<WorkerContext>) {
     }
 }
 
-/// Notifies this worker's connections when their writes are durable, all in one wake-up.
+/// Notifies this worker's connections when their writes are durable, all in one wake-up, and
+/// appends the barrier that they share.
 async fn notify_durable(context: Rc<WorkerContext>) {
     let (server, index) = {
         let worker = context.worker.borrow();
         (Arc::clone(&worker.server), worker.index)
     };
     poll_fn(|cx| {
-        server.durability.serve(index, cx.waker());
+        if let Some(offset) = server.durability.serve(index, cx.waker()) {
+            server.request_ack(offset);
+        }
         Poll::Pending
     })
     .await

@@ -36,6 +36,7 @@ mod term;
 pub use driver::{Host, Log, RoleChanges, Transport, drive};
 pub use entry::MembershipEntry;
 pub use hard_state::{CleanShutdown, HardState};
+pub use member::{Confirmation, ConfirmationState};
 pub use member::{
     Environment, FailoverAuthority, HandshakeReply, Input, LeaderEligibility, Member, MemberEvent,
     Output, Peer, PrimaryRejected, Report, StaleTerm,

@@ -148,6 +148,13 @@ macro_rules! replication {
             ///
             /// Unit: milliseconds. Zero waits forever.
             min_replicas_ack_timeout: Millis = Millis(1_000), Int(0..=i64::MAX), AtRuntime + OURS;
+
+            /// Whether a primary replies to a read only after its replicas have confirmed it.
+            ///
+            /// A read then never returns an outdated value, or a write that a failover can lose. It
+            /// takes one round trip to the replicas, and fails with TRYAGAIN unless the guarantee
+            /// of `min-replicas-to-ack` is active. Set it on every node of the shard or group.
+            linearizable_reads: bool = false, YesNo, AtRuntime + OURS;
         } }
     };
 }

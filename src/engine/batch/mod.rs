@@ -243,9 +243,10 @@ fn settle(
     session.client.logged_to = session.client.logged_to.and(effects.logged_to);
     session.placeholders.open(&effects.deferred_positions, &mut session.out);
     session.muted = effects.muted;
-    let replies = ran.replies;
-    session.deferred_replies =
-        ran.need.and(effects.logged_to).map(|position| DeferredReplies { position, replies });
+    if ran.need.is_some() && ran.blocked.is_none() {
+        let position = effects.logged_to.or(ran.barrier);
+        defer(session, DeferredReplies { position, tenure: ran.tenure, replies: ran.replies });
+    }
     if let Some(wait) = ran.blocked {
         session.wait_for(Wait::Keys(wait));
     } else if let Some(ticket) = effects.awaiting.or(session.placeholders.first()) {
@@ -255,6 +256,18 @@ fn settle(
         session.wait_for_durability(server, wanted.need, wanted.deadline, outcome);
     }
     std::mem::take(&mut effects.ready)
+}
+
+/// Adds a batch's replies to the session's deferred replies.
+#[inline(never)]
+fn defer(session: &mut Session, next: DeferredReplies) {
+    match &mut session.deferred_replies {
+        Some(earlier) => {
+            earlier.position = next.position.or(earlier.position);
+            earlier.replies.extend(next.replies);
+        }
+        None => session.deferred_replies = next.position.is_some().then_some(next),
+    }
 }
 
 /// Closes a connection that sent an HTTP request, which suggests a cross-protocol attack.

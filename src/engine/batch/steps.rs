@@ -5,19 +5,21 @@ use std::time::Instant;
 use super::value_size;
 use crate::base::Millis;
 use crate::cluster::ClusterView;
+use crate::commands::admission::confirmation::{self, ReplyKind};
 use crate::commands::admission::{self, AdmissionRequest, Refusal};
 use crate::commands::{Ctx, Observers, Registered, Retry, parse_database, reply_limit};
 use crate::engine::clock::Clock;
 use crate::engine::eviction::Allowance;
 use crate::engine::plan::Step;
 use crate::engine::serve;
-use crate::engine::wait::{KeyWait, Replies, need_of_writes};
+use crate::engine::wait::{KeyWait, Reason, Replies, need_of_writes};
 use crate::keyspace::Key;
 use crate::replication::WritePosition;
 use crate::resp::{Mark, RawRequest};
 use crate::spec::{CmdError, Flags, Group as Family, Plan};
 use crate::state::ClientFlags;
-use crate::state::replication::durability::Requirement;
+use crate::state::conditions::Condition;
+use crate::state::replication::durability::{Requirement, Tenure};
 
 /// A batch ends once it has propagated this many bytes, because flow control acts between batches.
 const PROPAGATED_MAX: usize = 1 << 20;
@@ -35,6 +37,10 @@ pub(super) struct BatchOutcome {
     pub need: Option<Requirement>,
     /// Reply positions. Recorded only if writes must be durable before they are acknowledged.
     pub replies: Replies,
+    /// The byte after the log's end, if a reply needs confirmation. It is read under the locks.
+    pub barrier: Option<WritePosition>,
+    /// The tenure in which the batch ran. Set only together with `need`.
+    pub tenure: Tenure,
     pub now: Millis,
     /// The time `now` on the monotonic clock.
     pub began: Instant,
@@ -54,10 +60,19 @@ impl BatchOutcome {
             need: need_of_writes(cx.observers.contains(Observers::LOGGED), cx.server, cx.settings)
                 .filter(|_| !cx.client.flags.contains(ClientFlags::IMPORTS)),
             replies: Replies::default(),
+            barrier: None,
+            tenure: Tenure::default(),
             now: cx.now,
             began: cx.began,
             view: cx.view.map(std::sync::Arc::as_ptr),
         }
+    }
+
+    /// Records the tenure and, if a reply needs confirmation, the end of the log.
+    fn record_log_end(&mut self, cx: &Ctx<'_>) {
+        self.tenure = cx.server.durability.tenure();
+        let beyond_end = || WritePosition::in_log(cx.server.log.end() + 1);
+        self.barrier = self.replies.need_confirmation().then(beyond_end);
     }
 }
 
@@ -97,12 +112,8 @@ pub(super) fn run(
         ran.taken += 1;
         step.reply_len = cx.out.len().saturating_sub(written) as u32;
         cx.end_unit();
-        if ran.need.is_some() && cx.effects.changes != changes {
-            ran.replies.wrote();
-        }
-        if std::mem::take(&mut cx.effects.redirected) && ran.need.is_some() {
-            ran.replies.redirected();
-            cx.effects.logged_to = Some(WritePosition::in_log(cx.server.log.end()));
+        if ran.need.is_some() {
+            ran.replies.defer(reason_to_defer(cx, step, changes));
         }
         write_pushes(cx, &mut ran);
         if let Some(wanted) = cx.effects.block_request.take() {
@@ -122,7 +133,38 @@ pub(super) fn run(
             break;
         }
     }
+    if ran.need.is_some() {
+        ran.record_log_end(cx);
+    }
     ran
+}
+
+/// The reason why the reply of the request that has just run waits, if it does. `changes` is the
+/// batch's number of changes before that request.
+#[inline(never)]
+fn reason_to_defer(cx: &mut Ctx<'_>, step: &Step<'_>, changes: u64) -> Option<Reason> {
+    let is_redirected = std::mem::take(&mut cx.effects.redirected);
+    let is_linearizable = std::mem::take(&mut cx.effects.is_linearizable);
+    let is_changed = cx.effects.changes != changes;
+    // CLIENT REPLY may have suppressed the reply, which then reports nothing.
+    let has_reply = step.reply_len > 0 || cx.effects.awaiting.is_some();
+    let is_confirmed = has_reply
+        && cx.settings.min_replicas_to_ack > 0
+        && !cx.conditions.contains(Condition::REPLICA);
+    let may_write = |command| {
+        let asked = AdmissionRequest { command, request: &step.request, flags: step.flags };
+        step.called && ReplyKind::of(cx, asked) == ReplyKind::Write
+    };
+    // A read such as PFCOUNT counts as a change if it caches its result.
+    if is_linearizable && is_confirmed {
+        Some(Reason::LinearizableRead)
+    } else if is_changed {
+        Some(Reason::Changed)
+    } else if is_redirected {
+        is_confirmed.then_some(Reason::Redirect)
+    } else {
+        (is_confirmed && step.command.is_some_and(may_write)).then_some(Reason::Unchanged)
+    }
 }
 
 /// Whether the batch has served a blocked client and may have more scripts to run. That client's
@@ -214,11 +256,11 @@ fn admit(
             return Err(Refusal::Condition(error.clone()));
         }
     };
-    admission::under_locks(
-        cx,
-        AdmissionRequest { command, request: &step.request, flags: step.flags },
-        keys,
-    )?;
+    let asked = AdmissionRequest { command, request: &step.request, flags: step.flags };
+    admission::under_locks(cx, asked, keys)?;
+    if cx.settings.linearizable_reads && !step.queued {
+        confirmation::admit_read(cx, asked, keys)?;
+    }
     Ok(command)
 }
 

@@ -1,9 +1,12 @@
 //! Delivery of mailbox messages. Other threads post them, and the connection's own thread handles
 //! them between requests.
 
+use bytes::Bytes;
+
 use super::Session;
 use crate::commands::pubsub::write_change;
-use crate::engine::wait::{DeferredReplies, Replies, Wait, Wakeup};
+use crate::engine::wait::{Wait, Wakeup};
+use crate::replication::WritePosition;
 use crate::resp::Value;
 use crate::spec::CmdResult;
 use crate::state::clients::pubsub::SubscriptionKind;
@@ -23,14 +26,7 @@ impl Session {
                 }
             }
             Mail::Served { ticket, reply, logged_to } if self.awaits_keys(ticket) => {
-                self.stop_waiting();
-                let mark = self.out.mark();
-                self.out.raw_shared(reply);
-                self.drop_unwanted_reply(mark);
-                self.client.logged_to = self.client.logged_to.and(logged_to);
-                let replies = Replies::one(mark).up_to(&self.out);
-                self.deferred_replies =
-                    logged_to.map(|position| DeferredReplies { position, replies });
+                self.write_served(reply, logged_to);
             }
             Mail::Durable { ticket } if self.awaits_durability(ticket) => {
                 self.wake(Wakeup::Durable)
@@ -63,6 +59,19 @@ impl Session {
             Mail::Demoted => self.wake(Wakeup::Demoted),
             Mail::Recheck => self.wake(Wakeup::Recheck),
         }
+    }
+
+    /// Writes the reply that another thread has computed for this blocked client.
+    fn write_served(&mut self, reply: Bytes, logged_to: Option<WritePosition>) {
+        let Some(Wait::Keys(wait)) = self.wait.take() else { return };
+        self.stop_waiting();
+        let (mark, reason) =
+            (self.out.mark(), wait.reason_when_served(&reply, logged_to.is_some()));
+        self.out.raw_shared(reply);
+        self.drop_unwanted_reply(mark);
+        self.client.logged_to = self.client.logged_to.and(logged_to);
+        self.deferred_replies =
+            reason.map(|reason| wait.defer(reason, logged_to, (&self.out, mark)));
     }
 
     /// Writes the awaited reply, and any following replies that arrived early.

@@ -130,7 +130,7 @@ impl Session {
     #[must_use]
     pub fn holds_output(&self) -> bool {
         let unsafe_yet = matches!(&self.wait, Some(Wait::Durability(wait)) if wait.holds_output());
-        unsafe_yet || self.placeholders.are_open()
+        unsafe_yet || self.placeholders.are_open() || self.deferred_replies.is_some()
     }
 
     /// Whether the session waits for work that this node completes by itself. The reply is then

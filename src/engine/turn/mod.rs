@@ -1,6 +1,7 @@
 //! The session's run loop. A turn parses and runs requests, batch by batch, until the session must
 //! wait, has no more input, or yields to other connections.
 
+mod deferral;
 mod waits;
 
 use std::sync::Arc;
@@ -49,10 +50,8 @@ impl Session {
             if version != self.client.user_version {
                 self.look_up_user(worker, version);
             }
-            if self.wait.is_none()
-                && let Some(deferred) = self.deferred_replies.take()
-            {
-                self.defer_replies(worker, deferred);
+            if self.deferred_replies.is_some() && self.wait.is_none() {
+                self.start_deferral(worker, stack, &mut turn)?;
             }
             let leaves = self.client.flags.contains(ClientFlags::CLOSE_AFTER_REPLY);
             let awaits_reply = || self.holds_output() || matches!(self.wait, Some(Wait::Reply(_)));
@@ -69,6 +68,9 @@ impl Session {
             let locked = self.holds_output();
             if self.is_waiting(worker) {
                 return Some(Progress::Waiting);
+            }
+            if self.deferred_replies.is_some() {
+                continue; // a blocking command has timed out
             }
             if locked && !self.holds_output() && self.requests.has_more() {
                 // Yield, or the next write would hold the replies that were just released.

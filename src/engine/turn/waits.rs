@@ -3,44 +3,15 @@
 use std::sync::Arc;
 
 use crate::base::Millis;
-use crate::commands::{GETACK, Report};
+use crate::commands::Report;
 use crate::engine::serve;
 use crate::engine::session::Session;
-use crate::engine::wait::{
-    DEMOTED, DeferredReplies, DurabilityWait, End, Next, Outcome, UNBLOCKED, Wait, Wakeup,
-    deadline_of_writes, need_of_writes,
-};
+use crate::engine::wait::{DEMOTED, DurabilityWait, End, Next, Outcome, UNBLOCKED, Wait, Wakeup};
 use crate::engine::worker::Worker;
-use crate::state::conditions::Condition;
 use crate::state::control::ReplyHandle;
-use crate::state::replication::durability::Requirement;
 use crate::state::{ClientFlags, ControlRequest, Request, Server};
 
 impl Session {
-    /// Holds replies until their writes are durable, if the settings require that.
-    #[cold]
-    pub(super) fn defer_replies(&mut self, worker: &mut Worker, deferred: DeferredReplies) {
-        debug_assert!(self.wait.is_none() && !self.placeholders.are_open(), "first things first");
-        let now = worker.clock.time().0;
-        let (_, refs) = worker.lend();
-        let (server, settings) = (refs.server, refs.settings);
-        let Some(need) = need_of_writes(server.log.wants_propagation(), server, settings) else {
-            return;
-        };
-        let need = Requirement { position: deferred.position, ..need };
-        if server.durability.is_met(&need) {
-            return;
-        }
-        // During a manual failover the log must not grow. Replicas soon acknowledge unprompted.
-        let is_still = server.conditions.load().contains(Condition::MANUAL_FAILOVER);
-        if need.replicas > 0 && !is_still {
-            server.log.append_if_active(GETACK);
-        }
-        let deadline = deadline_of_writes(settings, &need, now);
-        let replies = deferred.replies.up_to(&self.out);
-        self.wait_for_durability(server, need, deadline, Outcome::Release(replies));
-    }
-
     /// Processes wake-ups and timeouts, and returns whether the next request must still wait.
     #[inline]
     pub(super) fn is_waiting(&mut self, worker: &mut Worker) -> bool {
@@ -88,7 +59,9 @@ impl Session {
         if !unblocked && !wait.give_up(&worker.server) {
             return true;
         }
+        let Some(Wait::Keys(wait)) = self.wait.take() else { return false };
         self.stop_waiting();
+        let reason = wait.reason_on_timeout().filter(|_| outcome.is_ok() && !self.muted);
         let closes = matches!(wakeup, Some(Wakeup::Demoted));
         self.client.set(ClientFlags::CLOSE_AFTER_REPLY, closes);
         let mark = self.out.mark();
@@ -97,6 +70,7 @@ impl Session {
             Err(error) => self.out.error(error.wire()),
         }
         self.drop_unwanted_reply(mark);
+        self.deferred_replies = reason.map(|reason| wait.defer(reason, None, (&self.out, mark)));
         false
     }
 

@@ -4,27 +4,20 @@
 //! `min-replicas-to-ack`, every write waits. Its reply is held, and the connection runs no other
 //! request, until the write is durable or the wait times out. One fsync or acknowledgement covers
 //! the writes of many connections.
+//!
+//! With `min-replicas-to-ack`, a reply that reports state without changing it waits for the byte
+//! after the log's end. Its commit confirms that the state is durable and was not outdated.
 
-use smallvec::{SmallVec, smallvec};
-
-use super::{DEMOTED, UNBLOCKED, Wakeup};
+use super::{DEMOTED, Replies, UNBLOCKED, Wakeup};
 use crate::base::Millis;
 use crate::commands::{AOF_DISABLED, Report};
 use crate::config::Settings;
 use crate::config::table::Fsync;
-use crate::replication::WritePosition;
-use crate::resp::{Encoder, Mark};
+use crate::resp::Encoder;
 use crate::spec::CmdError;
 use crate::state::Server;
 use crate::state::persistence::aof::Phase;
 use crate::state::replication::durability::{Durability, Requirement};
-
-/// The reply to a write that was not acknowledged in time.
-const NOT_ACKNOWLEDGED: &str = "NOACK The write was applied on the primary, but not \
-     acknowledged by min-replicas-to-ack replicas within min-replicas-ack-timeout";
-/// The reply that replaces a redirect if the key's migration was not acknowledged in time.
-const MOVE_NOT_ACKNOWLEDGED: &str =
-    "TRYAGAIN The key has been moved, but too few replicas acknowledged the move in time";
 
 /// A connection's wait for its writes to become durable.
 #[derive(Debug)]
@@ -111,7 +104,11 @@ impl DurabilityWait {
                 need.on_disk &= settings.appendonly && settings.appendfsync == Fsync::Always;
                 need.replicas = need.replicas.min(settings.min_replicas_to_ack as usize);
                 need.is_committed &= need.replicas > 0;
+                need.is_linearizable &= settings.linearizable_reads;
             }
+        }
+        if durability.has_failed(&need) || (need.is_linearizable && !need.is_committed) {
+            return Next::Ends(End::TimedOut);
         }
         match durability.is_met(&need) {
             true => Next::Ends(End::Met),
@@ -127,77 +124,6 @@ impl DurabilityWait {
             (Outcome::Report(report), _) => report.write(out, durability, self.need.position),
             (Outcome::Release(_), End::Met) => {}
             (Outcome::Release(replies), _) => replies.refuse(out),
-        }
-    }
-}
-
-/// Replies that are deferred until the replication log is durable up to a position.
-#[derive(Debug)]
-pub(in crate::engine) struct DeferredReplies {
-    pub position: WritePosition,
-    pub replies: Replies,
-}
-
-/// The start of a reply in the output, and the error that replaces the reply on timeout.
-#[derive(Debug)]
-struct Start {
-    at: Mark,
-    otherwise: Option<&'static str>,
-}
-
-/// The positions of a batch's replies in the output.
-#[derive(Debug, Default)]
-pub(in crate::engine) struct Replies {
-    starts: SmallVec<[Start; 1]>,
-    end: Option<Mark>,
-}
-
-impl Replies {
-    /// One reply, of a command that wrote.
-    pub fn one(at: Mark) -> Replies {
-        Replies { starts: smallvec![Start { at, otherwise: Some(NOT_ACKNOWLEDGED) }], end: None }
-    }
-
-    /// Ends the last reply at the end of the output, unless its end is already set.
-    pub fn up_to(mut self, out: &Encoder) -> Replies {
-        self.end.get_or_insert(out.mark());
-        self
-    }
-
-    /// The next command's reply begins here.
-    pub fn begin(&mut self, out: &Encoder) {
-        self.starts.push(Start { at: out.mark(), otherwise: None });
-    }
-
-    /// Marks the current command as a write.
-    pub fn wrote(&mut self) {
-        if let Some(start) = self.starts.last_mut() {
-            start.otherwise = Some(NOT_ACKNOWLEDGED);
-        }
-    }
-
-    /// Marks the current reply as a redirect for keys that have been migrated.
-    pub fn redirected(&mut self) {
-        if let Some(start) = self.starts.last_mut() {
-            start.otherwise = Some(MOVE_NOT_ACKNOWLEDGED);
-        }
-    }
-
-    /// Replaces the replies that depend on durability with their errors.
-    fn refuse(self, out: &mut Encoder) {
-        let rest = self.end.map(|end| out.split_off(end));
-        let mut parts: Vec<(Encoder, Option<&str>)> = Vec::new();
-        for start in self.starts.into_iter().rev() {
-            parts.push((out.split_off(start.at), start.otherwise));
-        }
-        for (part, otherwise) in parts.into_iter().rev() {
-            match otherwise.filter(|_| !part.is_empty()) {
-                Some(error) => out.error(error),
-                None => out.append(part),
-            }
-        }
-        if let Some(rest) = rest {
-            out.append(rest);
         }
     }
 }
@@ -239,6 +165,7 @@ pub(in crate::engine) fn deadline_of_writes(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::replication::WritePosition;
 
     fn wait(outcome: Outcome) -> DurabilityWait {
         let position = WritePosition::in_log(10);

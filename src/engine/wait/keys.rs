@@ -4,11 +4,16 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::{DeferredReplies, Reason, Replies};
 use crate::base::Millis;
 use crate::commands::{BlockRequest, Ctx, Registered, Reply};
-use crate::resp::{OwnedRequest, RawRequest};
+use crate::replication::WritePosition;
+use crate::resp::{Encoder, Mark, OwnedRequest, RawRequest};
+use crate::spec::Flags;
 use crate::state::Server;
 use crate::state::clients::waiters::{Call, Retry, WaitQueue, Waiter};
+use crate::state::conditions::Condition;
+use crate::state::replication::durability::Tenure;
 use crate::types::Kind;
 
 /// A connection's wait for one of some keys.
@@ -18,6 +23,11 @@ pub(in crate::engine) struct KeyWait {
     pub deadline: Option<Millis>,
     /// The reply on timeout.
     pub otherwise: Reply,
+    tenure: Tenure,
+    /// The command may write, as BLPOP does and XREAD does not.
+    may_write: bool,
+    /// The command blocked on a primary with `linearizable-reads`.
+    is_linearizable: bool,
 }
 
 impl KeyWait {
@@ -52,7 +62,44 @@ impl KeyWait {
             awaits_reservation: false.into(),
         });
         cx.server.waiters.enter(&waiter);
-        KeyWait { waiter, deadline: wanted.deadline, otherwise: wanted.timeout_reply }
+        KeyWait {
+            waiter,
+            deadline: wanted.deadline,
+            otherwise: wanted.timeout_reply,
+            tenure: cx.server.durability.tenure(),
+            may_write: command.flags.contains(Flags::WRITE),
+            is_linearizable: cx.settings.linearizable_reads
+                && !cx.conditions.contains(Condition::REPLICA),
+        }
+    }
+
+    /// The reason for deferring the reply of the served command. `is_logged` is whether the batch
+    /// that served it has appended to the log.
+    pub fn reason_when_served(&self, reply: &[u8], is_logged: bool) -> Option<Reason> {
+        match (self.may_write, is_logged) {
+            // These errors come from the cluster view, and say nothing about the keys.
+            _ if reply.starts_with(b"-MOVED ") || reply.starts_with(b"-CLUSTERDOWN ") => None,
+            _ if reply.starts_with(b"-ASK ") => Some(Reason::Redirect),
+            (false, _) if self.is_linearizable => Some(Reason::LinearizableRead),
+            (_, true) => Some(Reason::Changed),
+            (true, false) => Some(Reason::Unchanged),
+            (false, false) => None,
+        }
+    }
+
+    /// The reason for deferring the reply to a timeout, which is a read.
+    pub fn reason_on_timeout(&self) -> Option<Reason> {
+        self.is_linearizable.then_some(Reason::LinearizableRead)
+    }
+
+    /// Defers the command's reply, which is in `out` from `at` on.
+    pub fn defer(
+        &self,
+        reason: Reason,
+        position: Option<WritePosition>,
+        (out, at): (&Encoder, Mark),
+    ) -> DeferredReplies {
+        DeferredReplies { position, tenure: self.tenure, replies: Replies::one(at, reason, out) }
     }
 
     /// The earlier of the deadline and the next retry.

@@ -2,10 +2,12 @@
 
 mod durability;
 mod keys;
+mod replies;
 
-pub(super) use durability::{DeferredReplies, DurabilityWait, End, Next, Outcome, Replies};
+pub(super) use durability::{DurabilityWait, End, Next, Outcome};
 pub(super) use durability::{deadline_of_writes, need_of_writes};
 pub(super) use keys::KeyWait;
+pub(super) use replies::{DeferredReplies, Reason, Replies};
 
 use crate::base::Millis;
 use crate::spec::CmdError;

@@ -13,6 +13,7 @@
 //! A replica's log holds only its primary's stream. [Replica-local writes](super::local_writes) are
 //! buffered separately, for the AOF.
 
+mod barrier;
 mod readers;
 mod retained;
 
@@ -24,6 +25,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use parking_lot::{Condvar, Mutex};
 
+pub use self::barrier::GETACK;
 pub use self::readers::{Gap, LogReader};
 use self::retained::Retained;
 use super::journal::{Commands, Journal, SHARED_MIN, encode};

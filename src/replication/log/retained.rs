@@ -56,6 +56,8 @@ pub(super) struct Retained {
     pub tail: Vec<u8>,
     /// The database of the latest command. `None` at the start.
     pub db: Option<u8>,
+    /// The offset that replicas will acknowledge in answer to the latest request.
+    pub ack_requested: u64,
     pub backlog: u64,
     pub readers: Vec<Weak<ReaderPosition>>,
     /// The position of the append-only file's reader, for which retention is unbounded.
@@ -132,6 +134,7 @@ impl Retained {
         (self.first, self.tail_start, self.db) = (offset, offset, None);
         (self.own_bytes, self.shared_bytes) = (0, 0);
         self.restarts += 1;
+        self.ack_requested = 0;
         // The replica-local writes applied to the discarded dataset.
         self.local.forget(u64::MAX);
         std::mem::take(&mut self.blocks)

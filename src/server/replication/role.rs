@@ -46,13 +46,17 @@ fn perform(server: &Server, action: Action) {
             server.log.forget_db();
         }
         Action::Demote => {
+            server.end_tenure();
             server.clients.all().iter().for_each(|client| client.post(Mail::Demoted));
         }
         Action::Disconnect(replicas) => {
             let clients = replicas.iter().filter_map(|&id| server.clients.get(id));
             clients.for_each(|client| client.post(Mail::StreamChanged));
         }
-        Action::PauseWrites => server.conditions.set(Condition::MANUAL_FAILOVER, true),
+        Action::PauseWrites => {
+            server.conditions.set(Condition::MANUAL_FAILOVER, true);
+            server.append_last_barrier();
+        }
         Action::ResumeWrites => release_writes(server),
     }
 }

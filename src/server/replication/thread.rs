@@ -274,6 +274,7 @@ fn perform_in_place(server: &Server, order: Order) -> Option<Order> {
             server.conditions.set(Condition::MANUAL_FAILOVER, true);
             // The exclusive lock waits for the writes that began before the pause.
             let _alone = lock_exclusively(server);
+            server.append_last_barrier();
             if done.send(server.log.end()).is_err() {
                 tracing::debug!("the requester of the write pause no longer waits");
             }

@@ -6,6 +6,7 @@
 //! cannot acknowledge data that one of its votes did not take into account.
 
 mod candidate;
+mod confirmation;
 mod follower;
 mod handshake;
 mod io;
@@ -19,6 +20,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use self::candidate::{Candidacy, Rejection};
+pub use self::confirmation::{Confirmation, ConfirmationState};
 pub use self::follower::{PrimaryRejected, StaleTerm};
 pub use self::handshake::HandshakeReply;
 pub use self::io::{

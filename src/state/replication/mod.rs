@@ -4,6 +4,7 @@
 //! while no command runs. Replica senders add and remove their replicas, and any thread may read
 //! the role. Never acquire the keyspace lock while holding the role's mutex.
 
+mod barrier;
 pub mod durability;
 pub mod own_expiries;
 pub mod shard;

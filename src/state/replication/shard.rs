@@ -56,6 +56,8 @@ impl MemberHandle<'_> {
     fn lock<R>(self, work: impl FnOnce(&mut Member, &mut dyn Log) -> R) -> R {
         let mut member = self.shard.member.lock();
         let result = work(&mut member, &mut ServerLog(self.server));
+        // In this order, the end of the guarantee cannot release a read.
+        self.server.durability.set_can_confirm_reads(member.can_confirm_reads());
         if let Some(offset) = member.commit_offset() {
             self.server.durability.commit(offset);
         }

@@ -9,9 +9,11 @@
 //! Each worker has its own wait queue. A worker is woken once for all its satisfied connections and
 //! notifies them itself. On its own thread, that needs no system call and no contended lock.
 
+mod confirmation;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -33,7 +35,16 @@ pub struct Requirement {
     pub replica_disks: usize,
     /// Committed: on enough members of the shard that no failover can lose it.
     pub is_committed: bool,
+    /// Committed while no node can be promoted without shard votes.
+    pub is_linearizable: bool,
+    /// Met before this tenure ends. Afterwards the same offsets may hold another primary's writes.
+    pub tenure: Option<Tenure>,
 }
+
+/// A period in which this node is never demoted. It may span several terms, because a primary that
+/// is elected again has every write that another primary has committed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Tenure(u32);
 
 /// The offsets that one replica has acknowledged.
 #[derive(Clone, Copy, Debug, Default)]
@@ -57,6 +68,8 @@ struct WaitQueue {
     met: Vec<Pending>,
     /// Wakes the worker's task that notifies them. Without one, the reporting thread does it.
     waker: Option<Waker>,
+    /// The offset for which that task must append a barrier.
+    barrier: Option<u64>,
 }
 
 /// A value of the on-disk offset: nothing is on disk, not even offset zero.
@@ -74,6 +87,11 @@ pub struct Durability {
     replicas: Mutex<BTreeMap<u64, Acknowledged>>,
     /// The shard's commit offset, or `u64::MAX` without the durability guarantee.
     commit_offset: AtomicU64,
+    /// See [`Member::can_confirm_reads`](crate::shard::Member::can_confirm_reads).
+    can_confirm_reads: AtomicBool,
+    tenure: AtomicU32,
+    /// Clients with lower IDs connected before the latest demotion.
+    first_client_of_tenure: AtomicU64,
     /// One queue per worker, and a last one for connections without a worker.
     queues: Vec<Mutex<WaitQueue>>,
     /// The number of connections in all queues whose requirement is not met.
@@ -92,6 +110,9 @@ impl Durability {
             local_on_disk: AtomicU64::new(0),
             replicas: Mutex::default(),
             commit_offset: AtomicU64::new(u64::MAX),
+            can_confirm_reads: AtomicBool::new(false),
+            tenure: AtomicU32::new(0),
+            first_client_of_tenure: AtomicU64::new(0),
             queues: (0..=workers).map(|_| Mutex::default()).collect(),
             waiting: AtomicUsize::new(0),
             wanted: AtomicUsize::new(usize::MAX),
@@ -188,11 +209,14 @@ impl Durability {
         if need.is_committed && self.commit_offset.load(Ordering::SeqCst) < need.position.offset {
             return false;
         }
-        if need.replicas == 0 && need.replica_disks == 0 {
-            return true;
+        if need.replicas > 0 || need.replica_disks > 0 {
+            let (applied, on_disk) = self.replicas_at(need.position.offset);
+            if applied < need.replicas || on_disk < need.replica_disks {
+                return false;
+            }
         }
-        let (applied, on_disk) = self.replicas_at(need.position.offset);
-        applied >= need.replicas && on_disk >= need.replica_disks
+        // Checked last, because the offsets of a later tenure prove nothing.
+        !self.has_failed(need)
     }
 
     /// Sends the connection [`Mail::Durable`] once `need` is met, perhaps at once.
@@ -207,6 +231,9 @@ impl Durability {
         line.pending.push(Pending { need, client: Arc::clone(client), ticket });
         let waiting = self.waiting.fetch_add(1, Ordering::SeqCst) + 1;
         drop(line);
+        if self.has_failed(&need) {
+            client.post(Mail::Recheck);
+        }
         if waiting == self.wanted.load(Ordering::SeqCst) {
             let _gathering = self.gathering.lock();
             self.gathered.notify_all();
@@ -259,21 +286,22 @@ impl Durability {
     }
 
     /// Notifies the satisfied connections of worker `index`, and registers `waker` for further
-    /// ones.
-    pub fn serve(&self, index: usize, waker: &Waker) {
-        let met = {
+    /// ones. Returns the offset for which the worker's connections need a barrier.
+    pub fn serve(&self, index: usize, waker: &Waker) -> Option<u64> {
+        let (met, barrier) = {
             let mut line = self.queues[index].lock();
             line.waker.get_or_insert_with(|| waker.clone()).clone_from(waker);
-            std::mem::take(&mut line.met)
+            (std::mem::take(&mut line.met), line.barrier.take())
         };
         notify(met);
+        barrier
     }
 
     /// Removes the satisfied connections from the queues and has them notified.
     fn settle(&self) {
         for line in &self.queues {
             let mut line = line.lock();
-            let WaitQueue { pending, met, waker } = &mut *line;
+            let WaitQueue { pending, met, waker, .. } = &mut *line;
             let before = met.len();
             met.extend(pending.extract_if(.., |one| self.is_met(&one.need)));
             let count = met.len() - before;

@@ -1,0 +1,33 @@
+//! Barriers, and the end of the tenure in which a primary's deferred replies can be confirmed.
+
+use crate::state::Server;
+use crate::state::conditions::Condition;
+
+impl Server {
+    /// Makes the replicas acknowledge `offset` now. One byte beyond the log's end appends a
+    /// barrier. During a manual failover the log must not grow, and the last barrier covers it.
+    pub fn request_ack(&self, offset: u64) {
+        if !self.conditions.load().contains(Condition::MANUAL_FAILOVER) {
+            self.log.request_ack(offset);
+        }
+    }
+
+    /// Appends a barrier for all commands that ran before a manual failover. Call it under the
+    /// exclusive lock.
+    pub fn append_last_barrier(&self) {
+        if self.settings.load().min_replicas_to_ack > 0 {
+            self.log.request_ack(self.log.end() + 1);
+        }
+    }
+
+    /// Records that this primary has become a replica. Call it under the exclusive lock.
+    pub fn end_tenure(&self) {
+        let settings = self.settings.load();
+        let next_client = if settings.linearizable_reads { self.clients.next_id() } else { 0 };
+        self.durability.end_tenure(next_client);
+        if settings.min_replicas_to_ack > 0 {
+            // Clients may have cached writes that the new primary lacks.
+            self.tracking.forget_all(&self.clients);
+        }
+    }
+}

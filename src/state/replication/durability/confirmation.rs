@@ -1,0 +1,63 @@
+//! The durability tracker's part in confirmed replies: tenures and shared barriers.
+
+use std::sync::atomic::Ordering;
+
+use super::{Durability, Requirement, Tenure};
+
+impl Durability {
+    /// The current tenure. It changes only under the exclusive lock.
+    #[must_use]
+    pub fn tenure(&self) -> Tenure {
+        Tenure(self.tenure.load(Ordering::SeqCst))
+    }
+
+    /// Starts the next tenure. Clients with IDs below `next_client` have known the previous one.
+    pub fn end_tenure(&self, next_client: u64) {
+        self.first_client_of_tenure.store(next_client, Ordering::SeqCst);
+        self.tenure.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Whether this client connected before the latest demotion.
+    #[must_use]
+    pub fn predates_demotion(&self, client: u64) -> bool {
+        client < self.first_client_of_tenure.load(Ordering::SeqCst)
+    }
+
+    #[must_use]
+    pub fn can_confirm_reads(&self) -> bool {
+        self.can_confirm_reads.load(Ordering::SeqCst)
+    }
+
+    /// Publishes whether reads can be confirmed. When that ends, the waiting reads fail.
+    pub fn set_can_confirm_reads(&self, can_confirm: bool) {
+        if self.can_confirm_reads() != can_confirm {
+            self.can_confirm_reads.store(can_confirm, Ordering::SeqCst);
+            if !can_confirm {
+                self.recheck();
+            }
+        }
+    }
+
+    /// Whether it is useless to wait for `need`.
+    #[must_use]
+    pub fn has_failed(&self, need: &Requirement) -> bool {
+        need.tenure.is_some_and(|tenure| tenure != self.tenure())
+            || (need.is_linearizable && !self.can_confirm_reads())
+    }
+
+    /// Asks a worker's task to append a barrier for `offset`. The task runs after the connections
+    /// that are ready, so they all share it. Returns false if the worker has no such task.
+    #[must_use]
+    pub fn share_barrier(&self, worker: usize, offset: u64) -> bool {
+        let Some(queue) = self.queues.get(worker) else { return false };
+        let mut queue = queue.lock();
+        let Some(waker) = &queue.waker else { return false };
+        let waker = queue.barrier.is_none().then(|| waker.clone());
+        queue.barrier = queue.barrier.max(Some(offset));
+        drop(queue);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+        true
+    }
+}
