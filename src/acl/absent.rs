@@ -4,12 +4,12 @@
 /// The command table is searched first. The names from `eval` on are absent only in a sentinel.
 const COMMANDS: &str = "\
     client|capa client|import-source trimslots xcfgset xidmprecord xnack \
-    commandlog commandlog|get commandlog|help commandlog|len commandlog|reset \
-    hotkeys hotkeys|get hotkeys|help hotkeys|reset hotkeys|start hotkeys|stop \
     arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget \
     armset arnext arop arring arscan arseek arset \
     vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim \
     eval eval_ro evalsha evalsha_ro fcall fcall_ro delex digest msetex xackdel xdelex \
+    commandlog commandlog|get commandlog|help commandlog|len commandlog|reset \
+    hotkeys hotkeys|get hotkeys|help hotkeys|reset hotkeys|start hotkeys|stop \
     script script|debug script|exists script|flush script|help script|kill script|load \
     script|show function function|delete function|dump function|flush function|help \
     function|kill function|list function|load function|restore function|stats \

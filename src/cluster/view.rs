@@ -114,6 +114,12 @@ impl ClusterView {
         self.owners[slot.index()] == self.me
     }
 
+    /// Whether this node or its primary owns the slot.
+    #[must_use]
+    pub fn is_of_my_shard(&self, slot: Slot) -> bool {
+        self.is_mine(slot) || self.owner(slot).is_some_and(|owner| Some(owner) == self.my_primary)
+    }
+
     /// Whether this node must not serve its dataset, because another node may be more up to date.
     #[must_use]
     pub fn must_not_serve_data(&self) -> bool {

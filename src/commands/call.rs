@@ -263,7 +263,7 @@ impl<'a> NestedCommand<'a> {
         cx.db.select(self.db);
         crate::state::metrics::running::record_nested(self.command.index);
         cx.expire_on_local_write(self.command.flags);
-        let garbage = cx.db.garbage.len();
+        let (garbage, written) = (cx.db.garbage.len(), cx.out.len());
         let result = cx.call(self.command, self.request, &self.keys);
         cx.db.select(outer_db);
         // In a transaction, UNLINK and other fast commands must not wait for a large collection.
@@ -273,7 +273,11 @@ impl<'a> NestedCommand<'a> {
         if cx.effects.block_request.is_none() {
             let ended = (cx.read_clock)();
             let took = ended.saturating_duration_since(std::mem::replace(lap, ended));
-            cx.recorder().command(self.command, self.request, took);
+            let (recorder, bytes) = (cx.recorder(), cx.out.len().saturating_sub(written) as u64);
+            recorder.command(self.command, self.request, took);
+            if bytes >= recorder.large_sizes().1 && cx.within != CallContext::Script {
+                recorder.log_large_reply(self.command, self.request, bytes);
+            }
         }
         result
     }

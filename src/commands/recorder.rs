@@ -1,5 +1,6 @@
-//! Per-command statistics: execution time, the slow log and latency monitor events.
+//! Per-command statistics: execution time, the command logs and latency monitor events.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{Ctx, Registered};
@@ -85,14 +86,50 @@ impl CommandRecorder<'_> {
         if command.flags.contains(Flags::SKIP_SLOWLOG) {
             return;
         }
-        let entry = SlowEntry {
+        let (stats, micros) = (&self.server.stats, nanos / 1000);
+        stats.slow_commands.fetch_add(1, Ordering::Relaxed);
+        stats.slow_micros_sum.fetch_add(micros, Ordering::Relaxed);
+        stats.slow_micros_max.fetch_max(micros, Ordering::Relaxed);
+        let entry = self.entry(command, request, micros);
+        self.server.slowlog.add(entry, self.settings.slowlog_max_len as usize);
+    }
+
+    /// The sizes from which COMMANDLOG records a request and a reply. A threshold of -1 becomes a
+    /// size that nothing reaches.
+    #[inline]
+    #[must_use]
+    pub fn large_sizes(&self) -> (u64, u64) {
+        let settings = self.settings;
+        (
+            settings.commandlog_request_larger_than as u64,
+            settings.commandlog_reply_larger_than as u64,
+        )
+    }
+
+    #[cold]
+    pub fn log_large_request(&self, command: &Registered, request: RawRequest<'_>, bytes: u64) {
+        if !command.flags.contains(Flags::SKIP_SLOWLOG) {
+            let max_len = self.settings.commandlog_large_request_max_len as usize;
+            self.server.large_requests.add(self.entry(command, request, bytes), max_len);
+        }
+    }
+
+    #[cold]
+    pub fn log_large_reply(&self, command: &Registered, request: RawRequest<'_>, bytes: u64) {
+        if !command.flags.contains(Flags::SKIP_SLOWLOG) {
+            let max_len = self.settings.commandlog_large_reply_max_len as usize;
+            self.server.large_replies.add(self.entry(command, request, bytes), max_len);
+        }
+    }
+
+    fn entry(&self, command: &Registered, request: RawRequest<'_>, amount: u64) -> SlowEntry {
+        SlowEntry {
             id: 0,
             unix_seconds: self.now.as_secs(),
-            micros: nanos / 1000,
+            micros: amount,
             args: trim_args(request.args(), &command.secrets_in(request), self.settings),
             peer: self.client.peer.clone(),
             client_name: self.client.details.lock().name.clone(),
-        };
-        self.server.slowlog.add(entry, self.settings.slowlog_max_len as usize);
+        }
     }
 }

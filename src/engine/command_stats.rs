@@ -1,4 +1,4 @@
-//! Command statistics: call counts, durations and per-slot traffic, recorded after each batch.
+//! Command statistics: calls, durations, and traffic by slot and key, recorded after each batch.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -11,8 +11,9 @@ use crate::keyspace::Key;
 use crate::resp::OwnedRequest;
 use crate::spec::Flags;
 use crate::state::clients::transaction::Execution;
+use crate::state::metrics::hot_keys::Cost;
 use crate::state::metrics::stats::Counter;
-use crate::state::{BySlot, ClientShared};
+use crate::state::{BySlot, ClientFlags, ClientShared};
 
 /// A command that waits for the control plane. Its duration is recorded when the reply arrives.
 #[derive(Debug)]
@@ -57,9 +58,27 @@ fn of_transaction(execution: &Execution) -> Traffic {
     traffic
 }
 
+/// Records the traffic of the requests that a batch has run or queued.
+#[inline]
+pub(super) fn record_traffic(
+    account: &CommandRecorder<'_>,
+    lane: usize,
+    steps: &[Step<'_>],
+    keys: &[Key<'_>],
+    elapsed: Duration,
+    sources: (&Requests, &Option<Execution>),
+) {
+    record_slots(account, steps, keys, elapsed, sources);
+    record_sizes(account, steps, sources.0);
+    let is_client = || !account.client.flags().contains(ClientFlags::PRIMARY);
+    if account.server.hot_keys.is_running() && is_client() {
+        record_hot_keys((account, lane), steps, keys, elapsed, sources);
+    }
+}
+
 /// Records per-slot execution time and traffic. Does nothing outside cluster mode.
 #[inline]
-pub(super) fn record_slots(
+fn record_slots(
     account: &CommandRecorder<'_>,
     steps: &[Step<'_>],
     keys: &[Key<'_>],
@@ -85,6 +104,48 @@ pub(super) fn record_slots(
         add(&slot.nanos, nanos);
         add(&slot.bytes_in, requests.wire_len_of(index) + before.bytes_in);
         add(&slot.bytes_out, u64::from(step.reply_len) + before.bytes_out);
+    }
+}
+
+/// Records the large requests and replies of a batch. EXEC records the replies of its commands. A
+/// step that was not reached has no reply.
+#[inline]
+fn record_sizes(account: &CommandRecorder<'_>, steps: &[Step<'_>], requests: &Requests) {
+    let (large_request, large_reply) = account.large_sizes();
+    for (index, step) in steps.iter().enumerate() {
+        let (request_len, reply_len) = (requests.wire_len_of(index), u64::from(step.reply_len));
+        if request_len < large_request && reply_len < large_reply {
+            continue;
+        }
+        let Some(command) = step.command else { continue };
+        if request_len >= large_request && (step.called || (step.queued && reply_len > 0)) {
+            account.log_large_request(command, step.request, request_len);
+        }
+        if reply_len >= large_reply && step.called {
+            account.log_large_reply(command, step.request, reply_len);
+        }
+    }
+}
+
+/// Records the costs of a batch's keys for HOTKEYS.
+#[cold]
+fn record_hot_keys(
+    (account, lane): (&CommandRecorder<'_>, usize),
+    steps: &[Step<'_>],
+    keys: &[Key<'_>],
+    elapsed: Duration,
+    (requests, execution): (&Requests, &Option<Execution>),
+) {
+    let latest = account.server.hot_keys.latest();
+    let Some(run) = latest.as_deref() else { return };
+    let called = steps.iter().filter(|step| step.called).count();
+    let nanos = elapsed.as_nanos() as u64 / called.max(1) as u64;
+    let before = execution.as_ref().map(of_transaction).unwrap_or_default();
+    let mut recorder = run.recorder(lane);
+    for (index, step) in steps.iter().enumerate().filter(|(_, step)| step.called) {
+        let own = requests.wire_len_of(index) + u64::from(step.reply_len);
+        let bytes = own + before.bytes_in + before.bytes_out;
+        recorder.record(&keys[step.first_key..step.routed_end], Cost { nanos, bytes });
     }
 }
 

@@ -364,7 +364,7 @@ pub(super) fn take_execution(
         return None;
     }
     let transaction = client.take_transaction();
-    Some(Execution { transaction, watching: std::mem::take(&mut client.watching) })
+    Some(Execution { transaction, watching: client.take_watching() })
 }
 
 /// Client flags that prevent batching, because each affects how the next request runs.

@@ -39,6 +39,7 @@ impl Cron {
         self.memory_limit.iter_mut().for_each(|limit| limit.tick(server));
         server.log.release_unneeded();
         self.watch_memory(server, now);
+        server.hot_keys.stop_if_due(server.moment(now));
         self.cache_budget.tick(server);
         self.direct_allocator(server);
         aof::watch(server);
@@ -69,7 +70,10 @@ impl Cron {
         if self.startup_bytes == 0 {
             self.startup_bytes = resources.allocated;
         }
-        server.stats.peak_memory_bytes.fetch_max(resources.allocated, Ordering::Relaxed);
+        let peak = server.stats.peak_memory_bytes.fetch_max(resources.allocated, Ordering::Relaxed);
+        if resources.allocated > peak {
+            server.stats.peak_memory_secs.store(now.as_secs(), Ordering::Relaxed);
+        }
         let limit = server.settings.load().maxmemory;
         let exceeded = limit > 0 && server.keyspace.accounting().used() > limit;
         server.memory.note_exceeded(exceeded, now);

@@ -25,6 +25,7 @@ use crate::config::Settings;
 use crate::config::table::MaxmemoryPolicy;
 use crate::keyspace::{Keyspace, LruMode, Sweeper};
 use crate::replication::Log;
+use crate::state::metrics::hot_keys::HotKeys;
 
 /// Facts about the process that never change.
 #[derive(Debug)]
@@ -51,6 +52,9 @@ pub struct Server {
     pub acl: Acl,
     pub clients: Registry,
     pub slowlog: SlowLog,
+    pub large_requests: SlowLog,
+    pub large_replies: SlowLog,
+    pub hot_keys: HotKeys,
     pub latency: LatencyMonitor,
     pub conditions: Conditions,
     /// Until when a shutdown waits for replicas, in Unix milliseconds, or 0 if none is waiting.
@@ -133,6 +137,9 @@ impl Server {
             keyspace,
             stats,
             slowlog: SlowLog::default(),
+            large_requests: SlowLog::default(),
+            large_replies: SlowLog::default(),
+            hot_keys: HotKeys::default(),
             latency: LatencyMonitor::default(),
             conditions: Conditions::default(),
             shutdown_at: AtomicU64::new(0),

@@ -6,6 +6,7 @@
 
 mod commands;
 mod files;
+mod load;
 mod scripts;
 mod settings;
 mod users;

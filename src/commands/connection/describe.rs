@@ -77,12 +77,17 @@ pub(crate) fn describe(table: &Table, client: &ClientShared, now: Millis) -> Vec
     put("resp", if details.proto == Proto::Resp3 { b"3" } else { b"2" });
     put("lib-name", &details.lib_name);
     put("lib-ver", &details.lib_version);
+    put("watch", &number(client.watched.load(Relaxed).into()));
+    put("tot-net-in", &number(client.net_in_bytes.get()));
+    put("tot-net-out", &number(client.net_out_bytes.get()));
+    put("tot-cmds", &number(client.commands.get()));
     // Client names are validated when set, but a user name or path may contain control characters.
     line.iter_mut().filter(|byte| byte.is_ascii_control()).for_each(|byte| *byte = b'_');
     line
 }
 
-fn letters(client: &ClientShared) -> Vec<u8> {
+/// The value of the `flags` field.
+pub(super) fn letters(client: &ClientShared) -> Vec<u8> {
     let flags = client.flags();
     let mut letters = Vec::new();
     for &(flag, letter) in LETTERS.iter().filter(|(flag, _)| flags.contains(*flag)) {

@@ -2,6 +2,7 @@
 
 mod client;
 mod describe;
+mod filter;
 mod others;
 mod session;
 mod tracking;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::describe::describe;
+use super::filter::{Filter, Purpose};
 use crate::base::Millis;
 use crate::base::number::parse_i64;
 use crate::commands::{Args, CallContext, Command, Ctx, Reply};
@@ -11,6 +12,37 @@ use crate::resp::Value;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
 use crate::state::control::{Pause, ReplyHandle};
 use crate::state::{ClientFlags, ClientShared, Mail, Request, Server};
+
+/// Declares the given arguments, followed by the filters that Valkey has added to both commands.
+macro_rules! with_newer_filters {
+    ($($older:expr),* $(,)?) => {
+        &[
+            $($older,)*
+            newer(Arg::string("name"), "NAME"),
+            newer(Arg::int("idle"), "IDLE"),
+            newer(Arg::string("flags"), "FLAGS"),
+            newer(Arg::string("lib-name"), "LIB-NAME"),
+            newer(Arg::string("lib-ver"), "LIB-VER"),
+            newer(Arg::int("db"), "DB"),
+            newer(Arg::string("ip"), "IP"),
+            newer(Arg::string("type"), "NOT-TYPE"),
+            newer(Arg::int("client-id").multiple(), "NOT-ID"),
+            newer(Arg::string("username"), "NOT-USER"),
+            newer(Arg::string("ip:port"), "NOT-ADDR"),
+            newer(Arg::string("ip:port"), "NOT-LADDR"),
+            newer(Arg::string("name"), "NOT-NAME"),
+            newer(Arg::string("flags"), "NOT-FLAGS"),
+            newer(Arg::string("lib-name"), "NOT-LIB-NAME"),
+            newer(Arg::string("lib-ver"), "NOT-LIB-VER"),
+            newer(Arg::int("db"), "NOT-DB"),
+            newer(Arg::string("ip"), "NOT-IP"),
+        ]
+    };
+}
+
+const fn newer(arg: Arg, token: &'static str) -> Arg {
+    arg.token(token).since("9.0.0").optional()
+}
 
 pub const CLIENT_LIST: Command = Command::new(
     CommandSpec {
@@ -21,7 +53,7 @@ pub const CLIENT_LIST: Command = Command::new(
         group: Group::Connection,
         arity: Arity::AtLeast(2),
         flags: Flags::ADMIN.union(Flags::NO_SCRIPT).union(Flags::LOADING).union(Flags::STALE),
-        args: &[
+        args: with_newer_filters![
             Arg::one_of(
                 "normal_master_replica_pubsub",
                 &[
@@ -38,6 +70,11 @@ pub const CLIENT_LIST: Command = Command::new(
                 .token("ID")
                 .since("6.2.0")
                 .optional(),
+            newer(Arg::string("username"), "USER"),
+            newer(Arg::string("ip:port"), "ADDR"),
+            newer(Arg::string("ip:port"), "LADDR"),
+            newer(Arg::string("yes/no"), "SKIPME"),
+            newer(Arg::int("maxage"), "MAXAGE"),
         ],
         tips: &["nondeterministic_output"],
         history: &[
@@ -59,17 +96,7 @@ pub const CLIENT_LIST: Command = Command::new(
 
 fn client_list(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     cx.client.shared.record_command(args.command().index);
-    let listed = match args.token() {
-        None => cx.server.clients.all(),
-        Some(token) => match token.upper() {
-            b"TYPE" if args.left() == 1 => {
-                let class = Class::named(args.bytes()?)?;
-                cx.server.clients.filter(|client| Class::of(client) == class)
-            }
-            b"ID" if args.left() > 0 => listed_by_id(cx, args)?,
-            _ => return Err(CmdError::Syntax),
-        },
-    };
+    let listed = Filter::read(cx, args, Purpose::List)?.find(cx);
     let mut text = Vec::new();
     for client in listed {
         text.extend(describe(cx.table, &client, cx.now));
@@ -81,51 +108,6 @@ fn client_list(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     cx.out.verbatim(*b"txt", &text);
     Ok(Reply::Written)
-}
-
-fn listed_by_id(cx: &Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Vec<Arc<ClientShared>>> {
-    let mut listed = Vec::new();
-    while args.left() > 0 {
-        let id = parse_i64(args.bytes()?).filter(|&id| id > 0);
-        let id = id.ok_or(CmdError::text("ERR Invalid client ID"))?;
-        listed.extend(cx.server.clients.get(id as u64));
-    }
-    Ok(listed)
-}
-
-/// The client type, as in the TYPE option of CLIENT LIST and CLIENT KILL.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Class {
-    Normal,
-    Primary,
-    Replica,
-    Pubsub,
-}
-
-impl Class {
-    fn named(name: &[u8]) -> CmdResult<Class> {
-        match name.to_ascii_lowercase().as_slice() {
-            b"normal" => Ok(Class::Normal),
-            b"master" => Ok(Class::Primary),
-            b"slave" | b"replica" => Ok(Class::Replica),
-            b"pubsub" => Ok(Class::Pubsub),
-            _ => Err(CmdError::echoing(&[b"ERR Unknown client type '", name, b"'"])),
-        }
-    }
-
-    fn of(client: &ClientShared) -> Class {
-        let flags = client.flags();
-        // As in Redis, a MONITOR client counts as a replica elsewhere, but not here.
-        if flags.contains(ClientFlags::PRIMARY) {
-            Class::Primary
-        } else if flags.contains(ClientFlags::REPLICA) {
-            Class::Replica
-        } else if flags.contains(ClientFlags::SUBSCRIBED) {
-            Class::Pubsub
-        } else {
-            Class::Normal
-        }
-    }
 }
 
 pub const CLIENT_KILL: Command = Command::new(
@@ -143,7 +125,7 @@ pub const CLIENT_KILL: Command = Command::new(
                 Arg::string("ip:port").deprecated("2.8.12"),
                 Arg::one_of(
                     "new-format",
-                    &[
+                    with_newer_filters![
                         Arg::int("client-id").token("ID").since("2.8.12").optional(),
                         Arg::one_of(
                             "normal_master_slave_pubsub",
@@ -186,89 +168,17 @@ pub const CLIENT_KILL: Command = Command::new(
 
 fn client_kill(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if args.left() == 1 {
-        let filter = Filter { peer: Some(args.bytes()?), ..Filter::default() };
-        let found = find(cx, &filter);
+        let found = Filter::of_peer(args.bytes()?).find(cx);
         if found.is_empty() {
             return Err(CmdError::text("ERR No such client"));
         }
         return Ok(kill(cx, found, Value::ok()));
     }
-    let mut filter = Filter { skip_me: true, ..Filter::default() };
-    while let Some(token) = args.token() {
-        let value = args.bytes()?;
-        match token.upper() {
-            b"ID" => {
-                let id = parse_i64(value).filter(|&id| id > 0);
-                let refusal = CmdError::text("ERR client-id should be greater than 0");
-                filter.id = Some(id.ok_or(refusal)? as u64);
-            }
-            b"TYPE" => filter.class = Some(Class::named(value)?),
-            b"MAXAGE" => filter.age_secs_min = Some(read_age(value)?),
-            b"ADDR" => filter.peer = Some(value),
-            b"LADDR" => filter.local = Some(value),
-            b"USER" => {
-                filter.user = Some(value);
-                if cx.server.acl.users().get(value).is_none() {
-                    return Err(CmdError::echoing(&[b"ERR No such user '", value, b"'"]));
-                }
-            }
-            b"SKIPME" => {
-                filter.skip_me = match value.to_ascii_lowercase().as_slice() {
-                    b"yes" => true,
-                    b"no" => false,
-                    _ => return Err(CmdError::Syntax),
-                }
-            }
-            _ => return Err(CmdError::Syntax),
-        }
-    }
-    let found = find(cx, &filter);
+    let mut found = Filter::read(cx, args, Purpose::Kill)?.find(cx);
+    found.sort_unstable_by_key(|client| client.id);
+    found.dedup_by_key(|client| client.id);
     let count = Value::Int(found.len() as i64);
     Ok(kill(cx, found, count))
-}
-
-/// Parses MAXAGE: the minimum age, in seconds, of the connections to kill.
-fn read_age(text: &[u8]) -> CmdResult<u64> {
-    const NO_AGE: CmdError = CmdError::text("ERR maxage is not an integer or out of range");
-    const TOO_YOUNG: CmdError = CmdError::text("ERR maxage should be greater than 0");
-    let age = parse_i64(text).ok_or(NO_AGE)?;
-    u64::try_from(age).ok().filter(|&age| age > 0).ok_or(TOO_YOUNG)
-}
-
-/// The filters of CLIENT KILL. A connection must match all that are set.
-#[derive(Default)]
-struct Filter<'a> {
-    id: Option<u64>,
-    age_secs_min: Option<u64>,
-    class: Option<Class>,
-    peer: Option<&'a [u8]>,
-    local: Option<&'a [u8]>,
-    user: Option<&'a [u8]>,
-    skip_me: bool,
-}
-
-impl Filter<'_> {
-    fn matches(&self, client: &ClientShared, me: u64, now: Millis) -> bool {
-        let age_secs = now.since(client.created).0 / 1000;
-        let text = |wanted: Option<&[u8]>, is: &str| wanted.is_none_or(|w| w == is.as_bytes());
-        self.id.is_none_or(|id| id == client.id)
-            && self.age_secs_min.is_none_or(|min| age_secs >= min)
-            && self.class.is_none_or(|class| class == Class::of(client))
-            && text(self.peer, &client.peer)
-            && text(self.local, &client.local)
-            && self.user.is_none_or(|user| user == client.details.lock().user)
-            && !(self.skip_me && client.id == me)
-    }
-}
-
-/// The connections that the filter matches.
-fn find(cx: &Ctx<'_>, filter: &Filter<'_>) -> Vec<Arc<ClientShared>> {
-    let (me, clients) = (cx.client.shared.id, &cx.server.clients);
-    let matches = |client: &ClientShared| filter.matches(client, me, cx.now);
-    match filter.id {
-        Some(id) => clients.get(id).into_iter().filter(|client| matches(client)).collect(),
-        None => clients.filter(matches),
-    }
 }
 
 /// Kills `victims` and sends `reply` when they are closed. This connection, if it is among them,

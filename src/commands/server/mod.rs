@@ -2,11 +2,13 @@
 
 mod aof;
 mod command;
+mod commandlog;
 mod config;
 mod debug;
 mod digest;
 mod docs;
 mod getkeys;
+mod hotkeys;
 pub mod info;
 mod keyspace;
 mod latency;
@@ -70,6 +72,17 @@ pub const COMMANDS: &[&Command] = &[
     &save::BGSAVE,
     &save::LASTSAVE,
     &save::SAVE,
+    &commandlog::COMMANDLOG,
+    &commandlog::COMMANDLOG_GET,
+    &commandlog::COMMANDLOG_HELP,
+    &commandlog::COMMANDLOG_LEN,
+    &commandlog::COMMANDLOG_RESET,
+    &hotkeys::HOTKEYS,
+    &hotkeys::HOTKEYS_GET,
+    &hotkeys::HOTKEYS_HELP,
+    &hotkeys::HOTKEYS_RESET,
+    &hotkeys::HOTKEYS_START,
+    &hotkeys::HOTKEYS_STOP,
     &slowlog::SLOWLOG,
     &slowlog::SLOWLOG_GET,
     &slowlog::SLOWLOG_HELP,

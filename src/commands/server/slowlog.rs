@@ -1,7 +1,9 @@
 //! SLOWLOG: the most recent slow commands.
 
 use crate::commands::{Args, Command, Ctx, Reply, help};
+use crate::resp::Encoder;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
+use crate::state::SlowEntry;
 
 /// The default number of entries that SLOWLOG GET returns.
 const SHOWN: usize = 10;
@@ -42,25 +44,30 @@ pub const SLOWLOG_GET: Command = Command::new(
 );
 
 fn slowlog_get(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let mut count = SHOWN;
-    if args.left() > 0 {
-        let asked = args.int().ok().filter(|&asked| asked >= -1);
-        let refusal = CmdError::text("ERR count should be greater than or equal to -1");
-        count = usize::try_from(asked.ok_or(refusal)?).unwrap_or(usize::MAX);
-    }
-    let entries = cx.server.slowlog.newest(count);
-    cx.out.array(entries.len());
-    for entry in entries {
-        cx.out.array(6);
-        cx.out.int(entry.id as i64);
-        cx.out.int(entry.unix_seconds as i64);
-        cx.out.int(entry.micros as i64);
-        cx.out.array(entry.args.len());
-        entry.args.iter().for_each(|arg| cx.out.bulk(arg));
-        cx.out.bulk(entry.peer.as_bytes());
-        cx.out.bulk(&entry.client_name);
-    }
+    let count = if args.left() > 0 { read_count(args)? } else { SHOWN };
+    write_entries(cx.out, &cx.server.slowlog.newest(count));
     Ok(Reply::Written)
+}
+
+/// Reads a number of entries; -1 means all.
+pub(super) fn read_count(args: &mut Args<'_>) -> CmdResult<usize> {
+    let asked = args.int().ok().filter(|&asked| asked >= -1);
+    let refusal = CmdError::text("ERR count should be greater than or equal to -1");
+    Ok(usize::try_from(asked.ok_or(refusal)?).unwrap_or(usize::MAX))
+}
+
+pub(super) fn write_entries(out: &mut Encoder, entries: &[SlowEntry]) {
+    out.array(entries.len());
+    for entry in entries {
+        out.array(6);
+        out.int(entry.id as i64);
+        out.int(entry.unix_seconds as i64);
+        out.int(entry.micros as i64);
+        out.array(entry.args.len());
+        entry.args.iter().for_each(|arg| out.bulk(arg));
+        out.bulk(entry.peer.as_bytes());
+        out.bulk(&entry.client_name);
+    }
 }
 
 pub const SLOWLOG_LEN: Command = Command::new(

@@ -65,7 +65,7 @@ impl Ctx<'_> {
     }
 
     pub(super) fn unwatch(&mut self) {
-        let watching = std::mem::take(&mut self.client.watching);
+        let watching = self.client.take_watching();
         self.server.watches.remove(&watching);
     }
 }

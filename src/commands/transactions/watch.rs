@@ -41,6 +41,7 @@ fn watch(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         }
         let name = cx.name_of(&key);
         cx.server.watches.add(&mut cx.client.watching, name, existed);
+        cx.client.publish_watches();
         // The batch read its observers before this watch existed.
         cx.observers.insert(Observers::WATCHED);
     }

@@ -102,22 +102,6 @@ macro_rules! newer {
             slot_migration_max_failover_repl_bytes: i64
                 = 0, Int(-1..=i64::MAX), AtRuntime + NEWER;
 
-            /// The shortest request that COMMANDLOG remembers, in bytes.
-            commandlog_request_larger_than: i64
-                = 1_048_576, Int(-1..=i64::MAX), AtRuntime + NO_EFFECT + NEWER;
-
-            /// How many large requests COMMANDLOG keeps.
-            commandlog_large_request_max_len: u64
-                = 128, Int(0..=i64::MAX), AtRuntime + NO_EFFECT + NEWER;
-
-            /// The shortest reply that COMMANDLOG remembers, in bytes.
-            commandlog_reply_larger_than: i64
-                = 1_048_576, Int(-1..=i64::MAX), AtRuntime + NO_EFFECT + NEWER;
-
-            /// How many large replies COMMANDLOG keeps.
-            commandlog_large_reply_max_len: u64
-                = 128, Int(0..=i64::MAX), AtRuntime + NO_EFFECT + NEWER;
-
             /// Make Valkey identify itself as Redis.
             extended_redis_compatibility: bool = false, YesNo, AtRuntime + NO_EFFECT + NEWER;
 

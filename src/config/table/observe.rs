@@ -30,6 +30,23 @@ macro_rules! observe {
             /// How many bytes of each argument SLOWLOG keeps.
             slowlog_entry_max_string_len: u64 = 128, Int(1..=i64::MAX), AtRuntime + NEWER;
 
+            /// The size from which COMMANDLOG records a request.
+            ///
+            /// Unit: bytes. Zero records every request, -1 none.
+            commandlog_request_larger_than: i64
+                = 1_048_576, Int(-1..=i64::MAX), AtRuntime + NEWER;
+
+            /// How many large requests COMMANDLOG keeps.
+            commandlog_large_request_max_len: u64 = 128, Int(0..=i64::MAX), AtRuntime + NEWER;
+
+            /// The size from which COMMANDLOG records a reply.
+            ///
+            /// Unit: bytes. Zero records every reply, -1 none.
+            commandlog_reply_larger_than: i64 = 1_048_576, Int(-1..=i64::MAX), AtRuntime + NEWER;
+
+            /// How many large replies COMMANDLOG keeps.
+            commandlog_large_reply_max_len: u64 = 128, Int(0..=i64::MAX), AtRuntime + NEWER;
+
             /// The duration from which LATENCY records an event.
             ///
             /// Unit: milliseconds. Zero disables the latency monitor.

@@ -166,7 +166,7 @@ fn attempt(
         let account = CommandRecorder { server, settings, stats, now: ran.now, client };
         let is_answered = ran.blocked.is_none() && deferred.is_none();
         command_stats::record_batch(&account, &steps[..ran.taken], elapsed, is_answered);
-        command_stats::record_slots(&account, steps, keys, elapsed, (requests, execution));
+        command_stats::record_traffic(&account, lane, steps, keys, elapsed, (requests, execution));
         session.deferred_command = deferred;
     }
     Ok(Some(ran))
@@ -199,6 +199,7 @@ fn conclude(
     effects: &mut Effects,
 ) -> usize {
     let (taken, view, began) = (ran.taken, ran.view, ran.began);
+    session.client.shared.commands.add(effects.calls);
     // Pushes and deferred replies are checked against the limit when they are sent.
     session.out.set_limit(usize::MAX);
     if session.out.is_over_limit() {
@@ -301,5 +302,6 @@ fn restore_transaction(client: &mut Client, execution: Option<Execution>) {
         client.set(ClientFlags::MULTI, true);
         (client.transaction, client.watching) = (transaction, watching);
         client.publish_queue();
+        client.publish_watches();
     }
 }

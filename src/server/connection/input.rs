@@ -78,6 +78,7 @@ impl Connection {
         let stats = worker.server.stats.worker(worker.index);
         stats.reads.add(1);
         stats.net_in_bytes.add(read as u64);
+        self.session.client.shared.net_in_bytes.add(read as u64);
         self.has_read = true;
         self.runnable = self.progress != Progress::Waiting;
     }

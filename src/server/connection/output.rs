@@ -35,6 +35,7 @@ impl Connection {
             let stats = worker.server.stats.worker(worker.index);
             stats.writes.add(sent.writes);
             stats.net_out_bytes.add(sent.bytes as u64);
+            self.session.client.shared.net_out_bytes.add(sent.bytes as u64);
         }
         Ok(())
     }

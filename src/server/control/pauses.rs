@@ -3,6 +3,7 @@
 //! FAILOVER and CLUSTER FAILOVER hold writes with a condition of their own.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::channel;
 
 use crate::base::Millis;
@@ -68,6 +69,8 @@ impl Pauses {
 
     /// Publishes the pauses to the workers, and wakes the clients if a pause has ended.
     fn apply(&self, server: &Server) {
+        let until = self.client.map_or(0, |pause| pause.until.0);
+        server.stats.paused_until.store(until, Ordering::Relaxed);
         let mut wanted = Condition::empty();
         wanted.set(Condition::PAUSE_WRITES, self.client.is_some());
         let pauses_reads = self.client.is_some_and(|pause| !pause.writes_only);

@@ -296,7 +296,7 @@ fn record_result(server: &Server, purpose: &Purpose, ending: &Result<Saved, Save
         Ok(saved) => {
             saves.last_saved = unix_millis();
             saves.last_captured_bytes = saved.captured_bytes;
-            saves.last_failed = false;
+            (saves.last_failed, saves.failures) = (false, 0);
             server.persistence.record_saved(saved.changes);
             let off_since = Millis(server.aof.off_since.load(Ordering::Relaxed));
             if began.is_some_and(|began| began > off_since) {
@@ -311,6 +311,7 @@ fn record_result(server: &Server, purpose: &Purpose, ending: &Result<Saved, Save
         Err(SaveError::Stopped) => tracing::info!("saving the DB was cancelled"),
         Err(error) => {
             saves.last_failed |= in_background;
+            saves.failures += 1;
             let what = if in_background { "Background saving error" } else { "Error saving DB" };
             tracing::error!(error = %with_causes(error), "{what}");
         }

@@ -67,6 +67,12 @@ impl Watches {
         self.count.load(Ordering::Relaxed) == 0
     }
 
+    /// The number of different watched keys.
+    #[must_use]
+    pub fn key_count(&self) -> usize {
+        if self.is_empty() { 0 } else { self.watchers.len() }
+    }
+
     /// Watches a key. Call it with the key's slot locked.
     pub fn add(&self, watching: &mut Watching, name: Name, existed: bool) {
         if watching.keys.contains_key(&name) {

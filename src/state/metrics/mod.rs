@@ -1,8 +1,10 @@
-//! Statistics and diagnostics: what INFO, SLOWLOG, LATENCY and crash reports show.
+//! Statistics and diagnostics: what INFO, SLOWLOG, HOTKEYS, LATENCY and crash reports show.
 
 mod exempt;
 pub mod handshakes;
+pub mod heavy_hitters;
 pub mod histogram;
+pub mod hot_keys;
 pub mod latency;
 pub mod memory;
 pub mod running;

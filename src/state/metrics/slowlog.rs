@@ -1,4 +1,5 @@
-//! The slow log: the latest commands that took longer than `slowlog-log-slower-than`.
+//! The logs of SLOWLOG and COMMANDLOG: the latest commands whose duration, request or reply reached
+//! a threshold.
 
 use std::collections::VecDeque;
 
@@ -6,18 +7,19 @@ use parking_lot::Mutex;
 
 use crate::config::Settings;
 
-/// One slow command.
+/// One logged command.
 #[derive(Clone, Debug)]
 pub struct SlowEntry {
     pub id: u64,
     pub unix_seconds: u64,
+    /// The duration. In the logs of large requests and replies, this is their size in bytes.
     pub micros: u64,
     pub args: Vec<Vec<u8>>,
     pub peer: String,
     pub client_name: Vec<u8>,
 }
 
-/// Bounded by `slowlog-max-len`; newest first.
+/// A log of bounded length, newest first.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub struct SlowLog(Mutex<Entries>);
@@ -82,7 +84,7 @@ pub fn trim_args<'a>(
     trimmed
 }
 
-fn trim_arg(arg: &[u8], bytes_max: usize) -> Vec<u8> {
+pub(super) fn trim_arg(arg: &[u8], bytes_max: usize) -> Vec<u8> {
     if arg.len() <= bytes_max {
         return arg.to_vec();
     }

@@ -145,6 +145,14 @@ pub struct Stats {
     pub evicted_clients: AtomicU64,
     pub lazyfreed_objects: AtomicU64,
     pub peak_memory_bytes: AtomicU64,
+    /// The Unix time of that peak.
+    pub peak_memory_secs: AtomicU64,
+    /// The commands that have entered the slow log.
+    pub slow_commands: AtomicU64,
+    pub slow_micros_sum: AtomicU64,
+    pub slow_micros_max: AtomicU64,
+    /// The end of CLIENT PAUSE in Unix milliseconds, or 0.
+    pub paused_until: AtomicU64,
     pub rates: Mutex<Rates>,
     /// The error codes that the threads may count.
     error_codes: Mutex<BTreeSet<String>>,

@@ -22,6 +22,8 @@ pub struct Saves {
     /// When a background save was last begun.
     pub last_try: Millis,
     pub last_failed: bool,
+    /// The number of saves that have failed since the last successful one.
+    pub failures: u64,
     /// How long the last background save took.
     pub last_secs: Option<u64>,
     /// Saves begun.

@@ -2,9 +2,10 @@
 
 use std::sync::atomic::Ordering;
 
-use super::field::{Field, gauge};
+use super::field::{Field, gauge, text};
 use super::reading::Reading;
 use crate::state::ClientFlags;
+use crate::state::conditions::Condition;
 use crate::state::metrics::handshakes::HANDSHAKES;
 
 pub(super) const FIELDS: &[Field] = &[
@@ -37,6 +38,28 @@ pub(super) const FIELDS: &[Field] = &[
     gauge("clients_in_timeout_table", "Blocked clients that have a timeout.", |it| {
         it.clients().timed.into()
     }),
+    gauge("pubsub_clients", "Clients with a subscription.", |it| it.clients().subscribed.into()),
+    gauge("watching_clients", "Clients that watch a key.", |it| it.clients().watching.into()),
+    gauge("active_clients", "Clients that have run a command in the last half second.", |it| {
+        it.clients().active.into()
+    }),
+    gauge("total_watched_keys", "Keys that clients watch.", |it| {
+        it.server.watches.key_count().into()
+    }),
+    gauge("total_blocking_keys", "Keys on which clients are blocked.", |it| {
+        it.server.waiters.key_count().into()
+    }),
+    text(
+        "paused_reason",
+        "`client_pause`, `shutdown_in_progress`, `failover_in_progress` or `none`.",
+        |it| pause(it).0.into(),
+    ),
+    text("paused_actions", "The commands that wait: `all`, `write` or `none`.", |it| {
+        pause(it).1.into()
+    }),
+    gauge("paused_timeout_milliseconds", "The remaining time of CLIENT PAUSE.", |it| {
+        it.server.stats.paused_until.load(Ordering::Relaxed).saturating_sub(it.now.0).into()
+    }),
     gauge("plain_clients", "TCP clients without TLS, not counting replication links.", |it| {
         it.clients().plain.clients.into()
     }),
@@ -54,6 +77,22 @@ pub(super) const FIELDS: &[Field] = &[
     }),
 ];
 
+/// A client counts as active for this many milliseconds after a command.
+const ACTIVE_MILLIS: u64 = 512;
+
+/// The reason for a pause, and the commands that it pauses.
+fn pause(reading: &Reading<'_>) -> (&'static str, &'static str) {
+    const REASONS: [(Condition, &str); 3] = [
+        (Condition::SHUTTING_DOWN, "shutdown_in_progress"),
+        (Condition::MANUAL_FAILOVER, "failover_in_progress"),
+        (Condition::PAUSE_WRITES, "client_pause"),
+    ];
+    let conditions = reading.server.conditions.load();
+    let actions = if conditions.contains(Condition::PAUSE_ALL) { "all" } else { "write" };
+    let reason = REASONS.iter().find(|(condition, _)| conditions.contains(*condition));
+    reason.map_or(("none", "none"), |(_, reason)| (reason, actions))
+}
+
 /// Totals and maxima over all clients.
 #[derive(Default)]
 pub(super) struct Clients {
@@ -61,6 +100,9 @@ pub(super) struct Clients {
     output_max: u64,
     blocked: u64,
     timed: u64,
+    subscribed: u64,
+    watching: u64,
+    active: u64,
     primaries: usize,
     replicas: usize,
     plain: Connections,
@@ -89,6 +131,10 @@ impl Clients {
                 kind.clients += u64::from(!is_link);
                 kind.replication_links += u64::from(is_link);
             }
+            sum.subscribed += u64::from(flags.contains(ClientFlags::SUBSCRIBED));
+            sum.watching += u64::from(client.watched.load(Ordering::Relaxed) > 0);
+            let idle = reading.now.0.saturating_sub(client.last_active.load(Ordering::Relaxed));
+            sum.active += u64::from(idle < ACTIVE_MILLIS);
             let waits_for_keys = flags.contains(ClientFlags::UNBLOCKABLE);
             let is_postponed = flags.contains(ClientFlags::BLOCKED.union(ClientFlags::POSTPONED));
             sum.blocked += u64::from(waits_for_keys || is_postponed);

@@ -22,6 +22,16 @@ pub(super) const LATENCIES: &[Field] = &[each(
 pub(super) const CLUSTER: &[Field] =
     &[gauge("cluster_enabled", "The setting `cluster-enabled`.", |it| it.view.is_some().into())];
 
+pub(super) const HOT_KEYS: &[Field] = &[each(
+    "hotkeys-tracking-active",
+    "Whether HOTKEYS is tracking. It is absent before HOTKEYS START and after HOTKEYS RESET.",
+    |lines, it| {
+        if it.server.hot_keys.latest().is_some() {
+            lines.put("hotkeys-tracking-active", u8::from(it.server.hot_keys.is_running()));
+        }
+    },
+)];
+
 pub(super) const KEYSPACE: &[Field] =
     &[each("db<n>", "The number of keys in a database, and of those with a TTL.", keyspace)];
 

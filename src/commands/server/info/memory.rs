@@ -11,6 +11,9 @@ pub(super) const FIELDS: &[Field] = &[
     bytes("used_memory", "Bytes allocated and in use.", |it| it.resources().allocated),
     bytes("used_memory_rss", "Resident set size of the process.", |it| it.resources().rss),
     bytes("used_memory_peak", "The peak of `used_memory`.", |it| it.memory().peak),
+    gauge("used_memory_peak_time", "The Unix time of that peak.", |it| {
+        it.server.stats.peak_memory_secs.load(Ordering::Relaxed).into()
+    }),
     text("used_memory_peak_perc", "`used_memory` as a percentage of `used_memory_peak`.", |it| {
         Value::Percent(percent(it.resources().allocated, it.memory().peak))
     }),

@@ -54,6 +54,7 @@ const SECTIONS: &[Section] = &[
     on_request("Commandstats", groups::COMMANDS),
     section("Errorstats", groups::ERRORS),
     on_request("Latencystats", groups::LATENCIES),
+    on_request("Hotkeys", groups::HOT_KEYS),
     section("Cluster", groups::CLUSTER),
     section("Keyspace", groups::KEYSPACE),
 ];

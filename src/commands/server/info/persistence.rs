@@ -47,6 +47,9 @@ pub(super) const FIELDS: &[Field] = &[
     text("rdb_last_bgsave_status", "`ok`, or `err` if the last save failed.", |it| {
         status(!it.saving().saves.last_failed)
     }),
+    gauge("rdb_saves_consecutive_failures", "Failed saves since the last good one.", |it| {
+        it.saving().saves.failures.into()
+    }),
     gauge("rdb_last_bgsave_time_sec", "Duration of the last save, or -1.", |it| {
         or_minus_one(it.saving().saves.last_secs)
     }),

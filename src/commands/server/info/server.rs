@@ -16,6 +16,7 @@ pub(super) const FIELDS: &[Field] = &[
     always("redis_git_dirty", "0"),
     text("redis_build_id", "The version of this server.", |_| env!("CARGO_PKG_VERSION").into()),
     text("redis_mode", "`cluster`, `standalone` or `sentinel`.", |it| it.server.mode().into()),
+    text("server_mode", "Valkey's name for `redis_mode`.", |it| it.server.mode().into()),
     text("os", "Kernel name, kernel release and machine architecture.", |it| {
         it.server.identity.os.as_str().into()
     }),

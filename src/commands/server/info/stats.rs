@@ -1,5 +1,7 @@
 //! INFO's Stats section: counters since the start or the last CONFIG RESETSTAT, and their rates.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use super::field::{Field, Source, always, by_workers, counter, gauge};
 use crate::state::metrics::handshakes::HANDSHAKES;
 
@@ -58,6 +60,9 @@ pub(super) const FIELDS: &[Field] = &[
         },
     },
     counter("evicted_keys", "Keys evicted because of `maxmemory`.", |it| &it.stats.evicted_keys),
+    counter("evicted_scripts", "Scripts of EVAL that have left the script cache.", |it| {
+        &it.scripts.evicted
+    }),
     counter("evicted_clients", "Clients evicted because of `maxmemory-clients`.", |it| {
         &it.stats.evicted_clients
     }),
@@ -175,7 +180,30 @@ pub(super) const FIELDS: &[Field] = &[
     counter("acl_access_denied_tls_cert", "Client certificates that name no enabled user.", |it| {
         &it.stats.acl_access_denied_tls_cert
     }),
+    counter("slowlog_commands_count", "Commands that have entered the slow log.", |it| {
+        &it.stats.slow_commands
+    }),
+    Field {
+        name: "slowlog_commands_time_ms_max",
+        help: "Milliseconds of the slowest of them.",
+        source: Source::Counted {
+            read: |it| millis(&it.server.stats.slow_micros_max).into(),
+            clear: |server| server.stats.slow_micros_max.store(0, Ordering::Relaxed),
+        },
+    },
+    Field {
+        name: "slowlog_commands_time_ms_sum",
+        help: "Milliseconds of all of them.",
+        source: Source::Counted {
+            read: |it| millis(&it.server.stats.slow_micros_sum).into(),
+            clear: |server| server.stats.slow_micros_sum.store(0, Ordering::Relaxed),
+        },
+    },
 ];
+
+fn millis(micros: &AtomicU64) -> f64 {
+    micros.load(Ordering::Relaxed) as f64 / 1000.0
+}
 
 fn kib(bytes: u64) -> f64 {
     bytes as f64 / 1024.0

@@ -159,6 +159,17 @@ impl Client {
         transaction
     }
 
+    /// Takes the watched keys, which the caller removes from the registry.
+    pub fn take_watching(&mut self) -> Watching {
+        self.shared.watched.store(0, Ordering::Relaxed);
+        std::mem::take(&mut self.watching)
+    }
+
+    /// Shows other threads how many keys are watched.
+    pub fn publish_watches(&self) {
+        self.shared.watched.store(self.watching.keys.len() as u32, Ordering::Relaxed);
+    }
+
     /// Shows other threads how much MULTI has queued.
     pub fn publish_queue(&self) {
         let (queued, bytes) = (self.transaction.queued.len(), self.transaction.heap_bytes());

@@ -12,6 +12,7 @@ use super::mail::{Mail, Mailbox};
 use crate::acl::DEFAULT_USER;
 use crate::base::Millis;
 use crate::resp::{Proto, Value};
+use crate::state::metrics::stats::Counter;
 
 /// The state of a connection that other threads may read, and its mailbox.
 #[derive(Debug)]
@@ -38,6 +39,12 @@ pub struct ClientShared {
     /// Requests queued since MULTI, and their bytes.
     pub queued: AtomicU64,
     pub queued_bytes: AtomicU64,
+    /// The number of watched keys.
+    pub watched: AtomicU32,
+    /// Totals since the connection opened. Only its own thread adds to them.
+    pub commands: Counter,
+    pub net_in_bytes: Counter,
+    pub net_out_bytes: Counter,
     /// CLIENT TRACKING REDIRECT: the target's ID (0 for none), whether the target has closed, and
     /// whether this client has been notified of that.
     pub redirect: AtomicU64,
@@ -125,6 +132,10 @@ impl ClientShared {
             output_chunks: AtomicU64::new(0),
             queued: AtomicU64::new(0),
             queued_bytes: AtomicU64::new(0),
+            watched: AtomicU32::new(0),
+            commands: Counter::default(),
+            net_in_bytes: Counter::default(),
+            net_out_bytes: Counter::default(),
             redirect: AtomicU64::new(0),
             redirect_broken: AtomicBool::new(false),
             redirect_notified: AtomicBool::new(false),

@@ -169,6 +169,12 @@ impl Waiters {
         self.count.load(Ordering::Relaxed)
     }
 
+    /// The number of keys on which clients are blocked.
+    #[must_use]
+    pub fn key_count(&self) -> usize {
+        if self.count() == 0 { 0 } else { self.queues.len() }
+    }
+
     /// Allocates the last position of a wait queue. Call it, and [`Waiters::enter`], with the slots
     /// of the client's keys locked.
     #[must_use]

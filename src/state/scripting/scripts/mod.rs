@@ -54,6 +54,8 @@ pub struct Scripts {
     known: RwLock<BTreeMap<Sha, Arc<CachedScript>>>,
     /// The scripts that EVAL has added to `known`, whose write lock is taken first.
     evictable: Mutex<Vec<Arc<CachedScript>>>,
+    /// The number of scripts that were evicted.
+    pub evicted: AtomicU64,
     /// Bytes of the scripts' texts.
     text_bytes: AtomicUsize,
     lanes: Box<[ThreadScriptState]>,
@@ -94,6 +96,7 @@ impl Scripts {
         Scripts {
             known: RwLock::default(),
             evictable: Mutex::default(),
+            evicted: AtomicU64::new(0),
             text_bytes: AtomicUsize::new(0),
             lanes: (0..threads).map(|_| lane()).collect(),
             random: Arc::default(),
@@ -150,6 +153,7 @@ impl Scripts {
             let script = evictable.remove(index);
             known.remove(&script.sha);
             script.is_evicted.store(true, Ordering::Relaxed);
+            self.evicted.fetch_add(1, Ordering::Relaxed);
             self.text_bytes.fetch_sub(script.text.len(), Ordering::Relaxed);
         }
     }
