@@ -1,10 +1,12 @@
-//! Process management that the standard library does not offer: reaping and daemonizing.
+//! System calls that the standard library does not offer, such as for reaping and daemonizing.
 
 #![expect(unsafe_code, reason = "system calls without a safe form")]
 
 use std::io;
+use std::os::fd::BorrowedFd;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
+use std::time::Duration;
 
 /// Whether this is process 1 of a container, which inherits all orphaned processes.
 pub(super) fn is_init() -> bool {
@@ -21,6 +23,25 @@ pub(super) fn user_id() -> u32 {
 pub(super) fn page_bytes() -> u64 {
     // SAFETY: the call takes no pointers.
     u64::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(4096)
+}
+
+/// The time since a TCP socket last received data, in whole ticks of the kernel.
+#[cfg(target_os = "linux")]
+pub(super) fn time_since_input(socket: BorrowedFd<'_>) -> Option<Duration> {
+    use std::os::fd::AsRawFd;
+    // SAFETY: the structure consists of integers.
+    let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
+    let (into, mut length) = (&raw mut info, size_of::<libc::tcp_info>() as libc::socklen_t);
+    let (socket, level) = (socket.as_raw_fd(), libc::IPPROTO_TCP);
+    // SAFETY: `info` is valid for writes of `length` bytes, and both outlive the call.
+    let failed =
+        unsafe { libc::getsockopt(socket, level, libc::TCP_INFO, into.cast(), &raw mut length) };
+    (failed == 0).then(|| Duration::from_millis(info.tcpi_last_data_recv.into()))
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn time_since_input(_: BorrowedFd<'_>) -> Option<Duration> {
+    None
 }
 
 /// Reaps every child that has ended, whether this process started it or inherited it. Never blocks.

@@ -108,8 +108,12 @@ async fn tick(context: Rc<WorkerContext>) {
         ticks.tick().await;
         context.worker.borrow_mut().clock.resync();
         thread_cache.tick();
-        context.balancer.tick(runtime.worker_total_busy_duration(0));
+        let busy = runtime.worker_total_busy_duration(0);
+        context.balancer.tick(busy);
+        context.sampler.tick();
         let (stats, (user, system)) = (context.balancer.stats(), thread_cpu_micros());
+        stats.busy_micros.store(busy.as_micros() as u64, Ordering::Relaxed);
+        stats.ticked_at.store(unix_millis().0, Ordering::Relaxed);
         stats.cpu_user_micros.store(user, Ordering::Relaxed);
         stats.cpu_system_micros.store(system, Ordering::Relaxed);
         let server = &context.worker.borrow().server;

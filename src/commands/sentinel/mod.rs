@@ -183,7 +183,7 @@ fn info(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     let all: [&[u8]; 4] = [b"sentinel", b"default", b"all", b"everything"];
     let is_named = |arg: &&[u8]| all.iter().any(|name| arg.eq_ignore_ascii_case(name));
-    let before = server::info::sections(cx, &argv, &["Server", "TLS", "Clients", "Stats", "CPU"]);
+    let before = server::info::sections(cx, &argv, server::info::SENTINEL_SECTIONS);
     if argv.is_empty() || argv.iter().any(is_named) {
         return cx.post_control_request(Request::Sentinel(Asked::Info { before: before.into() }));
     }

@@ -33,6 +33,7 @@ impl Connection {
             }
             Poll::Ready(Ok(read)) => {
                 self.note_input(read);
+                self.sample_request();
                 None
             }
         }

@@ -6,6 +6,7 @@ mod limit;
 pub(super) mod moving;
 mod output;
 mod suspension;
+mod timing;
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -21,6 +22,7 @@ use tokio::time::Sleep;
 
 use self::input::LARGE_READS_MAX;
 use self::limit::SoftLimitTimer;
+use self::timing::{Sampler, Timing};
 use super::balance::{Balancer, Usage};
 use super::net::Stream;
 use super::replication::{self, Replicator};
@@ -48,6 +50,7 @@ pub(super) struct WorkerContext {
     pub buffers: RefCell<BufferPool>,
     pub caches: RefCell<WorkerCaches>,
     pub balancer: Balancer,
+    pub sampler: Sampler,
     coroutines: RefCell<Coroutines>,
     /// Messages on their way from a mailbox to its session; empty in between.
     mail: RefCell<VecDeque<Mail>>,
@@ -64,6 +67,7 @@ impl WorkerContext {
             buffers,
             caches,
             balancer,
+            sampler: Sampler::default(),
             coroutines: RefCell::default(),
             mail,
         }
@@ -102,6 +106,7 @@ pub(super) struct Connection {
     /// The timer of the current wait, with its deadline.
     alarm: Option<(Millis, Pin<Box<Sleep>>)>,
     usage: Usage,
+    timing: Option<Box<Timing>>,
 }
 
 /// Yields until the runtime has polled all other sockets. A task that simply wakes itself would get
@@ -132,6 +137,7 @@ impl Connection {
             overdue: SoftLimitTimer::default(),
             alarm: None,
             usage: Usage::default(),
+            timing: None,
         }
     }
 

@@ -12,6 +12,7 @@ use std::task::{Context, Poll};
 use std::time::Instant;
 
 use super::limit::SoftLimitTimer;
+use super::timing::Timing;
 use super::{Connection, WorkerContext};
 use crate::engine::{Progress, Session};
 use crate::resp::OutputQueue;
@@ -30,6 +31,7 @@ pub(in crate::server) struct Moving {
     is_write_postponed: bool,
     publishes: bool,
     overdue: SoftLimitTimer,
+    timing: Option<Box<Timing>>,
 }
 
 impl Connection {
@@ -79,6 +81,7 @@ impl Connection {
             is_write_postponed,
             publishes,
             overdue,
+            timing,
             released: _,
             held_up: _,
             ended: _,
@@ -103,6 +106,7 @@ impl Connection {
             is_write_postponed,
             publishes,
             overdue,
+            timing,
         };
         context.balancer.send(worker, Order::Adopt(Box::new(moving)));
     }
@@ -121,6 +125,7 @@ impl Moving {
                 is_write_postponed: self.is_write_postponed,
                 publishes: self.publishes,
                 overdue: self.overdue,
+                timing: self.timing,
                 ..Connection::new(stream, self.session, Rc::clone(context))
             }),
             Err(error) => {

@@ -37,6 +37,9 @@ impl Connection {
             stats.net_out_bytes.add(sent.bytes as u64);
             self.session.client.shared.net_out_bytes.add(sent.bytes as u64);
         }
+        if self.timing.is_some() {
+            self.update_timing(sent.bytes > 0);
+        }
         Ok(())
     }
 

@@ -10,6 +10,7 @@ mod login;
 mod message;
 mod readiness;
 mod routes;
+mod scrape;
 
 use std::io;
 use std::rc::Rc;

@@ -7,6 +7,7 @@ use hyper::header::{self, HeaderValue};
 
 use super::login::{Credentials, log_in, may_run};
 use super::message::{Request, Response, read_only, response, text};
+use super::scrape::scrape;
 use super::{access, readiness};
 use crate::state::Server;
 
@@ -43,16 +44,17 @@ impl Routes {
     async fn route(&self, request: &Request) -> Response {
         match request.path() {
             "/metrics" if !request.is_read() => read_only(),
-            "/metrics" => self.metrics(request),
+            "/metrics" => self.metrics(request).await,
             _ => text(StatusCode::NOT_FOUND, "not found"),
         }
     }
 
-    fn metrics(&self, request: &Request) -> Response {
+    async fn metrics(&self, request: &Request) -> Response {
         if let Some(refusal) = self.refuse_scrape(request) {
             return refusal;
         }
-        response(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", "redis_up 1\n")
+        let metrics = scrape(&self.server).await;
+        response(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", metrics)
     }
 
     /// The metrics show what INFO shows, so they need the permission to run it.

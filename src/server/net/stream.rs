@@ -2,9 +2,10 @@
 
 use std::io::{self, IoSlice};
 use std::net::Shutdown;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd};
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -12,6 +13,7 @@ use tokio::net::{TcpStream, UnixStream};
 
 use super::encrypted::Encrypted;
 use super::{Address, Socket};
+use crate::server::process;
 use crate::state::clients::client::Origin;
 
 /// An async TCP, TLS or Unix connection, attached to the current thread's runtime.
@@ -43,6 +45,11 @@ impl Stream {
     pub(in crate::server) fn has_expired_certificate(&self) -> bool {
         let Stream::Tls(stream) = self else { return false };
         stream.peer_certificate().is_some_and(super::tls::has_expired)
+    }
+
+    /// The time since the kernel last received data for this connection, if it reports that.
+    pub(in crate::server) fn time_since_input(&self) -> Option<Duration> {
+        process::time_since_input(self.tcp()?.as_fd())
     }
 
     fn tcp(&self) -> Option<&TcpStream> {

@@ -84,6 +84,12 @@ impl Registry {
         self.count.fetch_sub(1, Ordering::AcqRel);
     }
 
+    /// The number of connections that a worker serves.
+    #[must_use]
+    pub fn count_on(&self, worker: usize) -> usize {
+        self.per_worker[worker].load(Ordering::Relaxed)
+    }
+
     /// Assigns a new connection to the worker with the fewest, and returns that worker.
     pub fn assign(&self) -> usize {
         let load = |worker: &usize| self.per_worker[*worker].load(Ordering::Relaxed);

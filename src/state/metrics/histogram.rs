@@ -1,6 +1,6 @@
 //! Latency histogram of one command on one worker. It is cheap to record and can be merged.
 
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Sub-buckets per power of two: the relative error is at most 1/8.
 const SUB_BITS: u32 = 3;
@@ -11,11 +11,11 @@ pub const BUCKETS: usize = ((MAX_POWER - SUB_BITS) << SUB_BITS) as usize;
 
 /// Counts of durations in nanoseconds, log-linear. One writer, any readers.
 #[derive(Debug)]
-pub struct Histogram(Box<[AtomicU32; BUCKETS]>);
+pub struct Histogram(Box<[AtomicU64; BUCKETS]>);
 
 impl Default for Histogram {
     fn default() -> Histogram {
-        Histogram(Box::new([const { AtomicU32::new(0) }; BUCKETS]))
+        Histogram(Box::new([const { AtomicU64::new(0) }; BUCKETS]))
     }
 }
 
@@ -24,7 +24,7 @@ impl Histogram {
     #[inline]
     pub fn record(&self, nanos: u64, count: u32) {
         let cell = &self.0[bucket_of(nanos)];
-        cell.store(cell.load(Ordering::Relaxed).saturating_add(count), Ordering::Relaxed);
+        cell.store(cell.load(Ordering::Relaxed).wrapping_add(count.into()), Ordering::Relaxed);
     }
 
     pub fn reset(&self) {
@@ -34,7 +34,7 @@ impl Histogram {
     /// Adds this histogram's counts to `sum`.
     pub fn add_to(&self, sum: &mut [u64; BUCKETS]) {
         for (total, cell) in sum.iter_mut().zip(self.0.iter()) {
-            *total += u64::from(cell.load(Ordering::Relaxed));
+            *total += cell.load(Ordering::Relaxed);
         }
     }
 }

@@ -7,6 +7,7 @@ pub mod histogram;
 pub mod hot_keys;
 pub mod latency;
 pub mod memory;
+pub mod requests;
 pub mod running;
 pub mod slot_use;
 pub mod slowlog;

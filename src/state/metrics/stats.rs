@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
+use super::requests::RequestDurations;
 use crate::base::{CachePadded, Slot};
 use crate::state::{BySlot, Histogram};
 
@@ -92,6 +93,11 @@ pub struct WorkerStats {
     /// The CPU time of a worker's thread in microseconds, as of its latest tick.
     pub cpu_user_micros: AtomicU64,
     pub cpu_system_micros: AtomicU64,
+    /// The time for which a worker has been busy, as of its latest tick.
+    pub busy_micros: AtomicU64,
+    /// The time of that tick, in Unix milliseconds.
+    pub ticked_at: AtomicU64,
+    pub requests: RequestDurations,
     /// Indexed by the command's number in the command table.
     pub by_command: Box<[CommandStats]>,
     /// Used in clusters.
@@ -110,8 +116,9 @@ impl WorkerStats {
         self.by_command[command].latency.get().is_some()
     }
 
-    /// Resets the per-command statistics.
+    /// Resets the per-command statistics and the request durations.
     pub fn reset_commands(&self) {
+        self.requests.reset();
         self.by_command.iter().for_each(CommandStats::reset);
     }
 }

@@ -39,7 +39,7 @@ pub enum Action {
         /// Use TLS on every link, with a new CA. A restarted deployment keeps its certificates.
         #[arg(long)]
         tls: bool,
-        /// The first node's port; the other nodes use consecutive ports.
+        /// The first node's port; the others are consecutive. Each HTTP port is 20000 higher.
         #[arg(long, default_value_t = 7001)]
         port: u16,
         /// The directory for the nodes' files.
@@ -126,6 +126,7 @@ fn up(masters: u16, replicas: u16, port: u16, dir: &Path, tls: bool) -> Result<(
         last(&nodes)
     );
     println!("  connect:  redis-cli -c -p {port}{}", certificates.options());
+    print_http_hint(&nodes);
     print_stop_hint(dir);
     Ok(())
 }
@@ -157,6 +158,13 @@ fn nodes(dir: &Path, port: u16, count: u16) -> Result<Vec<Node>, LocalError> {
         return Err(LocalError::Port(port));
     }
     Ok((0..count).map(|index| Node::new(dir, port + index)).collect())
+}
+
+fn print_http_hint(nodes: &[Node]) {
+    if let Some(url) = nodes.iter().find_map(Node::http_url) {
+        println!("  console:  {url}/");
+        println!("  metrics:  {url}/metrics");
+    }
 }
 
 fn print_stop_hint(dir: &Path) {

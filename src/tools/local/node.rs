@@ -23,6 +23,8 @@ const SHUTDOWN_FAILURES_MAX: u32 = 100;
 const POLL_EVERY: Duration = Duration::from_millis(50);
 /// The distance from a node's client port to its cluster bus port.
 const BUS_OFFSET: u16 = 10_000;
+/// The distance from a node's client port to its HTTP port.
+const HTTP_OFFSET: u16 = 20_000;
 
 /// Whether a node saves its data when it stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +63,25 @@ impl Node {
         directives
     }
 
+    /// The options that open the HTTP port. The port is a convenience, so a node starts without it
+    /// if another process has it.
+    fn http_options(&self) -> Vec<String> {
+        let Some(wanted) = self.port().checked_add(HTTP_OFFSET) else { return Vec::new() };
+        let port = check_port_is_free(wanted).map(|()| wanted).unwrap_or_else(|error| {
+            eprintln!("port {}: no HTTP port, because of port {wanted}: {error}", self.port());
+            0
+        });
+        vec!["--http-port".to_owned(), port.to_string()]
+    }
+
+    /// The URL of the running node's HTTP port, if it has one.
+    pub(super) fn http_url(&self) -> Option<String> {
+        let reply = self.call(&["CONFIG", "GET", "http-port"]).ok()?;
+        let port = reply.items()?.get(1)?.as_int().filter(|&port| port != 0)?;
+        let scheme = if self.certificates.exist() { "https" } else { "http" };
+        Some(format!("{scheme}://{}:{port}", self.address.ip()))
+    }
+
     /// Whether the process in the pid file exists and has this node's directory as its working
     /// directory. The pid or port alone proves nothing, since another process may have reused it.
     pub(super) fn is_running(&self) -> bool {
@@ -93,6 +114,7 @@ impl Node {
             .map_err(|cause| failed("could not find this executable".to_owned(), cause))?;
         let child = Command::new(binary)
             .args(arguments)
+            .args(self.http_options())
             .current_dir(&self.dir)
             .stdin(Stdio::null())
             .stderr(log.try_clone().map_err(|cause| failed(context("use the log"), cause))?)

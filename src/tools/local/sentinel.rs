@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use super::node::{Data, Node, failed};
-use super::{LocalError, nodes, prepare_certificates, print_stop_hint, stop};
+use super::{LocalError, nodes, prepare_certificates, print_http_hint, print_stop_hint, stop};
 
 const SERVERS: usize = 3;
 const SENTINELS: usize = 3;
@@ -32,6 +32,7 @@ pub(super) fn up(port: u16, dir: &Path, tls: bool) -> Result<(), LocalError> {
     println!("sentinels watch them as {GROUP}, ports {first} to {last}");
     println!("  primary:  redis-cli -p {first}{options} SENTINEL GET-MASTER-ADDR-BY-NAME {GROUP}");
     println!("  replace:  redis-cli -p {first}{options} SENTINEL FAILOVER {GROUP}");
+    print_http_hint(servers);
     print_stop_hint(dir);
     Ok(())
 }

@@ -3,6 +3,7 @@
 use super::super::latency::counts_of;
 use super::field::{Field, Lines, each, gauge};
 use super::reading::Reading;
+use crate::commands::Registered;
 use crate::state::metrics::histogram::percentile;
 use crate::state::metrics::stats::Counter;
 use crate::state::{CommandStats, WorkerStats};
@@ -44,17 +45,31 @@ fn active_threads<'a>(reading: &Reading<'a>) -> Vec<&'a WorkerStats> {
         .collect()
 }
 
-fn commands(lines: &mut Lines, reading: &Reading<'_>) {
+/// One command's counters, summed over all threads.
+pub(super) struct CommandTotals {
+    pub command: &'static Registered,
+    pub calls: u64,
+    pub nanos: u64,
+    pub rejected: u64,
+    pub failed: u64,
+}
+
+/// The totals of the commands that have been called.
+pub(super) fn command_totals(reading: &Reading<'_>) -> Vec<CommandTotals> {
     let workers = active_threads(reading);
-    for command in reading.table.all() {
+    let totals = reading.table.all().iter().map(|command| {
         let sum = |counter: fn(&CommandStats) -> &Counter| {
             workers.iter().map(|it| counter(&it.by_command[command.index]).get()).sum::<u64>()
         };
         let (calls, nanos) = (sum(|stats| &stats.calls), sum(|stats| &stats.nanos));
         let (rejected, failed) = (sum(|stats| &stats.rejected), sum(|stats| &stats.failed));
-        if calls + rejected + failed == 0 {
-            continue;
-        }
+        CommandTotals { command, calls, nanos, rejected, failed }
+    });
+    totals.filter(|it| it.calls + it.rejected + it.failed > 0).collect()
+}
+
+fn commands(lines: &mut Lines, reading: &Reading<'_>) {
+    for CommandTotals { command, calls, nanos, rejected, failed } in command_totals(reading) {
         let micros = nanos / 1000;
         let mean = nanos as f64 / 1000.0 / calls.max(1) as f64;
         lines.put(

@@ -1,7 +1,7 @@
 //! INFO: server status and metrics, with Redis' section and field names.
 //!
 //! Each field is declared once, in its section's file (see [`field`]). The reply, the fields that
-//! CONFIG RESETSTAT resets, and `docs/info.md` are derived from these declarations.
+//! CONFIG RESETSTAT resets, the [`metrics`] and `docs/info.md` are derived from these declarations.
 
 mod clients;
 mod cpu;
@@ -9,6 +9,7 @@ mod field;
 mod groups;
 mod lines;
 mod memory;
+pub mod metrics;
 pub mod page;
 mod persistence;
 mod reading;
@@ -58,6 +59,9 @@ const SECTIONS: &[Section] = &[
     section("Cluster", groups::CLUSTER),
     section("Keyspace", groups::KEYSPACE),
 ];
+
+/// The sections that a sentinel has, besides its own.
+pub const SENTINEL_SECTIONS: &[&str] = &["Server", "TLS", "Clients", "Stats", "CPU"];
 
 pub const INFO: Command = Command::new(
     CommandSpec {

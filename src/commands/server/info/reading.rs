@@ -34,14 +34,26 @@ pub(super) struct Reading<'a> {
 
 impl<'a> Reading<'a> {
     pub(super) fn new(cx: &Ctx<'a>) -> Reading<'a> {
+        let view = cx.view.map(|view| &**view);
+        let reading = Reading::without_client(cx.server, cx.settings, view, cx.unix_micros);
+        Reading { table: cx.table, lane: cx.lane, now: cx.now, ..reading }
+    }
+
+    /// A reading for a thread that runs no command. It holds no lane, so no field may lock a slot.
+    pub(super) fn without_client(
+        server: &'a Server,
+        settings: &'a Settings,
+        view: Option<&'a ClusterView>,
+        unix_micros: u64,
+    ) -> Reading<'a> {
         Reading {
-            server: cx.server,
-            settings: cx.settings,
-            table: cx.table,
-            view: cx.view.map(|view| &**view),
-            lane: cx.lane,
-            now: cx.now,
-            unix_micros: cx.unix_micros,
+            server,
+            settings,
+            table: Table::get(),
+            view,
+            lane: 0,
+            now: Millis(unix_micros / 1000),
+            unix_micros,
             clients: OnceCell::new(),
             memory: OnceCell::new(),
             saving: OnceCell::new(),

@@ -1,0 +1,94 @@
+//! The measurement of request durations for `/metrics`: from a request's arrival to the first write
+//! of its reply.
+//!
+//! A worker times the first reads of each tick, and after those a sample that stands for the
+//! others. A read that is not timed costs a decrement, and a write costs one test.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+use super::Connection;
+use crate::engine::Progress;
+use crate::state::ClientFlags;
+
+/// The reads per tick that are all timed.
+const EXACT_PER_TICK: u32 = 32;
+/// One in this many further reads is timed. A prime does not keep choosing the same connection.
+const PERIOD: u32 = 127;
+/// The kernel measures a request's wait in the socket in its own ticks, which may be this long. A
+/// wait of one such tick therefore proves nothing.
+const KERNEL_TICK_MAX: Duration = Duration::from_millis(10);
+
+/// A worker's choice of the reads to time.
+#[derive(Default)]
+pub(in crate::server) struct Sampler {
+    exact_left: Cell<u32>,
+    /// The reads since the last sample, not counting the exact ones.
+    skipped: Cell<u32>,
+}
+
+impl Sampler {
+    /// Called ten times a second.
+    pub(in crate::server) fn tick(&self) {
+        self.exact_left.set(EXACT_PER_TICK);
+    }
+
+    /// The number of reads that the next one stands for, if it is to be timed.
+    #[inline]
+    fn next_weight(&self) -> Option<u32> {
+        if let Some(left) = self.exact_left.get().checked_sub(1) {
+            self.exact_left.set(left);
+            return Some(1);
+        }
+        let skipped = self.skipped.get() + 1;
+        self.skipped.set(if skipped == PERIOD { 0 } else { skipped });
+        (skipped == PERIOD).then_some(PERIOD)
+    }
+}
+
+/// A request that is being timed.
+pub(super) struct Timing {
+    read_at: Instant,
+    /// The time for which the request had waited in the socket.
+    queued: Duration,
+    weight: u32,
+}
+
+impl Connection {
+    /// Called after a read.
+    #[inline]
+    pub(super) fn sample_request(&mut self) {
+        if let Some(weight) = self.context.sampler.next_weight() {
+            self.start_timing(weight);
+        }
+    }
+
+    #[cold]
+    fn start_timing(&mut self, weight: u32) {
+        let is_wanted = {
+            let mut worker = self.context.worker.borrow_mut();
+            let settings = worker.settings();
+            settings.http_port != 0 && settings.latency_tracking
+        };
+        // Otherwise the next write would be the reply to an earlier request.
+        let is_idle = self.progress == Progress::NeedsInput && self.backlog.is_none();
+        if is_wanted && is_idle && self.timing.is_none() {
+            let queued = self.stream.time_since_input().filter(|&it| it > KERNEL_TICK_MAX);
+            let queued = queued.unwrap_or_default();
+            self.timing = Some(Box::new(Timing { read_at: Instant::now(), queued, weight }));
+        }
+    }
+
+    /// Records the timed request if its reply was just written. Forgets it if it is incomplete, has
+    /// no reply, or blocks because the client asked for that.
+    #[cold]
+    pub(super) fn update_timing(&mut self, has_written: bool) {
+        let is_blocked = self.session.client.flags.contains(ClientFlags::UNBLOCKABLE);
+        let has_ended = self.progress == Progress::NeedsInput && !self.runnable;
+        let timing = self.timing.take_if(|_| has_written || is_blocked || has_ended);
+        if let Some(timing) = timing.filter(|_| has_written) {
+            let micros = (timing.read_at.elapsed() + timing.queued).as_micros() as u64;
+            self.context.balancer.stats().requests.record(micros, timing.weight.into());
+        }
+    }
+}
