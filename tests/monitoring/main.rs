@@ -1,4 +1,9 @@
 //! The HTTP port: its limits and access rules, the probes, the metrics with Prometheus and
 //! redis_exporter, and the console.
 
-pub mod http;
+mod exposition;
+mod http;
+mod metrics;
+mod port;
+mod probes;
+mod prometheus;

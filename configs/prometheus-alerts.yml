@@ -1,0 +1,142 @@
+# Alert rules for redpoll's /metrics. They expect one job per cluster, named "redpoll" or
+# "redpoll-NAME". docs/monitoring.md describes the metrics.
+groups:
+  - name: redpoll-availability
+    rules:
+      - alert: RedpollNodeDown
+        expr: up{job=~"redpoll.*"} == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} does not answer scrapes"
+      - alert: RedpollClusterDown
+        expr: redis_cluster_state == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} sees the cluster as down; run `redpoll cluster check`"
+      - alert: RedpollSlotsFailing
+        expr: redis_cluster_slots_fail > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} sees {{ $value }} slots whose primary has failed and was not replaced"
+      - alert: RedpollShardWithoutReplica
+        expr: redis_connected_slaves == 0 and on (job, instance) redis_cluster_my_slots > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The primary {{ $labels.instance }} owns slots and has no replica"
+      - alert: RedpollShardWithSeveralPrimaries
+        expr: >-
+          count by (job, shard_id) (redis_cluster_node_info{role="master"} and on (job, instance)
+          redis_cluster_my_slots > 0) > 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "Several nodes act as the primary of shard {{ $labels.shard_id }}"
+      - alert: RedpollSlotLeftOpen
+        expr: redis_cluster_migrating_slots + redis_cluster_importing_slots > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has had MIGRATING or IMPORTING slots for an hour; run `redpoll cluster check`"
+      - alert: RedpollSentinelPrimaryDown
+        expr: redis_sentinel_master_status == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The sentinel {{ $labels.instance }} sees {{ $labels.master_name }} as down"
+      - alert: RedpollSentinelWithoutQuorum
+        expr: min by (job, instance, master_name) (redis_sentinel_master_ckquorum_status) == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "The sentinel {{ $labels.instance }} could not fail {{ $labels.master_name }} over; run SENTINEL CKQUORUM"
+
+  - name: redpoll-durability
+    rules:
+      - alert: RedpollReplicaLinkDown
+        expr: redis_master_link_up == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The replica {{ $labels.instance }} is not in sync with its primary"
+      - alert: RedpollReplicaLagging
+        expr: redis_repl_max_lag_seconds > 5
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "A replica of {{ $labels.instance }} is {{ $value }} seconds behind"
+      - alert: RedpollGuaranteeInactive
+        expr: redis_shard_guarantee{state!="kept"} == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The guarantee of min-replicas-to-ack is {{ $labels.state }} on {{ $labels.instance }}; see INFO replication"
+      - alert: RedpollSaveFailed
+        expr: redis_rdb_last_bgsave_status == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The last save of {{ $labels.instance }} has failed"
+      - alert: RedpollAofFailed
+        expr: redis_aof_last_write_status * redis_aof_last_bgrewrite_status == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot write or rewrite its AOF"
+
+  - name: redpoll-capacity
+    rules:
+      - alert: RedpollMemoryNearLimit
+        expr: >-
+          redis_memory_used_bytes / (redis_memory_max_bytes > 0) > 0.9 and on (job, instance)
+          redis_instance_info{maxmemory_policy="noeviction"}
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses over 90 % of maxmemory and evicts nothing"
+      - alert: RedpollMemoryNearSystemLimit
+        expr: >-
+          redis_memory_used_rss_bytes / ((redis_cgroup_memory_limit_bytes > 0) or
+          (redis_total_system_memory_bytes > 0)) > 0.9
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses over 90 % of the memory of its container or machine"
+      - alert: RedpollClientsNearLimit
+        expr: redis_connected_clients / redis_config_maxclients > 0.9
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has over 90 % of maxclients"
+      - alert: RedpollConnectionsRejected
+        expr: increase(redis_rejected_connections_total[5m]) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} rejects connections"
+      - alert: RedpollWorkerSaturated
+        expr: max by (job, instance) (rate(redis_worker_busy_seconds_total[5m])) > 0.9
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "A worker of {{ $labels.instance }} is busy for over 90 % of the time"
+      - alert: RedpollWorkerStalled
+        expr: max by (job, instance) (redis_worker_tick_age_seconds) > 10
+        labels: { severity: critical }
+        annotations:
+          summary: "A worker of {{ $labels.instance }} has served no client for over 10 seconds"
+      - alert: RedpollRequestsSlow
+        expr: histogram_quantile(0.99, rate(redis_request_duration_seconds_bucket[5m])) > 0.1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Over 1 % of the requests to {{ $labels.instance }} take more than 100 ms"
+      - alert: RedpollCertificateExpiring
+        expr: redis_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 14 days"

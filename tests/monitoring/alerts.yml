@@ -1,0 +1,331 @@
+# Unit tests of the alert rules, for `promtool test rules`. Each test has an instance or a shard
+# that must cause the alert, and one that must not.
+rule_files:
+  - ../../configs/prometheus-alerts.yml
+
+tests:
+  - interval: 1m
+    input_series:
+      - series: 'up{job="redpoll",instance="a:1"}'
+        values: 0+0x70
+      - series: 'up{job="redpoll",instance="b:1"}'
+        values: 1+0x70
+    alert_rule_test:
+      - alertname: RedpollNodeDown
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", severity: "critical" }
+            exp_annotations:
+              summary: "a:1 does not answer scrapes"
+  - interval: 1m
+    input_series:
+      - series: 'redis_cluster_state{job="redpoll",instance="a:1"}'
+        values: 0+0x70
+      - series: 'redis_cluster_state{job="redpoll",instance="b:1"}'
+        values: 1+0x70
+    alert_rule_test:
+      - alertname: RedpollClusterDown
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", severity: "critical" }
+            exp_annotations:
+              summary: "a:1 sees the cluster as down; run `redpoll cluster check`"
+  - interval: 1m
+    input_series:
+      - series: 'redis_cluster_slots_fail{job="redpoll",instance="a:1"}'
+        values: 5+0x70
+      - series: 'redis_cluster_slots_fail{job="redpoll",instance="b:1"}'
+        values: 0+0x70
+    alert_rule_test:
+      - alertname: RedpollSlotsFailing
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", severity: "critical" }
+            exp_annotations:
+              summary: "a:1 sees 5 slots whose primary has failed and was not replaced"
+  - interval: 1m
+    input_series:
+      - series: 'redis_connected_slaves{job="redpoll",instance="a:1"}'
+        values: 0+0x70
+      - series: 'redis_cluster_my_slots{job="redpoll",instance="a:1"}'
+        values: 100+0x70
+      - series: 'redis_connected_slaves{job="redpoll",instance="b:1"}'
+        values: 0+0x70
+      - series: 'redis_cluster_my_slots{job="redpoll",instance="b:1"}'
+        values: 0+0x70
+    alert_rule_test:
+      - alertname: RedpollShardWithoutReplica
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", severity: "warning" }
+            exp_annotations:
+              summary: "The primary a:1 owns slots and has no replica"
+  - interval: 1m
+    input_series:
+      - series: 'redis_cluster_node_info{job="redpoll",instance="a:1",shard_id="s1",role="master"}'
+        values: 1+0x70
+      - series: 'redis_cluster_my_slots{job="redpoll",instance="a:1"}'
+        values: 9+0x70
+      - series: 'redis_cluster_node_info{job="redpoll",instance="b:1",shard_id="s1",role="master"}'
+        values: 1+0x70
+      - series: 'redis_cluster_my_slots{job="redpoll",instance="b:1"}'
+        values: 9+0x70
+      - series: 'redis_cluster_node_info{job="redpoll",instance="c:1",shard_id="s2",role="master"}'
+        values: 1+0x70
+      - series: 'redis_cluster_my_slots{job="redpoll",instance="c:1"}'
+        values: 9+0x70
+      - series: 'redis_cluster_node_info{job="redpoll",instance="d:1",shard_id="s2",role="slave"}'
+        values: 1+0x70
+      - series: 'redis_cluster_my_slots{job="redpoll",instance="d:1"}'
+        values: 0+0x70
+    alert_rule_test:
+      - alertname: RedpollShardWithSeveralPrimaries
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", shard_id: "s1", severity: "critical" }
+            exp_annotations:
+              summary: "Several nodes act as the primary of shard s1"
+  - interval: 1m
+    input_series:
+      - series: 'redis_cluster_migrating_slots{job="redpoll",instance="a:1"}'
+        values: 0+0x70
+      - series: 'redis_cluster_importing_slots{job="redpoll",instance="a:1"}'
+        values: 1+0x70
+      - series: 'redis_cluster_migrating_slots{job="redpoll",instance="b:1"}'
+        values: 0+0x70
+      - series: 'redis_cluster_importing_slots{job="redpoll",instance="b:1"}'
+        values: 0+0x70
+    alert_rule_test:
+      - alertname: RedpollSlotLeftOpen
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", severity: "warning" }
+            exp_annotations:
+              summary: "a:1 has had MIGRATING or IMPORTING slots for an hour; run `redpoll cluster check`"
+  - interval: 1m
+    input_series:
+      - series: 'redis_sentinel_master_status{job="redpoll",instance="a:1",master_name="m"}'
+        values: 0+0x70
+      - series: 'redis_sentinel_master_status{job="redpoll",instance="b:1",master_name="m"}'
+        values: 1+0x70
+    alert_rule_test:
+      - alertname: RedpollSentinelPrimaryDown
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", master_name: "m", severity: "critical" }
+            exp_annotations:
+              summary: "The sentinel a:1 sees m as down"
+  - interval: 1m
+    input_series:
+      - series: 'redis_sentinel_master_ckquorum_status{job="redpoll",instance="a:1",master_name="m",message="text"}'
+        values: 0+0x70
+      - series: 'redis_sentinel_master_ckquorum_status{job="redpoll",instance="b:1",master_name="m",message="text"}'
+        values: 1+0x70
+    alert_rule_test:
+      - alertname: RedpollSentinelWithoutQuorum
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", master_name: "m", severity: "critical" }
+            exp_annotations:
+              summary: "The sentinel a:1 could not fail m over; run SENTINEL CKQUORUM"
+  - interval: 1m
+    input_series:
+      - series: 'redis_master_link_up{job="redpoll",instance="a:1"}'
+        values: 0+0x70
+      - series: 'redis_master_link_up{job="redpoll",instance="b:1"}'
+        values: 1+0x70
+    alert_rule_test:
+      - alertname: RedpollReplicaLinkDown
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", severity: "warning" }
+            exp_annotations:
+              summary: "The replica a:1 is not in sync with its primary"
+  - interval: 1m
+    input_series:
+      - series: 'redis_repl_max_lag_seconds{job="redpoll",instance="a:1"}'
+        values: 6+0x70
+      - series: 'redis_repl_max_lag_seconds{job="redpoll",instance="b:1"}'
+        values: 5+0x70
+    alert_rule_test:
+      - alertname: RedpollReplicaLagging
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", severity: "warning" }
+            exp_annotations:
+              summary: "A replica of a:1 is 6 seconds behind"
+  - interval: 1m
+    input_series:
+      - series: 'redis_shard_guarantee{job="redpoll",instance="a:1",state="waiting"}'
+        values: 1+0x70
+      - series: 'redis_shard_guarantee{job="redpoll",instance="b:1",state="waiting"}'
+        values: 0+0x70
+    alert_rule_test:
+      - alertname: RedpollGuaranteeInactive
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", state: "waiting", severity: "warning" }
+            exp_annotations:
+              summary: "The guarantee of min-replicas-to-ack is waiting on a:1; see INFO replication"
+  - interval: 1m
+    input_series:
+      - series: 'redis_rdb_last_bgsave_status{job="redpoll",instance="a:1"}'
+        values: 0+0x70
+      - series: 'redis_rdb_last_bgsave_status{job="redpoll",instance="b:1"}'
+        values: 1+0x70
+    alert_rule_test:
+      - alertname: RedpollSaveFailed
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", severity: "critical" }
+            exp_annotations:
+              summary: "The last save of a:1 has failed"
+  - interval: 1m
+    input_series:
+      - series: 'redis_aof_last_write_status{job="redpoll",instance="a:1"}'
+        values: 1+0x70
+      - series: 'redis_aof_last_bgrewrite_status{job="redpoll",instance="a:1"}'
+        values: 0+0x70
+      - series: 'redis_aof_last_write_status{job="redpoll",instance="b:1"}'
+        values: 1+0x70
+      - series: 'redis_aof_last_bgrewrite_status{job="redpoll",instance="b:1"}'
+        values: 1+0x70
+    alert_rule_test:
+      - alertname: RedpollAofFailed
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", severity: "critical" }
+            exp_annotations:
+              summary: "a:1 cannot write or rewrite its AOF"
+  - interval: 1m
+    input_series:
+      - series: 'redis_memory_used_bytes{job="redpoll",instance="a:1"}'
+        values: 91+0x70
+      - series: 'redis_memory_max_bytes{job="redpoll",instance="a:1"}'
+        values: 100+0x70
+      - series: 'redis_instance_info{job="redpoll",instance="a:1",maxmemory_policy="noeviction"}'
+        values: 1+0x70
+      - series: 'redis_memory_used_bytes{job="redpoll",instance="b:1"}'
+        values: 90+0x70
+      - series: 'redis_memory_max_bytes{job="redpoll",instance="b:1"}'
+        values: 100+0x70
+      - series: 'redis_instance_info{job="redpoll",instance="b:1",maxmemory_policy="noeviction"}'
+        values: 1+0x70
+    alert_rule_test:
+      - alertname: RedpollMemoryNearLimit
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", severity: "warning" }
+            exp_annotations:
+              summary: "a:1 uses over 90 % of maxmemory and evicts nothing"
+  - interval: 1m
+    input_series:
+      - series: 'redis_memory_used_rss_bytes{job="redpoll",instance="a:1"}'
+        values: 91+0x70
+      - series: 'redis_cgroup_memory_limit_bytes{job="redpoll",instance="a:1"}'
+        values: 100+0x70
+      - series: 'redis_total_system_memory_bytes{job="redpoll",instance="a:1"}'
+        values: 1000+0x70
+      - series: 'redis_memory_used_rss_bytes{job="redpoll",instance="b:1"}'
+        values: 91+0x70
+      - series: 'redis_cgroup_memory_limit_bytes{job="redpoll",instance="b:1"}'
+        values: 0+0x70
+      - series: 'redis_total_system_memory_bytes{job="redpoll",instance="b:1"}'
+        values: 1000+0x70
+    alert_rule_test:
+      - alertname: RedpollMemoryNearSystemLimit
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", severity: "warning" }
+            exp_annotations:
+              summary: "a:1 uses over 90 % of the memory of its container or machine"
+  - interval: 1m
+    input_series:
+      - series: 'redis_connected_clients{job="redpoll",instance="a:1"}'
+        values: 91+0x70
+      - series: 'redis_config_maxclients{job="redpoll",instance="a:1"}'
+        values: 100+0x70
+      - series: 'redis_connected_clients{job="redpoll",instance="b:1"}'
+        values: 90+0x70
+      - series: 'redis_config_maxclients{job="redpoll",instance="b:1"}'
+        values: 100+0x70
+    alert_rule_test:
+      - alertname: RedpollClientsNearLimit
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", severity: "warning" }
+            exp_annotations:
+              summary: "a:1 has over 90 % of maxclients"
+  - interval: 1m
+    input_series:
+      - series: 'redis_rejected_connections_total{job="redpoll",instance="a:1"}'
+        values: 0+1x70
+      - series: 'redis_rejected_connections_total{job="redpoll",instance="b:1"}'
+        values: 7+0x70
+    alert_rule_test:
+      - alertname: RedpollConnectionsRejected
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", severity: "warning" }
+            exp_annotations:
+              summary: "a:1 rejects connections"
+  - interval: 1m
+    input_series:
+      - series: 'redis_worker_busy_seconds_total{job="redpoll",instance="a:1",worker="0"}'
+        values: 0+57x70
+      - series: 'redis_worker_busy_seconds_total{job="redpoll",instance="b:1",worker="0"}'
+        values: 0+51x70
+    alert_rule_test:
+      - alertname: RedpollWorkerSaturated
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", severity: "warning" }
+            exp_annotations:
+              summary: "A worker of a:1 is busy for over 90 % of the time"
+  - interval: 1m
+    input_series:
+      - series: 'redis_worker_tick_age_seconds{job="redpoll",instance="a:1",worker="0"}'
+        values: 11+0x70
+      - series: 'redis_worker_tick_age_seconds{job="redpoll",instance="b:1",worker="0"}'
+        values: 10+0x70
+    alert_rule_test:
+      - alertname: RedpollWorkerStalled
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", severity: "critical" }
+            exp_annotations:
+              summary: "A worker of a:1 has served no client for over 10 seconds"
+  - interval: 1m
+    input_series:
+      - series: 'redis_request_duration_seconds_bucket{job="redpoll",instance="a:1",le="0.1"}'
+        values: 0+980x70
+      - series: 'redis_request_duration_seconds_bucket{job="redpoll",instance="a:1",le="0.25"}'
+        values: 0+1000x70
+      - series: 'redis_request_duration_seconds_bucket{job="redpoll",instance="a:1",le="+Inf"}'
+        values: 0+1000x70
+      - series: 'redis_request_duration_seconds_bucket{job="redpoll",instance="b:1",le="0.1"}'
+        values: 0+995x70
+      - series: 'redis_request_duration_seconds_bucket{job="redpoll",instance="b:1",le="0.25"}'
+        values: 0+1000x70
+      - series: 'redis_request_duration_seconds_bucket{job="redpoll",instance="b:1",le="+Inf"}'
+        values: 0+1000x70
+    alert_rule_test:
+      - alertname: RedpollRequestsSlow
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", severity: "warning" }
+            exp_annotations:
+              summary: "Over 1 % of the requests to a:1 take more than 100 ms"
+  - interval: 1m
+    input_series:
+      - series: 'redis_tls_certificate_expiry_timestamp_seconds{job="redpoll",instance="a:1",certificate="server"}'
+        values: 1123200+0x70
+      - series: 'redis_tls_certificate_expiry_timestamp_seconds{job="redpoll",instance="b:1",certificate="server"}'
+        values: 1296000+0x70
+    alert_rule_test:
+      - alertname: RedpollCertificateExpiring
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", certificate: "server", severity: "warning" }
+            exp_annotations:
+              summary: "The server certificate of a:1 expires within 14 days"
