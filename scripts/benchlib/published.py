@@ -10,6 +10,7 @@ from . import (
     defrag,
     drift,
     footprint,
+    guarantee,
     operations,
     probe,
     replication,
@@ -32,6 +33,7 @@ SECTIONS = [
     defrag.SECTION,
     operations.SNAPSHOT,
     replication.SECTION,
+    guarantee.SECTION,
     operations.FAILOVER,
     operations.MIGRATION,
 ]
