@@ -37,6 +37,7 @@ pub mod frame;
 mod gossip;
 pub mod handshake;
 pub mod io;
+pub mod key_transfers;
 mod lease;
 mod lease_grant;
 pub mod machine;

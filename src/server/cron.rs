@@ -1,5 +1,6 @@
 //! The server cron: the control plane's periodic work on statistics, idle clients and memory.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::cgroup::MemoryLimit;
@@ -27,6 +28,8 @@ pub(super) struct Cron {
     cache_budget: CacheBudget,
     /// `None` in a sentinel, which holds no data.
     memory_limit: Option<MemoryLimit>,
+    /// The thread that resolves interrupted key migrations.
+    resolution: Option<std::thread::JoinHandle<()>>,
 }
 
 impl Cron {
@@ -34,7 +37,7 @@ impl Cron {
         Cron { memory_limit, ..Cron::default() }
     }
 
-    pub(super) fn tick(&mut self, server: &Server, now: Millis) {
+    pub(super) fn tick(&mut self, server: &Arc<Server>, now: Millis) {
         sample_rates(server, now);
         self.memory_limit.iter_mut().for_each(|limit| limit.tick(server));
         server.log.release_unneeded();
@@ -43,6 +46,9 @@ impl Cron {
         self.cache_budget.tick(server);
         self.direct_allocator(server);
         aof::watch(server);
+        if self.resolution.as_ref().is_none_or(|thread| thread.is_finished()) {
+            self.resolution = super::migrate_client::start_resolution(server);
+        }
         server.clients.retry_evictions();
         evict_clients(server, &server.settings.load());
         if now.since(self.idle_checked) >= IDLE_CHECK_EVERY {

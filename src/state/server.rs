@@ -20,6 +20,7 @@ use super::{
 use crate::acl::{Catalog, Users};
 use crate::base::{Millis, ReplId};
 use crate::cluster::ClusterView;
+use crate::cluster::key_transfers::KeyTransfers;
 use crate::cluster::migration::PausedSlots;
 use crate::config::Settings;
 use crate::config::table::MaxmemoryPolicy;
@@ -88,6 +89,8 @@ pub struct Server {
     pub watches: Watches,
     /// MIGRATE's client for other nodes. Set once sockets may be opened.
     pub migrate_client: OnceLock<Box<dyn MigrateClient>>,
+    /// The unresolved keys and the fences of key-by-key migrations. A side table.
+    pub key_transfers: Mutex<KeyTransfers>,
     pub memory: MemorySampler,
     pub defrag: Defragmentation,
     /// What the data plane knows of the cluster; `None` when cluster mode is off.
@@ -161,6 +164,7 @@ impl Server {
             waiters: Waiters::default(),
             watches: Watches::default(),
             migrate_client: OnceLock::new(),
+            key_transfers: Mutex::default(),
             memory: MemorySampler::default(),
             defrag: Defragmentation::default(),
             cluster: cluster.map(|view| Arc::new(ArcSwap::from_pointee(view))),

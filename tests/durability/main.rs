@@ -6,7 +6,10 @@
 
 mod all_kinds;
 mod cluster;
+mod confirmed_replies;
 mod faults;
+mod key_migration;
+mod linearizable_reads;
 mod redis_replicas;
 mod replication_user;
 mod shards;

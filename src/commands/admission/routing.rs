@@ -7,12 +7,17 @@
 
 use crate::base::Slot;
 use crate::cluster::redirect::{Refusal, decide};
+use crate::cluster::state::State;
 use crate::cluster::{ClientRouting, ClusterView, KeyPresence, RoutingFlags};
 use crate::commands::Ctx;
 use crate::keyspace::Key;
 use crate::spec::{CmdError, CmdResult, Flags};
 use crate::state::ClientFlags;
 use crate::state::conditions::Condition;
+
+const UNRESOLVED: CmdError = CmdError::text(
+    "TRYAGAIN The migration of this key was interrupted, and its target has not answered yet",
+);
 
 /// Checks that this node serves a request with these flags and keys.
 ///
@@ -54,6 +59,9 @@ fn check_in(view: &ClusterView, cx: &mut Ctx<'_>, flags: Flags, keys: &[Key<'_>]
     if cx.client.flags.contains(ClientFlags::IMPORTS) && keys.iter().all(is_arriving) {
         return Ok(());
     }
+    if is_unresolved(view, cx, flags, keys) {
+        return Err(UNRESOLVED);
+    }
     let client = client_routing(cx);
     let slots = keys.iter().map(|key| key.slot);
     let db = &mut cx.db;
@@ -63,6 +71,19 @@ fn check_in(view: &ClusterView, cx: &mut Ctx<'_>, flags: Flags, keys: &[Key<'_>]
             CmdError::owned(refusal.to_string())
         },
     )
+}
+
+/// Whether the target of an interrupted MIGRATE may have a copy of one of the keys.
+fn is_unresolved(view: &ClusterView, cx: &Ctx<'_>, flags: Flags, keys: &[Key<'_>]) -> bool {
+    let Some(slot) = keys.first().map(|key| key.slot) else { return false };
+    let applies = cx.settings.min_replicas_to_ack > 0
+        && view.state == State::Ok
+        && view.my_primary.is_none()
+        && view.migrating_to(slot).is_some()
+        && keys.iter().all(|key| key.slot == slot)
+        && !flags.intersects(Flags::MIGRATES | Flags::SHARD_CHANNELS);
+    let unresolved = applies.then(|| cx.server.key_transfers.lock().unresolved(slot)).flatten();
+    unresolved.is_some_and(|it| keys.iter().any(|key| it.covers(cx.client.db, key.bytes)))
 }
 
 /// As [`check`], for a request that addresses a slot instead of keys.

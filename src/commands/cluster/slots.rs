@@ -7,7 +7,7 @@ use super::moves::{on_replicated_set_slot, propagate_set_slot, setslot_replicas,
 use super::{enabled, forward, local_key_stats, refused, rest};
 use crate::base::Millis;
 use crate::cluster::Admin;
-use crate::cluster::admin::{SetSlotPropagation, propagation, validate_set_slot};
+use crate::cluster::admin::{SetSlot, SetSlotPropagation, propagation, validate_set_slot};
 use crate::commands::{Args, Command, Ctx, Reply, Report};
 use crate::replication::WritePosition;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
@@ -168,6 +168,9 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Ok(Reply::Written); // the engine retries the command
     }
     let change = validate_set_slot(&*view, slot, &action, || keys).map_err(refused)?;
+    if matches!(action, SetSlot::Migrating(_)) && view.migrating_to(slot).is_none() {
+        cx.server.key_transfers.lock().begin(slot);
+    }
     let notice = propagation(&view, slot, change);
     let listeners =
         if notice == SetSlotPropagation::None { 0 } else { setslot_replicas(cx.server, &view) };

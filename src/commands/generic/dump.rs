@@ -1,5 +1,6 @@
 //! DUMP and RESTORE: serialized values for moving keys between servers.
 
+use super::migrate::fencing::FencingStep;
 use crate::base::Millis;
 use crate::base::number::parse_i64;
 use crate::commands::server::value_digest;
@@ -59,6 +60,7 @@ struct Options {
     replace: bool,
     absolute: bool,
     history: Option<History>,
+    fencing: Option<FencingStep>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -82,6 +84,9 @@ impl Options {
                     let counter = u8::try_from(args.int()?).map_err(|_| BAD_FREQUENCY)?;
                     options.history = Some(History::Frequency(counter));
                 }
+                (b"FENCE", _) => options.fencing = Some(FencingStep::Fence),
+                (b"FENCED", _) => options.fencing = Some(FencingStep::Restore),
+                (b"REVOKE", _) => options.fencing = Some(FencingStep::Revoke),
                 _ => return Err(CmdError::Syntax),
             }
         }
@@ -178,6 +183,9 @@ pub const RESTORE_ASKING: Command = Command::new(
 fn restore(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let (key, ttl, payload) = (args.key()?, args.bytes()?, args.bytes()?);
     let options = Options::read(args)?;
+    if options.fencing.is_some() {
+        return Err(CmdError::Syntax);
+    }
     if !options.replace && cx.db.write(&key).is_some() {
         return Err(CmdError::BusyKey);
     }
@@ -189,6 +197,11 @@ fn restore(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 fn restore_again(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let (key, ttl, payload) = (args.key()?, args.bytes()?, args.bytes()?);
     let options = Options::read(args)?;
+    if let Some(step) = options.fencing
+        && let Some(reply) = step.run(cx, &key)?
+    {
+        return Ok(reply);
+    }
     if !options.replace && cx.db.write(&key).is_some() && !has_same_value(cx, &key, ttl, payload) {
         return Err(CmdError::BusyKey);
     }

@@ -1,6 +1,12 @@
 //! The interface through which MIGRATE sends keys to another node.
 
-use crate::base::Millis;
+use crate::base::{Millis, Slot};
+use crate::cluster::key_transfers::Unresolved;
+use crate::state::Server;
+use crate::state::conditions::Condition;
+
+/// The target's reply to a step of a fenced migration of a slot that it does not import.
+pub const NOT_IMPORTING: &str = "ERR This node is not importing the slot";
 
 /// The target of a MIGRATE, with its credentials and timeout.
 #[derive(Clone, Copy, Debug)]
@@ -15,11 +21,22 @@ pub struct MigrateTarget<'a> {
     pub timeout: Millis,
 }
 
+/// The keys of one MIGRATE out of a MIGRATING slot.
+#[derive(Debug)]
+pub struct KeyBatch {
+    /// One of the keys.
+    pub key: Vec<u8>,
+    /// An encoded RESTORE-ASKING for each key.
+    pub requests: Vec<Vec<u8>>,
+}
+
 /// The outcome of sending a MIGRATE's requests.
 #[derive(Debug, Default)]
 pub struct MigrateOutcome {
     /// For each request that got a reply: whether the target executed it successfully.
     pub done: Vec<bool>,
+    /// The indexes of the requests that may have taken effect without being acknowledged.
+    pub unanswered: Vec<usize>,
     pub failure: Option<Failure>,
 }
 
@@ -34,6 +51,8 @@ pub enum Failure {
     Read,
     #[error("ERR Target instance replied with error: {0}")]
     Refused(String),
+    #[error("NOACK No key was moved, because too few replicas of the source answered in time")]
+    Unconfirmed,
 }
 
 /// A blocking client that sends requests to another node and waits for the replies.
@@ -41,6 +60,24 @@ pub trait MigrateClient: std::fmt::Debug + Send + Sync {
     /// Sends `requests`, which are complete RESP-encoded commands.
     fn deliver(&self, to: MigrateTarget<'_>, requests: &[Vec<u8>]) -> MigrateOutcome;
 
+    /// Like [`MigrateClient::deliver`], under the durability guarantee: see
+    /// [`crate::cluster::key_transfers`].
+    fn transfer(&self, server: &Server, to: MigrateTarget<'_>, batch: KeyBatch) -> MigrateOutcome;
+
+    /// Makes one attempt to resolve the unresolved keys of a slot.
+    fn resolve_slot(&self, server: &Server, slot: Slot);
+
     /// Closes connections that have been idle for long.
     fn close_idle(&self);
+}
+
+impl Server {
+    /// The unresolved keys of a slot that this primary migrates under the durability guarantee.
+    #[must_use]
+    pub fn unresolved_keys(&self, slot: Slot) -> Option<Unresolved> {
+        self.cluster.as_ref()?.load().migrating_to(slot)?;
+        let applies = self.settings.load().min_replicas_to_ack > 0
+            && !self.conditions.load().intersects(Condition::REPLICA | Condition::LOADING);
+        applies.then(|| self.key_transfers.lock().unresolved(slot)).flatten()
+    }
 }

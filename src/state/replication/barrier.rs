@@ -1,5 +1,6 @@
 //! Barriers, and the end of the tenure in which a primary's deferred replies can be confirmed.
 
+use crate::cluster::key_transfers::KeyTransfers;
 use crate::state::Server;
 use crate::state::conditions::Condition;
 
@@ -25,6 +26,7 @@ impl Server {
         let settings = self.settings.load();
         let next_client = if settings.linearizable_reads { self.clients.next_id() } else { 0 };
         self.durability.end_tenure(next_client);
+        *self.key_transfers.lock() = KeyTransfers::default();
         if settings.min_replicas_to_ack > 0 {
             // Clients may have cached writes that the new primary lacks.
             self.tracking.forget_all(&self.clients);

@@ -2,7 +2,10 @@
 //!
 //! The keys' slots stay reserved from the dump to the deletion, so no client can change a key in
 //! transit. The command is suspended while a helper thread talks to the target. Only clients that
-//! need these slots wait.
+//! need these slots wait. Under the durability guarantee, the keys of a MIGRATING slot move by the
+//! protocol of [`crate::cluster::key_transfers`].
+
+pub(super) mod fencing;
 
 use crate::base::Millis;
 use crate::base::number::parse_i64;
@@ -17,7 +20,7 @@ use crate::spec::{
     Arg, ArgKind, Arity, Begin, Categories, CmdError, CmdResult, CommandSpec, Event, Find, Flags,
     Group, KeyFlags, KeySpec, Plan,
 };
-use crate::state::control::migrate_client::{Failure, MigrateOutcome, MigrateTarget};
+use crate::state::control::migrate_client::{Failure, KeyBatch, MigrateOutcome, MigrateTarget};
 
 const KEY_AND_KEYS: CmdError = CmdError::text(
     "ERR When using MIGRATE KEYS option, the key argument must be set to the empty string",
@@ -173,7 +176,18 @@ fn migrate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     let (is_tls, timeout) = (cx.settings.tls_cluster, timeout.unwrap_or(TIMEOUT));
     let to = MigrateTarget { host, port, is_tls, db, auth: options.auth, timeout };
-    let outcome = deliver(cx, to, requests);
+    let slot = keys[0].slot;
+    // Redirected clients find a key on the target only if it leaves, and keeps its database.
+    let is_fenced = cx.settings.min_replicas_to_ack > 0
+        && !options.copy
+        && db == i64::from(cx.client.db)
+        && cx.view.is_some_and(|view| view.migrating_to(slot).is_some());
+    let outcome = deliver(cx, to, requests, is_fenced.then(|| keys[0].bytes.to_vec()));
+    if is_fenced {
+        let unanswered = outcome.unanswered.iter().filter_map(|index| keys.get(*index));
+        let names = unanswered.map(|key| key.bytes.to_vec()).collect();
+        cx.server.key_transfers.lock().leave_unresolved(slot, cx.client.db, names);
+    }
     let mut removal: Vec<&[u8]> = Vec::with_capacity(keys.len() + 1);
     removal.push(b"DEL");
     for (key, _) in keys.iter().zip(&outcome.done).filter(|(_, done)| **done && !options.copy) {
@@ -191,19 +205,28 @@ fn migrate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
 }
 
-/// Sends the requests to the target, while the batch is suspended.
-fn deliver(cx: &mut Ctx<'_>, to: MigrateTarget<'_>, requests: Vec<Vec<u8>>) -> MigrateOutcome {
+/// Sends the requests to the target, while the batch is suspended. With `fenced_key`, the source
+/// first takes the fence of that key's slot.
+fn deliver(
+    cx: &mut Ctx<'_>,
+    to: MigrateTarget<'_>,
+    requests: Vec<Vec<u8>>,
+    fenced_key: Option<Vec<u8>>,
+) -> MigrateOutcome {
     let (host, port, db, timeout) = (to.host.to_vec(), to.port.to_vec(), to.db, to.timeout);
     let is_tls = to.is_tls;
     let auth = to.auth.map(|(user, password)| (user.map(<[u8]>::to_vec), password.to_vec()));
     let outcome = cx.run_blocking(move |server| {
         let auth = auth.as_ref().map(|(user, password)| (user.as_deref(), &password[..]));
         let to = MigrateTarget { host: &host, port: &port, db, auth, timeout, is_tls };
-        server.migrate_client.get().map(|client| client.deliver(to, &requests))
+        server.migrate_client.get().map(|client| match fenced_key {
+            Some(key) => client.transfer(server, to, KeyBatch { key, requests }),
+            None => client.deliver(to, &requests),
+        })
     });
     outcome
         .flatten()
-        .unwrap_or(MigrateOutcome { done: Vec::new(), failure: Some(Failure::Connect) })
+        .unwrap_or(MigrateOutcome { failure: Some(Failure::Connect), ..MigrateOutcome::default() })
 }
 
 /// Returns the keys that exist, and the RESTORE commands that create them on the target.

@@ -3,9 +3,11 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::*;
+use crate::base::Slot;
 use crate::engine::testing::Local;
 use crate::replication::Logging;
 use crate::resp::Value;
+use crate::state::Server;
 use crate::state::control::migrate_client::MigrateClient;
 
 /// A mock MIGRATE client that records its requests and returns preset replies.
@@ -21,8 +23,18 @@ impl MigrateClient for Arc<MockClient> {
         let mut carried = self.carried.lock();
         carried.push(format!("{} {} {:?}", to.db, to.timeout.0, to.auth.is_some()));
         carried.extend(requests.iter().map(|request| request.escape_ascii().to_string()));
-        MigrateOutcome { done: self.done.clone(), failure: self.failure.clone() }
+        MigrateOutcome {
+            done: self.done.clone(),
+            failure: self.failure.clone(),
+            unanswered: vec![],
+        }
     }
+
+    fn transfer(&self, _: &Server, to: MigrateTarget<'_>, batch: KeyBatch) -> MigrateOutcome {
+        self.deliver(to, &batch.requests)
+    }
+
+    fn resolve_slot(&self, _: &Server, _: Slot) {}
 
     fn close_idle(&self) {}
 }

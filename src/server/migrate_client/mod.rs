@@ -4,17 +4,26 @@
 //! The sockets block, because the migrating thread holds the keys' slot locks and must not do
 //! anything else.
 
+mod confirmation;
+mod transfer;
+
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Read, Write};
+use std::sync::Arc;
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use self::transfer::Resolver;
 use super::net::{Socket, link_config, tls};
-use crate::base::Millis;
+use crate::base::{Millis, Slot};
 use crate::engine::unix_time;
 use crate::resp::client::encode_command;
-use crate::state::control::migrate_client::{self, Failure, MigrateOutcome, MigrateTarget};
+use crate::state::Server;
+use crate::state::control::migrate_client::{
+    self, Failure, KeyBatch, MigrateOutcome, MigrateTarget,
+};
 
 /// The maximum number of idle connections. Each is kept for `IDLE_MAX`.
 const CONNECTIONS_MAX: usize = 64;
@@ -41,6 +50,7 @@ type Name = (Vec<u8>, Vec<u8>, bool);
 #[derive(Debug, Default)]
 pub(super) struct ConnectionPool {
     idle: Mutex<BTreeMap<Name, Connection>>,
+    resolver: Resolver,
 }
 
 /// An interrupted transfer, with the replies received until then.
@@ -52,27 +62,19 @@ struct Broken {
 
 impl migrate_client::MigrateClient for ConnectionPool {
     fn deliver(&self, to: MigrateTarget<'_>, requests: &[Vec<u8>]) -> MigrateOutcome {
-        let name = (to.host.to_vec(), to.port.to_vec(), to.is_tls);
-        let kept = self.take(&name);
-        let mut connection = match kept.map_or_else(|| connect(&to), Ok) {
-            Ok(connection) => connection,
-            Err(failure) => return failed(failure),
-        };
-        let mut outcome = converse(&mut connection, &to, requests);
-        if outcome.as_ref().is_err_and(|broken| broken.retry) {
-            connection = match connect(&to) {
-                Ok(connection) => connection,
-                Err(failure) => return failed(failure),
-            };
-            outcome = converse(&mut connection, &to, requests);
+        let (connection, outcome) = self.exchange(&to, requests);
+        if let Some(connection) = connection {
+            self.keep(&to, connection);
         }
-        match outcome {
-            Ok(progress) => {
-                self.keep(name, connection);
-                progress
-            }
-            Err(broken) => broken.receipt,
-        }
+        outcome
+    }
+
+    fn transfer(&self, server: &Server, to: MigrateTarget<'_>, batch: KeyBatch) -> MigrateOutcome {
+        self.transfer_batch(server, to, batch)
+    }
+
+    fn resolve_slot(&self, server: &Server, slot: Slot) {
+        self.resolve_in_background(server, slot);
     }
 
     fn close_idle(&self) {
@@ -82,24 +84,66 @@ impl migrate_client::MigrateClient for ConnectionPool {
 }
 
 impl ConnectionPool {
-    /// Takes the pooled connection to this address, if there is one.
-    fn take(&self, name: &Name) -> Option<Connection> {
-        migrate_client::MigrateClient::close_idle(self);
-        self.idle.lock().remove(name)
+    /// Sends the requests on a pooled or new connection. Returns that too, if it is still usable.
+    fn exchange(
+        &self,
+        to: &MigrateTarget<'_>,
+        requests: &[Vec<u8>],
+    ) -> (Option<Connection>, MigrateOutcome) {
+        let (mut kept, mut may_retry) = (self.take(to), true);
+        loop {
+            let mut connection = match kept.take().map_or_else(|| connect(to), Ok) {
+                Ok(connection) => connection,
+                Err(failure) => return (None, failed(failure)),
+            };
+            match converse(&mut connection, to, requests) {
+                Ok(outcome) => return (Some(connection), outcome),
+                Err(broken) if broken.retry && may_retry => may_retry = false,
+                Err(broken) => return (None, broken.receipt),
+            }
+        }
     }
 
-    fn keep(&self, name: Name, mut connection: Connection) {
+    /// Takes the pooled connection to this address, if there is one.
+    fn take(&self, to: &MigrateTarget<'_>) -> Option<Connection> {
+        migrate_client::MigrateClient::close_idle(self);
+        self.idle.lock().remove(&name_of(to))
+    }
+
+    fn keep(&self, to: &MigrateTarget<'_>, mut connection: Connection) {
         connection.used = unix_time();
         let mut idle = self.idle.lock();
         if idle.len() >= CONNECTIONS_MAX {
             idle.pop_first();
         }
-        idle.insert(name, connection);
+        idle.insert(name_of(to), connection);
     }
 }
 
+/// Starts a thread that tries once to resolve each slot with unresolved keys, if there is one.
+pub(super) fn start_resolution(server: &Arc<Server>) -> Option<JoinHandle<()>> {
+    let view =
+        server.cluster.as_ref().filter(|_| server.settings.load().min_replicas_to_ack > 0)?;
+    let mut slots: Vec<Slot> = view.load().open_slots().map(|(slot, _)| slot).collect();
+    slots.retain(|slot| server.unresolved_keys(*slot).is_some());
+    if slots.is_empty() {
+        return None;
+    }
+    let server = Arc::clone(server);
+    let work = move || {
+        let Some(client) = server.migrate_client.get() else { return };
+        slots.into_iter().for_each(|slot| client.resolve_slot(&server, slot));
+    };
+    let thread = std::thread::Builder::new().name("migrate-resolve".to_owned()).spawn(work);
+    thread.inspect_err(|error| tracing::error!(%error, "could not start a thread for MIGRATE")).ok()
+}
+
+fn name_of(to: &MigrateTarget<'_>) -> Name {
+    (to.host.to_vec(), to.port.to_vec(), to.is_tls)
+}
+
 fn failed(failure: Failure) -> MigrateOutcome {
-    MigrateOutcome { done: Vec::new(), failure: Some(failure) }
+    MigrateOutcome { failure: Some(failure), ..MigrateOutcome::default() }
 }
 
 fn connect(to: &MigrateTarget<'_>) -> Result<Connection, Failure> {
@@ -179,6 +223,9 @@ fn collect(
         } else {
             // After a failed AUTH or SELECT the key may be in the wrong place, so the source keeps
             // it.
+            if refusal.is_some_and(|text| text.starts_with("NOACK ")) {
+                outcome.unanswered.push(outcome.done.len());
+            }
             outcome.done.push(welcome && refusal.is_none());
         }
     }
@@ -188,8 +235,8 @@ fn collect(
 fn broken(outcome: MigrateOutcome, failure: Failure, error: &io::Error) -> Broken {
     let retry = !matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::WouldBlock);
     tracing::debug!(%error, answers = outcome.done.len(), "MIGRATE was interrupted");
-    let failure = outcome.failure.or(Some(failure));
-    Broken { receipt: MigrateOutcome { done: outcome.done, failure }, retry }
+    let failure = outcome.failure.clone().or(Some(failure));
+    Broken { receipt: MigrateOutcome { failure, ..outcome }, retry }
 }
 
 /// Reads one reply without its line ending. All commands sent here have one-line replies.
