@@ -60,6 +60,7 @@ enum Command {
         action: redpoll::tools::local::Action,
     },
     Cluster(Box<redpoll::tools::cluster::Arguments>),
+    Top(Box<redpoll::tools::top::Arguments>),
     #[command(hide = true)]
     BenchThreads(redpoll::tools::bench_threads::Arguments),
     /// Print completions for a shell.
@@ -98,18 +99,22 @@ fn main() -> ExitCode {
     }
     let mode = |is_sentinel| Mode { is_sentinel, may_daemonize: product != "redpoll" };
     let Arguments { command } = match arguments.get(1) {
-        Some(tool) if tool == "cluster" => redpoll::tools::cluster::parse(arguments),
+        Some(tool) if tool == "cluster" || tool == "top" => {
+            redpoll::tools::cluster::parse(arguments)
+        }
         // Building the parser of all subcommands would stay in the server's resident memory.
         Some(tool) if tool == "server" && !arguments.iter().any(is_for_parser) => {
             Arguments { command: Command::Server { arguments: arguments.split_off(2) } }
         }
         _ => Arguments::parse_from(arguments),
     };
-    if !matches!(command, Command::Server { .. } | Command::Sentinel { .. } | Command::Cluster(_)) {
+    let is_server = matches!(command, Command::Server { .. } | Command::Sentinel { .. });
+    if !is_server && !matches!(command, Command::Cluster(_) | Command::Top(_)) {
         // A tool ends quietly when its reader, such as `head`, has gone. The cluster tool must not
-        // be killed in the middle of a change, so it handles EPIPE itself.
+        // be killed in the middle of a change, nor `top` by a dead node, so they handle EPIPE.
         sigpipe::reset();
     }
+    server::set_console_collector(redpoll::tools::cluster::overview::collect_for_console);
     match command {
         Command::Server { arguments } => server::run(&arguments, mode(false)),
         Command::Sentinel { arguments } => server::run(&arguments, mode(true)),
@@ -117,6 +122,7 @@ fn main() -> ExitCode {
         Command::CheckRdb { file } => redpoll::tools::check_rdb::run(&file),
         Command::Local { action } => redpoll::tools::local::run(action),
         Command::Cluster(arguments) => redpoll::tools::cluster::run(*arguments),
+        Command::Top(arguments) => redpoll::tools::top::run(&arguments),
         Command::BenchThreads(arguments) => redpoll::tools::bench_threads::run(&arguments),
         Command::Completions { shell } => {
             redpoll::tools::manual::completions(Arguments::command(), shell)

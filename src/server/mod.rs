@@ -43,3 +43,4 @@ mod workers;
 
 pub use boot::{Mode, run};
 pub use crash::ReportingAllocator;
+pub use http::{ConsoleAccess, set_console_collector};

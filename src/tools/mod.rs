@@ -6,3 +6,4 @@ pub mod check_rdb;
 pub mod cluster;
 pub mod local;
 pub mod manual;
+pub mod top;

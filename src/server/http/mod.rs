@@ -6,6 +6,7 @@
 
 mod access;
 mod connection;
+mod console;
 mod login;
 mod message;
 mod readiness;
@@ -20,6 +21,7 @@ use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
 
+pub use self::console::{ConsoleAccess, set_console_collector};
 use self::routes::Routes;
 use super::net::Listener;
 use crate::state::Server;

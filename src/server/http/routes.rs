@@ -5,6 +5,7 @@ use std::sync::Arc;
 use hyper::StatusCode;
 use hyper::header::{self, HeaderValue};
 
+use super::console::Console;
 use super::login::{Credentials, log_in, may_run};
 use super::message::{Request, Response, read_only, response, text};
 use super::scrape::scrape;
@@ -14,11 +15,12 @@ use crate::state::Server;
 /// The state that the routes share. It lives on the `http` thread.
 pub(super) struct Routes {
     pub server: Arc<Server>,
+    console: Console,
 }
 
 impl Routes {
     pub(super) fn new(server: Arc<Server>) -> Routes {
-        Routes { server }
+        Routes { server, console: Console::default() }
     }
 
     /// Answers a request. The probes are open to every peer.
@@ -45,7 +47,7 @@ impl Routes {
         match request.path() {
             "/metrics" if !request.is_read() => read_only(),
             "/metrics" => self.metrics(request).await,
-            _ => text(StatusCode::NOT_FOUND, "not found"),
+            _ => self.console.route(&self.server, request),
         }
     }
 

@@ -9,6 +9,7 @@ use crate::shard::MemberEvent;
 use crate::state::conditions::Condition;
 use crate::state::control::ReplicationRequest;
 use crate::state::replication::ReplPosition;
+use crate::state::replication::promotions::Promotion;
 use crate::state::{ControlRequest, Mail, Request, Server};
 
 /// Takes the exclusive lock for the replication thread, and kills the read-only scripts in its way.
@@ -78,6 +79,9 @@ pub(super) fn promote(server: &Server, name: ReplId, client: Option<&str>) {
                 offset = end,
                 "MASTER MODE enabled: promoted to primary"
             );
+        }
+        if let Some(from) = primary_address(server) {
+            server.replication.promotions.record(Promotion { at: unix_millis(), from });
         }
         change_within(server, &guard, Input::Promote { name, end });
     }

@@ -7,6 +7,7 @@
 mod barrier;
 pub mod durability;
 pub mod own_expiries;
+pub mod promotions;
 pub mod shard;
 pub mod writer_queue;
 
@@ -14,6 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 
+use self::promotions::Promotions;
 use self::writer_queue::WriterQueue;
 use super::Server;
 use super::conditions::Condition;
@@ -29,6 +31,7 @@ pub struct Replication {
     pub writers: WriterQueue,
     /// The number of the primary's commands that were applied in parallel.
     pub applied_in_parallel: AtomicU64,
+    pub promotions: Promotions,
 }
 
 impl Replication {
@@ -39,6 +42,7 @@ impl Replication {
             role: Mutex::new(Role::new(name)),
             writers: WriterQueue::default(),
             applied_in_parallel: AtomicU64::new(0),
+            promotions: Promotions::default(),
         }
     }
 

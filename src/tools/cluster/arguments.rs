@@ -9,12 +9,12 @@ use super::address::Url;
 use super::error::ToolError;
 use super::show::{self, Show};
 
-/// Parses `redpoll cluster ...` as [`Parser::parse_from`] does, and exits on a usage error.
+/// Parses `redpoll cluster` or `top` as [`Parser::parse_from`] does, and exits on a usage error.
 pub fn parse<P: Parser>(mut args: Vec<OsString>) -> P {
     show::hide(args.iter().filter_map(|arg| credentials(&arg.to_string_lossy())));
     let mut root = P::command();
     root.build();
-    if let Some(cluster) = root.find_subcommand("cluster") {
+    if let Some(cluster) = args.get(1).and_then(|tool| root.find_subcommand(tool)) {
         let rest = args.split_off(args.len().min(2));
         args.extend(normalize(cluster, rest));
     }

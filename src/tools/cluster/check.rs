@@ -116,7 +116,7 @@ fn describe(topology: &Topology, statuses: &Statuses, member: &Member) -> Line {
 }
 
 /// The state of the durability guarantee, from the value of `shard_promise`.
-fn guarantee(promise: &str) -> &str {
+pub(super) fn guarantee(promise: &str) -> &str {
     match promise {
         "kept" => "active",
         "acknowledged" => "inactive",

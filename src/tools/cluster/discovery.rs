@@ -86,11 +86,15 @@ fn completed(mut topology: Topology) -> Topology {
 
 /// Maps `items` on several threads, so that nodes that time out do so at the same time.
 pub(super) fn in_parallel<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
-    let mut results = Vec::with_capacity(items.len());
+    let (work, mut results) = (&work, Vec::with_capacity(items.len()));
     for part in items.chunks(MAX_THREADS) {
         std::thread::scope(|scope| {
-            let threads: Vec<_> = part.iter().map(|item| scope.spawn(|| work(item))).collect();
-            results.extend(threads.into_iter().map(|thread| thread.join().expect("no panic")));
+            let spawn = |item| std::thread::Builder::new().spawn_scoped(scope, move || work(item));
+            let threads: Vec<_> = part.iter().map(spawn).collect();
+            // The console runs this inside a server, which must survive a lack of threads.
+            results.extend(threads.into_iter().zip(part).map(|(thread, item)| {
+                thread.map_or_else(|_| work(item), |thread| thread.join().expect("no panic"))
+            }));
         });
     }
     results

@@ -30,6 +30,7 @@ mod migrations;
 mod mover;
 mod new_node;
 mod operation;
+pub mod overview;
 mod plan;
 mod promotion;
 mod ranges;

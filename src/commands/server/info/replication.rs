@@ -156,6 +156,14 @@ pub(super) const FIELDS: &[Field] = &[
         "Commands from the primary that were applied by several threads.",
         |it| &it.replication.applied_in_parallel,
     ),
+    counter("total_promotions", "Times that this node was promoted to primary.", |it| {
+        &it.replication.promotions.total
+    }),
+    each(
+        "promotion<n>",
+        "One of the last 8 promotions, newest first: its Unix time and the previous primary.",
+        promotions,
+    ),
     text(
         "shard_promise",
         "The state of the durability guarantee of `min-replicas-to-ack`. `kept`: no failover \
@@ -209,6 +217,16 @@ fn lags(lines: &mut Lines, reading: &Reading<'_>) {
         lines.put(
             &format!("repl_lag{index}"),
             format_args!("bytes={},ms={},flow_control={}", lag.bytes, lag.time.0, flow.name()),
+        );
+    }
+}
+
+fn promotions(lines: &mut Lines, reading: &Reading<'_>) {
+    for (index, promotion) in reading.server.replication.promotions.latest().iter().enumerate() {
+        let (time, (host, port)) = (promotion.at.0, &promotion.from);
+        lines.put(
+            &format!("promotion{index}"),
+            format_args!("time_ms={time},from_host={},from_port={port}", host.escape_default()),
         );
     }
 }

@@ -46,6 +46,8 @@ pub(crate) struct Client {
     trust: Option<Arc<Trust>>,
     sni: Option<String>,
     checks_names: bool,
+    /// Whether the node's own configuration applies instead of the other fields.
+    is_node: bool,
     aliases: Mutex<Aliases>,
 }
 
@@ -84,11 +86,25 @@ impl Client {
         };
         template.resumption = Resumption::disabled();
         let (sni, checks_names) = (options.sni.clone(), !options.skip_name_check);
-        Ok(Client { template, trust, sni, checks_names, aliases: Mutex::default() })
+        Ok(Client { template, trust, sni, checks_names, is_node: false, aliases: Mutex::default() })
+    }
+
+    /// A client inside a node: it shows and accepts the same certificates as the node's links.
+    ///
+    /// # Errors
+    /// If TLS is not configured.
+    pub(crate) fn of_node() -> std::io::Result<Client> {
+        let template = ClientConfig::clone(&super::current()?.outgoing);
+        let aliases = Mutex::default();
+        Ok(Client { template, trust: None, sni: None, checks_names: true, is_node: true, aliases })
     }
 
     /// The configuration and the server name for a handshake with `host`.
     pub(crate) fn config_for(&self, host: &str) -> (Arc<ClientConfig>, ServerName<'static>) {
+        if self.is_node {
+            let current = super::current().map(|context| Arc::clone(&context.outgoing));
+            return (current.unwrap_or_else(|_| self.template.clone().into()), server_name(host));
+        }
         let names = match self.checks_names {
             true => Names::IfPresent(self.names_for(host)),
             false => Names::Unchecked,

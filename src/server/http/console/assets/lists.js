@@ -1,0 +1,112 @@
+// The lists of findings, migrations, failovers, logged commands and hot keys.
+
+/** @import { Finding, Migration, Overview, Section } from "./model.js" */
+import { html, table } from "./dom.js";
+import * as format from "./format.js";
+
+/** @typedef {"slow_commands" | "large_requests" | "large_replies"} LogName */
+
+const START_HOTKEYS = "HOTKEYS START METRICS 2 CPU NET DURATION 60";
+
+/**
+ * A section's items, and the reason why some or all are missing.
+ * @template T
+ * @param {Section<T>} section
+ * @param {string} whenEmpty
+ * @param {(items: T[]) => Element} render
+ */
+function withNote({ items, note }, whenEmpty, render) {
+  const text = note === null ? items.length === 0 && whenEmpty : `${note.charAt(0).toUpperCase()}${note.slice(1)}.`;
+  return [items.length > 0 && render(items), text !== false && html("p.muted", {}, text)];
+}
+
+/**
+ * @param {number} time
+ * @param {number} now
+ */
+function age(time, now) {
+  return html("time", { title: new Date(time).toLocaleString() }, `${format.duration((now - time) / 1000)} ago`);
+}
+
+/**
+ * @param {string} from
+ * @param {string} to
+ */
+function route(from, to) {
+  return html("span.route", {}, html("span.address", {}, from), " → ", html("span.address", {}, to));
+}
+
+/** @param {Finding} finding */
+function findingItem({ level, what, remedy }) {
+  // A remedy has commands between backticks.
+  const parts = remedy.split("`").map((part, index) => (index % 2 === 1 ? html("code", {}, part) : part));
+  return html("li", {}, html(`span.badge.${level}`, {}, level), ` ${what}`, html("div.muted", {}, ...parts));
+}
+
+/** @param {Overview} overview */
+export function findings(overview) {
+  return withNote(overview.findings, "No problems found.", (items) => html("ul", {}, ...items.map(findingItem)));
+}
+
+/** @param {Migration} migration */
+function migrationItem(migration) {
+  const { percent, bytes_per_second: rate, seconds_left: left } = migration;
+  const facts = [
+    `${format.plural(format.slotCount(migration.ranges), "slot")} (${format.ranges(migration.ranges, 2)})`,
+    percent !== null && format.percent(percent),
+    rate !== null && `${format.bytes(rate)}/s`,
+    left !== null && `${format.duration(left)} left`,
+    migration.message,
+  ];
+  const kind = migration.is_running ? "running" : migration.state === "failed" ? "error" : "ended";
+  return html("li", {},
+    html("div.spread", {}, route(migration.from, migration.to), html(`span.badge.${kind}`, {}, migration.state)),
+    percent !== null && html("progress", { max: 100, value: percent }),
+    html("div.muted", {}, facts.filter(Boolean).join(" · ")));
+}
+
+/** @param {Overview} overview */
+export function migrations(overview) {
+  return withNote(overview.migrations, "No slots are moving.", (items) => html("ul", {}, ...items.map(migrationItem)));
+}
+
+/** @param {Overview} overview */
+export function failovers({ failovers: items, time }) {
+  return withNote({ items, note: null }, "None that the running nodes remember.", () =>
+    html("ul", {}, ...items.map((it) => html("li.spread", {}, route(it.from, it.to), age(it.time, time)))));
+}
+
+/**
+ * @param {Overview} overview
+ * @param {LogName} name
+ */
+export function commands(overview, name) {
+  const [unit, show] = name === "slow_commands" ? [">Time", format.micros] : [">Size", format.bytes];
+  return withNote(overview[name], "This log is empty on all nodes.", (items) => {
+    const rows = items.map((entry) =>
+      html("tr", {},
+        html("td.data", { title: entry.command }, entry.command),
+        html("td.number", {}, show(entry.value)),
+        html("td.muted", { title: `client ${entry.client}` }, entry.node),
+        html("td.number", {}, age(entry.time, overview.time))));
+    return table(["Command", unit, "Node", ">When"], html("tbody", {}, ...rows));
+  });
+}
+
+/** @param {Overview} overview */
+export function hotKeys({ hot_keys: section, hot_key_sessions: sessions, mode, entry }) {
+  const hasKeys = section.items.length > 0;
+  const list = withNote(section, sessions > 0 ? "No key has been used yet." : "", (items) => {
+    const rows = items.map((key) =>
+      html("tr", { title: `${key.key}\non ${key.node}` },
+        html("td.data", {}, key.key),
+        html("td.number", {}, format.micros(key.cpu_micros)),
+        html("td.number", {}, format.bytes(key.net_bytes))));
+    return table(["Key", ">Time", ">Traffic"], html("tbody", {}, ...rows));
+  });
+  if (sessions > 0) return [...list, html("p.muted", {}, `Tracking on ${format.plural(sessions, "node")}.`)];
+  if (section.note !== null && !hasKeys) return list;
+  const command = mode === "cluster" ? `redpoll cluster call ${entry} ${START_HOTKEYS}` : START_HOTKEYS;
+  const advice = hasKeys ? "This session has ended. Start another with:" : "No tracking session runs. Start one with:";
+  return [...list, html("p.muted", {}, advice), html("code.block", {}, command)];
+}

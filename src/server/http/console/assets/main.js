@@ -1,0 +1,179 @@
+// The page's state: the login, the polling of overviews, and the viewer's choices.
+
+/** @import { Overview } from "./model.js" */
+/** @import { LogName } from "./lists.js" */
+import { byId, html, update } from "./dom.js";
+import * as format from "./format.js";
+import * as lists from "./lists.js";
+import { plots } from "./plots.js";
+import { shards } from "./shards.js";
+import { slotMap } from "./slots.js";
+
+const POLL_MILLIS = 1000;
+const FIRST_POLL_MILLIS = 250;
+const REQUEST_LIMIT_MILLIS = 5000;
+/** The key of the session's token in this tab's storage. The password is not stored. */
+const TOKEN = "redpoll-token";
+
+/** @type {Overview | null} */
+let overview = null;
+/** @type {number | null} */
+let pointer = null;
+/** Identifies the current sequence of polls. A login or logout ends the previous one. */
+let generation = 0;
+
+/** @param {string} id the ID of a group of buttons */
+function chosen(id) {
+  return byId(id).querySelector('[aria-pressed="true"]')?.getAttribute("value");
+}
+
+/** @param {Overview} shown */
+function summary({ health, totals, mode, entry, shards: all }) {
+  const problem = totals.nodes_down > 0 ? `${format.plural(totals.nodes_down, "node")} down` : "Errors";
+  const state = { ok: "Healthy", warning: "Warnings", error: problem }[health];
+  const facts = [
+    mode === "cluster" && format.plural(all.filter((shard) => shard.ranges.length > 0).length, "shard"),
+    format.plural(totals.nodes, "node"),
+    totals.keys !== null && `${format.count(totals.keys)} keys`,
+    totals.clients !== null && `${format.count(totals.clients)} clients`,
+    totals.hit_percent !== null && `${format.percent(totals.hit_percent)} hits`,
+  ];
+  document.title = `${state} · ${entry} · redpoll`;
+  return [
+    html(`span.badge.${health}`, {}, state),
+    ...facts.map((fact) => fact && html("span", {}, fact)),
+    html("span.muted.entry", {}, `${mode}, seen from ${entry}`),
+  ];
+}
+
+function renderPlots() {
+  if (overview) update(byId("plots"), ...plots(overview.history, overview.time, pointer));
+}
+
+function render() {
+  byId("overview").hidden = overview === null;
+  if (!overview) return;
+  const measure = /** @type {keyof Overview["slots"]} */ (chosen("measures"));
+  const hasSlots = overview.shards.some((shard) => shard.ranges.length > 0);
+  byId("slots").hidden = byId("moves").hidden = !hasSlots;
+  byId("load").hidden = overview.mode === "sentinel";
+  renderPlots();
+  update(byId("summary"), ...summary(overview));
+  update(byId("notices"), ...overview.notices.map((notice) => html("p.banner", {}, `${notice}.`)));
+  update(byId("slot-map"), ...(hasSlots ? slotMap(overview, measure) : []));
+  update(byId("shards"), shards(overview));
+  update(byId("findings"), ...lists.findings(overview));
+  update(byId("migrations"), ...lists.migrations(overview));
+  update(byId("failovers"), ...lists.failovers(overview));
+  update(byId("commands"), ...lists.commands(overview, /** @type {LogName} */ (chosen("logs"))));
+  update(byId("hot-keys"), ...lists.hotKeys(overview));
+}
+
+/** @param {string | null} problem why the page is not current */
+function showProblem(problem) {
+  const since = overview ? ` The data is from ${new Date(overview.time).toLocaleTimeString()}.` : "";
+  byId("connection").hidden = problem === null;
+  byId("connection").textContent = problem === null ? "" : `${problem}.${since}`;
+  document.body.classList.toggle("stale", problem !== null);
+}
+
+function showLogin() {
+  sessionStorage.removeItem(TOKEN);
+  overview = null;
+  render();
+  showProblem(null);
+  // The next user must not find the previous one's data in the page.
+  const parts = ["summary", "notices", "plots", "slot-map", "shards", "findings", "migrations", "failovers"];
+  [...parts, "commands", "hot-keys"].forEach((id) => update(byId(id)));
+  document.title = "redpoll";
+  byId("logout").hidden = true;
+  byId("login").hidden = false;
+  byId("plain").hidden = window.isSecureContext;
+  byId("password").focus();
+}
+
+/**
+ * Returns `null` if the node does not answer.
+ * @param {string} method
+ * @param {string} path
+ * @param {string | null} authorization
+ */
+async function request(method, path, authorization) {
+  /** @type {Record<string, string>} */
+  const headers = authorization ? { Authorization: authorization } : {};
+  try {
+    const signal = AbortSignal.timeout(REQUEST_LIMIT_MILLIS);
+    const response = await fetch(`console/${path}`, { method, headers, signal });
+    return { status: response.status, text: (await response.text()).trim() };
+  } catch {
+    return null;
+  }
+}
+
+function bearer() {
+  const token = sessionStorage.getItem(TOKEN);
+  return token && `Bearer ${token}`;
+}
+
+/** Polls until the node asks for a login. A hidden tab sends nothing, so its collector stops. */
+async function watch() {
+  const own = ++generation;
+  byId("login").hidden = true;
+  byId("logout").hidden = bearer() === null;
+  while (own === generation) {
+    const started = performance.now();
+    const reply = document.hidden ? undefined : await request("GET", "overview", bearer());
+    if (own !== generation) return;
+    if (reply?.status === 401) return showLogin();
+    if (reply?.status === 200) {
+      overview = JSON.parse(reply.text);
+      showProblem(null);
+      render();
+    } else if (reply !== undefined && reply?.status !== 202) {
+      showProblem(reply ? `This node refuses: ${reply.text}` : "This node does not answer");
+    }
+    const pause = reply?.status === 202 ? FIRST_POLL_MILLIS : POLL_MILLIS - (performance.now() - started);
+    await new Promise((resolve) => setTimeout(resolve, Math.max(pause, FIRST_POLL_MILLIS)));
+  }
+}
+
+byId("login").addEventListener("submit", async (event) => {
+  event.preventDefault();
+  const user = /** @type {HTMLInputElement} */ (byId("user"));
+  const password = /** @type {HTMLInputElement} */ (byId("password"));
+  const login = new TextEncoder().encode(`${user.value}:${password.value}`);
+  password.value = "";
+  const reply = await request("POST", "session", `Basic ${btoa(String.fromCharCode(...login))}`);
+  if (reply?.status !== 200) {
+    byId("refusal").textContent = `Login failed: ${reply?.text ?? "this node does not answer"}.`;
+    return;
+  }
+  byId("refusal").textContent = "";
+  sessionStorage.setItem(TOKEN, reply.text);
+  await watch();
+});
+
+byId("logout").addEventListener("click", async () => {
+  const authorization = bearer();
+  generation++;
+  showLogin();
+  await request("DELETE", "session", authorization);
+});
+
+for (const group of document.querySelectorAll(".switch")) {
+  group.addEventListener("click", ({ target }) => {
+    if (!(target instanceof HTMLButtonElement)) return;
+    for (const button of group.children) button.setAttribute("aria-pressed", String(button === target));
+    render();
+  });
+}
+
+for (const type of /** @type {const} */ (["pointermove", "pointerleave"])) {
+  byId("plots").addEventListener(type, ({ target, clientX }) => {
+    const area = target instanceof Element ? target.closest("svg")?.getBoundingClientRect() : undefined;
+    pointer = area ? (clientX - area.left) / area.width : null;
+    renderPlots();
+  });
+}
+
+await watch();

@@ -1,0 +1,119 @@
+// The JSON of /console/overview. `src/tools/cluster/overview/model.rs` documents the fields.
+
+export type Level = "ok" | "warning" | "error";
+export type Range = [first: number, last: number];
+
+export interface Overview {
+  time: number;
+  mode: "cluster" | "standalone" | "sentinel";
+  entry: string;
+  health: Level;
+  notices: string[];
+  totals: Totals;
+  history: Point[];
+  shards: Shard[];
+  slots: Record<"keys" | "bytes" | "load", Measure | null>;
+  migrations: Section<Migration>;
+  failovers: Failover[];
+  slow_commands: Section<LoggedCommand>;
+  large_requests: Section<LoggedCommand>;
+  large_replies: Section<LoggedCommand>;
+  hot_keys: Section<HotKey>;
+  hot_key_sessions: number;
+  findings: Section<Finding>;
+}
+
+export interface Section<T> {
+  items: T[];
+  note: string | null;
+}
+
+export interface Totals {
+  nodes: number;
+  nodes_down: number;
+  keys: number | null;
+  clients: number | null;
+  hit_percent: number | null;
+}
+
+export interface Point {
+  time: number;
+  commands: number;
+  replica_commands: number;
+  bytes_in: number;
+  bytes_out: number;
+  mean_micros: number | null;
+  p99_micros: number | null;
+  memory: number;
+  replica_memory: number;
+}
+
+export interface Shard {
+  name: string | null;
+  ranges: Range[];
+  guarantee: string | null;
+  nodes: Member[];
+}
+
+// `Node` in Rust; the DOM has taken that name.
+export interface Member {
+  id: string;
+  address: string;
+  role: string;
+  health: Level;
+  state: string;
+  detail: string | null;
+  version: string | null;
+  uptime_seconds: number | null;
+  keys: number | null;
+  memory: number | null;
+  max_memory: number | null;
+  clients: number | null;
+  commands: number | null;
+  cpu_percent: number | null;
+  lag_bytes: number | null;
+}
+
+export interface Measure {
+  cells: number[];
+  top: [slot: number, value: number][];
+}
+
+export interface Migration {
+  from: string;
+  to: string;
+  ranges: Range[];
+  is_running: boolean;
+  state: string;
+  percent: number | null;
+  bytes_per_second: number | null;
+  seconds_left: number | null;
+  message: string | null;
+}
+
+export interface Failover {
+  time: number;
+  from: string;
+  to: string;
+}
+
+export interface LoggedCommand {
+  time: number;
+  node: string;
+  value: number;
+  command: string;
+  client: string;
+}
+
+export interface HotKey {
+  key: string;
+  node: string;
+  cpu_micros: number | null;
+  net_bytes: number | null;
+}
+
+export interface Finding {
+  level: Level;
+  what: string;
+  remedy: string;
+}

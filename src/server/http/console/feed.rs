@@ -1,0 +1,147 @@
+//! Feeds of overviews. All viewers with the same login share one feed, whose collector runs on its
+//! own thread while any of them asks.
+
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use crate::acl::User;
+use crate::config::Settings;
+use crate::server::net::tls::Client;
+use crate::state::Server;
+
+const FEEDS_MAX: usize = 8;
+/// How long a feed outlives its last request, so that a reload of the page keeps the plots.
+const LINGER: Duration = Duration::from_secs(30);
+
+/// The address of this node's client port, and the viewer's login.
+pub struct ConsoleAccess {
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    pub(crate) user: String,
+    /// Empty for a user that needs none.
+    pub(crate) password: String,
+    pub(crate) tls: Option<Arc<Client>>,
+}
+
+/// Publishes overviews as JSON, until the callback returns `false`.
+type Collect = fn(ConsoleAccess, &mut dyn FnMut(Vec<u8>) -> bool);
+
+static COLLECTOR: OnceLock<Collect> = OnceLock::new();
+
+/// Provides the console's collector. It belongs to the tools, which the server cannot import.
+pub fn set_console_collector(collect: Collect) {
+    COLLECTOR.get_or_init(|| collect);
+}
+
+#[derive(Default)]
+pub(super) struct Feeds(Vec<Arc<Feed>>);
+
+struct Feed {
+    user: Arc<User>,
+    password: Vec<u8>,
+    endpoint: Endpoint,
+    state: Mutex<State>,
+}
+
+struct State {
+    latest: Option<Bytes>,
+    asked_at: Instant,
+    has_ended: bool,
+}
+
+/// Where this node accepts the collector's connection.
+#[derive(Clone, PartialEq, Eq)]
+struct Endpoint {
+    host: String,
+    port: u16,
+    is_tls: bool,
+}
+
+impl Endpoint {
+    /// The collector uses TLS if links between nodes do, or if there is no plain port.
+    fn of(settings: &Settings) -> Option<Endpoint> {
+        let prefers_tls = settings.tls_cluster || settings.tls_replication || settings.port == 0;
+        let is_tls = settings.tls_port != 0 && prefers_tls;
+        let port = if is_tls { settings.tls_port } else { settings.port };
+        // An address that starts with a dash may not exist on this machine.
+        let bind = settings.bind.iter().min_by_key(|address| address.starts_with(b"-"))?;
+        let host = match String::from_utf8_lossy(bind).trim_start_matches('-') {
+            "*" | "0.0.0.0" => "127.0.0.1".to_owned(),
+            "::*" | "::" => "::1".to_owned(),
+            other => other.to_owned(),
+        };
+        (port != 0).then_some(Endpoint { host, port, is_tls })
+    }
+}
+
+impl Feeds {
+    /// The latest overview for a login; `None` until a new feed has its first.
+    ///
+    /// # Errors
+    /// The reason why no feed can be started.
+    pub(super) fn latest(
+        &mut self,
+        server: &Arc<Server>,
+        user: Arc<User>,
+        password: &[u8],
+        now: Instant,
+    ) -> Result<Option<Bytes>, String> {
+        self.0.retain(|feed| feed.is_needed(server, now));
+        let password = if user.no_password { &[][..] } else { password };
+        let is_theirs =
+            |feed: &&Arc<Feed>| feed.user.name == user.name && feed.password == password;
+        if let Some(feed) = self.0.iter().find(is_theirs) {
+            let mut state = feed.state.lock();
+            state.asked_at = now;
+            return Ok(state.latest.clone());
+        }
+        if self.0.len() >= FEEDS_MAX {
+            return Err(format!(
+                "the console serves at most {FEEDS_MAX} different users at a time"
+            ));
+        }
+        let endpoint = Endpoint::of(&server.settings.load());
+        let endpoint = endpoint.ok_or("the console needs `port` or `tls-port`")?;
+        let state = Mutex::new(State { latest: None, asked_at: now, has_ended: false });
+        let feed = Arc::new(Feed { user, password: password.to_vec(), endpoint, state });
+        Arc::clone(&feed).start(Arc::clone(server))?;
+        self.0.push(feed);
+        Ok(None)
+    }
+}
+
+impl Feed {
+    fn start(self: Arc<Feed>, server: Arc<Server>) -> Result<(), String> {
+        let collect = *COLLECTOR.get().ok_or("this program has no console")?;
+        let utf8 = |bytes: &[u8]| {
+            String::from_utf8(bytes.to_vec()).map_err(|_| "the login is not valid UTF-8")
+        };
+        let Endpoint { host, port, is_tls } = self.endpoint.clone();
+        let tls = is_tls.then(Client::of_node).transpose().map_err(|error| error.to_string())?;
+        let (user, password) = (utf8(&self.user.name)?, utf8(&self.password)?);
+        let access = ConsoleAccess { host, port, user, password, tls: tls.map(Arc::new) };
+        let thread = std::thread::Builder::new().name("console".to_owned()).spawn(move || {
+            collect(access, &mut |overview: Vec<u8>| {
+                self.state.lock().latest = Some(overview.into());
+                self.is_needed(&server, Instant::now())
+            });
+            let mut state = self.state.lock();
+            (state.latest, state.has_ended) = (None, true);
+        });
+        thread.map(drop).map_err(|error| format!("could not start a thread: {error}"))
+    }
+
+    /// Ends the feed when no viewer asks for it, when the node's port has moved, or when the user
+    /// has changed: the feed may hold data that the user must no longer see.
+    fn is_needed(&self, server: &Server, now: Instant) -> bool {
+        let users = server.acl.users();
+        let is_current = users.get(&self.user.name).is_some_and(|it| Arc::ptr_eq(it, &self.user))
+            && Endpoint::of(&server.settings.load()).as_ref() == Some(&self.endpoint);
+        let mut state = self.state.lock();
+        state.has_ended |= !is_current || now.duration_since(state.asked_at) > LINGER;
+        !state.has_ended
+    }
+}

@@ -1,0 +1,238 @@
+//! The collector: queries all nodes once a second from one thread, and keeps the history.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use super::activity::{self, FailoverLog};
+use super::findings::Inspector;
+use super::members::{self, Listed};
+use super::model::{Level, Mode, Overview, Point};
+use super::probe::Probe;
+use super::query::Query;
+use super::readings::Readings;
+use super::{printable, shards, usage};
+use crate::engine::unix_millis;
+use crate::tools::cluster::address::Address;
+use crate::tools::cluster::link::Login;
+use crate::tools::cluster::member::Member;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// How long a round waits for connections and replies.
+const ROUND_LIMIT: Duration = Duration::from_millis(700);
+/// The number of points in the plots.
+const HISTORY: usize = 180;
+/// Further nodes are shown only as the witness reports them.
+pub(super) const NODES_MAX: usize = 100;
+const DIALS_MAX: usize = 32;
+
+/// Collects overviews as one user.
+pub struct Collector {
+    login: Login,
+    trusts_replicas: bool,
+    mode: Mode,
+    entry: Probe,
+    /// The entry node's ID in a cluster, once it is known.
+    entry_id: Option<String>,
+    peers: BTreeMap<String, Probe>,
+    /// The witness's latest reply to CLUSTER NODES.
+    view: Vec<Member>,
+    listed: Vec<Listed>,
+    history: VecDeque<Point>,
+    failovers: FailoverLog,
+    inspector: Inspector,
+}
+
+/// A listed node with its connection.
+#[derive(Clone, Copy)]
+pub(super) struct Subject<'a> {
+    pub listed: &'a Listed,
+    pub probe: Option<&'a Probe>,
+}
+
+impl<'a> Subject<'a> {
+    /// Whether a node with another ID answers at this node's address.
+    pub(super) fn is_displaced(self) -> bool {
+        let me = self.probe.and_then(|probe| probe.readings.me.as_ref());
+        me.is_some_and(|me| me.id.to_string() != self.listed.id)
+    }
+
+    /// `None` unless the node is connected.
+    pub(super) fn readings(self) -> Option<&'a Readings> {
+        let probe = self.probe.filter(|probe| probe.is_open() && !self.is_displaced())?;
+        Some(&probe.readings)
+    }
+
+    pub(super) fn name(self) -> String {
+        match self.listed.address.port {
+            0 => printable(&self.listed.id),
+            _ => printable(&self.listed.address.to_string()),
+        }
+    }
+}
+
+impl Collector {
+    pub(super) fn new(entry: Address, login: Login, trusts_replicas: bool) -> Collector {
+        Collector {
+            login,
+            trusts_replicas,
+            mode: Mode::default(),
+            listed: vec![Listed::entry(&entry, Instant::now())],
+            entry: Probe::new(entry),
+            entry_id: None,
+            peers: BTreeMap::new(),
+            view: Vec::new(),
+            history: VecDeque::new(),
+            failovers: FailoverLog::default(),
+            inspector: Inspector::default(),
+        }
+    }
+
+    /// Publishes an overview every second, until `publish` returns `false`.
+    pub fn run(mut self, mut publish: impl FnMut(Overview) -> bool) {
+        loop {
+            let round = Instant::now();
+            self.query_all(round);
+            if !publish(self.assemble()) {
+                return;
+            }
+            // The pause is at least as long as a round that has overrun, so that a large cluster
+            // cannot keep the thread busy.
+            let took = round.elapsed();
+            std::thread::sleep(INTERVAL.checked_sub(took).unwrap_or(took));
+        }
+    }
+
+    /// Repeats while replies reveal more nodes or more queries, so that the first round is
+    /// complete.
+    fn query_all(&mut self, round: Instant) {
+        let deadline = round + ROUND_LIMIT;
+        loop {
+            self.dial();
+            let mut has_news = false;
+            self.probes().for_each(|probe| has_news |= probe.ask(round));
+            self.probes().for_each(|probe| probe.receive(round, deadline));
+            if has_news {
+                self.relist(round);
+            }
+            self.probes().for_each(|probe| has_news |= probe.finish_dial(round, deadline));
+            if !has_news || Instant::now() >= deadline {
+                return;
+            }
+        }
+    }
+
+    fn probes(&mut self) -> impl Iterator<Item = &mut Probe> {
+        std::iter::once(&mut self.entry).chain(self.peers.values_mut())
+    }
+
+    fn dial(&mut self) {
+        self.entry.dial(&self.login);
+        let mut dialing = self.peers.values().filter(|probe| probe.is_dialing()).count();
+        for listed in self.listed.iter().filter(|listed| listed.may_dial && !listed.is_entry) {
+            if !self.peers.contains_key(&listed.id) && self.peers.len() + 1 < NODES_MAX {
+                self.peers.insert(listed.id.clone(), Probe::new(listed.address.clone()));
+            }
+            if let Some(probe) = self.peers.get_mut(&listed.id).filter(|_| dialing < DIALS_MAX) {
+                dialing += usize::from(probe.dial(&self.login));
+            }
+        }
+    }
+
+    /// Updates the list of nodes. Without a witness, the list stays as it is.
+    fn relist(&mut self, now: Instant) {
+        let readings = &self.entry.readings;
+        self.mode = readings.mode().unwrap_or(self.mode);
+        let mut entry = Listed::entry(&self.entry.address, now);
+        entry.is_replica = readings.is_replica() == Some(true);
+        let listed = match (self.mode, &readings.info) {
+            (Mode::Cluster, _) => self.list_cluster(entry),
+            (Mode::Sentinel, Some(info)) => Some(members::of_sentinel(entry, info)),
+            (Mode::Standalone, Some(info)) => {
+                Some(members::of_standalone(entry, info, &self.listed, self.trusts_replicas))
+            }
+            (_, None) => self.entry.is_open().then(|| vec![entry]),
+        };
+        let Some(listed) = listed else { return };
+        let addresses: BTreeMap<&String, &Address> =
+            listed.iter().filter(|it| !it.is_entry).map(|it| (&it.id, &it.address)).collect();
+        self.peers.retain(|id, probe| addresses.get(id) == Some(&&probe.address));
+        self.listed = listed;
+    }
+
+    fn list_cluster(&mut self, mut entry: Listed) -> Option<Vec<Listed>> {
+        if let Some(me) = &self.entry.readings.me {
+            self.entry_id = Some(me.id.to_string());
+        }
+        let Some(id) = self.entry_id.clone() else { return Some(vec![entry]) };
+        entry.id = id;
+        let is_itself = |(id, probe): &(&String, &Probe)| {
+            probe.readings.me.as_ref().is_some_and(|me| me.id.to_string() == **id)
+        };
+        let peers = self.peers.iter().filter(is_itself).map(|(_, probe)| probe);
+        let mut witnesses = std::iter::once(&self.entry).chain(peers).filter(|it| !it.is_slow());
+        let (witness, mut view) = witnesses.find_map(|it| Some((it, it.readings.view()?)))?;
+        // A node learns its own IP address from its first peer.
+        for me in view.iter_mut().filter(|member| member.is_myself && !member.has_address()) {
+            me.address = witness.address.clone();
+        }
+        self.view = view;
+        Some(members::of_cluster(&self.view, &entry, Instant::now()))
+    }
+
+    fn assemble(&mut self) -> Overview {
+        let time = unix_millis().0;
+        let probe =
+            |it: &Listed| if it.is_entry { Some(&self.entry) } else { self.peers.get(&it.id) };
+        let subjects: Vec<Subject<'_>> =
+            self.listed.iter().map(|listed| Subject { listed, probe: probe(listed) }).collect();
+        self.history.extend(usage::point(&subjects, time));
+        if self.history.len() > HISTORY {
+            self.history.pop_front();
+        }
+        let failovers = self.failovers.update(&subjects, time);
+        let shards = shards::group(&subjects, self.mode, &failovers);
+        let findings = match self.view.is_empty() {
+            true => super::findings::of_nodes(&shards),
+            false => self.inspector.update(&subjects, &self.view, &self.login),
+        };
+        let nodes = shards.iter().flat_map(|shard| &shard.nodes).map(|node| node.health);
+        let health = nodes.chain(findings.items.iter().map(|finding| finding.level)).max();
+        let entry = subjects.iter().find(|subject| subject.listed.is_entry);
+        Overview {
+            time,
+            mode: self.mode,
+            entry: entry.map_or_else(|| self.entry.address.to_string(), |entry| entry.name()),
+            health: health.unwrap_or(Level::Ok),
+            notices: self.notices(),
+            totals: usage::totals(&subjects, &shards),
+            history: self.history.iter().cloned().collect(),
+            slots: usage::slots(&subjects),
+            migrations: activity::migrations(&subjects, time),
+            slow_commands: activity::commands(&subjects, Query::SlowCommands),
+            large_requests: activity::commands(&subjects, Query::LargeRequests),
+            large_replies: activity::commands(&subjects, Query::LargeReplies),
+            hot_keys: activity::hot_keys(&subjects),
+            hot_key_sessions: activity::hot_key_sessions(&subjects),
+            shards,
+            failovers,
+            findings,
+        }
+    }
+
+    fn notices(&self) -> Vec<String> {
+        let parts = [
+            (Query::Nodes, "Other nodes are not shown"),
+            (Query::Info, "Keys, memory, traffic and failovers are not shown"),
+        ];
+        let notice = |(query, effect): (Query, &str)| {
+            let why = self.entry.readings.refusal(query)?.explain(query);
+            Some(printable(&format!("{effect}: {why}")))
+        };
+        let mut notices: Vec<String> = parts.into_iter().filter_map(notice).collect();
+        if self.listed.len() > NODES_MAX {
+            let count = self.listed.len();
+            notices.push(format!("The numbers cover only {NODES_MAX} of {count} nodes"));
+        }
+        notices
+    }
+}

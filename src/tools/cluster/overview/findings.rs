@@ -1,0 +1,199 @@
+//! The findings of `redpoll cluster check`, kept up to date from the collector's readings.
+//!
+//! Settings, users, functions and stranded keys change rarely and are expensive to read. A separate
+//! thread *inspects* them now and then, on its own connections.
+
+use std::collections::BTreeMap;
+use std::sync::mpsc::{self, Receiver, TryRecvError};
+use std::time::{Duration, Instant};
+
+use super::collector::{NODES_MAX, Subject};
+use super::model::{Finding, Level, Section, Shard};
+use super::printable;
+use super::query::Query;
+use crate::base::NodeId;
+use crate::tools::cluster::address::Address;
+use crate::tools::cluster::discovery::ADDRESS_REUSED;
+use crate::tools::cluster::health::{self, stranded};
+use crate::tools::cluster::link::Login;
+use crate::tools::cluster::member::{Health, Member};
+use crate::tools::cluster::status::{GRACE, Info, Named, Probed, Status, Statuses};
+use crate::tools::cluster::topology::{Node, Silent, Topology};
+
+const INSPECTION_INTERVAL: Duration = Duration::from_secs(60);
+/// The search for stranded keys sends a command for each slot to each primary. It is repeated
+/// sooner only while it finds some. The interval also applies to a user that is denied an
+/// inspection's commands, because each denial is an entry in the ACL log.
+const LONG_INTERVAL: Duration = Duration::from_secs(600);
+const FINDINGS_MAX: usize = 100;
+const NOT_INSPECTED: &str = "not inspected yet";
+
+#[derive(Default)]
+pub(super) struct Inspector {
+    findings: Option<Vec<Finding>>,
+    /// When the findings were derived, and the primaries' INFO at that time.
+    earlier: Option<(Instant, BTreeMap<NodeId, Info>)>,
+    statuses: Statuses,
+    stranded: Vec<health::Finding>,
+    inspection: Option<Receiver<Inspection>>,
+    inspected_at: Option<Instant>,
+    searched_at: Option<Instant>,
+}
+
+/// The nodes' statuses, and the findings about stranded keys if they were searched for.
+type Inspection = (Statuses, Option<Vec<health::Finding>>);
+
+impl Inspector {
+    /// The current findings. `view` is the witness's reply to CLUSTER NODES.
+    pub(super) fn update(
+        &mut self,
+        subjects: &[Subject<'_>],
+        view: &[Member],
+        login: &Login,
+    ) -> Section<Finding> {
+        if subjects.len() > NODES_MAX {
+            let note = format!("run `redpoll cluster check` for more than {NODES_MAX} nodes");
+            return Section { items: Vec::new(), note: Some(note) };
+        }
+        let is_due = self.earlier.as_ref().is_none_or(|(at, _)| at.elapsed() >= GRACE);
+        if let Some(topology) = is_due.then(|| topology(subjects, view)).flatten() {
+            self.examine(&topology, subjects);
+            self.inspect(topology, subjects, login);
+        }
+        let note = self.findings.is_none().then(|| "the first check is running".to_owned());
+        Section { items: self.findings.clone().unwrap_or_default(), note }
+    }
+
+    fn examine(&mut self, topology: &Topology, subjects: &[Subject<'_>]) {
+        match self.inspection.as_ref().map(Receiver::try_recv) {
+            Some(Ok((statuses, stranded))) => {
+                (self.statuses, self.inspection) = (statuses, None);
+                self.stranded = stranded.unwrap_or_else(|| std::mem::take(&mut self.stranded));
+            }
+            Some(Err(TryRecvError::Disconnected)) => self.inspection = None,
+            Some(Err(TryRecvError::Empty)) | None => {}
+        }
+        let (mut earlier, mut current) = (self.earlier.take(), BTreeMap::new());
+        let mut statuses = Statuses::new();
+        for readings in subjects.iter().filter_map(|subject| subject.readings()) {
+            let Some(me) = &readings.me else { continue };
+            let refusal = readings.refusal(Query::Info).map(|it| it.explain(Query::Info));
+            let mut info = readings.info.clone().ok_or_else(|| refusal.unwrap_or_default());
+            // A replica lags if it has not reached the offset that its primary had a while ago.
+            if let Some(now) = info.as_mut().ok().filter(|_| me.is_primary()) {
+                current.insert(me.id, now.clone());
+                let before = earlier.as_mut().and_then(|(_, it)| it.remove(&me.id));
+                *now = before.unwrap_or_else(|| Info::parse("role:master"));
+            }
+            statuses.insert(me.id, with_info(self.statuses.get(&me.id), info));
+        }
+        if earlier.is_some() {
+            let mut found = health::examine_all(topology, &statuses);
+            found.retain(|finding| !finding.what.contains(NOT_INSPECTED));
+            found.extend(self.stranded.iter().cloned());
+            found.sort_by_key(|finding| !finding.is_error);
+            self.findings = Some(found.iter().take(FINDINGS_MAX).map(convert).collect());
+        }
+        self.earlier = Some((Instant::now(), current));
+    }
+
+    /// Starts an inspection of the nodes that answer, if one is due.
+    fn inspect(&mut self, mut topology: Topology, subjects: &[Subject<'_>], login: &Login) {
+        let is_older = |at: Option<Instant>, age| at.is_none_or(|at| at.elapsed() >= age);
+        let is_denied = |status: &Status| {
+            let parts = [&status.settings, &status.users, &status.functions];
+            parts.iter().any(|part| part.as_ref().is_err_and(|why| why.contains("NOPERM")))
+        };
+        let is_denied = self.statuses.values().any(is_denied);
+        let interval = if is_denied { LONG_INTERVAL } else { INSPECTION_INTERVAL };
+        if self.inspection.is_some() || !is_older(self.inspected_at, interval) {
+            return;
+        }
+        let searches = !self.stranded.is_empty() || is_older(self.searched_at, LONG_INTERVAL);
+        self.inspected_at = Some(Instant::now());
+        self.searched_at = if searches { self.inspected_at } else { self.searched_at };
+        // The entry node may be reachable only at the address that was dialled.
+        let dialled = |id: NodeId| -> Option<Address> {
+            let subject = subjects.iter().find(|subject| subject.listed.id == id.to_string())?;
+            let is_healthy = subject.listed.may_dial && !subject.probe?.is_slow();
+            subject.probe.filter(|_| is_healthy).map(|probe| probe.address.clone())
+        };
+        topology
+            .nodes
+            .retain_mut(|node| dialled(node.me.id).map(|it| node.me.address = it).is_some());
+        let (login, (done, result)) = (login.clone(), mpsc::channel());
+        let thread = std::thread::Builder::new().name("overview-check".to_owned());
+        let started = thread.spawn(move || {
+            let fetch = |node: &Node| (node.me.id, Status::fetch(&node.me.address, &login));
+            let statuses: Statuses = topology.nodes.iter().map(fetch).collect();
+            let stranded = searches.then(|| stranded::find(&topology, &statuses, &login));
+            drop(done.send((statuses, stranded)));
+        });
+        self.inspection = started.ok().map(|_| result);
+    }
+}
+
+/// An inspected status with current INFO. Running migrations are not findings here, because the
+/// overview lists them. A node that has not been inspected yet is left out of the comparisons.
+fn with_info(inspected: Option<&Status>, info: Probed<Info>) -> Status {
+    let part = |part: fn(&Status) -> &Probed<Named>| {
+        inspected.map_or_else(|| Err(NOT_INSPECTED.to_owned()), |status| part(status).clone())
+    };
+    Status {
+        info,
+        settings: part(|status| &status.settings),
+        users: part(|status| &status.users),
+        functions: part(|status| &status.functions),
+        migrations: Ok(Vec::new()),
+    }
+}
+
+fn convert(finding: &health::Finding) -> Finding {
+    Finding {
+        level: if finding.is_error { Level::Error } else { Level::Warning },
+        what: printable(&finding.what),
+        remedy: printable(&finding.remedy),
+    }
+}
+
+/// All nodes' views. `None` while the first connection to a node is being opened.
+fn topology(subjects: &[Subject<'_>], view: &[Member]) -> Option<Topology> {
+    let mut topology = Topology::default();
+    for subject in subjects {
+        let seen = view.iter().find(|member| member.id.to_string() == subject.listed.id)?;
+        let readings = subject.readings();
+        let (me, others): (Vec<Member>, _) =
+            readings.and_then(|it| it.view()).into_iter().flatten().partition(|it| it.is_myself);
+        if let Some(mut me) = me.into_iter().next() {
+            (me.address, me.health) = (seen.address.clone(), Health::Fine);
+            topology.nodes.push(Node { me, others });
+            continue;
+        }
+        let refusal = readings.and_then(|readings| readings.refusal(Query::Nodes));
+        let failure = subject.probe.and_then(|probe| probe.failure.as_ref());
+        let (why, refused) = match (refusal, &subject.listed.trouble, failure) {
+            _ if subject.is_displaced() => (ADDRESS_REUSED.to_owned(), false),
+            (Some(refusal), ..) => (refusal.explain(Query::Nodes), true),
+            (_, Some(trouble), _) => (trouble.clone(), false),
+            (.., Some(failure)) => (failure.why.clone(), failure.is_refusal),
+            _ if readings.is_some_and(|it| it.has_asked(Query::Nodes)) => {
+                ("its reply to CLUSTER NODES is malformed".to_owned(), false)
+            }
+            _ => return None,
+        };
+        topology.silent.push(Silent { seen: seen.clone(), why, refused });
+    }
+    topology.nodes.sort_by(|a, b| a.me.address.cmp(&b.me.address));
+    Some(topology)
+}
+
+/// The findings without a cluster: the nodes that are not healthy.
+pub(super) fn of_nodes(shards: &[Shard]) -> Section<Finding> {
+    let nodes = shards.iter().flat_map(|shard| &shard.nodes);
+    let findings = nodes.filter(|node| node.health != Level::Ok).map(|node| Finding {
+        level: node.health,
+        what: format!("{}: {}", node.address, node.detail.as_ref().unwrap_or(&node.state)),
+        remedy: "if this lasts, see its log".to_owned(),
+    });
+    Section { items: findings.collect(), note: None }
+}

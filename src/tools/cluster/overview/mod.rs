@@ -1,0 +1,88 @@
+//! The overview of a cluster that the console and `redpoll top` show, and its collector.
+//!
+//! The [`Collector`] speaks RESP as one user, so an overview has only what that user may read, and
+//! works for Redis and Valkey too. `probe` does the I/O of a round and `findings` that of the
+//! occasional inspection; the other modules turn replies into the [`model`].
+
+mod activity;
+mod collector;
+mod findings;
+mod members;
+pub mod model;
+mod probe;
+mod query;
+mod readings;
+mod shards;
+mod usage;
+
+use std::process::ExitCode;
+
+pub use self::collector::Collector;
+use super::address::{Address, DEFAULT_PORT};
+use super::connection::ConnectionOptions;
+use super::error::ToolError;
+use super::link::Login;
+use super::show;
+use crate::base::SlotSet;
+use crate::cluster::nodes_conf;
+use crate::server::ConsoleAccess;
+
+/// The options that name the nodes to watch, and the login.
+#[derive(clap::Args)]
+pub struct Target {
+    /// Any node, as HOST:PORT.
+    node: Option<Address>,
+    /// Send the password to the replicas of a standalone primary, too. Every client that may
+    /// replicate can choose the address under which the primary lists it.
+    #[arg(long)]
+    trust_replicas: bool,
+    #[command(flatten)]
+    connection: ConnectionOptions,
+}
+
+impl Target {
+    /// Checks that the entry node accepts the login.
+    ///
+    /// # Errors
+    /// The exit code, after the reason has been printed.
+    pub fn connect(&self) -> Result<Collector, ExitCode> {
+        self.try_connect().map_err(|error| {
+            show::failure(&error);
+            ExitCode::from(error.exit_code())
+        })
+    }
+
+    fn try_connect(&self) -> Result<Collector, ToolError> {
+        let entry = self.node.clone().or_else(|| self.connection.entry());
+        let entry = entry.unwrap_or_else(|| Address::new("127.0.0.1", DEFAULT_PORT));
+        let login = self.connection.login()?;
+        probe::connect(&entry, &login)?;
+        let trusts_replicas = self.trust_replicas || login.password.is_none();
+        Ok(Collector::new(entry, login, trusts_replicas))
+    }
+}
+
+/// The console's source of data: publishes overviews as JSON, until `publish` returns `false`.
+pub fn collect_for_console(access: ConsoleAccess, publish: &mut dyn FnMut(Vec<u8>) -> bool) {
+    let ConsoleAccess { host, port, user, password, tls } = access;
+    let trusts_replicas = password.is_empty();
+    // AUTH is sent even without a password, because the node's certificate may name another user.
+    let login = Login { user: Some(user), password: Some(password), tls };
+    let collector = Collector::new(Address::new(host, port), login, trusts_replicas);
+    collector.run(|overview| serde_json::to_vec(&overview).is_ok_and(&mut *publish));
+}
+
+/// Text from a node, without the characters that a terminal would act on.
+fn printable(text: &str) -> String {
+    show::escaped(text.as_bytes())
+}
+
+fn ranges_of(slots: &SlotSet) -> Vec<(u16, u16)> {
+    let ranges = nodes_conf::ranges(slots).into_iter();
+    ranges.map(|(first, last)| (first.number(), last.number())).collect()
+}
+
+/// Rounds to one decimal.
+fn rounded(value: f64) -> f64 {
+    (value * 10.0).round() / 10.0
+}

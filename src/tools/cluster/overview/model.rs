@@ -1,0 +1,201 @@
+//! The overview model: everything that the console and `redpoll top` show.
+//!
+//! All text is printable: bytes that a terminal would act on are already escaped. A number is
+//! `None` if a node does not report it, or if the user may not read it. The console's page declares
+//! the same types in `server/http/console/assets/model.d.ts`.
+
+use serde::{Deserialize, Serialize};
+
+/// The state of a cluster, or of a standalone node with its replicas, at one moment.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Overview {
+    /// Unix time in milliseconds, like all times in this model.
+    pub time: u64,
+    pub mode: Mode,
+    /// The address of the node from which the others were discovered.
+    pub entry: String,
+    pub health: Level,
+    /// The reasons why whole parts of the overview are missing.
+    pub notices: Vec<String>,
+    pub totals: Totals,
+    /// One point per round, oldest first.
+    pub history: Vec<Point>,
+    pub shards: Vec<Shard>,
+    pub slots: SlotUsage,
+    /// Running migrations, then those that ended recently.
+    pub migrations: Section<Migration>,
+    /// Newest first.
+    pub failovers: Vec<Failover>,
+    pub slow_commands: Section<LoggedCommand>,
+    pub large_requests: Section<LoggedCommand>,
+    pub large_replies: Section<LoggedCommand>,
+    pub hot_keys: Section<HotKey>,
+    /// The number of nodes on which a HOTKEYS session runs.
+    pub hot_key_sessions: usize,
+    pub findings: Section<Finding>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Mode {
+    Cluster,
+    #[default]
+    Standalone,
+    Sentinel,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Level {
+    #[default]
+    Ok,
+    Warning,
+    Error,
+}
+
+/// A list that may be incomplete.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Section<T> {
+    pub items: Vec<T>,
+    /// Why some or all items are missing.
+    pub note: Option<String>,
+}
+
+impl<T> Default for Section<T> {
+    fn default() -> Section<T> {
+        Section { items: Vec::new(), note: None }
+    }
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Totals {
+    pub nodes: usize,
+    pub nodes_down: usize,
+    /// On the primaries.
+    pub keys: Option<u64>,
+    pub clients: Option<u64>,
+    /// The share of recent key lookups that found their key.
+    pub hit_percent: Option<f64>,
+}
+
+/// Sums over the nodes that answered in one round. Rates are per second.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Point {
+    pub time: u64,
+    /// Commands on the primaries.
+    pub commands: u64,
+    /// Commands on the replicas, including the replicated ones.
+    pub replica_commands: u64,
+    pub bytes_in: u64,
+    pub bytes_out: u64,
+    /// The execution time of commands.
+    pub mean_micros: Option<f64>,
+    pub p99_micros: Option<u64>,
+    /// `used_memory` of the primaries.
+    pub memory: u64,
+    pub replica_memory: u64,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Shard {
+    /// The name under which a sentinel monitors the shard.
+    pub name: Option<String>,
+    /// The first and last slot of each range.
+    pub ranges: Vec<(u16, u16)>,
+    /// The state of the durability guarantee, where `min-replicas-to-ack` is set.
+    pub guarantee: Option<String>,
+    /// The primary comes first.
+    pub nodes: Vec<Node>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Node {
+    pub id: String,
+    pub address: String,
+    /// `primary`, `replica`, `replaced` for a failed former primary, or `sentinel`.
+    pub role: String,
+    pub health: Level,
+    /// One or two words, such as `up`, `syncing` or `down`.
+    pub state: String,
+    /// The reason for that state, or for missing numbers.
+    pub detail: Option<String>,
+    pub version: Option<String>,
+    pub uptime_seconds: Option<u64>,
+    pub keys: Option<u64>,
+    pub memory: Option<u64>,
+    pub max_memory: Option<u64>,
+    pub clients: Option<u64>,
+    pub commands: Option<u64>,
+    /// 100 is one core.
+    pub cpu_percent: Option<f64>,
+    pub lag_bytes: Option<u64>,
+}
+
+/// The usage of the slots, by three measures.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct SlotUsage {
+    pub keys: Option<Measure>,
+    pub bytes: Option<Measure>,
+    /// Microseconds of execution time per second.
+    pub load: Option<Measure>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Measure {
+    /// The sum over each [`Measure::SLOTS_PER_CELL`] consecutive slots.
+    pub cells: Vec<u64>,
+    /// The heaviest slots with their values, heaviest first.
+    pub top: Vec<(u16, u64)>,
+}
+
+impl Measure {
+    pub const SLOTS_PER_CELL: usize = 16;
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Migration {
+    pub from: String,
+    pub to: String,
+    pub ranges: Vec<(u16, u16)>,
+    pub is_running: bool,
+    pub state: String,
+    pub percent: Option<f64>,
+    pub bytes_per_second: Option<u64>,
+    pub seconds_left: Option<u64>,
+    /// Why it failed.
+    pub message: Option<String>,
+}
+
+/// The promotion of a replica.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Failover {
+    pub time: u64,
+    pub from: String,
+    pub to: String,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct LoggedCommand {
+    pub time: u64,
+    pub node: String,
+    /// Microseconds for a slow command, otherwise bytes.
+    pub value: u64,
+    pub command: String,
+    pub client: String,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct HotKey {
+    pub key: String,
+    pub node: String,
+    pub cpu_micros: Option<u64>,
+    pub net_bytes: Option<u64>,
+}
+
+/// A problem that `redpoll cluster check` would report.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Finding {
+    pub level: Level,
+    pub what: String,
+    pub remedy: String,
+}

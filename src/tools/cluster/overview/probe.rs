@@ -1,0 +1,274 @@
+//! The connection to one node. A probe never blocks past a deadline: a helper thread dials, and
+//! replies that are late are read in a later round.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io::ErrorKind;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant};
+
+use bytes::BytesMut;
+
+use super::query::{CLIENT_NAME, Query, Refusal};
+use super::readings::{Exchange, Readings};
+use crate::base::Slot;
+use crate::resp::Value;
+use crate::resp::client::{ReplyDecoder, encode_command};
+use crate::tools::cluster::address::Address;
+use crate::tools::cluster::discovery::{self, REPLY_TIMEOUT};
+use crate::tools::cluster::error::ToolError;
+use crate::tools::cluster::link::{Link, Login};
+use crate::tools::cluster::status::{self, lossy};
+
+/// Each refused command or login is an entry in the node's ACL log, so they are repeated rarely.
+const DENIED_RETRY: Duration = Duration::from_secs(300);
+const LOGIN_RETRY: Duration = Duration::from_secs(60);
+/// A node whose replies take longer is shown as slow.
+const SLOW_AFTER: Duration = Duration::from_secs(1);
+/// How long a read waits for bytes that should be there already.
+const SHORT_WAIT: Duration = Duration::from_millis(2);
+/// Rounds do not start at exact intervals.
+const JITTER: Duration = Duration::from_millis(500);
+/// The limit for the replies of one round. The statistics of all slots take 2.5 MB.
+const REPLY_BYTES_MAX: u64 = 16 << 20;
+
+pub(super) struct Probe {
+    pub address: Address,
+    pub readings: Readings,
+    /// Why there is no connection; `None` until the first attempt has failed.
+    pub failure: Option<Failure>,
+    state: State,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Failure {
+    pub why: String,
+    /// Whether the node runs, and has replied with an error.
+    pub is_refusal: bool,
+}
+
+enum State {
+    Closed { retry_at: Option<Instant> },
+    Dialing { since: Instant, result: Receiver<Result<(Link, Value), ToolError>> },
+    Open(Box<Connection>),
+}
+
+struct Connection {
+    link: Link,
+    decoder: ReplyDecoder,
+    received: BytesMut,
+    asked_at: BTreeMap<Query, Instant>,
+    /// The queries whose replies are outstanding, with the slot for [`Query::KeyCounts`].
+    pending: VecDeque<(Query, Option<Slot>)>,
+    /// The replies to [`Query::KeyCounts`] so far, in the form of CLUSTER SLOT-STATS.
+    key_counts: Vec<Value>,
+    exchange: Exchange,
+    bytes_received: u64,
+}
+
+impl Probe {
+    pub(super) fn new(address: Address) -> Probe {
+        let state = State::Closed { retry_at: None };
+        Probe { address, readings: Readings::default(), failure: None, state }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        matches!(self.state, State::Open(_))
+    }
+
+    pub(super) fn is_dialing(&self) -> bool {
+        matches!(self.state, State::Dialing { .. })
+    }
+
+    /// Whether replies are overdue, so that the readings are old.
+    pub(super) fn is_slow(&self) -> bool {
+        let State::Open(open) = &self.state else { return false };
+        !open.pending.is_empty() && open.exchange.sent_at.elapsed() > SLOW_AFTER
+    }
+
+    /// Starts to connect, unless the previous failure is too recent. Returns whether it did.
+    pub(super) fn dial(&mut self, login: &Login) -> bool {
+        let since = Instant::now();
+        if !matches!(self.state, State::Closed { retry_at } if retry_at <= Some(since)) {
+            return false;
+        }
+        let (address, login) = (self.address.clone(), login.clone());
+        let (done, result) = mpsc::channel();
+        let thread = std::thread::Builder::new().name("overview-dial".to_owned());
+        match thread.spawn(move || drop(done.send(connect(&address, &login)))) {
+            Ok(_) => self.state = State::Dialing { since, result },
+            Err(cause) => self.close(&ToolError::File { what: "start a thread".into(), cause }),
+        }
+        self.is_dialing()
+    }
+
+    /// Takes the result of [`Probe::dial`], and returns whether the probe has just been connected.
+    /// Waits until `deadline` only for an attempt of this round.
+    pub(super) fn finish_dial(&mut self, round: Instant, deadline: Instant) -> bool {
+        let State::Dialing { since, result } = &self.state else { return false };
+        let (sent_at, until) = (*since, if *since < round { round } else { deadline });
+        match result.recv_timeout(until.saturating_duration_since(Instant::now())) {
+            Ok(Ok((link, hello))) => {
+                let exchange = Exchange { sent_at, own_bytes_in: 0, own_bytes_out: 0 };
+                self.readings.record(Query::Hello, hello, exchange);
+                self.state = State::Open(Box::new(Connection::new(link, exchange)));
+                self.failure = None;
+            }
+            Ok(Err(error)) => self.close(&error),
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => self.state = State::Closed { retry_at: None },
+        }
+        self.is_open()
+    }
+
+    /// Sends the queries that are due, once in a round. Returns whether it sent any.
+    pub(super) fn ask(&mut self, round: Instant) -> bool {
+        let State::Open(open) = &mut self.state else { return false };
+        if !open.pending.is_empty() {
+            return false;
+        }
+        open.ask(&mut self.readings, round).unwrap_or_else(|error| {
+            self.close(&error);
+            false
+        })
+    }
+
+    /// Reads replies. Waits until `deadline` only for those to this round's queries.
+    pub(super) fn receive(&mut self, round: Instant, deadline: Instant) {
+        let State::Open(open) = &mut self.state else { return };
+        let until = if open.exchange.sent_at < round { round } else { deadline };
+        if let Err(error) = open.receive(&mut self.readings, until) {
+            self.close(&error);
+        }
+    }
+
+    fn close(&mut self, error: &ToolError) {
+        let (is_refusal, delay) = match error {
+            ToolError::Refused { command, .. } if command == "AUTH" => (true, LOGIN_RETRY),
+            other => (matches!(other, ToolError::Refused { .. }), SLOW_AFTER),
+        };
+        self.failure = Some(Failure { why: discovery::reason(error), is_refusal });
+        self.readings = Readings::default();
+        self.state = State::Closed { retry_at: Some(Instant::now() + delay) };
+    }
+}
+
+/// Connects and logs in. Returns the link and the reply to HELLO.
+pub(super) fn connect(address: &Address, login: &Login) -> Result<(Link, Value), ToolError> {
+    let mut link = Link::open(address, login, REPLY_TIMEOUT)?;
+    let hello = status::query(&mut link, &format!("HELLO 2 SETNAME {CLIENT_NAME}"))?;
+    if status::field(&hello, "mode").is_some_and(|mode| lossy(mode) == "cluster") {
+        // Other servers refuse this, and have no other addresses for clients or cannot hide them.
+        link.call(&["CLIENT", "INTERNAL-ADDRESSES", "ON"])?;
+    }
+    Ok((link, hello))
+}
+
+impl Connection {
+    fn new(link: Link, exchange: Exchange) -> Connection {
+        Connection {
+            link,
+            decoder: ReplyDecoder::new(),
+            received: BytesMut::new(),
+            asked_at: BTreeMap::new(),
+            pending: VecDeque::new(),
+            key_counts: Vec::new(),
+            exchange,
+            bytes_received: 0,
+        }
+    }
+
+    fn is_due(&self, query: Query, readings: &Readings, round: Instant) -> bool {
+        let Some(asked_at) = self.asked_at.get(&query) else { return true };
+        let interval = match readings.refusal(query) {
+            Some(Refusal::Denied | Refusal::Unknown) => DENIED_RETRY,
+            _ if query == Query::SlotStats && readings.awaits_load() => Duration::from_secs(2),
+            _ => query.interval(),
+        };
+        *asked_at < round && round.duration_since(*asked_at) + JITTER >= interval
+    }
+
+    fn ask(&mut self, readings: &mut Readings, round: Instant) -> Result<bool, ToolError> {
+        let (now, mut bytes) = (Instant::now(), Vec::new());
+        let slots = readings.me.as_ref().map(|me| me.slots.clone()).unwrap_or_default();
+        let mode = readings.mode().unwrap_or_default();
+        for query in Query::ALL {
+            let is_missing = |other| readings.refusal(other) == Some(&Refusal::Unknown);
+            if !query.applies(mode, !slots.is_empty()) || !query.replaces().is_none_or(is_missing) {
+                readings.forget(query);
+                self.asked_at.remove(&query);
+            } else if self.is_due(query, readings, round) {
+                self.asked_at.insert(query, now);
+                let each: Vec<Option<Slot>> = match query {
+                    Query::KeyCounts => slots.iter().map(Some).collect(),
+                    _ => vec![None],
+                };
+                for slot in each {
+                    let (mut args, number) = (query.args(), slot.map(|slot| slot.to_string()));
+                    args.extend(number.as_deref());
+                    bytes.extend(encode_command(&args));
+                    self.pending.push_back((query, slot));
+                }
+            }
+        }
+        if bytes.is_empty() {
+            return Ok(false);
+        }
+        self.exchange = Exchange {
+            sent_at: now,
+            own_bytes_in: self.exchange.own_bytes_in + bytes.len() as u64,
+            own_bytes_out: self.bytes_received,
+        };
+        self.link.limit_waits(SLOW_AFTER)?;
+        self.link.send(&bytes).map(|()| true)
+    }
+
+    fn receive(&mut self, readings: &mut Readings, deadline: Instant) -> Result<(), ToolError> {
+        let late =
+            || ToolError::Failed(format!("it has not replied for {} s", REPLY_TIMEOUT.as_secs()));
+        while !self.pending.is_empty() {
+            let decoded = self.decoder.decode(&mut self.received);
+            if let Some(reply) = decoded.map_err(|error| ToolError::Failed(error.to_string()))? {
+                self.record(readings, reply);
+                continue;
+            }
+            let wait = deadline.saturating_duration_since(Instant::now());
+            self.link.limit_waits(wait.max(SHORT_WAIT))?;
+            let waited = self.exchange.sent_at.elapsed();
+            match self.link.stream() {
+                Ok(_) if waited > 2 * REPLY_TIMEOUT => return Err(late()),
+                Ok(bytes) => {
+                    self.bytes_received += bytes.len() as u64;
+                    self.received.extend_from_slice(&bytes);
+                }
+                Err(ToolError::Unreachable { cause, .. })
+                    if cause.kind() == ErrorKind::TimedOut =>
+                {
+                    return if waited > REPLY_TIMEOUT { Err(late()) } else { Ok(()) };
+                }
+                Err(error) => return Err(error),
+            }
+            if self.bytes_received - self.exchange.own_bytes_out > REPLY_BYTES_MAX {
+                return Err(ToolError::Failed("its replies are too large".to_owned()));
+            }
+        }
+        self.received = BytesMut::new();
+        Ok(())
+    }
+
+    fn record(&mut self, readings: &mut Readings, mut reply: Value) {
+        let Some((query, slot)) = self.pending.pop_front() else { return };
+        if let Some(slot) = slot {
+            let fields = Value::Array(vec![Value::bulk(b"key-count"), reply.clone()]);
+            self.key_counts.push(Value::Array(vec![Value::Int(slot.number().into()), fields]));
+            if self.pending.front().is_some_and(|(next, _)| *next == query) {
+                return;
+            }
+            let counts = Value::Array(std::mem::take(&mut self.key_counts));
+            reply = if reply.error().is_some() { reply } else { counts };
+        }
+        if query == Query::Nodes {
+            self.link.learn_hostnames(&lossy(&reply));
+        }
+        readings.record(query, reply, self.exchange);
+    }
+}

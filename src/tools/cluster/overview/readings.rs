@@ -1,0 +1,262 @@
+//! The latest replies of one node, and the rates between two of them. No I/O.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use super::model::Mode;
+use super::query::{Query, Refusal, is_overhead};
+use crate::base::Slot;
+use crate::resp::Value;
+use crate::tools::cluster::member::{self, Member};
+use crate::tools::cluster::status::{Info, field, lossy};
+
+/// The replies on one connection. They are discarded with it.
+#[derive(Default)]
+pub(super) struct Readings {
+    /// Large replies are kept only in their parsed form, and are null here.
+    replies: BTreeMap<Query, Result<Value, Refusal>>,
+    pub info: Option<Info>,
+    /// The node's own line of CLUSTER NODES.
+    pub me: Option<Member>,
+    counters: Option<(Instant, Counters)>,
+    /// The growth of the counters per second.
+    pub rates: Option<Counters>,
+    histogram: Option<Histogram>,
+    /// The growth of the histogram in the latest round.
+    pub recent_latencies: Histogram,
+    pub slots: Vec<SlotReading>,
+    slots_read_at: Option<Instant>,
+}
+
+/// The number of commands for each upper bound of their execution time, in microseconds.
+pub(super) type Histogram = BTreeMap<u64, u64>;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Counters {
+    pub commands: f64,
+    pub micros: f64,
+    pub bytes_in: f64,
+    pub bytes_out: f64,
+    pub cpu_seconds: f64,
+    pub hits: f64,
+    pub misses: f64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SlotReading {
+    pub slot: Slot,
+    pub keys: Option<u64>,
+    pub bytes: Option<u64>,
+    micros: Option<u64>,
+    /// The growth of `micros` per second.
+    pub load: Option<u64>,
+}
+
+/// The circumstances of a reply.
+#[derive(Clone, Copy)]
+pub(super) struct Exchange {
+    pub sent_at: Instant,
+    /// The collector's own traffic that the node's counters include, as the node sees it.
+    pub own_bytes_in: u64,
+    pub own_bytes_out: u64,
+}
+
+impl Readings {
+    pub(super) fn reply(&self, query: Query) -> Option<&Value> {
+        self.replies.get(&query)?.as_ref().ok()
+    }
+
+    pub(super) fn refusal(&self, query: Query) -> Option<&Refusal> {
+        self.replies.get(&query)?.as_ref().err()
+    }
+
+    pub(super) fn has_asked(&self, query: Query) -> bool {
+        self.replies.contains_key(&query)
+    }
+
+    pub(super) fn forget(&mut self, query: Query) {
+        self.replies.remove(&query);
+        if matches!(query, Query::SlotStats | Query::KeyCounts) && !self.has_asked(Query::SlotStats)
+        {
+            (self.slots, self.slots_read_at) = (Vec::new(), None);
+        }
+    }
+
+    fn hello(&self, name: &str) -> Option<String> {
+        field(self.reply(Query::Hello)?, name).map(lossy)
+    }
+
+    pub(super) fn mode(&self) -> Option<Mode> {
+        Some(match self.hello("mode")?.as_str() {
+            "cluster" => Mode::Cluster,
+            "sentinel" => Mode::Sentinel,
+            _ => Mode::Standalone,
+        })
+    }
+
+    pub(super) fn is_replica(&self) -> Option<bool> {
+        self.hello("role").map(|role| role == "replica")
+    }
+
+    /// The reply to CLUSTER NODES.
+    pub(super) fn view(&self) -> Option<Vec<Member>> {
+        member::parse(&lossy(self.reply(Query::Nodes)?))
+    }
+
+    /// Whether the load of the slots needs a second reading.
+    pub(super) fn awaits_load(&self) -> bool {
+        let is_known = |slot: &SlotReading| slot.load.is_some() || slot.micros.is_none();
+        !self.slots.is_empty() && !self.slots.iter().any(is_known)
+    }
+
+    pub(super) fn record(&mut self, query: Query, reply: Value, exchange: Exchange) {
+        let refusal = reply.error().map(Refusal::of);
+        let answer = Some(&reply).filter(|_| refusal.is_none());
+        match query {
+            Query::Info => self.read_info(answer, exchange),
+            Query::Latency => self.read_latencies(answer),
+            Query::Nodes => self.me = answer.and_then(own_line),
+            Query::SlotStats if refusal == Some(Refusal::Unknown) => {}
+            Query::SlotStats | Query::KeyCounts => self.read_slots(answer, exchange.sent_at),
+            _ => {}
+        }
+        let is_parsed =
+            matches!(query, Query::Info | Query::Latency | Query::SlotStats | Query::KeyCounts);
+        let kept = if is_parsed { Value::Null } else { reply };
+        self.replies.insert(query, refusal.map_or(Ok(kept), Err));
+    }
+
+    fn read_info(&mut self, reply: Option<&Value>, exchange: Exchange) {
+        let Some(text) = reply.map(lossy) else {
+            (self.info, self.counters, self.rates) = (None, None, None);
+            return;
+        };
+        let cluster = self.reply(Query::ClusterInfo).map(lossy).unwrap_or_default();
+        let info = Info::parse(&format!("{text}\n{cluster}"));
+        let now = Counters::read(&text, &info, exchange);
+        let before = self.counters.replace((exchange.sent_at, now));
+        self.rates = before.and_then(|(at, before)| {
+            let seconds = exchange.sent_at.duration_since(at).as_secs_f64();
+            (seconds > 0.0).then(|| now.rates_since(before, seconds))
+        });
+        self.info = Some(info);
+    }
+
+    fn read_latencies(&mut self, reply: Option<&Value>) {
+        let before = std::mem::replace(&mut self.histogram, reply.map(histogram));
+        self.recent_latencies.clear();
+        if let Some((before, now)) = before.zip(self.histogram.as_ref()) {
+            let growth = |(bound, count): (&u64, &u64)| {
+                (*bound, count.saturating_sub(before.get(bound).copied().unwrap_or(0)))
+            };
+            self.recent_latencies = now.iter().map(growth).collect();
+        }
+    }
+
+    fn read_slots(&mut self, reply: Option<&Value>, at: Instant) {
+        let lines = reply.and_then(Value::items).unwrap_or_default().iter();
+        let mut slots: Vec<SlotReading> = lines.filter_map(SlotReading::read).collect();
+        slots.sort_by_key(|reading| reading.slot);
+        if let Some(before) = self.slots_read_at.replace(at) {
+            let seconds = at.duration_since(before).as_secs_f64();
+            for reading in &mut slots {
+                let earlier = self.slots.binary_search_by_key(&reading.slot, |it| it.slot);
+                let earlier = earlier.ok().and_then(|index| self.slots[index].micros);
+                let growth = reading.micros.zip(earlier).map(|(now, it)| now.saturating_sub(it));
+                reading.load = growth.map(|micros| (micros as f64 / seconds).ceil() as u64);
+            }
+        }
+        self.slots = slots;
+    }
+}
+
+impl Counters {
+    fn read(text: &str, info: &Info, exchange: Exchange) -> Counters {
+        let number = |name| info.text(name).parse::<f64>().ok().filter(|it| it.is_finite());
+        let number = |name| number(name).unwrap_or(0.0);
+        let mut counters = Counters {
+            bytes_in: number("total_net_input_bytes") - exchange.own_bytes_in as f64,
+            bytes_out: number("total_net_output_bytes") - exchange.own_bytes_out as f64,
+            cpu_seconds: number("used_cpu_user") + number("used_cpu_sys"),
+            hits: number("keyspace_hits"),
+            misses: number("keyspace_misses"),
+            ..Counters::default()
+        };
+        let lines = text.lines().filter_map(|line| line.strip_prefix("cmdstat_")?.split_once(':'));
+        for (_, fields) in lines.filter(|(command, _)| !is_overhead(command)) {
+            let count = |name| property(fields, name)?.parse::<u64>().ok();
+            counters.commands += count("calls").unwrap_or(0) as f64;
+            counters.micros += count("usec").unwrap_or(0) as f64;
+        }
+        counters
+    }
+
+    /// A counter that CONFIG RESETSTAT has reset has the rate 0.
+    fn rates_since(self, before: Counters, seconds: f64) -> Counters {
+        let rate = |part: fn(&Counters) -> f64| (part(&self) - part(&before)).max(0.0) / seconds;
+        Counters {
+            commands: rate(|it| it.commands),
+            micros: rate(|it| it.micros),
+            bytes_in: rate(|it| it.bytes_in),
+            bytes_out: rate(|it| it.bytes_out),
+            cpu_seconds: rate(|it| it.cpu_seconds),
+            hits: rate(|it| it.hits),
+            misses: rate(|it| it.misses),
+        }
+    }
+}
+
+impl SlotReading {
+    fn read(line: &Value) -> Option<SlotReading> {
+        let [slot, fields] = line.items()? else { return None };
+        let slot = Slot::new(u16::try_from(slot.as_int()?).ok()?)?;
+        let [keys, bytes, micros] =
+            ["key-count", "memory-bytes", "cpu-usec"].map(|name| number(fields, name));
+        Some(SlotReading { slot, keys, bytes, micros, load: None })
+    }
+}
+
+/// A value in an INFO line of the form `a=1,b=2`.
+pub(super) fn property<'a>(line: &'a str, name: &str) -> Option<&'a str> {
+    line.split(',').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
+}
+
+/// The values of the INFO fields `prefix0`, `prefix1` and so on.
+pub(super) fn numbered<'a>(info: &'a Info, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+    let lines = (0_usize..).map(move |index| info.text(&format!("{prefix}{index}")));
+    lines.take_while(|line| !line.is_empty())
+}
+
+pub(super) fn unsigned(value: &Value) -> Option<u64> {
+    u64::try_from(value.as_int()?).ok()
+}
+
+/// A number by its name, in a flat array of names and values.
+pub(super) fn number(pairs: &Value, name: &str) -> Option<u64> {
+    unsigned(field(pairs, name)?)
+}
+
+fn own_line(nodes: &Value) -> Option<Member> {
+    let text = lossy(nodes);
+    let mut lines = text.lines().filter(|line| line.contains("myself"));
+    lines.find_map(|line| member::parse(line)?.pop())
+}
+
+/// The sum of the commands' histograms. LATENCY HISTOGRAM gives cumulative counts.
+fn histogram(reply: &Value) -> Histogram {
+    let mut sum = Histogram::new();
+    let commands = reply.items().unwrap_or_default().chunks_exact(2);
+    for command in commands.filter(|command| !is_overhead(&lossy(&command[0]))) {
+        let buckets = field(&command[1], "histogram_usec").and_then(Value::items);
+        let mut below = 0;
+        for bucket in buckets.unwrap_or_default().chunks_exact(2) {
+            let Some((bound, count)) = unsigned(&bucket[0]).zip(unsigned(&bucket[1])) else {
+                continue;
+            };
+            let total = sum.entry(bound).or_default();
+            *total = total.saturating_add(count.saturating_sub(below));
+            below = count;
+        }
+    }
+    sum
+}

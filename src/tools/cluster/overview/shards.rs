@@ -1,0 +1,153 @@
+//! The shards of an overview, with the state of each node. No I/O.
+
+use std::collections::BTreeMap;
+
+use super::collector::Subject;
+use super::model::{Failover, Level, Mode, Node, Shard};
+use super::query::{Query, Refusal};
+use super::readings::property;
+use super::{printable, ranges_of, rounded};
+use crate::tools::cluster::check::guarantee;
+use crate::tools::cluster::discovery::ADDRESS_REUSED;
+use crate::tools::cluster::status::Info;
+
+pub(super) const DOWN: &str = "down";
+
+/// The shards in the order of their first slots. Nodes without slots come last.
+pub(super) fn group(subjects: &[Subject<'_>], mode: Mode, failovers: &[Failover]) -> Vec<Shard> {
+    let by_id: BTreeMap<&str, Subject<'_>> =
+        subjects.iter().map(|subject| (subject.listed.id.as_str(), *subject)).collect();
+    let primary_of = |subject: Subject<'_>| by_id.get(subject.listed.primary.as_deref()?).copied();
+    let mut shards: BTreeMap<&str, Shard> = BTreeMap::new();
+    for subject in subjects.iter().copied() {
+        let mut node = describe(subject, primary_of(subject));
+        let mut leader = subject;
+        if mode == Mode::Sentinel && subject.listed.is_entry {
+            "sentinel".clone_into(&mut node.role);
+        } else if let Some(successor) = successor(subject, &node, subjects, failovers) {
+            "replaced".clone_into(&mut node.role);
+            leader = successor;
+        }
+        let leader = primary_of(leader).filter(|it| !it.listed.is_replica).unwrap_or(leader);
+        let shard = shards.entry(&leader.listed.id).or_insert_with(|| Shard {
+            name: leader.listed.name.as_deref().map(printable),
+            ranges: ranges_of(&leader.listed.slots),
+            guarantee: info(leader)
+                .map(|info| printable(guarantee(info.text("shard_promise"))))
+                .filter(|text| !text.is_empty()),
+            nodes: Vec::new(),
+        });
+        shard.nodes.push(node);
+    }
+    let mut shards: Vec<Shard> = shards.into_values().collect();
+    for shard in &mut shards {
+        shard.nodes.sort_by_cached_key(|node| (node.role != "primary", node.address.clone()));
+    }
+    shards.sort_by_cached_key(|shard| {
+        let first = shard.ranges.first().copied();
+        let address = shard.nodes.first().map(|node| node.address.clone());
+        (first.is_none(), first, shard.name.clone(), address)
+    });
+    shards
+}
+
+/// The node that has replaced a failed primary, which then belongs to no shard until it returns.
+fn successor<'a>(
+    subject: Subject<'_>,
+    node: &Node,
+    subjects: &[Subject<'a>],
+    failovers: &[Failover],
+) -> Option<Subject<'a>> {
+    if subject.listed.is_replica || !subject.listed.slots.is_empty() || node.state != DOWN {
+        return None;
+    }
+    let failover = failovers.iter().find(|failover| failover.from == node.address)?;
+    subjects.iter().copied().find(|other| other.name() == failover.to)
+}
+
+fn info(subject: Subject<'_>) -> Option<&Info> {
+    subject.readings()?.info.as_ref()
+}
+
+fn describe(subject: Subject<'_>, primary: Option<Subject<'_>>) -> Node {
+    let (own, listed) = (info(subject), subject.listed);
+    let number = |name: &str| own.and_then(|info| info.text(name).parse::<u64>().ok());
+    let rates = subject.readings().and_then(|readings| readings.rates);
+    let (health, state, detail) = condition(subject, primary);
+    let offset = match own {
+        Some(info) => info.is_linked().then(|| info.offset()),
+        None => (listed.replica_line.as_deref().filter(|_| health == Level::Ok))
+            .and_then(|line| property(line, "offset")?.parse().ok()),
+    };
+    let is_current = |subject: &Subject<'_>| subject.probe.is_none_or(|probe| !probe.is_slow());
+    let end = primary.filter(|it| is_current(it) && is_current(&subject)).and_then(info);
+    Node {
+        id: printable(&listed.id),
+        address: subject.name(),
+        role: if listed.is_replica { "replica" } else { "primary" }.to_owned(),
+        health,
+        state: state.to_owned(),
+        detail: detail.as_deref().map(printable),
+        version: own.map(|info| printable(&<[&str; 2]>::from(info.product()).join(" "))),
+        uptime_seconds: number("uptime_in_seconds"),
+        keys: own.map(Info::keys),
+        memory: number("used_memory"),
+        max_memory: number("maxmemory").filter(|limit| *limit > 0),
+        clients: number("connected_clients"),
+        commands: rates.map(|rates| rates.commands.round() as u64),
+        cpu_percent: rates.map(|rates| rounded(rates.cpu_seconds * 100.0)),
+        lag_bytes: end.zip(offset).map(|(end, offset)| end.offset().saturating_sub(offset)),
+    }
+}
+
+type Condition = (Level, &'static str, Option<String>);
+
+fn condition(subject: Subject<'_>, primary: Option<Subject<'_>>) -> Condition {
+    let Some(readings) = subject.readings() else { return without_connection(subject) };
+    if let Some(trouble) = &subject.listed.trouble {
+        let state = if subject.listed.replica_line.is_some() { "detached" } else { "failing" };
+        return (Level::Error, state, Some(trouble.clone()));
+    }
+    if subject.probe.is_some_and(|probe| probe.is_slow()) {
+        return (Level::Warning, "slow", Some("its replies are late; the numbers are old".into()));
+    }
+    if let Some(Refusal::Other(error)) = readings.refusal(Query::Info) {
+        return (Level::Warning, "busy", Some(error.clone()));
+    }
+    let Some(info) = &readings.info else { return (Level::Ok, "up", None) };
+    let primary = primary.map_or("its primary".to_owned(), Subject::name);
+    let link_problem = info.link_problem(&primary).filter(|_| info.is_replica());
+    let is_syncing = info.is_loading() || info.number("master_sync_in_progress") == 1;
+    let has_failed = |field: &&str| info.text(field) == "err";
+    let failed_save =
+        ["aof_last_write_status", "rdb_last_bgsave_status"].into_iter().find(has_failed);
+    match (link_problem.map(|problem| format!("it {problem}")), failed_save) {
+        (Some(problem), _) if is_syncing => (Level::Warning, "syncing", Some(problem)),
+        (Some(problem), _) => (Level::Error, "link down", Some(problem)),
+        _ if info.is_loading() => (Level::Warning, "loading", None),
+        _ if info.text("cluster_state") == "fail" => {
+            (Level::Error, "not serving", Some("its cluster_state is fail".to_owned()))
+        }
+        (_, Some(field)) => (Level::Warning, "save failed", Some(format!("{field} is err"))),
+        _ => (Level::Ok, "up", None),
+    }
+}
+
+fn without_connection(subject: Subject<'_>) -> Condition {
+    let listed = subject.listed;
+    let failure = subject.probe.and_then(|probe| probe.failure.as_ref());
+    let is_online = |line: &String| property(line, "state") == Some("online");
+    match (&listed.trouble, failure) {
+        _ if subject.is_displaced() => (Level::Error, DOWN, Some(ADDRESS_REUSED.to_owned())),
+        (Some(trouble), _) => (Level::Error, DOWN, Some(trouble.clone())),
+        (None, Some(failure)) if failure.is_refusal => {
+            (Level::Warning, "no access", Some(failure.why.clone()))
+        }
+        (None, Some(failure)) => (Level::Error, DOWN, Some(failure.why.clone())),
+        _ if subject.probe.is_some() => (Level::Ok, "connecting", None),
+        _ if !listed.replica_line.as_ref().is_none_or(is_online) => {
+            (Level::Warning, "syncing", None)
+        }
+        _ => (Level::Ok, "up", Some("not queried: another node reports this state".to_owned())),
+    }
+}

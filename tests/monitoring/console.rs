@@ -1,0 +1,288 @@
+//! The console: logins, what a user sees, where a password goes, and the page in a browser.
+
+use std::net::TcpListener;
+use std::path::PathBuf;
+use std::process::Command;
+
+use redpoll::tools::cluster::overview::model::{Level, Mode, Node, Overview};
+use support::{
+    Kind, TestCluster, TestSentinel, TestServer, encode, eventually, free_port, nodes_seen_by,
+    program_exists, tls, wait_until_up,
+};
+
+use crate::http::{self, Reply};
+
+/// A cluster of primaries, followed by one replica of the first.
+pub fn cluster_with_replica(kind: Kind, primaries: usize) -> TestCluster {
+    let mut cluster = TestCluster::of(&vec![kind; primaries]);
+    let replica = TestCluster::unjoined(&[kind]).nodes.remove(0);
+    run(&replica, &format!("CLUSTER MEET 127.0.0.1 {}", cluster.nodes[0].port()));
+    cluster.nodes.push(replica);
+    wait_until_up(&cluster.nodes.iter().collect::<Vec<_>>());
+    let id = cluster.nodes[0].client().run("CLUSTER MYID").text();
+    let replica = &cluster.nodes[primaries];
+    run(replica, &format!("CLUSTER REPLICATE {id}"));
+    eventually("the replica is in sync", || info(replica).contains("master_link_status:up"));
+    cluster
+}
+
+#[track_caller]
+pub fn run(server: &TestServer, line: &str) {
+    let reply = server.client().run(line);
+    assert!(!reply.is_error(), "{line}: {reply}");
+}
+
+fn info(server: &TestServer) -> String {
+    server.client().run("INFO").text()
+}
+
+pub fn address(server: &TestServer) -> String {
+    format!("127.0.0.1:{}", server.port())
+}
+
+pub fn node(overview: &Overview, port: u16) -> Option<&Node> {
+    let mut nodes = overview.shards.iter().flat_map(|shard| &shard.nodes);
+    nodes.find(|node| node.address == format!("127.0.0.1:{port}"))
+}
+
+pub fn is_in_state(overview: &Overview, port: u16, state: &str) -> bool {
+    node(overview, port).is_some_and(|node| node.state == state)
+}
+
+fn session(port: u16, method: &str, header: &str) -> Reply {
+    let start = format!("{method} /console/session HTTP/1.1\r\nHost: localhost");
+    http::exchange(port, format!("{start}\r\nConnection: close\r\n{header}\r\n\r\n").as_bytes())
+}
+
+/// A browser tab.
+struct Viewer {
+    port: u16,
+    authorization: String,
+}
+
+impl Viewer {
+    fn anonymous(port: u16) -> Viewer {
+        Viewer { port, authorization: "Accept: */*".to_owned() }
+    }
+
+    #[track_caller]
+    fn log_in(port: u16, user: &str, password: &str) -> Viewer {
+        let reply = session(port, "POST", &http::basic(user, password));
+        assert_eq!(reply.status, 200, "{reply:?}");
+        Viewer { port, authorization: format!("Authorization: Bearer {}", reply.body.trim()) }
+    }
+
+    fn get(&self) -> Reply {
+        http::get_with(self.port, "/console/overview", &[&self.authorization])
+    }
+
+    #[track_caller]
+    fn sees(&self, what: &str, holds: impl Fn(&Overview) -> bool) -> Overview {
+        let mut latest = None;
+        eventually(what, || {
+            let reply = self.get();
+            assert!(matches!(reply.status, 200 | 202), "{reply:?}");
+            latest = serde_json::from_str(&reply.body).ok();
+            latest.as_ref().is_some_and(&holds)
+        });
+        latest.expect("an overview")
+    }
+
+    /// Waits until the collector has had several chances to dial.
+    fn wait_for_rounds(&self) -> Overview {
+        let start = self.sees("an overview", |_| true).time;
+        self.sees("three more rounds", |overview| overview.time > start + 2500)
+    }
+}
+
+/// A port on which an impostor would collect passwords.
+fn trap(port: u16) -> TcpListener {
+    let listener = TcpListener::bind(("127.0.0.1", port)).expect("a free port");
+    listener.set_nonblocking(true).expect("a socket");
+    listener
+}
+
+#[test]
+fn overview_needs_a_valid_login_and_a_refusal_reaches_the_acl_log() {
+    let _plain = tls::disable();
+    let (server, port) = http::start(&["--requirepass", "sesame"]);
+    let mut admin = server.client();
+    assert!(admin.run("AUTH sesame").is_ok());
+    let page = http::get(port, "/");
+    let policy = page.header("content-security-policy").expect("a policy");
+    assert!(page.status == 200 && policy.contains("script-src 'self';"), "{page:?}");
+    assert_eq!(Viewer::anonymous(port).get().status, 401);
+    let forged = Viewer { port, authorization: "Authorization: Bearer sesame".to_owned() };
+    assert_eq!(forged.get().status, 401);
+    assert_eq!(session(port, "GET", &http::basic("default", "sesame")).status, 405);
+    assert!(admin.run("ACL LOG").items().is_empty(), "opening the page is no failed login");
+
+    assert_eq!(session(port, "POST", &http::basic("default", "wrong")).status, 401);
+    let entry = admin.run("ACL LOG").items().remove(0);
+    assert_eq!(entry.field("reason").expect("a reason").text(), "auth");
+
+    let [leaving, staying] = [(); 2].map(|()| Viewer::log_in(port, "default", "sesame"));
+    for viewer in [&leaving, &staying] {
+        viewer.sees("the node", |overview| overview.totals.keys == Some(0));
+    }
+    let clients = admin.run("CLIENT LIST").text();
+    assert_eq!(clients.matches("name=redpoll-overview").count(), 1, "viewers share a collector");
+    assert_eq!(session(port, "DELETE", &leaving.authorization).status, 200);
+    assert_eq!((leaving.get().status, staying.get().status), (401, 200));
+
+    assert!(admin.run("CONFIG SET requirepass other").is_ok());
+    assert_eq!(staying.get().status, 401);
+    eventually("the collector stops", || !admin.run("CLIENT LIST").text().contains("overview"));
+}
+
+#[test]
+fn user_sees_only_what_its_permissions_allow() {
+    let _plain = tls::disable();
+    let (server, port) = http::start(&["--slowlog-log-slower-than", "0"]);
+    run(&server, "ACL SETUSER watcher on >pw +info +slowlog|get");
+    run(&server, "SET secret-key 1");
+    run(&server, "CONFIG SET slowlog-log-slower-than -1");
+    let viewer = Viewer::log_in(port, "watcher", "pw");
+    let names_key = |overview: &Overview| {
+        overview.slow_commands.items.iter().any(|entry| entry.command == "SET secret-key 1")
+    };
+    let overview = viewer.sees("the slow command", names_key);
+    assert!(overview.hot_keys.note.is_some_and(|note| note.contains("may not run HOTKEYS")));
+
+    run(&server, "ACL SETUSER watcher -slowlog|get");
+    assert!(!viewer.get().body.contains("secret-key"), "a revocation applies at once");
+    viewer.sees("the denial", |overview| overview.slow_commands.note.is_some());
+    run(&server, "ACL LOG RESET");
+    let overview = viewer.wait_for_rounds();
+    assert!(!names_key(&overview) && overview.totals.keys == Some(1));
+    assert!(server.client().run("ACL LOG").items().is_empty(), "denied commands are not repeated");
+    let idle = overview.history.last().expect("a point");
+    assert_eq!((idle.commands, idle.p99_micros), (0, None), "the collector is left out");
+}
+
+#[test]
+fn collectors_and_sessions_are_bounded() {
+    let _plain = tls::disable();
+    let (server, port) = http::start(&[]);
+    let status = |number: usize| {
+        run(&server, &format!("ACL SETUSER user{number} on >pw +info"));
+        Viewer::log_in(port, &format!("user{number}"), "pw").get().status
+    };
+    assert_eq!((0..9).map(status).collect::<Vec<_>>(), [&[202; 8][..], &[503]].concat());
+
+    let log_in = || Viewer::log_in(port, "user8", "pw");
+    let sessions: Vec<Viewer> = (0..17).map(|_| log_in()).collect();
+    assert_eq!((sessions[0].get().status, sessions[1].get().status), (401, 503));
+}
+
+#[test]
+fn password_is_not_sent_to_an_address_that_a_replica_announces() {
+    let _plain = tls::disable();
+    let (server, port) = http::start(&["--repl-diskless-sync-delay", "0"]);
+    run(&server, "ACL SETUSER admin on >sesame +@all");
+    let announced = free_port();
+    let (trap, mut replica) = (trap(announced), server.client());
+    assert!(replica.run(&format!("REPLCONF listening-port {announced}")).is_ok());
+    replica.send(&encode(&["PSYNC", "?", "-1"])).expect("sent");
+    let viewer = Viewer::log_in(port, "admin", "sesame");
+    viewer.sees("the replica", |overview| node(overview, announced).is_some());
+    viewer.wait_for_rounds();
+    assert!(trap.accept().is_err());
+    drop(replica);
+    viewer.sees("the replica is gone", |overview| is_in_state(overview, announced, "down"));
+}
+
+#[test]
+fn password_is_sent_only_to_nodes_with_a_bus_link() {
+    let _plain = tls::disable();
+    let mut cluster = TestCluster::start(3);
+    let [_, failing, other] = cluster.ports()[..] else { panic!("three nodes") };
+    cluster.nodes[..2].iter().for_each(|node| run(node, "ACL SETUSER admin on >sesame +@all"));
+    let viewer = Viewer::log_in(http::enable(&cluster.nodes[0]), "admin", "sesame");
+    viewer.sees("a node with the user and one without", |overview| {
+        node(overview, failing).is_some_and(|node| node.keys.is_some())
+            && is_in_state(overview, other, "no access")
+    });
+
+    cluster.nodes[1].kill();
+    eventually("the bus link is down", || {
+        nodes_seen_by(&cluster.nodes[0]).iter().any(|node| !node.connected)
+    });
+    viewer.sees("the node is down", |overview| {
+        let detail = node(overview, failing).and_then(|node| node.detail.as_ref());
+        detail.is_some_and(|detail| detail.contains("bus link"))
+    });
+    let stranger = free_port();
+    let traps = [trap(failing), trap(stranger)];
+    run(&cluster.nodes[0], &format!("CLUSTER MEET 127.0.0.1 {stranger} {}", free_port()));
+    viewer.wait_for_rounds();
+    assert!(traps.iter().all(|trap| trap.accept().is_err()));
+    let overview = viewer.sees("the finding", |overview| {
+        let what = format!("127.0.0.1:{failing}, which owns");
+        overview.findings.items.iter().any(|finding| finding.what.starts_with(&what))
+    });
+    assert_eq!((overview.health, overview.totals.nodes_down), (Level::Error, 1));
+    assert!(info(&cluster.nodes[2]).contains("acl_access_denied_auth:1\r"), "one login attempt");
+}
+
+#[test]
+fn collector_uses_tls_and_not_the_user_of_the_node_certificate() {
+    let _tls = tls::enable();
+    let cluster = TestCluster::start(2);
+    for node in &cluster.nodes {
+        run(node, "ACL SETUSER node on ~* +@all");
+        run(node, "CONFIG SET tls-auth-clients-user CN tls-http no");
+        run(node, "ACL SETUSER default -slowlog");
+    }
+    assert_eq!(cluster.nodes[0].client().run("ACL WHOAMI").text(), "node");
+    let viewer = Viewer::anonymous(http::enable(&cluster.nodes[0]));
+    let overview = viewer.sees("both nodes", |overview| {
+        let has_numbers = |port: &u16| node(overview, *port).is_some_and(|it| it.memory.is_some());
+        cluster.ports().iter().all(has_numbers)
+    });
+    let note = overview.slow_commands.note.expect("a denial");
+    assert!(note.starts_with("this user may not run SLOWLOG"), "{note}");
+}
+
+#[test]
+fn sentinel_shows_the_primaries_that_it_monitors() {
+    let _plain = tls::disable();
+    let (primary, port) = (TestServer::start(&[]), free_port());
+    let lines =
+        format!("http-port {port}\nsentinel monitor cache 127.0.0.1 {} 1\n", primary.port());
+    let _sentinel = TestSentinel::start(Kind::Redpoll, &lines);
+    eventually("the HTTP port", || http::connect(port).is_ok());
+    let overview = Viewer::anonymous(port).sees("the primary", |it| it.shards.len() == 2);
+    assert_eq!(
+        (overview.mode, overview.shards[1].name.as_deref()),
+        (Mode::Sentinel, Some("cache"))
+    );
+    assert_eq!(overview.shards[1].nodes[0].address, address(&primary));
+}
+
+/// Runs `browser.cjs`, which has the steps.
+#[test]
+fn page_shows_logins_migrations_failovers_and_hostile_keys_in_chromium() {
+    if std::env::var("REDPOLL_CLIENTS").is_ok_and(|value| value == "none") {
+        return;
+    }
+    let test = std::env::current_exe().expect("the path of this test");
+    let default = test.ancestors().nth(3).expect("cargo's directories").join("test-tools");
+    let tools = std::env::var_os("REDPOLL_TEST_TOOLS").map_or(default, PathBuf::from);
+    let modules = tools.join("node_modules");
+    assert!(
+        modules.join("playwright-core").is_dir() && program_exists("chromium"),
+        "no browser: run scripts/test --setup, or set REDPOLL_CLIENTS=none"
+    );
+    let _plain = tls::disable();
+    let cluster = cluster_with_replica(Kind::Redpoll, 3);
+    let output = Command::new("node")
+        .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/monitoring/browser.cjs"))
+        .arg(http::enable(&cluster.nodes[1]).to_string())
+        .args(cluster.ports().iter().map(u16::to_string))
+        .env("NODE_PATH", modules)
+        .output()
+        .expect("Node.js runs");
+    let [out, errors] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+    assert!(output.status.success() && out.contains("all steps passed"), "{out}\n{errors}");
+}

@@ -1,0 +1,207 @@
+//! `redpoll top`: its overviews of all three products, and their rendering.
+
+use std::io::{BufRead, BufReader, Lines};
+use std::process::{Child, ChildStdout, Command, Stdio};
+use std::time::Instant;
+
+use ratatui::Terminal;
+use ratatui::backend::TestBackend;
+use ratatui::crossterm::event::KeyCode;
+use redpoll::base::Slot;
+use redpoll::tools::cluster::overview::model::{Level, Mode, Node, Overview, Shard};
+use redpoll::tools::top::Screen;
+use support::{DEFAULT_TIMEOUT, Kind, TestServer, binary, eventually, tls};
+
+use crate::console::{address, cluster_with_replica, is_in_state, node, run};
+
+/// A running `redpoll top --json`.
+struct Top {
+    child: Child,
+    lines: Lines<BufReader<ChildStdout>>,
+}
+
+impl Top {
+    fn start(entry: &TestServer, options: &[&str]) -> Top {
+        let mut command = Command::new(binary());
+        command.args(["top", "--json", &address(entry)]).args(options);
+        command.args(tls::client_options_if_enabled()).env_remove("REDISCLI_AUTH");
+        let mut child = command.stdout(Stdio::piped()).spawn().expect("it starts");
+        let lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
+        Top { child, lines }
+    }
+
+    #[track_caller]
+    fn sees(&mut self, what: &str, holds: impl Fn(&Overview) -> bool) -> Overview {
+        let started = Instant::now();
+        loop {
+            let line = self.lines.next().expect("it keeps running").expect("text");
+            let overview = serde_json::from_str(&line).expect("an overview");
+            if holds(&overview) {
+                return overview;
+            }
+            assert!(started.elapsed() < DEFAULT_TIMEOUT, "timed out waiting for {what}: {line}");
+        }
+    }
+}
+
+impl Drop for Top {
+    fn drop(&mut self) {
+        drop(self.child.kill());
+        drop(self.child.wait());
+    }
+}
+
+fn screen_of(overview: &Overview) -> Screen {
+    let mut screen = Screen::default();
+    screen.update(overview.clone());
+    screen
+}
+
+/// The text on a terminal of this size, after a key has been pressed.
+fn draw(screen: &mut Screen, key: KeyCode, (width, height): (u16, u16)) -> String {
+    assert!(screen.press(key.into()).is_continue());
+    let mut terminal = Terminal::new(TestBackend::new(width, height)).expect("a terminal");
+    terminal.draw(|frame| screen.draw(frame)).expect("it draws");
+    let rows = terminal.backend().buffer().content().chunks(usize::from(width).max(1));
+    let rows = rows.map(|row| row.iter().map(|cell| cell.symbol()).collect::<String>());
+    rows.collect::<Vec<_>>().join("\n")
+}
+
+#[track_caller]
+fn assert_tab_shows(overview: &Overview, tab: char, texts: &[&str]) {
+    let shown = draw(&mut screen_of(overview), KeyCode::Char(tab), (80, 24));
+    assert!(texts.iter().all(|text| shown.contains(text)), "{texts:?} in\n{shown}");
+    assert!(!shown.contains(|c: char| c != '\n' && c.is_control() || c == '\u{202e}'));
+}
+
+/// A key in a slot of the first primary that would retitle and clear a terminal.
+const HOSTILE_KEY: &[u8] = b"{b}\x1b]0;x\x07\xc2\x9b2J\xe2\x80\xae";
+
+fn watch_cluster(kind: Kind) {
+    let mut cluster = cluster_with_replica(kind, 2);
+    let [first, _, replica] = cluster.ports()[..] else { panic!("three nodes") };
+    let mut client = cluster.nodes[0].client();
+    let has_hot_keys = client.run("HOTKEYS START METRICS 2 CPU NET").is_ok();
+    assert_eq!(has_hot_keys, matches!(kind, Kind::Redpoll | Kind::Redis88));
+    assert!(client.run("CONFIG SET slowlog-log-slower-than 0").is_ok());
+    assert!(client.call(&[b"SET", HOSTILE_KEY, b"1"]).is_ok());
+    assert!(client.run("CONFIG SET slowlog-log-slower-than -1").is_ok());
+    let mut top = Top::start(&cluster.nodes[0], &[]);
+    let overview = top.sees("the replica, the key and the setting that differs", |overview| {
+        let differs = |what: &str| what.starts_with("setting slowlog-log-slower-than differs");
+        node(overview, replica).is_some_and(|it| it.role == "replica" && it.lag_bytes == Some(0))
+            && overview.slots.keys.is_some()
+            && overview.findings.items.iter().any(|finding| differs(&finding.what))
+    });
+    assert_eq!((overview.mode, overview.totals.keys), (Mode::Cluster, Some(1)));
+    let slot = Slot::of(HOSTILE_KEY).number();
+    assert_eq!(overview.slots.keys.as_ref().expect("key counts").top, [(slot, 1)]);
+    let escaped = r"{b}\x1b]0;x\x07\xc2\x9b2J\xe2\x80\xae";
+    assert_tab_shows(&overview, '1', &["3 nodes", "0-8191", &format!("└ 127.0.0.1:{replica}")]);
+    assert_tab_shows(&overview, '2', &[&format!("Heaviest: {slot} (1)"), "█"]);
+    assert_tab_shows(&overview, '4', &[&format!("SET {escaped}")]);
+    assert_tab_shows(&overview, '5', &[if has_hot_keys { escaped } else { "has no HOTKEYS" }]);
+    assert_tab_shows(&overview, '6', &["warning", "has no replica"]);
+    for size in [(0, 0), (1, 1), (7, 3), (20, 16), (300, 90)] {
+        for tab in '1'..='6' {
+            draw(&mut screen_of(&overview), KeyCode::Char(tab), size);
+        }
+    }
+
+    // The entry node dies, and another node becomes the witness.
+    cluster.nodes[0].kill();
+    run(&cluster.nodes[2], "CLUSTER FAILOVER TAKEOVER");
+    let overview = top.sees("the failover", |overview| {
+        node(overview, first).is_some_and(|node| node.role == "replaced")
+    });
+    let route = format!("127.0.0.1:{first}  127.0.0.1:{replica}");
+    assert_eq!((overview.failovers.len(), overview.shards.len()), (1, 2));
+    assert_tab_shows(&overview, '3', &[&route]);
+    assert_tab_shows(&overview, '1', &["1 DOWN", "down", "replaced"]);
+}
+
+#[test]
+fn top_watches_a_redpoll_cluster() {
+    watch_cluster(Kind::Redpoll);
+}
+
+#[test]
+fn top_watches_a_redis_cluster() {
+    watch_cluster(Kind::Redis);
+}
+
+#[test]
+fn top_watches_clusters_of_newer_servers() {
+    let installed = [Kind::Valkey91, Kind::Redis88].into_iter().filter(|kind| kind.is_installed());
+    installed.for_each(watch_cluster);
+}
+
+#[test]
+fn frozen_replica_is_slow_then_down_while_the_primary_is_still_measured() {
+    let primary = TestServer::start(&["--repl-diskless-sync-delay", "0"]);
+    let replica = TestServer::start(&["--replicaof", "127.0.0.1", &primary.port().to_string()]);
+    let mut top = Top::start(&primary, &[]);
+    top.sees("the replica", |it| node(it, replica.port()).is_some_and(|it| it.lag_bytes.is_some()));
+    replica.pause();
+    top.sees("the slow replica", |it| is_in_state(it, replica.port(), "slow"));
+    run(&primary, "SET key value");
+    top.sees("the write", |it| {
+        let measured = it.history.iter().any(|point| point.p99_micros.is_some());
+        it.totals.keys == Some(1) && measured && it.history.iter().any(|point| point.commands > 0)
+    });
+    let overview = top.sees("the dead replica", |it| is_in_state(it, replica.port(), "down"));
+    assert_eq!((overview.mode, overview.health), (Mode::Standalone, Level::Error));
+    replica.resume();
+    top.sees("the recovery", |it| it.health == Level::Ok);
+}
+
+#[test]
+fn standalone_replica_gets_the_password_only_if_it_is_trusted() {
+    let primary = TestServer::start(&["--repl-diskless-sync-delay", "0"]);
+    let replica = TestServer::start(&["--replicaof", "127.0.0.1", &primary.port().to_string()]);
+    [&primary, &replica].into_iter().for_each(|it| run(it, "ACL SETUSER admin on >sesame +@all"));
+    eventually("the replica", || primary.client().run("INFO").text().contains("state=online"));
+    let login = ["--user", "admin", "-a", "sesame", "--trust-replicas"];
+    let mut careful = Top::start(&primary, &login[..4]);
+    let overview = careful.sees("two rounds", |overview| overview.history.len() > 1);
+    let listed = node(&overview, replica.port()).expect("the replica is listed");
+    assert!(listed.lag_bytes.is_some() && listed.memory.is_none(), "{listed:?}");
+    let has_numbers =
+        |it: &Overview| node(it, replica.port()).is_some_and(|it| it.memory.is_some());
+    Top::start(&primary, &login).sees("the replica's own numbers", has_numbers);
+}
+
+#[test]
+fn top_refuses_a_wrong_login_and_a_pipe_without_json() {
+    let _plain = tls::disable();
+    let server = TestServer::start(&["--requirepass", "sesame"]);
+    let top = |password: &str, options: &[&str]| {
+        let url = format!("redis://:{password}@{}", address(&server));
+        let output = Command::new(binary()).args(["top", &url]).args(options).output().unwrap();
+        let text = [output.stdout, output.stderr].concat();
+        (output.status.code(), String::from_utf8_lossy(&text).into_owned())
+    };
+    let (code, text) = top("guess", &["--json"]);
+    assert!(code == Some(1) && text.contains("WRONGPASS") && !text.contains("guess"), "{text}");
+    let (code, text) = top("sesame", &[]);
+    assert!(code == Some(2) && text.contains("not a terminal"), "{text}");
+    let (code, text) = top("sesame", &["--json", "-n", "1"]);
+    assert_eq!((code, text.lines().count()), (Some(0), 1), "{text}");
+}
+
+#[test]
+fn thirty_nodes_scroll_under_a_fixed_header() {
+    let shard = |number: u16| {
+        let (address, role) = (format!("10.0.0.{number}:6379"), "primary".to_owned());
+        Shard { nodes: vec![Node { address, role, ..Node::default() }], ..Shard::default() }
+    };
+    let overview = Overview { shards: (1..=30).map(shard).collect(), ..Overview::default() };
+    let mut screen = screen_of(&overview);
+    let shown = draw(&mut screen, KeyCode::Home, (80, 24));
+    assert!(shown.contains(".16:") && !shown.contains(".17:") && shown.contains("14 more"));
+    let shown = draw(&mut screen, KeyCode::End, (80, 24));
+    assert!(shown.contains(".30:") && !shown.contains(".14:") && shown.contains("state"));
+    assert!(draw(&mut screen, KeyCode::Char(' '), (80, 24)).contains("PAUSED"));
+    assert!(!screen.update(Overview::default()), "a paused screen keeps its overview");
+    assert!(screen.press(KeyCode::Char('q').into()).is_break());
+}
