@@ -60,6 +60,8 @@ def prefix(name):
 def label(template):
     """What a server calls itself, such as "Valkey 9.1.2"; otherwise the name of its program."""
     words = shlex.split(template)
+    if words[1:2] == ["server"]:  # another build of redpoll, which reports a version of Redis
+        return f"other build ({pathlib.Path(words[0]).name})"
     start = next((at for at, word in enumerate(words) if word.startswith("--")), len(words))
     asked = subprocess.run([*words[:start], "--version"], capture_output=True, text=True)
     found = re.match(r"(\w+) server v=([\d.]+)", asked.stdout)

@@ -132,6 +132,33 @@ fn failover_loses_no_acknowledged_write() {
     });
 }
 
+/// Story 28 under sentinels, which grant no lease: only the barrier shows that P is deposed.
+#[test]
+fn replaced_primary_returns_no_old_value_with_linearizable_reads() {
+    let group = start_guaranteed();
+    group.shorten_down_after();
+    for server in &group.servers {
+        assert!(server.client().run("CONFIG SET linearizable-reads yes").is_ok());
+    }
+    let mut client = group.servers[0].client();
+    assert!(client.run("SET key old").is_ok());
+    assert_eq!(client.run("GET key").text(), "old");
+    group.servers[0].pause();
+    let ask_successor = |command| {
+        let port = port_of(&group).filter(|port| *port != group.servers[0].port())?;
+        Some(Client::try_connect(port).ok()?.run(command))
+    };
+    eventually("a successor writes", || ask_successor("SET key new").is_some_and(|it| it.is_ok()));
+    client.send(&support::encode(&["GET", "key"])).expect("the socket is open");
+    group.servers[0].resume();
+    // A sentinel may close the connection first.
+    let reply = client.read().ok();
+    assert!(reply.as_ref().is_none_or(|reply| reply.is_error_of("TRYAGAIN")), "{reply:?}");
+    eventually("the successor reads", || {
+        ask_successor("GET key").is_some_and(|reply| reply.to_string().contains("new"))
+    });
+}
+
 #[test]
 fn replica_that_may_lack_an_acknowledged_write_is_not_promoted() {
     let mut group = start_guaranteed();
