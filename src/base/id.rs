@@ -105,6 +105,11 @@ id_type! {
     JobId
 }
 
+id_type! {
+    /// The ID of a shard's group: of its members and their log, whichever slots they own.
+    GroupId
+}
+
 /// The ID as integers that preserve its order. Every bus message causes lookups by ID, and integers
 /// compare without a `memcmp` call.
 fn as_numbers(bytes: &[u8; 20]) -> (u128, u32) {

@@ -25,7 +25,7 @@ pub mod tokens;
 pub use bytes::{copy_bytes, same_bytes};
 pub use epoch::{ConfigEpoch, Epoch};
 pub use hash::KeyHasher;
-pub use id::{JobId, NodeId, ReplId};
+pub use id::{GroupId, JobId, NodeId, ReplId};
 pub use longdouble::LongDouble;
 pub use padded::CachePadded;
 pub use rng::Rng;

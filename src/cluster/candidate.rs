@@ -121,8 +121,13 @@ impl Machine {
         if !self.ensure_shard_votes(manual) {
             return;
         }
+        let has_slots = self.table.get(primary).is_some_and(|node| node.slot_count > 0);
         if self.manual.skips_votes {
             self.take_over();
+        } else if !has_slots && !self.is_guarantee_off() {
+            // There are no clients to route, so the shard votes suffice.
+            self.bump_own_epoch();
+            self.promote();
         } else {
             self.request_votes(primary, manual);
         }
@@ -133,11 +138,13 @@ impl Machine {
         let me = self.table.me();
         let primary = self.table.get(me.primary?)?;
         let forbidden = self.settings.replica_no_failover && !is_manual(self);
-        let wanted = self.needs_failover(primary) || is_manual(self);
+        let wanted =
+            self.needs_failover(primary) || is_manual(self) || self.is_abandoned_by(primary);
         // A primary without slots may still hold keys of a slot that it is importing.
         let is_granted = self.table.arriving.values().any(|import| import.granted.is_some());
         let has_data = primary.slot_count > 0 || is_granted || !self.table.importing.is_empty();
-        (wanted && !forbidden && has_data).then_some(primary.id)
+        let has_log = self.shard_hard_state().requires_quorum;
+        (wanted && !forbidden && (has_data || has_log)).then_some(primary.id)
     }
 
     fn is_data_too_old(&self) -> bool {

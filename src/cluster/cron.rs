@@ -44,6 +44,8 @@ impl Machine {
         self.request_takeover();
         self.expire_manual_failover();
         self.run_candidate();
+        self.review_move();
+        self.announce_leadership();
         if self.cron_count.is_multiple_of(MIGRATE_EVERY) {
             self.migrate_replica();
         }

@@ -40,6 +40,7 @@ pub mod io;
 pub mod key_transfers;
 mod lease;
 mod lease_grant;
+mod leaving;
 pub mod machine;
 pub mod migration;
 pub mod node;

@@ -40,6 +40,7 @@ impl Machine {
             (_, Body::Heartbeat(heartbeat)) => {
                 self.heartbeat(link, sender, &frame.header, &heartbeat);
             }
+            (_, Body::ShardMessage(message)) => self.receive_shard_message(link, sender, message),
             (None, _) => {} // an unknown node may send only heartbeats
             (Some(sender), Body::Fail(node)) => self.on_fail_message(sender, node),
             (Some(_), Body::Publish(message)) => {
@@ -54,9 +55,6 @@ impl Machine {
                 self.on_update(node, config_epoch, &slots);
             }
             (Some(sender), Body::MfStart) => self.manual_failover_requested(sender, link),
-            (Some(from), Body::ShardMessage(shard_message)) => {
-                self.receive_shard_message(from, shard_message)
-            }
             (Some(_), Body::Module | Body::Unknown(_)) => {}
         }
     }
@@ -239,6 +237,7 @@ impl Machine {
         if self.blacklist.len() < NODES_MAX {
             self.blacklist.insert(id, self.now + ttl);
         }
+        self.declare_lost(id);
         self.remove_node(id);
     }
 

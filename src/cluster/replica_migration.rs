@@ -1,5 +1,6 @@
 //! Replica migration: a replica moves from a primary with the most replicas to an orphaned primary,
-//! which has no working replica. The cluster can then survive the failure of any primary.
+//! which has no working replica. The cluster can then survive the failure of any primary. A member
+//! of a shard with the durability guarantee moves only after it is removed from the member list.
 
 use std::collections::BTreeMap;
 
@@ -9,6 +10,7 @@ use super::flags::NodeFlags;
 use super::machine::Machine;
 use super::node::Node;
 use crate::base::{Millis, NodeId};
+use crate::shard::Reason;
 
 /// How long a primary must be orphaned before a replica moves to it. Its own may be restarting.
 const DELAY: Millis = Millis(5000);
@@ -22,7 +24,10 @@ impl Machine {
         let settings = &self.settings;
         let me = self.table.me();
         let Some(primary) = me.primary else { return };
-        if !settings.allow_replica_migration || !self.health.is_ok() {
+        if !settings.allow_replica_migration
+            || self.bridge.pending_move.is_some()
+            || !self.health.is_ok()
+        {
             return;
         }
         if self.table.get(primary).is_none_or(|primary| primary.has(NodeFlags::FAILING)) {
@@ -35,7 +40,7 @@ impl Machine {
         let Some((target, since)) = orphans.into_iter().next() else { return };
         if self.now.since(since) > DELAY && self.is_the_one_to_move(primary, &working) {
             info!(primary = %target, "replica migration: migrating to orphaned primary");
-            self.become_replica_of(target);
+            self.move_to(target, Reason::Migration);
         }
     }
 

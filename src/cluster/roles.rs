@@ -99,8 +99,12 @@ impl Machine {
     /// Copies a primary's shard ID to its replicas, in case this node learned of them first.
     pub(super) fn share_shard(&mut self, primary: NodeId) {
         let Some(shard) = self.table.get(primary).and_then(|node| node.shard) else { return };
-        let is_other =
-            |node: &&mut Node| node.primary == Some(primary) && node.shard != Some(shard);
+        // A member of a group does not move with a primary that has gone to another shard.
+        let stays = self.shard_hard_state().group.active().is_some()
+            && self.table.get(primary).is_some_and(Node::is_replica);
+        let is_other = |node: &&mut Node| {
+            node.primary == Some(primary) && node.shard != Some(shard) && !(stays && node.is_me())
+        };
         let mut changed = false;
         for replica in self.table.iter_mut().filter(is_other) {
             replica.shard = Some(shard);
@@ -111,8 +115,9 @@ impl Machine {
         }
     }
 
-    /// Makes this node a replica of `primary`, whatever its role was.
-    pub(super) fn become_replica_of(&mut self, primary: NodeId) {
+    /// Makes this node a replica of `primary` at once, whatever its role was. Only
+    /// [`super::leaving`] calls this for a node of another shard.
+    pub(super) fn switch_primary(&mut self, primary: NodeId) {
         let me = self.my_id();
         assert_ne!(primary, me, "a node does not replicate itself");
         info!(primary = %primary, "reconfiguring this node as a replica");
@@ -131,10 +136,12 @@ impl Machine {
         self.end_manual_failover();
         self.manual = ManualFailover::default();
         self.end_takeover_wait();
+        self.cancel_move();
         self.persisted.discard_pending_claim();
         self.end_lease();
         self.save_soon();
         self.pending.state = true;
+        self.tick_member_now();
         self.replicate_from(primary);
         self.send_pongs(|_| true); // the next pings may be far off
     }
@@ -193,6 +200,7 @@ impl Machine {
             node.flags |= NodeFlags::MIGRATE_TO;
         }
         self.attach(me, None);
+        self.cancel_move();
         self.outbox.push(Action::StopReplicating);
         self.save();
         self.pending.state = true;

@@ -8,15 +8,18 @@
 
 use tracing::{info, warn};
 
+use super::admin::AdminError;
+use super::bus_link::LinkId;
 use super::flags::{MessageFlags, NodeFlags};
 use super::frame::{Body, Frame};
 use super::io::{Action, Input};
+use super::leaving::PendingMove;
 use super::machine::Machine;
 use super::node::Node;
 use crate::base::{Millis, NodeId, SlotSet};
 use crate::shard::{
-    self, Environment, FailoverAuthority, HardState, Host, LeaderEligibility, Output, Peer,
-    RoleChanges, ShardMessage, Transport,
+    self, Environment, FailoverAuthority, HardState, Host, LeaderEligibility, MessageKind, Output,
+    Peer, RoleChanges, ShardMessage, Transport,
 };
 
 /// The state machine's knowledge of the local dataset and the local shard member.
@@ -30,6 +33,11 @@ pub(super) struct ShardBridge {
     pub lost_before: SlotSet,
     /// On a replica: slots that its primary recently lost, with the time of each loss.
     pub lost_lately: Vec<(Millis, SlotSet)>,
+    pub pending_move: Option<PendingMove>,
+    /// The result of a CLUSTER REPLICATE that has waited, until the driver takes it.
+    pub move_result: Option<Result<(), AdminError>>,
+    /// This node has left its group, and the member has not handled that input yet.
+    pub is_leaving: bool,
 }
 
 impl ShardBridge {
@@ -47,6 +55,9 @@ impl ShardBridge {
             is_loaded: false,
             lost_before: SlotSet::empty(),
             lost_lately: Vec::new(),
+            pending_move: None,
+            move_result: None,
+            is_leaving: false,
         }
     }
 }
@@ -65,9 +76,9 @@ impl Transport for ClusterTransport<'_> {
         self.input.take()
     }
 
-    /// The member's view of the roles can be 100 ms old, so another node may own the slots now.
+    /// The member's view of the roles can be 100 ms old, so this node may be a replica now.
     fn may_promote(&self) -> bool {
-        self.machine.table.me().is_voter()
+        self.machine.table.me().is_primary()
     }
 
     fn submit(&mut self, output: Output) {
@@ -97,8 +108,33 @@ impl Machine {
     /// is `min-replicas-to-ack`.
     #[must_use]
     pub fn member_tick(&self, wanted: usize) -> Option<shard::Input> {
-        (wanted > 0 || self.shard_hard_state().requires_quorum)
+        // The member must also see the tick on which it has nothing more to report.
+        let is_in_use =
+            self.shard_hard_state().requires_quorum || self.bridge.output.report.is_some();
+        (wanted > 0 || is_in_use || self.bridge.pending_move.is_some())
             .then(|| shard::Input::Tick(self.shard_environment(wanted)))
+    }
+
+    /// Ticks the member after a change that it must know of at once. Until it has answered, a
+    /// replica that wants the guarantee cannot be promoted.
+    pub(super) fn tick_member_now(&mut self) {
+        let wanted = self.settings.replicas_to_ack as usize;
+        if wanted > 0 && self.table.me().is_replica() {
+            self.bridge.output.eligibility = LeaderEligibility::Ineligible;
+        }
+        self.outbox.extend(self.member_tick(wanted).map(Action::Member));
+    }
+
+    /// Whether a member list names this node.
+    pub(super) fn is_shard_member(&self, id: NodeId) -> bool {
+        self.bridge.output.report.as_ref().is_some_and(|report| report.listed.contains(&id))
+    }
+
+    /// Tells the member that an operator has removed this node from the cluster.
+    pub(super) fn declare_lost(&mut self, id: NodeId) {
+        if self.shard_hard_state().requires_quorum {
+            self.outbox.push(Action::Member(shard::Input::Forget(id)));
+        }
     }
 
     /// At shutdown, takes the member's final hard state for the last save.
@@ -123,10 +159,13 @@ impl Machine {
         let has_data_here =
             |node: &&Node| in_shard(node) || node.shard.is_some() && node.shard == me.shard;
         let replicas = self.table.iter().filter(|node| node.is_replica() && !node.is_me());
+        let reachable = self.table.iter().filter(|it| it.is_voter() && !it.has(NodeFlags::FAILING));
         Environment {
-            owns_slots: me.is_voter(),
+            is_primary: me.is_primary(),
             is_replica: me.is_replica(),
-            has_primary: me.primary.is_some() && !primary.has(NodeFlags::FAIL),
+            has_primary: me.primary.is_some()
+                && primary.is_primary()
+                && !primary.has(NodeFlags::FAIL),
             is_ready: self.bridge.is_loaded,
             wanted,
             peers: peers
@@ -135,6 +174,10 @@ impl Machine {
             non_members: non_members.map(|node| node.id).collect(),
             electable: replicas.filter(able).filter(has_data_here).map(|node| node.id).collect(),
             authority: FailoverAuthority::RequiresVotes,
+            is_cluster: true,
+            supports_groups: true,
+            reaches_majority: reachable.count() >= self.table.majority().min(self.table.size()),
+            departure: self.departure(),
         }
     }
 
@@ -146,6 +189,10 @@ impl Machine {
 
     /// Handles the member's output. Its messages are sent only after its hard state is on disk.
     pub(super) fn on_member_output(&mut self, mut output: Output) {
+        self.bridge.is_leaving &= !output.has_left;
+        if self.bridge.is_leaving {
+            return;
+        }
         self.pending.state |= self.bridge.output.eligibility != output.eligibility;
         if self.bridge.output.has_pending_transfer
             && !output.has_pending_transfer
@@ -175,26 +222,42 @@ impl Machine {
         for (to, message) in messages {
             self.send_shard_message(to, message);
         }
-    }
-
-    /// Passes a shard message to the member. Only a node of this shard may ask for a vote or start
-    /// a failover. Replies may come from a member that has left the shard meanwhile.
-    pub(super) fn receive_shard_message(&mut self, from: NodeId, message: ShardMessage) {
-        let primary = self.table.served_by();
-        let is_in_shard = from == primary
-            || self.table.get(from).is_some_and(|node| node.primary == Some(primary))
-            || self.shares_shard(from, self.my_id());
-        if is_in_shard
-            || matches!(
-                message,
-                ShardMessage::VoteGranted { .. } | ShardMessage::VoteRejected { .. }
-            )
-        {
-            self.outbox.push(Action::Member(shard::Input::Received { from, message }));
+        if let Some(leader) = self.bridge.output.follow.take() {
+            self.follow_leader(leader);
+        }
+        if self.bridge.output.released.is_some() {
+            self.review_move();
         }
     }
 
-    fn send_shard_message(&mut self, to: NodeId, message: ShardMessage) {
+    /// Passes a shard message to the member. Only a node of its group or of this shard may send a
+    /// request. Replies may come from a member that has left the shard meanwhile.
+    pub(super) fn receive_shard_message(
+        &mut self,
+        link: LinkId,
+        sender: Option<NodeId>,
+        message: ShardMessage,
+    ) {
+        self.answer_as_former_member(link, &message);
+        let Some(node) = sender.and_then(|id| self.table.get(id)) else { return };
+        let (from, primary) = (node.id, self.table.served_by());
+        let is_in_group =
+            message.group.is_some() && message.group == self.shard_hard_state().group.id();
+        let is_in_shard = from == primary
+            || node.primary == Some(primary)
+            || self.shares_shard(from, self.my_id());
+        if !is_in_group && !is_in_shard && !message.kind.is_reply() {
+            return;
+        }
+        // This node was promoted without knowing of the shard's first slots. It can take them over
+        // only as a replica.
+        if is_in_group && node.is_voter() && message.kind == MessageKind::TransferLeadership {
+            self.follow_leader(from);
+        }
+        self.outbox.push(Action::Member(shard::Input::Received { from, message }));
+    }
+
+    pub(super) fn send_shard_message(&mut self, to: NodeId, message: ShardMessage) {
         let Some(node) = self.table.get(to).filter(|node| node.has(NodeFlags::SHARD_MESSAGES))
         else {
             return;

@@ -5,7 +5,7 @@ use super::flow_control::FlowState;
 use super::lag_meter::ReplicaLag;
 use super::replid::ReplicationIds;
 use crate::base::{Millis, NodeId, ReplId};
-use crate::shard::Term;
+use crate::shard::{GroupOption, Term};
 
 /// The properties that a replica has announced with REPLCONF.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,6 +25,8 @@ pub struct Announced {
     pub version: u32,
     /// `capa redpoll`: the replica reads every format that this server writes.
     pub is_redpoll: bool,
+    /// `shard-group`: the replica's version of the shard protocol, and its group.
+    pub group: Option<GroupOption>,
     /// The replica's ID as a shard member, and the term that it was given in the handshake.
     pub member: Option<(NodeId, Option<Term>)>,
 }

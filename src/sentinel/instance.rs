@@ -143,6 +143,8 @@ pub(super) struct Instance {
     /// poll.
     pub member: Option<Member>,
     pub polled_at: Option<Millis>,
+    /// When the server last refused a poll of version 2 of the shard protocol.
+    pub refused_poll_at: Option<Millis>,
     /// When the latest hello from this sentinel arrived.
     pub last_hello: Millis,
     /// The configuration in that hello.
@@ -180,6 +182,7 @@ impl Instance {
             down_report: DownReport::default(),
             member: None,
             polled_at: None,
+            refused_poll_at: None,
             last_hello: now,
             view: None,
             is_claimed: false,

@@ -14,12 +14,17 @@ use super::instance::{Instance, InstanceId, Kind};
 use super::links::ReplyKind;
 use crate::base::{Millis, NodeId};
 use crate::resp::Value;
-use crate::shard::{MemberStatus, Membership, Peer, SentinelPoll, SentinelRequest, ShardMessage};
+use crate::shard::{
+    MemberStatus, Membership, MessageKind, Peer, SentinelPoll, SentinelRequest, ShardMessage,
+    VERSION,
+};
 
 /// The poll interval for a server that is waiting for shard votes.
 const URGENT_POLL_PERIOD: Millis = Millis(100);
 /// If a candidate has not won within this time, the next best replica campaigns.
 const CAMPAIGN_TIMEOUT: Millis = Millis(2500);
+/// A server that has refused a poll of version 2 gets those of version 1 for this long.
+const VERSION_1_PERIOD: Millis = Millis::from_secs(5);
 /// Maximum number of shard messages read from one reply.
 const MESSAGES_MAX: usize = 1000;
 
@@ -54,6 +59,14 @@ fn parse_reply(reply: &Value) -> Option<(MemberStatus, Vec<(NodeId, ShardMessage
     Some((text(first)?.parse().ok()?, messages))
 }
 
+impl Instance {
+    /// The version of the shard protocol in which this server is polled.
+    fn poll_version(&self, now: Millis) -> u8 {
+        let has_refused = self.refused_poll_at.is_some_and(|at| now.since(at) < VERSION_1_PERIOD);
+        if has_refused { 1 } else { VERSION }
+    }
+}
+
 impl Group {
     /// Polls a server that is a shard member, if a poll is due.
     pub fn poll_member(&mut self, cx: &mut Context, id: InstanceId) {
@@ -70,13 +83,13 @@ impl Group {
         if server.polled_at.is_some_and(|at| cx.now.since(at) < period) {
             return;
         }
-        let poll = self.poll_contents(cx);
+        let poll = self.poll_contents(cx, server.poll_version(cx.now));
         if self.send_request(cx, id, &SentinelRequest::Poll(poll)) {
             self.get_mut(id).polled_at = Some(cx.now);
         }
     }
 
-    fn poll_contents(&self, cx: &Context) -> SentinelPoll {
+    fn poll_contents(&self, cx: &Context, version: u8) -> SentinelPoll {
         let asks = |other: &Instance| cx.links.get(other.link).requires_shard_votes;
         let others: Vec<Option<bool>> = self.of_kind(Kind::Sentinel).map(asks).collect();
         // Once the guarantee is on, an unreachable sentinel is assumed to still support it.
@@ -92,6 +105,7 @@ impl Group {
             all_require_votes: is_known && !others.contains(&Some(false)),
             term: terms.max().filter(|_| self.needs_shard_votes),
             members: known.collect(),
+            version,
         }
     }
 
@@ -115,7 +129,12 @@ impl Group {
     /// Handles a member's reply: records its status and relays its shard messages.
     pub fn on_member_reply(&mut self, cx: &mut Context, id: InstanceId, reply: &Value) {
         let Some((answer, messages)) = parse_reply(reply) else {
-            self.get_mut(id).member = None; // the server is no longer a member
+            let server = self.get_mut(id);
+            if server.poll_version(cx.now) > 1 {
+                (server.refused_poll_at, server.polled_at) = (Some(cx.now), None);
+            } else {
+                server.member = None; // the server is no longer a member
+            }
             return;
         };
         let (me, now) = (answer.me, cx.now);
@@ -178,10 +197,10 @@ impl Group {
             Some(candidate) => candidate == sender,
             None => !self.primary().is_down() && self.acts_as_primary(sender),
         };
-        if matches!(message, ShardMessage::RequestVote { .. }) && !may_campaign {
+        if matches!(message.kind, MessageKind::RequestVote { .. }) && !may_campaign {
             return;
         }
-        if message == ShardMessage::TransferLeadership && candidate == Some(sender) {
+        if message.kind == MessageKind::TransferLeadership && candidate == Some(sender) {
             self.nominate(cx, receiver);
         }
         self.send_request(cx, receiver, &SentinelRequest::Message { from, message });

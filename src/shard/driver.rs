@@ -14,6 +14,9 @@ pub trait Log {
 
     /// Appends a membership entry, and returns the offset just after it.
     fn append(&mut self, entry: &MembershipEntry) -> u64;
+
+    /// Appends a record, and returns the offset just after it.
+    fn append_record(&mut self, text: &str) -> u64;
 }
 
 /// The holder of a member and of its log.

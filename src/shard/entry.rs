@@ -3,19 +3,23 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::{JointMembership, ParseError, Term};
+use super::{Group, JointMembership, ParseError, Term};
 
 /// A membership entry: the term of the writes that follow it, and the members from this offset on.
 /// It travels in the replication stream as the argument of a PING. Other kinds of replica ignore
 /// the PING but count its bytes. Text form: `redpoll-shard/<term>/<list>`, followed by
-/// `/<next list>` during a change.
+/// `/<next list>` during a change, and by `#<group>` in version 2.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MembershipEntry {
     pub term: Term,
     pub lists: JointMembership,
+    pub group: Option<Group>,
 }
 
 const MARK: &str = "redpoll-shard";
+
+/// The start of a PING's argument that is a record; see [`super::Member::append_record`].
+pub const RECORD_PREFIX: &str = "redpoll-log/";
 
 impl MembershipEntry {
     /// Whether a PING's argument may be a membership entry. This is a cheap check before parsing.
@@ -28,13 +32,18 @@ impl MembershipEntry {
 impl fmt::Display for MembershipEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{MARK}/{}/{}", self.term, self.lists.current)?;
-        self.lists.next.iter().try_for_each(|next| write!(f, "/{next}"))
+        self.lists.next.iter().try_for_each(|next| write!(f, "/{next}"))?;
+        self.group.iter().try_for_each(|group| write!(f, "#{group}"))
     }
 }
 
 impl FromStr for MembershipEntry {
     type Err = ParseError;
     fn from_str(text: &str) -> Result<MembershipEntry, ParseError> {
+        let (text, group) = match text.split_once('#') {
+            Some((text, group)) => (text, Some(group.parse()?)),
+            None => (text, None),
+        };
         let mut parts = text.split('/');
         if parts.next() != Some(MARK) {
             return Err(ParseError);
@@ -45,6 +54,6 @@ impl FromStr for MembershipEntry {
         if parts.next().is_some() {
             return Err(ParseError);
         }
-        Ok(MembershipEntry { term, lists: JointMembership { current: now, next } })
+        Ok(MembershipEntry { term, lists: JointMembership { current: now, next }, group })
     }
 }

@@ -4,11 +4,14 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::term::{format_optional, parse_optional};
-use super::{MembershipEntry, ParseError, Term};
+use super::{Exit, FormerGroup, GroupState, MembershipEntry, ParseError, Term};
 use crate::base::ReplId;
 
 /// A member's hard state. Its text form is one token of `nodes.conf`: `<term>;bound` or
-/// `<term>;free`, followed by the [`CleanShutdown`] mark if there is one.
+/// `<term>;free`, followed by the [`CleanShutdown`] mark if there is one. In a group it is
+/// `<term>;bound:<group>`, which version 1 refuses to start with.
+///
+/// Lost members and former groups follow as a second variable, which version 1 ignores.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
     /// The voted term: the highest term that this node has voted in, led or replicated from.
@@ -17,6 +20,30 @@ pub struct HardState {
     pub requires_quorum: bool,
     /// The clean-shutdown mark. It is present only while the node is not running.
     pub clean_shutdown: Option<CleanShutdown>,
+    pub group: GroupState,
+}
+
+impl HardState {
+    /// The name of the variable that holds the lost members and the former groups.
+    pub const GROUPS_VARIABLE: &str = "redpoll-groups";
+
+    /// The generation of the voted term.
+    #[must_use]
+    pub fn generation(&self) -> u64 {
+        self.voted_term.map_or(0, |term| term.generation)
+    }
+
+    /// Ends the node's part in its group, and with it the need for a quorum. The vote is kept with
+    /// the record of an active group. If that group continues, the vote means nothing elsewhere.
+    pub fn leave(&mut self, exit: Exit) {
+        if let Some(id) = self.group.active() {
+            self.group.remember(FormerGroup { id, exit, voted_term: self.voted_term });
+            self.voted_term.take_if(|_| exit == Exit::Left);
+        }
+        self.voted_term = self.voted_term.map(Term::without_generation);
+        (self.requires_quorum, self.clean_shutdown, self.group.current) = (false, None, None);
+        self.group.lost.clear();
+    }
 }
 
 /// The mark of a clean shutdown, which identifies saved data that includes everything the node
@@ -35,17 +62,29 @@ impl fmt::Display for HardState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let quorum = if self.requires_quorum { "bound" } else { "free" };
         write!(f, "{};{quorum}", format_optional(self.voted_term))?;
-        let Some(CleanShutdown { replid, offset, entry }) = &self.clean_shutdown else {
-            return Ok(());
-        };
-        let replid = replid.map_or("-".to_owned(), |replid| replid.to_string());
-        write!(f, ";{replid}@{offset};{entry}")
+        self.group.current.iter().try_for_each(|group| write!(f, ":{group}"))?;
+        if let Some(CleanShutdown { replid, offset, entry }) = &self.clean_shutdown {
+            write!(f, ";{}@{offset};{entry}", format_optional(*replid))?;
+        }
+        match self.group.format_records() {
+            records if records.is_empty() => Ok(()),
+            records => write!(f, " {} {records}", HardState::GROUPS_VARIABLE),
+        }
     }
 }
 
 impl FromStr for HardState {
     type Err = ParseError;
     fn from_str(text: &str) -> Result<HardState, ParseError> {
+        let mut group = GroupState::default();
+        let text = match text.split(' ').take(4).collect::<Vec<_>>()[..] {
+            [text] => text,
+            [text, HardState::GROUPS_VARIABLE, records] => {
+                group.read_records(records)?;
+                text
+            }
+            _ => return Err(ParseError),
+        };
         let parts: Vec<&str> = text.split(';').take(5).collect();
         let (voted_term, quorum, clean_shutdown) = match parts[..] {
             [voted_term, quorum] => (voted_term, quorum, None),
@@ -63,8 +102,16 @@ impl FromStr for HardState {
         let requires_quorum = match quorum {
             "bound" => true,
             "free" => false,
-            _ => return Err(ParseError),
+            _ => {
+                group.current = Some(quorum.strip_prefix("bound:").ok_or(ParseError)?.parse()?);
+                true
+            }
         };
-        Ok(HardState { voted_term: parse_optional(voted_term)?, requires_quorum, clean_shutdown })
+        Ok(HardState {
+            voted_term: parse_optional(voted_term)?,
+            requires_quorum,
+            clean_shutdown,
+            group,
+        })
     }
 }

@@ -91,7 +91,7 @@ impl JointMembership {
         self.starting().unwrap_or(&self.current)
     }
 
-    fn all(&self) -> impl Iterator<Item = &Membership> {
+    pub(super) fn all(&self) -> impl Iterator<Item = &Membership> {
         std::iter::once(&self.current).chain(&self.next)
     }
 
@@ -105,6 +105,13 @@ impl JointMembership {
     #[must_use]
     pub fn has_quorum(&self, voters: &BTreeSet<NodeId>) -> bool {
         self.all().all(|list| list.has_quorum(voters))
+    }
+
+    /// Whether the members other than `absent` are a write quorum in every list.
+    #[must_use]
+    pub fn can_commit_without(&self, absent: &BTreeSet<NodeId>) -> bool {
+        self.all()
+            .all(|it| it.members.is_empty() || it.members.difference(absent).count() > it.needed)
     }
 
     /// The highest offset that a write quorum of every list has acknowledged. `has` returns a

@@ -15,6 +15,10 @@
 //!   use joint consensus.
 //! - A member is *intact* if it has everything that it acknowledged. A member that restarts without
 //!   its data is *recovering*, and does not vote until it has caught up.
+//! - A log belongs to one [`Group`], and a node to at most one. A node that moves to another shard
+//!   leaves its group first.
+//! - A group that has lost too many members for a joint change replaces them in a new generation of
+//!   terms.
 //!
 //! [`Member`] is one node's state machine; it uses no clock, network or disk. Members exchange
 //! shard messages ([`ShardMessage`]) and persist their hard state ([`HardState`]). In a cluster the
@@ -23,10 +27,13 @@
 
 mod driver;
 mod entry;
+mod group;
 mod hard_state;
+mod identity;
 mod member;
 mod membership;
 mod message;
+mod problem;
 mod relay;
 mod sentinel_request;
 mod sentinels;
@@ -34,15 +41,18 @@ pub mod slots;
 mod term;
 
 pub use driver::{Host, Log, RoleChanges, Transport, drive};
-pub use entry::MembershipEntry;
+pub use entry::{MembershipEntry, RECORD_PREFIX};
+pub use group::{Exit, FormerGroup, Group, GroupState, VERSION};
 pub use hard_state::{CleanShutdown, HardState};
+pub use identity::{GroupOption, Groups, HandshakeReply, Identity};
 pub use member::{Confirmation, ConfirmationState};
 pub use member::{
-    Environment, FailoverAuthority, HandshakeReply, Input, LeaderEligibility, Member, MemberEvent,
-    Output, Peer, PrimaryRejected, Report, StaleTerm,
+    Departure, Environment, FailoverAuthority, Input, LeaderEligibility, Leading, Member,
+    MemberEvent, Output, Peer, PrimaryRejected, Reason, Report, StaleTerm,
 };
 pub use membership::{JointMembership, Membership};
-pub use message::ShardMessage;
+pub use message::{MessageKind, ShardMessage};
+pub use problem::Problem;
 pub use relay::{Relay, ServerStatus, Storage};
 pub use sentinel_request::{MemberStatus, SentinelPoll, SentinelRequest};
 pub use term::{LogPosition, Term};

@@ -123,7 +123,7 @@ impl<S: Storage, F: Fn() -> ServerStatus> Transport for Run<'_, S, F> {
         let ServerStatus { is_replica, is_linked, is_ready, wanted } = (self.status)();
         let Relay { me, storage, sentinels, .. } = &*self.relay;
         Some(Input::Tick(Environment {
-            owns_slots: !is_replica,
+            is_primary: !is_replica,
             is_replica,
             has_primary: is_replica && is_linked,
             is_ready,
@@ -132,6 +132,10 @@ impl<S: Storage, F: Fn() -> ServerStatus> Transport for Run<'_, S, F> {
             non_members: Vec::new(),
             electable: Vec::new(),
             authority: sentinels.authority(self.now, storage.saved()),
+            is_cluster: false,
+            supports_groups: sentinels.support_groups(self.now),
+            reaches_majority: sentinels.have_majority(self.now),
+            departure: None,
         }))
     }
 

@@ -39,6 +39,9 @@ pub struct SentinelPoll {
     pub term: Option<Term>,
     /// The members that the sentinel knows.
     pub members: Vec<Peer>,
+    /// The highest version of the protocol whose messages the sentinel relays. A version 1 member
+    /// refuses a poll that names one.
+    pub version: u8,
 }
 
 impl fmt::Display for SentinelRequest {
@@ -50,6 +53,7 @@ impl fmt::Display for SentinelRequest {
                 all_require_votes,
                 term: voted_term,
                 members,
+                version,
             }) => {
                 let all_require_votes = u8::from(*all_require_votes);
                 write!(
@@ -59,7 +63,8 @@ impl fmt::Display for SentinelRequest {
                 )?;
                 let failed = |peer: &Peer| if peer.has_failed { "!" } else { "" };
                 let names = members.iter().map(|peer| format!("{}{}", peer.id, failed(peer)));
-                f.write_str(&names.collect::<Vec<_>>().join(","))
+                f.write_str(&names.collect::<Vec<_>>().join(","))?;
+                if *version > 1 { write!(f, " {version}") } else { Ok(()) }
             }
             SentinelRequest::Campaign => f.write_str("stand"),
             SentinelRequest::Message { from, message } => {
@@ -80,8 +85,9 @@ impl FromStr for SentinelRequest {
                 Ok(SentinelRequest::Message { from: id(from)?, message: message.parse()? })
             }
             "visit" => {
-                let tokens: Vec<&str> = rest.split(' ').take(6).collect();
-                let [sentinel, sentinels, all_require_votes, voted_term, members] = tokens[..]
+                let mut tokens = rest.split(' ');
+                let first: Vec<&str> = tokens.by_ref().take(5).collect();
+                let [sentinel, sentinels, all_require_votes, voted_term, members] = first[..]
                 else {
                     return Err(ParseError);
                 };
@@ -96,6 +102,7 @@ impl FromStr for SentinelRequest {
                     all_require_votes: flag(all_require_votes)?,
                     term: parse_optional(voted_term)?,
                     members: names.map(peer).collect::<Result<_, ParseError>>()?,
+                    version: tokens.next().unwrap_or("1").parse().map_err(|_| ParseError)?,
                 }))
             }
             _ => Err(ParseError),

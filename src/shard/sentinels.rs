@@ -7,6 +7,8 @@ use crate::base::{Millis, NodeId};
 
 /// How long the contents of a poll stay valid. Sentinels poll every second.
 const POLL_VALID_FOR: Millis = Millis::from_secs(10);
+/// A sentinel counts as reachable for this long after a poll.
+const REACHABLE_FOR: Millis = Millis::from_secs(3);
 /// Maximum number of sentinels that are remembered, more than any real group has. The one with the
 /// oldest poll is dropped first.
 const SENTINELS_MAX: usize = 100;
@@ -60,6 +62,20 @@ impl Sentinels {
     fn have_all_polled(&self, now: Millis) -> bool {
         let known = self.recent(now).map(|seen| seen.poll.sentinels).max();
         known.is_some_and(|known| self.recent(now).count() >= known)
+    }
+
+    /// Whether every sentinel has said that it relays the messages of version 2.
+    #[must_use]
+    pub fn support_groups(&self, now: Millis) -> bool {
+        self.have_all_polled(now) && self.recent(now).all(|seen| seen.poll.version >= 2)
+    }
+
+    /// Whether a majority of the sentinels reach this server.
+    #[must_use]
+    pub fn have_majority(&self, now: Millis) -> bool {
+        let reachable = self.seen.values().filter(|seen| now.since(seen.at) < REACHABLE_FOR);
+        let known = self.recent(now).map(|seen| seen.poll.sentinels).max();
+        known.is_some_and(|known| reachable.count() > known / 2)
     }
 
     /// Whether a sentinel knows of a guarantee that this hard state does not. The server has then
@@ -118,6 +134,7 @@ mod tests {
             all_require_votes,
             term: None,
             members,
+            version: 2,
         }
     }
 

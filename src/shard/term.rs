@@ -6,16 +6,36 @@ use std::str::FromStr;
 use super::ParseError;
 use crate::base::NodeId;
 
-/// One node's period as leader of a shard, as in Raft. Terms are ordered by number, then by node
-/// ID, so two nodes never share a term. Text form: `7-<node>`.
+/// One node's period as leader of a shard, as in Raft. Terms are ordered by generation, then by
+/// number, then by node ID, so two nodes never share a term. Text form: `7-<node>`, or `1.7-<node>`
+/// after the first generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Term {
+    /// Rises when a group replaces lost members. Numbers keep rising across generations.
+    pub generation: u64,
     pub number: u64,
     pub leader: NodeId,
 }
 
+impl Term {
+    /// A term of the first generation.
+    #[must_use]
+    pub fn new(number: u64, leader: NodeId) -> Term {
+        Term { generation: 0, number, leader }
+    }
+
+    /// The term as it is known outside its group, and to version 1.
+    #[must_use]
+    pub fn without_generation(self) -> Term {
+        Term::new(self.number, self.leader)
+    }
+}
+
 impl fmt::Display for Term {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.generation > 0 {
+            write!(f, "{}.", self.generation)?;
+        }
         write!(f, "{}-{}", self.number, self.leader)
     }
 }
@@ -24,20 +44,25 @@ impl FromStr for Term {
     type Err = ParseError;
     fn from_str(text: &str) -> Result<Term, ParseError> {
         let (number, leader) = text.split_once('-').ok_or(ParseError)?;
-        let number = number.parse().map_err(|_| ParseError)?;
-        let leader = leader.parse().map_err(|_| ParseError)?;
-        Ok(Term { number, leader })
+        let (generation, number) = number.split_once('.').unwrap_or(("0", number));
+        Ok(Term {
+            generation: generation.parse().map_err(|_| ParseError)?,
+            number: number.parse().map_err(|_| ParseError)?,
+            leader: leader.parse().map_err(|_| ParseError)?,
+        })
     }
 }
 
-/// Reads a term, or `-` for none.
-pub(super) fn parse_optional(text: &str) -> Result<Option<Term>, ParseError> {
+/// Reads a value, or `-` for none.
+pub(super) fn parse_optional<T: FromStr<Err = ParseError>>(
+    text: &str,
+) -> Result<Option<T>, ParseError> {
     if text == "-" { Ok(None) } else { text.parse().map(Some) }
 }
 
-/// Formats an optional term in the form that [`parse_optional`] reads.
-pub(super) fn format_optional(term: Option<Term>) -> String {
-    term.map_or("-".to_owned(), |term| term.to_string())
+/// Formats an optional value in the form that [`parse_optional`] reads.
+pub(super) fn format_optional(value: Option<impl fmt::Display>) -> String {
+    value.map_or("-".to_owned(), |value| value.to_string())
 }
 
 /// A log position. Positions are compared by the last term in the log, then by offset, because

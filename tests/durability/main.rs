@@ -8,6 +8,7 @@ mod all_kinds;
 mod cluster;
 mod confirmed_replies;
 mod faults;
+mod groups;
 mod key_migration;
 mod linearizable_reads;
 mod redis_replicas;

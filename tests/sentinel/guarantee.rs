@@ -218,3 +218,28 @@ fn redis_sentinel_in_the_quorum_suspends_the_guarantee() {
     });
     group.replace_primary();
 }
+
+#[test]
+fn forgotten_member_is_replaced_in_a_new_generation() {
+    let directives = [&GUARANTEE[..], &["--min-replicas-to-ack", "2"]].concat();
+    let mut group = Group::start(Kind::Redpoll, &directives, [Kind::Redpoll; 3]);
+    wait_until_guaranteed(&group);
+    eventually("version 2 is active", || info(&group.servers[0], "shard_problem") == "none");
+    let file =
+        group.servers[2].directory().join(format!("member-{}.conf", group.servers[2].port()));
+    let text = std::fs::read_to_string(file).expect("the member's file");
+    let lost = text.lines().find_map(|line| line.strip_prefix("member ")).expect("its ID");
+    group.servers[2].kill();
+
+    let mut client = group.servers[0].client();
+    assert!(client.run(&format!("FAILOVER FORGET {:040}", 0)).is_error_of("ERR"));
+    assert!(client.run("FAILOVER FORGET x").is_error_of("ERR"));
+    assert!(client.run(&format!("FAILOVER FORGET {lost}")).is_ok());
+    eventually("the other replica is in the new generation", || {
+        info(&group.servers[1], "shard_generation") == "1"
+    });
+    assert!(client.run("CONFIG SET min-replicas-to-ack 1").is_ok());
+    eventually("a write is acknowledged", || client.run("SET key value").is_ok());
+    group.servers[2].restart();
+    wait_until_guaranteed(&group);
+}

@@ -9,7 +9,7 @@ use crate::cluster::io::Action;
 use crate::cluster::machine::Machine;
 use crate::cluster::node::Address;
 use crate::resp::Value;
-use crate::shard;
+use crate::shard::{self, Problem, Reason};
 
 impl Machine {
     pub(super) fn meet(&mut self, ip: &str, port: u16, bus_port: u16) -> Value {
@@ -23,7 +23,10 @@ impl Machine {
             Ok(id) => id,
             // A peer that got the FORGET first has already propagated it to this node.
             Err(error) => match name.parse::<NodeId>() {
-                Ok(id) if self.blacklist.contains_key(&id) => return Ok(Value::ok()),
+                Ok(id) if self.blacklist.contains_key(&id) || self.is_shard_member(id) => {
+                    self.declare_lost(id);
+                    return Ok(Value::ok());
+                }
                 _ => return Err(error),
             },
         };
@@ -34,6 +37,7 @@ impl Machine {
             return Err(AdminError::ForgetMyPrimary);
         }
         self.blacklist.insert(id, self.now + self.settings.blacklist_ttl);
+        self.declare_lost(id);
         self.remove_node(id);
         Ok(Value::ok())
     }
@@ -57,8 +61,14 @@ impl Machine {
         if !self.settings.can_replicate {
             return Err(AdminError::NoReplication);
         }
-        if me.primary != Some(id) {
-            self.become_replica_of(id);
+        if self.is_departing() {
+            return Err(AdminError::AlreadyLeaving);
+        }
+        let problem = self.bridge.output.report.as_ref().and_then(|it| it.problem.as_ref());
+        if problem == Some(&Problem::ForeignPrimary) {
+            self.await_release(id, Reason::Operator);
+        } else if me.primary != Some(id) {
+            self.move_to(id, Reason::Operator);
             self.save_durably();
         }
         Ok(Value::ok())
@@ -111,7 +121,7 @@ impl Machine {
 
     /// Always takes a new config epoch, which a takeover needs. A replica has no config epoch of
     /// its own to compare, as `bump_epoch` does.
-    fn bump_own_epoch(&mut self) {
+    pub(in crate::cluster) fn bump_own_epoch(&mut self) {
         let epoch = Epoch(self.table.max_epoch(self.current_epoch)).next();
         self.take_epoch(epoch);
     }
@@ -121,7 +131,7 @@ impl Machine {
             return Err(AdminError::ResetWithKeys);
         }
         warn!(hard, "cluster configuration reset by an operator");
-        if hard || self.table.me().is_replica() {
+        if hard || self.table.me().is_replica() || self.shard_hard_state().requires_quorum {
             // This node leaves its shard, so it needs a new shard ID.
             let shard = ReplId::random(&mut self.rng);
             self.table.me_mut().shard = Some(shard);
@@ -149,7 +159,9 @@ impl Machine {
             self.persisted.reset();
             info!(node = %self.my_id(), "hard reset: this node has a new ID");
         }
-        self.outbox.push(Action::Member(shard::Input::LeftShard { me: self.my_id() }));
+        self.cancel_move();
+        self.leave_group();
+        self.tick_member_now();
         self.save_durably();
         self.pending.state = true;
         Ok(Value::ok())

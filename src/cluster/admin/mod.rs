@@ -124,6 +124,13 @@ pub enum AdminError {
     ReplicateNotEmpty,
     #[error("This node cannot replicate another one yet.")]
     NoReplication,
+    #[error(
+        "This node's shard has not released it, and may need its copy of acknowledged writes. \
+         Retry when the shard is healthy, or leave at once with CLUSTER RESET"
+    )]
+    NotReleased,
+    #[error("This node is already waiting to leave its shard")]
+    AlreadyLeaving,
     #[error("The specified node is not a master")]
     NotPrimary,
     #[error("You should send CLUSTER FAILOVER to a replica")]

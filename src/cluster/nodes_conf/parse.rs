@@ -173,6 +173,9 @@ impl Vars {
                 "currentEpoch" => raise(&mut self.current_epoch, value)?,
                 "lastVoteEpoch" => raise(&mut self.last_vote_epoch, value)?,
                 HARD_STATE => self.hard_state = value.parse().map_err(|_| ConfProblem::Vars)?,
+                HardState::GROUPS_VARIABLE => {
+                    self.hard_state.group.read_records(value).map_err(|_| ConfProblem::Vars)?;
+                }
                 ARRIVALS => self.arriving = moves(value)?,
                 GRANTS => self.grants = moves(value)?,
                 BUS_PORT => self.bus_port = Some(value.parse().map_err(|_| ConfProblem::Vars)?),

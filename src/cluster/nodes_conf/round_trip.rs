@@ -3,10 +3,14 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::base::GroupId;
 use crate::base::{ConfigEpoch, JobId, Millis, ReplId, Rng};
 use crate::cluster::flags::NodeFlags;
 use crate::cluster::migration::ImportState;
-use crate::shard::{CleanShutdown, JointMembership, Membership, MembershipEntry, Term};
+use crate::shard::{
+    CleanShutdown, Exit, FormerGroup, Group, GroupState, JointMembership, Membership,
+    MembershipEntry, Term,
+};
 
 const NOW: Millis = Millis(5000);
 
@@ -42,16 +46,25 @@ fn moves(rng: &mut Rng, peer: NodeId) -> ImportStates {
 }
 
 fn hard_state(rng: &mut Rng, ids: &[NodeId]) -> HardState {
-    let term = Term { number: counter(rng), leader: ids[0] };
+    let term = Term::new(counter(rng), ids[0]);
     let now = Membership { members: ids.iter().copied().collect(), needed: 1 };
     let entry = MembershipEntry {
         term,
         lists: JointMembership { next: rng.chance(0.5).then(|| now.clone()), current: now },
+        group: None,
     };
     let sealed = CleanShutdown { replid: Some(ReplId::random(rng)), offset: counter(rng), entry };
+    let requires_quorum = rng.chance(0.5);
+    let group = Group { id: GroupId::random(rng), is_active: rng.chance(0.5) };
+    let former = FormerGroup { id: GroupId::random(rng), exit: Exit::Left, voted_term: Some(term) };
     HardState {
         voted_term: Some(term),
-        requires_quorum: rng.chance(0.5),
+        requires_quorum,
+        group: GroupState {
+            current: (requires_quorum && rng.chance(0.5)).then_some(group),
+            lost: ids.iter().copied().take(rng.index(3)).collect(),
+            former: rng.chance(0.5).then_some(former).into_iter().collect(),
+        },
         clean_shutdown: rng.chance(0.5).then_some(sealed),
     }
 }

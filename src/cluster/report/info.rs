@@ -61,8 +61,20 @@ impl Machine {
             self.current_epoch,
             self.table.primary_of(self.table.me()).config_epoch,
         );
-        if let Some(missing) = &self.bridge.output.waiting_for {
-            let _ = write!(text, "cluster_shard_lacks:{missing}\r\n");
+        if let Some(report) = &self.bridge.output.report {
+            let problem = report.problem.as_ref();
+            let fields = [
+                ("lacks", report.lacks()),
+                ("problem", Some(report.problem_name().to_owned())),
+                ("reason", problem.map(|problem| problem.reason())),
+                ("remedy", problem.map(|problem| problem.remedy(true))),
+                ("protocol", Some(report.protocol().to_string())),
+                ("group", report.group.map(|group| group.to_string())),
+                ("generation", Some(report.generation().to_string())),
+            ];
+            for (name, value) in fields {
+                value.iter().for_each(|value| text += &format!("cluster_shard_{name}:{value}\r\n"));
+            }
         }
         push_counters(&mut text, &self.stats.sent, "sent");
         push_counters(&mut text, &self.stats.received, "received");

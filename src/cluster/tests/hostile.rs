@@ -264,16 +264,17 @@ fn a_peer_cannot_grow_the_list_of_forgotten_nodes_beyond_a_frame() {
 
 #[test]
 fn only_a_node_of_the_shard_may_ask_for_a_shard_vote() {
-    use crate::shard::{LogPosition, ShardMessage, Term};
+    use crate::shard::{LogPosition, MessageKind, ShardMessage, Term};
     let text = NODES.replace("slave {b}", "slave {a}");
     for (sender, is_passed_on) in [('e', true), ('c', false)] {
-        let term = Term { number: 9, leader: id(sender) };
+        let term = Term::new(9, id(sender));
         let rank = LogPosition { term: Some(term), offset: 0 };
-        for message in [
-            ShardMessage::RequestVote { term, position: rank, is_forced: true },
-            ShardMessage::TransferLeadership,
+        for kind in [
+            MessageKind::RequestVote { term, position: rank, is_forced: true },
+            MessageKind::TransferLeadership,
         ] {
             let mut fixture = Fixture::with(&text, Settings::default());
+            let message = ShardMessage { group: None, kind };
             fixture.receive(fixture.header_of(sender), Body::ShardMessage(message));
             let is_message = |action: &Action| {
                 matches!(action, Action::Member(crate::shard::Input::Received { .. }))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::acl::DEFAULT_USER;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::resp::Proto;
-use crate::shard::{MemberEvent, MembershipEntry};
+use crate::shard::{MemberEvent, MembershipEntry, RECORD_PREFIX};
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, DatabaseUse, Flags, Group, Plan};
 use crate::state::ClientFlags;
 
@@ -41,8 +41,13 @@ fn ping(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Ok(Reply::Simple("PONG"));
     }
     let message = args.bytes()?;
-    if cx.client.flags.contains(ClientFlags::PRIMARY) && MembershipEntry::has_prefix(message) {
-        apply_membership_entry(cx, message);
+    if cx.client.flags.contains(ClientFlags::PRIMARY) {
+        if MembershipEntry::has_prefix(message) {
+            apply_membership_entry(cx, message);
+        } else if let Some(text) = message.strip_prefix(RECORD_PREFIX.as_bytes()) {
+            let text = String::from_utf8_lossy(text).into_owned();
+            cx.server.notify_member(MemberEvent::RecordReceived(text));
+        }
     }
     cx.out.bulk(message);
     Ok(Reply::Written)

@@ -1,7 +1,7 @@
 //! FAILOVER: a coordinated failover from a primary to one of its replicas.
 
-use crate::base::Millis;
 use crate::base::number::parse_i64;
+use crate::base::{Millis, NodeId};
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::replication::Phase;
 use crate::replication::role::{Failover, Role};
@@ -13,6 +13,11 @@ use crate::state::control::{FailoverRequest, ReplicationRequest};
 pub const GIVE_UP_DATA: Arg = Arg::pure_token("give-up-data", "GIVE-UP-DATA").extension(
     "takes no other options, and makes this node primary without a quorum of votes. \
      Acknowledged writes may be lost: see [shards.md](shards.md)",
+);
+
+const FORGET: Arg = Arg::string("member-id").token("FORGET").extension(
+    "takes no other options, and declares that a member of the shard will not return, so that \
+     the primary replaces it: see [shards.md](shards.md)",
 );
 
 pub const FAILOVER: Command = Command::new(
@@ -38,6 +43,7 @@ pub const FAILOVER: Command = Command::new(
             Arg::pure_token("abort", "ABORT").optional(),
             Arg::int("milliseconds").token("TIMEOUT").optional(),
             GIVE_UP_DATA.optional(),
+            FORGET.optional(),
         ],
         plan: Plan::Alone,
         ..CommandSpec::BASE
@@ -62,6 +68,14 @@ fn failover(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     if args.take_word("GIVE-UP-DATA") {
         return cx.post_control_request(Request::GiveUpData);
+    }
+    if args.left() == 2 && args.take_word("FORGET") {
+        let id = NodeId::from_text(args.bytes()?);
+        let id = id.map_err(|_| CmdError::text("ERR A member ID has 40 hexadecimal digits"))?;
+        if cx.server.replication.is_replica() {
+            return Err(CmdError::text("ERR FAILOVER is not valid when server is a replica."));
+        }
+        return cx.post_control_request(Request::ForgetMember(id));
     }
     let options = options(args)?;
     let role = cx.server.replication.lock();

@@ -1,12 +1,11 @@
 //! REPLCONF: a replica's handshake options and acknowledgements, and sentinel requests.
 
-use crate::base::NodeId;
 use crate::base::number::parse_i64;
 use crate::base::tokens::split;
 use crate::commands::{Args, Command, Ctx, Reply, permission};
 use crate::replication::sync::Filter;
 use crate::resp::RawRequest;
-use crate::shard::HandshakeReply;
+use crate::shard::{GroupOption, Groups, HandshakeReply, Identity};
 use crate::spec::{Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::state::{ClientFlags, Request};
 
@@ -74,6 +73,10 @@ fn replconf(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
                 announced.psync2 |= value.eq_ignore_ascii_case(b"psync2");
                 announced.is_redpoll |= value.eq_ignore_ascii_case(b"redpoll");
             }
+            b"shard-group" => {
+                let text = String::from_utf8_lossy(value);
+                announced.group = Some(GroupOption::parse(&text).map_err(|_| CmdError::Syntax)?);
+            }
             b"shard-member" => return greet(cx, value),
             // A replica's sender reads the ACKs. A client that gets here is not a replica.
             b"ack" => return Ok(Reply::Written),
@@ -105,26 +108,20 @@ fn replconf(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 /// Handles the handshake of a shard member that wants to replicate from this node. The value holds
 /// its node ID and voted term.
 fn greet(cx: &mut Ctx<'_>, value: &[u8]) -> CmdResult<Reply> {
-    let text = std::str::from_utf8(value).ok().and_then(|text| text.split_once(' '));
-    let (id, vote) = text.ok_or(CmdError::Syntax)?;
-    let id: NodeId = id.parse().map_err(|_| CmdError::Syntax)?;
-    let vote = if vote == "-" { None } else { Some(vote.parse().map_err(|_| CmdError::Syntax)?) };
+    let identity = Identity::parse(&String::from_utf8_lossy(value), cx.client.announced.group);
+    let identity = identity.map_err(|_| CmdError::Syntax)?;
     let now = cx.now;
     // Sentinels know a new replica only after it has connected: they cannot confirm its vote.
     let is_trusted = cx.view.is_none() && permission::may_run_one_of(ROLE_COMMANDS, cx.client);
     let reply = match cx.server.member() {
-        Some(member) => member.on_handshake(now, (id, vote), is_trusted),
-        None => Some(HandshakeReply::GuaranteeOff(None)),
+        Some(member) => member.on_handshake(now, identity, is_trusted),
+        None => Some(HandshakeReply::GuaranteeOff(None, Groups::default())),
     };
     let Some(reply) = reply else {
         return Err(CmdError::text("NOTLEADING This node is not the elected leader of its shard"));
     };
-    cx.client.announced.member = Some((id, reply.term()));
-    cx.out.simple(&match reply {
-        HandshakeReply::Leads(term, end) => format!("LEADS {term} {end}"),
-        HandshakeReply::GuaranteeOff(Some(voted_term)) => format!("FREE {voted_term}"),
-        HandshakeReply::GuaranteeOff(None) => "FREE".to_owned(),
-    });
+    cx.client.announced.member = Some((identity.id, reply.term()));
+    cx.out.simple(&reply.to_string());
     Ok(Reply::Written)
 }
 

@@ -14,7 +14,7 @@
 use super::journal::encode;
 use super::replid::is_offset;
 use crate::base::{Millis, NodeId, ReplId};
-use crate::shard::{HandshakeReply, Term};
+use crate::shard::{HandshakeReply, Identity};
 
 /// Timeout for each reply before the reply to PSYNC.
 pub const REPLY_LIMIT: Millis = Millis(5_000);
@@ -34,8 +34,8 @@ pub struct HandshakeParams {
     pub cached_position: Option<(ReplId, u64)>,
     /// Send `PSYNC ... FAILOVER`, which asks the peer to become the primary.
     pub is_failover: bool,
-    /// This node's ID as a shard member, and its voted term.
-    pub member: Option<(NodeId, Option<Term>)>,
+    /// This node's identity as a shard member.
+    pub member: Option<Identity>,
     /// In a cluster, the node ID that the peer must have.
     pub primary: Option<NodeId>,
     /// How long the primary may send nothing.
@@ -141,17 +141,6 @@ fn command(args: &[&[u8]]) -> Vec<u8> {
     bytes
 }
 
-/// Parses the reply to `REPLCONF shard-member`. Any other reply means that the guarantee is off.
-fn parse_shard_reply(line: &[u8]) -> HandshakeReply {
-    let text = std::str::from_utf8(line).unwrap_or_default();
-    let leads = || {
-        let (term, end) = text.strip_prefix("+LEADS ")?.split_once(' ')?;
-        Some(HandshakeReply::Leads(term.parse().ok()?, end.parse().ok()?))
-    };
-    let voted_term = || text.strip_prefix("+FREE ")?.parse().ok();
-    leads().unwrap_or_else(|| HandshakeReply::GuaranteeOff(voted_term()))
-}
-
 impl Handshake {
     /// Starts the handshake on a new connection.
     pub fn start(now: Millis, params: HandshakeParams, out: &mut Vec<Action>) -> Handshake {
@@ -240,9 +229,9 @@ impl Handshake {
         }
         send(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"redpoll"]);
         send(&[b"REPLCONF", b"version", VALKEY_VERSION]);
-        if let Some((id, voted_term)) = self.params.member {
-            let voted_term = voted_term.map_or("-".to_owned(), |voted_term| voted_term.to_string());
-            send(&[b"REPLCONF", b"shard-member", format!("{id} {voted_term}").as_bytes()]);
+        if let Some(identity) = self.params.member {
+            send(&[b"REPLCONF", b"shard-group", identity.group_option().as_bytes()]);
+            send(&[b"REPLCONF", b"shard-member", identity.member_option().as_bytes()]);
         }
         self.stage = Stage::Greeting { left, auth: self.params.auth.is_some() };
         out.push(Action::Send(bytes));
@@ -276,7 +265,7 @@ impl Handshake {
             if line.starts_with(b"-NOTLEADING") {
                 return self.fail(Failure::NotLeading, out);
             }
-            out.push(Action::Bind(parse_shard_reply(line)));
+            out.push(Action::Bind(HandshakeReply::from_line(line)));
         }
         self.send_psync(out);
     }

@@ -24,15 +24,30 @@ impl Bus {
         key_stats: LocalKeyStats,
         waiting: Option<ReplyHandle>,
     ) {
+        self.answer_departure();
         let tls = waiting.as_ref().is_some_and(|handle| handle.client.tls);
         let cx = AdminContext { keys: &key_stats, tls };
         let answer = self.machine.admin(unix_millis(), command, cx, &mut self.actions);
+        if answer.is_ok() && matches!(command, Admin::Replicate(_)) && self.machine.is_departing() {
+            self.departing = waiting;
+            return self.perform_after_change();
+        }
         let awaited = self.machine.awaited_save();
         self.perform_after_change();
         let answer = answer.map_err(|error| CmdError::owned(format!("ERR {error}")));
         match awaited {
             Some(save) => self.answers.push(Answer { save, waiting, answer }),
             None => answer_to(waiting, answer),
+        }
+    }
+
+    /// Replies to a CLUSTER REPLICATE whose wait has ended, after a save of the new role.
+    pub(super) fn answer_departure(&mut self) {
+        let Some(result) = self.machine.take_departure() else { return };
+        let waiting = self.departing.take();
+        match result {
+            Ok(()) => self.admin(&Admin::SaveConfig, LocalKeyStats::default(), waiting),
+            Err(error) => answer_to(waiting, Err(CmdError::owned(format!("ERR {error}")))),
         }
     }
 

@@ -82,6 +82,8 @@ pub(super) struct Bus {
     /// `None` only while the file is being passed to the writer thread.
     file_owner: Option<FileOwner>,
     answers: Vec<Answer>,
+    /// The client of a CLUSTER REPLICATE that waits until the shard releases this node.
+    departing: Option<crate::state::control::ReplyHandle>,
     links: BTreeMap<LinkId, LinkTasks>,
     next_link: u64,
     events: Receiver<Event>,
@@ -135,6 +137,7 @@ impl Bus {
             machine,
             file_owner: Some(FileOwner::Local(file)),
             answers: Vec::new(),
+            departing: None,
             links: BTreeMap::new(),
             next_link: 0,
             events,
@@ -282,6 +285,7 @@ impl Bus {
             self.step(Input::Tick);
             self.tick_member();
         }
+        self.answer_departure();
         self.count_links();
         self.publish_report();
     }

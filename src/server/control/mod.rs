@@ -171,6 +171,10 @@ impl ControlLoop {
         Ok(true)
     }
 
+    fn standalone_member(&mut self) -> Result<&mut StandaloneMember, CmdError> {
+        self.membership.as_mut().ok_or(CmdError::text("ERR This server is a member of no group"))
+    }
+
     /// Dispatches a request to the component that handles it. Returns false if the process must
     /// exit.
     fn serve(
@@ -196,13 +200,12 @@ impl ControlLoop {
                 self.bus.iter_mut().for_each(Bus::tick_member);
                 self.membership.iter_mut().for_each(StandaloneMember::tick);
             }
-            Request::SentinelRequest(request) => answer_to(
-                waiting,
-                match &mut self.membership {
-                    Some(membership) => Ok(membership.serve(request)),
-                    None => Err(CmdError::text("ERR This server is a member of no group")),
-                },
-            ),
+            Request::SentinelRequest(request) => {
+                answer_to(waiting, self.standalone_member().map(|member| member.serve(request)));
+            }
+            Request::ForgetMember(id) => {
+                answer_to(waiting, self.standalone_member().and_then(|member| member.forget(id)));
+            }
             Request::GiveUpData => {
                 self.membership.iter_mut().for_each(StandaloneMember::give_up_data);
                 answer_to(waiting, Ok(Value::ok()));

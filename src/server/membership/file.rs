@@ -137,13 +137,19 @@ fn path_for(settings: &Settings) -> PathBuf {
 const HEAD: &str = "# Shard vote state of this server. Do not copy this file to another server.";
 
 fn write(path: &Path, me: NodeId, hard_state: &HardState) -> io::Result<()> {
+    // Each variable has its own line, so that version 1 skips the second.
+    let hard_state = hard_state.to_string().replacen(' ', "\n", 1);
     let text = format!("{HEAD}\nmember {me}\nnotes {hard_state}\n");
     replace(path, text.as_bytes(), New::Shared, true)
 }
 
 fn parse(text: &str) -> Option<(NodeId, HardState)> {
     let value = |name: &str| text.lines().find_map(|line| line.strip_prefix(name));
-    Some((value("member ")?.parse().ok()?, value("notes ")?.parse().ok()?))
+    let mut hard_state: HardState = value("notes ")?.parse().ok()?;
+    if let Some(records) = value(HardState::GROUPS_VARIABLE) {
+        hard_state.group.read_records(records.trim_start()).ok()?;
+    }
+    Some((value("member ")?.parse().ok()?, hard_state))
 }
 
 #[cfg(test)]
@@ -156,12 +162,18 @@ mod tests {
         let path = directory.path().join("member");
         let me = NodeId::random(&mut Rng::from_seed(1));
         let voted_term = format!("7-{me}").parse().ok();
-        let hard_state = HardState { voted_term, requires_quorum: true, clean_shutdown: None };
+        let hard_state = HardState { voted_term, requires_quorum: true, ..HardState::default() };
         write(&path, me, &hard_state).expect("it can be written");
         let text = fs::read_to_string(&path).expect("it can be read");
-        assert_eq!(parse(&text), Some((me, hard_state)));
+        assert_eq!(parse(&text), Some((me, hard_state.clone())));
         for damaged in ["", &text[..text.len() - 6], &text.replace("member", "number")] {
             assert_eq!(parse(damaged), None, "{damaged}");
         }
+        let mut hard_state = hard_state;
+        hard_state.group.lost.insert(me);
+        write(&path, me, &hard_state).expect("it can be written");
+        let longer = fs::read_to_string(&path).expect("it can be read");
+        assert!(longer.starts_with(&text), "version 1 reads the same lines");
+        assert_eq!(parse(&longer), Some((me, hard_state)));
     }
 }

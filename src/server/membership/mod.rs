@@ -27,7 +27,7 @@ pub(super) fn finish_step(member: MemberHandle<'_>, changes: RoleChanges, order:
         order(Order::Reconnect);
     }
     if changes.promote {
-        order(Order::Promote { done: None, waiting: None });
+        order(Order::StartTerm);
     }
 }
 

@@ -4,11 +4,13 @@
 use std::sync::Arc;
 
 use super::{HardStateFile, final_hard_state, finish_step};
+use crate::base::NodeId;
 use crate::config::Settings;
 use crate::engine::unix_millis;
 use crate::resp::Value;
 use crate::server::replication::{Order, Replicator};
 use crate::shard::{Input, Relay, SentinelRequest, ServerStatus, Storage};
+use crate::spec::CmdError;
 use crate::state::Server;
 use crate::state::conditions::Condition;
 use crate::state::replication::shard::MemberHandle;
@@ -74,6 +76,23 @@ impl StandaloneMember {
             tracing::warn!("GIVE-UP-DATA does not promote a replica: run REPLICAOF NO ONE first");
         }
         self.step(Some(Input::ForceLead));
+    }
+
+    /// FAILOVER FORGET: declares that a member will not return.
+    pub(in crate::server) fn forget(&mut self, id: NodeId) -> Result<Value, CmdError> {
+        if id == self.relay.storage.me {
+            return Err(CmdError::text("ERR A server cannot forget itself"));
+        }
+        if !member(&self.server).lists(id) {
+            return Err(CmdError::text(
+                "ERR Unknown member: see shard_members in INFO replication",
+            ));
+        }
+        self.step(Some(Input::Forget(id)));
+        match self.relay.storage.saved().group.lost.contains(&id) {
+            true => Ok(Value::ok()),
+            false => Err(CmdError::text("ERR Failed to save the shard vote state")),
+        }
     }
 
     /// Persists the final hard state at shutdown.

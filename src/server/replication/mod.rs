@@ -50,6 +50,8 @@ pub(super) enum Order {
         done: Option<oneshot::Sender<()>>,
         waiting: Option<ReplyHandle>,
     },
+    /// Start the shard term that the member has won, unless this node has become a replica since.
+    StartTerm,
     Failover {
         command: FailoverRequest,
         waiting: Option<ReplyHandle>,

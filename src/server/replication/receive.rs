@@ -44,6 +44,8 @@ pub(super) enum LinkError {
     StaleTerm(#[from] StaleTerm),
     #[error("the primary has lost its shard state and may lack acknowledged writes")]
     PrimaryLostState,
+    #[error("the primary is not in this replica's group: see shard_remedy in INFO")]
+    OtherGroup,
     #[error("failed to save shard vote state")]
     NotPersisted,
     #[error("the full sync's RDB transfer failed")]

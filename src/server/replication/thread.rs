@@ -163,6 +163,10 @@ impl ReplicationLoop {
                 }
                 waiting
             }
+            Order::StartTerm => {
+                promote(&self.server, ReplId::random(self.link.rng()), None);
+                None
+            }
             Order::Failover { command, waiting } => {
                 self.on_failover_request(command);
                 waiting
@@ -279,6 +283,7 @@ fn perform_in_place(server: &Server, order: Order) -> Option<Order> {
                 tracing::debug!("the requester of the write pause no longer waits");
             }
         }
+        Order::StartTerm if server.replication.is_replica() => {}
         Order::ResumeWrites => release_writes(server),
         Order::ApplySettings { waiting } => {
             let alone = lock_exclusively(server);

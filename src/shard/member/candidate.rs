@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Member, Output, State};
 use crate::base::{Millis, NodeId};
-use crate::shard::{JointMembership, LogPosition, Membership, ShardMessage, Term};
+use crate::shard::{JointMembership, LogPosition, Membership, MessageKind, Term};
 
 /// Interval at which the vote request is repeated to members that have not granted it.
 const REQUEST_INTERVAL: Millis = Millis(200);
@@ -28,6 +28,8 @@ pub(super) struct Candidacy {
     /// No votes are needed, because the guarantee was off before or the operator has accepted data
     /// loss.
     pub needs_no_votes: bool,
+    /// The term starts a generation, so every node of `lists` must vote.
+    pub needs_all_votes: bool,
     is_forced: bool,
     pub votes: BTreeSet<NodeId>,
     pub rejections: BTreeMap<NodeId, Rejection>,
@@ -42,6 +44,7 @@ pub(super) struct Candidacy {
 /// The state of a member that has rejected the vote request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rejection {
+    pub voted_term: Option<Term>,
     pub position: LogPosition,
     pub is_intact: bool,
 }
@@ -51,8 +54,18 @@ impl Candidacy {
     /// node that was just removed from the list may have the most up-to-date log, and then no other
     /// node could get its vote.
     pub fn has_quorum(&self) -> bool {
-        let by_votes = |lists: &JointMembership| lists.is_off() || lists.has_quorum(&self.votes);
+        let by_votes = |lists: &JointMembership| match self.needs_all_votes {
+            true => lists.members().is_subset(&self.votes),
+            false => lists.is_off() || lists.has_quorum(&self.votes),
+        };
         self.lists.as_ref().is_some_and(|lists| self.needs_no_votes || by_votes(lists))
+    }
+
+    /// Whether only a later generation could get the vote of the member that has rejected this one.
+    pub fn is_fenced_by(&self, rejection: &Rejection) -> bool {
+        let generation = rejection.voted_term.map_or(0, |term| term.generation);
+        generation > self.term.generation
+            || self.needs_all_votes && generation == self.term.generation
     }
 }
 
@@ -101,36 +114,42 @@ impl Member {
         // guarantee off, this node has missed the entry that turned it on again.
         let is_past = |lists: &JointMembership| lists.is_off() && self.hard_state.requires_quorum;
         let lists = self.entry.as_ref().map(|it| it.lists.clone()).filter(|it| !is_past(it));
-        self.become_candidate(now, lists, false, out);
+        // A candidate stays in the generation of its log. If it knows of a later one, it only looks
+        // for a node that has that log.
+        let generation = self.log_generation();
+        let is_current = !self.is_superseded() && self.hard_state.generation() <= generation;
+        let lists = lists.filter(|_| is_current);
+        if lists.is_some() {
+            tracing::info!(term = self.next_number(), "starting a shard election");
+        }
+        self.become_candidate(now, generation, lists, out);
         if let State::Candidate(candidacy) = &mut self.state {
             candidacy.is_forced = is_forced;
         }
         self.campaign(now, end, out);
     }
 
-    fn become_candidate(
+    pub(super) fn become_candidate(
         &mut self,
         now: Millis,
+        generation: u64,
         lists: Option<JointMembership>,
-        needs_no_votes: bool,
         out: &mut Output,
     ) {
-        self.leave(out);
-        let term = self.next_term();
+        self.stop(out);
+        let term = Term { generation, number: self.next_number(), leader: self.me };
         // A node that does not know the members only looks for a more up-to-date node. It cannot
         // win, and it must remain able to replicate from an existing leader, so it does not vote
         // for itself.
         if lists.is_some() {
             self.hard_state.voted_term = Some(term);
-            if !needs_no_votes {
-                tracing::info!(term = term.number, "starting a shard election");
-            }
         }
         self.hard_state.requires_quorum = true;
         self.state = State::Candidate(Candidacy {
             term,
             lists,
-            needs_no_votes,
+            needs_no_votes: false,
+            needs_all_votes: false,
             is_forced: true,
             votes: self.is_intact.then_some(self.me).into_iter().collect(),
             rejections: BTreeMap::new(),
@@ -139,6 +158,14 @@ impl Member {
             asked_at: None,
             retry_at: None,
         });
+    }
+
+    /// Becomes a candidate that needs no votes.
+    fn appoint(&mut self, now: Millis, lists: JointMembership, out: &mut Output) {
+        self.become_candidate(now, self.hard_state.generation(), Some(lists), out);
+        if let State::Candidate(candidacy) = &mut self.state {
+            candidacy.needs_no_votes = true;
+        }
     }
 
     /// Turns the durability guarantee on, if enough replicas have caught up.
@@ -152,15 +179,16 @@ impl Member {
             false => JointMembership { current: Membership::default(), next: Some(list) },
         };
         self.keeps_leading = true;
-        self.become_candidate(now, Some(lists), true, out);
+        self.appoint(now, lists, out);
+        self.hard_state.group.current = self.propose_group();
         self.campaign(now, end, out);
     }
 
     /// Forced failover with data loss: this node leads with its own data, whatever the other
-    /// members have. The guarantee then starts again from an empty member list.
+    /// members have. That ends the group. The guarantee then starts again in a new one.
     pub(super) fn force_lead(&mut self, now: Millis, out: &mut Output) {
-        self.become_candidate(now, Some(JointMembership::default()), true, out);
-        if !self.environment.owns_slots {
+        self.appoint(now, JointMembership::default(), out);
+        if !self.environment.is_primary {
             out.start_failover = true;
         }
     }
@@ -168,22 +196,22 @@ impl Member {
     /// Takes the next step of the campaign: lead, give up, retry, transfer leadership or request
     /// votes.
     pub(super) fn campaign(&mut self, now: Millis, end: u64, out: &mut Output) {
-        let owns_slots = self.environment.owns_slots;
+        let is_primary = self.environment.is_primary;
         if self.is_elected() {
-            out.role.promote |= owns_slots;
+            out.role.promote |= is_primary;
             return;
         }
         let mine = self.position_for_votes(end);
         let State::Candidate(candidacy) = &mut self.state else { return };
-        if !owns_slots && now.since(candidacy.requested_at) > CAMPAIGN_TIMEOUT {
+        if !is_primary && now.since(candidacy.requested_at) > CAMPAIGN_TIMEOUT {
             self.state = State::Idle;
             return;
         }
-        let is_forced = candidacy.is_forced || owns_slots;
+        let is_forced = candidacy.is_forced || is_primary;
         if candidacy.retry_at.is_some_and(|retry_at| now >= retry_at) {
             return self.start_election(now, end, is_forced, out);
         }
-        if candidacy.needs_no_votes {
+        if candidacy.needs_no_votes || self.start_generation(now, end, out) {
             return;
         }
         let missing = self.missing_voters();
@@ -193,9 +221,8 @@ impl Member {
         let State::Candidate(candidacy) = &mut self.state else { return };
         if candidacy.asked_at.is_none_or(|asked_at| now.since(asked_at) >= REQUEST_INTERVAL) {
             candidacy.asked_at = Some(now);
-            let message =
-                ShardMessage::RequestVote { term: candidacy.term, position: mine, is_forced };
-            out.messages.extend(missing.into_iter().map(|to| (to, message.clone())));
+            let kind = MessageKind::RequestVote { term: candidacy.term, position: mine, is_forced };
+            missing.into_iter().for_each(|to| self.send(to, kind.clone(), out));
         }
     }
 
@@ -203,7 +230,7 @@ impl Member {
     /// in flight, so they may be past the offset that it names. But all their data of a term came
     /// from that term's leader. If this node was that leader and is intact, no member has more of
     /// the term, and the request names the maximum offset.
-    fn position_for_votes(&self, end: u64) -> LogPosition {
+    pub(super) fn position_for_votes(&self, end: u64) -> LogPosition {
         let position = self.log_position(end);
         let has_all = self.is_intact && self.led.is_some() && self.led == position.term;
         if has_all { LogPosition { offset: u64::MAX, ..position } } else { position }
@@ -236,19 +263,21 @@ impl Member {
         let is_ahead = |position: LogPosition| position > mine && position.term.is_some();
         let best = best.filter(|(_, rejection)| is_ahead(rejection.position));
         let Some((&to, _)) = best else { return false };
-        let has_failed = |id: &NodeId| {
-            self.environment.peers.iter().any(|peer| peer.id == *id && peer.has_failed)
-        };
-        let is_silent = |id: &&NodeId| !rejections.contains_key(*id) && !has_failed(id);
+        let is_silent = |id: &&NodeId| !rejections.contains_key(*id) && !self.has_failed(**id);
         let all_replied = missing.iter().find(is_silent).is_none();
         if !all_replied && now.since(candidacy.started_at) < TRANSFER_AFTER {
             return false;
         }
-        out.messages.push((to, ShardMessage::TransferLeadership));
+        self.give_way(to, out);
+        true
+    }
+
+    /// Stops leading or campaigning, and asks a more up-to-date node to take over.
+    pub(super) fn give_way(&mut self, to: NodeId, out: &mut Output) {
+        self.send(to, MessageKind::TransferLeadership, out);
         self.keeps_leading = false;
         self.state = State::Idle;
-        self.back_off(now);
-        true
+        self.back_off(self.now);
     }
 
     /// Handles a granted vote.
@@ -268,12 +297,11 @@ impl Member {
         }
     }
 
-    /// Handles a rejected vote request. `voted_term` is the sender's.
+    /// Handles a rejected vote request.
     pub(super) fn on_rejection(
         &mut self,
         now: Millis,
         (from, term): (NodeId, Term),
-        voted_term: Option<Term>,
         rejection: Rejection,
     ) {
         let wait = RETRY_DELAY + Millis(self.rng.below(RETRY_JITTER));
@@ -282,7 +310,7 @@ impl Member {
             && !candidacy.votes.contains(&from)
         {
             candidacy.rejections.insert(from, rejection);
-            if voted_term > Some(term) {
+            if rejection.voted_term > Some(term) && !candidacy.is_fenced_by(&rejection) {
                 candidacy.retry_at.get_or_insert(now + wait);
             }
         }

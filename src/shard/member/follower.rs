@@ -1,9 +1,8 @@
 //! The follower's side of the shard protocol: which primary a member replicates from, and when it
 //! acknowledges.
 
-use super::{HandshakeReply, Member, State};
-use crate::base::NodeId;
-use crate::shard::{MembershipEntry, Term};
+use super::{Member, State};
+use crate::shard::{Exit, Group, HandshakeReply, Identity, MembershipEntry, Term};
 
 /// The error for a primary whose term is stale (lower than the term that this node has voted in or
 /// replicated from) or implausible.
@@ -19,15 +18,21 @@ pub enum PrimaryRejected {
     /// The primary's guarantee is off, and it has never seen this member's term. So it has lost its
     /// hard state, and its data with it.
     LostState,
+    /// The primary is outside this member's group, which has not ended.
+    OtherGroup,
 }
 
 impl Member {
-    /// The node ID and voted term that this replica sends to a primary in the handshake. `None` if
-    /// the durability guarantee is neither on nor configured (`is_wanted`).
+    /// What this replica sends to a primary in the handshake. `None` if the durability guarantee is
+    /// neither on nor configured (`is_wanted`).
     #[must_use]
-    pub fn handshake_identity(&self, is_wanted: bool) -> Option<(NodeId, Option<Term>)> {
-        (is_wanted || self.hard_state.requires_quorum)
-            .then_some((self.me, self.hard_state.voted_term))
+    pub fn handshake_identity(&self, is_wanted: bool) -> Option<Identity> {
+        (is_wanted || self.hard_state.requires_quorum).then_some(Identity {
+            id: self.me,
+            voted_term: self.hard_state.voted_term,
+            group: self.hard_state.group.current,
+            version: self.version,
+        })
     }
 
     /// Prepares to replicate from the primary that sent `reply`. The caller must then wait for
@@ -41,38 +46,102 @@ impl Member {
         reply: HandshakeReply,
         is_identified: bool,
     ) -> Result<(), PrimaryRejected> {
-        match reply {
-            HandshakeReply::Leads(term, goal) => self.follow(term, goal),
-            HandshakeReply::GuaranteeOff(voted_term)
-                if is_identified || self.trusts(voted_term) =>
-            {
-                self.follow_without_guarantee();
-                Ok(())
+        if reply.term().is_some_and(|term| !self.is_plausible(term)) {
+            return Err(PrimaryRejected::StaleTerm);
+        }
+        let exit = self.exit_for(reply, is_identified);
+        self.has_foreign_primary = exit == Err(PrimaryRejected::OtherGroup);
+        let exit = exit?;
+        self.holds_commit = false;
+        let HandshakeReply::Leads(term, goal, groups) = reply else {
+            self.follow_without_guarantee(exit.unwrap_or(Exit::Ended));
+            return Ok(());
+        };
+        if let Some(exit) = exit {
+            self.exit_group(exit);
+            self.on_full_sync();
+        }
+        self.follow(term, goal, groups.own)
+    }
+
+    /// Whether this node may replicate from that primary, and how it leaves its group if it must.
+    fn exit_for(
+        &self,
+        reply: HandshakeReply,
+        is_identified: bool,
+    ) -> Result<Option<Exit>, PrimaryRejected> {
+        let (groups, mine) = (reply.groups(), self.hard_state.group.active());
+        if groups.exit == Some(Exit::Ended) {
+            return Ok(mine.map(|_| Exit::Ended));
+        }
+        // In a cluster, this node would not be that primary's replica unless they shared a shard.
+        let is_off = match reply {
+            HandshakeReply::Leads(..) => {
+                is_identified && groups.own.is_some_and(|it| !it.is_active)
             }
-            HandshakeReply::GuaranteeOff(_) => Err(PrimaryRejected::LostState),
+            HandshakeReply::GuaranteeOff(voted_term, _) => {
+                let own_vote = self.hard_state.voted_term.map(Term::without_generation);
+                let is_free = !self.hard_state.requires_quorum || self.is_primary_named;
+                if !is_identified && !is_free && voted_term < own_vote {
+                    return Err(PrimaryRejected::LostState);
+                }
+                true
+            }
+        };
+        let has_nothing = is_identified && self.entry.is_none();
+        if mine.is_none() || mine == groups.own.map(|group| group.id) {
+            Ok(None)
+        } else if self.is_primary_named {
+            Ok(Some(Exit::Left))
+        } else if groups.exit.is_none() && is_off {
+            Ok(Some(Exit::Ended))
+        } else if groups.exit.is_none() && has_nothing {
+            Ok(Some(Exit::Left))
+        } else {
+            Err(PrimaryRejected::OtherGroup)
         }
     }
 
-    /// Whether to replicate from a primary that has this voted term and whose guarantee is off.
-    pub(super) fn trusts(&self, voted_term: Option<Term>) -> bool {
-        !self.hard_state.requires_quorum
-            || self.is_primary_named
-            || voted_term >= self.hard_state.voted_term
-    }
-
-    pub(super) fn follow_without_guarantee(&mut self) {
-        self.hard_state.requires_quorum = false;
+    pub(super) fn follow_without_guarantee(&mut self, exit: Exit) {
+        self.exit_group(exit);
         (self.entry, self.is_intact) = (None, false);
         (self.state, self.has_linked, self.is_primary_named) = (State::Idle, true, false);
     }
 
-    fn follow(&mut self, term: Term, goal: u64) -> Result<(), PrimaryRejected> {
-        if Some(term) < self.hard_state.voted_term || !self.is_plausible(term) {
+    /// Makes the primary's group this node's. A vote from an earlier stay in it applies again.
+    fn join(&mut self, group: Option<Group>) {
+        let state = &mut self.hard_state;
+        if state.group.active().is_some() {
+            return;
+        }
+        state.group.current = group;
+        if let Some(former) = state.group.former(state.group.id()) {
+            state.group.former.retain(|other| other.id != former.id);
+            state.group.current = Some(Group { id: former.id, is_active: true });
+            state.voted_term = state.voted_term.max(former.voted_term);
+        }
+        state.requires_quorum = true;
+        if self.entry.as_ref().is_some_and(|entry| !self.is_own(entry)) {
+            self.on_full_sync();
+        }
+    }
+
+    fn follow(
+        &mut self,
+        term: Term,
+        goal: u64,
+        group: Option<Group>,
+    ) -> Result<(), PrimaryRejected> {
+        // A returning node joins in any case, so that its next handshake reports its old vote.
+        let is_returning = self.hard_state.group.former(group.map(|group| group.id)).is_some();
+        if is_returning || Some(term) >= self.hard_state.voted_term {
+            self.join(group);
+        }
+        if Some(term) < self.hard_state.voted_term {
             return Err(PrimaryRejected::StaleTerm);
         }
         self.hard_state.voted_term = Some(term);
-        self.hard_state.requires_quorum = true;
-        self.seen = self.seen.max(term.number);
+        self.seen.number = self.seen.number.max(term.number);
         self.state = State::Follower { term, goal };
         (self.has_linked, self.keeps_leading, self.has_pending_transfer) = (true, false, false);
         self.is_primary_named = false;
@@ -98,15 +167,24 @@ impl Member {
 
     /// Applies a membership entry from the primary's stream.
     pub(super) fn apply_entry(&mut self, entry: MembershipEntry) {
-        if !self.is_plausible(entry.term) {
+        if !self.is_plausible(entry.term) || self.version < 2 && entry.group.is_some() {
             return;
         }
-        self.seen = self.seen.max(entry.term.number);
-        // A replica that catches up also receives entries of earlier terms that turned the
-        // guarantee off.
-        let is_past = matches!(self.state, State::Follower { term, .. } if entry.term < term);
-        if entry.lists.is_off() && !is_past {
-            self.hard_state.requires_quorum = false;
+        self.seen.number = self.seen.number.max(entry.term.number);
+        // A replica that catches up also receives entries of earlier terms, which may belong to
+        // a guarantee or a group that has ended since.
+        let is_past = matches!(self.state, State::Follower { term, .. }
+            if entry.term.without_generation() < term.without_generation());
+        let own = &mut self.hard_state.group;
+        if is_past {
+            if entry.group.is_some_and(|it| it.is_active && Some(it.id) != own.id()) {
+                (self.entry, self.is_intact) = (None, false);
+                return;
+            }
+        } else if entry.lists.is_off() {
+            self.exit_group(Exit::Ended);
+        } else if self.hard_state.requires_quorum && own.active().is_none() {
+            own.current = entry.group;
         }
         self.entry = Some(entry);
     }
@@ -130,7 +208,10 @@ impl Member {
         };
         // Entries of a later term are acknowledged only on a link that was opened in that term.
         let is_of_term = self.entry.as_ref().is_none_or(|entry| entry.term <= term);
-        is_of_term && self.has_persisted(term)
+        // A proposal is acknowledged only once it is persisted, which the next handshake ensures.
+        let group = self.hard_state.group.id();
+        let has_saved_group = group.is_none() || self.persisted.group.id() == group;
+        is_of_term && has_saved_group && self.has_persisted(term)
     }
 
     /// Marks a recovering member as intact once it has reached the offset that its primary named in

@@ -6,10 +6,11 @@
 //! shard message, which only the cluster bus or a sentinel delivers, and only to a node that it
 //! knows.
 
+use super::candidate::Rejection;
 use super::leader::Link;
 use super::{Member, Output, State};
 use crate::base::{Millis, NodeId};
-use crate::shard::{LogPosition, ShardMessage, Term};
+use crate::shard::{Exit, Group, Groups, HandshakeReply, Identity, LogPosition, MessageKind, Term};
 
 /// Size of the link table at which links of unknown nodes are dropped. No real primary has this
 /// many replicas.
@@ -22,26 +23,6 @@ const UNKNOWN_MAX: usize = 16;
 /// highest term seen.
 const REPORTED_TERM_SLACK: u64 = 1 << 20;
 
-/// The primary's reply to a replica's `REPLCONF shard-member`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HandshakeReply {
-    /// The primary leads this term, and its log ends at this offset.
-    Leads(Term, u64),
-    /// The primary's durability guarantee is off. The value is its voted term.
-    GuaranteeOff(Option<Term>),
-}
-
-impl HandshakeReply {
-    /// The term in which the link is opened.
-    #[must_use]
-    pub fn term(self) -> Option<Term> {
-        match self {
-            HandshakeReply::Leads(term, _) => Some(term),
-            HandshakeReply::GuaranteeOff(_) => None,
-        }
-    }
-}
-
 impl Member {
     /// Handles a replica's handshake. A client `is_trusted` if it may change this node's role
     /// anyway. `end` is the log's end offset. Returns `None` while it is not known whether this
@@ -49,57 +30,83 @@ impl Member {
     pub fn on_handshake(
         &mut self,
         now: Millis,
-        (from, vote): (NodeId, Option<Term>),
+        identity: Identity,
         is_trusted: bool,
         end: u64,
     ) -> Option<HandshakeReply> {
-        let (credible, is_known) = (self.credible(now, vote), self.knows(from));
-        if is_trusted
-            && let State::Leader(leadership) = &mut self.state
-            && let Some(vote) = credible.filter(|vote| *vote > leadership.term)
-        {
-            self.seen = self.seen.max(vote.number);
-            leadership.stale_since.get_or_insert(now);
+        let version = identity.version.min(self.version);
+        let (theirs, own) = (identity.group.and_then(Group::active), &self.hard_state.group);
+        // A node that wants the guarantee and has never had a term cannot be the group's successor.
+        let is_new = self.environment.wanted > 0 && self.hard_state.voted_term.is_none();
+        let exit = own.former(theirs).map(|former| former.exit);
+        let exit = exit.or(theirs.filter(|_| is_new).map(|_| Exit::Left));
+        let groups =
+            if version < 2 { Groups::default() } else { Groups { own: own.current, exit } };
+        // A version 1 replica gets the data of an active group, but never counts. Its term in the
+        // reply makes it wait for shard votes, which it cannot get.
+        if let Some(term) = self.leader_term().filter(|_| version < 2 && own.active().is_some()) {
+            self.link(identity.id, Link::new(None, u64::MAX, version));
+            let term = term.without_generation();
+            let term = identity.voted_term.map_or(term, |vote| vote.max(term));
+            return Some(HandshakeReply::Leads(term, end, groups));
+        }
+        let vote = match theirs {
+            Some(id) if Some(id) == own.id() => identity.voted_term,
+            // A vote in another group says nothing about this one.
+            Some(_) if self.hard_state.requires_quorum => None,
+            _ => identity.voted_term.map(Term::without_generation),
+        };
+        if !self.admit(now, (identity.id, vote), is_trusted) {
             return None;
         }
-        let term = match &mut self.state {
-            State::Leader(leadership) if vote > Some(leadership.term) => {
-                if is_known || leadership.to_ask.len() < UNKNOWN_MAX {
-                    leadership.to_ask.insert(from);
-                }
-                return None;
+        let term = self.leader_term();
+        self.link(identity.id, Link::new(term, end, version));
+        let off = HandshakeReply::GuaranteeOff(self.hard_state.voted_term, groups);
+        Some(term.map_or(off, |term| HandshakeReply::Leads(term, end, groups)))
+    }
+
+    /// Handles the vote that a replica reports. Returns whether the replica may connect.
+    fn admit(
+        &mut self,
+        now: Millis,
+        (from, vote): (NodeId, Option<Term>),
+        is_trusted: bool,
+    ) -> bool {
+        let (credible, is_known) = (self.credible(now, vote), self.knows(from));
+        let number = credible.map_or(0, |vote| vote.number);
+        let State::Leader(leadership) = &mut self.state else {
+            // Without a leader the report forces nothing: the next term is merely higher.
+            self.seen.number = self.seen.number.max(number);
+            // The guarantee was ended here, which holds whichever replica campaigned meanwhile.
+            // A node that has only lost its saved state lacks that entry, and is not trusted.
+            let has_ended = self.entry.as_ref().is_some_and(|entry| entry.lists.is_off());
+            if has_ended && !self.hard_state.requires_quorum {
+                self.hard_state.voted_term = self.hard_state.voted_term.max(credible);
             }
-            State::Leader(leadership) => Some(leadership.term),
-            _ => {
-                // Without a leader the report forces nothing: the next term is merely higher.
-                self.seen = self.seen.max(credible.map_or(0, |vote| vote.number));
-                if self.hard_state.requires_quorum {
-                    return None;
-                }
-                // The guarantee was ended here, which holds whichever replica campaigned meanwhile.
-                // A node that has only lost its saved state lacks that entry, and is not trusted.
-                if self.entry.as_ref().is_some_and(|entry| entry.lists.is_off()) {
-                    self.hard_state.voted_term = self.hard_state.voted_term.max(credible);
-                }
-                None
-            }
+            return !self.hard_state.requires_quorum;
         };
-        self.link(from, Link::new(term, end));
-        let off = HandshakeReply::GuaranteeOff(self.hard_state.voted_term);
-        Some(term.map_or(off, |term| HandshakeReply::Leads(term, end)))
+        if vote <= Some(leadership.term) {
+            return true;
+        }
+        // For a later generation, the leader needs the replica's log position too.
+        if is_trusted && credible.is_some_and(|it| it.generation == leadership.term.generation) {
+            self.seen.number = self.seen.number.max(number);
+            leadership.stale_since.get_or_insert(now);
+        } else if is_known || leadership.to_ask.len() < UNKNOWN_MAX {
+            leadership.to_ask.insert(from);
+        }
+        false
     }
 
     /// The reported vote, if elections can have reached its term.
     fn credible(&self, now: Millis, vote: Option<Term>) -> Option<Term> {
-        let highest = self.seen.max(now.0.saturating_add(REPORTED_TERM_SLACK));
+        let highest = self.seen.number.max(now.0.saturating_add(REPORTED_TERM_SLACK));
         vote.filter(|vote| vote.number <= highest)
     }
 
     /// Whether the cluster, the sentinels or the member list name this node as part of the shard.
-    fn knows(&self, id: NodeId) -> bool {
-        self.environment.peers.iter().any(|peer| peer.id == id)
-            || self.environment.electable.contains(&id)
-            || self.entry.as_ref().is_some_and(|entry| entry.lists.members().contains(&id))
+    pub(super) fn knows(&self, id: NodeId) -> bool {
+        self.peer(id).is_some() || self.environment.electable.contains(&id) || self.lists(id)
     }
 
     /// Adds a link. When the table is full, the links of unknown nodes are dropped, so that they
@@ -119,22 +126,32 @@ impl Member {
     pub(super) fn ask_for_reported_votes(&mut self, out: &mut Output) {
         let State::Leader(leadership) = &mut self.state else { return };
         let position = LogPosition { term: None, offset: 0 };
-        let message =
-            ShardMessage::RequestVote { term: leadership.term, position, is_forced: false };
-        for to in std::mem::take(&mut leadership.to_ask) {
-            leadership.has_asked = true;
-            out.messages.push((to, message.clone()));
-        }
+        let kind = MessageKind::RequestVote { term: leadership.term, position, is_forced: false };
+        let nodes = std::mem::take(&mut leadership.to_ask);
+        leadership.has_asked |= !nodes.is_empty();
+        nodes.into_iter().for_each(|to| self.send(to, kind.clone(), out));
     }
 
-    /// A replica has rejected a request for `term`; `vote` is the highest term it has voted in.
-    pub(super) fn confirm_vote(&mut self, now: Millis, term: Term, vote: Option<Term>) {
-        if let State::Leader(leadership) = &mut self.state
-            && leadership.has_asked
-            && leadership.term == term
-            && vote > Some(term)
-        {
-            leadership.stale_since.get_or_insert(now);
+    /// Handles a replica's rejection of the leader's own `term`.
+    pub(super) fn confirm_vote(
+        &mut self,
+        (from, term): (NodeId, Term),
+        rejection: Rejection,
+        out: &mut Output,
+    ) {
+        let (is_superseded, is_member) = (self.is_superseded(), self.lists(from));
+        let State::Leader(leadership) = &mut self.state else { return };
+        let Some(vote) = rejection.voted_term.filter(|vote| *vote > term) else { return };
+        if !leadership.has_asked || leadership.term != term {
+            return;
+        }
+        if is_superseded {
+            tracing::warn!(node = %from, "this primary was replaced in a later shard generation");
+            self.give_way(from, out);
+        } else if vote.generation == term.generation {
+            leadership.stale_since.get_or_insert(self.now);
+        } else if rejection.is_intact || !is_member {
+            leadership.voted_ahead.insert(from);
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The inputs, events and output of the shard member.
 
-use crate::base::{NodeId, ReplId};
+use super::Report;
+use crate::base::{GroupId, NodeId, ReplId};
 use crate::shard::{HardState, MembershipEntry, RoleChanges, ShardMessage, Term};
 
 /// Another node of the shard that can be a member.
@@ -26,8 +27,8 @@ pub enum FailoverAuthority {
 /// The member's environment, according to the settings and to the cluster or the sentinels.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Environment {
-    /// This node owns the shard's slots.
-    pub owns_slots: bool,
+    /// This node has the primary role, with or without slots.
+    pub is_primary: bool,
     pub is_replica: bool,
     /// This node is a replica whose primary has not failed.
     pub has_primary: bool,
@@ -43,6 +44,45 @@ pub struct Environment {
     /// replica.
     pub electable: Vec<NodeId>,
     pub authority: FailoverAuthority,
+    pub is_cluster: bool,
+    /// The transport carries the messages of version 2: the cluster bus, or every sentinel.
+    pub supports_groups: bool,
+    /// This node reaches a majority of the cluster's primaries, or of the sentinels.
+    pub reaches_majority: bool,
+    /// The cluster wants this node to move to another shard.
+    pub departure: Option<Departure>,
+}
+
+/// A move to another shard that waits for [`Output::released`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Departure {
+    /// A random number that tells this attempt from earlier ones.
+    pub request: u64,
+    pub reason: Reason,
+    /// The primary that must release this replica. `None` on a drained primary, which dissolves its
+    /// group.
+    pub primary: Option<NodeId>,
+}
+
+/// Why a node moves to another shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    /// CLUSTER REPLICATE. The node may leave even if its shard then has too few members.
+    Operator,
+    /// Replica migration. The node leaves only after it is removed from the member list.
+    Migration,
+    /// Gossip says that the shard has no slots left. The node leaves only if its group has ended.
+    Gossip,
+}
+
+/// The state of a member that leads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Leading {
+    /// See [`Member::active_group`](super::Member::active_group).
+    pub group: Option<GroupId>,
+    pub term: Term,
+    /// See [`Member::commit_offset`](super::Member::commit_offset).
+    pub commit_offset: Option<u64>,
 }
 
 /// An input that the driver passes to the member.
@@ -61,6 +101,8 @@ pub enum Input {
     },
     /// An operator forces this node to lead with the data that it has (`GIVE-UP-DATA`).
     ForceLead,
+    /// An operator declares that this node will not return.
+    Forget(NodeId),
     /// This node has left its shard. `me` is its node ID from now on.
     LeftShard {
         me: NodeId,
@@ -89,6 +131,8 @@ pub enum MemberEvent {
     FullSync,
     /// The primary's stream contains this membership entry.
     EntryReceived(MembershipEntry),
+    /// The primary's stream contains this record.
+    RecordReceived(String),
     /// The stream to a member has started. A leader appends its membership entry again, so that
     /// the member receives it.
     ReplicaConnected,
@@ -122,8 +166,18 @@ pub struct Output {
     pub eligibility: LeaderEligibility,
     /// Another member has asked this node to take over (leadership transfer).
     pub has_pending_transfer: bool,
-    /// A description of the missing voters, if this node owns slots but lacks a quorum.
+    /// A description of the missing voters, if this node is a primary but lacks a quorum.
     pub waiting_for: Option<String>,
+    pub report: Option<Report>,
+    pub leading: Option<Leading>,
+    /// See [`Member::active_group`](super::Member::active_group).
+    pub active_group: Option<GroupId>,
+    /// This node of the group leads a later term than this node's log has.
+    pub follow: Option<NodeId>,
+    /// The request of the [`Departure`] that may now take place.
+    pub released: Option<u64>,
+    /// The input was [`Input::LeftShard`].
+    pub has_left: bool,
 }
 
 /// Whether this node may lead the shard.

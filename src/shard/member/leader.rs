@@ -1,10 +1,11 @@
 //! The leader's side of the shard protocol: the commit offset and membership changes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::{FailoverAuthority, Member, Output, State};
+use super::departure::Leaver;
+use super::{FailoverAuthority, Leading, Member, Output, State};
 use crate::base::{Millis, NodeId};
-use crate::shard::{JointMembership, Log, Membership, MembershipEntry, Term};
+use crate::shard::{Exit, Group, JointMembership, Log, Membership, MembershipEntry, Term};
 
 /// How long a leader waits to be replaced, after a replica has voted in a higher term, before it
 /// campaigns again.
@@ -19,6 +20,8 @@ pub(super) struct Leadership {
     first_entry_end: Option<u64>,
     /// The offset just after the latest membership entry.
     last_entry_end: Option<u64>,
+    /// The offset just after this term's first entry that names the group.
+    pub proposal_end: Option<u64>,
     /// When the leader learned that a replica has voted in a higher term.
     pub stale_since: Option<Millis>,
     /// The guarantee was off before this term.
@@ -28,6 +31,9 @@ pub(super) struct Leadership {
     pub to_ask: BTreeSet<NodeId>,
     /// The leader has asked a replica for its vote since the election.
     pub has_asked: bool,
+    /// Replicas that cannot connect, because they have voted in a generation that never started.
+    pub voted_ahead: BTreeSet<NodeId>,
+    pub leavers: BTreeMap<NodeId, Leaver>,
 }
 
 /// The leader's record of a member that replicates from it.
@@ -39,15 +45,13 @@ pub(super) struct Link {
     /// offset.
     goal: u64,
     pub acknowledged: u64,
+    /// The highest version of the protocol that the replica speaks.
+    pub version: u8,
 }
 
 impl Link {
-    pub(super) fn new(term: Option<Term>, goal: u64) -> Link {
-        Link { term, goal, acknowledged: 0 }
-    }
-
-    fn is_caught_up(&self) -> bool {
-        self.acknowledged >= self.goal
+    pub(super) fn new(term: Option<Term>, goal: u64, version: u8) -> Link {
+        Link { term, goal, acknowledged: 0, version }
     }
 }
 
@@ -92,17 +96,32 @@ impl Member {
             term,
             first_entry_end: None,
             last_entry_end: None,
+            proposal_end: None,
             stale_since: None,
             is_first,
             to_ask: BTreeSet::new(),
             has_asked: false,
+            voted_ahead: BTreeSet::new(),
+            leavers: BTreeMap::new(),
         });
         (self.is_intact, self.keeps_leading, self.term_end) = (true, true, None);
         self.led = Some(term);
         self.has_pending_transfer = false;
         self.links.clear();
-        self.entry = Some(MembershipEntry { term, lists });
+        // The node may have crashed before it saved the latest stage that its log has.
+        let in_log = self.entry.as_ref().and_then(|entry| entry.group);
+        let in_log = in_log.filter(|it| it.is_active && Some(it.id) == self.hard_state.group.id());
+        self.set_entry(term, lists, in_log.or(self.hard_state.group.current));
         true
+    }
+
+    /// Sets the leader's next membership entry. Version 1 can read one that ends the guarantee.
+    fn set_entry(&mut self, term: Term, lists: JointMembership, group: Option<Group>) {
+        self.hard_state.group.current = group;
+        self.entry = Some(match lists.is_off() {
+            true => MembershipEntry { term: term.without_generation(), lists, group: None },
+            false => MembershipEntry { term, lists, group },
+        });
     }
 
     /// Appends the latest membership entry to the log, if this node leads.
@@ -113,9 +132,10 @@ impl Member {
         let end = log.append(entry);
         leadership.first_entry_end.get_or_insert(end);
         leadership.last_entry_end = Some(end);
+        leadership.proposal_end = entry.group.and(leadership.proposal_end.or(Some(end)));
         if entry.lists.is_off() {
             // From now on, the node that the cluster elects needs no shard votes.
-            self.hard_state.requires_quorum = false;
+            self.exit_group(Exit::Ended);
             self.state = State::Idle;
         }
     }
@@ -126,25 +146,61 @@ impl Member {
         }
     }
 
+    /// The link of a replica whose acknowledgements count. Version 1 acknowledges a group's entries
+    /// without reading them.
+    fn counted_link(&self, id: &NodeId) -> Option<&Link> {
+        self.links.get(id).filter(|it| it.version >= 2 || self.hard_state.group.current.is_none())
+    }
+
+    pub(super) fn has_caught_up(&self, id: &NodeId) -> bool {
+        self.counted_link(id).is_some_and(|link| link.acknowledged >= link.goal)
+    }
+
     /// The commit offset: writes up to it may be acknowledged. `None` means that the offset does
     /// not advance.
     #[must_use]
     pub fn commit_offset(&self) -> Option<u64> {
         if !self.hard_state.requires_quorum {
-            return Some(u64::MAX);
+            return (!self.holds_commit || self.environment.wanted == 0).then_some(u64::MAX);
         }
+        self.quorum_offset().filter(|_| !self.is_short_after_replacement())
+    }
+
+    /// Whether a replacement has left a lower W than the setting. Clients then wait.
+    pub(super) fn is_short_after_replacement(&self) -> bool {
+        self.entry.as_ref().is_some_and(|MembershipEntry { term, lists, .. }| {
+            let latest = lists.next.as_ref().unwrap_or(&lists.current);
+            term.generation > 0 && latest.needed < self.environment.wanted.max(1)
+        })
+    }
+
+    /// The offset that a write quorum has acknowledged, once it includes an entry of this term.
+    pub(super) fn quorum_offset(&self) -> Option<u64> {
         if self.shutdown.is_some() {
             return None; // a write acknowledged now might miss the final save
         }
         let (State::Leader(leadership), Some(entry)) = (&self.state, &self.entry) else {
             return None;
         };
-        let has = |id: &NodeId| self.links.get(id).map_or(0, |link| link.acknowledged);
+        let has = |id: &NodeId| self.counted_link(id).map_or(0, |link| link.acknowledged);
         let quorum_offset = entry.lists.acknowledged(self.me, has);
         leadership
             .first_entry_end
             .filter(|first_entry_end| quorum_offset >= *first_entry_end)
             .map(|_| quorum_offset)
+    }
+
+    /// Whether this node leads, and a write quorum has its latest membership entry.
+    pub(super) fn is_entry_committed(&self) -> bool {
+        let State::Leader(leadership) = &self.state else { return false };
+        leadership.last_entry_end.is_some_and(|end| self.quorum_offset() >= Some(end))
+    }
+
+    /// The group, term and commit offset, if this node leads.
+    #[must_use]
+    pub fn leadership(&self) -> Option<Leading> {
+        let term = self.leader_term()?;
+        Some(Leading { group: self.active_group(), term, commit_offset: self.commit_offset() })
     }
 
     /// The term that this node leads, if any.
@@ -168,19 +224,27 @@ impl Member {
         if leadership.stale_since.is_some_and(|since| now.since(since) >= STALE_TERM_GRACE) {
             return self.start_election(now, end, true, out);
         }
-        let Some(MembershipEntry { term, lists: before }) = &self.entry else { return };
-        let is_committed = leadership
-            .last_entry_end
-            .is_some_and(|last_entry_end| self.commit_offset() >= Some(last_entry_end));
-        let (term, is_starting) = (*term, before.starting().is_some());
-        let Some(lists) = self.next_lists(before, is_committed) else { return };
+        let term = leadership.term;
+        self.release_leavers(out);
+        if self.start_generation(now, end, out) {
+            return;
+        }
+        let Some(before) = self.entry.clone() else { return };
+        let lists = self.next_lists(&before.lists, self.is_entry_committed());
+        let group = self.next_group();
+        if lists.is_none() && group == before.group {
+            return;
+        }
         if let State::Leader(leadership) = &mut self.state {
             leadership.last_entry_end = None;
-            // A new leader that lacks this entry may abandon turning the guarantee on, so nothing
-            // is committed before the entry is.
-            leadership.first_entry_end.take_if(|_| is_starting);
+            // A new leader that lacks this entry may abandon turning the guarantee on, and version
+            // 1 replicas have skipped the entries of a withdrawn proposal. In both cases nothing is
+            // committed before this entry is.
+            let has_started = before.lists.starting().is_some() && lists.is_some();
+            let is_withdrawn = before.group.is_some() && group.is_none();
+            leadership.first_entry_end.take_if(|_| has_started || is_withdrawn);
         }
-        self.entry = Some(MembershipEntry { term, lists });
+        self.set_entry(term, lists.unwrap_or(before.lists), group);
         self.append_entry(log);
     }
 
@@ -195,7 +259,9 @@ impl Member {
             // The guarantee does not hold yet, so an outdated first list is dropped, and the leader
             // starts again with another.
             let wanted = self.wanted_list(first);
-            let fits = wanted.needed == first.needed && wanted.members.is_superset(&first.members);
+            let fits = wanted.needed == first.needed
+                && wanted.members.is_superset(&first.members)
+                && first.members.is_disjoint(&self.hard_state.group.lost);
             return (!fits).then(JointMembership::default);
         }
         if !is_committed {
@@ -218,21 +284,26 @@ impl Member {
         let Some(first_entry_end) = entry.lists.starting().and(leadership.first_entry_end) else {
             return Vec::new();
         };
-        let knows =
-            |id: &NodeId| self.links.get(id).is_some_and(|it| it.acknowledged >= first_entry_end);
+        let knows = |id: &NodeId| {
+            self.counted_link(id).is_some_and(|it| it.acknowledged >= first_entry_end)
+        };
         self.environment.electable.iter().copied().filter(|id| !knows(id)).collect()
     }
 
     /// The member list that the shard should have: the present members and the replicas that have
-    /// caught up. Failed nodes are removed, unless too few members would remain.
+    /// caught up. Failed, lost and leaving nodes are removed, unless too few members would remain.
     pub(super) fn wanted_list(&self, present: &Membership) -> Membership {
         let wanted = self.environment.wanted;
-        if wanted == 0 || self.environment.authority == FailoverAuthority::IgnoresVotes {
+        let is_unsupported = self.environment.authority == FailoverAuthority::IgnoresVotes;
+        if wanted == 0 || is_unsupported || self.is_dissolving() {
             return Membership::default();
         }
-        let counts = |id: &NodeId| {
-            present.members.contains(id) || self.links.get(id).is_some_and(Link::is_caught_up)
+        let is_going = |id: &NodeId| {
+            self.hard_state.group.lost.contains(id)
+                || matches!(&self.state, State::Leader(it) if it.leavers.contains_key(id))
         };
+        let counts =
+            |id: &NodeId| (present.members.contains(id) || self.has_caught_up(id)) && !is_going(id);
         let here =
             self.environment.peers.iter().filter(|peer| !peer.has_failed).map(|peer| peer.id);
         let mut members: BTreeSet<NodeId> = here.filter(counts).collect();

@@ -2,18 +2,25 @@
 
 use std::collections::BTreeSet;
 
-use tracing::{Level, info};
+use tracing::{Level, info, warn};
 
 use super::Member;
-use crate::base::NodeId;
-use crate::shard::Membership;
+use crate::base::{Millis, NodeId};
+use crate::shard::{Membership, Problem};
+
+/// A problem is logged once it has lasted this long. Elections and restarts cause brief ones.
+const PROBLEM_LOGGED_AFTER: Millis = Millis(3000);
 
 /// The state that the server log last reported, so that each change is logged once.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Logged {
     list: Membership,
     is_active: bool,
+    has_group: bool,
 }
+
+/// The name of the present problem, when it began, and whether it was logged.
+pub(super) type LoggedProblem = Option<(&'static str, Millis, bool)>;
 
 impl Member {
     /// Logs what has changed since the previous call.
@@ -45,6 +52,10 @@ impl Member {
             );
             self.logged.list = list.clone();
         }
+        if let Some(group) = self.active_group().filter(|_| !self.logged.has_group) {
+            info!(%group, "shard protocol version 2 active");
+            self.logged.has_group = true;
+        }
         match (self.report().map(|report| report.guarantee), self.logged.is_active) {
             (Some("kept"), false) => info!(term, "durability guarantee active"),
             (Some("acknowledged"), true) => {
@@ -53,6 +64,22 @@ impl Member {
             _ => return,
         }
         self.logged.is_active = !self.logged.is_active;
+    }
+
+    /// Logs a lasting problem with its remedy, and later its end.
+    pub(super) fn log_problem(&mut self, problem: Option<&Problem>) {
+        let name = problem.map(Problem::name);
+        if let Some((problem, _, true)) = self.logged_problem.take_if(|it| Some(it.0) != name) {
+            info!(problem, "shard problem ended");
+        }
+        let Some(problem) = problem else { return };
+        let (name, since, is_logged) =
+            self.logged_problem.get_or_insert((problem.name(), self.now, false));
+        if !*is_logged && self.now.since(*since) >= PROBLEM_LOGGED_AFTER {
+            let (reason, remedy) = (problem.reason(), problem.remedy(self.environment.is_cluster));
+            warn!(problem = *name, reason, remedy, "durability guarantee is not fully in force");
+            *is_logged = true;
+        }
     }
 }
 

@@ -1,36 +1,44 @@
-//! The shard member state machine: its state, its entry points and its voting rule.
+//! The shard member state machine: its state and its entry points.
 //!
 //! Several threads of a node share the member under one lock. The control thread steps it, the
 //! replication thread reports role changes, and the threads that serve replicas report their
 //! acknowledgements. Callers read the log's end offset while they hold that lock, so the member
 //! cannot acknowledge data that one of its votes did not take into account.
 
+mod activation;
 mod candidate;
 mod confirmation;
+mod departure;
 mod follower;
 mod handshake;
 mod io;
 mod leader;
 mod logging;
+mod records;
+mod replacement;
 mod report;
 mod shutdown;
 #[cfg(test)]
 mod tests;
+mod voter;
 
 use std::collections::BTreeMap;
 
-use self::candidate::{Candidacy, Rejection};
+use self::candidate::Candidacy;
 pub use self::confirmation::{Confirmation, ConfirmationState};
 pub use self::follower::{PrimaryRejected, StaleTerm};
-pub use self::handshake::HandshakeReply;
 pub use self::io::{
-    Environment, FailoverAuthority, Input, LeaderEligibility, MemberEvent, Output, Peer,
+    Departure, Environment, FailoverAuthority, Input, LeaderEligibility, Leading, MemberEvent,
+    Output, Peer, Reason,
 };
 use self::leader::{Leadership, Link};
-use self::logging::Logged;
+use self::logging::{Logged, LoggedProblem};
 pub use self::report::Report;
 use self::shutdown::ShuttingDown;
-use super::{CleanShutdown, HardState, Log, LogPosition, MembershipEntry, ShardMessage, Term};
+use super::{
+    CleanShutdown, Exit, HardState, Log, LogPosition, MembershipEntry, MessageKind, ShardMessage,
+    Term, VERSION,
+};
 use crate::base::epoch::ceiling;
 use crate::base::{Millis, NodeId, Rng};
 
@@ -51,12 +59,23 @@ enum State {
     },
 }
 
+/// The highest values that a member has seen in other nodes' terms and logs.
+#[derive(Clone, Copy, Debug, Default)]
+struct Seen {
+    number: u64,
+    generation: u64,
+    /// The generation of a log, which unlike that of a vote shows that a replacement took place.
+    log_generation: u64,
+}
+
 /// One node's state machine in the shard protocol. It acts as voter, candidate, leader and
 /// follower, and does no I/O.
 #[derive(Clone, Debug)]
 pub struct Member {
     me: NodeId,
     rng: Rng,
+    /// The highest version of the protocol that this member speaks.
+    version: u8,
     environment: Environment,
     hard_state: HardState,
     /// The hard state that is known to be on disk.
@@ -75,27 +94,34 @@ pub struct Member {
     /// The latest term that this process has led, provided that it has had all data of that term
     /// ever since.
     led: Option<Term>,
-    /// The highest term number that this node has seen.
-    seen: u64,
+    seen: Seen,
     /// The number of the term in the saved state when this process started.
     term_at_start: u64,
     /// The time of the latest step.
     now: Millis,
     /// The node does not campaign on its own before this time.
     backoff_until: Millis,
-    /// The node has been leader since it got the slots, and knows of no more up-to-date node.
+    /// The node has been leader since it became a primary, and knows of no more up-to-date node.
     keeps_leading: bool,
-    /// The node has connected to a primary since it last started, owned the slots or left a shard.
+    /// The node has connected to a primary since it last started, was a primary or left a shard.
     has_linked: bool,
     /// An operator or a sentinel has named a primary, and the node has not connected to it yet.
     is_primary_named: bool,
     /// Another member has transferred leadership to this node, and this node has not replicated
     /// from any primary since.
     has_pending_transfer: bool,
+    /// This replica has refused its primary, which is outside its group.
+    has_foreign_primary: bool,
+    /// The node has left its group as a primary. Its waiting writes must not count as committed.
+    holds_commit: bool,
+    /// The latest request to leave that was granted.
+    released: Option<u64>,
+    probed_at: Millis,
     /// On a primary: the members that replicate from it.
     links: BTreeMap<NodeId, Link>,
     shutdown: Option<ShuttingDown>,
     logged: Logged,
+    logged_problem: LoggedProblem,
 }
 
 impl Member {
@@ -109,7 +135,8 @@ impl Member {
             me,
             rng,
             environment: Environment::default(),
-            seen: term_at_start,
+            version: VERSION,
+            seen: Seen { number: term_at_start, ..Seen::default() },
             term_at_start,
             now: Millis::ZERO,
             hard_state,
@@ -125,9 +152,14 @@ impl Member {
             has_linked: false,
             is_primary_named: false,
             has_pending_transfer: false,
+            has_foreign_primary: false,
+            holds_commit: false,
+            released: None,
+            probed_at: Millis::ZERO,
             links: BTreeMap::new(),
             shutdown: None,
             logged: Logged::default(),
+            logged_problem: None,
         }
     }
 
@@ -148,9 +180,10 @@ impl Member {
                 self.environment = environment;
                 self.tick(now, end, log, out);
             }
-            Input::Received { from, message } => self.on_message(now, end, (from, message), out),
+            Input::Received { from, message } => self.on_message(from, message, log, out),
             Input::Campaign { is_forced } => self.on_campaign_request(now, end, is_forced, out),
             Input::ForceLead => self.force_lead(now, out),
+            Input::Forget(id) => self.declare_lost(id),
             Input::LeftShard { me } => self.leave_shard(me, out),
             Input::Persisted(hard_state) => {
                 self.persisted = hard_state;
@@ -160,12 +193,18 @@ impl Member {
             }
         }
         self.log_changes();
+        let (report, departure) = (self.report(), self.environment.departure);
+        self.log_problem(report.as_ref().and_then(|report| report.problem.as_ref()));
         Output {
             hard_state: self.hard_state.clone(),
             is_persisted: self.is_persisted(),
             eligibility: self.eligibility(),
             has_pending_transfer: self.has_pending_transfer,
             waiting_for: self.waiting_for(),
+            report,
+            leading: self.leadership(),
+            active_group: self.active_group(),
+            released: departure.filter(|_| self.is_released()).map(|it| it.request),
             ..output
         }
     }
@@ -175,13 +214,14 @@ impl Member {
         match event {
             MemberEvent::Loaded(point) => self.on_loaded(point),
             MemberEvent::PrimaryNamed => self.is_primary_named = true,
-            MemberEvent::ConnectingAsNonMember => self.follow_without_guarantee(),
+            MemberEvent::ConnectingAsNonMember => self.follow_without_guarantee(Exit::Left),
             MemberEvent::PartialResync => self.term_end = None,
             MemberEvent::FullSync => self.on_full_sync(),
             MemberEvent::EntryReceived(entry) => {
                 self.apply_entry(entry);
                 self.log_changes();
             }
+            MemberEvent::RecordReceived(text) => self.on_record(&text),
             MemberEvent::ReplicaConnected => self.append_entry(log),
             MemberEvent::Acknowledged { from, term, offset } => {
                 self.on_acknowledged(from, term, offset)
@@ -194,100 +234,38 @@ impl Member {
     }
 
     fn tick(&mut self, now: Millis, end: u64, log: &mut dyn Log, out: &mut Output) {
-        let owns_slots = self.environment.owns_slots;
+        let is_primary = self.environment.is_primary;
+        self.prune_lost();
+        self.request_release(out);
         match &self.state {
-            State::Leader(_) if !owns_slots => self.state = State::Idle,
+            State::Leader(_) if !is_primary => self.state = State::Idle,
             State::Leader(_) => self.tick_leader(now, end, log, out),
             State::Candidate(_) => self.campaign(now, end, out),
-            _ if !owns_slots || !self.environment.is_ready => {}
+            _ if !is_primary || !self.environment.is_ready => {}
             _ if self.hard_state.requires_quorum => self.start_election(now, end, true, out),
             _ => self.bootstrap(now, end, out),
         }
-        self.keeps_leading &= owns_slots;
-        self.has_linked &= !owns_slots;
+        self.keeps_leading &= is_primary;
+        self.has_linked &= !is_primary;
+        self.has_foreign_primary &= !is_primary;
+        self.holds_commit &= !is_primary;
     }
 
-    fn on_message(
-        &mut self,
-        now: Millis,
-        end: u64,
-        (from, message): (NodeId, ShardMessage),
-        out: &mut Output,
-    ) {
-        if message.highest_term().is_some_and(|term| !self.is_plausible(term)) {
-            return;
-        }
-        match message {
-            ShardMessage::RequestVote { term, position, is_forced } if term.leader == from => {
-                self.seen = self.seen.max(term.number);
-                let message = match self.should_grant_vote(end, term, position, is_forced) {
-                    true => {
-                        self.grant_vote(now, term, out);
-                        ShardMessage::VoteGranted { term }
-                    }
-                    false => ShardMessage::VoteRejected {
-                        term,
-                        voted_term: self.hard_state.voted_term,
-                        position: self.log_position(end),
-                        is_intact: self.is_intact,
-                    },
-                };
-                out.messages.push((from, message));
-            }
-            ShardMessage::RequestVote { .. } => {}
-            ShardMessage::VoteGranted { term } => self.on_vote(now, end, (from, term), out),
-            ShardMessage::VoteRejected { term, voted_term, position, is_intact } => {
-                self.seen = self.seen.max(voted_term.map_or(0, |voted_term| voted_term.number));
-                self.confirm_vote(now, term, voted_term);
-                self.on_rejection(now, (from, term), voted_term, Rejection { position, is_intact });
-            }
-            ShardMessage::TransferLeadership
-                if self.entry.is_some() && !self.environment.owns_slots =>
-            {
-                (self.backoff_until, self.has_pending_transfer) = (now, true);
-                out.start_failover = true;
-            }
-            ShardMessage::TransferLeadership => {}
-        }
+    /// Sends a request in the name of this node's group.
+    fn send(&self, to: NodeId, kind: MessageKind, out: &mut Output) {
+        out.messages.push((to, ShardMessage { group: self.hard_state.group.id(), kind }));
     }
 
-    /// Whether this member votes for the candidate.
-    fn should_grant_vote(
-        &self,
-        end: u64,
-        term: Term,
-        position: LogPosition,
-        is_forced: bool,
-    ) -> bool {
-        if Some(term) <= self.hard_state.voted_term {
-            return self.hard_state.voted_term == Some(term); // a repeat of a granted request
-        }
-        let has_live_primary = self.environment.has_primary || self.environment.owns_slots;
-        self.is_intact && position >= self.log_position(end) && (is_forced || !has_live_primary)
+    fn peer(&self, id: NodeId) -> Option<&Peer> {
+        self.environment.peers.iter().find(|peer| peer.id == id)
     }
 
-    /// Votes in `term`. From now on the member does not acknowledge, lead or campaign in a lower
-    /// term.
-    fn grant_vote(&mut self, now: Millis, term: Term, out: &mut Output) {
-        if self.hard_state.voted_term == Some(term) {
-            return;
-        }
-        tracing::info!(candidate = %term.leader, term = term.number, "shard vote granted");
-        self.hard_state.voted_term = Some(term);
-        self.leave(out);
-        self.back_off(now);
-    }
-
-    fn leave_shard(&mut self, me: NodeId, out: &mut Output) {
-        self.leave(out);
-        self.on_full_sync();
-        self.links.clear();
-        (self.me, self.hard_state.requires_quorum) = (me, false);
-        (self.keeps_leading, self.has_linked) = (false, false);
+    fn has_failed(&self, id: NodeId) -> bool {
+        self.peer(id).is_some_and(|peer| peer.has_failed)
     }
 
     /// Stops leading, campaigning or replicating.
-    fn leave(&mut self, out: &mut Output) {
+    fn stop(&mut self, out: &mut Output) {
         if matches!(self.state, State::Follower { .. }) {
             out.role.disconnect = true;
         }
@@ -328,14 +306,16 @@ impl Member {
         self.persisted.voted_term >= Some(term) && self.persisted.clean_shutdown.is_none()
     }
 
-    /// A term above every term that this node has seen.
-    fn next_term(&self) -> Term {
+    /// A term number above every one that this node has seen.
+    fn next_number(&self) -> u64 {
         let voted_term = self.hard_state.voted_term.map_or(0, |voted_term| voted_term.number);
-        Term { number: self.seen.max(voted_term).saturating_add(1), leader: self.me }
+        self.seen.number.max(voted_term).saturating_add(1)
     }
 
-    /// Whether this member accepts a term from another member or from its primary.
+    /// Whether this member accepts a term from another member or from its primary. Each generation
+    /// starts with a new number.
     fn is_plausible(&self, term: Term) -> bool {
-        term.number <= self.next_term().number.max(ceiling(self.term_at_start, self.now))
+        term.generation <= term.number
+            && term.number <= self.next_number().max(ceiling(self.term_at_start, self.now))
     }
 }

@@ -1,8 +1,10 @@
 //! A member's status for INFO, the server log and sentinels.
 
+use std::collections::BTreeSet;
+
 use super::{FailoverAuthority, LeaderEligibility, Member, State};
-use crate::base::NodeId;
-use crate::shard::{MemberStatus, Term};
+use crate::base::{GroupId, NodeId};
+use crate::shard::{Group, JointMembership, MemberStatus, Problem, Term};
 
 /// The status of a shard as one of its members sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -13,12 +15,43 @@ pub struct Report {
     pub guarantee: &'static str,
     pub is_intact: bool,
     pub members: Vec<NodeId>,
+    /// The members, and during a change those of the next list too.
+    pub listed: BTreeSet<NodeId>,
     /// The number of replicas that must have a write (W).
     pub needed: usize,
     /// For a primary that may not lead: a text that says what it is waiting for.
     pub waiting_for: Option<String>,
     /// On a primary: the replicas that must catch up before the guarantee starts.
     pub pending_replicas: Vec<NodeId>,
+    /// The node's group, if version 2 is active.
+    pub group: Option<GroupId>,
+    /// The most serious reason why the guarantee is not in force or writes fail.
+    pub problem: Option<Problem>,
+}
+
+impl Report {
+    /// The version of the shard protocol that is in use.
+    #[must_use]
+    pub fn protocol(&self) -> u8 {
+        if self.group.is_some() { 2 } else { 1 }
+    }
+
+    #[must_use]
+    pub fn generation(&self) -> u64 {
+        self.term.map_or(0, |term| term.generation)
+    }
+
+    #[must_use]
+    pub fn problem_name(&self) -> &'static str {
+        self.problem.as_ref().map_or("none", Problem::name)
+    }
+
+    /// On a primary: the votes or the members without which it cannot acknowledge writes.
+    #[must_use]
+    pub fn lacks(&self) -> Option<String> {
+        let blocking = self.problem.as_ref().filter(|problem| problem.blocks_writes());
+        self.waiting_for.clone().or_else(|| blocking.map(Problem::reason))
+    }
 }
 
 impl Member {
@@ -38,42 +71,99 @@ impl Member {
             _ if !self.environment.non_members.is_empty() => "acknowledged",
             _ if !self.hard_state.requires_quorum => "starting",
             _ if lists.is_some_and(|lists| lists.current.members.is_empty()) => "starting",
-            (State::Leader(_), _) if self.commit_offset().is_none() => "starting",
+            (State::Leader(_), _) if self.quorum_offset().is_none() => "starting",
             (State::Leader(_), _) if self.environment.authority == FailoverAuthority::Learning => {
                 "starting"
             }
             _ => "kept",
         };
         Some(Report {
+            problem: self.problem(guarantee, waiting_for.as_deref()),
+            group: self.hard_state.group.current.and_then(Group::active),
             term: self.hard_state.voted_term,
             guarantee,
             is_intact: self.is_intact,
             members: list.members.into_iter().collect(),
+            listed: lists.map(JointMembership::members).unwrap_or_default(),
             needed: list.needed,
             waiting_for,
             pending_replicas: self.pending_replicas(),
         })
     }
 
-    /// The status that is sent to a sentinel.
+    fn problem(&self, guarantee: &str, waiting_for: Option<&str>) -> Option<Problem> {
+        let environment = &self.environment;
+        if let Some(missing) = waiting_for {
+            return Some(Problem::NoElectionQuorum(missing.to_owned()));
+        }
+        if self.has_foreign_primary {
+            return Some(Problem::ForeignPrimary);
+        }
+        if let Some(problem) = self.write_problem() {
+            return Some(problem);
+        }
+        if environment.authority == FailoverAuthority::IgnoresVotes {
+            Some(Problem::SentinelsUnsupported)
+        } else if !environment.non_members.is_empty() {
+            Some(Problem::NonMemberReplica(environment.non_members.clone()))
+        } else if environment.is_primary && self.has_too_few_replicas() {
+            Some(Problem::TooFewReplicas { wanted: environment.wanted })
+        } else if guarantee == "starting" {
+            Some(Problem::Starting(self.pending_replicas()))
+        } else if !self.is_intact {
+            Some(Problem::Recovering)
+        } else {
+            let is_version_1 = self.hard_state.group.active().is_none();
+            is_version_1.then(|| Problem::Version1(self.unconfirmed_replicas()))
+        }
+    }
+
+    /// On a leader: the problem of members that are lost or down, if it prevents commits.
+    fn write_problem(&self) -> Option<Problem> {
+        let lists = &self.entry.as_ref().filter(|_| self.leader_term().is_some())?.lists;
+        if self.needs_replacement() {
+            let Some(remaining) = self.remaining_members() else {
+                return Some(Problem::MembersLost(
+                    self.hard_state.group.lost.iter().copied().collect(),
+                ));
+            };
+            return Some(Problem::Replacing(match self.hard_state.group.active() {
+                Some(_) => self.unready_members(&remaining),
+                None => self.unconfirmed_replicas(),
+            }));
+        }
+        let is_down = |id: &NodeId| *id != self.me && self.peer(*id).is_none_or(|it| it.has_failed);
+        let down: BTreeSet<NodeId> = lists.members().into_iter().filter(is_down).collect();
+        (!lists.can_commit_without(&down))
+            .then(|| Problem::NoWriteQuorum(down.into_iter().collect()))
+    }
+
+    fn has_too_few_replicas(&self) -> bool {
+        let entry = self.entry.as_ref().filter(|_| self.hard_state.requires_quorum);
+        let members = entry.map_or(0, |entry| entry.lists.members().len());
+        let is_bootstrapping = matches!(self.state, State::Candidate(_));
+        members <= self.environment.wanted && !is_bootstrapping && !self.is_dissolving()
+    }
+
+    /// The status that is sent to a sentinel, which knows neither groups nor generations.
     pub(in crate::shard) fn status(&self) -> MemberStatus {
         MemberStatus {
             me: self.me,
-            is_primary: self.environment.owns_slots,
+            is_primary: self.environment.is_primary,
             requires_quorum: self.hard_state.requires_quorum,
             may_lead: self.eligibility() == LeaderEligibility::Eligible,
             is_intact: self.is_intact,
-            voted_term: self.hard_state.voted_term,
+            voted_term: self.hard_state.voted_term.map(Term::without_generation),
             list: self.entry.as_ref().map(|entry| entry.lists.current.clone()).unwrap_or_default(),
         }
     }
 
-    /// What this node is waiting for, if it owns the slots but may not lead.
+    /// What this node is waiting for, if it is a primary but may not lead.
     pub(super) fn waiting_for(&self) -> Option<String> {
         let needs_none =
             matches!(&self.state, State::Candidate(candidacy) if candidacy.needs_no_votes);
         let leads = matches!(self.state, State::Leader(_)) || self.is_elected() || needs_none;
-        if !self.environment.owns_slots || !self.hard_state.requires_quorum || leads {
+        if !self.environment.is_primary || !self.hard_state.requires_quorum || leads {
             return None;
         }
         let State::Candidate(candidacy) = &self.state else {

@@ -57,7 +57,11 @@ impl Member {
         };
         let (found, end) = point.unzip();
         let end = end.unwrap_or(offset);
-        if found == replid && end >= offset && matches!(self.state, State::Idle) {
+        if found == replid
+            && end >= offset
+            && self.is_own(&entry)
+            && matches!(self.state, State::Idle)
+        {
             (self.entry, self.is_intact, self.term_end) = (Some(entry), true, Some(end));
         }
     }

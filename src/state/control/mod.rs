@@ -36,6 +36,8 @@ pub enum Request {
     SentinelRequest(SentinelRequest),
     /// FAILOVER GIVE-UP-DATA: become primary without shard votes, accepting data loss.
     GiveUpData,
+    /// FAILOVER FORGET: this shard member will not return.
+    ForgetMember(crate::base::NodeId),
     Snapshot(SnapshotRequest),
     Memory(MemoryRequest),
     /// DEBUG LOADAOF: the dataset is replaced by what is in the append-only file.
@@ -118,7 +120,7 @@ impl std::fmt::Debug for Secrets {
 
 /// Facts about the keyspace, collected when a CLUSTER subcommand is posted. The control plane never
 /// accesses keys itself.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct LocalKeyStats {
     /// Keys in the one slot that the subcommand names.
     pub keys_in_slot: u64,

@@ -6,11 +6,11 @@
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::base::{Millis, NodeId, Rng};
+use crate::base::{GroupId, Millis, NodeId, Rng};
 use crate::replication::journal::encode;
 use crate::shard::{
-    HandshakeReply, HardState, Host, Log, Member, MemberEvent, MembershipEntry, PrimaryRejected,
-    Report, StaleTerm, Term,
+    HandshakeReply, HardState, Host, Identity, Leading, Log, Member, MemberEvent, MembershipEntry,
+    PrimaryRejected, RECORD_PREFIX, Report, StaleTerm, Term,
 };
 use crate::state::Server;
 
@@ -70,6 +70,30 @@ impl MemberHandle<'_> {
         self.lock(|member, _| member.report())
     }
 
+    /// See [`Member::active_group`].
+    #[must_use]
+    pub fn active_group(self) -> Option<GroupId> {
+        self.shard.member.lock().active_group()
+    }
+
+    /// See [`Member::leadership`].
+    #[must_use]
+    pub fn leadership(self) -> Option<Leading> {
+        self.shard.member.lock().leadership()
+    }
+
+    /// See [`Member::append_record`].
+    #[must_use]
+    pub fn append_record(self, text: &str) -> Option<(Term, u64)> {
+        self.lock(|member, log| member.append_record(text, log))
+    }
+
+    /// See [`Member::lists`].
+    #[must_use]
+    pub fn lists(self, id: NodeId) -> bool {
+        self.shard.member.lock().lists(id)
+    }
+
     /// See [`Member::promote`]. If a term starts, `before_term` runs before its entry is appended.
     pub fn promote(self, was_replica: bool, end: u64, before_term: impl FnOnce()) {
         let prepare = |starts_term| {
@@ -86,7 +110,7 @@ impl MemberHandle<'_> {
     pub fn on_handshake(
         self,
         now: Millis,
-        identity: (NodeId, Option<Term>),
+        identity: Identity,
         is_trusted: bool,
     ) -> Option<HandshakeReply> {
         self.lock(|member, log| member.on_handshake(now, identity, is_trusted, log.end()))
@@ -94,7 +118,7 @@ impl MemberHandle<'_> {
 
     /// See [`Member::handshake_identity`].
     #[must_use]
-    pub fn handshake_identity(self, is_wanted: bool) -> Option<(NodeId, Option<Term>)> {
+    pub fn handshake_identity(self, is_wanted: bool) -> Option<Identity> {
         self.lock(|member, _| member.handshake_identity(is_wanted))
     }
 
@@ -162,7 +186,7 @@ impl Host for MemberHandle<'_> {
     }
 }
 
-/// The server's replication log, in which a membership entry is the argument of a PING.
+/// The server's replication log, in which a membership entry or a record is the argument of a PING.
 struct ServerLog<'a>(&'a Server);
 
 impl Log for ServerLog<'_> {
@@ -171,10 +195,20 @@ impl Log for ServerLog<'_> {
     }
 
     fn append(&mut self, entry: &MembershipEntry) -> u64 {
-        let (mut command, text) = (Vec::new(), entry.to_string());
-        encode(&mut command, [&b"PING"[..], text.as_bytes()].into_iter());
-        let end = self.0.log.append_if_active(&command);
+        let end = self.append_ping(&entry.to_string());
         tracing::debug!(%entry, end, "shard membership entry appended");
         end
+    }
+
+    fn append_record(&mut self, text: &str) -> u64 {
+        self.append_ping(&format!("{RECORD_PREFIX}{text}"))
+    }
+}
+
+impl ServerLog<'_> {
+    fn append_ping(&self, text: &str) -> u64 {
+        let mut command = Vec::new();
+        encode(&mut command, [&b"PING"[..], text.as_bytes()].into_iter());
+        self.0.log.append_if_active(&command)
     }
 }

@@ -6,7 +6,7 @@ use crate::base::{Millis, NodeId};
 use crate::replication::role::{Failover, LinkStatus, Transfer, Upstream};
 use crate::replication::sync::Replica;
 use crate::replication::{Phase, ReplicationIds};
-use crate::shard::Report;
+use crate::shard::{Problem, Report};
 
 pub(super) const FIELDS: &[Field] = &[
     text("role", "`master` or `slave`.", |it| {
@@ -172,8 +172,31 @@ pub(super) const FIELDS: &[Field] = &[
          node has not won its shard's election.",
         |it| it.replication().shard.as_ref().map(|shard| shard.guarantee).into(),
     ),
-    text("shard_lacks", "The shard votes that this node still needs to serve as primary.", |it| {
-        it.replication().shard.as_ref().and_then(|shard| shard.waiting_for.clone()).into()
+    text(
+        "shard_lacks",
+        "The shard votes or the members without which this primary acknowledges no write.",
+        |it| it.replication().shard.as_ref().and_then(Report::lacks).into(),
+    ),
+    text(
+        "shard_problem",
+        "`none`, or the name of the most serious reason why the guarantee is not in force or \
+         writes fail: see [shards.md](shards.md).",
+        |it| it.replication().shard.as_ref().map(Report::problem_name).into(),
+    ),
+    text("shard_reason", "That problem in one line, with the nodes concerned.", |it| {
+        problem(it).map(Problem::reason).into()
+    }),
+    text("shard_remedy", "The command or step that ends that problem.", |it| {
+        problem(it).map(|problem| problem.remedy(it.view.is_some())).into()
+    }),
+    gauge("shard_protocol", "The version of the shard protocol that is active: 1 or 2.", |it| {
+        it.replication().shard.as_ref().map(|shard| u64::from(shard.protocol())).into()
+    }),
+    text("shard_group", "The ID of this node's group, in version 2.", |it| {
+        it.replication().shard.as_ref().and_then(|shard| Some(shard.group?.to_string())).into()
+    }),
+    gauge("shard_generation", "How often the group has replaced lost members by force.", |it| {
+        it.replication().shard.as_ref().map(Report::generation).into()
     }),
     text("shard_awaits", "Replicas that must catch up before the guarantee starts.", |it| {
         let awaited = it.replication().shard.as_ref().map(|shard| &shard.pending_replicas);
@@ -201,6 +224,10 @@ pub(super) const FIELDS: &[Field] = &[
         |it| it.replication().shard.as_ref().map(|shard| shard.needed).into(),
     ),
 ];
+
+fn problem<'a>(reading: &'a Reading<'_>) -> Option<&'a Problem> {
+    reading.replication().shard.as_ref()?.problem.as_ref()
+}
 
 fn names(nodes: &[NodeId]) -> String {
     nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")

@@ -4,15 +4,14 @@
 use tokio::time::timeout;
 
 use super::PrimaryLink;
-use crate::base::NodeId;
 use crate::server::replication::receive::LinkError;
-use crate::shard::{HandshakeReply, MemberEvent, PrimaryRejected, StaleTerm, Term};
+use crate::shard::{HandshakeReply, Identity, MemberEvent, PrimaryRejected, StaleTerm};
 use crate::state::{ControlRequest, Request};
 
 impl PrimaryLink {
-    /// The member ID and voted term to send in the handshake, if the shard's durability guarantee
+    /// The identity to send in the handshake, if the shard's durability guarantee
     /// is on or `is_wanted`.
-    pub(super) fn member(&self, is_wanted: bool) -> Option<(NodeId, Option<Term>)> {
+    pub(super) fn member(&self, is_wanted: bool) -> Option<Identity> {
         let server = &self.server;
         // Sentinels never promote this replica, so a write that only it has would be lost anyway.
         if server.cluster.is_none() && server.settings.load().replica_priority == 0 {
@@ -30,6 +29,7 @@ impl PrimaryLink {
         let is_persisted = member.accept_primary(reply).map_err(|rejected| match rejected {
             PrimaryRejected::StaleTerm => LinkError::StaleTerm(StaleTerm),
             PrimaryRejected::LostState => LinkError::PrimaryLostState,
+            PrimaryRejected::OtherGroup => LinkError::OtherGroup,
         })?;
         if !is_persisted {
             server.control.post(ControlRequest { request: Request::PersistHardState, from: None });

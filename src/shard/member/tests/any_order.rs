@@ -1,7 +1,7 @@
 //! Randomized tests that interleave all events of the shard protocol.
 
 use super::super::{Input, LeaderEligibility, Peer};
-use super::world::{Without, World, id};
+use super::world::{Node, Without, World, id};
 use crate::base::{Millis, rng::seeds};
 
 /// Tries to connect `node` to a leader, or else to `other`.
@@ -54,12 +54,12 @@ fn random_event(world: &mut World) {
         17 if world.nodes[node].member.is_elected() || world.rng.chance(0.02) => {
             world.lead(node);
             for other in (0..count).filter(|other| *other != node) {
-                world.nodes[other].member.environment.owns_slots &= world.rng.chance(0.3);
+                world.nodes[other].member.environment.is_primary &= world.rng.chance(0.3);
             }
         }
         18 if world.rng.chance(0.2) => {
             let leads = world.leads(node);
-            world.nodes[node].member.environment.owns_slots = leads || world.rng.chance(0.3);
+            world.nodes[node].member.environment.is_primary = leads || world.rng.chance(0.3);
         }
         19 if world.rng.chance(0.05) => {
             let kept = world.rng.index(world.nodes[node].log.len() + 1);
@@ -107,6 +107,34 @@ fn no_order_of_events_loses_an_acknowledged_write() {
         acknowledged += count;
     }
     assert!(acknowledged > seeds(300).count(), "{acknowledged}: nothing was tested");
+}
+
+/// As above in a group, whose nodes also leave, return and are forgotten. The operator keeps the
+/// obligation of never forgetting two nodes, which could then forget each other.
+#[test]
+fn no_order_of_events_loses_a_write_in_a_group() {
+    let mut generations = 0;
+    for seed in seeds(200) {
+        let (count, wanted) = [(2, 1), (3, 2), (3, 1), (4, 2)][(seed % 4) as usize];
+        let mut world = World::grouped(seed, count, wanted);
+        let forgotten = world.rng.index(count);
+        for _ in 0..600 {
+            let node = world.rng.index(count);
+            match world.rng.below(300) {
+                0 => world.leave(node),
+                1..6 => world.step(node, Input::Forget(id(forgotten))),
+                _ => random_event(&mut world),
+            }
+            // A node that has left is promoted only by giving up the data.
+            let is_in_group = |node: &Node| node.member.hard_state.group.active().is_some();
+            for node in world.nodes.iter_mut().filter(|node| !is_in_group(node)) {
+                (node.is_primary, node.member.environment.is_primary) = (false, false);
+            }
+            assert_eq!(world.lost(), None, "seed {seed}: {}", world.trace.join("\n"));
+        }
+        generations += world.acknowledged.values().filter(|term| term.generation > 0).count();
+    }
+    assert!(generations > 0, "no write followed a replacement");
 }
 
 /// Each rule comes with a seed that quickly loses a write when the rule is omitted.

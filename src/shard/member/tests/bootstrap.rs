@@ -110,7 +110,7 @@ fn demoted_primary_is_electable_only_after_a_handshake() {
     world.lead(B);
     world.tick(B);
     let environment = &mut world.nodes[B].member.environment;
-    (environment.owns_slots, environment.is_replica) = (false, true);
+    (environment.is_primary, environment.is_replica) = (false, true);
     assert_eq!(world.nodes[B].member.eligibility(), LeaderEligibility::Ineligible);
     assert!(world.link(B, P));
     assert_eq!(world.nodes[B].member.eligibility(), LeaderEligibility::Unrestricted);

@@ -1,9 +1,9 @@
 //! Tests of which terms a member accepts from clients and peers.
 
-use super::super::{HandshakeReply, State};
-use super::world::{Without, World, entry, id};
+use super::super::State;
+use super::world::{Without, World, entry, id, plain};
 use crate::base::epoch::ceiling;
-use crate::shard::{HardState, LogPosition, ShardMessage, Term};
+use crate::shard::{Groups, HandshakeReply, HardState, Identity, LogPosition, MessageKind, Term};
 
 const PRIMARY: usize = 0;
 const REPLICA: usize = 1;
@@ -11,6 +11,10 @@ const UNKNOWN: usize = 77;
 
 fn shard() -> World {
     World::new(1, 3, 1, Without::Nothing)
+}
+
+fn identity(node: usize, voted_term: Option<Term>) -> Identity {
+    Identity { id: id(node), voted_term, group: None, version: 2 }
 }
 
 fn vote(world: &World, node: usize) -> Option<Term> {
@@ -36,7 +40,7 @@ fn a_false_report_of_a_vote_starts_no_election() {
         for number in [2, 1 << 48, u64::MAX] {
             let mut world = shard();
             let (before, now, end) = (vote(&world, PRIMARY), world.now, world.end(PRIMARY));
-            let report = (id(sender), Some(Term { number, leader: id(sender) }));
+            let report = identity(sender, Some(Term::new(number, id(sender))));
             let leader = &mut world.nodes[PRIMARY].member;
             assert_eq!(leader.on_handshake(now, report, false, end), None);
             if number > 2 {
@@ -56,13 +60,13 @@ fn a_false_report_of_a_vote_starts_no_election() {
 fn a_true_report_of_a_vote_makes_the_leader_campaign_above_it() {
     for number in [7, (1 << 48) + 1] {
         let mut world = shard();
-        let voted = Some(Term { number, leader: id(REPLICA) });
-        let saved = HardState { voted_term: voted, requires_quorum: true, clean_shutdown: None }
+        let voted = Some(Term::new(number, id(REPLICA)));
+        let saved = HardState { voted_term: voted, requires_quorum: true, ..HardState::default() }
             .to_string();
         world.nodes[REPLICA].disk = saved.parse().expect("the saved state loads");
         world.restart(REPLICA, 0);
         let (now, end) = (world.now, world.end(PRIMARY));
-        world.nodes[PRIMARY].member.on_handshake(now, (id(REPLICA), voted), false, end);
+        world.nodes[PRIMARY].member.on_handshake(now, identity(REPLICA, voted), false, end);
         settle(&mut world);
         assert!(vote(&world, PRIMARY) > voted && world.leads(PRIMARY), "{number}");
         assert!(world.link(REPLICA, PRIMARY));
@@ -72,21 +76,23 @@ fn a_true_report_of_a_vote_makes_the_leader_campaign_above_it() {
 #[test]
 fn no_message_raises_a_term_above_the_ceiling() {
     let mut world = shard();
-    let term = Term { number: ceiling(0, world.now) + 1, leader: id(2) };
+    let term = Term::new(ceiling(0, world.now) + 1, id(2));
     let position = LogPosition { term: Some(term), offset: u64::MAX };
-    let (own, before) = (vote(&world, REPLICA), world.nodes[REPLICA].member.next_term());
-    world.arrive(2, REPLICA, ShardMessage::RequestVote { term, position, is_forced: true });
-    let rejected = ShardMessage::VoteRejected {
-        term: before,
+    let (own, before) = (vote(&world, REPLICA), world.nodes[REPLICA].member.next_number());
+    world.arrive(2, REPLICA, plain(MessageKind::RequestVote { term, position, is_forced: true }));
+    let rejected = plain(MessageKind::VoteRejected {
+        term: Term::new(before, id(REPLICA)),
         voted_term: Some(term),
         position,
         is_intact: true,
-    };
+    });
     world.arrive(2, REPLICA, rejected);
     let member = &mut world.nodes[REPLICA].member;
     member.apply_entry(entry(term.number, &[0, 1, 2], None));
-    assert!(member.accept_primary(HandshakeReply::Leads(term, 0), true).is_err());
-    assert_eq!((member.hard_state.voted_term, member.next_term()), (own, before));
+    assert!(
+        member.accept_primary(HandshakeReply::Leads(term, 0, Groups::default()), true).is_err()
+    );
+    assert_eq!((member.hard_state.voted_term, member.next_number()), (own, before));
 }
 
 #[test]
@@ -96,7 +102,7 @@ fn unknown_names_cannot_keep_a_member_from_linking() {
     let leader = &mut world.nodes[PRIMARY].member;
     leader.links.clear(); // as after an election
     for unknown in 100..3000 {
-        leader.on_handshake(now, (id(unknown), None), false, end);
+        leader.on_handshake(now, identity(unknown, None), false, end);
     }
     assert!(leader.links.len() <= 1000);
     assert!(world.link(REPLICA, PRIMARY));

@@ -1,9 +1,9 @@
 //! Short scenarios, most of which lose a write if one rule of the protocol is omitted. P (node 0)
 //! is the leader, and A and B (nodes 1 and 2) have caught up. W is 1 unless stated otherwise.
 
-use super::super::{Environment, HandshakeReply, Input, LeaderEligibility, Peer};
+use super::super::{Environment, Input, LeaderEligibility, Peer};
 use super::world::{Without, World, id};
-use crate::shard::HardState;
+use crate::shard::{Groups, HandshakeReply, HardState};
 
 const ALL: usize = usize::MAX;
 const P: usize = 0;
@@ -321,12 +321,12 @@ fn failed_candidate_accepts_a_primary_that_turned_the_guarantee_off() {
     world.step(P, Input::ForceLead);
     let trusts = |world: &mut World| {
         let (now, end) = (world.now, world.end(P));
-        let voted_term = world.nodes[B].member.hard_state.voted_term;
+        let identity = world.nodes[B].member.handshake_identity(true).expect("it is wanted");
         let primary = &mut world.nodes[P].member;
-        let reply = primary.on_handshake(now, (id(B), voted_term), true, end);
+        let reply = primary.on_handshake(now, identity, true, end);
         let known = primary.hard_state.voted_term;
-        assert_eq!(reply, Some(HandshakeReply::GuaranteeOff(known)));
-        world.nodes[B].member.trusts(known)
+        assert_eq!(reply, Some(HandshakeReply::GuaranteeOff(known, Groups::default())));
+        reply.is_some_and(|it| world.nodes[B].member.clone().accept_primary(it, false).is_ok())
     };
     assert!(
         world.nodes[P].member.hard_state.voted_term < world.nodes[B].member.hard_state.voted_term

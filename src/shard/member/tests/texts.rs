@@ -1,14 +1,14 @@
 //! Tests of the text forms: valid values round-trip, and malformed text is rejected.
 
-use super::world::{clean_shutdown, entry, id, position};
+use super::world::{clean_shutdown, entry, id, plain, position};
 use crate::shard::{
-    CleanShutdown, HardState, MemberStatus, Membership, MembershipEntry, Peer, SentinelPoll,
-    SentinelRequest, ShardMessage, Term,
+    CleanShutdown, HardState, MemberStatus, Membership, MembershipEntry, MessageKind, Peer,
+    SentinelPoll, SentinelRequest, ShardMessage, Term,
 };
 
 #[test]
 fn entries_messages_and_hard_state_round_trip() {
-    let term = Term { number: 7, leader: id(2) };
+    let term = Term::new(7, id(2));
     for entry in [entry(1, &[], None), entry(2, &[0, 1], None), entry(3, &[0, 1], Some(&[]))] {
         let text = entry.to_string();
         assert!(MembershipEntry::has_prefix(text.as_bytes()));
@@ -19,6 +19,7 @@ fn entries_messages_and_hard_state_round_trip() {
                 voted_term: Some(term),
                 requires_quorum: true,
                 clean_shutdown: Some(mark),
+                ..HardState::default()
             };
             assert_eq!(hard_state.to_string().parse(), Ok(hard_state.clone()));
             assert!(!hard_state.to_string().contains(' '), "it is one token of nodes.conf");
@@ -26,30 +27,30 @@ fn entries_messages_and_hard_state_round_trip() {
     }
     assert_eq!(HardState::default().to_string().parse(), Ok(HardState::default()));
     let messages = [
-        ShardMessage::RequestVote { term, position: position(3, 99), is_forced: true },
-        ShardMessage::VoteGranted { term },
-        ShardMessage::VoteRejected {
+        MessageKind::RequestVote { term, position: position(3, 99), is_forced: true },
+        MessageKind::VoteGranted { term },
+        MessageKind::VoteRejected {
             term,
             voted_term: None,
             position: position(1, 0),
             is_intact: false,
         },
-        ShardMessage::VoteRejected {
+        MessageKind::VoteRejected {
             term,
             voted_term: Some(term),
             position: position(1, 0),
             is_intact: true,
         },
-        ShardMessage::TransferLeadership,
+        MessageKind::TransferLeadership,
     ];
-    for message in messages {
+    for message in messages.map(plain) {
         assert_eq!(message.to_string().parse(), Ok(message));
     }
 }
 
 #[test]
 fn sentinel_requests_and_replies_round_trip() {
-    let term = Term { number: 7, leader: id(2) };
+    let term = Term::new(7, id(2));
     let peers = [false, true].map(|has_failed| Peer { id: id(3), has_failed });
     let poll = |members: &[Peer], voted_term| SentinelPoll {
         sentinel: id(1),
@@ -57,12 +58,13 @@ fn sentinel_requests_and_replies_round_trip() {
         all_require_votes: true,
         term: voted_term,
         members: members.to_vec(),
+        version: if members.is_empty() { 2 } else { 1 },
     };
     let commands = [
         SentinelRequest::Poll(poll(&[], None)),
         SentinelRequest::Poll(poll(&peers, Some(term))),
         SentinelRequest::Campaign,
-        SentinelRequest::Message { from: id(1), message: ShardMessage::VoteGranted { term } },
+        SentinelRequest::Message { from: id(1), message: plain(MessageKind::VoteGranted { term }) },
     ];
     for request in commands {
         assert_eq!(request.to_string().parse(), Ok(request));

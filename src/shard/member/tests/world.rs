@@ -4,11 +4,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::super::{Environment, HandshakeReply, Input, Member, MemberEvent, Output, Peer, State};
+use super::super::{Environment, Input, Member, MemberEvent, Output, Peer, State};
 use crate::base::{Millis, NodeId, Rng};
 use crate::shard::{
-    CleanShutdown, HardState, Host, JointMembership, Log, LogPosition, Membership, MembershipEntry,
-    ShardMessage, Term, Transport, drive,
+    CleanShutdown, HandshakeReply, HardState, Host, JointMembership, Log, LogPosition, Membership,
+    MembershipEntry, MessageKind, ShardMessage, Term, Transport, drive,
 };
 
 /// The rule that a simulation omits.
@@ -36,6 +36,7 @@ pub enum Entry {
     Membership(MembershipEntry),
     /// A PING that a primary appends on its own.
     Ping(u32),
+    Record(String),
 }
 
 pub struct Node {
@@ -55,6 +56,11 @@ impl Log for Vec<Entry> {
 
     fn append(&mut self, entry: &MembershipEntry) -> u64 {
         self.push(Entry::Membership(entry.clone()));
+        self.end()
+    }
+
+    fn append_record(&mut self, text: &str) -> u64 {
+        self.push(Entry::Record(text.to_owned()));
         self.end()
     }
 }
@@ -91,6 +97,10 @@ pub struct World {
     pub messages: Vec<(usize, usize, ShardMessage)>,
     pub acknowledged: BTreeMap<u32, Term>,
     pub without: Without,
+    /// The nodes that the cluster has marked as failed.
+    pub failed: Vec<usize>,
+    /// The nodes that the cluster does not count as part of the shard.
+    pub outside: Vec<usize>,
     pub trace: Vec<String>,
     written: u32,
 }
@@ -119,13 +129,15 @@ impl World {
             messages: Vec::new(),
             acknowledged: BTreeMap::new(),
             without,
+            failed: Vec::new(),
+            outside: Vec::new(),
             trace: Vec::new(),
             written: 0,
         };
         for node in 0..count {
             let environment = Environment {
                 wanted,
-                owns_slots: node == 0,
+                is_primary: node == 0,
                 is_ready: true,
                 ..world.environment(node)
             };
@@ -146,8 +158,9 @@ impl World {
     }
 
     fn environment(&self, node: usize) -> Environment {
-        let others = (0..self.nodes.len()).filter(|other| *other != node);
-        let peers = others.map(|other| Peer { id: id(other), has_failed: false }).collect();
+        let others = (0..self.nodes.len()).filter(|it| *it != node && !self.outside.contains(it));
+        let peers =
+            others.map(|it| Peer { id: id(it), has_failed: self.failed.contains(&it) }).collect();
         Environment { peers, ..self.nodes[node].member.environment.clone() }
     }
 
@@ -190,7 +203,7 @@ impl World {
     }
 
     /// Persists the node's hard state before anything else happens.
-    fn save(&mut self, node: usize) {
+    pub fn save(&mut self, node: usize) {
         let Node { member, disk, .. } = &self.nodes[node];
         if *disk != member.hard_state {
             self.step(node, Input::Persisted(member.hard_state.clone()));
@@ -204,7 +217,7 @@ impl World {
     /// The cluster promotes this node, with or without shard votes.
     pub fn lead(&mut self, node: usize) {
         (self.nodes[node].follows, self.nodes[node].is_primary) = (None, true);
-        self.nodes[node].member.environment.owns_slots = true;
+        self.nodes[node].member.environment.is_primary = true;
         self.nodes[node].with_member(|member, log| member.promote(true, log.end(), log, |_| {}));
         self.note(format!("{node} is promoted in {:?}", self.nodes[node].member.leader_term()));
     }
@@ -235,10 +248,10 @@ impl World {
     /// primary's term if both sides accept the link.
     pub fn handshake(&mut self, node: usize, primary: usize) -> Option<Option<Term>> {
         let (now, end) = (self.now, self.end(primary));
-        let voted_term = self.nodes[node].member.hard_state.voted_term;
-        let identity = (id(node), voted_term);
+        let identity = self.nodes[node].member.handshake_identity(true)?;
         let mut reply = self.nodes[primary].member.on_handshake(now, identity, true, end)?;
-        if let (Without::IntactAtGoal, HandshakeReply::Leads(_, goal)) = (self.without, &mut reply)
+        if let (Without::IntactAtGoal, HandshakeReply::Leads(_, goal, _)) =
+            (self.without, &mut reply)
         {
             *goal = 0;
         }
@@ -331,11 +344,11 @@ impl World {
         let member = &self.nodes[to].member;
         let before = (member.hard_state.voted_term, self.nodes[to].follows, member.state.clone());
         if self.without == Without::TermBeforeOffset
-            && let ShardMessage::RequestVote { position, .. } = &mut message
+            && let MessageKind::RequestVote { position, .. } = &mut message.kind
         {
             position.term = member.log_position(end).term;
         }
-        let is_request = matches!(message, ShardMessage::RequestVote { .. });
+        let is_request = matches!(message.kind, MessageKind::RequestVote { .. });
         self.step(to, Input::Received { from: id(from), message });
         let (voted_term, follows, state) = before;
         if self.without == Without::VoteFencesLowerTerms && is_request {
@@ -441,11 +454,16 @@ pub fn entry(number: u64, members: &[usize], next: Option<&[usize]>) -> Membersh
         needed: usize::from(!members.is_empty()),
     };
     let lists = JointMembership { current: list(members), next: next.map(list) };
-    MembershipEntry { term: Term { number, leader: id(0) }, lists }
+    MembershipEntry { term: Term::new(number, id(0)), lists, group: None }
+}
+
+/// A message without a group, as in version 1.
+pub fn plain(kind: MessageKind) -> ShardMessage {
+    ShardMessage { group: None, kind }
 }
 
 pub fn position(number: u64, offset: u64) -> LogPosition {
-    LogPosition { term: Some(Term { number, leader: id(1) }), offset }
+    LogPosition { term: Some(Term::new(number, id(1))), offset }
 }
 
 pub fn clean_shutdown(entry: MembershipEntry) -> CleanShutdown {

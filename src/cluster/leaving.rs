@@ -1,0 +1,195 @@
+//! Moves of this node to another shard, while the durability guarantee is in use.
+//!
+//! A member leaves its group in the same save of `nodes.conf` that names its new primary, and only
+//! after the group has released it ([`crate::shard::Departure`]). Gossip may prompt a move, but the
+//! node stays until its group has ended. Only CLUSTER RESET leaves at once.
+
+use tracing::{info, warn};
+
+use super::admin::AdminError;
+use super::bus_link::LinkId;
+use super::flags::NodeFlags;
+use super::frame::{Body, Frame};
+use super::io::Action;
+use super::machine::Machine;
+use super::node::Node;
+use crate::base::{Millis, NodeId};
+use crate::shard::{self, Departure, Exit, HardState, MessageKind, Reason, ShardMessage};
+
+/// How long CLUSTER REPLICATE and replica migration wait for the release.
+const RELEASE_TIMEOUT: Millis = Millis(5000);
+
+/// A move that waits for the group's release.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PendingMove {
+    target: NodeId,
+    reason: Reason,
+    request: u64,
+    since: Millis,
+}
+
+impl Machine {
+    /// Makes this node a replica of `primary`, because gossip says so. A member of a group waits if
+    /// that is a node of another shard.
+    pub(super) fn become_replica_of(&mut self, primary: NodeId) {
+        self.move_to(primary, Reason::Gossip);
+    }
+
+    /// Makes this node a replica of `target`: at once, or when its group has released it.
+    pub(super) fn move_to(&mut self, target: NodeId, reason: Reason) {
+        let hard_state = self.shard_hard_state();
+        // Version 1 has no way to release a node, but the member can refuse a migration.
+        let must_wait = hard_state.group.active().is_some()
+            || hard_state.requires_quorum && reason == Reason::Migration;
+        if self.shares_shard(self.my_id(), target) {
+            self.switch_primary(target);
+        } else if must_wait {
+            self.await_release(target, reason);
+        } else {
+            self.leave_for(target);
+        }
+    }
+
+    /// Starts a move. An operator's move replaces any other, and is replaced by none.
+    pub(super) fn await_release(&mut self, target: NodeId, reason: Reason) {
+        match &mut self.bridge.pending_move {
+            Some(pending) if pending.reason == reason => pending.target = target,
+            Some(pending) if pending.reason == Reason::Operator => {}
+            _ => {
+                info!(primary = %target, "waiting for this shard to release this node");
+                let (request, since) = (self.rng.below(u64::MAX), self.now);
+                self.bridge.pending_move = Some(PendingMove { target, reason, request, since });
+                self.tick_member_now();
+            }
+        }
+    }
+
+    fn leave_for(&mut self, target: NodeId) {
+        if self.settings.replicas_to_ack > 0 || *self.shard_hard_state() != HardState::default() {
+            self.leave_group();
+        }
+        self.switch_primary(target);
+    }
+
+    /// Leaves the group at once. The next save must not pair the new role with the old group, so
+    /// the member's outputs are ignored until it has left too.
+    pub(super) fn leave_group(&mut self) {
+        self.bridge.output.hard_state.leave(Exit::Left);
+        (self.bridge.output.leading, self.bridge.output.active_group) = (None, None);
+        self.bridge.is_leaving = true;
+        self.outbox.push(Action::Member(shard::Input::LeftShard { me: self.my_id() }));
+    }
+
+    /// Whether this primary has nothing that its group must keep, and so may dissolve it.
+    pub(super) fn is_drained(&self) -> bool {
+        self.table.me().slot_count == 0
+            && self.table.importing.is_empty()
+            && self.table.arriving.is_empty()
+    }
+
+    /// The pending move, as the member needs to know it.
+    pub(super) fn departure(&self) -> Option<Departure> {
+        let PendingMove { reason, request, .. } = self.bridge.pending_move?;
+        let primary = self.table.me().primary;
+        (primary.is_some() || self.is_drained()).then_some(Departure { request, reason, primary })
+    }
+
+    /// Completes the pending move if the member has been released, and drops it if it has timed out
+    /// or is no longer wanted.
+    pub(super) fn review_move(&mut self) {
+        let Some(PendingMove { target, reason, request, since }) = self.bridge.pending_move else {
+            return;
+        };
+        let (me, primary) = (self.table.me(), self.table.primary_of(self.table.me()));
+        let target = self.table.get(target).map(|node| self.table.primary_of(node).id);
+        let is_wanted = match reason {
+            Reason::Gossip => primary.slot_count == 0,
+            Reason::Operator | Reason::Migration => {
+                let is_needed = me.is_replica() && primary.has(NodeFlags::FAILING);
+                self.now.since(since) < RELEASE_TIMEOUT
+                    && !(reason == Reason::Migration && is_needed)
+            }
+        };
+        let is_released =
+            self.bridge.output.released == Some(request) && self.departure().is_some();
+        match target.filter(|target| is_wanted && *target != me.id) {
+            Some(target) if is_released => {
+                self.bridge.pending_move = None;
+                self.bridge.move_result = (reason == Reason::Operator).then_some(Ok(()));
+                self.leave_for(target);
+                self.save_durably();
+            }
+            Some(_) => {}
+            None => self.cancel_move(),
+        }
+    }
+
+    /// Drops the pending move, if there is one.
+    pub(super) fn cancel_move(&mut self) {
+        if self.bridge.pending_move.take().is_some_and(|it| it.reason == Reason::Operator) {
+            warn!("CLUSTER REPLICATE failed: the shard has not released this node");
+            self.bridge.move_result = Some(Err(AdminError::NotReleased));
+        }
+    }
+
+    /// Whether a CLUSTER REPLICATE is waiting. The driver then defers its reply until
+    /// [`Machine::take_departure`] has the result.
+    #[must_use]
+    pub fn is_departing(&self) -> bool {
+        self.bridge.pending_move.is_some_and(|pending| pending.reason == Reason::Operator)
+    }
+
+    /// The result of the CLUSTER REPLICATE that was waiting, once it has ended.
+    pub fn take_departure(&mut self) -> Option<Result<(), AdminError>> {
+        self.bridge.move_result.take()
+    }
+
+    /// Whether this replica's primary has gone to another shard, and has left the group behind.
+    pub(super) fn is_abandoned_by(&self, primary: &Node) -> bool {
+        let is_old =
+            |pending: PendingMove| self.now.since(pending.since) > self.settings.node_timeout;
+        primary.is_replica()
+            && self.bridge.pending_move.is_some_and(|it| it.reason == Reason::Gossip && is_old(it))
+    }
+
+    /// Answers a request of a group that this node has left. After CLUSTER RESET it does not know
+    /// the sender, so the reply takes the request's link.
+    pub(super) fn answer_as_former_member(&mut self, link: LinkId, message: &ShardMessage) {
+        let output = &self.bridge.output;
+        let Some(former) = output.hard_state.group.former(message.group) else { return };
+        // The sender repeats its request, so a reply need not wait for the save.
+        if message.kind.is_reply() || !output.is_persisted || self.bridge.is_leaving {
+            return;
+        }
+        let kind = MessageKind::Gone { exit: former.exit, voted_term: former.voted_term };
+        let body = Body::ShardMessage(ShardMessage { group: message.group, kind });
+        let frame = Frame { header: self.header(), body }.encode();
+        self.outbox.push(Action::Send { link, frame });
+    }
+
+    /// On a leader: tells the nodes of its shard that have another primary, without slots, that
+    /// this node leads. No claim of slots would tell them.
+    pub(super) fn announce_leadership(&mut self) {
+        let Some(leading) = self.bridge.output.leading else { return };
+        let (me, output) = (self.table.me(), &self.bridge.output);
+        let is_astray = |node: &&Node| {
+            let primary = self.table.primary_of(node);
+            let is_of_shard = node.shard == me.shard || self.is_shard_member(node.id);
+            is_of_shard && !primary.is_me() && primary.slot_count == 0
+        };
+        let astray: Vec<NodeId> = self.table.iter().filter(is_astray).map(|node| node.id).collect();
+        let kind = MessageKind::Leads { term: leading.term };
+        let message = ShardMessage { group: output.hard_state.group.id(), kind };
+        astray.into_iter().for_each(|to| self.send_shard_message(to, message.clone()));
+    }
+
+    /// Replicates from another primary of this node's group, unless this node's own has slots.
+    pub(super) fn follow_leader(&mut self, leader: NodeId) {
+        let mine = self.table.primary_of(self.table.me());
+        let is_primary = self.table.get(leader).is_some_and(Node::is_primary);
+        let is_bound = self.shard_hard_state().requires_quorum;
+        if is_bound && is_primary && mine.id != leader && mine.slot_count == 0 {
+            self.switch_primary(leader);
+        }
+    }
+}

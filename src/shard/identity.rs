@@ -1,0 +1,144 @@
+//! The values of the shard handshake, which is part of the replication handshake, and their text.
+//!
+//! A replica sends `REPLCONF shard-group`, which a version 1 primary refuses, and then
+//! `REPLCONF shard-member`. The reply names groups only if the replica has sent both.
+
+use std::fmt;
+
+use super::term::{format_optional, parse_optional};
+use super::{Exit, Group, ParseError, Term};
+use crate::base::NodeId;
+
+/// A replica's description of itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Identity {
+    pub id: NodeId,
+    pub voted_term: Option<Term>,
+    pub group: Option<Group>,
+    /// The highest version of the protocol that the replica speaks.
+    pub version: u8,
+}
+
+/// The value of `REPLCONF shard-group`: the part of an [`Identity`] that version 2 adds. Text form:
+/// `<version> <group> <generation>`. A later version may append more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GroupOption {
+    version: u8,
+    group: Option<Group>,
+    generation: u64,
+}
+
+impl GroupOption {
+    /// # Errors
+    /// If the value is malformed.
+    pub fn parse(text: &str) -> Result<GroupOption, ParseError> {
+        let [version, group, generation] = text.split(' ').take(3).collect::<Vec<_>>()[..] else {
+            return Err(ParseError);
+        };
+        Ok(GroupOption {
+            version: version.parse().map_err(|_| ParseError)?,
+            group: parse_optional(group)?,
+            generation: generation.parse().map_err(|_| ParseError)?,
+        })
+    }
+}
+
+impl Identity {
+    /// The value of `REPLCONF shard-member`. Version 1 must be able to read it.
+    #[must_use]
+    pub fn member_option(&self) -> String {
+        format!("{} {}", self.id, format_optional(self.voted_term.map(Term::without_generation)))
+    }
+
+    /// The value of `REPLCONF shard-group`.
+    #[must_use]
+    pub fn group_option(&self) -> String {
+        let generation = self.voted_term.map_or(0, |term| term.generation);
+        format!("{} {} {generation}", self.version, format_optional(self.group))
+    }
+
+    /// Reads the value of `REPLCONF shard-member`. `option` is what the replica has sent before.
+    ///
+    /// # Errors
+    /// If the value is malformed.
+    pub fn parse(text: &str, option: Option<GroupOption>) -> Result<Identity, ParseError> {
+        let GroupOption { version, group, generation } =
+            option.unwrap_or(GroupOption { version: 1, group: None, generation: 0 });
+        let (id, vote) = text.split_once(' ').ok_or(ParseError)?;
+        let voted_term = parse_optional(vote)?.map(|term: Term| Term { generation, ..term });
+        Ok(Identity { id: id.parse().map_err(|_| ParseError)?, voted_term, group, version })
+    }
+}
+
+/// The groups that a primary names in its reply.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Groups {
+    /// The primary's own group.
+    pub own: Option<Group>,
+    /// Set if the replica's group is a former group of the primary. A primary that is new to the
+    /// protocol says [`Exit::Left`] too.
+    pub exit: Option<Exit>,
+}
+
+/// The primary's reply to a replica's `REPLCONF shard-member`. Text form: `LEADS <term> <offset>`
+/// or `FREE <term>`, followed by `<group> <exit>` if the reply names groups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HandshakeReply {
+    /// The primary leads this term, and its log ends at this offset.
+    Leads(Term, u64, Groups),
+    /// The primary's durability guarantee is off. The term is its voted term.
+    GuaranteeOff(Option<Term>, Groups),
+}
+
+impl HandshakeReply {
+    /// The term in which the link is opened.
+    #[must_use]
+    pub fn term(self) -> Option<Term> {
+        match self {
+            HandshakeReply::Leads(term, ..) => Some(term),
+            HandshakeReply::GuaranteeOff(..) => None,
+        }
+    }
+
+    #[must_use]
+    pub fn groups(self) -> Groups {
+        let (HandshakeReply::Leads(.., groups) | HandshakeReply::GuaranteeOff(_, groups)) = self;
+        groups
+    }
+
+    /// Reads a reply line. Any other reply, such as an error from Redis, means that the guarantee
+    /// is off.
+    #[must_use]
+    pub fn from_line(line: &[u8]) -> HandshakeReply {
+        let text = std::str::from_utf8(line).unwrap_or_default();
+        let groups = |rest: &[&str]| match rest {
+            [own, exit] => Ok(Groups { own: parse_optional(own)?, exit: parse_optional(exit)? }),
+            _ => Ok(Groups::default()),
+        };
+        let parse = || match &text.split(' ').take(5).collect::<Vec<_>>()[..] {
+            ["+LEADS", term, end, rest @ ..] => {
+                let end = end.parse().map_err(|_| ParseError)?;
+                Ok(HandshakeReply::Leads(term.parse()?, end, groups(rest)?))
+            }
+            ["+FREE", term, rest @ ..] => {
+                Ok(HandshakeReply::GuaranteeOff(parse_optional(term)?, groups(rest)?))
+            }
+            _ => Err(ParseError),
+        };
+        parse().unwrap_or(HandshakeReply::GuaranteeOff(None, Groups::default()))
+    }
+}
+
+impl fmt::Display for HandshakeReply {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let groups = Some(self.groups()).filter(|groups| *groups != Groups::default());
+        match *self {
+            HandshakeReply::Leads(term, end, _) => write!(f, "LEADS {term} {end}")?,
+            HandshakeReply::GuaranteeOff(None, _) if groups.is_none() => f.write_str("FREE")?,
+            HandshakeReply::GuaranteeOff(term, _) => write!(f, "FREE {}", format_optional(term))?,
+        }
+        groups.into_iter().try_for_each(|Groups { own, exit }| {
+            write!(f, " {} {}", format_optional(own), format_optional(exit))
+        })
+    }
+}

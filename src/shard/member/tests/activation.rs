@@ -1,0 +1,95 @@
+//! Tests of activating version 2, and of the way back to version 1.
+
+use super::super::LeaderEligibility;
+use super::grouped::{A, ALL, B, P};
+use super::world::{World, id};
+use crate::shard::{HardState, Problem};
+
+/// Whether version 1 can start with this hard state. It reads only the first variable.
+fn is_version_1(hard_state: &HardState) -> bool {
+    let text = hard_state.to_string();
+    let first = text.split(' ').next().unwrap_or_default();
+    !first.contains('.') && (first.ends_with(";free") || first.ends_with(";bound"))
+}
+
+fn roll_back(world: &mut World, node: usize) {
+    assert!(is_version_1(&world.nodes[node].disk));
+    world.restart_cleanly(node);
+    world.nodes[node].member.limit_version(1);
+}
+
+#[test]
+fn group_is_proposed_only_when_every_member_speaks_version_2() {
+    let mut world = World::upgraded(1, 3, 1);
+    roll_back(&mut world, B);
+    assert!(world.link(B, P));
+    world.settle(P, &[A, B]);
+    assert!(world.commits(P, &[B]) && world.nodes.iter().all(|node| is_version_1(&node.disk)));
+    assert_eq!(world.report(P).problem, Some(Problem::Version1(vec![id(B)])));
+    world.restart_cleanly(B);
+    assert!(world.link(B, P));
+    world.settle(P, &[A, B]);
+    assert!(world.commits(P, &[B]) && world.nodes.iter().all(|node| !is_version_1(&node.disk)));
+    assert_eq!((world.report(B).protocol(), world.report(P).problem), (2, None));
+}
+
+#[test]
+fn proposal_is_acknowledged_only_after_it_is_persisted() {
+    let mut world = World::upgraded(1, 2, 1);
+    world.tick(P);
+    let (entry, end) = (world.nodes[P].member.entry.clone().expect("an entry"), world.end(P));
+    world.nodes[A].member.apply_entry(entry);
+    assert!(world.nodes[A].member.acknowledges(end).is_err());
+    world.save(A);
+    assert_eq!(world.nodes[A].member.acknowledges(end), Ok(true));
+    assert!(!is_version_1(&world.nodes[A].disk));
+}
+
+#[test]
+fn proposal_is_withdrawn_when_a_member_is_rolled_back() {
+    let mut world = World::upgraded(1, 3, 1);
+    world.settle(P, &[A]);
+    assert!(!is_version_1(&world.nodes[A].disk) && world.group(P).is_none());
+    roll_back(&mut world, B);
+    assert!(world.link(B, P));
+    assert!(!world.commits(P, &[B]), "B acknowledges entries that it cannot read");
+    world.settle(P, &[A, B]);
+    assert!(world.commits(P, &[B]) && world.nodes.iter().all(|node| is_version_1(&node.disk)));
+}
+
+#[test]
+fn new_leader_continues_the_proposal() {
+    let mut world = World::upgraded(1, 3, 1);
+    world.settle(P, &[A]);
+    let proposed = world.nodes[P].disk.group.id();
+    assert!(world.elect(A, &[B]));
+    world.nodes[P].member.environment.is_primary = false;
+    world.settle(A, &[P, B]);
+    assert!(proposed.is_some() && [P, A, B].iter().all(|node| world.group(*node) == proposed));
+}
+
+#[test]
+fn version_1_replica_of_an_active_group_neither_counts_nor_is_promoted() {
+    let mut world = World::grouped(1, 2, 1);
+    let old = world.add_node();
+    world.nodes[old].member.limit_version(1);
+    world.settle(P, &[A, old]);
+    assert_eq!(world.end(old), world.end(P));
+    assert!(!world.commits(P, &[old]));
+    world.pull(A, ALL);
+    assert_eq!(world.nodes[old].member.eligibility(), LeaderEligibility::Ineligible);
+    assert!(!world.elect(old, &[P, A]));
+}
+
+#[test]
+fn turning_the_guarantee_off_restores_the_saved_form_of_version_1() {
+    let mut world = World::grouped(1, 3, 1);
+    world.nodes[P].member.environment.wanted = 0;
+    world.settle(P, &[A]);
+    assert!(is_version_1(&world.nodes[P].disk) && is_version_1(&world.nodes[A].disk));
+    world.nodes[P].member.environment.wanted = 1;
+    world.settle(P, &[A]);
+    assert!(world.link(B, P), "B has missed the end of its group");
+    world.settle(P, &[A, B]);
+    assert!(world.commits(P, &[B]) && world.group(B).is_some());
+}

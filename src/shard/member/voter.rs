@@ -1,0 +1,134 @@
+//! The receipt of shard messages, and the voting rule.
+
+use super::candidate::Rejection;
+use super::{Member, Output};
+use crate::base::{GroupId, Millis, NodeId};
+use crate::shard::{Log, LogPosition, MessageKind, ShardMessage, Term};
+
+impl Member {
+    /// Whether a message of this group concerns this node. Without an active group, the transport
+    /// passes on only requests from the node's own shard.
+    fn accepts(&self, group: Option<GroupId>) -> bool {
+        match self.hard_state.group.active() {
+            Some(own) => group == Some(own),
+            None if self.version < 2 => group.is_none(),
+            None => self.hard_state.group.former(group).is_none(),
+        }
+    }
+
+    pub(super) fn on_message(
+        &mut self,
+        from: NodeId,
+        message: ShardMessage,
+        log: &mut dyn Log,
+        out: &mut Output,
+    ) {
+        let ShardMessage { group, kind } = message;
+        if !self.accepts(group) || kind.terms().any(|term| !self.is_plausible(term)) {
+            return;
+        }
+        let (now, end) = (self.now, log.end());
+        match kind {
+            MessageKind::RequestVote { term, position, is_forced } if term.leader == from => {
+                self.see(Some(term), position);
+                let kind = self.vote(end, (term, position, is_forced), group, out);
+                out.messages.push((from, ShardMessage { group, kind }));
+            }
+            MessageKind::VoteGranted { term } => self.on_vote(now, end, (from, term), out),
+            MessageKind::VoteRejected { term, voted_term, position, is_intact } => {
+                self.see(voted_term, position);
+                let rejection = Rejection { voted_term, position, is_intact };
+                self.confirm_vote((from, term), rejection, out);
+                self.on_rejection(now, (from, term), rejection);
+            }
+            MessageKind::TransferLeadership
+                if self.entry.is_some() && !self.environment.is_primary =>
+            {
+                (self.backoff_until, self.has_pending_transfer) = (now, true);
+                out.start_failover = true;
+            }
+            MessageKind::Leads { term } if term.leader == from => {
+                out.follow = (Some(term) > self.log_position(end).term).then_some(from);
+            }
+            MessageKind::Leave { term, request, is_forced } => {
+                self.on_leave_request(from, (term, request, is_forced), log);
+            }
+            MessageKind::Released { request } => self.released = Some(request),
+            MessageKind::Gone { exit, voted_term } => self.on_member_gone(from, exit, voted_term),
+            MessageKind::RequestVote { .. }
+            | MessageKind::TransferLeadership
+            | MessageKind::Leads { .. }
+            | MessageKind::Probe => {}
+        }
+    }
+
+    /// Records another node's term and log position.
+    fn see(&mut self, term: Option<Term>, position: LogPosition) {
+        self.seen.number = self.seen.number.max(term.map_or(0, |term| term.number));
+        if self.hard_state.group.current.is_some() {
+            let generation = |term: Option<Term>| term.map_or(0, |term| term.generation);
+            self.seen.generation = self.seen.generation.max(generation(term));
+            self.seen.log_generation = self.seen.log_generation.max(generation(position.term));
+        }
+    }
+
+    /// Decides on a vote request, and returns the reply.
+    fn vote(
+        &mut self,
+        end: u64,
+        (term, position, is_forced): (Term, LogPosition, bool),
+        group: Option<GroupId>,
+        out: &mut Output,
+    ) -> MessageKind {
+        // Only a group has generations, and a vote in one must be saved with that group.
+        let fits = term.generation == 0 || group.is_some() && group == self.hard_state.group.id();
+        if fits && self.should_grant_vote(end, term, position, is_forced) {
+            if term.generation > 0 {
+                self.hard_state.group.current.iter_mut().for_each(|group| group.is_active = true);
+            }
+            self.grant_vote(self.now, term, out);
+            return MessageKind::VoteGranted { term };
+        }
+        MessageKind::VoteRejected {
+            term,
+            voted_term: self.hard_state.voted_term,
+            position: self.log_position(end),
+            is_intact: self.is_intact,
+        }
+    }
+
+    /// Whether this member votes for the candidate.
+    fn should_grant_vote(
+        &self,
+        end: u64,
+        term: Term,
+        position: LogPosition,
+        is_forced: bool,
+    ) -> bool {
+        if Some(term) <= self.hard_state.voted_term {
+            return self.hard_state.voted_term == Some(term); // a repeat of a granted request
+        }
+        // A member helps to start each generation at most once.
+        let starts_generation = position.term.is_none_or(|it| it.generation < term.generation);
+        if starts_generation
+            && term.generation > 0
+            && term.generation <= self.hard_state.generation()
+        {
+            return false;
+        }
+        let has_live_primary = self.environment.has_primary || self.environment.is_primary;
+        self.is_intact && position >= self.log_position(end) && (is_forced || !has_live_primary)
+    }
+
+    /// Votes in `term`. From now on the member does not acknowledge, lead or campaign in a lower
+    /// term.
+    fn grant_vote(&mut self, now: Millis, term: Term, out: &mut Output) {
+        if self.hard_state.voted_term == Some(term) {
+            return;
+        }
+        tracing::info!(candidate = %term.leader, term = term.number, "shard vote granted");
+        self.hard_state.voted_term = Some(term);
+        self.stop(out);
+        self.back_off(now);
+    }
+}

@@ -1,0 +1,100 @@
+//! Nodes that join, leave and replace each other in shards of real nodes.
+
+use support::{TestServer, eventually};
+
+use super::cluster::{Cluster, info, member_directives, voter_directives};
+
+fn start(directives: Vec<String>) -> TestServer {
+    TestServer::start(&directives.iter().map(String::as_str).collect::<Vec<_>>())
+}
+
+fn id(node: &TestServer) -> String {
+    node.client().run("CLUSTER MYID").text()
+}
+
+fn eventually_ok(node: &TestServer, command: &str) {
+    eventually(command, || node.client().run(command).is_ok());
+}
+
+fn wait_for(node: &TestServer, field: &str, value: &str) {
+    eventually(&format!("{field} is {value}"), || info(node, field) == value);
+}
+
+/// A shard of two with the key `b`. Its first node is the primary.
+fn shard_of_two() -> Cluster {
+    let shard = (0..2).map(|_| start(member_directives(&["--min-replicas-ack-timeout", "500"])));
+    let cluster =
+        Cluster::join(shard.collect(), (0..2).map(|_| start(voter_directives())).collect());
+    cluster.shard.iter().for_each(|node| wait_for(node, "shard_problem", "none"));
+    assert_eq!(info(&cluster.shard[0], "shard_protocol"), "2");
+    eventually_ok(&cluster.shard[0], "SET b 1");
+    cluster
+}
+
+/// A new node of the cluster, with the setting.
+fn add_node(cluster: &Cluster, primary: Option<&TestServer>) -> TestServer {
+    let node = start(member_directives(&[]));
+    eventually_ok(&node, &format!("CLUSTER MEET 127.0.0.1 {}", cluster.voters[0].port()));
+    if let Some(primary) = primary {
+        eventually_ok(&node, &format!("CLUSTER REPLICATE {}", id(primary)));
+    }
+    node
+}
+
+#[test]
+fn shard_of_two_writes_again_after_its_lost_member_is_forgotten() {
+    let mut cluster = shard_of_two();
+    let lost = id(&cluster.shard[1]);
+    cluster.shard[1].kill();
+    let primary = &cluster.shard[0];
+    let new = add_node(&cluster, Some(primary));
+    wait_for(primary, "shard_problem", "no-write-quorum");
+    assert!(info(primary, "shard_lacks").contains(&lost));
+    assert!(primary.client().run("SET b 2").is_error_of("NOACK"));
+    let remedy = format!("cluster_shard_remedy:{}", info(primary, "shard_remedy"));
+    assert!(remedy.contains("CLUSTER FORGET"), "{remedy}");
+    eventually(&remedy, || primary.client().run("CLUSTER INFO").text().contains(&remedy));
+    eventually("the log names the remedy", || primary.log().contains("CLUSTER FORGET"));
+
+    eventually_ok(primary, &format!("CLUSTER FORGET {lost}"));
+    eventually_ok(primary, "SET b 3");
+    wait_for(&new, "shard_generation", "1");
+    wait_for(&new, "shard_members", &info(primary, "shard_members"));
+}
+
+#[test]
+fn member_leaves_only_when_its_primary_confirms_and_is_then_replaced() {
+    let cluster = shard_of_two();
+    let [primary, replica] = &cluster.shard[..] else { unreachable!() };
+    let leave = format!("CLUSTER REPLICATE {}", id(&cluster.voters[0]));
+    eventually_ok(replica, "CONFIG SET cluster-replica-no-failover yes");
+    primary.pause();
+    assert!(replica.client().run(&leave).to_string().contains("CLUSTER RESET"));
+    assert_eq!(info(replica, "shard_whole"), "1");
+    primary.resume();
+
+    eventually_ok(replica, &leave);
+    assert_eq!(info(replica, "shard_group"), "");
+    let _new = add_node(&cluster, Some(primary));
+    eventually_ok(primary, "SET b 2");
+}
+
+#[test]
+fn shard_without_slots_fails_over_and_dissolves() {
+    let cluster = shard_of_two();
+    let mut first = add_node(&cluster, None);
+    let second = add_node(&cluster, Some(&first));
+    [&first, &second].into_iter().for_each(|node| wait_for(node, "shard_problem", "none"));
+    let group = info(&first, "shard_group");
+    assert_ne!(group, info(&cluster.shard[0], "shard_group"));
+    first.kill();
+    wait_for(&second, "role", "master");
+    first.restart();
+    wait_for(&first, "master_port", &second.port().to_string());
+    wait_for(&first, "shard_problem", "none");
+    assert_eq!(info(&first, "shard_group"), group);
+
+    eventually_ok(&second, &format!("CLUSTER REPLICATE {}", id(&cluster.shard[0])));
+    let group = info(&cluster.shard[0], "shard_group");
+    [&first, &second].into_iter().for_each(|node| wait_for(node, "shard_group", &group));
+}
