@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use redpoll::base::Millis;
-use redpoll::shard::Term;
 
 /// For this long after a server has lost its data, sentinels may act on its previous INFO.
 const NOTICE_TIME: Millis = Millis::from_secs(5);
@@ -36,10 +35,6 @@ pub struct Checkers {
     starting: BTreeMap<usize, String>,
     /// The latest epoch in which each sentinel was a candidate in each group.
     stood: BTreeMap<(usize, String), u64>,
-    /// Acknowledged writes, each with its term.
-    answers: BTreeMap<u64, Term>,
-    /// The number of terms that servers have started.
-    pub terms: usize,
 }
 
 impl Checkers {
@@ -97,30 +92,6 @@ impl Checkers {
             !(demotion.has_only_copy && is_empty) || demotion.is_target_elected,
             "server {server} has the only copy and is made a replica of an empty server"
         );
-    }
-
-    /// Records writes that the primary of `term` acknowledged.
-    pub fn answered(&mut self, term: Term, writes: &[u64]) {
-        self.answers.extend(writes.iter().map(|write| (*write, term)));
-    }
-
-    /// Checks that the new primary of `term` has all earlier acknowledged writes. `has` returns
-    /// whether it has a write.
-    pub fn leads(&mut self, term: Term, has: impl Fn(u64) -> bool) -> Result<(), String> {
-        self.terms += 1;
-        let before = self.answers.iter().filter(|(_, answered_in)| **answered_in <= term);
-        let lost: Vec<&u64> =
-            before.map(|(write, _)| write).filter(|write| !has(**write)).collect();
-        if lost.is_empty() { Ok(()) } else { Err(format!("{lost:?} are lost in {term}")) }
-    }
-
-    /// Forgets the acknowledged writes after GIVE-UP-DATA.
-    pub fn given_up(&mut self) {
-        self.answers.clear();
-    }
-
-    pub fn answers(&self) -> usize {
-        self.answers.len()
     }
 
     /// Checks a sentinel's saved file: at most one primary per group and config epoch.
@@ -188,16 +159,4 @@ fn wiping_the_only_copy_is_noticed() {
     Checkers::demoted(1, Demotion { has_only_copy: false, ..wipe });
     Checkers::demoted(1, Demotion { target_empty_for: None, ..wipe });
     Checkers::demoted(2, wipe);
-}
-
-#[test]
-fn a_leader_without_an_acknowledged_write_is_noticed() {
-    let term = |number| format!("{number}-{}", "a".repeat(40)).parse().expect("a term");
-    let mut checkers = Checkers::default();
-    checkers.answered(term(2), &[1, 2]);
-    assert!(checkers.leads(term(3), |_| true).is_ok());
-    assert!(checkers.leads(term(1), |_| false).is_ok(), "it led before");
-    assert!(checkers.leads(term(3), |write| write == 1).is_err());
-    checkers.given_up();
-    assert!(checkers.leads(term(3), |_| false).is_ok());
 }

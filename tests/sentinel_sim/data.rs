@@ -3,86 +3,131 @@
 
 use redpoll::base::{Millis, NodeId, Rng};
 use redpoll::resp::Value;
-use redpoll::shard::{HardState, Input, Relay, ServerStatus, Storage, Term};
+use redpoll::shard::{HardState, Input, Relay, SentinelRequest, ServerStatus, Storage};
 
-use crate::store::{Link, Store};
+use crate::shared::aim::variant;
+use crate::shared::replication::Link;
+use crate::shared::store::{RoleOrder, Store};
+use crate::shared::up_to;
 
-/// `min-replicas-to-ack`.
-const WANTED: usize = 1;
-
-/// A disk that never fails.
-#[derive(Clone, Debug)]
-struct Disk(HardState);
+/// The file with the hard state.
+#[derive(Clone, Debug, Default)]
+struct Disk {
+    saved: HardState,
+    fails: bool,
+}
 
 impl Storage for Disk {
     fn saved(&self) -> &HardState {
-        &self.0
+        &self.saved
     }
 
     fn save(&mut self, hard_state: &HardState) -> bool {
-        self.0 = hard_state.clone();
-        true
+        if !self.fails {
+            self.saved = hard_state.clone();
+        }
+        !self.fails
     }
 }
 
 #[derive(Clone, Debug)]
 pub struct Data {
-    pub me: NodeId,
     pub store: Store,
     relay: Relay<Disk>,
-    pub link: Option<Link>,
-    /// The latest term in which this server was checked as a primary.
-    pub seen_in: Option<Term>,
+    rng: Rng,
+    /// The longest time that a role change takes.
+    pub role_change: Millis,
+    /// The hard state cannot be saved until this time.
+    pub disk_fails_until: Millis,
+    /// The protocol steps that the world has not yet collected.
+    pub steps: Vec<String>,
 }
 
 impl Data {
-    pub fn new(rng: &mut Rng) -> Data {
-        Data::open(NodeId::random(rng), HardState::default(), rng)
+    /// A newly installed server with this `min-replicas-to-ack`.
+    pub fn new(wanted: usize, mut rng: Rng) -> Data {
+        let me = NodeId::random(&mut rng);
+        Data {
+            store: Store::open(me, HardState::default(), wanted, rng.fork()),
+            relay: Relay::new(me, Disk::default()),
+            rng,
+            role_change: Millis(1),
+            disk_fails_until: Millis::ZERO,
+            steps: Vec::new(),
+        }
     }
 
-    fn open(me: NodeId, hard_state: HardState, rng: &mut Rng) -> Data {
-        let store = Store::open(me, hard_state.clone(), rng.fork());
-        Data { me, store, relay: Relay::new(me, Disk(hard_state)), link: None, seen_in: None }
+    /// Restarts the server from its files.
+    pub fn reopen(&mut self, upstream: Option<usize>) {
+        let (me, disk) = (self.store.me, self.relay.storage.clone());
+        self.store.restart(me, disk.saved.clone(), self.rng.fork());
+        self.store.upstream = upstream;
+        self.relay = Relay::new(me, disk);
     }
 
-    /// Restarts the server with its saved hard state, and with its whole log or an older prefix.
-    pub fn reopen(&mut self, rng: &mut Rng) {
-        let mut log = std::mem::take(&mut self.store.log);
-        log.truncate(if rng.chance(0.3) { log.len() } else { rng.index(log.len() + 1) });
-        Data::new(rng); // the regression seeds in `seeds.txt` depend on these random draws
-        *self = Data::open(self.me, self.relay.storage.saved().clone(), rng);
-        self.store.log = log;
+    /// Ends a clean shutdown.
+    pub fn stop(&mut self) {
+        self.relay.storage.saved = self.store.finish_shutdown();
     }
 
-    /// Ticks the member and passes it `input`, if any. Role changes take effect at once.
-    pub fn step(&mut self, now: Millis, is_primary: bool, input: Option<Input>) {
-        let (is_replica, is_linked) = (!is_primary, self.link.is_some());
-        let status = ServerStatus { is_replica, is_linked, is_ready: true, wanted: WANTED };
+    /// The periodic tick, which the server skips while it does not use the guarantee.
+    pub fn tick(&mut self, now: Millis) {
+        if self.store.wanted > 0 || self.relay.storage.saved.requires_quorum {
+            self.step(now, None);
+        }
+    }
+
+    /// Ticks the member and passes it `input`, if any.
+    pub fn step(&mut self, now: Millis, input: Option<Input>) {
+        let status = ServerStatus {
+            is_replica: self.store.upstream.is_some(),
+            is_linked: self.store.link.as_ref().is_some_and(Link::is_up),
+            is_ready: !self.is_loading(),
+            wanted: self.store.wanted,
+        };
+        self.relay.storage.fails = now < self.disk_fails_until;
         let changes = self.relay.step(now, &mut self.store, || status, input);
+        let due = now + up_to(&mut self.rng, self.role_change);
         if changes.disconnect {
-            self.link = None;
+            self.store.order(due, RoleOrder::Reconnect);
         }
         if changes.promote {
-            self.lead(false);
+            self.store.order(due, RoleOrder::Promote { is_awaited: false });
         }
     }
 
     /// Handles a sentinel request. The reply has the member's status and its outgoing shard
     /// messages.
-    pub fn serve(&mut self, now: Millis, is_primary: bool, request: &str) -> Value {
-        let input = self.relay.accept(now, request.parse().expect("a valid sentinel request"));
-        self.step(now, is_primary, input);
+    pub fn serve(&mut self, now: Millis, request: &str) -> Value {
+        let request = request.parse().expect("a valid sentinel request");
+        if matches!(&request, SentinelRequest::Poll(poll) if poll.version > self.store.version) {
+            return Value::Error("ERR malformed shard message or state".into());
+        }
+        let input = self.relay.accept(now, request);
+        self.steps.extend(input.as_ref().map(|input| match input {
+            Input::Received { message, .. } => format!("received {}", variant(&message.kind)),
+            other => format!("sentinel request: {}", variant(other)),
+        }));
+        self.step(now, input);
         self.relay.reply(&mut self.store)
     }
 
-    /// Promotes the server, and starts a new term if its member has a quorum of shard votes.
-    pub fn lead(&mut self, was_replica: bool) {
-        self.link = None;
-        self.store.promote(was_replica);
+    pub fn is_loading(&self) -> bool {
+        self.store.link.as_ref().is_some_and(Link::is_loading)
     }
 
-    /// Whether this server would serve clients as a primary.
+    /// REPLICAOF. Its reply waits for the change, and so for all earlier role changes.
+    pub fn set_primary(&mut self, primary: Option<usize>) {
+        self.store.orders.iter_mut().for_each(|(due, _)| *due = Millis::ZERO);
+        let promote = RoleOrder::Promote { is_awaited: false };
+        self.store.order(Millis::ZERO, primary.map_or(promote, RoleOrder::ReplicateFrom));
+        self.steps.push(if primary.is_some() { "new primary" } else { "promotion" }.to_owned());
+    }
+
+    /// Whether this server would serve clients.
     pub fn serves(&mut self) -> bool {
-        self.relay.may_serve(&mut self.store)
+        self.store.upstream.is_none()
+            && !self.store.is_shutting_down
+            && self.relay.may_serve(&mut self.store)
     }
 }

@@ -3,6 +3,8 @@
 
 use redpoll::base::{Millis, Rng};
 
+use crate::shared::pick;
+
 /// The fault configuration of a run. Probabilities are per tick, of which there are ten a second.
 #[derive(Clone, Debug, Default)]
 pub struct Faults {
@@ -32,6 +34,10 @@ pub struct Faults {
     pub remonitor: f64,
     /// The name of a machine does not resolve while the machine is down.
     pub names_vanish: bool,
+    /// The longest duration of an aimed fault.
+    pub downtime_max: Millis,
+    /// Aimed faults may destroy so much data that the group has no quorum of intact members.
+    pub loses_quorums: bool,
 }
 
 impl Faults {
@@ -53,6 +59,18 @@ impl Faults {
             operator: maybe(0.001),
             delay_max: Millis(1 + rng.below(200)),
             ..Faults::default()
+        }
+    }
+
+    /// The background for aimed faults: a lossy network and pauses, but few crashes.
+    pub fn around_shards(rng: &mut Rng) -> Faults {
+        let (swarm, loses_quorums) = (Faults::swarm(rng), rng.chance(0.15));
+        Faults {
+            crash: if loses_quorums { swarm.crash } else { 0.0 },
+            heal_partition: 0.02,
+            downtime_max: Millis(pick(rng, &[100, 3000, 6000, 15_000])),
+            loses_quorums,
+            ..swarm
         }
     }
 

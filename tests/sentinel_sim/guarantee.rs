@@ -1,15 +1,37 @@
-//! Tests of the durability guarantee with sentinels: every new primary has all acknowledged writes.
+//! Tests of the durability guarantee with sentinels.
 
-use redpoll::base::Millis;
+use redpoll::base::{Millis, Rng};
 
 use crate::faults::Faults;
 use crate::for_each_seed;
-use crate::world::{Shape, World};
+use crate::shared::aim::{Coverage, Fault};
+use crate::shared::store::Persistence;
+use crate::shared::{Deployment, Timing, pick, up_to};
+use crate::world::{Shape, Task, World};
+
+/// How long faults and maintenance last.
+const TROUBLE: Millis = Millis::from_secs(30);
+const TASKS: &[Task] = &[
+    Task::ReplaceMachine,
+    Task::ToggleGuarantee,
+    Task::ChangeAcks,
+    Task::ChangeFsync,
+    Task::Upgrade,
+];
+
+fn settle(world: &mut World) {
+    world.run_until("the group is settled", Millis::from_secs(30), |it| it.unsettled().is_none());
+}
 
 fn with_guarantee(seed: u64) -> World {
     let mut world = World::with_guarantee(seed, &Shape::SMALL);
-    world.run_until("the guarantee is active", Millis::from_secs(30), World::is_guarantee_active);
+    settle(&mut world);
     world
+}
+
+fn await_service(world: &mut World, limit: Millis) {
+    let since = world.now;
+    world.run_until("all keys are served", limit, |it| it.clients.unserved(since).is_empty());
 }
 
 #[test]
@@ -17,9 +39,9 @@ fn the_replica_that_takes_over_has_every_acknowledged_write() {
     for_each_seed(|seed| {
         let mut world = with_guarantee(seed);
         world.run(Millis::from_secs(12));
-        assert!(world.checkers.answers() > 50, "writes are acknowledged");
+        assert!(world.clients.history.checked > 50, "writes are acknowledged");
         world.crash(0);
-        world.run_until("a replica is promoted", Millis::from_secs(6), World::is_guarantee_active);
+        await_service(&mut world, Millis::from_secs(7));
     });
 }
 
@@ -31,25 +53,79 @@ fn a_primary_that_was_restarted_empty_is_replaced() {
         world.run(Millis::from_secs(12));
         world.crash(0);
         world.restart(0);
-        world.run_until("there is a primary", Millis::from_secs(10), World::is_guarantee_active);
+        await_service(&mut world, Millis::from_secs(10));
     });
 }
 
+/// Runs some tasks under faults, then heals. No checker may fail.
+fn survive(seed: u64) -> Coverage {
+    let mut rng = Rng::from_seed(seed ^ 0x5eed);
+    let shape = Shape { servers: pick(&mut rng, &[2, 3, 3, 4]), ..Shape::SMALL };
+    let mut world = World::with_guarantee(seed, &shape);
+    world.timing = Timing::draw(&mut rng);
+    world.clients.rate = pick(&mut rng, &[0.05, 0.3]);
+    let kinds = [Persistence::Snapshots, Persistence::Everysec, Persistence::Always];
+    let (common, is_mixed) = (pick(&mut rng, &kinds), rng.chance(0.2));
+    for place in world.servers() {
+        world.store(place).configure(if is_mixed { pick(&mut rng, &kinds) } else { common });
+        world.data(place).role_change = world.timing.role_change;
+    }
+    let mut tasks: Vec<Task> = (0..rng.index(3)).map(|_| pick(&mut rng, TASKS)).collect();
+    if tasks.contains(&Task::Upgrade) {
+        tasks.extend([Task::Upgrade; 3]);
+        world.servers().into_iter().for_each(|place| world.store(place).run_version(1));
+        world.old_sentinels = world.sentinels().into_iter().filter(|_| rng.chance(0.5)).collect();
+    }
+    settle(&mut world);
+    world.faults = Faults::around_shards(&mut rng);
+    world.plan = format!("plan: {tasks:?}\n{:?}\n{:?}", world.timing, world.faults);
+    world.aim.budget = 1 + rng.below(6) as u32;
+    let (end, strikes) = (world.now + TROUBLE, pick(&mut rng, &[0.1, 0.3, 0.6]));
+    while world.now < end {
+        if !tasks.is_empty() && rng.chance(0.3) {
+            world.maintain(pick(&mut rng, &tasks));
+        }
+        if rng.chance(strikes) {
+            world.strike(rng.index(world.nodes.len()), pick(&mut rng, &Fault::ALL));
+        }
+        if rng.chance(0.4) {
+            world.repair();
+        }
+        world.run(up_to(&mut rng, Millis(2500)));
+    }
+    world.heal_and_check_progress();
+    std::mem::take(&mut world.aim.coverage)
+}
+
+/// Run with `--nocapture` to see the coverage.
 #[test]
-fn no_fault_loses_an_acknowledged_write() {
-    let met = for_each_seed(|seed| {
-        let mut world = with_guarantee(seed);
-        world.run(Millis::from_secs(12));
-        world.faults = Faults::swarm(&mut world.rng);
-        world.run(Millis::from_secs(60));
-        world.heal();
-        world.run(Millis::from_secs(60));
-        // If too many members lost data at once, the group waits for an operator.
-        world.give_up_if_stuck();
-        world.run_until("the guarantee is active", Millis::from_secs(120), |world| {
-            world.has_converged() && world.is_guarantee_active()
-        });
-        world.checkers.terms
-    });
-    assert!(met.iter().sum::<usize>() > met.len(), "{met:?}");
+#[ignore = "needs log positions in data files"]
+fn no_fault_or_change_loses_a_write_or_stops_the_group() {
+    let runs = for_each_seed(survive);
+    let (count, coverage) = (runs.len() as u64, Coverage::sum(runs));
+    println!("{count} seeds\n{coverage}");
+    if count >= crate::DEFAULT_SEEDS {
+        assert!(coverage.faults() > count && coverage.reached("term started") > 2 * count);
+    }
+}
+
+#[test]
+#[should_panic(expected = "found None in key")]
+fn keys_that_vanish_from_the_primary_are_noticed() {
+    let mut world = with_guarantee(1);
+    world.run(Millis::from_secs(1));
+    world.store(0).data.keys.clear();
+    world.run(Millis::from_secs(1));
+}
+
+#[test]
+#[should_panic(expected = "no progress")]
+fn group_that_waits_although_its_servers_should_be_intact_is_noticed() {
+    let mut world = with_guarantee(1);
+    for place in world.servers() {
+        world.store(place).synced = world.stored(place).end();
+        world.crash(place);
+        world.store(place).must_be_intact = true;
+    }
+    world.heal_and_check_progress();
 }

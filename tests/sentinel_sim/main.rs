@@ -15,8 +15,8 @@ mod hosts;
 mod misconfiguration;
 mod scenarios;
 mod server;
-#[path = "../sim/store.rs"]
-mod store;
+#[path = "../sim/shared/mod.rs"]
+mod shared;
 mod world;
 
 use faults::Faults;
@@ -27,34 +27,9 @@ use world::{Shape, World};
 /// The default number of seeds: enough to cover every kind of fault in seconds in a debug build.
 const DEFAULT_SEEDS: u64 = 20;
 
-fn seeds() -> Vec<u64> {
-    let number =
-        |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
-    let count = number("REDPOLL_SIM_SEEDS");
-    if let Some(first) = number("REDPOLL_SIM_SEED") {
-        return (first..first + count.unwrap_or(1)).collect();
-    }
-    let recorded = include_str!("seeds.txt").lines().filter(|line| !line.starts_with('#'));
-    let recorded = recorded.filter_map(|line| line.split_ascii_whitespace().next());
-    let recorded = recorded.map(|seed| seed.parse().expect("seeds.txt: a number"));
-    recorded.chain(1..=count.unwrap_or(DEFAULT_SEEDS)).collect()
-}
-
-/// Runs `test` for each selected seed. A panic prints the seed.
+/// Runs `test` for each selected seed, and reports the seeds that fail.
 pub fn for_each_seed<T>(test: impl Fn(u64) -> T) -> Vec<T> {
-    struct NameSeed(u64);
-    impl Drop for NameSeed {
-        fn drop(&mut self) {
-            if std::thread::panicking() {
-                eprintln!("failed: replay with REDPOLL_SIM_SEED={}", self.0);
-            }
-        }
-    }
-    let run = |seed| {
-        let _named_if_it_fails = NameSeed(seed);
-        test(seed)
-    };
-    seeds().into_iter().map(run).collect()
+    shared::seeds::run(include_str!("seeds.txt"), DEFAULT_SEEDS, test)
 }
 
 #[test]

@@ -18,7 +18,7 @@ pub struct Server {
     /// The host that REPLICAOF named. `follows` is the machine that has this host now.
     primary_host: Option<String>,
     /// The primary's host as saved by CONFIG REWRITE. A restart restores it.
-    saved_host: Option<String>,
+    pub saved_host: Option<String>,
     pub dataset: Dataset,
     /// A sentinel has promoted this process.
     pub is_elected: bool,
@@ -87,6 +87,11 @@ impl Server {
         self.saved_host.take_if(|_| is_reinstalled);
     }
 
+    /// Records that the server has become a primary.
+    pub fn forget_primary(&mut self) {
+        (self.follows, self.primary_host) = (None, None);
+    }
+
     /// Looks up the primary's host again.
     pub fn resolve(&mut self, hosts: &Hosts) {
         let place = |host: &String| hosts.place(host).expect("a host of this world");
@@ -104,7 +109,7 @@ impl Server {
         self.lost = Some(now);
         self.replicas.clear();
         if let Some(data) = &mut self.data {
-            data.reopen(rng);
+            data.reopen(self.follows);
         }
     }
 
@@ -127,7 +132,10 @@ impl Server {
             }
             ["REPLCONF", "shard-errand", request] => {
                 let data = self.data.as_mut().expect("only shard members get sentinel requests");
-                data.serve(now, self.follows.is_none(), request)
+                data.serve(now, request)
+            }
+            ["SLAVEOF", ..] if self.data.as_ref().is_some_and(Data::is_loading) => {
+                Value::Error("LOADING the dataset".into())
             }
             ["SLAVEOF", "NO", "ONE"] => {
                 let was_replica = self.follows.take().is_some();
@@ -137,7 +145,7 @@ impl Server {
                     self.dataset.promoted_from = Some((before, self.offset));
                 }
                 if let Some(data) = &mut self.data {
-                    data.lead(was_replica);
+                    data.set_primary(None);
                 }
                 self.is_in_sync = false;
                 self.lost = None;
@@ -148,8 +156,7 @@ impl Server {
                 self.primary_host = Some((*host).to_owned());
                 if let Some(data) = self.data.as_mut().filter(|_| self.follows != primary) {
                     data.store.notify(MemberEvent::PrimaryNamed);
-                    data.link = None;
-                    data.store.waiting.clear();
+                    data.set_primary(primary);
                 }
                 self.follows = primary;
                 self.is_in_sync = false;

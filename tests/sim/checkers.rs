@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use redpoll::base::{NodeId, ReplId, Slot, SlotSet};
+use redpoll::base::{NodeId, Slot, SlotSet};
 use redpoll::cluster::frame::{Body, Frame};
-use redpoll::shard::Term;
+
+use crate::shared::history::Key;
 
 /// The description of a violated invariant.
 pub type Violation = String;
@@ -117,66 +118,12 @@ impl Owners {
     }
 }
 
-/// Checks the durability guarantee. A shard's primary has every write acknowledged in an earlier
-/// term, and an earlier term acknowledges no write made after a later term's first acknowledgement.
-/// The check starts when a primary reports the guarantee as active.
-#[derive(Debug, Default)]
-pub struct AckedWrites {
-    given: BTreeMap<ReplId, BTreeMap<u64, Term>>,
-    /// For each term, the latest write in the whole cluster at the time of its first
-    /// acknowledgement.
-    begun: BTreeMap<ReplId, BTreeMap<Term, u64>>,
-}
-
-impl AckedWrites {
-    /// Starts checking a shard, whose primary reports the guarantee as active.
-    pub fn promise(&mut self, shard: ReplId) {
-        self.given.entry(shard).or_default();
-    }
-
-    /// Records acknowledged writes. Writes are numbered in order; `latest` is the newest in the
-    /// cluster.
-    pub fn give(
-        &mut self,
-        shard: ReplId,
-        term: Term,
-        writes: Vec<u64>,
-        latest: u64,
-    ) -> Result<(), Violation> {
-        let Some(last) = writes.iter().max().copied() else { return Ok(()) };
-        let Some(given) = self.given.get_mut(&shard) else { return Ok(()) };
-        let begun = self.begun.entry(shard).or_default();
-        begun.entry(term).or_insert(latest);
-        let mut later = begun.iter().filter(|(other, _)| **other > term);
-        if let Some((other, _)) = later.find(|(_, at)| **at < last) {
-            return Err(format!("write {last} was acknowledged in {term}, after one in {other}"));
-        }
-        given.extend(writes.into_iter().map(|write| (write, term)));
-        Ok(())
-    }
-
-    /// Checks the primary of `term`. `has` returns whether it has a write.
-    pub fn see(
-        &self,
-        shard: ReplId,
-        term: Term,
-        has: impl Fn(u64) -> bool,
-    ) -> Result<(), Violation> {
-        let given = self.given.get(&shard).into_iter().flatten();
-        let mut lost = given.filter(|(write, in_term)| **in_term <= term && !has(**write));
-        match lost.next() {
-            Some((write, before)) => Err(format!(
-                "write {write}, acknowledged in {before}, and {} more are lost in {term}",
-                lost.count()
-            )),
-            None => Ok(()),
-        }
-    }
-
-    /// Stops checking a shard after GIVE-UP-DATA.
-    pub fn give_up(&mut self, shard: ReplId) {
-        self.given.remove(&shard);
-        self.begun.remove(&shard);
+/// Checks that at most one shard serves a key. `leaders` are the nodes that would serve it, among
+/// those that lead their shard's latest term.
+pub fn serve_from_one_shard(key: Key, leaders: &[usize]) -> Result<(), Violation> {
+    match leaders {
+        [] | [_] => Ok(()),
+        several => Err(format!("key {key} is served by the shards of the nodes {several:?}")),
     }
 }
 
@@ -269,7 +216,6 @@ pub struct Checkers {
     pub epochs: Epochs,
     pub votes: Votes,
     pub owners: Owners,
-    pub answers: AckedWrites,
     pub keys: Keys,
 }
 
@@ -312,20 +258,6 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_without_an_acknowledged_write_is_found() {
-        let mut answers = AckedWrites::default();
-        let term = |number| Term { number, leader: NodeId::random(&mut Rng::from_seed(number)) };
-        let shard = ReplId::random(&mut Rng::from_seed(1));
-        answers.promise(shard);
-        assert!(answers.give(shard, term(2), vec![1, 2], 5).is_ok());
-        assert!(answers.see(shard, term(3), |_| true).is_ok());
-        assert!(answers.see(shard, term(1), |_| false).is_ok(), "it led before");
-        assert!(answers.see(shard, term(3), |write| write == 1).is_err());
-        answers.give_up(shard);
-        assert!(answers.see(shard, term(3), |_| false).is_ok());
-    }
-
-    #[test]
     fn keys_that_are_lost_duplicated_or_resurrected_are_found() {
         let (mut keys, slot) = (Keys::default(), Slot::new(7).expect("a slot"));
         assert!(keys.serve(slot, &[]).is_ok() && keys.serve(slot, &[3]).is_ok());
@@ -340,16 +272,9 @@ mod tests {
     }
 
     #[test]
-    fn a_shard_that_two_terms_serve_is_found() {
-        let mut answers = AckedWrites::default();
-        let term = |number| Term { number, leader: NodeId::random(&mut Rng::from_seed(number)) };
-        let shard = ReplId::random(&mut Rng::from_seed(1));
-        answers.promise(shard);
-        assert!(answers.give(shard, term(2), vec![1], 1).is_ok());
-        assert!(answers.give(shard, term(3), vec![4], 5).is_ok());
-        assert!(answers.give(shard, term(2), vec![3, 5], 6).is_ok(), "written before");
-        assert!(answers.give(shard, term(2), vec![3, 6], 7).is_err());
-        assert!(answers.give(shard, term(3), vec![7], 7).is_ok());
+    fn a_key_that_two_shards_serve_is_found() {
+        assert!(serve_from_one_shard(0, &[]).is_ok() && serve_from_one_shard(0, &[3]).is_ok());
+        assert!(serve_from_one_shard(0, &[1, 3]).is_err());
     }
 
     #[test]

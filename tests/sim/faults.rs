@@ -2,6 +2,8 @@
 
 use redpoll::base::{Millis, Rng};
 
+use crate::shared::pick;
+
 /// The fault configuration of a run. Rates are per second and node unless noted otherwise.
 #[derive(Clone, Debug)]
 pub struct Faults {
@@ -29,6 +31,8 @@ pub struct Faults {
     pub disk_failure: f64,
     /// Half of all restarts lose the node's data.
     pub loses_data: bool,
+    /// Aimed faults may destroy so much data that a shard has no quorum of intact members.
+    pub loses_quorums: bool,
 }
 
 impl Faults {
@@ -49,6 +53,7 @@ impl Faults {
             address_changes: false,
             disk_failure: 0.0,
             loses_data: false,
+            loses_quorums: false,
         }
     }
 
@@ -77,6 +82,25 @@ impl Faults {
             address_changes: rng.chance(0.2),
             loses_data: rng.chance(0.3),
             disk_failure: if rng.chance(0.3) { 0.1 } else { 0.0 },
+            loses_quorums: false,
+        }
+    }
+
+    /// The background for aimed faults: a lossy network, pauses and failing disks, but few crashes.
+    pub fn around_shards(rng: &mut Rng) -> Faults {
+        let (swarm, loses_quorums) = (Faults::swarm(rng.next_u64()), rng.chance(0.15));
+        Faults {
+            delay_max: Millis(pick(rng, &[2, 5, 20, 80])),
+            partition_max: Millis(pick(rng, &[500, 3000])),
+            crash: 0.0,
+            crash_between_actions: if loses_quorums { swarm.crash_between_actions } else { 0.0 },
+            power_fails: true,
+            downtime_max: Millis(pick(rng, &[100, 1500, 4000, 9000])),
+            clock_jump: if rng.chance(0.2) { swarm.clock_jump } else { 0.0 },
+            clock_jump_max: Millis(3000),
+            address_changes: false,
+            loses_quorums,
+            ..swarm
         }
     }
 }

@@ -7,6 +7,7 @@
 //! `REDPOLL_SIM_SEEDS=n` sets the number of seeds. `REDPOLL_SIM_SEED=x` sets the first seed, or
 //! replays only that one. A failure prints its seed, and with `REDPOLL_SIM_LOG=1` the nodes' logs.
 
+mod boundaries;
 mod checkers;
 mod disk;
 mod failover;
@@ -16,10 +17,8 @@ mod loading;
 mod network;
 mod scale;
 mod scenarios;
-mod store;
+mod shared;
 mod world;
-
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use faults::Faults;
 use redpoll::base::Millis;
@@ -32,43 +31,9 @@ const DEFAULT_SEEDS: u64 = 10;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// A test stops after this many failed seeds.
-const FAILURES_MAX: usize = 10;
-
 /// Runs `test` for each selected seed, and reports the seeds that fail.
 fn for_each_seed<T>(test: impl Fn(u64) -> T) -> Vec<T> {
-    if std::env::var_os("REDPOLL_SIM_LOG").is_some() {
-        let log = tracing_subscriber::fmt().with_max_level(tracing::Level::DEBUG);
-        drop(log.without_time().with_target(false).with_test_writer().try_init());
-    }
-    let (mut results, mut failed) = (Vec::new(), Vec::new());
-    for seed in wanted_seeds() {
-        match catch_unwind(AssertUnwindSafe(|| test(seed))) {
-            Ok(result) => results.push(result),
-            Err(_) => {
-                eprintln!("failed: replay with REDPOLL_SIM_SEED={seed}");
-                failed.push(seed);
-            }
-        }
-        if failed.len() == FAILURES_MAX {
-            break;
-        }
-    }
-    assert!(failed.is_empty(), "seeds that failed: {failed:?}");
-    results
-}
-
-fn wanted_seeds() -> Vec<u64> {
-    let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>());
-    let count = number("REDPOLL_SIM_SEEDS").map(|count| count.expect("a number"));
-    if let Some(first) = number("REDPOLL_SIM_SEED") {
-        let first = first.expect("REDPOLL_SIM_SEED is a number");
-        return (first..first + count.unwrap_or(1)).collect();
-    }
-    let recorded = include_str!("seeds.txt").lines().filter(|line| !line.starts_with('#'));
-    let recorded = recorded.filter_map(|line| line.split_ascii_whitespace().next());
-    let recorded = recorded.map(|seed| seed.parse().expect("seeds.txt: a number"));
-    recorded.chain(1..=count.unwrap_or(DEFAULT_SEEDS)).collect()
+    shared::seeds::run(include_str!("seeds.txt"), DEFAULT_SEEDS, test)
 }
 
 /// Injects faults of every kind, then heals. No checker may fail, and the cluster must converge.

@@ -65,6 +65,11 @@ impl Network {
         self.cut.extend([(one, other), (other, one)]);
     }
 
+    /// Whether no nodes are partitioned.
+    pub fn is_whole(&self) -> bool {
+        self.cut.is_empty()
+    }
+
     pub fn heal_partition(&mut self) {
         self.cut.clear();
     }

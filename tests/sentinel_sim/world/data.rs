@@ -1,143 +1,144 @@
-//! Client writes and replication, for servers with the durability guarantee.
+//! Clients and replication, for servers with the durability guarantee.
 
-use redpoll::base::{Millis, NodeId};
-use redpoll::shard::{MemberEvent, Term};
+use redpoll::base::{Millis, Rng};
 
 use super::{Event, Kind, World};
 use crate::data::Data;
 use crate::server::Place;
-use crate::store::{Entry, Link};
+use crate::shared::clients::Clients;
+use crate::shared::history::Key;
+use crate::shared::replication::{self, Link};
+use crate::shared::store::Store;
+use crate::shared::{Deployment, POLL, Timing, pick, up_to};
 
-impl World {
-    pub(super) fn data(&mut self, place: Place) -> Option<&mut Data> {
-        match &mut self.nodes[place].kind {
-            Kind::Server(server) => server.data.as_mut(),
-            Kind::Sentinel { .. } => None,
-        }
+/// The number of keys that clients use.
+pub const KEYS: Key = 4;
+
+impl Deployment for World {
+    const IS_CLUSTER: bool = false;
+
+    fn now(&self) -> Millis {
+        self.now
     }
 
-    fn runs(&self, place: Place) -> bool {
+    fn clock(&self, _: usize) -> Millis {
+        self.now
+    }
+
+    fn rng(&mut self) -> &mut Rng {
+        &mut self.rng
+    }
+
+    fn timing(&self) -> Timing {
+        self.timing
+    }
+
+    fn delay(&mut self) -> Millis {
+        up_to(&mut self.rng, self.faults.delay_max)
+    }
+
+    fn store(&mut self, place: Place) -> &mut Store {
+        &mut self.data(place).store
+    }
+
+    fn is_up(&self, place: Place) -> bool {
+        self.nodes[place].is_up
+    }
+
+    fn is_awake(&self, place: Place) -> bool {
         self.nodes[place].is_up && self.paused(place).is_none()
     }
 
-    /// One tick of a server with a log: a primary takes a write, and a replica replicates.
-    pub(super) fn work(&mut self, place: Place) {
-        let (now, follows) = (self.now, self.server(place).follows);
-        self.writes += 1;
-        let write = self.writes;
-        let Some(data) = self.data(place) else { return };
-        data.step(now, follows.is_none(), None);
-        match follows {
-            None if data.serves() => data.store.write(write),
-            None if write.is_multiple_of(8) => data.store.log.push(Entry::Ping(write)),
-            None => {}
-            Some(primary) => self.copy(place, primary),
+    fn can_pass(&self, from: usize, to: usize) -> bool {
+        !self.cut.contains(&(from, to))
+    }
+
+    fn accepts_replica(&mut self, _: Place, _: Place) -> bool {
+        true
+    }
+
+    fn tick_member(&mut self, place: Place) {
+        let now = self.now;
+        self.data(place).tick(now);
+    }
+
+    fn reach(&mut self, place: usize, step: &str) {
+        self.note(place, format!("step: {step}"));
+        if let Some((fault, delay)) = self.aim.reach(step) {
+            self.at(self.now + delay, Event::Strike(place, fault));
         }
-        self.check_leader(place);
-        let is_linked = self.data(place).is_some_and(|data| data.link.is_some());
-        let Kind::Server(server) = &mut self.nodes[place].kind else { return };
-        let data = server.data.as_ref().expect("looked up above");
-        (server.offset, server.is_in_sync) = (data.store.log.len() as u64, is_linked);
+    }
+}
+
+impl World {
+    pub fn data(&mut self, place: Place) -> &mut Data {
+        self.server_mut(place).data.as_mut().expect("the server has the guarantee")
+    }
+
+    pub fn stored(&self, place: Place) -> &Store {
+        &self.server(place).data.as_ref().expect("the server has the guarantee").store
+    }
+
+    pub fn note(&mut self, place: usize, text: String) {
+        tracing::info!(ms = self.now.0, place, "{text}");
+        self.log.push((self.now, place, text));
+    }
+
+    /// Runs periodically: the servers replicate, a client sends a request, and replies go out.
+    pub(super) fn work(&mut self) {
+        self.at(self.now + POLL, Event::Work);
+        let mut awake = self.servers();
+        awake.retain(|place| self.is_awake(*place));
+        for place in awake.iter().copied() {
+            let _span = tracing::info_span!("at", ms = self.now.0, place).entered();
+            self.change_roles(place);
+            replication::poll(self, place);
+            self.publish_status(place);
+        }
+        self.send_request(&awake);
+        let mut clients = std::mem::replace(&mut self.clients, Clients::new(0));
+        let verdict = clients.reply(self);
+        self.clients = clients;
+        verdict.unwrap_or_else(|violation| panic!("{violation}"));
+        awake.into_iter().for_each(|place| replication::report_appended(self, place));
+    }
+
+    /// Applies a server's role changes that are due, and reports its protocol steps.
+    pub(super) fn change_roles(&mut self, place: Place) {
+        while let Some((_, term)) = replication::change_role(self, place) {
+            self.latest_term = self.latest_term.max(term);
+        }
+        if self.stored(place).upstream.is_none() {
+            self.server_mut(place).forget_primary();
+        }
+        for step in std::mem::take(&mut self.data(place).steps) {
+            self.reach(place, &step);
+        }
+    }
+
+    /// Updates what INFO shows to sentinels.
+    fn publish_status(&mut self, place: Place) {
+        let (now, store) = (self.now, self.stored(place));
+        let (offset, is_linked) = (store.end(), store.link.as_ref().is_some_and(Link::is_up));
+        let server = self.server_mut(place);
+        (server.offset, server.is_in_sync) = (offset, is_linked);
         server.lost = if is_linked { None } else { server.lost.or(Some(now)) };
     }
 
-    fn copy(&mut self, place: Place, primary: Place) {
-        let incarnation = self.nodes[primary].incarnation;
-        let passes = self.runs(primary)
-            && self.reaches(place, primary)
-            && self.reaches(primary, place)
-            && primary != place;
-        let link = self.data(place).and_then(|data| data.link);
-        let link = link.filter(|link| link.primary == primary && link.incarnation == incarnation);
-        let serves = self.server(primary).follows.is_none();
-        let link = match link.filter(|_| serves) {
-            Some(link) => Some(link),
-            None if passes && serves => self.link(place, primary),
-            None => None,
-        };
-        let at = self.data(place).expect("it has data").store.end();
-        let batch = self.data(primary).expect("all have data").store.batch_after(at);
-        let data = self.data(place).expect("it has data");
-        data.link = link;
-        let Some(link) = link.filter(|_| passes) else { return };
-        let Some(offset) = data.store.receive(batch) else {
-            data.link = None;
-            return;
-        };
-        let from = data.me;
-        let after = self.now + Millis(1 + self.rng.below(self.faults.delay_max.0 + 1));
-        let (to, term) = (primary, link.term);
-        self.at(after, Event::Acknowledged { to, incarnation, from, term, offset });
-    }
-
-    /// Opens a replication link, if both members accept the handshake.
-    fn link(&mut self, place: Place, primary: Place) -> Option<Link> {
-        let (now, incarnation) = (self.now, self.nodes[primary].incarnation);
-        let identity = self.data(place)?.store.member.handshake_identity(true)?;
-        let store = &mut self.data(primary)?.store;
-        let reply = store.member.on_handshake(now, identity, true, store.log.len() as u64)?;
-        let stream = store.log.clone();
-        let data = self.data(place)?;
-        data.store.member.accept_primary(reply, false).ok()?;
-        data.step(now, false, None); // persists the hard state
-        data.store.sync(stream);
-        self.data(primary)?.store.notify(MemberEvent::ReplicaConnected);
-        Some(Link { primary, incarnation, term: reply.term() })
-    }
-
-    /// Handles a replica's acknowledgement, and acknowledges the writes that are now committed.
-    pub(super) fn acknowledged(&mut self, place: Place, link: (NodeId, Option<Term>), offset: u64) {
-        let Some(data) = self.data(place) else { return };
-        let Some((term, writes)) = data.store.on_acknowledged(link, offset) else { return };
-        if data.store.guarantee() == Some("kept") {
-            self.checkers.answered(term, &writes);
-        }
-    }
-
-    /// Checks, once per term, that a new primary has every write that was acknowledged before.
-    pub(super) fn check_leader(&mut self, place: Place) {
-        let Some(data) = self.data(place) else { return };
-        let Some(term) = data.store.member.leader_term() else { return };
-        if data.seen_in.replace(term) == Some(term) {
+    /// Sends a request to one of the servers that would serve it. A deposed primary may be one.
+    fn send_request(&mut self, awake: &[Place]) {
+        let Some(request) = self.clients.next_request(&mut self.rng) else { return };
+        let servers: Vec<Place> =
+            awake.iter().copied().filter(|place| self.data(*place).serves()).collect();
+        if servers.is_empty() {
             return;
         }
-        let log = data.store.log.clone();
-        self.log.push((self.now, place, format!("leads {term}")));
-        let has = |write| log.contains(&Entry::Write(write));
-        if let Err(lost) = self.checkers.leads(term, has) {
-            panic!("server {place}: {lost}");
-        }
-    }
-
-    /// Runs GIVE-UP-DATA if every primary is stuck. The checkers forget the acknowledged writes.
-    pub fn give_up_if_stuck(&mut self) {
-        let now = self.now;
-        let primaries: Vec<Place> = self
-            .servers()
-            .into_iter()
-            .filter(|place| self.server(*place).follows.is_none())
-            .collect();
-        // A primary that serves may still be unable to acknowledge writes.
-        let is_stuck =
-            |data: &mut Data| !data.serves() || data.store.guarantee() == Some("waiting");
-        if primaries.iter().any(|place| !is_stuck(self.data(*place).expect("all have data"))) {
-            return;
-        }
-        if let Some(place) = primaries.first() {
-            self.checkers.given_up();
-            let data = self.data(*place).expect("all have data");
-            data.step(now, true, Some(redpoll::shard::Input::ForceLead));
-        }
-    }
-
-    /// Whether exactly one primary reports the guarantee as active and acknowledges writes.
-    pub fn is_guarantee_active(&mut self) -> bool {
-        let servers = self.servers();
-        let is_active = |world: &mut World, place: Place| {
-            let leads = world.server(place).follows.is_none();
-            let data = world.data(place).expect("all have data");
-            leads && data.store.guarantee() == Some("kept") && data.store.waiting.len() < 20
-        };
-        servers.into_iter().filter(|place| is_active(self, *place)).count() == 1
+        let place = pick(&mut self.rng, &servers);
+        let is_guaranteed = self.stored(place).is_guaranteed()
+            && self.stored(place).member.leader_term() == self.latest_term
+            && self.servers().into_iter().all(|place| self.stored(place).wanted > 0);
+        let Kind::Server(server) = &mut self.nodes[place].kind else { unreachable!() };
+        let store = &mut server.data.as_mut().expect("it serves").store;
+        self.clients.run(self.now, (place, store), request, is_guaranteed);
     }
 }

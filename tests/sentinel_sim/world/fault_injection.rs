@@ -81,8 +81,9 @@ impl World {
         node.is_up = false;
         node.incarnation += 1;
         node.paused_until = Millis::ZERO;
-        if let Kind::Sentinel { machine, .. } = &mut node.kind {
-            *machine = None;
+        match &mut node.kind {
+            Kind::Sentinel { machine, .. } => *machine = None,
+            Kind::Server(server) => server.data.iter_mut().for_each(|data| data.store.crash()),
         }
         self.connections.retain(|_, connection| connection.from != place);
         let lost: Vec<u64> = self

@@ -7,6 +7,7 @@ mod data;
 mod deployment;
 mod fault_injection;
 mod inspect;
+mod maintenance;
 mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,11 +17,15 @@ use redpoll::resp::Value;
 use redpoll::sentinel::{Action, ConnectionId, Environment, Input, Machine, RequesterId, conf};
 use redpoll::shard::Term;
 
+pub use self::maintenance::Task;
 use crate::checkers::Checkers;
 use crate::data::Data;
 use crate::faults::Faults;
 use crate::hosts::{Hosts, Naming};
 use crate::server::{Place, Server};
+use crate::shared::Timing;
+use crate::shared::aim::{Aim, Fault};
+use crate::shared::clients::Clients;
 
 /// The tick interval for replication and fault injection.
 const TICK: Millis = Millis(100);
@@ -43,14 +48,13 @@ enum Event {
     /// A sentinel, in this incarnation, gets the result of a name lookup or of dialling an unknown
     /// host.
     Local(usize, u64, Input),
-    /// A replica's acknowledgement arrives at this incarnation of its primary.
-    Acknowledged {
-        to: Place,
-        incarnation: u64,
-        from: NodeId,
-        term: Option<Term>,
-        offset: u64,
-    },
+    /// Servers with the durability guarantee replicate and serve clients.
+    Work,
+    /// A fault that was aimed at a protocol step.
+    Strike(usize, Fault),
+    /// The clean shutdown of this incarnation of a server ends. The last field is its downtime.
+    Exit(Place, u64, Millis),
+    HealPartition,
 }
 
 /// A connection that a sentinel opened.
@@ -92,6 +96,8 @@ pub struct World {
     pub shape: Shape,
     /// Sentinels that refuse votes below their current epoch, as `redis-sentinel` does.
     pub strict_voters: BTreeSet<usize>,
+    /// Sentinels that speak only version 1 of the shard protocol.
+    pub old_sentinels: BTreeSet<usize>,
     /// How many saves have succeeded, and some of the files that the first sentinel has written.
     pub saves: usize,
     old_files: Vec<Vec<String>>,
@@ -101,8 +107,15 @@ pub struct World {
     numbers: BTreeMap<(usize, ConnectionId), u64>,
     next: u64,
     cut: BTreeSet<(usize, usize)>,
-    /// The number of the latest client write.
-    writes: u64,
+    pub clients: Clients,
+    pub timing: Timing,
+    pub aim: Aim,
+    /// What the test has drawn for this run, for the failure report.
+    pub plan: String,
+    /// The highest term that a server has led.
+    latest_term: Option<Term>,
+    /// The member IDs of the machines that were replaced.
+    lost: Vec<NodeId>,
     /// Pending requests to sentinels: the connection for the reply and, for a vote request, the
     /// group.
     askers: BTreeMap<RequesterId, (u64, Option<usize>)>,
@@ -174,6 +187,7 @@ impl World {
             hosts,
             shape: *shape,
             strict_voters: BTreeSet::new(),
+            old_sentinels: BTreeSet::new(),
             saves: 0,
             old_files: Vec::new(),
             numbers: BTreeMap::new(),
@@ -181,7 +195,12 @@ impl World {
             connections: BTreeMap::new(),
             next: 0,
             cut: BTreeSet::new(),
-            writes: 0,
+            clients: Clients::new(data::KEYS),
+            timing: Timing::QUICK,
+            aim: Aim::new(seed),
+            plan: String::new(),
+            latest_term: None,
+            lost: Vec::new(),
             askers: BTreeMap::new(),
             answer: None,
             log: Vec::new(),
@@ -216,10 +235,12 @@ impl World {
     pub fn with_guarantee(seed: u64, shape: &Shape) -> World {
         let mut world = World::new(seed, shape);
         for place in world.servers() {
-            let data = Data::new(&mut world.rng);
+            let mut data = Data::new(1, world.rng.fork());
+            data.store.upstream = world.server(place).follows;
             let Kind::Server(server) = &mut world.nodes[place].kind else { unreachable!() };
             server.data = Some(data);
         }
+        world.at(Millis::ZERO, Event::Work);
         world
     }
 
@@ -271,6 +292,7 @@ impl World {
     }
 
     fn print_log(&self) {
+        eprintln!("{}", self.plan);
         for (at, place, text) in self.log.iter().rev().take(200).rev() {
             eprintln!("{at:>8} {place} {text}");
         }
@@ -278,10 +300,7 @@ impl World {
             let Server { follows, data, dataset, .. } = self.server(place);
             let ip = self.hosts.ip(place);
             eprintln!("server {place} at {ip} follows {follows:?}, {dataset:?}");
-            let Some(Data { store, link, .. }) = data else { continue };
-            let (end, waiting) = (store.end(), store.waiting.len());
-            eprintln!("    {link:?}, up to {end}, {waiting} wait");
-            eprintln!("    {:?}", store.member);
+            data.iter().for_each(|data| eprintln!("{place} {}", data.store));
         }
     }
 
@@ -305,12 +324,14 @@ impl World {
                 None if self.nodes[place].incarnation == incarnation => self.step(place, input),
                 None => {}
             },
-            Event::Acknowledged { to, incarnation, from, term, offset } => {
-                let arrives = self.nodes[to].is_up && self.nodes[to].incarnation == incarnation;
-                if arrives && self.paused(to).is_none() {
-                    self.acknowledged(to, (from, term), offset);
+            Event::Work => self.work(),
+            Event::Strike(place, fault) => self.strike(place, fault),
+            Event::Exit(place, incarnation, downtime) => {
+                if self.nodes[place].incarnation == incarnation {
+                    self.exit(place, downtime);
                 }
             }
+            Event::HealPartition => self.heal_partition(),
             Event::Closed(number) => {
                 let Some(connection) = self.connections.get(&number) else { return };
                 let (place, id) = (connection.from, connection.id);
@@ -363,8 +384,8 @@ impl World {
             let replicas = replicas.collect();
             let Kind::Server(server) = &mut self.nodes[place].kind else { unreachable!() };
             server.replicas = replicas;
-            if server.data.is_some() {
-                self.work(place);
+            if let Some(data) = &mut server.data {
+                data.tick(now);
                 continue;
             }
             match (follows, source) {

@@ -6,6 +6,17 @@ use redpoll::sentinel::{Action, ConnectionId, Input, Request, RequesterId};
 
 use super::{CONNECT_TIMEOUT, Connection, Event, Kind, World};
 use crate::server::{Effects, Place};
+use crate::shared::Deployment;
+
+/// The events of a failover at which faults are aimed.
+const FAILOVER_STEPS: [&str; 6] = [
+    "+try-failover",
+    "+elected-leader",
+    "+selected-slave",
+    "+promoted-slave",
+    "+slave-reconf-sent",
+    "+switch-master",
+];
 
 impl World {
     pub(super) fn act(&mut self, place: usize, action: Action) {
@@ -16,7 +27,14 @@ impl World {
                     self.connections.remove(&number);
                 }
             }
-            Action::Send { connection, command, .. } => {
+            Action::Send { connection, mut command, .. } => {
+                if let [_, _, request] = &mut command[..]
+                    && self.old_sentinels.contains(&place)
+                    && request.starts_with(b"visit ")
+                    && request.ends_with(b" 2")
+                {
+                    request.truncate(request.len() - 2); // its polls name no version
+                }
                 self.record_request(place, &command);
                 let Some(number) = self.number_of(place, connection) else { return };
                 if let [name, host, _] = &command[..]
@@ -38,6 +56,9 @@ impl World {
             Action::Event(event) => {
                 self.checkers.event(place, event.name, &event.text);
                 self.log.push((self.now, place, format!("{} {}", event.name, event.text)));
+                if self.server(0).data.is_some() && FAILOVER_STEPS.contains(&event.name) {
+                    self.reach(place, event.name);
+                }
             }
             Action::Crash => self.crash(place),
             Action::RunScript { .. } | Action::KillScript { .. } => {}
@@ -181,7 +202,9 @@ impl World {
                 let reply = server.run(now, &command, (&self.hosts, &mut self.rng), &mut effects);
                 let is_own_replica = command[0] == b"SLAVEOF" && server.follows == Some(to);
                 assert!(!is_own_replica, "server {to} is made a replica of itself");
-                self.check_leader(to);
+                if server.data.is_some() {
+                    self.change_roles(to);
+                }
                 self.send(number, 1, |number| Event::Reply(number, reply));
                 self.settle(to, effects);
             }

@@ -1,10 +1,13 @@
 //! The simulated driver: it performs the nodes' actions and reports replication progress to them.
 
-use redpoll::base::Millis;
+use redpoll::base::{Millis, NodeId};
 use redpoll::cluster::{Action, Input};
 
 use super::saving::Save;
 use super::{Event, World};
+use crate::shared::Deployment;
+use crate::shared::log::Dataset;
+use crate::shared::store::RoleOrder;
 
 impl World {
     /// Performs actions in order. The process may crash between any two.
@@ -33,39 +36,51 @@ impl World {
                 }
                 Action::CloseLink(link) | Action::ReplaceLink { old: link, .. } => self.close(link),
                 Action::Send { link, frame } => self.send(node, link, frame),
-                Action::ReplicateFrom { node: primary, .. } => {
-                    self.nodes[node].following = Some(primary);
-                    self.follow_data(node);
-                    self.nodes[node].primary_seen = self.now;
-                }
-                Action::StopReplicating => {
-                    self.tally.takeovers += 1;
-                    self.nodes[node].inherited = Some(self.nodes[node].offset);
-                    self.nodes[node].following = None;
-                    self.lead(node);
-                    let incarnation = self.nodes[node].incarnation;
-                    self.schedule(Millis(1), Event::Promoted { node, incarnation });
-                }
-                Action::Member(input) => self.data(node).for_member.push_back(input),
+                Action::ReplicateFrom { node: primary, .. } => self.follow(node, primary),
+                Action::StopReplicating => self.stop_following(node),
+                Action::Member(input) => self.nodes[node].for_member.push_back(input),
                 Action::PauseWrites { .. } => {
+                    self.nodes[node].writes_paused = true;
                     let incarnation = self.nodes[node].incarnation;
                     self.schedule(Millis(1), Event::Paused { node, incarnation });
                 }
                 Action::Migration(order) => self.perform_migration(node, order),
                 Action::DropSlotKeys(slots) => self.drop_keys(node, &slots),
-                Action::DropAllKeys
-                | Action::Deliver { .. }
-                | Action::ResumeWrites
-                | Action::PrimaryConfirmed => {}
+                Action::ResumeWrites => self.nodes[node].writes_paused = false,
+                Action::DropAllKeys => self.store(node).data = Dataset::new(self.rng.fork()),
+                Action::Deliver { .. } | Action::PrimaryConfirmed => {}
             }
         }
+    }
+
+    fn follow(&mut self, node: usize, primary: NodeId) {
+        self.nodes[node].following = Some(primary);
+        self.nodes[node].primary_seen = self.now;
+        if let Some(primary) = self.find(primary).filter(|_| self.keeps_data > 0) {
+            self.order_role(node, RoleOrder::ReplicateFrom(primary));
+            let lineages = [node, primary].map(|node| self.stored(node).data.lineage());
+            let is_same = lineages[0] == lineages[1];
+            self.reach(node, if is_same { "new primary" } else { "new primary in another shard" });
+        }
+    }
+
+    fn stop_following(&mut self, node: usize) {
+        self.tally.takeovers += 1;
+        self.nodes[node].inherited = Some(self.nodes[node].offset);
+        self.nodes[node].following = None;
+        if self.keeps_data > 0 {
+            self.order_role(node, RoleOrder::Promote { is_awaited: true });
+            return self.reach(node, "promotion");
+        }
+        let incarnation = self.nodes[node].incarnation;
+        self.schedule(Millis(1), Event::Promoted { node, incarnation });
     }
 
     /// Reports replication progress. In runs without a log, a primary's offset grows with each
     /// tick, and a replica that reaches its primary has the same offset.
     pub(super) fn report_replication(&mut self, node: usize) {
         if self.keeps_data > 0 {
-            let offset = self.data(node).store.end();
+            let offset = self.stored(node).end();
             self.nodes[node].offset = offset;
             self.step(node, Input::Replication { offset, data_age: Millis::ZERO });
             return;

@@ -1,293 +1,338 @@
-//! The simulated dataset: a replication log that clients write to and replicas acknowledge, and the
-//! shard member that decides which log prevails.
+//! The data plane of a simulated cluster: the wiring of its stores, and the routing of its clients.
 //!
 //! It is used only in runs where writes wait for replicas (`World::keeps_data`). Other runs model
 //! only offsets and the age of the data.
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 
-use redpoll::base::{Millis, NodeId, ReplId, Rng};
-use redpoll::cluster::state::State;
-use redpoll::cluster::{Admin, Machine};
-use redpoll::shard::{self, MemberEvent, Term};
+use redpoll::base::{Millis, NodeId, Rng, Slot, SlotSet};
+use redpoll::cluster::migration::{Command, Fields, ImportEvent, Stage, all_of};
+use redpoll::cluster::redirect::decide;
+use redpoll::cluster::{Admin, ClientRouting, Input, KeyPresence, Refusal, RoutingFlags};
+use redpoll::shard::Term;
 
+use super::key_migration::Exchange;
 use super::{Event, World};
-use crate::store::{Entry, Link, Store};
+use crate::checkers::serve_from_one_shard;
+use crate::shared::clients::{Clients, Request};
+use crate::shared::history::Key;
+use crate::shared::log::Entry;
+use crate::shared::store::{RoleOrder, Store};
+use crate::shared::{Deployment, POLL, Timing, replication, up_to};
 
-/// How often clients write and replicas read.
-const EVERY: Millis = Millis(20);
+/// The number of slots that have keys, and the number of keys.
+pub const SLOTS: u16 = 6;
+pub const KEYS: Key = 2 * SLOTS;
 
-pub struct Data {
-    pub store: Store,
-    /// The node has the primary role, so clients' writes go into its log.
-    is_primary: bool,
-    link: Option<Link>,
-    pub for_member: VecDeque<shard::Input>,
-    /// The node was shut down cleanly and saved its whole log.
-    was_shut_down_cleanly: bool,
+/// The slot of a key. The slots are spread over the whole range.
+pub fn slot_of(key: Key) -> Slot {
+    Slot::new(key % SLOTS * (Slot::COUNT as u16 / SLOTS + 1)).expect("in range")
 }
 
-/// The replication ID of every log. The simulator compares the logs themselves to find a prefix.
-fn replid() -> ReplId {
-    ReplId::random(&mut Rng::from_seed(1))
+/// The state of the data plane that belongs to no node.
+pub struct DataPlane {
+    pub clients: Clients,
+    pub timing: Timing,
+    /// The highest term that a node has led, for each lineage of logs.
+    latest_terms: BTreeMap<Option<u64>, Term>,
+    redirected: Vec<Redirected>,
+    pub(super) exchanges: Vec<Exchange>,
 }
 
-impl Data {
-    pub fn new(machine: &Machine, rng: Rng) -> Data {
-        Data {
-            store: Store::open(machine.my_id(), machine.shard_hard_state().clone(), rng),
-            is_primary: machine.table().me().is_primary(),
-            link: None,
-            for_member: VecDeque::new(),
-            was_shut_down_cleanly: false,
+/// A request that got an ASK redirect.
+struct Redirected {
+    request: Request,
+    /// The source, its session, and the offset whose commit confirms the redirect.
+    unconfirmed: Option<(usize, u64, u64)>,
+    target: usize,
+    /// When it arrives at the target, or is given up if it is unconfirmed.
+    due: Millis,
+}
+
+impl DataPlane {
+    pub fn new() -> DataPlane {
+        DataPlane {
+            clients: Clients::new(KEYS),
+            timing: Timing::QUICK,
+            latest_terms: BTreeMap::new(),
+            redirected: Vec::new(),
+            exchanges: Vec::new(),
         }
     }
 }
 
-/// Shutdown and restart of the dataset.
-impl World {
-    pub(super) fn reopen_data(&mut self, node: usize) {
-        let rng = self.rng.fork();
-        let machine = self.nodes[node].machine.as_ref().expect("it starts");
-        let mut data = Data::new(machine, rng);
-        if let Some(before) = self.nodes[node].data.take() {
-            data.store.log = before.store.log;
-            if before.was_shut_down_cleanly {
-                let end = data.store.end();
-                data.store.notify(MemberEvent::Loaded(Some((replid(), end))));
-            } else {
-                // After a crash, the node has its whole log or an older prefix.
-                let kept = self.rng.index(data.store.log.len() + 1);
-                data.store.log.truncate(if self.rng.chance(0.3) {
-                    data.store.log.len()
-                } else {
-                    kept
-                });
-            }
-        }
-        self.nodes[node].data = Some(data);
+impl Deployment for World {
+    const IS_CLUSTER: bool = true;
+
+    fn now(&self) -> Millis {
+        self.now
     }
 
-    pub(super) fn data(&mut self, node: usize) -> &mut Data {
-        self.nodes[node].data.as_mut().expect("made with the machine")
+    fn clock(&self, node: usize) -> Millis {
+        self.local_now(node)
     }
 
-    /// Shuts a node down cleanly, and restarts it after `span`.
-    pub fn shut_down_for(&mut self, node: usize, span: Millis) {
-        self.note(format!("node {node} is shut down"));
-        let data = self.data(node);
-        data.store.notify(MemberEvent::ShutdownStarted(replid()));
-        data.store.notify(MemberEvent::SnapshotSaved);
-        let hard_state = data.store.member.final_hard_state();
-        data.was_shut_down_cleanly = true;
-        let now = self.local_now(node);
-        let machine = self.nodes[node].machine.as_mut().expect("it runs");
-        machine.on_member_stopped(now, hard_state);
-        let text = machine.saved_text();
-        self.nodes[node].disk.write(text, true);
-        self.crash_for(node, span);
+    fn rng(&mut self) -> &mut Rng {
+        &mut self.rng
     }
-}
 
-/// The calls to the shard member, through the same wiring as in the server. Role changes take
-/// effect at once.
-impl World {
-    pub(super) fn tick_member(&mut self, node: usize) {
+    fn timing(&self) -> Timing {
+        self.plane.timing
+    }
+
+    fn delay(&mut self) -> Millis {
+        up_to(&mut self.rng, self.faults.delay_max)
+    }
+
+    fn store(&mut self, node: usize) -> &mut Store {
+        self.nodes[node].store.as_mut().expect("opened at the first start")
+    }
+
+    fn is_up(&self, node: usize) -> bool {
+        self.nodes[node].machine.is_some()
+    }
+
+    fn is_awake(&self, node: usize) -> bool {
+        self.is_up(node) && self.nodes[node].paused_until < self.now
+    }
+
+    fn can_pass(&self, from: usize, to: usize) -> bool {
+        self.network.can_pass(from, to)
+    }
+
+    fn accepts_replica(&mut self, primary: usize, replica: usize) -> bool {
+        let view = self.nodes[primary].view.as_ref();
+        self.nodes[replica].following == Some(self.id(primary))
+            && view.is_some_and(|view| !view.must_not_serve_data())
+    }
+
+    fn tick_member(&mut self, node: usize) {
         let Some(machine) = &self.nodes[node].machine else { return };
-        let Some(tick) = machine.member_tick(self.keeps_data) else { return };
-        self.data(node).for_member.push_back(tick);
+        let Some(tick) = machine.member_tick(self.stored(node).wanted) else { return };
+        self.nodes[node].for_member.push_back(tick);
         self.step_member(node);
     }
 
+    fn on_applied(&mut self, node: usize, entry: &Entry) {
+        let Entry::Command(args) = entry else { return };
+        let args: Vec<&[u8]> = args.iter().map(String::as_bytes).collect();
+        let Fields { job, source, ranges, state } = Fields::read(&args[3..]).expect("well formed");
+        let event = match (source, state.as_deref()) {
+            (Some(source), _) => ImportEvent::Establish { job, source, slots: all_of(&ranges) },
+            (_, Some(b"granted")) => ImportEvent::Granted { job },
+            (_, Some(b"success")) => ImportEvent::Finish { job, stage: Stage::Success },
+            _ => ImportEvent::Finish { job, stage: Stage::Failed },
+        };
+        self.submit(node, &Admin::Migration(Command::Replicated(event))).expect("never refused");
+    }
+
+    fn reach(&mut self, node: usize, step: &str) {
+        if self.keeps_data == 0 {
+            return;
+        }
+        self.note(format!("node {node}: {step}"));
+        if let Some((fault, delay)) = self.aim.reach(step) {
+            self.schedule(delay, Event::Strike { node, fault });
+        }
+    }
+}
+
+/// The calls to the shard member, through the same wiring as in the server.
+impl World {
+    pub fn stored(&self, node: usize) -> &Store {
+        self.nodes[node].store.as_ref().expect("opened at the first start")
+    }
+
+    /// The node that has, or last had, this ID.
+    pub fn find(&self, id: NodeId) -> Option<usize> {
+        (0..self.nodes.len()).find(|node| self.stored(*node).me == id)
+    }
+
+    pub(super) fn open_store(&mut self, node: usize) {
+        let rng = self.rng.fork();
+        let machine = self.machine(node);
+        let (me, hard_state) = (machine.my_id(), machine.shard_hard_state().clone());
+        let primary = machine.table().me().primary;
+        self.nodes[node].for_member.clear();
+        let Some(store) = &mut self.nodes[node].store else {
+            let wanted = self.nodes[node].settings.replicas_to_ack as usize;
+            self.nodes[node].store = Some(Store::open(me, hard_state, wanted, rng));
+            return;
+        };
+        store.restart(me, hard_state, rng);
+        // The regression seeds in `seeds.txt` depend on these two draws.
+        self.rng.next_u64();
+        self.rng.next_u64();
+        self.store(node).upstream = primary.and_then(|id| self.find(id));
+    }
+
     pub(super) fn step_member(&mut self, node: usize) {
-        while self.nodes[node].machine.is_some() {
-            let Some(input) = self.data(node).for_member.pop_front() else { return };
+        while self.is_up(node) {
+            let Some(input) = self.nodes[node].for_member.pop_front() else { return };
             let (now, mut actions) = (self.local_now(node), Vec::new());
+            let _span = self.span(node);
             let sim = &mut self.nodes[node];
-            let (Some(machine), Some(data)) = (&mut sim.machine, &mut sim.data) else { return };
-            let changes = machine.drive_member(now, &mut data.store, input, &mut actions);
+            let (Some(machine), Some(store)) = (&mut sim.machine, &mut sim.store) else { return };
+            let changes = machine.drive_member(now, store, input, &mut actions);
             if changes.disconnect {
-                data.link = None;
+                self.order_role(node, RoleOrder::Reconnect);
             }
             if changes.promote {
-                self.lead(node);
+                self.order_role(node, RoleOrder::Promote { is_awaited: false });
             }
             self.perform(node, actions);
         }
     }
 
-    /// Promotes the node, and starts a new term if its member has a quorum of shard votes.
-    pub(super) fn lead(&mut self, node: usize) {
-        let Some(data) = &mut self.nodes[node].data else { return };
-        let was_replica = !std::mem::replace(&mut data.is_primary, true);
-        data.link = None;
-        if let Some(term) = data.store.promote(was_replica) {
-            self.note(format!("node {node} leads term {term}"));
-            self.tally.terms += 1;
-            self.check_data(node);
+    pub(super) fn order_role(&mut self, node: usize, order: RoleOrder) {
+        let due = self.now + up_to(&mut self.rng, self.plane.timing.role_change);
+        self.store(node).order(due, order);
+    }
+
+    fn change_roles(&mut self, node: usize) {
+        while let Some((order, term)) = replication::change_role(self, node) {
+            if let Some(term) = term {
+                self.tally.terms += 1;
+                let latest = self.plane.latest_terms.entry(self.stored(node).data.lineage());
+                let latest = latest.or_insert(term);
+                *latest = term.max(*latest);
+            }
+            if order == (RoleOrder::Promote { is_awaited: true }) {
+                self.step(node, Input::Promoted);
+            }
         }
     }
 
-    /// Makes the node a replica.
-    pub(super) fn follow_data(&mut self, node: usize) {
-        if let Some(data) = &mut self.nodes[node].data {
-            (data.is_primary, data.link) = (false, None);
-            data.store.waiting.clear();
-        }
-    }
-
-    /// Checks that a new primary has every write that was acknowledged before.
-    fn check_data(&self, node: usize) {
-        let (Some(shard), Some(data)) =
-            (self.machine(node).table().me().shard, &self.nodes[node].data)
-        else {
-            return;
-        };
-        let Some(term) = data.store.member.leader_term() else { return };
-        let has = |write| data.store.log.contains(&Entry::Write(write));
-        if let Err(lost) = self.checkers.answers.see(shard, term, has) {
-            self.fail(&format!("node {node}: {lost}"));
+    /// Deletes the keys of these slots. A primary propagates the deletions.
+    pub(super) fn delete_keys(&mut self, node: usize, slots: &SlotSet) {
+        let store = self.store(node);
+        for key in (0..KEYS).filter(|key| slots.contains(slot_of(*key))) {
+            if store.data.keys.remove(&key).is_some() {
+                store.propagate(Entry::Write(key, None));
+            }
         }
     }
 }
 
-/// Client writes and replication.
+/// Clients.
 impl World {
-    /// Runs periodically: each primary takes a write, and each replica reads from its primary.
+    /// Runs periodically: the nodes replicate, a client sends a request, and replies go out.
     pub(super) fn work(&mut self) {
-        self.schedule(EVERY, Event::Work);
-        for node in self.running() {
-            if self.nodes[node].paused_until >= self.now {
-                continue;
+        self.schedule(POLL, Event::Work);
+        for node in 0..self.nodes.len() {
+            if self.is_awake(node) {
+                let _span = self.span(node);
+                self.change_roles(node);
+                replication::poll(self, node);
             }
-            if self.data(node).is_primary {
-                self.take_write(node);
-            } else {
-                self.copy(node);
+        }
+        if let Some(request) = self.plane.clients.next_request(&mut self.rng) {
+            self.send_request(request);
+        }
+        self.follow_redirects();
+        self.exchange_keys();
+        if self.rng.chance(0.5) {
+            self.advance_open_slot();
+        }
+        let mut clients = std::mem::replace(&mut self.plane.clients, Clients::new(0));
+        let verdict = clients.reply(self);
+        self.plane.clients = clients;
+        verdict.unwrap_or_else(|violation| self.fail(&violation));
+        for node in 0..self.nodes.len() {
+            if self.is_awake(node) {
+                replication::report_appended(self, node);
             }
         }
     }
 
-    fn take_write(&mut self, node: usize) {
-        let serves = self.nodes[node]
-            .view
-            .as_ref()
-            .is_some_and(|view| view.state == State::Ok && view.my_primary.is_none());
-        let owns = self.machine(node).table().me().slot_count > 0;
-        self.writes += 1;
-        let write = self.writes;
-        let data = self.data(node);
-        if serves && owns {
-            data.store.write(write);
-        } else if write.is_multiple_of(16) {
-            data.store.log.push(Entry::Ping(write));
+    fn follow_redirects(&mut self) {
+        for mut redirected in std::mem::take(&mut self.plane.redirected) {
+            let Redirected { request, unconfirmed, target, due } = redirected;
+            if let Some((source, session, offset)) = unconfirmed {
+                let store = self.stored(source);
+                if self.is_awake(source) && store.session == session && store.is_durable(offset) {
+                    redirected.unconfirmed = None;
+                }
+            }
+            if self.now < due {
+                self.plane.redirected.push(redirected);
+            } else if unconfirmed.is_none() && self.route(target, request.key, true) == Some(Ok(()))
+            {
+                self.aim.coverage.count("request after ASK");
+                self.run_request(target, request);
+            }
         }
     }
 
-    fn copy(&mut self, node: usize) {
-        let wanted = self.nodes[node].following;
-        let link = self.data(node).link.filter(|link| {
-            let there = &self.nodes[link.primary];
-            there.incarnation == link.incarnation && there.machine.is_some()
-        });
-        let link = link.filter(|link| Some(self.id(link.primary)) == wanted);
-        self.data(node).link = link;
-        let link = match link {
-            Some(link) => link,
-            None => match wanted.and_then(|wanted| self.link(node, wanted)) {
-                Some(link) => link,
-                None => return,
-            },
-        };
-        let there = &self.nodes[link.primary];
-        let is_silent =
-            there.paused_until >= self.now || !self.network.can_pass(link.primary, node);
-        let at = self.data(node).store.end();
-        let batch = if is_silent { vec![] } else { self.data(link.primary).store.batch_after(at) };
-        let data = self.data(node);
-        let Some(end) = data.store.receive(batch) else {
-            data.link = None;
+    /// A node's routing decision for a write to a key. `None` if the client would have to wait.
+    pub(super) fn route(&self, node: usize, key: Key, asking: bool) -> Option<Result<(), Refusal>> {
+        let (sim, store, slot) = (&self.nodes[node], self.stored(node), slot_of(key));
+        let is_paused = sim.paused_slots.all.contains(slot)
+            || sim.paused_slots.writes.contains(slot)
+            || sim.writes_paused
+            || self.is_in_transit(node, key)
+            || store.is_shutting_down;
+        if store.upstream.is_some() || is_paused || !self.takes_writes(node) {
+            return None;
+        }
+        let present = usize::from(store.data.keys.contains_key(&key));
+        let keys = || KeyPresence { distinct: 1, present, missing: 1 - present };
+        let client = ClientRouting { asking, ..ClientRouting::default() };
+        Some(decide(sim.view.as_ref()?, [slot], RoutingFlags::WRITE, client, keys))
+    }
+
+    /// Whether a node leads the highest term that any node of its shard has led.
+    fn is_latest_leader(&self, node: usize) -> bool {
+        let store = self.stored(node);
+        let latest = self.plane.latest_terms.get(&store.data.lineage());
+        latest.is_some() && store.member.leader_term().as_ref() == latest
+    }
+
+    /// Sends a request to one of the nodes that would serve it. A deposed primary may be one.
+    fn send_request(&mut self, request: Request) {
+        let (mut servers, mut leaders) = (Vec::new(), Vec::new());
+        for node in 0..self.nodes.len() {
+            match self.route(node, request.key, false) {
+                Some(Ok(())) if self.is_latest_leader(node) => {
+                    leaders.push(node);
+                    servers.push((node, None));
+                }
+                Some(Ok(())) => servers.push((node, None)),
+                Some(Err(Refusal::Ask { endpoint, .. })) => servers.push((node, Some(endpoint))),
+                _ => {}
+            }
+        }
+        if self.tally.losses_accepted == 0 {
+            serve_from_one_shard(request.key, &leaders).unwrap_or_else(|it| self.fail(&it));
+        }
+        if servers.is_empty() {
             return;
-        };
-        if self.network.can_pass(node, link.primary) {
-            let after = Millis(1 + self.rng.below(self.faults.delay_max.0 + 1));
-            let (to, incarnation, from, term) =
-                (link.primary, link.incarnation, self.id(node), link.term);
-            self.schedule(after, Event::Acknowledged { to, incarnation, from, term, offset: end });
+        }
+        match servers.swap_remove(self.rng.index(servers.len())) {
+            (node, None) => self.run_request(node, request),
+            (node, Some(ip)) => {
+                let target = self.nodes.iter().position(|node| node.ip == ip).expect("a node's");
+                let (due, store) = (self.now + up_to(&mut self.rng, Millis(300)), self.store(node));
+                let unconfirmed = Some((node, store.session, store.data.push(Entry::Ping)));
+                self.plane.redirected.push(Redirected { request, unconfirmed, target, due });
+            }
         }
     }
 
-    /// Opens a replication link, if the primary is reachable and both members accept the handshake.
-    fn link(&mut self, node: usize, wanted: NodeId) -> Option<Link> {
-        let primary = self.running().into_iter().find(|other| self.id(*other) == wanted)?;
-        let passes = self.network.can_pass(node, primary) && self.network.can_pass(primary, node);
-        let there = &self.nodes[primary];
-        let hides = there.view.as_ref().is_none_or(|view| view.must_not_serve_data());
-        let serves = there.data.as_ref().is_some_and(|data| data.is_primary) && !hides;
-        if !passes || !serves || there.paused_until >= self.now {
-            return None;
-        }
-        let (incarnation, now) = (there.incarnation, self.local_now(primary));
-        let identity = self.data(node).store.member.handshake_identity(true)?;
-        let store = &mut self.data(primary).store;
-        let reply = store.member.on_handshake(now, identity, false, store.log.len() as u64)?;
-        self.data(node).store.member.accept_primary(reply, true).ok()?;
-        self.tick_member(node); // persists the hard state
-        if self.nodes[node].machine.is_none() || !self.data(node).store.member.is_persisted() {
-            return None;
-        }
-        let stream = self.data(primary).store.log.clone();
-        self.data(node).store.sync(stream);
-        let link = Link { primary, incarnation, term: reply.term() };
-        self.data(node).link = Some(link);
-        self.data(primary).store.notify(MemberEvent::ReplicaConnected);
-        Some(link)
+    fn run_request(&mut self, node: usize, request: Request) {
+        let is_guaranteed = self.is_latest_leader(node)
+            && self.stored(node).is_guaranteed()
+            && (0..self.nodes.len()).all(|node| self.stored(node).wanted > 0);
+        let store = self.nodes[node].store.as_mut().expect("it runs");
+        self.plane.clients.run(self.now, (node, store), request, is_guaranteed);
     }
+}
 
-    /// Handles a replica's acknowledgement, and acknowledges the writes that are now committed.
-    pub(super) fn acknowledged(&mut self, node: usize, link: (NodeId, Option<Term>), offset: u64) {
-        let shard = self.machine(node).table().me().shard;
-        let store = &mut self.data(node).store;
-        let Some((term, writes)) = store.on_acknowledged(link, offset) else { return };
-        let is_active = store.guarantee() == Some("kept");
-        self.tally.answers += writes.len() as u64;
-        let Some(shard) = shard else { return };
-        if is_active {
-            self.checkers.answers.promise(shard);
+impl Store {
+    /// Appends an entry, if this server is a primary.
+    pub fn propagate(&mut self, entry: Entry) {
+        if self.upstream.is_none() {
+            self.data.push(entry);
         }
-        if let Err(violation) = self.checkers.answers.give(shard, term, writes, self.writes) {
-            self.fail(&format!("node {node}: {violation}"));
-        }
-    }
-
-    /// The primaries that lack shard votes.
-    pub fn stuck_owners(&self) -> Vec<usize> {
-        let is_stuck = |node: &usize| {
-            let member = &self.nodes[*node].data.as_ref().expect("it runs").store.member;
-            member.report().is_some_and(|report| report.waiting_for.is_some())
-        };
-        self.running().into_iter().filter(is_stuck).collect()
-    }
-
-    /// Runs GIVE-UP-DATA on a node. The checkers forget its shard's acknowledged writes.
-    pub fn give_up(&mut self, node: usize, command: &Admin) {
-        let shard = self.machine(node).table().me().shard.expect("it has one");
-        self.checkers.answers.give_up(shard);
-        self.admin(node, command).expect("it was stuck");
-        self.step_member(node);
-    }
-
-    /// Whether every slot owner reports the durability guarantee as active and acknowledges writes.
-    pub fn is_guarantee_active(&self) -> bool {
-        let owners = self
-            .running()
-            .into_iter()
-            .filter(|node| self.machine(*node).table().me().slot_count > 0);
-        let mut owners = owners.peekable();
-        owners.peek().is_some()
-            && owners.all(|node| {
-                let data = self.nodes[node].data.as_ref().expect("it runs");
-                data.store.waiting.len() < 20 && data.store.guarantee() == Some("kept")
-            })
     }
 }

@@ -1,12 +1,12 @@
 //! The simulator's scheduled events.
 
 use bytes::Bytes;
-use redpoll::base::{JobId, NodeId};
+use redpoll::base::{JobId, Millis, NodeId};
 use redpoll::cluster::migration::ExportEvent;
-use redpoll::shard::Term;
 
 use super::saving::Save;
 use crate::network::End;
+use crate::shared::aim::Fault;
 
 pub(super) enum Event {
     Tick {
@@ -65,11 +65,15 @@ pub(super) enum Event {
     Operator,
     /// Clients write, and replicas replicate.
     Work,
-    Acknowledged {
-        to: usize,
+    /// A fault that was aimed at a protocol step.
+    Strike {
+        node: usize,
+        fault: Fault,
+    },
+    /// A clean shutdown ends.
+    Exit {
+        node: usize,
         incarnation: u64,
-        from: NodeId,
-        term: Option<Term>,
-        offset: u64,
+        downtime: Millis,
     },
 }

@@ -73,6 +73,7 @@ impl World {
     pub fn heal(&mut self) {
         self.note("healed".to_owned());
         self.faults = Faults::none();
+        self.aim.budget = 0;
         self.operator_moves_slots = false;
         self.migrations.is_on = false;
         self.network.heal_partition();

@@ -4,11 +4,16 @@ use std::collections::{BTreeMap, VecDeque};
 
 use redpoll::base::{JobId, Millis, Slot, SlotSet};
 use redpoll::cluster::migration::{
-    Block, Command, ExportCommand, ExportEvent, Order, Route, SourceMessage, Stage, TargetMessage,
+    Block, Command, ExportCommand, ExportEvent, ImportEvent, Order, Route, SourceMessage, Stage,
+    TargetMessage,
 };
 use redpoll::cluster::{Admin, Input};
 
+use super::data::{KEYS, slot_of};
 use super::{Event, World};
+use crate::shared::aim::variant;
+use crate::shared::log::Entry;
+use crate::shared::{Deployment, POLL};
 
 /// The number of slots that clients write to.
 const SLOTS: usize = 12;
@@ -26,6 +31,8 @@ pub enum Packet {
     ToSource(ExportEvent),
     /// The remaining writes, followed by the notice that the source has paused.
     Rest,
+    /// A message that the target has received, and handles once its log is durable to this offset.
+    Deferred(u64, SourceMessage),
 }
 
 /// A migration's link. Each direction delivers messages in order.
@@ -114,6 +121,14 @@ impl World {
 
     /// Performs a node's migration action.
     pub(super) fn perform_migration(&mut self, node: usize, order: Order) {
+        match &order {
+            Order::Export(_, command) => self.reach(node, &format!("export: {}", variant(command))),
+            Order::SendToSource { message: TargetMessage::Ack, .. } | Order::Propagate(_) => {}
+            Order::SendToSource { message, .. } => {
+                self.reach(node, &format!("import: {message:?}"))
+            }
+            other => self.reach(node, &format!("migration: {}", variant(other))),
+        }
         match order {
             Order::Export(job, ExportCommand::Begin(route)) => {
                 self.open_transfer(node, job, *route)
@@ -146,7 +161,10 @@ impl World {
             Order::Close { client } => {
                 self.carry(client, Packet::ToSource(ExportEvent::Lost("closed".to_owned())));
             }
-            Order::Propagate(_) | Order::RequestExport(..) => {} // there are no replicas here
+            Order::Propagate(args) if self.keeps_data > 0 && !self.nodes[node].writes_paused => {
+                self.store(node).propagate(Entry::Command(args));
+            }
+            Order::Propagate(_) | Order::RequestExport(..) => {}
         }
     }
 
@@ -156,6 +174,10 @@ impl World {
         let Some(view) = &sim.view else { return };
         let is_lost = |slot: &Slot| !view.is_mine(*slot) && !view.arriving.contains(*slot);
         sim.keys.retain(|slot, _| !(slots.contains(*slot) && is_lost(slot)));
+        if self.keeps_data > 0 {
+            let lost = slots.iter().filter(is_lost).collect();
+            self.delete_keys(node, &lost);
+        }
     }
 
     fn open_transfer(&mut self, node: usize, job: JobId, route: Route) {
@@ -209,12 +231,21 @@ impl World {
             Packet::Establish(route) => self.establish(client, job, source, target, *route),
             Packet::Copy => {
                 self.copy_keys(client);
-                self.receive_from_source(target, client, SourceMessage::SnapshotEof);
+                self.receive_when_durable(target, client, SourceMessage::SnapshotEof);
             }
             Packet::Rest => {
                 self.copy_keys(client);
-                self.receive_from_source(target, client, SourceMessage::Paused);
+                self.receive_when_durable(target, client, SourceMessage::Paused);
             }
+            Packet::ToTarget(SourceMessage::Granted) if self.keeps_data > 0 => {
+                let view = self.nodes[target].view.as_ref().expect("it runs");
+                if view.importers.contains(&(client, job)) {
+                    let notice = ImportEvent::Granted { job }.to_args("");
+                    self.store(target).propagate(Entry::Command(notice));
+                }
+                self.receive_when_durable(target, client, SourceMessage::Granted);
+            }
+            Packet::Deferred(offset, message) => self.defer(target, client, offset, message),
             Packet::ToTarget(message) => self.receive_from_source(target, client, message),
             Packet::ToSource(event) => {
                 let is_over = matches!(event, ExportEvent::Lost(_) | ExportEvent::Refused(_));
@@ -250,6 +281,20 @@ impl World {
         }
     }
 
+    /// Passes a message to the target once the writes before it are durable there.
+    fn receive_when_durable(&mut self, target: usize, client: u64, message: SourceMessage) {
+        self.defer(target, client, self.stored(target).end(), message);
+    }
+
+    fn defer(&mut self, target: usize, client: u64, offset: u64, message: SourceMessage) {
+        if self.stored(target).is_durable(offset) {
+            return self.receive_from_source(target, client, message);
+        }
+        let Some(link) = self.migrations.links.get_mut(&client) else { return };
+        link.packets[0].push_front(Packet::Deferred(offset, message));
+        self.schedule(POLL, Event::Packet { client, to_source: false });
+    }
+
     fn receive_from_source(&mut self, target: usize, client: u64, message: SourceMessage) {
         let command = Admin::Migration(Command::FromSource { client, message });
         if self.admin(target, &command).is_err() {
@@ -266,6 +311,15 @@ impl World {
             let view = self.nodes[target].view.as_ref();
             if view.is_some_and(|view| view.arriving.contains(slot)) {
                 self.nodes[target].keys.insert(slot, keys.unwrap_or_default());
+            }
+        }
+        let Some(view) = self.nodes[target].view.clone() else { return };
+        let is_copied = |slot| slots.contains(slot) && view.arriving.contains(slot);
+        for key in (0..KEYS).filter(|key| is_copied(slot_of(*key))) {
+            let [value, copy] =
+                [source, target].map(|it| self.stored(it).data.keys.get(&key).copied());
+            if value != copy {
+                self.store(target).propagate(Entry::Write(key, value));
             }
         }
     }

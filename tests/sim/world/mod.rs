@@ -5,26 +5,36 @@ mod convergence;
 mod data;
 mod event;
 mod fault_injection;
+mod key_migration;
+mod maintenance;
 mod migration;
 mod operator;
+mod progress;
 mod saving;
+mod strikes;
 mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use redpoll::base::{Millis, NodeId, Rng, Slot, SlotSet};
+use redpoll::cluster::key_transfers::KeyTransfers;
 use redpoll::cluster::migration::PausedSlots;
 use redpoll::cluster::nodes_conf;
 use redpoll::cluster::{ClusterView, Input, Machine, Settings};
+use redpoll::shard;
 
-use self::data::Data;
+use self::data::{DataPlane, slot_of};
 use self::event::Event;
+pub use self::maintenance::Task;
 use self::migration::Migrations;
 use crate::checkers::Checkers;
 use crate::disk::Disk;
 use crate::faults::Faults;
 use crate::network::{End, Network};
+use crate::shared::Deployment;
+use crate::shared::aim::Aim;
+use crate::shared::store::Store;
 
 /// The size of a simulated cluster.
 #[derive(Clone, Copy, Debug)]
@@ -39,7 +49,7 @@ pub const NODE_TIMEOUT: Millis = Millis(1000);
 /// Steps between two checks of a machine's own invariants.
 const CHECK_EVERY: u64 = 3000;
 /// The number of recent events shown in a failure report.
-const TRACE_LEN: usize = 60;
+const TRACE_LEN: usize = 150;
 
 pub struct SimNode {
     pub machine: Option<Machine>,
@@ -70,7 +80,14 @@ pub struct SimNode {
     /// How long it takes to load its data.
     pub loads_for: Millis,
     primary_seen: Millis,
-    pub data: Option<Data>,
+    store: Option<Store>,
+    for_member: VecDeque<shard::Input>,
+    /// Its state of key-by-key migrations, and the session of its store to which that belongs.
+    key_transfers: (u64, KeyTransfers),
+    /// Its writes are paused for a manual failover.
+    writes_paused: bool,
+    /// The operator has taken it away, so it does not restart.
+    is_retired: bool,
     /// Its keys by slot, written by clients or imported. Used only with atomic slot migrations.
     pub keys: BTreeMap<Slot, BTreeSet<u64>>,
     pub paused_slots: PausedSlots,
@@ -87,9 +104,11 @@ pub struct Tally {
     pub saves_failed: u64,
     /// Saves with fsync.
     pub syncs: u64,
-    /// Shard terms started. `answers` counts the writes acknowledged in them.
+    /// Shard terms started.
     pub terms: u64,
-    pub answers: u64,
+    pub machines_lost: u64,
+    /// How often an operator has given up data, or turned the guarantee off.
+    pub losses_accepted: u64,
     /// Atomic slot migrations started. `keys_written` counts the keys written meanwhile.
     pub migrations: u64,
     pub keys_written: u64,
@@ -109,7 +128,12 @@ pub struct World {
     /// `min-replicas-to-ack`. If it is 0, the replication log is not simulated.
     pub keeps_data: usize,
     pub migrations: Migrations,
-    writes: u64,
+    pub plane: DataPlane,
+    pub aim: Aim,
+    /// What the test has drawn for this run, for the failure report.
+    pub plan: String,
+    /// The settings of the next node that is added.
+    pub settings: Settings,
     shape: Shape,
     events: BTreeMap<(Millis, u64), Event>,
     event_count: u64,
@@ -125,6 +149,17 @@ impl World {
     /// A world with replication logs, in which a write needs `replicas` acknowledgements.
     pub fn keeping_data(seed: u64, shape: Shape, replicas: usize) -> World {
         let count = shape.primaries * (1 + shape.replicas_each);
+        let settings = Settings {
+            node_timeout: NODE_TIMEOUT,
+            can_replicate: true,
+            replica_validity_factor: 0,
+            bus_port: 16379,
+            replicas_to_ack: replicas as u32,
+            allow_replica_migration: replicas == 0,
+            job_timeout: Millis(5000),
+            job_pause_max: Millis(2000),
+            ..Settings::default()
+        };
         let mut world = World {
             rng: Rng::from_seed(seed),
             now: START,
@@ -137,7 +172,10 @@ impl World {
             tally: Tally::default(),
             keeps_data: replicas,
             migrations: Migrations::default(),
-            writes: 0,
+            plane: DataPlane::new(),
+            aim: Aim::new(seed),
+            plan: String::new(),
+            settings,
             shape,
             events: BTreeMap::new(),
             event_count: 0,
@@ -158,17 +196,7 @@ impl World {
     /// Starts one more node, which knows no other nodes.
     pub fn add_node(&mut self) -> usize {
         let index = self.nodes.len();
-        let settings = Settings {
-            node_timeout: NODE_TIMEOUT,
-            can_replicate: true,
-            replica_validity_factor: 0,
-            bus_port: 16379,
-            replicas_to_ack: self.keeps_data as u32,
-            allow_replica_migration: self.keeps_data == 0,
-            job_timeout: Millis(5000),
-            job_pause_max: Millis(2000),
-            ..Settings::default()
-        };
+        let settings = self.settings.clone();
         self.nodes.push(SimNode {
             machine: None,
             disk: Disk::default(),
@@ -188,7 +216,11 @@ impl World {
             keeps_data: true,
             loads_for: Millis::ZERO,
             primary_seen: START,
-            data: None,
+            store: None,
+            for_member: VecDeque::new(),
+            key_transfers: Default::default(),
+            writes_paused: false,
+            is_retired: false,
             keys: BTreeMap::new(),
             paused_slots: PausedSlots::default(),
         });
@@ -215,6 +247,11 @@ impl World {
         self.events.insert((self.now + after, self.event_count | last), event);
     }
 
+    /// Marks the log lines of a node with the time and the node's number.
+    fn span(&self, node: usize) -> tracing::span::EnteredSpan {
+        tracing::info_span!("at", ms = self.now.since(START).0, node).entered()
+    }
+
     fn note(&mut self, text: String) {
         tracing::info!(ms = self.now.since(START).0, "{text}");
         if self.trace.len() == TRACE_LEN {
@@ -225,14 +262,15 @@ impl World {
 
     /// Ends the run with the recent events and every node's view.
     fn fail(&self, what: &str) -> ! {
-        let mut report = format!("{what}\n");
+        let mut report = format!("{what}\n{}\n", self.plan);
         self.trace.iter().for_each(|line| report += &format!("{line}\n"));
         for node in self.running() {
             let machine = self.machine(node);
             let (epoch, ok) = (machine.current_epoch(), machine.is_ok());
             report += &format!("node {node}, epoch {epoch}, ok {ok}:\n{}", machine.saved_text());
-            let member = self.nodes[node].data.as_ref().map(|data| &data.store.member);
-            report += &member.map_or(String::new(), |member| format!("{member:?}\n"));
+            if self.keeps_data > 0 {
+                report += &format!("{node} {}\n", self.stored(node));
+            }
         }
         panic!("{report}");
     }
@@ -275,6 +313,9 @@ impl World {
             }
             Event::Paused { node, incarnation } => {
                 if self.nodes[node].incarnation == incarnation {
+                    if self.keeps_data > 0 {
+                        self.nodes[node].offset = self.stored(node).end();
+                    }
                     self.step(node, Input::WritesPaused { offset: self.nodes[node].offset });
                 }
             }
@@ -319,14 +360,10 @@ impl World {
             }
             Event::Write => self.write(),
             Event::Work => self.work(),
-            Event::Acknowledged { to, incarnation, from, term, offset } => {
-                match self.pause_left(to) {
-                    _ if !self.is_alive(to, incarnation) => {}
-                    Millis::ZERO => self.acknowledged(to, (from, term), offset),
-                    paused => self.schedule(
-                        paused,
-                        Event::Acknowledged { to, incarnation, from, term, offset },
-                    ),
+            Event::Strike { node, fault } => self.strike(node, fault),
+            Event::Exit { node, incarnation, downtime } => {
+                if self.is_alive(node, incarnation) {
+                    self.exit(node, downtime);
                 }
             }
         }
@@ -371,7 +408,7 @@ impl World {
     }
 
     fn start(&mut self, node: usize) {
-        if self.nodes[node].machine.is_some() {
+        if self.nodes[node].machine.is_some() || self.nodes[node].is_retired {
             return;
         }
         let now = self.local_now(node);
@@ -389,7 +426,8 @@ impl World {
         sim.paused_slots = PausedSlots::default();
         sim.saved = 0;
         sim.paused_until = Millis::ZERO;
-        self.reopen_data(node);
+        sim.writes_paused = false;
+        self.open_store(node);
         self.step(node, Input::Tick);
         match self.nodes[node].loads_for {
             Millis::ZERO => self.load(node),
@@ -407,9 +445,9 @@ impl World {
         let sim = &mut self.nodes[node];
         let Some(machine) = &sim.machine else { return };
         let mut slots = machine.table().me().slots.clone();
-        let has_writes = sim.data.as_ref().is_some_and(|data| !data.store.log.is_empty());
-        let is_gone = if self.keeps_data > 0 { !has_writes } else { lost || !sim.keeps_data };
-        if is_gone {
+        if let Some(store) = sim.store.as_ref().filter(|_| self.keeps_data > 0) {
+            slots = store.data.keys.keys().copied().map(slot_of).collect();
+        } else if lost || !sim.keeps_data {
             (sim.offset, slots) = (0, SlotSet::empty());
         }
         self.step(node, Input::Loaded { slots });
@@ -420,6 +458,7 @@ impl World {
         self.note(format!("node {node} crashes"));
         self.tally.crashes += 1;
         self.nodes[node].machine = None;
+        self.store(node).crash();
         for link in self.network.links_of(node) {
             self.close(link);
         }
@@ -444,10 +483,11 @@ impl World {
 
     fn step(&mut self, node: usize, input: Input) {
         let now = self.local_now(node);
+        let span = self.span(node);
         let Some(machine) = &mut self.nodes[node].machine else { return };
         let mut actions = Vec::new();
-        let span = tracing::info_span!("at", ms = self.now.since(START).0, node);
-        span.in_scope(|| machine.step(now, input, &mut actions));
+        machine.step(now, input, &mut actions);
+        drop(span);
         self.steps += 1;
         if self.steps.is_multiple_of(CHECK_EVERY) {
             machine.table().check();

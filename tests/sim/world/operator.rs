@@ -7,32 +7,53 @@ use redpoll::cluster::admin::{AdminContext, SetSlot};
 use redpoll::cluster::{Admin, AdminError, LocalKeys};
 use redpoll::resp::Value;
 
+use super::data::slot_of;
 use super::{Event, World};
 
-/// A dataset without keys.
-struct NoKeys;
+/// The slots of a node's keys.
+struct KeySlots(Vec<Slot>);
 
-impl LocalKeys for NoKeys {
-    fn count_in_slot(&self, _: Slot) -> u64 {
-        0
+impl LocalKeys for KeySlots {
+    fn count_in_slot(&self, slot: Slot) -> u64 {
+        self.0.iter().filter(|other| **other == slot).count() as u64
     }
     fn is_empty(&self) -> bool {
-        true
+        self.0.is_empty()
     }
 }
 
 impl World {
-    /// Runs a CLUSTER subcommand on a node, and waits for the reply.
-    pub fn admin(&mut self, node: usize, command: &Admin) -> Result<Value, AdminError> {
+    /// Runs a CLUSTER subcommand on a node, without waiting for any save.
+    pub(super) fn submit(&mut self, node: usize, command: &Admin) -> Result<Value, AdminError> {
+        self.submit_for_save(node, command).0
+    }
+
+    /// Runs a CLUSTER subcommand. Returns its result, and the save that the reply waits for.
+    fn submit_for_save(
+        &mut self,
+        node: usize,
+        command: &Admin,
+    ) -> (Result<Value, AdminError>, Option<u64>) {
         self.note(format!("node {node} receives {command:?}"));
-        let now = self.local_now(node);
+        let (now, _span) = (self.local_now(node), self.span(node));
+        let keys = KeySlots(self.stored(node).data.keys.keys().copied().map(slot_of).collect());
         let machine = self.nodes[node].machine.as_mut().expect("the node runs");
         let mut actions = Vec::new();
-        let cx = AdminContext { keys: &NoKeys, tls: false };
+        let cx = AdminContext { keys: &keys, tls: false };
         let answer = machine.admin(now, command, cx, &mut actions);
-        let (awaited, failed) = (machine.awaited_save(), self.tally.saves_failed);
-        let incarnation = self.nodes[node].incarnation;
+        let awaited = machine.awaited_save();
+        if let Err(error) = &answer {
+            self.note(format!("node {node} replies: {error}"));
+        }
         self.perform(node, actions);
+        self.step_member(node);
+        (answer, awaited)
+    }
+
+    /// Runs a CLUSTER subcommand on a node, and waits for the reply.
+    pub fn admin(&mut self, node: usize, command: &Admin) -> Result<Value, AdminError> {
+        let (incarnation, failed) = (self.nodes[node].incarnation, self.tally.saves_failed);
+        let (answer, awaited) = self.submit_for_save(node, command);
         let waits = |world: &World| {
             let it = &world.nodes[node];
             it.incarnation == incarnation && it.machine.is_some() && awaited > Some(it.saved)

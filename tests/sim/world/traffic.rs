@@ -9,10 +9,15 @@ use redpoll::cluster::frame::{Body, Frame};
 use super::{Event, World};
 use crate::checkers::Violation;
 use crate::network::End;
+use crate::shared::Deployment;
+use crate::shared::aim::variant;
 
 impl World {
     pub(super) fn send(&mut self, node: usize, link: LinkId, frame: Bytes) {
         let decoded = Frame::decode(&frame).expect("what a node sends can be read");
+        if self.keeps_data > 0 {
+            self.reach_frame(node, &decoded.body);
+        }
         let receiver = self.network.peer_of(link).map_or(node, |end| end.node);
         let (epoch, vote) = self.nodes[node].disk.durable_epochs();
         let verdict = self
@@ -20,16 +25,35 @@ impl World {
             .epochs
             .see(&decoded, epoch)
             .and_then(|()| self.checkers.votes.see(&decoded, receiver, vote))
-            .and_then(|()| self.checkers.owners.see(&decoded));
+            .and_then(|()| match self.keeps_data {
+                0 => self.checkers.owners.see(&decoded),
+                _ => Ok(()), // TAKEOVER takes an epoch without consensus
+            });
         if let Err(violation) = verdict {
             self.violated(node, &violation);
         }
         self.tally.failures += u64::from(matches!(decoded.body, Body::Fail(_)));
+        // A host resets a connection that it no longer knows.
+        if self.keeps_data > 0 && !self.network.is_open(link) && self.network.is_whole() {
+            let end = End { node, incarnation: self.nodes[node].incarnation, link };
+            self.schedule(Millis(1), Event::Closed { end });
+        }
         let lost = self.rng.chance(self.faults.break_link);
         let delay = self.faults.delay_max;
         if let Some(arrival) = self.network.send(link, self.now, delay, lost, &mut self.rng) {
             let after = arrival.at.since(self.now);
             self.schedule(after, Event::Arrive { to: arrival.to, frame });
+        }
+    }
+
+    /// Reports a frame as a protocol step, unless it is routine.
+    fn reach_frame(&mut self, node: usize, body: &Body) {
+        let name = match body {
+            Body::ShardMessage(message) => variant(&message.kind),
+            other => variant(other),
+        };
+        if !["Ping", "Pong", "Meet", "Heartbeat"].contains(&name.as_str()) {
+            self.reach(node, &format!("sent {name}"));
         }
     }
 
