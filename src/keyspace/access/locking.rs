@@ -174,8 +174,9 @@ impl<'k> LockedSlots<'k> {
     /// Locks several slots in ascending order.
     fn take_locks(&mut self, keys: &mut [Key<'_>]) {
         let db = self.db;
-        let cells = &self.keyspace.database(db).cells;
-        keys.iter().for_each(|key| cells.prefetch_any(key.slot));
+        if let Some(database) = self.keyspace.allocated(db) {
+            keys.iter().for_each(|key| database.cells.prefetch_any(key.slot));
+        }
         // Packing slot and index into one integer halves the time to sort them.
         let number = |(index, key): (u64, &Key<'_>)| u64::from(key.slot.number()) << 32 | index;
         let mut order: SmallVec<[u64; ELEMENTS_INLINE]> = SmallVec::new();
