@@ -10,7 +10,7 @@ use ratatui::crossterm::event::KeyCode;
 use redpoll::base::Slot;
 use redpoll::tools::cluster::overview::model::{Level, Mode, Node, Overview, Shard};
 use redpoll::tools::top::Screen;
-use support::{DEFAULT_TIMEOUT, Kind, TestServer, binary, eventually, tls};
+use support::{DEFAULT_TIMEOUT, Kind, TestCluster, TestServer, binary, eventually, tls};
 
 use crate::console::{address, cluster_with_replica, is_in_state, node, run};
 
@@ -134,6 +134,33 @@ fn top_watches_a_redis_cluster() {
 fn top_watches_clusters_of_newer_servers() {
     let installed = [Kind::Valkey91, Kind::Redis88].into_iter().filter(|kind| kind.is_installed());
     installed.for_each(watch_cluster);
+}
+
+#[test]
+fn open_slot_is_a_migration() {
+    let cluster = TestCluster::of(&[Kind::Redis; 2]);
+    let [source, target] = [0, 1].map(|index| &cluster.nodes[index]);
+    let [from, to] = [source, target].map(|node| node.client().run("CLUSTER MYID").text());
+    run(target, &format!("CLUSTER SETSLOT 3300 IMPORTING {from}"));
+    run(source, &format!("CLUSTER SETSLOT 3300 MIGRATING {to}"));
+    let overview = Top::start(target, &[]).sees("it", |it| !it.migrations.items.is_empty());
+    let route = format!("{}  {}  3300   key by key", address(source), address(target));
+    assert_tab_shows(&overview, '3', &[&route]);
+}
+
+#[test]
+fn stranded_key_is_found() {
+    let cluster = TestCluster::start(2);
+    let from = cluster.nodes[0].client().run("CLUSTER MYID").text();
+    let mut client = cluster.nodes[1].client();
+    let import = format!("CLUSTER SETSLOT 3300 IMPORTING {from}");
+    for line in [import.as_str(), "ASKING", "SET b 1", "CLUSTER SETSLOT 3300 STABLE"] {
+        assert!(client.run(line).is_ok(), "{line}");
+    }
+    Top::start(&cluster.nodes[0], &[]).sees("the finding", |overview| {
+        let mut findings = overview.findings.items.iter();
+        findings.any(|finding| finding.what.contains("1 keys that clients cannot reach"))
+    });
 }
 
 #[test]

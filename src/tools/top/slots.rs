@@ -4,7 +4,7 @@ use ratatui::style::{Color, Stylize};
 use ratatui::text::{Line, Span};
 
 use super::format;
-use super::model::{Measure, Mode, Overview};
+use super::model::{Measure, Mode, Overview, Shard};
 use crate::base::Slot;
 
 const SHADES: [&str; 9] = ["·", "▁", "▂", "▃", "▄", "▅", "▆", "▇", "█"];
@@ -66,6 +66,7 @@ pub(super) fn map(
         let share = values.get(index).map_or(0.0, |value| *value as f64 / highest.max(1) as f64);
         let owners = &owners[index * slots..][..slots];
         match owners.iter().min().copied().flatten().and(owners[slots / 2]) {
+            Some(shard) if is_down(&overview.shards[shard]) => "?".red().bold(),
             Some(shard) => SHADES[(share * 8.0).ceil() as usize].fg(COLORS[shard % COLORS.len()]),
             None => "x".red().bold(),
         }
@@ -87,6 +88,10 @@ pub(super) fn map(
     lines.push(Line::default());
     lines.extend(legend(overview, &owners));
     lines
+}
+
+fn is_down(shard: &Shard) -> bool {
+    shard.nodes.first().is_some_and(|primary| primary.state == "down")
 }
 
 /// The index of the shard that owns each slot.
@@ -113,7 +118,9 @@ fn legend(overview: &Overview, owners: &[Option<usize>]) -> Vec<Line<'static>> {
         };
         let (slots, ranges) = (count(Some(index)), format::ranges(&shard.ranges));
         let text = format!("{:<22} {slots:>5} slots  {ranges}", primary.address);
-        lines.push(Line::from(vec!["█ ".fg(COLORS[index % COLORS.len()]), Span::raw(text)]));
+        let mark =
+            if is_down(shard) { "? ".red() } else { "█ ".fg(COLORS[index % COLORS.len()]) };
+        lines.push(Line::from(vec![mark, Span::raw(text)]));
     }
     lines
 }

@@ -31,6 +31,8 @@ const NOT_COMPARED_NAMES: &[&str] = &[
     "port",
     "tls-port",
     "cluster-port",
+    "http-port",
+    "http-allowed-hosts",
     "dir",
     "aclfile",
     "logfile",

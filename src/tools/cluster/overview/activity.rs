@@ -203,21 +203,29 @@ pub(super) fn hot_key_sessions(subjects: &[Subject<'_>]) -> usize {
     hot_key_results(subjects).filter(|(_, it)| number(it, "tracking-active") == Some(1)).count()
 }
 
-/// The keys with the most execution time, then those with the most traffic.
+/// The keys with the most execution time, then those with the most traffic. The costs of a key are
+/// summed over its shard, and it is listed with the node on which they are highest.
 pub(super) fn hot_keys(subjects: &[Subject<'_>]) -> Section<HotKey> {
-    let mut all = Vec::new();
+    type Costs = [Option<u64>; 2];
+    let mut all: Vec<(Costs, &[u8], Subject<'_>)> = Vec::new();
     for (node, result) in hot_key_results(subjects) {
-        let mut keys: BTreeMap<&[u8], [Option<u64>; 2]> = BTreeMap::new();
+        let mut keys: BTreeMap<&[u8], Costs> = BTreeMap::new();
         for (index, list) in ["by-cpu-time-us", "by-net-bytes"].into_iter().enumerate() {
-            for pair in
-                field(result, list).and_then(Value::items).unwrap_or_default().chunks_exact(2)
-            {
-                keys.entry(pair[0].text().unwrap_or_default()).or_default()[index] =
-                    unsigned(&pair[1]);
+            let pairs = field(result, list).and_then(Value::items).unwrap_or_default();
+            for pair in pairs.chunks_exact(2) {
+                let key = pair[0].text().unwrap_or_default();
+                keys.entry(key).or_default()[index] = unsigned(&pair[1]);
             }
         }
         all.extend(keys.into_iter().map(|(key, costs)| (costs, key, node)));
     }
+    all.sort_by_key(|(costs, key, _)| (*key, Reverse(*costs)));
+    all.dedup_by(|(costs, key, _), (sums, kept, _)| {
+        for (sum, cost) in sums.iter_mut().zip(*costs).filter(|_| key == kept) {
+            *sum = sum.iter().copied().chain(cost).reduce(u64::saturating_add);
+        }
+        key == kept
+    });
     all.sort_by_key(|(costs, ..)| Reverse(*costs));
     let items = all.into_iter().take(ITEMS_MAX).map(|([cpu_micros, net_bytes], key, node)| {
         HotKey { key: shortened(key), node: node.name(), cpu_micros, net_bytes }

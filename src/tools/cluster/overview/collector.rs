@@ -191,7 +191,7 @@ impl Collector {
         }
         let failovers = self.failovers.update(&subjects, time);
         let shards = shards::group(&subjects, self.mode, &failovers);
-        let findings = match self.view.is_empty() {
+        let findings = match self.mode != Mode::Cluster || self.view.is_empty() {
             true => super::findings::of_nodes(&shards),
             false => self.inspector.update(&subjects, &self.view, &self.login),
         };

@@ -21,9 +21,9 @@ use crate::tools::cluster::status::{GRACE, Info, Named, Probed, Status, Statuses
 use crate::tools::cluster::topology::{Node, Silent, Topology};
 
 const INSPECTION_INTERVAL: Duration = Duration::from_secs(60);
-/// The search for stranded keys sends a command for each slot to each primary. It is repeated
-/// sooner only while it finds some. The interval also applies to a user that is denied an
-/// inspection's commands, because each denial is an entry in the ACL log.
+/// The search for stranded keys sends a command for each slot to each primary with surplus keys.
+/// It is repeated sooner only while it finds some. The interval also applies to a user that is
+/// denied an inspection's commands, because each denial is an entry in the ACL log.
 const LONG_INTERVAL: Duration = Duration::from_secs(600);
 const FINDINGS_MAX: usize = 100;
 const NOT_INSPECTED: &str = "not inspected yet";
@@ -106,10 +106,17 @@ impl Inspector {
         };
         let is_denied = self.statuses.values().any(is_denied);
         let interval = if is_denied { LONG_INTERVAL } else { INSPECTION_INTERVAL };
-        if self.inspection.is_some() || !is_older(self.inspected_at, interval) {
+        let readings = subjects.iter().filter_map(|subject| subject.readings());
+        let suspects = readings.filter(|readings| readings.has_surplus_keys());
+        let suspects: Vec<NodeId> = suspects.filter_map(|it| Some(it.me.as_ref()?.id)).collect();
+        if suspects.is_empty() {
+            self.stranded.clear();
+        }
+        let must_search = !suspects.is_empty() && is_older(self.searched_at, LONG_INTERVAL);
+        if self.inspection.is_some() || !(must_search || is_older(self.inspected_at, interval)) {
             return;
         }
-        let searches = !self.stranded.is_empty() || is_older(self.searched_at, LONG_INTERVAL);
+        let searches = must_search || !self.stranded.is_empty();
         self.inspected_at = Some(Instant::now());
         self.searched_at = if searches { self.inspected_at } else { self.searched_at };
         // The entry node may be reachable only at the address that was dialled.
@@ -126,6 +133,7 @@ impl Inspector {
         let started = thread.spawn(move || {
             let fetch = |node: &Node| (node.me.id, Status::fetch(&node.me.address, &login));
             let statuses: Statuses = topology.nodes.iter().map(fetch).collect();
+            topology.nodes.retain(|node| suspects.contains(&node.me.id));
             let stranded = searches.then(|| stranded::find(&topology, &statuses, &login));
             drop(done.send((statuses, stranded)));
         });

@@ -62,6 +62,7 @@ struct Connection {
     /// The replies to [`Query::KeyCounts`] so far, in the form of CLUSTER SLOT-STATS.
     key_counts: Vec<Value>,
     exchange: Exchange,
+    bytes_sent: u64,
     bytes_received: u64,
 }
 
@@ -157,7 +158,7 @@ pub(super) fn connect(address: &Address, login: &Login) -> Result<(Link, Value),
     let mut link = Link::open(address, login, REPLY_TIMEOUT)?;
     let hello = status::query(&mut link, &format!("HELLO 2 SETNAME {CLIENT_NAME}"))?;
     if status::field(&hello, "mode").is_some_and(|mode| lossy(mode) == "cluster") {
-        // Other servers refuse this, and have no other addresses for clients or cannot hide them.
+        // The addresses for clients may be unreachable from here. Redis and Valkey refuse this.
         link.call(&["CLIENT", "INTERNAL-ADDRESSES", "ON"])?;
     }
     Ok((link, hello))
@@ -173,6 +174,7 @@ impl Connection {
             pending: VecDeque::new(),
             key_counts: Vec::new(),
             exchange,
+            bytes_sent: 0,
             bytes_received: 0,
         }
     }
@@ -213,11 +215,10 @@ impl Connection {
         if bytes.is_empty() {
             return Ok(false);
         }
-        self.exchange = Exchange {
-            sent_at: now,
-            own_bytes_in: self.exchange.own_bytes_in + bytes.len() as u64,
-            own_bytes_out: self.bytes_received,
-        };
+        // When the node runs INFO, it has read and answered all earlier pipelines.
+        let (own_bytes_in, own_bytes_out) = (self.bytes_sent, self.bytes_received);
+        self.exchange = Exchange { sent_at: now, own_bytes_in, own_bytes_out };
+        self.bytes_sent += bytes.len() as u64;
         self.link.limit_waits(SLOW_AFTER)?;
         self.link.send(&bytes).map(|()| true)
     }

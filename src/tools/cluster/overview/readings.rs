@@ -26,6 +26,8 @@ pub(super) struct Readings {
     pub recent_latencies: Histogram,
     pub slots: Vec<SlotReading>,
     slots_read_at: Option<Instant>,
+    /// How often in a row INFO has counted more keys than the node's slots have.
+    surpluses: u8,
 }
 
 /// The number of commands for each upper bound of their execution time, in microseconds.
@@ -78,7 +80,7 @@ impl Readings {
         self.replies.remove(&query);
         if matches!(query, Query::SlotStats | Query::KeyCounts) && !self.has_asked(Query::SlotStats)
         {
-            (self.slots, self.slots_read_at) = (Vec::new(), None);
+            (self.slots, self.slots_read_at, self.surpluses) = (Vec::new(), None, 0);
         }
     }
 
@@ -107,6 +109,14 @@ impl Readings {
     pub(super) fn awaits_load(&self) -> bool {
         let is_known = |slot: &SlotReading| slot.load.is_some() || slot.micros.is_none();
         !self.slots.is_empty() && !self.slots.iter().any(is_known)
+    }
+
+    /// Whether the node seems to have keys outside its slots. One surplus may be a deletion between
+    /// the two counts.
+    pub(super) fn has_surplus_keys(&self) -> bool {
+        let has_no_slots =
+            self.me.as_ref().is_some_and(|me| me.is_primary() && me.slots.is_empty());
+        self.surpluses >= 2 || has_no_slots && self.info.as_ref().is_some_and(|it| it.keys() > 0)
     }
 
     pub(super) fn record(&mut self, query: Query, reply: Value, exchange: Exchange) {
@@ -166,6 +176,9 @@ impl Readings {
                 reading.load = growth.map(|micros| (micros as f64 / seconds).ceil() as u64);
             }
         }
+        let in_slots = slots.iter().filter_map(|it| it.keys).fold(0, u64::saturating_add);
+        let has_surplus = self.info.as_ref().is_some_and(|info| info.keys() > in_slots);
+        self.surpluses = if has_surplus && reply.is_some() { self.surpluses.min(2) + 1 } else { 0 };
         self.slots = slots;
     }
 }

@@ -96,7 +96,7 @@ export function commands(overview, name) {
 /** @param {Overview} overview */
 export function hotKeys({ hot_keys: section, hot_key_sessions: sessions, mode, entry }) {
   const hasKeys = section.items.length > 0;
-  const list = withNote(section, sessions > 0 ? "No key has been used yet." : "", (items) => {
+  const list = withNote(section, "No key has been used yet.", (items) => {
     const rows = items.map((key) =>
       html("tr", { title: `${key.key}\non ${key.node}` },
         html("td.data", {}, key.key),
@@ -104,9 +104,8 @@ export function hotKeys({ hot_keys: section, hot_key_sessions: sessions, mode, e
         html("td.number", {}, format.bytes(key.net_bytes))));
     return table(["Key", ">Time", ">Traffic"], html("tbody", {}, ...rows));
   });
-  if (sessions > 0) return [...list, html("p.muted", {}, `Tracking on ${format.plural(sessions, "node")}.`)];
-  if (section.note !== null && !hasKeys) return list;
+  if (sessions > 0 || (section.note !== null && !hasKeys)) return list;
   const command = mode === "cluster" ? `redpoll cluster call ${entry} ${START_HOTKEYS}` : START_HOTKEYS;
   const advice = hasKeys ? "This session has ended. Start another with:" : "No tracking session runs. Start one with:";
-  return [...list, html("p.muted", {}, advice), html("code.block", {}, command)];
+  return [html("p.muted", {}, advice), html("code.block", {}, command), ...(hasKeys ? list : [])];
 }

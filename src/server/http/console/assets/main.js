@@ -56,7 +56,7 @@ function render() {
   const measure = /** @type {keyof Overview["slots"]} */ (chosen("measures"));
   const hasSlots = overview.shards.some((shard) => shard.ranges.length > 0);
   byId("slots").hidden = byId("moves").hidden = !hasSlots;
-  byId("load").hidden = overview.mode === "sentinel";
+  byId("logged").hidden = byId("tracked").hidden = overview.mode === "sentinel";
   renderPlots();
   update(byId("summary"), ...summary(overview));
   update(byId("notices"), ...overview.notices.map((notice) => html("p.banner", {}, `${notice}.`)));
@@ -67,6 +67,8 @@ function render() {
   update(byId("failovers"), ...lists.failovers(overview));
   update(byId("commands"), ...lists.commands(overview, /** @type {LogName} */ (chosen("logs"))));
   update(byId("hot-keys"), ...lists.hotKeys(overview));
+  const sessions = overview.hot_key_sessions;
+  update(byId("sessions"), sessions > 0 && `tracking on ${format.plural(sessions, "node")}`);
 }
 
 /** @param {string | null} problem why the page is not current */

@@ -60,7 +60,7 @@ export function slotMap(overview, name) {
   const cells = values.map((value, index) => {
     const first = index * SLOTS_PER_CELL;
     const place = { x: Math.floor(index / ROWS) + 0.07, y: (index % ROWS) + 0.07, width: 0.86, height: 0.86 };
-    const opacity = value > 0 ? (0.14 + (0.86 * value) / highest).toFixed(2) : null;
+    const opacity = value > 0 ? (0.17 + (0.83 * value) / highest).toFixed(2) : null;
     return svg(value > 0 ? "rect.used" : "rect", { ...place, "fill-opacity": opacity },
       svg("title", {}, `slots ${first}–${first + SLOTS_PER_CELL - 1}: ${measure ? show(value) : "unknown"}`));
   });
