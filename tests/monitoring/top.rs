@@ -120,20 +120,16 @@ fn watch_cluster(kind: Kind) {
     assert_tab_shows(&overview, '1', &["1 DOWN", "down", "replaced"]);
 }
 
+/// Most of the time is spent waiting for rounds, so the clusters run concurrently.
 #[test]
-fn top_watches_a_redpoll_cluster() {
-    watch_cluster(Kind::Redpoll);
-}
-
-#[test]
-fn top_watches_a_redis_cluster() {
-    watch_cluster(Kind::Redis);
-}
-
-#[test]
-fn top_watches_clusters_of_newer_servers() {
-    let installed = [Kind::Valkey91, Kind::Redis88].into_iter().filter(|kind| kind.is_installed());
-    installed.for_each(watch_cluster);
+fn top_watches_clusters_of_redpoll_redis_and_valkey() {
+    let kinds = [Kind::Redpoll, Kind::Redis, Kind::Redis88, Kind::Valkey91];
+    std::thread::scope(|scope| {
+        for kind in kinds.into_iter().filter(|kind| kind.is_installed()) {
+            let thread = std::thread::Builder::new().name(format!("{kind:?}"));
+            thread.spawn_scoped(scope, move || watch_cluster(kind)).expect("a thread");
+        }
+    });
 }
 
 #[test]

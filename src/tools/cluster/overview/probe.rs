@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 
 use super::query::{CLIENT_NAME, Query, Refusal};
-use super::readings::{Exchange, Readings};
+use super::readings::{Exchange, Readings, SlotReading};
 use crate::base::Slot;
 use crate::resp::Value;
-use crate::resp::client::{ReplyDecoder, encode_command};
+use crate::resp::client::ReplyDecoder;
 use crate::tools::cluster::address::Address;
 use crate::tools::cluster::discovery::{self, REPLY_TIMEOUT};
 use crate::tools::cluster::error::ToolError;
@@ -57,10 +57,10 @@ struct Connection {
     decoder: ReplyDecoder,
     received: BytesMut,
     asked_at: BTreeMap<Query, Instant>,
-    /// The queries whose replies are outstanding, with the slot for [`Query::KeyCounts`].
+    /// The queries whose replies are outstanding, each with the slot that it is about.
     pending: VecDeque<(Query, Option<Slot>)>,
-    /// The replies to [`Query::KeyCounts`] so far, in the form of CLUSTER SLOT-STATS.
-    key_counts: Vec<Value>,
+    /// The replies so far to a query about slots, or the first refusal.
+    slots: Result<Vec<SlotReading>, Refusal>,
     exchange: Exchange,
     bytes_sent: u64,
     bytes_received: u64,
@@ -172,7 +172,7 @@ impl Connection {
             received: BytesMut::new(),
             asked_at: BTreeMap::new(),
             pending: VecDeque::new(),
-            key_counts: Vec::new(),
+            slots: Ok(Vec::new()),
             exchange,
             bytes_sent: 0,
             bytes_received: 0,
@@ -200,14 +200,8 @@ impl Connection {
                 self.asked_at.remove(&query);
             } else if self.is_due(query, readings, round) {
                 self.asked_at.insert(query, now);
-                let each: Vec<Option<Slot>> = match query {
-                    Query::KeyCounts => slots.iter().map(Some).collect(),
-                    _ => vec![None],
-                };
-                for slot in each {
-                    let (mut args, number) = (query.args(), slot.map(|slot| slot.to_string()));
-                    args.extend(number.as_deref());
-                    bytes.extend(encode_command(&args));
+                for (slot, command) in query.commands(&slots) {
+                    bytes.extend(command);
                     self.pending.push_back((query, slot));
                 }
             }
@@ -252,24 +246,27 @@ impl Connection {
                 return Err(ToolError::Failed("its replies are too large".to_owned()));
             }
         }
-        self.received = BytesMut::new();
+        (self.received, self.pending) = (BytesMut::new(), VecDeque::new());
         Ok(())
     }
 
-    fn record(&mut self, readings: &mut Readings, mut reply: Value) {
+    fn record(&mut self, readings: &mut Readings, reply: Value) {
         let Some((query, slot)) = self.pending.pop_front() else { return };
-        if let Some(slot) = slot {
-            let fields = Value::Array(vec![Value::bulk(b"key-count"), reply.clone()]);
-            self.key_counts.push(Value::Array(vec![Value::Int(slot.number().into()), fields]));
-            if self.pending.front().is_some_and(|(next, _)| *next == query) {
-                return;
+        let Some(slot) = slot else {
+            if query == Query::Nodes {
+                self.link.learn_hostnames(&lossy(&reply));
             }
-            let counts = Value::Array(std::mem::take(&mut self.key_counts));
-            reply = if reply.error().is_some() { reply } else { counts };
+            return readings.record(query, reply, self.exchange);
+        };
+        if let Ok(slots) = &mut self.slots {
+            match reply.error() {
+                None => slots.extend(SlotReading::all(slot, &reply)),
+                Some(error) => self.slots = Err(Refusal::of(error)),
+            }
         }
-        if query == Query::Nodes {
-            self.link.learn_hostnames(&lossy(&reply));
+        if self.pending.front().is_none_or(|(next, _)| *next != query) {
+            let slots = std::mem::replace(&mut self.slots, Ok(Vec::new()));
+            readings.record_slots(query, slots, self.exchange.sent_at);
         }
-        readings.record(query, reply, self.exchange);
     }
 }

@@ -3,9 +3,14 @@
 use std::time::Duration;
 
 use super::model::Mode;
+use crate::base::{Slot, SlotSet};
+use crate::resp::client::encode_command;
 
 /// The name of the collector's connections in CLIENT LIST.
 pub(super) const CLIENT_NAME: &str = "redpoll-overview";
+
+/// A decoded reply takes about 1 KB per slot, which counts toward the node's `maxmemory`.
+const SLOTS_PER_COMMAND: u16 = 256;
 
 /// The order of the variants is the order in a pipeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,6 +29,7 @@ pub(super) enum Query {
     LargeRequests,
     LargeReplies,
     HotKeys,
+    /// One command for each [`SLOTS_PER_COMMAND`] slots.
     SlotStats,
     /// One command for each slot, for a server without CLUSTER SLOT-STATS.
     KeyCounts,
@@ -60,7 +66,7 @@ impl Query {
             Query::LargeRequests => ("COMMANDLOG GET", "10 large-request", 3),
             Query::LargeReplies => ("COMMANDLOG GET", "10 large-reply", 3),
             Query::HotKeys => ("HOTKEYS GET", "", 3),
-            Query::SlotStats => ("CLUSTER SLOT-STATS", "SLOTSRANGE 0 16383", 10),
+            Query::SlotStats => ("CLUSTER SLOT-STATS", "SLOTSRANGE", 10),
             Query::KeyCounts => ("CLUSTER COUNTKEYSINSLOT", "", 30),
         }
     }
@@ -69,9 +75,23 @@ impl Query {
         self.declaration().0
     }
 
-    pub(super) fn args(self) -> Vec<&'static str> {
+    /// The encoded commands for a node with these slots. One about slots comes with its first slot.
+    pub(super) fn commands(self, slots: &SlotSet) -> Vec<(Option<Slot>, Vec<u8>)> {
         let (name, args, _) = self.declaration();
-        name.split(' ').chain(args.split_whitespace()).collect()
+        let encode = |more: String| {
+            let args = [name, args, more.as_str()].into_iter().flat_map(str::split_whitespace);
+            encode_command(&args.collect::<Vec<_>>())
+        };
+        match self {
+            Query::KeyCounts => slots.iter().map(|it| (Some(it), encode(it.to_string()))).collect(),
+            Query::SlotStats => {
+                let mut firsts: Vec<Slot> = slots.iter().collect();
+                firsts.dedup_by_key(|slot| slot.number() / SLOTS_PER_COMMAND);
+                let range = |it: Slot| format!("{it} {}", it.number() | (SLOTS_PER_COMMAND - 1));
+                firsts.into_iter().map(|first| (Some(first), encode(range(first)))).collect()
+            }
+            _ => vec![(None, encode(String::new()))],
+        }
     }
 
     pub(super) fn interval(self) -> Duration {

@@ -78,8 +78,7 @@ impl Readings {
 
     pub(super) fn forget(&mut self, query: Query) {
         self.replies.remove(&query);
-        if matches!(query, Query::SlotStats | Query::KeyCounts) && !self.has_asked(Query::SlotStats)
-        {
+        if query == Query::SlotStats {
             (self.slots, self.slots_read_at, self.surpluses) = (Vec::new(), None, 0);
         }
     }
@@ -126,13 +125,9 @@ impl Readings {
             Query::Info => self.read_info(answer, exchange),
             Query::Latency => self.read_latencies(answer),
             Query::Nodes => self.me = answer.and_then(own_line),
-            Query::SlotStats if refusal == Some(Refusal::Unknown) => {}
-            Query::SlotStats | Query::KeyCounts => self.read_slots(answer, exchange.sent_at),
             _ => {}
         }
-        let is_parsed =
-            matches!(query, Query::Info | Query::Latency | Query::SlotStats | Query::KeyCounts);
-        let kept = if is_parsed { Value::Null } else { reply };
+        let kept = if matches!(query, Query::Info | Query::Latency) { Value::Null } else { reply };
         self.replies.insert(query, refusal.map_or(Ok(kept), Err));
     }
 
@@ -163,9 +158,21 @@ impl Readings {
         }
     }
 
-    fn read_slots(&mut self, reply: Option<&Value>, at: Instant) {
-        let lines = reply.and_then(Value::items).unwrap_or_default().iter();
-        let mut slots: Vec<SlotReading> = lines.filter_map(SlotReading::read).collect();
+    /// Records the replies to [`Query::SlotStats`] or [`Query::KeyCounts`].
+    pub(super) fn record_slots(
+        &mut self,
+        query: Query,
+        slots: Result<Vec<SlotReading>, Refusal>,
+        at: Instant,
+    ) {
+        self.replies.insert(query, slots.as_ref().map(|_| Value::Null).map_err(Refusal::clone));
+        let mut slots = match slots {
+            Ok(slots) => slots,
+            // The earlier readings stay during a passing error, and those of the fallback.
+            Err(Refusal::Other(_) | Refusal::Unknown) => return,
+            Err(Refusal::Denied) => Vec::new(),
+        };
+        slots.shrink_to_fit();
         slots.sort_by_key(|reading| reading.slot);
         if let Some(before) = self.slots_read_at.replace(at) {
             let seconds = at.duration_since(before).as_secs_f64();
@@ -178,7 +185,8 @@ impl Readings {
         }
         let in_slots = slots.iter().filter_map(|it| it.keys).fold(0, u64::saturating_add);
         let has_surplus = self.info.as_ref().is_some_and(|info| info.keys() > in_slots);
-        self.surpluses = if has_surplus && reply.is_some() { self.surpluses.min(2) + 1 } else { 0 };
+        self.surpluses =
+            if has_surplus && !slots.is_empty() { self.surpluses.min(2) + 1 } else { 0 };
         self.slots = slots;
     }
 }
@@ -220,6 +228,14 @@ impl Counters {
 }
 
 impl SlotReading {
+    /// The readings in a reply to CLUSTER SLOT-STATS, or in the count of the keys in `slot`.
+    pub(super) fn all(slot: Slot, reply: &Value) -> impl Iterator<Item = SlotReading> {
+        let counted =
+            SlotReading { slot, keys: unsigned(reply), bytes: None, micros: None, load: None };
+        let lines = reply.items().unwrap_or_default().iter().filter_map(SlotReading::read);
+        counted.keys.map(|_| counted).into_iter().chain(lines)
+    }
+
     fn read(line: &Value) -> Option<SlotReading> {
         let [slot, fields] = line.items()? else { return None };
         let slot = Slot::new(u16::try_from(slot.as_int()?).ok()?)?;
