@@ -127,6 +127,7 @@ async function failoverAppears(browser, page) {
   [second, third, replica].forEach((port) => call(port, "ACL", "SETUSER", "default", "nopass"));
   const later = await open(browser);
   await sees(later, "#failovers li", route);
+  await sees(later, "header button", "Log in");
   call(second, "SHUTDOWN", "NOSAVE", "NOW");
   await sees(later, "#connection", "This node does not answer");
 }

@@ -134,7 +134,7 @@ fn top_watches_clusters_of_redpoll_redis_and_valkey() {
 
 #[test]
 fn open_slot_is_a_migration() {
-    let cluster = TestCluster::of(&[Kind::Redis; 2]);
+    let cluster = TestCluster::start(2);
     let [source, target] = [0, 1].map(|index| &cluster.nodes[index]);
     let [from, to] = [source, target].map(|node| node.client().run("CLUSTER MYID").text());
     run(target, &format!("CLUSTER SETSLOT 3300 IMPORTING {from}"));

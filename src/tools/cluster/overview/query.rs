@@ -62,7 +62,7 @@ impl Query {
             Query::Nodes => ("CLUSTER NODES", "", 0),
             Query::Migrations => ("CLUSTER GETSLOTMIGRATIONS", "", 0),
             Query::MigrationTasks => ("CLUSTER MIGRATION", "STATUS ALL", 0),
-            Query::SlowCommands => ("SLOWLOG GET", "20", 3),
+            Query::SlowCommands => ("SLOWLOG GET", "64", 3),
             Query::LargeRequests => ("COMMANDLOG GET", "10 large-request", 3),
             Query::LargeReplies => ("COMMANDLOG GET", "10 large-reply", 3),
             Query::HotKeys => ("HOTKEYS GET", "", 3),

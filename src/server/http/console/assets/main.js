@@ -122,6 +122,8 @@ async function watch() {
   const own = ++generation;
   byId("login").hidden = true;
   byId("logout").hidden = bearer() === null;
+  // Without a session, the viewer is the default user, and may want to be another.
+  byId("logout").textContent = bearer() === null ? "Log in" : "Log out";
   while (own === generation) {
     const started = performance.now();
     const reply = document.hidden ? undefined : await request("GET", "overview", bearer());
@@ -129,6 +131,7 @@ async function watch() {
     if (reply?.status === 401) return showLogin();
     if (reply?.status === 200) {
       overview = JSON.parse(reply.text);
+      byId("logout").hidden = false;
       showProblem(null);
       render();
     } else if (reply !== undefined && reply?.status !== 202) {
