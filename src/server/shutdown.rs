@@ -280,7 +280,7 @@ impl ControlLoop {
             AfterSave::Continue => true,
             AfterSave::End => {
                 if is_saved {
-                    self.server.notify_member(MemberEvent::SnapshotSaved);
+                    self.server.notify_member(MemberEvent::DataSaved);
                     self.server.aof.has_final_snapshot.store(true, Ordering::Release);
                 }
                 false

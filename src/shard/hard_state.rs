@@ -18,7 +18,7 @@ pub struct HardState {
     pub voted_term: Option<Term>,
     /// The node needs a quorum of shard votes to lead, even if it no longer knows the members.
     pub requires_quorum: bool,
-    /// The clean-shutdown mark. It is present only while the node is not running.
+    /// The mark of a clean shutdown, or the fsync mark of `appendfsync always`.
     pub clean_shutdown: Option<CleanShutdown>,
     pub group: GroupState,
 }
@@ -46,14 +46,14 @@ impl HardState {
     }
 }
 
-/// The mark of a clean shutdown, which identifies saved data that includes everything the node
-/// acknowledged. A node that loads this data is intact. Text form: `<replid>@<offset>;<entry>` or
-/// `-@<offset>;<entry>`.
+/// A mark, which identifies saved data that includes everything the node acknowledged. A node that
+/// loads this data is intact; `member/marks.rs` has the rules. Text form: `<id>@<offset>;<entry>`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CleanShutdown {
-    /// The snapshot's replication ID. `None` if the data is in the append-only file, whatever its
-    /// ID.
+    /// The member's ID. Release 52ac145 wrote the snapshot's replication ID, or `None` (`-`) if the
+    /// data was in the append-only file.
     pub replid: Option<ReplId>,
+    /// The offset of the saved data, or 0 for the fsync mark.
     pub offset: u64,
     pub entry: MembershipEntry,
 }

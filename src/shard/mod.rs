@@ -30,6 +30,7 @@ mod entry;
 mod group;
 mod hard_state;
 mod identity;
+mod log_state;
 mod member;
 mod membership;
 mod message;
@@ -45,6 +46,7 @@ pub use entry::{MembershipEntry, RECORD_PREFIX};
 pub use group::{Exit, FormerGroup, Group, GroupState, VERSION};
 pub use hard_state::{CleanShutdown, HardState};
 pub use identity::{GroupOption, Groups, HandshakeReply, Identity};
+pub use log_state::{DataFile, LogState, Stamp, StoredLog};
 pub use member::{Confirmation, ConfirmationState};
 pub use member::{
     Departure, Environment, FailoverAuthority, Input, LeaderEligibility, Leading, Member,

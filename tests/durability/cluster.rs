@@ -140,3 +140,9 @@ pub fn ask(cluster: &Cluster, args: &[&str]) -> Value {
     });
     reply.expect("just seen")
 }
+
+/// Whether a cluster node's saved state has the mark of `appendfsync always`.
+pub fn has_fsync_mark(node: &TestServer) -> bool {
+    let text = std::fs::read_to_string(node.directory().join("nodes.conf")).unwrap_or_default();
+    text.contains("@0;")
+}

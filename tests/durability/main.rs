@@ -13,6 +13,7 @@ mod key_migration;
 mod linearizable_reads;
 mod redis_replicas;
 mod replication_user;
+mod restarts;
 mod shards;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -187,3 +187,73 @@ fn old_backup_is_restored_and_old_plan_is_resumed() {
     assert_replies(&mut owners[0].client(), &[("CLUSTER NODES", " 10905-10923 16367-16383")]);
     assert!(!path.exists(), "a finished plan is deleted");
 }
+
+/// DEBUG DIGEST of every node in `shard/`.
+const SHARD: &str = "abe5bba8f75f94c92c8ad8c824663ef0d6a83d7f";
+
+/// Copies the data files of a recorded shard member.
+fn copy_data(from: &str, to: &Path) {
+    for entry in fs::read_dir(recorded(from)).expect("a recorded directory").flatten() {
+        let name = entry.file_name().into_string().expect("a plain name");
+        if entry.path().is_dir() {
+            copy_data(&format!("{from}/{name}"), &to.join(&name));
+        } else if !name.ends_with(".conf") {
+            copy(&format!("{from}/{name}"), to.join(&name));
+        }
+    }
+}
+
+fn has_info(server: &TestServer, line: &str) -> bool {
+    server.client().run("INFO replication").text().contains(line)
+}
+
+#[test]
+fn old_shard_member_with_an_aof_is_intact_after_each_clean_shutdown() {
+    let mut server = start_with(&["--min-replicas-to-ack", "1", "--appendonly", "yes"], |server| {
+        copy_data("shard/21351", server.directory());
+        let name = format!("member-{}.conf", server.port());
+        copy("shard/21351/member-21351.conf", server.directory().join(name));
+    });
+    for _ in 0..2 {
+        eventually("the member is intact", || has_info(&server, "shard_whole:1"));
+        server.stop();
+        server.restart();
+    }
+    assert!(has_info(&server, "shard_whole:1"));
+}
+
+/// The three nodes were stopped with the guarantee on. They have an AOF, an AOF with preallocation,
+/// and a snapshot.
+#[test]
+fn old_cluster_shard_resumes_and_converts_its_files() {
+    let common = "--cluster-enabled yes --cluster-node-timeout 2000 --min-replicas-to-ack 1 \
+                  --repl-diskless-sync-delay 0 --enable-debug-command yes";
+    let kinds = ["--appendonly yes", "--appendonly yes --appendfsync always", "--save 3600 1"];
+    let mut nodes = kinds.map(|kind| {
+        let directives: Vec<&str> = common.split(' ').chain(kind.split(' ')).collect();
+        TestServer::stopped(Kind::Redpoll, &directives)
+    });
+    let own = |(old, node): (u16, &TestServer)| {
+        [(old, node.port()), (old + 10_000, node.port() + 10_000)]
+    };
+    let ports = (21341..).zip(&nodes).flat_map(own).collect();
+    for (old, node) in (21341..).zip(&nodes) {
+        copy_data(&format!("shard/{old}"), node.directory());
+        let text = with_own_ports(&format!("shard/{old}/nodes.conf"), &ports);
+        fs::write(node.directory().join("nodes.conf"), text).expect("a copy");
+    }
+    for _ in ["from the old files", "from the converted files"] {
+        nodes.iter_mut().for_each(TestServer::restart);
+        eventually("the shard takes writes", || {
+            nodes.iter().any(|node| node.client().run("SET text hello").is_ok())
+                && nodes.iter().filter(|node| has_info(node, "link_status:up")).count() == 2
+                && nodes.iter().all(|node| has_info(node, "shard_protocol:2"))
+        });
+        for node in &nodes {
+            eventually("the node has the data", || {
+                node.client().run("DEBUG DIGEST").to_string().contains(SHARD)
+            });
+        }
+        nodes.iter_mut().for_each(TestServer::stop);
+    }
+}

@@ -11,12 +11,14 @@
 //!
 //! [`grammar`] parses one command or annotation. [`Scanner`] reads a whole file and finds where a
 //! truncated or corrupt end begins. [`seal`] determines how much preallocated space was used.
-//! [`Stream`] filters the replication log for the AOF. Input is untrusted: reading never panics,
-//! and never allocates on the basis of a claimed length.
+//! [`Stream`] filters the replication log for the AOF, and [`position`] records how far the file
+//! has got in that log. Input is untrusted: reading never panics, and never allocates on the basis
+//! of a claimed length.
 
 mod commands;
 pub mod grammar;
 mod manifest;
+pub mod position;
 mod scan;
 pub mod seal;
 mod stream;

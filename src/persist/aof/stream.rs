@@ -1,9 +1,12 @@
 //! The filter from the replication log to the AOF.
 //!
 //! The log also carries acknowledgement requests, pings, published messages and slot migration
-//! events for replicas. They change no data, so they are not written to the AOF.
+//! events for replicas. They change no data, so they are not written to the AOF. Only
+//! the entries of the shard's log are kept, in the form that [`super::position`] describes.
 
 use super::grammar::{self, Piece};
+use super::position::{CARRIER, ENTRY_PREFIX};
+use crate::resp::encode_command;
 
 /// Commands that only replicas are sent.
 const NOT_DATA: [&[u8]; 5] = [b"REPLCONF", b"PING", b"PUBLISH", b"SPUBLISH", b"CLUSTER"];
@@ -56,6 +59,13 @@ impl Stream {
                     if NOT_DATA.iter().any(|other| other.eq_ignore_ascii_case(name)) {
                         out.extend_from_slice(&bytes[copied..at]);
                         copied = at + command.len;
+                        if let [_, text] = &command.args[..]
+                            && let text = &bytes[at..][text.clone()]
+                            && name.eq_ignore_ascii_case(b"PING")
+                            && text.starts_with(ENTRY_PREFIX)
+                        {
+                            out.extend_from_slice(&encode_command(&[CARRIER, text]));
+                        }
                     }
                     at += command.len;
                 }

@@ -81,6 +81,15 @@ impl AofDir {
         &self.path
     }
 
+    /// The file next to this directory that records the fsynced offset; see [`super::marks`].
+    pub(super) fn synced_record(&self) -> PathBuf {
+        let mut name = self.path.file_name().unwrap_or_default().to_owned();
+        name.push("-");
+        name.push(OsStr::from_bytes(&self.prefix));
+        name.push(".synced");
+        self.path.with_file_name(name)
+    }
+
     pub(super) fn file(&self, name: &[u8]) -> PathBuf {
         self.path.join(OsStr::from_bytes(name))
     }

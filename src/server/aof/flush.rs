@@ -36,7 +36,7 @@ impl Writer {
         if aof.flush() != Flush::Requested || !self.is_complete() {
             return;
         }
-        let end = self.server.log.write_position();
+        let end = self.server.stamped_end();
         let outcome = self.write_and_sync(end);
         // A full sync may have replaced the dataset meanwhile: then the next base counts.
         if !self.is_complete() {

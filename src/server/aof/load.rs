@@ -11,6 +11,7 @@ use super::first;
 use super::output::Output;
 use crate::base::Millis;
 use crate::engine::{Replay, ReplayError, unix_time};
+use crate::persist::aof::position::{Position, Tracker};
 use crate::persist::aof::seal::{self, Ending};
 use crate::persist::aof::{Item, Manifest, ScanError, Scanner};
 use crate::persist::rdb::{Fault, RdbError, file, is_rdb};
@@ -86,16 +87,26 @@ pub(super) struct Loader<'a> {
     replay: Replay,
     /// Bytes of the files before the present one.
     before: u64,
+    /// Follows the log position in the present file.
+    tracker: Tracker,
+}
+
+/// A loaded AOF.
+pub(super) struct Loaded {
+    pub manifest: Manifest,
+    /// The log position at the end of the last file, if that has one.
+    pub position: Option<Position>,
 }
 
 impl Loader<'_> {
     /// `lane` is the calling thread's shard of the keyspace lock.
     pub(super) fn new(server: Arc<Server>, lane: usize, quit: &AtomicBool) -> Loader<'_> {
-        Loader { quit, replay: Replay::new(lane, Arc::clone(&server)), server, before: 0 }
+        let replay = Replay::new(lane, Arc::clone(&server));
+        Loader { quit, replay, server, before: 0, tracker: Tracker::default() }
     }
 
-    /// Loads all files. Returns the resulting manifest, or `None` if there is no AOF.
-    pub(super) fn load(mut self, directory: &AofDir) -> Result<Option<Manifest>, LoadError> {
+    /// Loads all files. Returns `None` if there is no AOF.
+    pub(super) fn load(mut self, directory: &AofDir) -> Result<Option<Loaded>, LoadError> {
         let found = match directory.read_manifest()? {
             Some(manifest) => Some(manifest),
             None => match first::interrupted(&self.server, directory)? {
@@ -122,7 +133,7 @@ impl Loader<'_> {
             seconds = took.as_secs_f64(),
             "DB loaded from append only file"
         );
-        Ok(Some(manifest))
+        Ok(Some(Loaded { manifest, position: self.tracker.finish() }))
     }
 
     fn file(&mut self, path: &Path, is_last: bool) -> Result<(), LoadError> {
@@ -137,6 +148,7 @@ impl Loader<'_> {
         }
         file.rewind().map_err(read)?;
         self.replay.restart();
+        self.tracker = Tracker::default();
         let (rest, offset) = if is_rdb(&head) {
             let outcome = self.rdb(&file, size);
             if self.quit.load(Ordering::Acquire) {
@@ -242,10 +254,10 @@ impl Loader<'_> {
                     });
                 }
             };
+            let is_run = item.as_ref().is_some_and(|item| self.tracker.take(item));
             match item {
                 None => return self.run(&mut batch, path, offset),
-                Some(Item::Annotation(_)) => {}
-                Some(Item::Command(bytes, args)) => {
+                Some(Item::Command(bytes, args)) if is_run => {
                     let arg = |index: usize| args.get(index).map(|range| &bytes[range.clone()]);
                     let name = arg(0).unwrap_or_default();
                     if !Replay::has_command(name, arg(1)) {
@@ -253,6 +265,7 @@ impl Loader<'_> {
                     }
                     batch.extend_from_slice(bytes);
                 }
+                Some(_) => {}
             }
             if batch.len() >= RUN_BYTES {
                 self.run(&mut batch, path, offset)?;

@@ -10,6 +10,7 @@ mod flush;
 mod growth;
 mod incremental;
 mod load;
+mod marks;
 mod output;
 mod reload;
 mod rewrite;
@@ -24,15 +25,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
 use self::dir::{AofDir, AofDirError};
-use self::load::{LoadError, Loader};
+use self::load::{LoadError, Loaded, Loader};
 use self::writer::Writer;
 use crate::base::error::with_causes;
+use crate::base::{ReplId, Rng};
 use crate::commands::server::info;
 use crate::config::{SetError, Settings};
-use crate::server::snapshot;
-use crate::shard::MemberEvent;
+use crate::persist::aof::position::Position;
+use crate::server::{replication, snapshot};
+use crate::shard::{DataFile, MemberEvent};
 use crate::state::Server;
 use crate::state::conditions::Condition;
+use crate::state::replication::ReplPosition;
 
 pub(super) use flush::{Incomplete, needs_flush};
 pub(super) use writer::watch;
@@ -110,8 +114,8 @@ fn begin(server: &Arc<Server>, writer: &mut Writer, quit: &AtomicBool) -> Result
         Loader::new(Arc::clone(server), writer.lane, quit).load(&writer.dir)?
     };
     let manifest = match loaded {
-        Some(manifest) => {
-            server.notify_member(MemberEvent::Loaded(None));
+        Some(Loaded { manifest, position }) => {
+            resume(server, &writer.dir, position);
             manifest
         }
         None => first::begin(server, &writer.dir, quit)?,
@@ -120,6 +124,22 @@ fn begin(server: &Arc<Server>, writer: &mut Writer, quit: &AtomicBool) -> Result
     // Replayed commands do not count in the statistics.
     info::reset_worker(server.stats.worker(writer.lane));
     Ok(writer.adopt(manifest)?)
+}
+
+/// Restores a shard member's replication ID, offset and log state from the loaded AOF.
+fn resume(server: &Server, directory: &AofDir, position: Option<Position>) {
+    let is_member = server.member().is_some_and(|member| member.requires_quorum());
+    let Some(Position { stored, db, is_exact }) = position.filter(|_| is_member) else {
+        return server.notify_member(MemberEvent::Loaded(None));
+    };
+    let (mut rng, offset) = (Rng::from_entropy(), stored.stamp.offset);
+    let id = if is_exact { stored.stamp.replid } else { ReplId::random(&mut rng) };
+    let db = if usize::from(db) < server.keyspace.databases() { db } else { 0 };
+    let as_replica =
+        replication::restore(server, ReplPosition { id, offset, db }, ReplId::random(&mut rng));
+    tracing::info!(offset, as_replica, is_exact, "restored the replication ID and offset");
+    let synced = marks::recorded_offset(directory);
+    server.notify_member(MemberEvent::Restored(stored, DataFile::Aof { synced }));
 }
 
 /// Exits the process, which would otherwise run without data that its operator considers durable.

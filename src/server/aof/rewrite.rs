@@ -18,7 +18,7 @@ use std::thread::JoinHandle;
 use super::base::{self, Job, Written};
 use super::dir::{self, AofDir, AofDirError};
 use super::growth::Growth;
-use super::incremental::{Incremental, LogPoint, WriteOptions};
+use super::incremental::{Incremental, LogPoint, WriteOptions, write_checkpoint};
 use super::output::Output;
 use super::writer::{Event, Open, Writer};
 use crate::base::Millis;
@@ -29,6 +29,7 @@ use crate::engine::{unix_millis, unix_time};
 use crate::keyspace::{Scope, Ticket};
 use crate::persist::aof::{Manifest, Part};
 use crate::server::snapshot_iter::{self, Dataset, Form, SnapshotOptions};
+use crate::shard::StoredLog;
 use crate::state::Server;
 use crate::state::conditions::Condition;
 use crate::state::persistence::aof::{Flush, Phase};
@@ -51,6 +52,7 @@ struct RewriteStart {
     dataset: Dataset,
     form: Form,
     point: LogPoint,
+    stored: Option<StoredLog>,
 }
 
 /// Keeps new scripts from starting, so that the exclusive lock becomes available.
@@ -127,7 +129,8 @@ impl Writer {
         }
         let dataset = snapshot_iter::begin(server, &alone, &SnapshotOptions::all(form))?;
         server.log_if_wanted();
-        Some(RewriteStart { dataset, form, point: LogPoint::end_of(&server.log) })
+        let (point, stored) = LogPoint::with_state(server);
+        Some(RewriteStart { dataset, form, point, stored })
     }
 
     fn start_rewrite(&mut self, reason: &str) -> Result<(), AofDirError> {
@@ -141,34 +144,37 @@ impl Writer {
             return Ok(());
         };
         let first = match &self.open {
-            Some(_) => self.switch(&settings, moment.point)?,
+            Some(_) => self.switch(&settings, &moment)?,
             // With the AOF turned off, no incremental file follows the base.
             None => u64::MAX,
         };
         self.spawn(moment, first, reason)
     }
 
-    /// Switches to a new incremental file at `point`. Returns the new file's sequence number.
-    fn switch(&mut self, settings: &Settings, point: LogPoint) -> Result<u64, AofDirError> {
-        let log = &self.server.log;
+    /// Switches to a new incremental file at `start`. Returns the new file's sequence number.
+    fn switch(&mut self, settings: &Settings, start: &RewriteStart) -> Result<u64, AofDirError> {
+        let (log, point) = (&self.server.log, start.point);
+        let stamp = start.stored.as_ref().map(|stored| stored.stamp);
         let open = self.open.as_mut().expect("there is a file to switch from");
         let old = open.manifest.increments.last().map(|part| self.dir.file(&part.name));
         let old = old.unwrap_or_default();
         let second = settings.aof_timestamp_enabled.then(|| unix_time().as_secs());
         open.incremental
-            .write(log, point.position, WriteOptions { second, ahead: 0 })
+            .write(log, point.position, WriteOptions { second, stamp, ..WriteOptions::default() })
             .map_err(AofDirError::io("write", &old))?;
         open.incremental.output.finish().map_err(AofDirError::io("sync", &old))?;
         let part = open.manifest.next_increment(&self.dir.prefix);
         let path = self.dir.file(&part.name);
-        let file = self.dir.create_file(&path)?;
+        let mut output = Output::new(self.dir.create_file(&path)?, 0);
+        write_checkpoint(&mut output, point, start.stored.as_ref())
+            .map_err(AofDirError::io("write", &path))?;
         let mut manifest = open.manifest.clone();
         manifest.push_increment(part.clone());
         self.dir.write_manifest(&manifest)?;
         open.other_bytes += open.incremental.output.end();
         open.manifest = manifest;
         // If the dataset was replaced after the snapshot began, this fails and the AOF starts over.
-        let incremental = Incremental::new(Output::new(file, 0), log, point);
+        let incremental = Incremental::new(output, log, point).map(|it| it.after_checkpoint(stamp));
         open.incremental =
             incremental.map_err(AofDirError::io("write the replication log to", &path))?;
         self.mark_durable(point.position);
@@ -236,9 +242,12 @@ impl Writer {
             self.server.aof.reschedule_rewrite();
             return Ok(());
         };
-        let log = &self.server.log;
-        let incremental = Incremental::new(Output::new(file, 0), log, moment.point)
-            .map_err(AofDirError::io("write the replication log to", &path))?;
+        let mut incremental =
+            Incremental::new(Output::new(file, 0), &self.server.log, moment.point)
+                .map_err(AofDirError::io("write the replication log to", &path))?;
+        let stamp = write_checkpoint(&mut incremental.output, moment.point, moment.stored.as_ref())
+            .map_err(AofDirError::io("write", &path))?;
+        let incremental = incremental.after_checkpoint(stamp);
         self.open = Some(Open { manifest, incremental, other_bytes: 0, temporary: Some(path) });
         self.server.aof.set_phase(Phase::WritingFirstBase);
         self.spawn(moment, u64::MAX, "first base file, after enabling the AOF or a full sync")
@@ -327,10 +336,11 @@ impl Writer {
         }
         // The exclusive lock waits for the last batches that reply without waiting for an fsync.
         let alone = server.keyspace.keyspace_lock().exclusive();
-        let end = server.log.write_position();
+        let (end, stamp) = server.stamped_end();
         drop(alone);
         let Some(open) = &mut self.open else { return };
-        match open.incremental.write(&server.log, end, WriteOptions::default()) {
+        match open.incremental.write(&server.log, end, WriteOptions { stamp, ..Default::default() })
+        {
             Ok(()) => {
                 self.sync_now();
                 self.mark_durable(end);

@@ -74,8 +74,13 @@ impl Writer {
         now: Duration,
     ) {
         let aof = &self.server.aof;
-        if written == self.synced || aof.phase() != Phase::On {
+        if (written == self.synced && !self.has_unreported_stamp()) || aof.phase() != Phase::On {
             return;
+        }
+        // The log has only grown by commands that the file leaves out.
+        let is_synced = self.open.as_ref().is_some_and(|open| open.incremental.output.is_synced());
+        if is_synced && settings.appendfsync == Fsync::Always {
+            return self.mark_durable(written);
         }
         let is_walking = aof.is_rewriting() || self.server.keyspace.has_snapshot();
         let is_suspended = settings.no_appendfsync_on_rewrite && is_walking;
@@ -142,6 +147,8 @@ impl Writer {
         if self.server.aof.phase() != Phase::On {
             return;
         }
+        // The member comes first, because a replica acknowledges as soon as the tracker wakes it.
+        self.report_fsync(position);
         let (log, durability) = (&self.server.log, &self.server.durability);
         let is_stale = |open: &Open| !open.incremental.follows(log);
         if self.open.as_ref().is_some_and(is_stale) {

@@ -17,7 +17,8 @@ use std::time::Duration;
 use super::base::Written;
 use super::dir::{self, AofDir, AofDirError};
 use super::flush::Incomplete;
-use super::incremental::{Incremental, LogPoint, WriteOptions};
+use super::incremental::{Incremental, LogPoint, WriteOptions, write_checkpoint};
+use super::marks::Reports;
 use super::output::Output;
 use super::rewrite::Rewrite;
 use super::syncer::Syncer;
@@ -29,6 +30,7 @@ use crate::engine::{unix_millis, unix_time};
 use crate::keyspace::Ticket;
 use crate::persist::aof::Manifest;
 use crate::replication::WritePosition;
+use crate::shard::Stamp;
 use crate::state::conditions::Condition;
 use crate::state::persistence::aof::Phase;
 use crate::state::{Lane, Server};
@@ -81,6 +83,7 @@ pub(super) struct Writer {
     pub synced_at: Duration,
     /// The state of group commit under `appendfsync always`.
     pub group_commit: GroupCommit,
+    pub reports: Reports,
     /// When a failed write is tried again.
     retry_at: Duration,
 }
@@ -104,6 +107,7 @@ impl Writer {
             synced: WritePosition::default(),
             synced_at: Duration::ZERO,
             group_commit: GroupCommit::default(),
+            reports: Reports::default(),
             retry_at: Duration::ZERO,
         })
     }
@@ -128,10 +132,13 @@ impl Writer {
         let alone = server.keyspace.keyspace_lock().exclusive();
         server.log_if_wanted();
         let log = &server.log;
-        let point = LogPoint::end_of(log);
+        let (point, stored) = LogPoint::with_state(&server);
         let incremental = Incremental::new(Output::new(file, size.len()), log, point);
         drop(alone);
-        let incremental = incremental.expect("the log cannot restart under the exclusive lock");
+        let mut incremental = incremental.expect("the log cannot restart under the exclusive lock");
+        let stamp = write_checkpoint(&mut incremental.output, point, stored.as_ref())
+            .map_err(AofDirError::io("write", &self.dir.file(&part.name)))?;
+        let incremental = incremental.after_checkpoint(stamp);
         let written = incremental.written();
         let other_bytes = total.saturating_sub(size.len());
         self.open = Some(Open { manifest, incremental, other_bytes, temporary: None });
@@ -244,15 +251,16 @@ impl Writer {
     /// Writes the pending part of the log and fsyncs it if due. Returns whether anything was
     /// written.
     fn turn(&mut self) -> bool {
+        let (server, settings) = (Arc::clone(&self.server), self.server.settings.load_full());
+        self.report_policy(&settings);
         if self.is_backing_off() {
             return false;
         }
         self.gather();
         let Some(open) = &mut self.open else { return false };
         let now = unix_time();
-        let (server, settings) = (Arc::clone(&self.server), self.server.settings.load_full());
-        let (before, end) = (open.incremental.written(), server.log.write_position());
-        let form = form(&settings, now, server.aof.phase());
+        let (before, (end, stamp)) = (open.incremental.written(), server.stamped_end());
+        let form = WriteOptions { stamp, ..form(&settings, now, server.aof.phase()) };
         if settings.appendfsync != Fsync::Always {
             open.incremental.output.clear_sync_failure();
         }
@@ -324,10 +332,14 @@ impl Writer {
         self.server.aof.set_failure(None);
     }
 
-    /// Writes and syncs the log up to `end`.
-    pub(super) fn write_and_sync(&mut self, end: WritePosition) -> io::Result<()> {
+    /// Writes and syncs the log up to `end`, with its stamp.
+    pub(super) fn write_and_sync(
+        &mut self,
+        (end, stamp): (WritePosition, Option<Stamp>),
+    ) -> io::Result<()> {
         let Some(open) = &mut self.open else { return Ok(()) };
-        open.incremental.write(&self.server.log, end, WriteOptions::default())?;
+        let options = WriteOptions { stamp, is_final: true, ..WriteOptions::default() };
+        open.incremental.write(&self.server.log, end, options)?;
         open.incremental.output.finish()?;
         self.mark_durable(end);
         Ok(())
@@ -338,7 +350,7 @@ impl Writer {
         let server = Arc::clone(&self.server);
         let alone = server.keyspace.keyspace_lock().exclusive();
         server.log_if_wanted();
-        let end = server.log.write_position();
+        let end = server.stamped_end();
         drop(alone);
         let written = self.write_and_sync(end);
         if let Err(error) = &written {
@@ -353,6 +365,7 @@ impl Writer {
         if let Some(Open { temporary: Some(path), .. }) = self.open.take() {
             dir::remove(&path);
         }
+        self.reports.reset();
         self.server.aof.set_phase(Phase::Off);
         self.server.conditions.set(Condition::AOF_FAILS, false);
         self.server.aof.set_failure(None);
@@ -365,6 +378,7 @@ fn form(settings: &Settings, now: Duration, phase: Phase) -> WriteOptions {
     WriteOptions {
         second: settings.aof_timestamp_enabled.then_some(now.as_secs()),
         ahead: if is_synced && phase == Phase::On { settings.aof_space_ahead } else { 0 },
+        ..WriteOptions::default()
     }
 }
 

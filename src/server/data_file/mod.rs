@@ -108,7 +108,11 @@ pub(super) fn place(from: &Path, to: &Path) -> io::Result<()> {
     sync_dir(to.parent().unwrap_or(Path::new(".")))
 }
 
-fn sync_dir(directory: &Path) -> io::Result<()> {
+/// Makes a directory's entries durable.
+///
+/// # Errors
+/// On an I/O error.
+pub(super) fn sync_dir(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()?;
     #[cfg(test)]
     tests::disk::directory_synced(directory);

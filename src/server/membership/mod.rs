@@ -4,19 +4,21 @@
 mod file;
 mod standalone;
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 pub(super) use self::file::{HardStateError, HardStateFile};
 pub(super) use self::standalone::StandaloneMember;
 use super::replication::Order;
-use crate::config::table::Fsync;
-use crate::replication::WritePosition;
 use crate::shard::{HardState, MemberEvent, RoleChanges};
 use crate::state::Server;
+use crate::state::conditions::Condition;
+use crate::state::persistence::aof::Flush;
 use crate::state::replication::shard::MemberHandle;
 
-/// The time within which `appendfsync everysec` has made every earlier write durable.
-const SYNCED_AFTER: Duration = Duration::from_secs(2);
+/// How long the exit waits for the AOF's last fsync before the node gives up its intactness.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
+const FORCED_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Ends a run of the member's driver: wakes a link that waits for a save, and passes the role
@@ -32,19 +34,25 @@ pub(super) fn finish_step(member: MemberHandle<'_>, changes: RoleChanges, order:
 }
 
 /// The hard state to save at exit. A node with an AOF restarts from it, so it is intact only if the
-/// AOF holds every acknowledged write; this function waits for that.
+/// AOF holds every acknowledged write. This function has the AOF fsynced, whatever `appendfsync`
+/// is.
 pub(super) fn final_hard_state(server: &Server) -> Option<HardState> {
-    let member = server.member()?;
-    if server.settings.load().appendonly && member.requires_quorum() {
-        let end = WritePosition::in_log(member.begin_shutdown());
-        let is_synced = server.settings.load().appendfsync != Fsync::No;
-        let until = Instant::now() + SYNCED_AFTER;
-        while is_synced && !server.durability.is_on_disk(end) && Instant::now() < until {
+    let (member, aof) = (server.member()?, &server.aof);
+    let is_loading = server.conditions.load().contains(Condition::LOADING);
+    if server.settings.load().appendonly && member.requires_quorum() && !is_loading {
+        member.begin_shutdown();
+        let before = aof.flush();
+        let timeout = if before == Flush::Waived { FORCED_FLUSH_TIMEOUT } else { FLUSH_TIMEOUT };
+        let until = Instant::now() + timeout;
+        aof.set_flush(Flush::Requested);
+        while aof.flush() == Flush::Requested && Instant::now() < until {
             std::thread::sleep(POLL_INTERVAL);
         }
-        if server.durability.is_on_disk(end) {
-            server.notify_member(MemberEvent::AofSynced);
+        // An incomplete AOF gives way to the final snapshot.
+        if aof.flush() == Flush::Done || aof.has_final_snapshot.load(Ordering::Acquire) {
+            server.notify_member(MemberEvent::DataSaved);
         }
+        aof.set_flush(before);
     }
     Some(member.final_hard_state())
 }

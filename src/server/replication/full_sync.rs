@@ -25,6 +25,7 @@ use crate::replication::{Announced, LogReader};
 use crate::server::data_file::{Paced, Replacement};
 use crate::server::snapshot;
 use crate::server::snapshot_iter::{self, Dataset, SnapshotOptions, Urgency};
+use crate::shard::StoredLog;
 use crate::state::replication::ReplPosition;
 use crate::state::{Lane, Server};
 
@@ -67,6 +68,12 @@ pub(super) struct Waiting {
 struct Form {
     filter: Option<Filter>,
     dialect: Dialect,
+}
+
+/// The point of the log at which a full sync's snapshot begins.
+struct SyncPoint {
+    position: ReplPosition,
+    log: Option<StoredLog>,
 }
 
 impl Waiting {
@@ -152,7 +159,7 @@ impl FullSyncs {
         let Some((dataset, point)) = self.begin(&events, mark, form, &mut rng) else { return };
         tracing::info!(
             replicas,
-            offset = point.offset,
+            offset = point.position.offset,
             diskless,
             "Starting BGSAVE for SYNC (full resync)"
         );
@@ -178,7 +185,7 @@ impl FullSyncs {
         mark: Option<Mark>,
         form: Form,
         rng: &mut Rng,
-    ) -> Option<(Dataset, ReplPosition)> {
+    ) -> Option<(Dataset, SyncPoint)> {
         let server = &*self.server;
         // A filter can exclude the functions, and always excludes all keys.
         let slots = form.filter.map(|_| SlotSet::empty());
@@ -189,7 +196,8 @@ impl FullSyncs {
         snapshot_iter::begin_when_possible(&self.server, &wanted, Urgency::Waits, waits, |guard| {
             let name = ReplId::random(rng);
             change_within(server, guard, Input::CreateBacklog { name, end: server.log.end() });
-            let (offset, db) = (server.log.end(), server.log.db().unwrap_or(0));
+            let (end, log) = server.stored_log();
+            let (offset, db) = (end.offset, server.log.db().unwrap_or(0));
             let role = server.replication.lock();
             let (id, is_primary) = (role.identity.id, role.upstream.is_none());
             drop(role);
@@ -206,7 +214,7 @@ impl FullSyncs {
                 // The channel is empty, so this fails only if the sender has ended.
                 drop(one.try_send(begin));
             }
-            ReplPosition { id, offset, db }
+            SyncPoint { position: ReplPosition { id, offset, db }, log }
         })
     }
 
@@ -214,7 +222,7 @@ impl FullSyncs {
     fn stream(
         &self,
         mut dataset: Dataset,
-        point: ReplPosition,
+        point: SyncPoint,
         form: Form,
         (events, mark): (&[Sender<Event>], Mark),
     ) -> io::Result<()> {
@@ -232,12 +240,7 @@ impl FullSyncs {
 
     /// Writes the snapshot to a file. That becomes the node's RDB file, unless FLUSHALL has run
     /// since its count was `flushes`.
-    fn write_file(
-        &self,
-        mut dataset: Dataset,
-        point: ReplPosition,
-        flushes: u64,
-    ) -> io::Result<File> {
+    fn write_file(&self, mut dataset: Dataset, point: SyncPoint, flushes: u64) -> io::Result<File> {
         let settings = self.server.settings();
         let name = Path::new(OsStr::from_bytes(&settings.dbfilename));
         let replacement = Replacement::of(name)?;
@@ -259,9 +262,10 @@ impl FullSyncs {
 }
 
 /// The RDB header of a full sync, with its replication position.
-fn header(server: &Server, ReplPosition { id, offset, db }: ReplPosition) -> Header {
+fn header(server: &Server, SyncPoint { position, log }: SyncPoint) -> Header {
+    let ReplPosition { id, offset, db } = position;
     let point = ReplicationPoint { db: i32::from(db), id, offset: offset as i64 };
-    Header { replication: Some(point), ..snapshot::header(server) }
+    Header { replication: Some(point), log, ..snapshot::header(server) }
 }
 
 /// Writes the snapshot's functions, key counts and keys.

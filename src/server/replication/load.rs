@@ -8,18 +8,21 @@ use crate::base::{JobId, Millis, Slot, SlotSet};
 use crate::commands::cluster::{apply_slot_states, track_slot_import};
 use crate::commands::limits_of;
 use crate::keyspace::{Keyspace, KeyspaceGuard, LockedSlots};
-use crate::persist::rdb::file::{LoadOptions, Record, Sink, load};
+use crate::persist::rdb::file::{AUX_LOG, LoadOptions, Record, Sink, load};
 use crate::persist::rdb::{Fault, RdbError};
-use crate::server::snapshot::{Done, Filled, Host, Source, Target, fill};
+use crate::server::snapshot::{Done, Filled, Host, Source, Target, fill, parse_stored_log};
 use crate::server::snapshot_iter::yield_core;
+use crate::shard::LogState;
 use crate::state::Server;
 
 /// Facts about a loaded full sync.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct SyncedDataset {
     /// The database that the replication stream has selected.
     pub db: u8,
     pub keys: u64,
+    /// The state of the shard's log, if the primary sent it.
+    pub log: Option<LogState>,
 }
 
 /// The loader's callbacks for a full sync. Expired keys are loaded too, because the primary
@@ -27,6 +30,7 @@ pub(super) struct SyncedDataset {
 struct FullSyncHost<'a> {
     server: &'a Server,
     db: u8,
+    log: Option<LogState>,
     /// The slot imports that the primary has in progress.
     imports: Vec<(JobId, SlotSet)>,
 }
@@ -36,6 +40,9 @@ impl Host for FullSyncHost<'_> {
         match name {
             b"repl-stream-db" => self.db = self.server.stream_db(value),
             b"cluster-slot-states" => apply_slot_states(self.server, value),
+            _ if name == AUX_LOG.as_bytes() => {
+                self.log = parse_stored_log(value).map(|stored| stored.state);
+            }
             _ => {}
         }
     }
@@ -122,14 +129,14 @@ fn fill_into<R: Read>(
     keyspace: &Keyspace,
     source: Source<R>,
 ) -> Result<SyncedDataset, RdbError> {
-    let mut host = FullSyncHost { server, db: 0, imports: Vec::new() };
+    let mut host = FullSyncHost { server, db: 0, log: None, imports: Vec::new() };
     let Filled { outcome, .. } = fill(server, keyspace, source, &mut host)?;
     tracing::info!(keys = outcome.keys, "MASTER <-> REPLICA sync: Finished with success");
     host.imports.into_iter().for_each(|(job, slots)| track_slot_import(server, job, slots));
     let loaded = &server.persistence.loaded;
     loaded.keys_loaded.store(outcome.keys, Ordering::Relaxed);
     loaded.keys_expired.store(0, Ordering::Relaxed);
-    Ok(SyncedDataset { db: host.db, keys: outcome.keys })
+    Ok(SyncedDataset { db: host.db, keys: outcome.keys, log: host.log })
 }
 
 /// Rewinds a file and returns its size.

@@ -5,7 +5,6 @@ use crate::base::{Millis, ReplId};
 use crate::engine::unix_millis;
 use crate::keyspace::KeyspaceGuard;
 use crate::replication::role::{Action, Input};
-use crate::shard::MemberEvent;
 use crate::state::conditions::Condition;
 use crate::state::control::ReplicationRequest;
 use crate::state::replication::ReplPosition;
@@ -105,14 +104,13 @@ pub(in crate::server) fn replicate_from(server: &Server, host: String, port: u16
     change_within(server, &guard, Input::ReplicateFrom { host, port, end: server.log.end() });
 }
 
-/// Restores a snapshot's replication position before clients are served, so that a replica can
+/// Restores a data file's replication position before clients are served, so that a replica can
 /// request a partial resync. Returns whether this node is a replica.
 pub(in crate::server) fn restore(server: &Server, point: ReplPosition, new_name: ReplId) -> bool {
     let ReplPosition { id, offset, db } = point;
     let guard = server.keyspace.keyspace_lock().exclusive();
     server.log.restart(offset);
     change_within(server, &guard, Input::Restored { id, offset, new_name });
-    server.notify_member(MemberEvent::Loaded(Some((id, offset))));
     let as_replica = server.replication.is_replica();
     if as_replica {
         server.log.set_db(Some(db));

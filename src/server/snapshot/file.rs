@@ -18,6 +18,7 @@ use crate::persist::rdb::file::{
 use crate::persist::rdb::{Dialect, VERSION};
 use crate::server::data_file::{self, Paced, Replacement};
 use crate::server::snapshot_iter::{self, Dataset, Form, SnapshotOptions, Urgency, yield_core};
+use crate::shard::StoredLog;
 use crate::state::replication::ReplPosition;
 use crate::state::{Lane, Server};
 
@@ -93,7 +94,10 @@ fn save_with(
     let failed = |cause| SaveError::Write { path: name.display().to_string(), cause };
     let replacement = Replacement::of(&name).map_err(failed)?;
     let wanted = SnapshotOptions::all(Form::Records(Dialect::Redis));
-    let capture = || (server.repl_position(), server.stats.sum(|worker| &worker.dirty));
+    let capture = || {
+        let (end, log) = server.stored_log();
+        ((server.repl_position(end.offset), log), server.stats.sum(|worker| &worker.dirty))
+    };
     let (lane, (mut dataset, (point, changes))) = match turn {
         LockMode::Has(guard) => {
             let dataset = snapshot_iter::begin(server, guard, &wanted).ok_or(SaveError::Busy)?;
@@ -121,7 +125,7 @@ fn save_with(
 fn write(
     server: &Server,
     replacement: &Replacement,
-    point: Option<ReplPosition>,
+    (point, log): (Option<ReplPosition>, Option<StoredLog>),
     (dataset, lane, stop): (&mut Dataset, Option<Lane>, &AtomicBool),
 ) -> io::Result<u64> {
     let settings = server.settings();
@@ -131,6 +135,7 @@ fn write(
             id: point.id,
             offset: point.offset as i64,
         }),
+        log,
         ..header(server)
     };
     let paced = Paced::new(replacement.file.try_clone()?, settings.rdb_save_incremental_fsync);
@@ -171,6 +176,7 @@ pub(in crate::server) fn header(server: &Server) -> Header {
         created: unix_millis(),
         used_memory: server.read_memory(unix_millis()).allocated,
         replication: None,
+        log: None,
         is_aof_base: false,
         version: VERSION,
         dialect: Dialect::Redis,

@@ -15,6 +15,7 @@ use crate::keyspace::LockedSlots;
 use crate::persist::rdb::{Fault, RdbError, file};
 use crate::replication::replid::is_offset;
 use crate::server::replication;
+use crate::shard::{DataFile, MemberEvent, StoredLog};
 use crate::state::Server;
 use crate::state::conditions::Condition;
 use crate::state::control::Reload;
@@ -178,6 +179,7 @@ fn fill_from(
         keeps_expired: options.keeps_expired,
         quit: options.quit,
         repl_position: SavedReplPosition::default(),
+        log: None,
     };
     // DEBUG RELOAD, which does not resume, holds the exclusive lock.
     let target = if options.resumes { Target::Shared } else { Target::Exclusive };
@@ -188,6 +190,17 @@ fn fill_from(
         host.resume(filled.expired_keys);
     }
     Ok(filled.outcome)
+}
+
+/// Parses the auxiliary field with the state of the shard's log.
+pub(in crate::server) fn parse_stored_log(value: &[u8]) -> Option<StoredLog> {
+    let stored = StoredLog::from_bytes(value).ok();
+    if stored.is_none() {
+        tracing::warn!(
+            "ignoring the RDB's shard log state: damaged, or written by a later version"
+        );
+    }
+    stored
 }
 
 /// The replication ID, offset and selected database stored in a file.
@@ -205,27 +218,38 @@ struct FileHost<'a> {
     keeps_expired: bool,
     quit: Option<&'a AtomicBool>,
     repl_position: SavedReplPosition,
+    log: Option<StoredLog>,
 }
 
 impl FileHost<'_> {
     /// Restores the replication ID and offset, if the file has them. Replicas that do a partial
     /// resync must receive deletions for the expired keys in `lapsed`.
-    fn resume(&self, lapsed: Vec<(u8, Vec<u8>)>) {
-        let SavedReplPosition { id: Some(id), offset: Some(offset), db: Some(db) } =
-            self.repl_position
-        else {
-            return;
+    fn resume(&mut self, lapsed: Vec<(u8, Vec<u8>)>) {
+        let (server, mut rng) = (self.server, Rng::from_entropy());
+        let is_member = server.member().is_some_and(|member| member.requires_quorum());
+        let stored = self.log.take().filter(|_| is_member);
+        let point = match (self.repl_position, &stored) {
+            (SavedReplPosition { id: Some(id), offset: Some(offset), db: Some(db) }, _) => {
+                ReplPosition { id, offset, db }
+            }
+            // The position counts in elections, although no partial resync can continue from it.
+            (_, Some(StoredLog { stamp, .. })) => {
+                ReplPosition { id: ReplId::random(&mut rng), offset: stamp.offset, db: 0 }
+            }
+            (_, None) => return,
         };
-        let server = self.server;
-        let point = ReplPosition { id, offset, db };
-        let new_name = ReplId::random(&mut Rng::from_entropy());
-        let as_replica = replication::restore(server, point, new_name);
+        let loaded = match stored {
+            Some(stored) => MemberEvent::Restored(stored, DataFile::Snapshot),
+            None => MemberEvent::Loaded(Some((point.id, point.offset))),
+        };
+        let as_replica = replication::restore(server, point, ReplId::random(&mut rng));
+        server.notify_member(loaded);
         if server.log.is_active() {
             for (db, key) in lapsed {
                 server.log.append_command(db, &[b"DEL", &key]);
             }
         }
-        tracing::info!(offset, as_replica, "restored the replication ID and offset");
+        tracing::info!(offset = point.offset, as_replica, "restored the replication ID and offset");
     }
 
     /// Publishes the number of keys loaded so far.
@@ -238,6 +262,9 @@ impl FileHost<'_> {
 
 impl Host for FileHost<'_> {
     fn aux(&mut self, name: &[u8], value: &[u8]) {
+        if name == file::AUX_LOG.as_bytes() {
+            self.log = parse_stored_log(value);
+        }
         let (name, value) = (String::from_utf8_lossy(name), String::from_utf8_lossy(value));
         let loaded = &self.server.persistence.loaded;
         match &*name {

@@ -143,6 +143,7 @@ impl Member {
         self.hard_state.voted_term = Some(term);
         self.seen.number = self.seen.number.max(term.number);
         self.state = State::Follower { term, goal };
+        self.drop_spent_mark();
         (self.has_linked, self.keeps_leading, self.has_pending_transfer) = (true, false, false);
         self.is_primary_named = false;
         Ok(())
@@ -163,6 +164,7 @@ impl Member {
         }
         (self.entry, self.is_intact, self.term_end) = (None, false, None);
         self.led = None;
+        self.disown_data_file();
     }
 
     /// Applies a membership entry from the primary's stream.
@@ -196,7 +198,7 @@ impl Member {
     /// [`StaleTerm`] if this node must no longer replicate from that primary.
     pub fn acknowledges(&mut self, end: u64) -> Result<bool, StaleTerm> {
         self.recover(end);
-        if self.may_acknowledge() { Ok(self.shutdown.is_none()) } else { Err(StaleTerm) }
+        if self.may_acknowledge() { Ok(!self.is_shutting_down()) } else { Err(StaleTerm) }
     }
 
     fn may_acknowledge(&self) -> bool {

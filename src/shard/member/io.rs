@@ -2,7 +2,9 @@
 
 use super::Report;
 use crate::base::{GroupId, NodeId, ReplId};
-use crate::shard::{HardState, MembershipEntry, RoleChanges, ShardMessage, Term};
+use crate::shard::{
+    DataFile, HardState, LogState, MembershipEntry, RoleChanges, ShardMessage, StoredLog, Term,
+};
 
 /// Another node of the shard that can be a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,9 +119,11 @@ pub enum Input {
 /// [`Member::on_event`]: super::Member::on_event
 #[derive(Clone, Debug)]
 pub enum MemberEvent {
-    /// The dataset has been loaded, from a snapshot with this replication ID and offset, or from
-    /// the append-only file (`None`).
+    /// A dataset without a stored log state has been loaded, from a snapshot with this replication
+    /// ID and offset, or from the append-only file (`None`).
     Loaded(Option<(ReplId, u64)>),
+    /// A dataset with this log state has been loaded.
+    Restored(StoredLog, DataFile),
     /// An operator or a sentinel has named the primary. The member then accepts that primary even
     /// if it offers no guarantee.
     PrimaryNamed,
@@ -129,6 +133,8 @@ pub enum MemberEvent {
     PartialResync,
     /// A full sync is about to replace this node's data.
     FullSync,
+    /// A full sync has replaced this node's data, and carried this log state.
+    FullSyncLoaded(Option<LogState>),
     /// The primary's stream contains this membership entry.
     EntryReceived(MembershipEntry),
     /// The primary's stream contains this record.
@@ -142,13 +148,15 @@ pub enum MemberEvent {
         term: Option<Term>,
         offset: u64,
     },
-    /// The node is about to save its data for the last time, under this replication ID. The member
-    /// stops acknowledging.
-    ShutdownStarted(ReplId),
-    /// The final snapshot has been saved.
-    SnapshotSaved,
-    /// The append-only file has all the data, and will be loaded at the next start.
-    AofSynced,
+    /// Under `appendfsync always`, the append-only file has been fsynced up to this offset. It ends
+    /// with a stamp that names this member as its owner.
+    Fsynced(u64),
+    /// The append-only file is off, or is not fsynced after every write.
+    FsyncRelaxed,
+    /// The node is about to save its data for the last time. The member stops acknowledging.
+    ShutdownStarted,
+    /// The final snapshot has been saved, or the append-only file has been fsynced.
+    DataSaved,
     ShutdownCancelled,
 }
 

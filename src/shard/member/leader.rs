@@ -176,14 +176,15 @@ impl Member {
 
     /// The offset that a write quorum has acknowledged, once it includes an entry of this term.
     pub(super) fn quorum_offset(&self) -> Option<u64> {
-        if self.shutdown.is_some() {
+        if self.is_shutting_down() {
             return None; // a write acknowledged now might miss the final save
         }
         let (State::Leader(leadership), Some(entry)) = (&self.state, &self.entry) else {
             return None;
         };
         let has = |id: &NodeId| self.counted_link(id).map_or(0, |link| link.acknowledged);
-        let quorum_offset = entry.lists.acknowledged(self.me, has);
+        let quorum_offset =
+            entry.lists.acknowledged(self.me, has).min(self.fsync_limit().unwrap_or(u64::MAX));
         leadership
             .first_entry_end
             .filter(|first_entry_end| quorum_offset >= *first_entry_end)

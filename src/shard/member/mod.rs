@@ -14,10 +14,10 @@ mod handshake;
 mod io;
 mod leader;
 mod logging;
+mod marks;
 mod records;
 mod replacement;
 mod report;
-mod shutdown;
 #[cfg(test)]
 mod tests;
 mod voter;
@@ -33,11 +33,10 @@ pub use self::io::{
 };
 use self::leader::{Leadership, Link};
 use self::logging::{Logged, LoggedProblem};
+use self::marks::Marks;
 pub use self::report::Report;
-use self::shutdown::ShuttingDown;
 use super::{
-    CleanShutdown, Exit, HardState, Log, LogPosition, MembershipEntry, MessageKind, ShardMessage,
-    Term, VERSION,
+    Exit, HardState, Log, LogPosition, MembershipEntry, MessageKind, ShardMessage, Term, VERSION,
 };
 use crate::base::epoch::ceiling;
 use crate::base::{Millis, NodeId, Rng};
@@ -80,9 +79,6 @@ pub struct Member {
     hard_state: HardState,
     /// The hard state that is known to be on disk.
     persisted: HardState,
-    /// The clean-shutdown mark, kept here until the data is loaded. Loading may take long, and the
-    /// mark is removed from the disk meanwhile because the node is running.
-    clean_shutdown: Option<CleanShutdown>,
     /// The latest membership entry in the log. `None` if the origin of the data is unknown.
     entry: Option<MembershipEntry>,
     /// Whether the node is intact: it has everything that it ever acknowledged.
@@ -119,7 +115,7 @@ pub struct Member {
     probed_at: Millis,
     /// On a primary: the members that replicate from it.
     links: BTreeMap<NodeId, Link>,
-    shutdown: Option<ShuttingDown>,
+    marks: Marks,
     logged: Logged,
     logged_problem: LoggedProblem,
 }
@@ -127,9 +123,8 @@ pub struct Member {
 impl Member {
     /// Creates the member at startup from its persisted hard state.
     #[must_use]
-    pub fn open(me: NodeId, mut hard_state: HardState, rng: Rng) -> Member {
+    pub fn open(me: NodeId, hard_state: HardState, rng: Rng) -> Member {
         let persisted = hard_state.clone();
-        let clean_shutdown = hard_state.clean_shutdown.take();
         let term_at_start = hard_state.voted_term.map_or(0, |voted_term| voted_term.number);
         Member {
             me,
@@ -141,7 +136,6 @@ impl Member {
             now: Millis::ZERO,
             hard_state,
             persisted,
-            clean_shutdown,
             entry: None,
             is_intact: false,
             state: State::Idle,
@@ -157,7 +151,7 @@ impl Member {
             released: None,
             probed_at: Millis::ZERO,
             links: BTreeMap::new(),
-            shutdown: None,
+            marks: Marks::default(),
             logged: Logged::default(),
             logged_problem: None,
         }
@@ -192,6 +186,7 @@ impl Member {
                 }
             }
         }
+        self.update_mark(log.end());
         self.log_changes();
         let (report, departure) = (self.report(), self.environment.departure);
         self.log_problem(report.as_ref().and_then(|report| report.problem.as_ref()));
@@ -213,10 +208,12 @@ impl Member {
     pub fn on_event(&mut self, event: MemberEvent, log: &mut dyn Log) {
         match event {
             MemberEvent::Loaded(point) => self.on_loaded(point),
+            MemberEvent::Restored(stored, file) => self.on_restored(stored, file),
             MemberEvent::PrimaryNamed => self.is_primary_named = true,
             MemberEvent::ConnectingAsNonMember => self.follow_without_guarantee(Exit::Left),
-            MemberEvent::PartialResync => self.term_end = None,
-            MemberEvent::FullSync => self.on_full_sync(),
+            MemberEvent::PartialResync => self.on_partial_resync(),
+            MemberEvent::FullSync => self.begin_full_sync(),
+            MemberEvent::FullSyncLoaded(state) => self.end_full_sync(state),
             MemberEvent::EntryReceived(entry) => {
                 self.apply_entry(entry);
                 self.log_changes();
@@ -226,11 +223,13 @@ impl Member {
             MemberEvent::Acknowledged { from, term, offset } => {
                 self.on_acknowledged(from, term, offset)
             }
-            MemberEvent::ShutdownStarted(replid) => self.begin_shutdown(replid, log.end()),
-            MemberEvent::SnapshotSaved => self.on_snapshot_saved(),
-            MemberEvent::AofSynced => self.on_aof_synced(),
-            MemberEvent::ShutdownCancelled => self.shutdown = None,
+            MemberEvent::Fsynced(offset) => self.on_fsynced(offset),
+            MemberEvent::FsyncRelaxed => self.on_fsync_relaxed(),
+            MemberEvent::ShutdownStarted => self.begin_shutdown(log.end()),
+            MemberEvent::DataSaved => self.on_data_saved(),
+            MemberEvent::ShutdownCancelled => self.cancel_shutdown(),
         }
+        self.update_mark(log.end());
     }
 
     fn tick(&mut self, now: Millis, end: u64, log: &mut dyn Log, out: &mut Output) {
@@ -303,7 +302,7 @@ impl Member {
 
     /// Whether the persisted state has a vote in `term` or higher, and no clean-shutdown mark.
     fn has_persisted(&self, term: Term) -> bool {
-        self.persisted.voted_term >= Some(term) && self.persisted.clean_shutdown.is_none()
+        self.persisted.voted_term >= Some(term) && self.is_mark_cleared()
     }
 
     /// A term number above every one that this node has seen.

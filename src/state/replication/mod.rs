@@ -9,6 +9,7 @@ pub mod durability;
 pub mod own_expiries;
 pub mod promotions;
 pub mod shard;
+mod stored_log;
 pub mod writer_queue;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -79,16 +80,16 @@ impl Server {
         self.log.set_logging(logging);
     }
 
-    /// The dataset's replication position, to store in a snapshot. `None` if no partial resync
-    /// could continue from it. Call it under the exclusive lock.
+    /// The dataset's replication position, to store in a snapshot that ends at `offset`. `None` if
+    /// no partial resync could continue from it. Call it under the exclusive lock.
     #[must_use]
-    pub fn repl_position(&self) -> Option<ReplPosition> {
+    pub fn repl_position(&self, offset: u64) -> Option<ReplPosition> {
         let role = self.replication.lock();
         let is_known = role.backlog_after.is_some() || role.can_partial_resync;
         let id = role.identity.id;
         drop(role);
         let db = self.log.db().unwrap_or(0);
-        is_known.then(|| ReplPosition { id, offset: self.log.end(), db })
+        is_known.then(|| ReplPosition { id, offset, db })
     }
 
     /// Parses the stream's selected database from a snapshot's auxiliary field. The primary may

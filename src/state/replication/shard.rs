@@ -150,9 +150,8 @@ impl MemberHandle<'_> {
     /// Stops acknowledging before the last save. Returns an offset that covers every write that
     /// this node has acknowledged.
     pub fn begin_shutdown(self) -> u64 {
-        let replid = self.server.replication.lock().identity.id;
         self.lock(|member, log| {
-            member.on_event(MemberEvent::ShutdownStarted(replid), log);
+            member.on_event(MemberEvent::ShutdownStarted, log);
             log.end()
         })
     }

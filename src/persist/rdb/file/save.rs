@@ -14,7 +14,11 @@ use crate::keyspace::{Clock, Encode, EntryRef, LruMode};
 use crate::persist::rdb::{
     Dialect, Object, VERSION, VERSION_EXTENDED_STREAM, VERSION_TIMED, Writer, write_object,
 };
+use crate::shard::StoredLog;
 use crate::types::Stream;
+
+/// The name of the auxiliary field with the state of the shard's log.
+pub const AUX_LOG: &str = "redpoll-log";
 
 /// The metadata written before the first key.
 #[derive(Clone, Debug)]
@@ -26,6 +30,8 @@ pub struct Header {
     pub used_memory: u64,
     /// The dataset's position in the replication stream; `None` if there is no stream.
     pub replication: Option<ReplicationPoint>,
+    /// The state of the shard's log, if the durability guarantee is on.
+    pub log: Option<StoredLog>,
     /// The file is the base of an append-only file: expired keys are kept when it is loaded.
     pub is_aof_base: bool,
     /// The RDB version that the records need, as far as that is known before they are written.
@@ -110,6 +116,9 @@ impl<W: Write> FileWriter<W> {
             aux("repl-stream-db", &number(i64::from(point.db)));
             aux("repl-id", point.id.to_string().as_bytes());
             aux("repl-offset", &number(point.offset));
+        }
+        if let Some(log) = &header.log {
+            aux(AUX_LOG, log.to_string().as_bytes());
         }
         aux("aof-base", &number(i64::from(header.is_aof_base)));
         file.put(&text.out)?;

@@ -247,6 +247,7 @@ fn header() -> Header {
         created: Millis::from_secs(1_700_000_000),
         used_memory: 1 << 40,
         replication: Some(ReplicationPoint { db: 3, id, offset: 12_345_678_901 }),
+        log: None,
         is_aof_base: true,
         version: crate::persist::rdb::VERSION,
         dialect: Dialect::Redis,

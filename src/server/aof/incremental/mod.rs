@@ -3,8 +3,10 @@
 use std::io;
 
 use super::output::Output;
-use crate::persist::aof::{Stream, select};
+use crate::persist::aof::{Stream, position, select};
 use crate::replication::{Gap, Log, LogReader, WritePosition};
+use crate::shard::{Stamp, StoredLog};
+use crate::state::Server;
 
 /// Bytes written at once.
 const WRITE_BYTES: usize = 1024 * 1024;
@@ -24,6 +26,12 @@ impl LogPoint {
     pub(super) fn end_of(log: &Log) -> LogPoint {
         LogPoint { position: log.write_position(), db: log.db(), restarts: log.restarts() }
     }
+
+    /// Like [`LogPoint::end_of`], with the state of the shard's log there.
+    pub(super) fn with_state(server: &Server) -> (LogPoint, Option<StoredLog>) {
+        let (position, stored) = server.stored_log();
+        (LogPoint { position, ..LogPoint::end_of(&server.log) }, stored)
+    }
 }
 
 /// Options for one write.
@@ -33,6 +41,10 @@ pub(super) struct WriteOptions {
     pub second: Option<u64>,
     /// The number of bytes to preallocate.
     pub ahead: u64,
+    /// The stamp for the position at which the write ends, on a shard member.
+    pub stamp: Option<Stamp>,
+    /// Write the stamp even if the log has only grown by commands that the file leaves out.
+    pub is_final: bool,
 }
 
 /// An incremental file. It receives the replication log from some offset on, with replica-local
@@ -50,6 +62,26 @@ pub(super) struct Incremental {
     read: WritePosition,
     /// The offset up to which replica-local writes are in the file.
     written_local: u64,
+    /// The latest stamp in the file or in `pending`.
+    stamp: Option<Stamp>,
+    /// Commands follow that stamp.
+    has_unstamped: bool,
+}
+
+/// Writes and fsyncs the checkpoint with which a shard member begins or continues a file. Returns
+/// its stamp.
+///
+/// # Errors
+/// On an I/O error.
+pub(super) fn write_checkpoint(
+    output: &mut Output,
+    point: LogPoint,
+    stored: Option<&StoredLog>,
+) -> io::Result<Option<Stamp>> {
+    let Some(stored) = stored else { return Ok(None) };
+    output.put(&mut position::checkpoint(stored, point.db), 0)?;
+    output.sync()?;
+    Ok(Some(stored.stamp))
 }
 
 impl Incremental {
@@ -69,9 +101,21 @@ impl Incremental {
             pending: from.db.map(select).unwrap_or_default(),
             read: from.position,
             written_local: from.position.local,
+            stamp: None,
+            has_unstamped: false,
         };
         // After a restart of the log, the same offsets hold different data.
         if incremental.follows(log) { Ok(incremental) } else { Err(log_restarted()) }
+    }
+
+    /// Records that the file ends with a checkpoint that has this stamp.
+    pub(super) fn after_checkpoint(self, stamp: Option<Stamp>) -> Incremental {
+        Incremental { stamp, ..self }
+    }
+
+    /// The stamp with which the file ends, if it ends with one.
+    pub(super) fn last_stamp(&self) -> Option<Stamp> {
+        self.stamp.filter(|_| !self.has_unstamped && self.pending.is_empty())
     }
 
     /// The position up to which the file is written.
@@ -101,6 +145,10 @@ impl Incremental {
             }
             self.fill(log, end, form.second)?;
             let is_last = !self.has_more(end);
+            self.has_unstamped |= !self.pending.is_empty();
+            if is_last {
+                self.put_stamp(form);
+            }
             self.output.put(&mut self.pending, form.ahead)?;
             self.pending.shrink_to(2 * WRITE_BYTES);
             self.reader.note_copied(self.pending.capacity() + 2 * self.stream.buffered_len());
@@ -109,6 +157,19 @@ impl Incremental {
             if is_last {
                 return Ok(());
             }
+        }
+    }
+
+    /// Ends a write with its stamp. Pings and barriers alone need none: a node that restarts before
+    /// them lacks nothing.
+    fn put_stamp(&mut self, options: WriteOptions) {
+        let Some(stamp) = options.stamp.filter(|it| it.offset == self.read.offset) else { return };
+        let is_due = self.has_unstamped
+            || position::is_new(stamp, self.stamp)
+            || (options.is_final && self.stamp != Some(stamp));
+        if is_due {
+            position::annotate(stamp, self.stamp, &mut self.pending);
+            (self.stamp, self.has_unstamped) = (Some(stamp), false);
         }
     }
 

@@ -52,6 +52,8 @@ pub(super) struct Output<M = File> {
     is_sealed: bool,
     /// A write into the preallocated space has not been fsynced.
     is_unsynced: Cell<bool>,
+    /// The file may have changed since the latest fsync by this thread.
+    is_dirty: Cell<bool>,
     /// An fsync failed, so earlier writes may be lost even if later fsyncs succeed.
     has_sync_failed: Cell<bool>,
     /// The number of upcoming writes for which preallocation is skipped.
@@ -68,6 +70,7 @@ impl<M: Medium> Output<M> {
             size,
             is_sealed: false,
             is_unsynced: Cell::new(false),
+            is_dirty: Cell::new(true),
             has_sync_failed: Cell::new(false),
             skip: 0,
         }
@@ -108,6 +111,7 @@ impl<M: Medium> Output<M> {
             return Ok(());
         }
         Seal::of(bytes).write(self.end, bytes);
+        self.is_dirty.set(true);
         let outcome = self.file.write_all_at(bytes, self.end);
         match outcome {
             Ok(()) => {
@@ -131,7 +135,13 @@ impl<M: Medium> Output<M> {
         let outcome = self.file.sync_data();
         self.has_sync_failed.set(outcome.is_err());
         self.is_unsynced.set(outcome.is_err());
+        self.is_dirty.set(outcome.is_err());
         outcome
+    }
+
+    /// Whether [`Output::sync`] has succeeded since the latest write.
+    pub(super) fn is_synced(&self) -> bool {
+        !self.is_dirty.get()
     }
 
     /// Forgets an earlier fsync failure. For use when no client was promised durability.
@@ -216,6 +226,7 @@ impl<M: Medium> Output<M> {
     /// Appends all of `bytes`, or nothing.
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         let end = self.end + bytes.len() as u64;
+        self.is_dirty.set(true);
         self.size = self.size.max(end);
         if let Err(error) = self.file.write_all_at(bytes, self.end) {
             match self.file.set_len(self.end) {

@@ -15,7 +15,7 @@ use crate::replication::role::{Input, LinkStatus, Transfer};
 use crate::replication::transfer::Body;
 use crate::server::data_file::{self, Replacement};
 use crate::server::replication::async_load::{self, AsyncLoad, Loaded, LoadingGuard, WhileLoading};
-use crate::server::replication::load;
+use crate::server::replication::load::{self, SyncedDataset};
 use crate::server::replication::receive::{LinkError, Wire};
 use crate::server::replication::role::{change, change_within, lock_exclusively};
 use crate::shard::MemberEvent;
@@ -106,7 +106,7 @@ impl PrimaryLink {
         }
         let copied = filled?;
         let guard = lock_exclusively(&server);
-        self.adopt_position(&guard, id, offset, copied.db);
+        self.adopt_position(&guard, id, offset, copied);
         drop((guard, shown));
         Ok(())
     }
@@ -118,19 +118,19 @@ impl PrimaryLink {
         let guard = lock_exclusively(&server);
         server.notify_member(MemberEvent::FullSync);
         load::replace(&server, &guard, loaded.keyspace);
-        self.adopt_position(&guard, id, offset, loaded.copied.db);
+        self.adopt_position(&guard, id, offset, loaded.copied);
         drop(guard);
         // Blocked clients may find their keys in the new dataset.
         server.clients.all().iter().for_each(|client| client.post(Mail::Recheck));
     }
 
-    /// Adopts the primary's replication ID and `offset`. Its stream continues in database `db`.
+    /// Adopts the primary's replication ID and `offset`, and the state of its log there.
     fn adopt_position(
         &mut self,
         guard: &KeyspaceGuard<'_>,
         id: Option<ReplId>,
         offset: u64,
-        db: u8,
+        SyncedDataset { db, log, .. }: SyncedDataset,
     ) {
         let server = &*self.server;
         server.log.restart(offset);
@@ -139,5 +139,6 @@ impl PrimaryLink {
         let is_shared = id.is_some();
         let id = id.unwrap_or_else(|| ReplId::random(&mut self.rng));
         change_within(server, guard, Input::FullSyncDone { id, is_shared, offset });
+        server.notify_member(MemberEvent::FullSyncLoaded(log));
     }
 }

@@ -75,8 +75,8 @@ impl PrimaryLink {
             let progress = self.run(&mut state, wire);
             let acknowledge = state.session.client.acknowledge.take();
             if let Some(offset) = acknowledge.filter(|_| !is_legacy) {
-                self.acknowledge(wire, offset).await?;
                 listed.await_disk(offset);
+                self.acknowledge(wire, offset).await?;
             }
             if matches!(progress, Progress::Closing | Progress::BecomesReplica) {
                 return Err(self.end_of(&state.session));
@@ -91,6 +91,7 @@ impl PrimaryLink {
                             // A client on the primary may be waiting for this fsync.
                             Mail::Durable { .. } => {
                                 listed.awaits_disk.set(false);
+                                listed.await_disk(listed.requested.get());
                                 self.acknowledge(wire, self.server.log.end()).await?;
                             }
                             other => state.session.deliver(other),
@@ -174,6 +175,7 @@ impl PrimaryLink {
         if !self.acknowledges()? {
             return Ok(());
         }
+        let offset = self.server.member().map_or(offset, |member| member.limit_to_fsynced(offset));
         let (offset, synced) = (offset.to_string(), self.server.durability.synced_to().to_string());
         let mut args: Vec<&[u8]> = vec![b"REPLCONF", b"ACK", offset.as_bytes()];
         if self.server.settings.load().appendonly {
@@ -226,6 +228,8 @@ struct RegisteredLink {
     client: Arc<ClientShared>,
     /// Whether the link is registered for a notification of the next fsync.
     awaits_disk: Cell<bool>,
+    /// The offset of the latest GETACK.
+    requested: Cell<u64>,
 }
 
 impl RegisteredLink {
@@ -233,12 +237,16 @@ impl RegisteredLink {
         let origin = stream.origin(&stream.peer()?);
         let client = Arc::new(ClientShared::new(server.clients.next_id(), origin, unix_millis()));
         server.clients.insert(Arc::clone(&client));
-        Ok(RegisteredLink { server: Arc::clone(server), client, awaits_disk: Cell::new(false) })
+        let (awaits_disk, requested) = (Cell::new(false), Cell::new(0));
+        Ok(RegisteredLink { server: Arc::clone(server), client, awaits_disk, requested })
     }
 
     /// After a GETACK, arranges another acknowledgement once `offset` is fsynced. A client on the
-    /// primary may be in WAITAOF.
+    /// primary may be in WAITAOF, or this member may acknowledge only fsynced offsets.
+    ///
+    /// Call it before acknowledging, so that this acknowledgement or the next follows the fsync.
     fn await_disk(&self, offset: u64) {
+        self.requested.set(offset);
         let (server, reach) = (&self.server, WritePosition::in_log(offset));
         let settings = server.settings.load();
         // A GETACK must not cause fsyncs that the policy would not do.

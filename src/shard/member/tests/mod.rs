@@ -6,6 +6,7 @@ mod any_order;
 mod bootstrap;
 mod grouped;
 mod leaving;
+mod marks;
 mod relay;
 mod replacement;
 mod reported_terms;

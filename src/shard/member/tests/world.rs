@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, VecDeque};
 use super::super::{Environment, Input, Member, MemberEvent, Output, Peer, State};
 use crate::base::{Millis, NodeId, Rng};
 use crate::shard::{
-    CleanShutdown, HandshakeReply, HardState, Host, JointMembership, Log, LogPosition, Membership,
-    MembershipEntry, MessageKind, ShardMessage, Term, Transport, drive,
+    CleanShutdown, DataFile, HandshakeReply, HardState, Host, JointMembership, Log, LogPosition,
+    Membership, MembershipEntry, MessageKind, ShardMessage, Term, Transport, drive,
 };
 
 /// The rule that a simulation omits.
@@ -210,7 +210,7 @@ impl World {
         }
     }
 
-    fn notify(&mut self, node: usize, event: MemberEvent) {
+    pub fn notify(&mut self, node: usize, event: MemberEvent) {
         self.nodes[node].with_member(|member, log| member.on_event(event, log));
     }
 
@@ -305,6 +305,7 @@ impl World {
             self.nodes[node].follows = None;
             return;
         }
+        let end = end.min(self.nodes[node].member.fsync_limit().unwrap_or(end));
         self.note(format!("{node} acknowledges {end} to {primary}"));
         self.notify(primary, MemberEvent::Acknowledged { from: id(node), term: led, offset: end });
         self.acknowledge_writes(primary);
@@ -413,14 +414,16 @@ impl World {
     pub fn restart_cleanly(&mut self, node: usize) {
         let replid = format!("{:040x}", 7).parse().expect("an id");
         let offset = self.end(node);
-        self.notify(node, MemberEvent::ShutdownStarted(replid));
-        self.notify(node, MemberEvent::SnapshotSaved);
+        self.notify(node, MemberEvent::ShutdownStarted);
+        let stored = self.nodes[node].member.stored_log(replid, offset);
+        self.notify(node, MemberEvent::DataSaved);
         self.nodes[node].disk = self.nodes[node].member.final_hard_state();
         self.restart(node, usize::MAX);
         // Loading takes a while, and the cluster keeps ticking meanwhile.
         let environment = Environment { is_ready: false, ..self.environment(node) };
         self.step(node, Input::Tick(environment));
-        self.notify(node, MemberEvent::Loaded(Some((replid, offset))));
+        let restored = stored.map(|stored| MemberEvent::Restored(stored, DataFile::Snapshot));
+        self.notify(node, restored.unwrap_or(MemberEvent::Loaded(Some((replid, offset)))));
         self.nodes[node].member.environment.is_ready = true;
     }
 
