@@ -234,6 +234,7 @@ fn every_kind_of_member_is_replaced_in_a_shard_with_min_replicas_to_ack() {
         let replaced = replace(&new_nodes[old], &new_nodes[new]);
         assert_eq!(replaced.code, 0, "{replaced:?}");
         let (primary, new) = (&spare.nodes[primary], &spare.nodes[new]);
+        assert!(!primary.log().contains("GIVE-UP-DATA"), "CLUSTER FORGET is enough");
         assert_eq!(replication(new, "master_port"), primary.port().to_string());
         assert!(replication(primary, "shard_members").contains(&id(new)));
         assert_eq!(primary.client().run("SET {b} kept GET").text(), "kept");

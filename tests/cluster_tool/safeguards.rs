@@ -86,6 +86,7 @@ fn shard_without_a_quorum_is_diagnosed_and_repaired_only_by_giving_up_data() {
             && replication(&spare.nodes[1], "shard_promise") == "kept"
     });
     spare.nodes[0].kill();
+    fails(&["del-node", &nodes[1], &new_nodes[1], "--yes"], 3, "to keep acknowledged writes");
     cluster.nodes[0].kill();
 
     // The link states in CLUSTER NODES can be one tick old.

@@ -12,7 +12,7 @@ use super::sizes::{Measure, measure};
 use super::status::Info;
 use super::topology::Topology;
 use super::wait::Poll;
-use super::{Session, discovery, join, new_node, plan, reshard, show, sync};
+use super::{Session, discovery, join, membership, new_node, plan, reshard, show, sync};
 use crate::base::NodeId;
 
 #[derive(clap::Args)]
@@ -47,6 +47,7 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     };
     check_others(&topology, leaving.id)?;
     check_data(session, &topology, &leaving)?;
+    membership::check_removal(session, &topology, &leaving)?;
     warn_about_writes(session, &topology, &leaving);
     let count = leaving.slots.len();
     session.show.confirm(&match count {
@@ -62,6 +63,12 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         wait_until_empty(operation, &topology, leaving.id)?;
         let topology = reassign_replicas(operation, topology, leaving.id)?;
         forget(operation, &topology, &leaving)?;
+        // A running member keeps its data until its shard no longer relies on it. A drained primary
+        // may have joined another shard by now.
+        let primary = topology.node(leaving.id).and_then(|node| topology.node(node.me.primary?));
+        if let Some(primary) = primary {
+            membership::wait_for_removal(operation, &primary.me, &leaving)?;
+        }
         reset(operation, &topology, &leaving)
     })?;
     session.show.say(show::good(&removal_message(session, &topology, &leaving)));

@@ -26,6 +26,7 @@ mod layout;
 mod leave;
 mod link;
 mod member;
+mod membership;
 mod migrations;
 mod mover;
 mod new_node;

@@ -11,7 +11,7 @@ use super::link::{Link, Login, split_args};
 use super::mover::Job;
 use super::topology::{Node, Topology};
 use super::{discovery, users};
-use crate::base::NodeId;
+use crate::base::{NodeId, SlotSet};
 use crate::resp::Value;
 
 /// How long a replica may take to reconnect, or to reach its primary's offset, without a finding.
@@ -182,6 +182,21 @@ impl Info {
     pub(super) fn lacks_members(&self, topology: &Topology) -> bool {
         let answering = self.members().filter(|id| topology.node(*id).is_some()).count();
         self.members().next().is_some() && answering as u64 <= self.number("shard_acks_needed")
+    }
+
+    /// The slots that this primary has released, with the target whose decision they wait for.
+    pub(super) fn released_slots(&self) -> Vec<(NodeId, SlotSet)> {
+        let transfer = |text: &str| {
+            let (target, slots) = text.split_once('=')?;
+            Some((target.parse().ok()?, super::ranges::parse(&slots.replace('+', ",")).ok()?))
+        };
+        self.text("cluster_slots_released").split(',').filter_map(transfer).collect()
+    }
+
+    /// Whether CLUSTER FORGET makes this primary replace a member without the member's help.
+    /// Release 52ac145 does not.
+    pub(super) fn replaces_lost_members(&self) -> bool {
+        !self.text("shard_protocol").is_empty()
     }
 
     /// Whether this primary's shard has more members than it needs to acknowledge a write.

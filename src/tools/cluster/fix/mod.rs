@@ -1,6 +1,7 @@
 //! `fix`: repairs slot ownership and unfinished migrations, without deleting a key.
 
 mod plan;
+mod released;
 #[cfg(test)]
 mod tests;
 
@@ -29,7 +30,8 @@ pub(super) struct Options {
     /// Any node of the cluster, as HOST:PORT.
     node: Option<Address>,
     /// Treat primaries that do not answer as lost: promote a replica of each, or assign its slots
-    /// to other nodes, without the keys, if it has no replica.
+    /// to other nodes, without the keys, if it has no replica. Return slots to the source of a
+    /// migration whose target cannot decide on it.
     #[arg(long, alias = "cluster-fix-with-unreachable-masters")]
     give_up_lost: bool,
     /// Only show what would be done.
@@ -53,6 +55,7 @@ struct Line {
 /// If a node refuses, or a problem remains that needs an operator.
 pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError> {
     let entry = session.entry(options.node.as_ref());
+    let taken_back = take_back_released(session, &entry, options)?;
     let mut topology = settled(&entry, &session.login, health::is_settled)?;
     // The primaries that are given up still count for the majority of an election.
     let whole = topology.clone();
@@ -82,15 +85,13 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         what: format!("gives the rest to {}", line.addresses[1]),
         slots: line.slots,
     }));
-    if !lines.is_empty() {
-        let row = |line: &Line| vec![line.node.clone(), line.what.clone(), line.slots.clone()];
-        let rows: Vec<Vec<String>> = lines.iter().map(row).collect();
-        session.show.say(show::table(&["node", "what it does", "slots"], &rows));
-    }
+    print_steps(session, &lines);
+    let has_steps = !lines.is_empty();
+    lines.splice(..0, taken_back);
     if options.dry_run && !lines.is_empty() {
         return session.show.result(&lines);
     }
-    if !lines.is_empty() {
+    if has_steps {
         session.show.confirm(&question(lost, &promotions))?;
         Operation::run(session, RUN_AGAIN, |operation| {
             promotions.iter().try_for_each(|promotion| promotion.perform(operation, &whole))?;
@@ -112,6 +113,36 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         })?;
     }
     finish(session, &entry, options.give_up_lost, &lines)
+}
+
+fn print_steps(session: &Session, lines: &[Line]) {
+    if !lines.is_empty() {
+        let row = |line: &Line| vec![line.node.clone(), line.what.clone(), line.slots.clone()];
+        let rows: Vec<Vec<String>> = lines.iter().map(row).collect();
+        session.show.say(show::table(&["node", "what it does", "slots"], &rows));
+    }
+}
+
+/// With `--give-up-lost`, returns slots to their source if their target cannot decide. This comes
+/// first, because the other repairs depend on the owners that result. Returns the steps.
+fn take_back_released(
+    session: &Session,
+    entry: &Address,
+    options: &Options,
+) -> Result<Vec<Line>, ToolError> {
+    if !options.give_up_lost {
+        return Ok(Vec::new());
+    }
+    let whole = settled(entry, &session.login, health::is_settled)?;
+    let (succeeded, _) = give_up(&mut whole.clone())?;
+    let undecided = released::find(session, &whole, &succeeded);
+    let lines: Vec<Line> = undecided.iter().flat_map(|one| one.lines(&whole)).collect();
+    print_steps(session, &lines);
+    if !lines.is_empty() && !options.dry_run {
+        session.show.confirm("Take these slots back, which may lose acknowledged writes?")?;
+        undecided.iter().try_for_each(|one| one.give_up(session))?;
+    }
+    Ok(lines)
 }
 
 fn question(lost_slots: usize, promotions: &[Promotion<'_>]) -> String {

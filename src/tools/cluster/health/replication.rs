@@ -2,10 +2,11 @@
 //! errors and running slot migrations.
 
 use super::{Finding, list};
+use crate::base::{NodeId, SlotSet};
 use crate::tools::cluster::member::Member;
 use crate::tools::cluster::status::{GRACE, Info, Status, Statuses};
 use crate::tools::cluster::topology::Topology;
-use crate::tools::cluster::{promotion, show};
+use crate::tools::cluster::{promotion, ranges, show};
 
 /// What the rules of this module look at.
 struct Cluster<'a> {
@@ -41,6 +42,7 @@ pub(super) fn examine(
         } else if !me.slots.is_empty() {
             found.extend(cluster.shard(me, info, status));
         }
+        found.extend(cluster.transfers(me, info));
         found.extend(persistence(me, info));
         down.extend((info.text("cluster_state") == "fail").then_some(&me.address));
     }
@@ -92,6 +94,12 @@ impl Cluster<'_> {
                 "do not promote it: see the error about its primary",
             ));
         }
+        // The other problems are the primary's, or follow from the link's.
+        let is_own = info.text("shard_problem") == "foreign-primary"
+            || (info.text("shard_problem") == "recovering" && info.is_linked());
+        if let Some(finding) = self.reported_problem(me, info).filter(|_| is_own) {
+            return Some(finding);
+        }
         if let Some(problem) = info.link_problem(&primary.name()) {
             let reason = info.text("master_link_down_reason");
             let is_about_login = ["AUTH", "WRONGPASS", "NOPERM", "masterauth", "password"]
@@ -124,8 +132,48 @@ impl Cluster<'_> {
         ))
     }
 
+    /// The problem with the durability guarantee that a node reports itself, with its remedy.
+    fn reported_problem(&self, me: &Member, info: &Info) -> Option<Finding> {
+        let [reason, remedy] =
+            ["shard_reason", "shard_remedy"].map(|field| self.with_names(info.text(field)));
+        // A command in the remedy needs the node ID.
+        let remedy = if remedy.contains("FORGET") { info.text("shard_remedy") } else { &remedy };
+        let name = &me.address;
+        Some(match info.text("shard_problem") {
+            "" | "none" => return None,
+            "no-election-quorum" => Finding::error(
+                format!("the shard of {name} waits for votes and serves no keys: {reason}"),
+                remedy,
+            ),
+            "no-write-quorum" | "members-lost" | "replacing" => {
+                Finding::error(format!("{name} cannot take writes: {reason}"), remedy)
+            }
+            "foreign-primary" => {
+                Finding::error(format!("replica {name} refuses its primary: {reason}"), remedy)
+            }
+            _ => Finding::warning(
+                format!("the guarantee of min-replicas-to-ack is limited on {name}: {reason}"),
+                remedy,
+            ),
+        })
+    }
+
     /// Whether the shard of a primary takes writes, and with which guarantee.
     fn shard(&self, me: &Member, info: &Info, status: &Status) -> Option<Finding> {
+        let reported = self.reported_problem(me, info);
+        if reported.as_ref().is_some_and(|finding| finding.is_error) {
+            return reported;
+        }
+        let inferred = self.inferred_problem(me, info, status);
+        if inferred.as_ref().is_some_and(|it| it.is_error) {
+            inferred
+        } else {
+            reported.or(inferred)
+        }
+    }
+
+    /// A problem that the primary has not noticed yet, or that its version does not report.
+    fn inferred_problem(&self, me: &Member, info: &Info, status: &Status) -> Option<Finding> {
         let name = &me.address;
         if info.text("shard_promise") == "waiting" {
             let lacks = self.with_names(info.text("shard_lacks"));
@@ -139,8 +187,12 @@ impl Cluster<'_> {
             let members = self.with_names(info.text("shard_members"));
             return Some(Finding::error(
                 format!("{name} cannot take writes: too few of its members answer ({members})"),
-                "start them, or use `replace-node`; if they have been removed, send CLUSTER \
-                 FAILOVER GIVE-UP-DATA to the primary, which keeps its data",
+                if info.replaces_lost_members() {
+                    "start them, or use `replace-node`"
+                } else {
+                    "start them, or use `replace-node`; if they have been removed, send CLUSTER \
+                     FAILOVER GIVE-UP-DATA to the primary, which keeps its data"
+                },
             ));
         }
         let required = |name| status.setting(name).and_then(|text| text.parse().ok()).unwrap_or(0);
@@ -173,6 +225,33 @@ impl Cluster<'_> {
         let what =
             format!("the shard of {name} does not have the guarantee of min-replicas-to-ack");
         Some(Finding::warning(what, remedy))
+    }
+
+    /// Slots that a primary with `min-replicas-to-ack` keeps but may not serve.
+    fn transfers(&self, me: &Member, info: &Info) -> Vec<Finding> {
+        let name = &me.address;
+        let released = |(target, slots): (NodeId, SlotSet)| {
+            let (slots, other) = (ranges::show_short(&slots), self.topology.name(target));
+            let what = format!("slots {slots} of {name} are unavailable until {other} decides");
+            let remedy = "if this lasts, restore the target's shard; if that is lost, `fix \
+                          --give-up-lost` takes the slots back";
+            let problem = self.topology.primary_of(target).and_then(|it| self.info(it));
+            // Every migration passes through this state.
+            match problem.map(|info| info.text("shard_problem")) {
+                Some("none" | "") => Finding::warning(what, remedy),
+                _ => Finding::error(what, remedy),
+            }
+        };
+        let mut found: Vec<Finding> = info.released_slots().into_iter().map(released).collect();
+        let conflicts = info.text("cluster_slots_in_conflict").replace('+', ",");
+        if !conflicts.is_empty() {
+            found.push(Finding::error(
+                format!("{name} has the keys of slots {conflicts}, which another shard claims"),
+                "if this lasts, send it CLUSTER SETSLOT slot NODE id: with its own ID it serves \
+                 them again, and with the other primary's ID it deletes the keys",
+            ));
+        }
+        found
     }
 
     fn migrations(&self, me: &Member, status: &Status) -> Vec<Finding> {

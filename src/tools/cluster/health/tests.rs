@@ -106,6 +106,8 @@ fn named(pairs: &[(&str, &str)]) -> Result<Named, String> {
 fn each_info_field_that_shows_a_problem_gives_one_finding() {
     assert_eq!(findings(|_| {}), [""; 0]);
     let members = |other: &str| format!("shard_acks_needed:1 shard_members:{A},{other}");
+    let problem = |name: &str| format!("shard_problem:{name} shard_reason:{C}");
+    let released = |target: &str| format!("cluster_slots_released:{target}=1-2+7");
     let lacks = format!("shard_promise:waiting shard_lacks:{C}");
     for (node, fields, expected) in [
         (2, "slave_repl_offset:51", ""),
@@ -128,6 +130,15 @@ fn each_info_field_that_shows_a_problem_gives_one_finding() {
         (0, &members(&"d".repeat(40)), "error: h:97 cannot take writes: too few of its members"),
         (0, "shard_promise:kept shard_acks_needed:2", "error: h:97 cannot take writes"),
         (0, "shard_promise:acknowledged", "warning: the shard of h:97 does not have the guarantee"),
+        (0, "shard_promise:kept shard_problem:none", ""),
+        (0, &problem("members-lost"), "error: h:97 cannot take writes: h:99"),
+        (0, &problem("no-election-quorum"), "error: the shard of h:97 waits for votes"),
+        (0, &problem("version-1"), "warning: the guarantee of min-replicas-to-ack is limited"),
+        (2, &problem("version-1"), ""),
+        (2, &problem("foreign-primary"), "error: replica h:99 refuses its primary"),
+        (0, &released(C), "warning: slots 1-2,7 of h:97 are unavailable until h:99"),
+        (0, &released(&"d".repeat(40)), "error: slots 1-2,7 of h:97 are unavailable"),
+        (0, "cluster_slots_in_conflict:1-2+7", "error: h:97 has the keys of slots 1-2,7"),
         (1, "cluster_state:fail", "error: cluster_state is fail on h:98"),
         (1, "aof_last_write_status:err", "warning: h:98 cannot save"),
         (

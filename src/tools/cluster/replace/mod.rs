@@ -1,6 +1,5 @@
 //! `replace-node`: gives a new node the role of a live or dead one, and removes that one.
 
-mod membership;
 mod plan;
 mod preflight;
 #[cfg(test)]
@@ -20,7 +19,7 @@ use super::new_node::{self, Copied, CopyOptions, NewNode};
 use super::operation::{Operation, RUN_AGAIN};
 use super::status::{self, Info};
 use super::topology::{Node, Topology};
-use super::{Session, discovery, leave, show, sync};
+use super::{Session, discovery, leave, membership, show, sync};
 use crate::base::NodeId;
 use crate::resp::Value;
 

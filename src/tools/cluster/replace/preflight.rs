@@ -1,12 +1,12 @@
 //! The checks and the question that precede a replacement. They change nothing.
 
+use super::Replacement;
 use super::plan::Plan;
-use super::{Replacement, membership};
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::new_node::NewNode;
 use crate::tools::cluster::status::Status;
 use crate::tools::cluster::topology::Topology;
-use crate::tools::cluster::{Session, failover, promotion, show};
+use crate::tools::cluster::{Session, failover, membership, promotion, show};
 
 impl Replacement<'_> {
     /// Refuses a new primary whose settings require more replicas than it will have.
@@ -110,6 +110,7 @@ impl Replacement<'_> {
         }
         let will_restart = topology.node(self.old.id).is_none()
             && self.primary.id != self.new.id
+            && !self.before.replaces_lost_members()
             && self.before.lacks_members(topology);
         let question = match will_restart {
             true => format!("{} {}", membership::restart_notice(self.primary), self.question()),

@@ -1,11 +1,12 @@
-//! The steps of a replacement that concern the member list of a shard with `min-replicas-to-ack`.
-//! In other shards they do nothing.
+//! The steps of `replace-node` and `del-node` that concern the member list of a shard with
+//! `min-replicas-to-ack`. In other shards they do nothing.
 
-use crate::tools::cluster::error::ToolError;
-use crate::tools::cluster::member::Member;
-use crate::tools::cluster::operation::Operation;
-use crate::tools::cluster::status::Info;
-use crate::tools::cluster::topology::Topology;
+use super::Session;
+use super::error::ToolError;
+use super::member::Member;
+use super::operation::Operation;
+use super::status::Info;
+use super::topology::Topology;
 
 /// Waits until `obstacle` returns `None` for the INFO of `node`.
 fn wait_for_info(
@@ -20,6 +21,14 @@ fn wait_for_info(
     })
 }
 
+/// Adds the shard's own account of its problem to `text`.
+fn with_reason(info: &Info, text: String) -> String {
+    match info.text("shard_reason") {
+        "" => text,
+        reason => format!("{text} ({reason})"),
+    }
+}
+
 /// Waits until `node` is on the member list, if the shard has one.
 pub(super) fn wait_for_member(
     operation: &Operation<'_>,
@@ -30,11 +39,42 @@ pub(super) fn wait_for_member(
     wait_for_info(operation, primary, &what, |info| match info.text("shard_promise") {
         "waiting" => Some(format!("the shard waits for votes: {}", info.text("shard_lacks"))),
         _ if info.text("shard_members").is_empty() || info.lists_member(node.id) => None,
-        _ => Some(format!("shard_members of {} does not list it", primary.address)),
+        _ => Some(with_reason(
+            info,
+            format!("shard_members of {} does not list it", primary.address),
+        )),
     })
 }
 
-/// Waits until a forgotten node is off the member list, unless the shard would have too few.
+/// Refuses to remove a running member while another member of its shard does not answer. The shard
+/// could not commit the new member list, and the leaving node may have the only other copy of
+/// acknowledged writes.
+pub(super) fn check_removal(
+    session: &Session,
+    topology: &Topology,
+    leaving: &Member,
+) -> Result<(), ToolError> {
+    if !leaving.is_replica || topology.node(leaving.id).is_none() {
+        return Ok(());
+    }
+    let info = Info::fetch(&leaving.address, &session.login).unwrap_or_default();
+    let (answering, silent): (Vec<_>, Vec<_>) =
+        info.members().filter(|id| *id != leaving.id).partition(|id| topology.node(*id).is_some());
+    let has_primary = leaving.primary.is_some_and(|id| topology.node(id).is_some());
+    let has_quorum = has_primary && answering.len() as u64 > info.number("shard_acks_needed");
+    match silent.first().filter(|_| info.lists_member(leaving.id) && !has_quorum) {
+        None => Ok(()),
+        Some(id) => Err(ToolError::Unhealthy(format!(
+            "{} does not answer, so its shard needs {} to keep acknowledged writes: start that \
+             node, or replace it first",
+            topology.name(*id),
+            leaving.address
+        ))),
+    }
+}
+
+/// Waits until a forgotten node is off the member list. A primary of release 52ac145 keeps it there
+/// if the shard would have too few members.
 pub(super) fn wait_for_removal(
     operation: &Operation<'_>,
     primary: &Member,
@@ -42,8 +82,10 @@ pub(super) fn wait_for_removal(
 ) -> Result<(), ToolError> {
     let what = format!("{} to leave its shard's member list", old.name());
     wait_for_info(operation, primary, &what, |info| {
-        (info.lists_member(old.id) && info.has_spare_member())
-            .then(|| format!("shard_members of {} still lists it", primary.address))
+        let can_remove = info.replaces_lost_members() || info.has_spare_member();
+        (info.lists_member(old.id) && can_remove).then(|| {
+            with_reason(info, format!("shard_members of {} still lists it", primary.address))
+        })
     })
 }
 
@@ -57,9 +99,9 @@ pub(super) fn restart_notice(primary: &Member) -> String {
 }
 
 /// A new member list needs a quorum of the old one, which a shard of two has lost with a member.
-/// The primary is then told to start a new list. It is the elected leader and intact, so it has
-/// every acknowledged write, and GIVE-UP-DATA gives up nothing. Returns whether it was told.
-/// `is_confirmed`: the user has already agreed to it.
+/// A primary of release 52ac145 is then told to start a new list. It is the elected leader and
+/// intact, so it has every acknowledged write, and GIVE-UP-DATA gives up nothing. Returns whether
+/// it was told. `is_confirmed`: the user has already agreed to it.
 pub(super) fn restart_if_stuck(
     operation: &Operation<'_>,
     topology: &Topology,
@@ -73,7 +115,8 @@ pub(super) fn restart_if_stuck(
         && info.number("shard_whole") == 1
         && topology.agrees();
     let has_enough_replicas = info.number("connected_slaves") >= info.number("shard_acks_needed");
-    if !is_leader || !has_enough_replicas || !info.lacks_members(topology) {
+    let is_stuck = !info.replaces_lost_members() && info.lacks_members(topology);
+    if !is_leader || !has_enough_replicas || !is_stuck {
         return Ok(false);
     }
     if !is_confirmed {
