@@ -12,7 +12,7 @@ use crate::shared::up_to;
 
 /// The file with the hard state.
 #[derive(Clone, Debug, Default)]
-struct Disk {
+pub struct Disk {
     saved: HardState,
     fails: bool,
 }
@@ -33,7 +33,7 @@ impl Storage for Disk {
 #[derive(Clone, Debug)]
 pub struct Data {
     pub store: Store,
-    relay: Relay<Disk>,
+    pub relay: Relay<Disk>,
     rng: Rng,
     /// The longest time that a role change takes.
     pub role_change: Millis,
@@ -82,7 +82,7 @@ impl Data {
         let status = ServerStatus {
             is_replica: self.store.upstream.is_some(),
             is_linked: self.store.link.as_ref().is_some_and(Link::is_up),
-            is_ready: !self.is_loading(),
+            is_ready: !self.store.is_loading(),
             wanted: self.store.wanted,
         };
         self.relay.storage.fails = now < self.disk_fails_until;
@@ -110,10 +110,6 @@ impl Data {
         }));
         self.step(now, input);
         self.relay.reply(&mut self.store)
-    }
-
-    pub fn is_loading(&self) -> bool {
-        self.store.link.as_ref().is_some_and(Link::is_loading)
     }
 
     /// REPLICAOF. Its reply waits for the change, and so for all earlier role changes.

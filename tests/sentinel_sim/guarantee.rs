@@ -5,7 +5,7 @@ use redpoll::base::{Millis, Rng};
 use crate::faults::Faults;
 use crate::for_each_seed;
 use crate::shared::aim::{Coverage, Fault};
-use crate::shared::store::Persistence;
+use crate::shared::files::Persistence;
 use crate::shared::{Deployment, Timing, pick, up_to};
 use crate::world::{Shape, Task, World};
 
@@ -20,6 +20,7 @@ const TASKS: &[Task] = &[
 ];
 
 fn settle(world: &mut World) {
+    world.await_discovery();
     world.run_until("the group is settled", Millis::from_secs(30), |it| it.unsettled().is_none());
 }
 
@@ -64,10 +65,13 @@ fn survive(seed: u64) -> Coverage {
     let mut world = World::with_guarantee(seed, &shape);
     world.timing = Timing::draw(&mut rng);
     world.clients.rate = pick(&mut rng, &[0.05, 0.3]);
-    let kinds = [Persistence::Snapshots, Persistence::Everysec, Persistence::Always];
-    let (common, is_mixed) = (pick(&mut rng, &kinds), rng.chance(0.2));
+    let (common, is_mixed) = (pick(&mut rng, &Persistence::ALL), rng.chance(0.2));
     for place in world.servers() {
-        world.store(place).configure(if is_mixed { pick(&mut rng, &kinds) } else { common });
+        world.store(place).configure(if is_mixed {
+            pick(&mut rng, &Persistence::ALL)
+        } else {
+            common
+        });
         world.data(place).role_change = world.timing.role_change;
     }
     let mut tasks: Vec<Task> = (0..rng.index(3)).map(|_| pick(&mut rng, TASKS)).collect();
@@ -123,7 +127,10 @@ fn keys_that_vanish_from_the_primary_are_noticed() {
 fn group_that_waits_although_its_servers_should_be_intact_is_noticed() {
     let mut world = with_guarantee(1);
     for place in world.servers() {
-        world.store(place).synced = world.stored(place).end();
+        world.store(place).configure(Persistence::Everysec);
+    }
+    world.run(Millis::from_secs(5));
+    for place in world.servers() {
         world.crash(place);
         world.store(place).must_be_intact = true;
     }

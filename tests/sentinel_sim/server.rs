@@ -134,7 +134,7 @@ impl Server {
                 let data = self.data.as_mut().expect("only shard members get sentinel requests");
                 data.serve(now, request)
             }
-            ["SLAVEOF", ..] if self.data.as_ref().is_some_and(Data::is_loading) => {
+            ["SLAVEOF", ..] if self.data.as_ref().is_some_and(|data| data.store.is_loading()) => {
                 Value::Error("LOADING the dataset".into())
             }
             ["SLAVEOF", "NO", "ONE"] => {

@@ -8,7 +8,7 @@ use redpoll::shard::VERSION;
 
 use crate::faults::Faults;
 use crate::shared::aim::{Coverage, Fault, variant};
-use crate::shared::store::Persistence;
+use crate::shared::files::Persistence;
 use crate::shared::{Deployment, Timing, pick, seeds, up_to};
 use crate::world::{Shape, Task, World};
 
@@ -57,10 +57,9 @@ fn settled(seed: u64, version: u8) -> World {
     world.settings.allow_replica_migration = rng.chance(0.5) && version == VERSION;
     world.settings.blacklist_ttl = Millis::from_secs(5);
     world.create_shards(sizes, with_slots, version);
-    let kinds = [Persistence::Snapshots, Persistence::Everysec, Persistence::Always];
-    let (common, is_mixed) = (pick(&mut rng, &kinds), rng.chance(0.2));
+    let (common, is_mixed) = (pick(&mut rng, &Persistence::ALL), rng.chance(0.2));
     for node in 0..world.nodes.len() {
-        let persistence = if is_mixed { pick(&mut rng, &kinds) } else { common };
+        let persistence = if is_mixed { pick(&mut rng, &Persistence::ALL) } else { common };
         world.store(node).configure(persistence);
     }
     world.run_until("the cluster is settled", Millis::from_secs(20), |it| it.unsettled().is_none());
@@ -156,10 +155,10 @@ fn shard_that_waits_although_its_nodes_should_be_intact_is_noticed() {
     let mut world = World::keeping_data(1, Shape { primaries: 0, replicas_each: 0 }, 1);
     world.settings.require_full_coverage = false;
     world.create_shards(&[2], 1, VERSION);
+    (0..2).for_each(|node| world.store(node).configure(Persistence::Everysec));
     world.run_until("the cluster is settled", Millis::from_secs(20), |it| it.unsettled().is_none());
+    world.run(Millis::from_secs(5));
     for node in 0..2 {
-        let store = world.store(node);
-        store.synced = store.end();
         world.crash(node);
         world.store(node).must_be_intact = true;
     }

@@ -69,7 +69,8 @@ impl World {
     }
 
     pub fn pause(&mut self, place: usize, span: Millis) {
-        self.nodes[place].paused_until = self.now + span;
+        // Delayed events wait for the end of the pause, so a shorter one would reorder them.
+        self.nodes[place].paused_until = self.nodes[place].paused_until.max(self.now + span);
     }
 
     /// Kills a process and closes its connections.
@@ -119,12 +120,11 @@ impl World {
         }
     }
 
-    /// Ends all faults: restarts stopped processes and heals partitions.
+    /// Ends all faults: restarts stopped processes and heals partitions. Pauses run out.
     pub fn heal(&mut self) {
         self.faults = Faults::none();
         self.cut.clear();
         for place in 0..self.nodes.len() {
-            self.nodes[place].paused_until = Millis::ZERO;
             self.restart(place);
         }
     }

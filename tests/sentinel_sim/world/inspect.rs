@@ -13,7 +13,14 @@ impl World {
     /// A world in which every sentinel has discovered all servers and sentinels.
     pub fn settled(seed: u64, shape: &Shape) -> World {
         let mut world = World::new(seed, shape);
-        world.run_until("all sentinels know each other", Millis::from_secs(20), |world| {
+        world.await_discovery();
+        world.run(Millis::from_secs(3));
+        world
+    }
+
+    pub fn await_discovery(&mut self) {
+        let shape = self.shape;
+        self.run_until("all sentinels know each other", Millis::from_secs(20), |world| {
             let counts = format!("slaves={},sentinels={}", shape.servers - 1, shape.sentinels);
             world.sentinels().into_iter().all(|place| {
                 let info = world.request(place, Request::Info { before: Default::default() });
@@ -22,8 +29,6 @@ impl World {
                 info.matches(&counts).count() == shape.groups
             })
         });
-        world.run(Millis::from_secs(3));
-        world
     }
 
     pub fn request(&mut self, place: usize, request: Request) -> Option<Value> {

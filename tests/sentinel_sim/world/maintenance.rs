@@ -8,7 +8,8 @@ use super::{Event, World};
 use crate::data::Data;
 use crate::server::Place;
 use crate::shared::aim::{Fault, variant};
-use crate::shared::store::{Persistence, RoleOrder};
+use crate::shared::files::Persistence;
+use crate::shared::store::RoleOrder;
 use crate::shared::{Deployment, pick, up_to};
 
 /// The time within which a healed group must serve again.
@@ -172,7 +173,7 @@ impl World {
         let old = self.stored(place);
         let primary = old.upstream.unwrap_or((place + 1) % self.shape.servers);
         let (id, mut new) = (old.me, Data::new(old.wanted, rng));
-        new.store.configure(old.persistence);
+        new.store.configure(old.file.persistence);
         (new.store.session, new.role_change) = (old.session + 1, self.timing.role_change);
         *self.data(place) = new;
         let host = self.hosts.host(primary);

@@ -106,6 +106,8 @@ pub struct World {
     /// The simulator's connection number for each sentinel's connection ID.
     numbers: BTreeMap<(usize, ConnectionId), u64>,
     next: u64,
+    /// The sequence number of the event that is being handled.
+    current: u64,
     cut: BTreeSet<(usize, usize)>,
     pub clients: Clients,
     pub timing: Timing,
@@ -194,6 +196,7 @@ impl World {
             events: BTreeMap::new(),
             connections: BTreeMap::new(),
             next: 0,
+            current: 0,
             cut: BTreeSet::new(),
             clients: Clients::new(data::KEYS),
             timing: Timing::QUICK,
@@ -264,10 +267,16 @@ impl World {
         self.events.insert((when, self.next), event);
     }
 
+    /// Schedules the current event again. It stays ahead of those that were scheduled after it.
+    fn postpone(&mut self, until: Millis, event: Event) {
+        self.events.insert((until, self.current), event);
+    }
+
     pub fn run(&mut self, span: Millis) {
         let end = self.now + span;
         while let Some(entry) = self.events.first_entry().filter(|entry| entry.key().0 <= end) {
             self.now = self.now.max(entry.key().0);
+            self.current = entry.key().1;
             let event = entry.remove();
             self.handle(event);
         }
@@ -300,7 +309,7 @@ impl World {
             let Server { follows, data, dataset, .. } = self.server(place);
             let ip = self.hosts.ip(place);
             eprintln!("server {place} at {ip} follows {follows:?}, {dataset:?}");
-            data.iter().for_each(|data| eprintln!("{place} {}", data.store));
+            data.iter().for_each(|data| eprintln!("{place} {}\n{:?}", data.store, data.relay));
         }
     }
 
@@ -315,7 +324,7 @@ impl World {
                 let Some(connection) = self.connections.get(&number) else { return };
                 let (place, connection) = (connection.from, connection.id);
                 if let Some(until) = self.paused(place) {
-                    return self.at(until, Event::Reply(number, reply));
+                    return self.postpone(until, Event::Reply(number, reply));
                 }
                 self.step(place, Input::Received { connection, reply });
             }
@@ -336,7 +345,7 @@ impl World {
                 let Some(connection) = self.connections.get(&number) else { return };
                 let (place, id) = (connection.from, connection.id);
                 if let Some(until) = self.paused(place) {
-                    return self.at(until, Event::Closed(number));
+                    return self.postpone(until, Event::Closed(number));
                 }
                 self.connections.remove(&number);
                 self.step(place, Input::Closed { connection: id });

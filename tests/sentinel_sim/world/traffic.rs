@@ -165,7 +165,7 @@ impl World {
     pub(super) fn dialled(&mut self, number: u64) {
         let Some(connection) = self.connections.get(&number).cloned() else { return };
         if let Some(until) = self.paused(connection.from) {
-            return self.at(until, Event::Dialled(number));
+            return self.postpone(until, Event::Dialled(number));
         }
         let (from, to, id) = (connection.from, connection.to, connection.id);
         let peer_ip = connection.ip;
@@ -190,7 +190,7 @@ impl World {
             return;
         }
         if let Some(until) = self.paused(to) {
-            return self.at(until, Event::Command(number, command));
+            return self.postpone(until, Event::Command(number, command));
         }
         if command[0] == b"SUBSCRIBE" {
             self.connections.get_mut(&number).expect("looked up above").subscribes = true;

@@ -3,6 +3,7 @@
 
 pub mod aim;
 pub mod clients;
+pub mod files;
 pub mod history;
 pub mod log;
 pub mod replication;

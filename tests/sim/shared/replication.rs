@@ -5,17 +5,18 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use redpoll::base::{Millis, NodeId};
-use redpoll::shard::{HandshakeReply, Log, MemberEvent, Term};
+use redpoll::shard::{HandshakeReply, Log, MemberEvent, StoredLog, Term};
 
+use super::files::replid;
 use super::log::{Dataset, Entry, Record};
-use super::store::{Persistence, RoleOrder};
+use super::store::RoleOrder;
 use super::{Deployment, POLL, up_to};
 
 /// A replica closes a link on which its primary has been silent for this long.
 const LINK_TIMEOUT: Millis = Millis(2000);
 /// The pause between two connection attempts.
 const RETRY: Millis = Millis(100);
-/// The average interval of a primary's keepalives and of fsyncs under `everysec`.
+/// The average interval of a primary's keepalives.
 const PERIOD: Millis = Millis(1000);
 
 /// A replica's link to its primary.
@@ -41,9 +42,9 @@ enum Stage {
     /// The replica saves its hard state.
     Persisting,
     /// The primary sends a snapshot. The replica still has its old data.
-    Receiving(Dataset),
+    Receiving(Box<(Dataset, Option<StoredLog>)>),
     /// The replica has dropped its data, and loads the snapshot. Nothing but a crash stops that.
-    Loading(Dataset),
+    Loading(Box<(Dataset, Option<StoredLog>)>),
     Streaming(Stream),
 }
 
@@ -78,7 +79,7 @@ impl Link {
 pub fn change_role(world: &mut impl Deployment, node: usize) -> Option<(RoleOrder, Option<Term>)> {
     let now = world.now();
     let store = world.store(node);
-    let is_busy = store.link.as_ref().is_some_and(Link::is_loading);
+    let is_busy = store.is_loading();
     let (_, order) = *store.orders.front().filter(|(due, _)| *due <= now && !is_busy)?;
     store.orders.pop_front();
     let mut term = None;
@@ -95,17 +96,8 @@ pub fn change_role(world: &mut impl Deployment, node: usize) -> Option<(RoleOrde
 
 /// The periodic work of a server that is awake.
 pub fn poll<D: Deployment>(world: &mut D, node: usize) {
-    let fsync = match world.store(node).persistence {
-        Persistence::Always => world.timing().fsync,
-        Persistence::Everysec => PERIOD,
-        Persistence::Snapshots => Millis(20 * PERIOD.0),
-    };
-    if world.rng().below(fsync.0.max(1)) < POLL.0 {
-        let store = world.store(node);
-        if !store.link.as_ref().is_some_and(Link::is_loading) {
-            (store.synced, store.old_file) = (store.end(), None);
-        }
-    }
+    let (timing, mut rng) = (world.timing(), world.rng().fork());
+    world.store(node).tend_file(timing, &mut rng);
     match world.store(node).upstream {
         None => lead(world, node),
         Some(primary) => follow(world, node, primary),
@@ -209,8 +201,9 @@ fn advance<D: Deployment>(world: &mut D, node: usize, link: &mut Link) -> bool {
         Stage::Persisting if link.is_member && !world.store(node).member.is_persisted() => {}
         Stage::Persisting => {
             let rng = world.rng().fork();
-            let snapshot = &world.store(link.primary).data;
-            let snapshot = snapshot.until(snapshot.end(), rng);
+            let there = world.store(link.primary);
+            let snapshot = there.data.until(there.end(), rng);
+            let stored = there.member.stored_log(replid(), snapshot.end());
             let is_missed = world.rng().chance(timing.backlog_miss);
             if world.store(node).data.is_prefix_of(&snapshot) && !is_missed {
                 world.store(node).notify(MemberEvent::PartialResync);
@@ -218,23 +211,21 @@ fn advance<D: Deployment>(world: &mut D, node: usize, link: &mut Link) -> bool {
                 begin_stream(world, node, link);
             } else {
                 link.due = now + up_to(world.rng(), timing.full_sync);
-                link.stage = Stage::Receiving(snapshot);
+                link.stage = Stage::Receiving(Box::new((snapshot, stored)));
                 world.reach(node, "full sync: receiving");
             }
         }
         Stage::Receiving(snapshot) => {
-            let empty = Dataset::new(world.rng().fork());
+            let rng = world.rng().fork();
             let store = world.store(node);
             store.notify(MemberEvent::FullSync);
-            store.must_be_intact = false;
-            let old = std::mem::replace(&mut store.data, empty);
-            store.old_file.get_or_insert(old);
+            store.drop_data(rng);
             link.due = now + up_to(world.rng(), Millis(timing.full_sync.0 / 4));
             link.stage = Stage::Loading(snapshot);
             world.reach(node, "full sync: data dropped");
         }
         Stage::Loading(snapshot) => {
-            world.store(node).data = snapshot;
+            world.store(node).load_snapshot(snapshot.0, snapshot.1);
             world.reach(node, "full sync: loaded");
             begin_stream(world, node, link);
         }
@@ -286,7 +277,8 @@ fn stream(world: &mut impl Deployment, node: usize, link: &mut Link, is_heard: b
     let store = world.store(node);
     let (offset, member) = (store.end(), link.is_member.then_some((store.me, link.term)));
     let Ok(may_acknowledge) = store.member.acknowledges(offset) else { return false };
-    if !store.must_be_intact {
+    let offset = offset.min(store.member.fsync_limit().unwrap_or(offset));
+    if !store.must_be_intact && !store.is_shutting_down {
         store.must_be_intact = store.member.report().is_some_and(|report| report.is_intact);
     }
     if may_acknowledge && stream.acknowledged < Some(offset) && world.can_pass(node, link.primary) {

@@ -3,22 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
-use redpoll::base::{Millis, NodeId, ReplId, Rng};
+use redpoll::base::{Millis, NodeId, Rng};
 use redpoll::shard::{HardState, Host, Log, Member, MemberEvent, Term, VERSION};
 
+use super::files::{File, Persistence};
 use super::log::Dataset;
 use super::replication::{Acknowledgement, Link};
-
-/// How a server saves its data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Persistence {
-    /// Snapshots, and a final one at a clean shutdown.
-    Snapshots,
-    /// An AOF with `appendfsync everysec`.
-    Everysec,
-    /// An AOF with `appendfsync always`.
-    Always,
-}
 
 /// A request to the replication thread, which changes the role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,11 +28,7 @@ pub struct Store {
     pub data: Dataset,
     /// `min-replicas-to-ack`.
     pub wanted: usize,
-    pub persistence: Persistence,
-    /// The offset up to which the data file is fsynced.
-    pub synced: u64,
-    /// The data in the file, while a full sync has replaced the dataset but not yet the file.
-    pub old_file: Option<Dataset>,
+    pub file: File,
     /// The node that this server replicates from. `None` for a primary.
     pub upstream: Option<usize>,
     /// Role changes that have not taken effect, each with the time at which it does.
@@ -79,7 +65,8 @@ impl Host for Store {
 /// A summary for failure reports.
 impl fmt::Display for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Store { persistence, wanted, upstream, committed, must_be_intact, member, .. } = self;
+        let persistence = self.file.persistence;
+        let Store { wanted, upstream, committed, must_be_intact, member, .. } = self;
         let (end, lineage) = (self.end(), self.data.lineage().map(|it| it % 1000));
         let entry = self.data.membership().map_or(String::new(), ToString::to_string);
         let report = member.report().map(|it| (it.guarantee, it.is_intact, it.problem));
@@ -93,11 +80,6 @@ impl fmt::Display for Store {
     }
 }
 
-/// The replication ID of every log. The simulator compares the logs themselves to find a prefix.
-fn replid() -> ReplId {
-    ReplId::random(&mut Rng::from_seed(1))
-}
-
 impl Store {
     /// A primary without data.
     pub fn open(me: NodeId, hard_state: HardState, wanted: usize, mut rng: Rng) -> Store {
@@ -106,9 +88,7 @@ impl Store {
             data: Dataset::new(rng.fork()),
             member: Member::open(me, hard_state, rng),
             wanted,
-            persistence: Persistence::Snapshots,
-            synced: 0,
-            old_file: None,
+            file: File::empty(),
             upstream: None,
             orders: VecDeque::new(),
             session: 0,
@@ -138,6 +118,11 @@ impl Store {
         self.data.end()
     }
 
+    /// Whether the server is loading a full sync.
+    pub fn is_loading(&self) -> bool {
+        self.link.as_ref().is_some_and(Link::is_loading)
+    }
+
     pub fn notify(&mut self, event: MemberEvent) {
         self.with_member(|member, log| member.on_event(event, log));
     }
@@ -157,7 +142,8 @@ impl Store {
     /// Whether the reply to a write that ends at `offset` may be sent.
     pub fn is_durable(&self, offset: u64) -> bool {
         let replicas = self.acknowledged.values().filter(|it| **it >= offset).count();
-        let is_on_disk = self.persistence != Persistence::Always || self.synced >= offset;
+        let is_on_disk =
+            self.file.persistence != Persistence::Always || self.file.synced() >= offset;
         self.wanted == 0 || self.committed >= offset && replicas >= self.wanted && is_on_disk
     }
 
@@ -168,6 +154,8 @@ impl Store {
             "has no link to its primary"
         } else if !self.member.report().is_some_and(|report| report.is_intact) {
             "is not intact"
+        } else if self.file.persistence == Persistence::Always && self.loses_data_in_crash() {
+            "would not survive a power cut"
         } else if is_primary && !self.is_guaranteed() {
             "does not keep the guarantee"
         } else if self.version >= 2 && self.member.active_group().is_none() {
@@ -219,78 +207,15 @@ impl Store {
     }
 }
 
-/// Shutdown, crash and restart.
-impl Store {
-    pub fn begin_shutdown(&mut self) {
-        self.is_shutting_down = true;
-        self.notify(MemberEvent::ShutdownStarted(replid()));
-    }
-
-    /// Saves the data, and returns the hard state to persist at exit.
-    pub fn finish_shutdown(&mut self) -> HardState {
-        (self.synced, self.old_file) = (self.end(), None);
-        self.notify(match self.persistence {
-            Persistence::Snapshots => MemberEvent::SnapshotSaved,
-            Persistence::Everysec | Persistence::Always => MemberEvent::AofSynced,
-        });
-        self.member.final_hard_state()
-    }
-
-    /// Sets the persistence of a server that has no data worth saving yet.
-    pub fn configure(&mut self, persistence: Persistence) {
-        self.persistence = persistence;
-    }
-
-    /// Changes `appendfsync`. Returns false if the server has no AOF.
-    pub fn set_fsync(&mut self, persistence: Persistence) -> bool {
-        let has_aof = self.persistence != Persistence::Snapshots;
-        if has_aof {
-            self.configure(persistence);
-        }
-        has_aof
-    }
-
-    pub fn crash(&mut self) {
-        self.must_be_intact &= !self.loses_data_in_crash();
-    }
-
-    /// Whether a crash leaves this node recovering.
-    pub fn loses_data_in_crash(&self) -> bool {
-        true
-    }
-
-    /// Starts a new process from the hard state and the data file. The file has everything that was
-    /// fsynced, and a random part of the rest.
-    pub fn restart(&mut self, me: NodeId, hard_state: HardState, mut rng: Rng) {
-        let file = self.old_file.as_ref().unwrap_or(&self.data);
-        let unsynced = file.end().saturating_sub(self.synced);
-        let lost = if rng.chance(0.3) { 0 } else { rng.below(unsynced + 1) };
-        let data = file.until(file.end() - lost, rng.fork());
-        let version = self.installed;
-        *self = Store {
-            synced: data.end(),
-            reported: data.end(),
-            data,
-            persistence: self.persistence,
-            session: self.session + 1,
-            must_be_intact: self.must_be_intact,
-            ..Store::open(me, hard_state, self.wanted, rng)
-        };
-        self.run_version(version);
-        let point = (self.persistence == Persistence::Snapshots).then(|| (replid(), self.end()));
-        self.notify(MemberEvent::Loaded(point));
-    }
-}
-
 /// Whether the manual lets the shard of these servers wait for GIVE-UP-DATA: none of them commits,
 /// and those that must be intact are no election quorum.
 pub fn has_lost_quorum(shard: &[&Store]) -> bool {
     let position = |store: &&&Store| (store.data.membership().map(|it| it.term), store.end());
-    let Some(best) = shard.iter().max_by_key(position) else { return false };
+    let bound = shard.iter().filter(|store| store.member.requires_quorum());
+    let Some(best) = bound.max_by_key(position) else { return false };
     let is_intact = |it: &&&Store| it.must_be_intact && it.data.lineage() == best.data.lineage();
     let intact: BTreeSet<NodeId> = shard.iter().filter(is_intact).map(|store| store.me).collect();
     let entry = best.data.membership().filter(|entry| !entry.lists.is_off());
-    shard.iter().any(|store| store.member.requires_quorum())
-        && !entry.is_some_and(|entry| entry.lists.has_quorum(&intact))
+    !entry.is_some_and(|entry| entry.lists.has_quorum(&intact))
         && !shard.iter().any(|store| store.commits())
 }

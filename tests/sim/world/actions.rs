@@ -6,7 +6,6 @@ use redpoll::cluster::{Action, Input};
 use super::saving::Save;
 use super::{Event, World};
 use crate::shared::Deployment;
-use crate::shared::log::Dataset;
 use crate::shared::store::RoleOrder;
 
 impl World {
@@ -47,10 +46,16 @@ impl World {
                 Action::Migration(order) => self.perform_migration(node, order),
                 Action::DropSlotKeys(slots) => self.drop_keys(node, &slots),
                 Action::ResumeWrites => self.nodes[node].writes_paused = false,
-                Action::DropAllKeys => self.store(node).data = Dataset::new(self.rng.fork()),
+                Action::DropAllKeys => self.drop_all_keys(node),
                 Action::Deliver { .. } | Action::PrimaryConfirmed => {}
             }
         }
+    }
+
+    fn drop_all_keys(&mut self, node: usize) {
+        let rng = self.rng.fork();
+        self.store(node).drop_data(rng);
+        self.store(node).link = None;
     }
 
     fn follow(&mut self, node: usize, primary: NodeId) {

@@ -9,10 +9,12 @@ use redpoll::cluster::nodes_conf::ranges;
 use redpoll::cluster::{Admin, Input};
 use redpoll::shard::VERSION;
 
-use super::World;
 use super::data::{SLOTS, slot_of};
+use super::{SimNode, World};
+use crate::disk::Disk;
 use crate::shared::aim::variant;
-use crate::shared::store::{Persistence, RoleOrder};
+use crate::shared::files::Persistence;
+use crate::shared::store::RoleOrder;
 use crate::shared::{Deployment, pick};
 
 /// The operator adds no node to a cluster of this size, unless a shard needs one.
@@ -164,7 +166,7 @@ impl World {
     /// Starts a node with the settings of `member`, and lets it meet that node.
     pub(super) fn join(&mut self, member: usize) -> bool {
         let node = self.add_node();
-        let persistence = self.stored(member).persistence;
+        let persistence = self.stored(member).file.persistence;
         self.store(node).configure(persistence);
         let version = self.stored(member).installed;
         self.store(node).run_version(version);
@@ -198,13 +200,14 @@ impl World {
             return false;
         }
         self.crash(node);
-        self.nodes[node].is_retired = true;
+        (self.nodes[node].is_retired, self.nodes[node].disk) = (true, Disk::default());
         self.tally.machines_lost += 1;
         true
     }
 
     fn return_machine(&mut self) -> bool {
-        let Some(node) = self.nodes.iter().rposition(|node| node.is_retired) else { return false };
+        let has_files = |node: &SimNode| node.is_retired && node.disk.durable_epochs() != (0, 0);
+        let Some(node) = self.nodes.iter().rposition(has_files) else { return false };
         self.nodes[node].is_retired = false;
         self.start(node);
         true
