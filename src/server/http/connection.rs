@@ -79,8 +79,7 @@ pub(super) async fn accept_all(listener: Listener, routes: Rc<Routes>) -> io::Re
         let context = settings.http_uses_tls().then(tls::current).and_then(Result::ok);
         let config = context.map(|context| Arc::clone(&context.clients));
         // Probes cannot present a client certificate, so they may use plain text.
-        let policy = AcceptPolicy::new(&settings, config, true);
-        AcceptPolicy { pending_max: policy.pending_max.min(CONNECTIONS_MAX), ..policy }
+        AcceptPolicy::new(&settings, config, true)
     };
     let (mut open, mut errors) = (Vec::<Open>::new(), AcceptErrors::default());
     loop {
