@@ -43,6 +43,8 @@ fn info_fields_become_metrics_in_base_units() {
     let metrics = Metrics::scrape(port);
     assert_eq!(metrics.value("acl_access_denied_auth_total"), 1.0);
     assert_eq!(metrics.types["redis_repl_flow_control_delay_seconds_total"], "counter");
+    assert_eq!(metrics.types["redis_slowlog_commands_time_seconds_total"], "counter");
+    assert_eq!(metrics.types["redis_slowlog_commands_time_seconds_max"], "gauge");
     assert_eq!(metrics.types["redis_cgroup_memory_limit_bytes"], "gauge");
     assert_eq!(metrics.get("tls_server_cert_expires_in_seconds"), None);
     let mut replica = TestServer::start(&["--replicaof", "127.0.0.1", &server.port().to_string()]);

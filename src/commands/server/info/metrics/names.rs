@@ -122,6 +122,10 @@ pub(super) fn metric_of(field: &Field) -> Option<Metric> {
     let is_omitted = OMITTED.iter().any(|prefix| field.name.starts_with(prefix));
     let (kind, is_size) = match field.source {
         _ if is_omitted => return None,
+        // CONFIG RESETSTAT resets a maximum, but it is no sum.
+        Source::Counter(_) | Source::Counted { .. } if field.name.ends_with("_max") => {
+            (Gauge, false)
+        }
         Source::Counter(_) | Source::Workers(_) | Source::Counted { .. } => (Counter, false),
         Source::Gauge(_) => (Gauge, false),
         Source::Bytes(_) => (Gauge, true),
@@ -152,7 +156,7 @@ pub(super) fn by_rule(field: &str, kind: Kind) -> Metric {
         };
     }
     // Prometheus reserves these endings.
-    words.pop_if(|word| *word == "total" || (kind == Gauge && matches!(*word, "count" | "sum")));
+    words.pop_if(|word| matches!(*word, "total" | "count" | "sum"));
     words.extend((kind == Counter).then_some("total"));
     Metric { name: words.join("_"), kind, divisor, names_primary: false }
 }
