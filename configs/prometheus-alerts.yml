@@ -74,6 +74,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The guarantee of min-replicas-to-ack is {{ $labels.state }} on {{ $labels.instance }}; see INFO replication"
+      - alert: RedpollShardRefusesWrites
+        expr: >-
+          redis_shard_problem{problem=~"no-election-quorum|no-write-quorum|members-lost|replacing"}
+          == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The shard of {{ $labels.instance }} refuses writes ({{ $labels.problem }}); see shard_remedy in INFO"
       - alert: RedpollSaveFailed
         expr: redis_rdb_last_bgsave_status == 0
         for: 1m

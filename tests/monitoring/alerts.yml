@@ -169,6 +169,19 @@ tests:
               summary: "The guarantee of min-replicas-to-ack is waiting on a:1; see INFO replication"
   - interval: 1m
     input_series:
+      - series: 'redis_shard_problem{job="redpoll",instance="a:1",problem="members-lost"}'
+        values: 1+0x70
+      - series: 'redis_shard_problem{job="redpoll",instance="b:1",problem="members-lost"}'
+        values: 0+0x70
+    alert_rule_test:
+      - alertname: RedpollShardRefusesWrites
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", problem: "members-lost", severity: "critical" }
+            exp_annotations:
+              summary: "The shard of a:1 refuses writes (members-lost); see shard_remedy in INFO"
+  - interval: 1m
+    input_series:
       - series: 'redis_rdb_last_bgsave_status{job="redpoll",instance="a:1"}'
         values: 0+0x70
       - series: 'redis_rdb_last_bgsave_status{job="redpoll",instance="b:1"}'

@@ -136,12 +136,14 @@ fn shard_state_shows_the_guarantee() {
     assert!(client.run("CLUSTER ADDSLOTSRANGE 0 16383").is_ok());
     let kept = || Metrics::scrape(port).get("shard_guarantee{state=\"kept\"}");
     eventually("the guarantee is configured", || kept() == Some(0.0));
+    eventually("a problem shows", || Metrics::scrape(port).sum("shard_problem") == 1.0);
     assert!(other.run(&format!("CLUSTER MEET 127.0.0.1 {}", primary.port())).is_ok());
     let replicate = format!("CLUSTER REPLICATE {}", client.run("CLUSTER MYID").text());
     eventually("the replica knows the primary", || other.run(&replicate).is_ok());
     eventually("the guarantee is active", || {
         kept() == Some(1.0) && Metrics::scrape(port).value("shard_members") == 2.0
     });
+    eventually("the problem ends", || Metrics::scrape(port).sum("shard_problem") == 0.0);
     let metrics = Metrics::scrape(port);
     assert_eq!((metrics.value("shard_acks_needed"), metrics.sum("shard_guarantee")), (1.0, 1.0));
 }

@@ -26,7 +26,9 @@ pub(super) fn write(out: &mut Exposition, view: &ClusterView, migrations: Option
         String::from_utf8_lossy(report.reply(topic, false).text().unwrap_or_default()).into_owned()
     };
     for (field, value) in text(Topic::Info).lines().filter_map(|line| line.split_once(':')) {
-        let Some(value) = parse(value) else { continue };
+        // The shard's fields repeat those of INFO.
+        let is_repeated = field.starts_with("cluster_shard_");
+        let Some(value) = parse(value).filter(|_| !is_repeated) else { continue };
         let (name, kind) = match field {
             "cluster_stats_messages_sent" => ("cluster_messages_sent_total".into(), Kind::Gauge),
             "cluster_stats_messages_received" => {

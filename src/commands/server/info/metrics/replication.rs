@@ -6,6 +6,7 @@ use super::exposition::{Exposition, Kind, Number};
 use crate::commands::server::info::reading::Reading;
 use crate::replication::Phase;
 use crate::replication::sync::Replica;
+use crate::shard::Problem;
 use crate::state::Server;
 
 /// The states of the durability guarantee, as `shard_promise` shows them.
@@ -71,6 +72,11 @@ fn write_shard(out: &mut Exposition, server: &Server) {
     let mut family = out.family("shard_guarantee", Kind::Gauge, help);
     for state in GUARANTEES {
         family.sample(&[("state", state)], state == shard.guarantee);
+    }
+    let help = "1 for the shard's current problem; INFO has shard_reason and shard_remedy.";
+    let mut family = out.family("shard_problem", Kind::Gauge, help);
+    for problem in Problem::NAMES {
+        family.sample(&[("problem", problem)], problem == shard.problem_name());
     }
     if let Some(term) = shard.term {
         out.gauge("shard_term", "The term that this node leads, follows or voted in.", term.number);
