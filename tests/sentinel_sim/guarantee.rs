@@ -103,7 +103,6 @@ fn survive(seed: u64) -> Coverage {
 
 /// Run with `--nocapture` to see the coverage.
 #[test]
-#[ignore = "needs log positions in data files"]
 fn no_fault_or_change_loses_a_write_or_stops_the_group() {
     let runs = for_each_seed(survive);
     let (count, coverage) = (runs.len() as u64, Coverage::sum(runs));

@@ -57,6 +57,23 @@ fn a_shard_resumes_after_a_clean_shutdown_of_all_members() {
     world.run_until("the guarantee is active again", Millis::from_secs(30), is_settled);
 }
 
+#[test]
+fn a_replica_without_the_setting_stays_connected() {
+    let mut world = with_guarantee(4);
+    world.settings.replicas_to_ack = 0;
+    let node = world.add_node();
+    world.meet(node, 0);
+    world.run(SECOND);
+    world.admin(node, &Admin::Replicate(world.id(0).to_string())).expect("an empty node");
+    world.run(SECOND);
+    // A member that reconnects makes the primary repeat its membership entry.
+    world.shut_down_for(3, Millis(1));
+    world.run(SECOND);
+    let resyncs = world.aim.coverage.reached("partial resync");
+    world.run(SECOND);
+    assert_eq!(world.aim.coverage.reached("partial resync"), resyncs);
+}
+
 /// The guarantee is restarted, and one replica is partitioned at a random point of that. It returns
 /// just when the cluster might elect it. Random faults follow.
 fn begin_without_a_replica(seed: u64) {

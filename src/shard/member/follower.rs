@@ -204,9 +204,9 @@ impl Member {
     fn may_acknowledge(&self) -> bool {
         let State::Follower { term, .. } = self.state else {
             // When the primary turns the guarantee on, the replica must reconnect to learn its
-            // term.
-            let is_off = |entry: &MembershipEntry| entry.lists.is_off();
-            return !self.hard_state.requires_quorum && self.entry.as_ref().is_none_or(is_off);
+            // term. A replica without the setting would never learn it.
+            let is_off = self.entry.as_ref().is_none_or(|entry| entry.lists.is_off());
+            return !self.hard_state.requires_quorum && (is_off || self.environment.wanted == 0);
         };
         // Entries of a later term are acknowledged only on a link that was opened in that term.
         let is_of_term = self.entry.as_ref().is_none_or(|entry| entry.term <= term);

@@ -79,7 +79,7 @@ impl World {
         }
     }
 
-    pub(super) fn meet(&mut self, node: usize, other: usize) {
+    pub fn meet(&mut self, node: usize, other: usize) {
         let ip = self.nodes[other].ip.clone();
         self.order(node, &Admin::Meet { ip, port: 6379, bus_port: 16379 });
     }
