@@ -169,9 +169,11 @@ fn ask_redirect_waits_until_replicas_acknowledge_the_deletion() {
     replica.pause();
     let moved = source.client().run(&migrate("{b}2"));
     assert!(moved.is_error_of("NOACK"), "{moved}");
-    assert!(source.client().run("GET {b}2").is_error_of("TRYAGAIN"));
-    assert!(source.client().run("SET {b}2 other").is_error_of("TRYAGAIN"));
+    assert_eq!(source.client().run("GET {b}2").text(), "value", "the key has not moved");
+    assert!(source.client().run("GET {b}1").is_error_of("TRYAGAIN"));
+    assert!(source.client().run("SET {b}1 other").is_error_of("TRYAGAIN"));
     replica.resume();
+    eventually("the key moves", || !source.client().run(&migrate("{b}2")).is_error());
     eventually("the replica knows", || source.client().run("GET {b}2").to_string() == asks);
     for node in [source, &replica] {
         expect_ok(node, "CONFIG SET min-replicas-to-ack 0");

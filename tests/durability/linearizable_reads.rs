@@ -26,9 +26,18 @@ fn deposed_or_isolated_primary_reports_no_state() {
         aof_size() == Some(before)
     });
 
+    cluster.shard.iter().for_each(|replica| replica.pause());
+    assert!(client.run("CONFIG SET min-replicas-ack-timeout 50").is_ok());
+    let (read, retry) = (client.run("GET k"), client.run("SETNX k other"));
+    cluster.shard.iter().for_each(|replica| replica.resume());
+    assert!(read.is_error_of("TRYAGAIN") && retry.is_error_of("NOACK"), "{read}, {retry}");
+    cluster.shard.insert(at, old);
+    cluster.wait_until_guaranteed();
+    let old = cluster.shard.remove(at);
+
     old.pause();
     ask(&cluster, &["SET", "k", "new"]);
-    // The old primary wakes up with these requests, and with no news of its successor.
+    // The old primary wakes up with these requests, and no node answers it.
     cluster.nodes().for_each(|node| node.pause());
     let requests = [
         encode(&["CONFIG", "SET", "min-replicas-ack-timeout", "100"]),
