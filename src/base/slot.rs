@@ -185,18 +185,31 @@ impl SlotSet {
     /// The slots that are not in `other`.
     #[must_use]
     pub fn without(&self, other: &SlotSet) -> SlotSet {
+        if self.is_empty() || self == other {
+            return SlotSet::empty();
+        }
+        if other.is_empty() {
+            return self.clone();
+        }
         SlotSet::from_bytes(&std::array::from_fn(|at| self.0[at] & !other.0[at]))
     }
 
     /// The slots that are in either set.
     #[must_use]
     pub fn union(&self, other: &SlotSet) -> SlotSet {
-        SlotSet::from_bytes(&std::array::from_fn(|at| self.0[at] | other.0[at]))
+        match (self.is_empty(), other.is_empty()) {
+            (true, _) => other.clone(),
+            (_, true) => self.clone(),
+            _ => SlotSet::from_bytes(&std::array::from_fn(|at| self.0[at] | other.0[at])),
+        }
     }
 
     /// The slots that are in both sets.
     #[must_use]
     pub fn intersection(&self, other: &SlotSet) -> SlotSet {
+        if self.is_empty() || other.is_empty() {
+            return SlotSet::empty();
+        }
         SlotSet::from_bytes(&std::array::from_fn(|at| self.0[at] & other.0[at]))
     }
 

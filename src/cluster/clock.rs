@@ -52,6 +52,7 @@ impl Machine {
         self.takeover_wait.rewind(now);
         self.persisted.rewind(now);
         self.jobs.rewind(now);
+        self.transfers.rewind(now);
         self.lease.rewind(now, self.settings.node_timeout);
         self.probes.values_mut().for_each(|probe| probe.rewind(now));
     }

@@ -95,6 +95,8 @@ bitflags! {
         /// The sender understands shard messages. A redpoll flag, in a byte that Redis and Valkey
         /// leave unused.
         const SHARD_MESSAGES = 1 << 15;
+        /// The sender's shard keeps its slots in its log, and understands transfer messages.
+        const SLOT_LOG = 1 << 12;
     }
 }
 

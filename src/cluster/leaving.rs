@@ -85,6 +85,7 @@ impl Machine {
         self.table.me().slot_count == 0
             && self.table.importing.is_empty()
             && self.table.arriving.is_empty()
+            && self.slot_state().is_none_or(|state| state.is_drained())
     }
 
     /// The pending move, as the member needs to know it.

@@ -18,8 +18,10 @@
 //!   depends on the save, so a vote is never sent before it is persisted.
 //! - If [`Machine::awaited_save`] names a save, the driver defers the reply to the admin command
 //!   until that save completes. If the save fails, it replies with an error instead.
+//! - If [`Machine::awaited_command`] names a number, the reply to the admin command comes from
+//!   [`Machine::take_command_replies`] instead, after that or a later step.
 //! - The driver answers a `StopReplicating` with one `Promoted`, once replication has switched
-//!   role.
+//!   role. It ticks the shard member first, so that the new claim agrees with the log.
 //! - It answers every `Connect` and `Reconnect` with one `Connected` or `ConnectFailed`, within the
 //!   node timeout.
 //! - It assigns link IDs and never reuses one. It reports the end of a link with one `Closed`,
@@ -54,6 +56,7 @@ use super::frame::KINDS;
 use super::io::{Action, Input};
 use super::lease::Lease;
 use super::migration::Jobs;
+use super::migration::transfer::Transfers;
 use super::node_table::NodeTable;
 use super::nodes_conf::{self, Saved};
 use super::persisted_state::PersistedState;
@@ -115,6 +118,7 @@ pub struct Machine {
     pub(super) bridge: ShardBridge,
     pub(super) lease: Lease,
     pub(super) jobs: Jobs,
+    pub(super) transfers: Transfers,
     pub(super) pending: Pending,
     pub(super) outbox: Vec<Action>,
     pub(super) next_cron: Millis,
@@ -164,6 +168,7 @@ impl Machine {
             bridge: ShardBridge::open(&saved.hard_state),
             lease: Lease::endless(),
             jobs: Jobs::default(),
+            transfers: Transfers::default(),
             pending: Pending {
                 save: true,
                 sync: true,
@@ -269,6 +274,7 @@ impl Machine {
     /// Ends a step: updates the cluster state, then emits `Persist`, the view and all other
     /// actions.
     pub(super) fn finish(&mut self, out: &mut Vec<Action>) {
+        self.advance_commands();
         if self.pending.view {
             self.review_jobs();
         }
@@ -283,11 +289,11 @@ impl Machine {
             out.push(Action::ViewChanged(Arc::new(self.view())));
         }
         if !self.pending.lost.is_empty() {
-            let lost = std::mem::take(&mut self.pending.lost);
             if !self.bridge.is_loaded {
-                lost.iter().for_each(|slot| self.bridge.lost_before.insert(slot));
+                self.bridge.lost_before = self.bridge.lost_before.union(&self.pending.lost);
             }
-            out.push(Action::DropSlotKeys(lost));
+            let lost = self.take_deletable_slots();
+            out.extend((!lost.is_empty()).then_some(Action::DropSlotKeys(lost)));
         }
         out.append(&mut self.outbox);
     }

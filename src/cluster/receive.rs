@@ -55,6 +55,7 @@ impl Machine {
                 self.on_update(node, config_epoch, &slots);
             }
             (Some(sender), Body::MfStart) => self.manual_failover_requested(sender, link),
+            (Some(sender), Body::Transfer(message)) => self.on_transfer_message(sender, message),
             (Some(_), Body::Module | Body::Unknown(_)) => {}
         }
     }

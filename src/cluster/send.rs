@@ -32,7 +32,7 @@ impl Machine {
     pub(super) fn header(&self) -> Header {
         let (me, claim) = (self.table.me(), self.claim());
         let (port, other_port) = me.address.wire_ports(false);
-        let mut message_flags = self.shard_message_flag();
+        let mut message_flags = self.shard_message_flag() | self.slot_log_flag();
         message_flags.set(MessageFlags::PAUSED, is_paused(self));
         Header {
             port,

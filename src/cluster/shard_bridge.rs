@@ -211,7 +211,7 @@ impl Machine {
                 None => info!("no longer waiting for shard votes"),
             }
         }
-        let messages = std::mem::take(&mut output.messages);
+        let (messages, slots) = (std::mem::take(&mut output.messages), output.slots.take());
         self.bridge.output = output;
         let hard_state = &self.bridge.output.hard_state;
         if self.bridge.submitted.as_ref() != Some(hard_state) {
@@ -221,6 +221,9 @@ impl Machine {
         }
         for (to, message) in messages {
             self.send_shard_message(to, message);
+        }
+        if let Some(status) = slots {
+            self.on_slot_status(status);
         }
         if let Some(leader) = self.bridge.output.follow.take() {
             self.follow_leader(leader);

@@ -85,6 +85,11 @@ pub struct ClusterView {
     pub importers: Vec<(u64, JobId)>,
     /// An atomic slot migration from this node is in progress.
     pub is_exporting: bool,
+    /// The shard's log records its slots.
+    pub has_slot_log: bool,
+    /// The slots that the log owns, has released or imports. Their keys must not be deleted,
+    /// whatever node the slot map names.
+    pub held: SlotSet,
     pub preferred_endpoint_type: EndpointType,
     pub allow_reads_when_down: bool,
     pub allow_pubsubshard_when_down: bool,
@@ -193,6 +198,7 @@ impl Machine {
             owners.resize(owners.len() + count, index);
         }
         self.unsettled_slots().for_each(|slot| owners[slot.index()] = NodeIndex::NONE);
+        self.unserved_slots().iter().for_each(|slot| owners[slot.index()] = NodeIndex::NONE);
         let open = |slots: &BTreeMap<Slot, NodeId>| {
             slots.iter().filter_map(|(slot, id)| Some((*slot, index_of(*id)?))).collect()
         };
@@ -209,6 +215,8 @@ impl Machine {
             arriving: self.hidden_slots(),
             importers: self.importers().collect(),
             is_exporting: self.is_exporting(),
+            has_slot_log: self.slot_state().is_some(),
+            held: self.held_slots(),
             nodes: nodes.iter().map(|node| ViewNode::of(node)).collect(),
             preferred_endpoint_type: self.settings.preferred_endpoint_type,
             allow_reads_when_down: self.settings.allow_reads_when_down,

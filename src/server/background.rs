@@ -146,7 +146,7 @@ fn is_lost(view: &ClusterView, slot: Slot) -> bool {
     // A replica has the keys that its primary has.
     let is_replica = view.my_primary.is_some();
     let is_coming = view.importing_from(slot).is_some() || view.arriving.contains(slot);
-    !is_replica && !view.is_mine(slot) && !is_coming
+    !is_replica && !view.is_mine(slot) && !is_coming && !view.held.contains(slot)
 }
 
 #[cfg(test)]

@@ -3,7 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::{LogPosition, MembershipEntry, ParseError};
+use super::slots::{SlotEntry, SlotState};
+use super::{LogPosition, MembershipEntry, ParseError, RECORD_PREFIX};
 use crate::base::{NodeId, ReplId};
 
 /// The state that the log's entries have built up to some offset. Text form: one line for each part
@@ -12,13 +13,21 @@ use crate::base::{NodeId, ReplId};
 pub struct LogState {
     /// The latest membership entry.
     pub entry: Option<MembershipEntry>,
+    /// The slot state. It counts only if its group is the active one of `entry`.
+    pub slots: Option<SlotState>,
 }
 
 impl LogState {
     /// Applies the next entry of the log, given as the argument of its PING. Like a replica, this
     /// skips an entry that it cannot parse.
     pub fn apply(&mut self, text: &str) {
-        if let Ok(entry) = text.parse() {
+        if let Some(record) = text.strip_prefix(RECORD_PREFIX) {
+            match (record.parse(), &mut self.slots) {
+                (Ok(SlotEntry::State(state)), _) => self.slots = Some(*state),
+                (Ok(entry), Some(state)) => state.apply(&entry),
+                _ => {}
+            }
+        } else if let Ok(entry) = text.parse() {
             self.entry = Some(entry);
         }
     }
@@ -26,7 +35,8 @@ impl LogState {
 
 impl fmt::Display for LogState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.entry.iter().try_for_each(|entry| writeln!(f, "entry {entry}"))
+        self.entry.iter().try_for_each(|entry| writeln!(f, "entry {entry}"))?;
+        self.slots.iter().try_for_each(|slots| writeln!(f, "slots {slots}"))
     }
 }
 
@@ -37,6 +47,7 @@ impl FromStr for LogState {
         for line in text.lines() {
             match line.split_once(' ').ok_or(ParseError)? {
                 ("entry", entry) => state.entry = Some(entry.parse()?),
+                ("slots", slots) => state.slots = Some(slots.parse()?),
                 _ => return Err(ParseError),
             }
         }

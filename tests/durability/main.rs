@@ -15,6 +15,7 @@ mod redis_replicas;
 mod replication_user;
 mod restarts;
 mod shards;
+mod slot_transfer;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;

@@ -33,6 +33,11 @@ impl Machine {
         let slots = self.check_slots(slots, |slot| {
             self.table.owner_id(slot).map(|_| AdminError::SlotBusy(slot))
         })?;
+        if self.add_to_log(&slots)? {
+            info!(slots = slots.len(), ranges = %ranges_for_log(&slots),
+                "slots added by an operator");
+            return Ok(Value::ok());
+        }
         let me = self.my_id();
         for slot in slots.iter() {
             self.table.assign(slot, me);
@@ -46,6 +51,7 @@ impl Machine {
             Some(_) => None,
             None => Some(AdminError::SlotUnassigned(slot)),
         })?;
+        self.remove_from_log(&slots)?;
         slots.iter().for_each(|slot| self.table.unassign(slot));
         Ok(self.slots_changed("deleted", &slots))
     }
@@ -55,6 +61,7 @@ impl Machine {
             return Err(AdminError::FlushWithKeys);
         }
         let slots = self.table.me().slots.clone();
+        self.remove_from_log(&Slot::all().collect())?;
         self.table.unassign_all(self.my_id());
         Ok(self.slots_changed("flushed", &slots))
     }
@@ -77,7 +84,11 @@ impl Machine {
         cx: AdminContext<'_>,
     ) -> Result<Value, AdminError> {
         self.no_job_runs()?;
-        match validate_set_slot(&self.table, slot, action, || cx.keys.count_in_slot(slot))? {
+        let change = validate_set_slot(&self.table, slot, action, || cx.keys.count_in_slot(slot))?;
+        if self.set_in_log(slot, change, cx.keys.count_in_slot(slot) == 0)? {
+            return Ok(Value::ok());
+        }
+        match change {
             Change::Migrate(target) => drop(self.table.migrating.insert(slot, target)),
             Change::Import(source) => drop(self.table.importing.insert(slot, source)),
             Change::Close => self.close_slot(slot),

@@ -4,7 +4,8 @@ use bytes::Bytes;
 
 use super::{
     Body, EXTENSIONS_LEN_MAX, Extension, Frame, GOSSIP_LEN, GossipEntry, HEADER_LEN, Header,
-    Heartbeat, HeartbeatKind, IP_LEN, Kind, Message, SHARD_MESSAGE, UNKNOWN_LEN_MAX,
+    Heartbeat, HeartbeatKind, IP_LEN, Kind, Message, SHARD_MESSAGE, TRANSFER_MESSAGE,
+    UNKNOWN_LEN_MAX,
 };
 use crate::base::{ConfigEpoch, Epoch, NodeId, SlotSet};
 use crate::cluster::flags::{MessageFlags, NodeFlags};
@@ -174,7 +175,12 @@ fn decode_body(
         }
         Some(Kind::MfStart) => Body::MfStart,
         Some(Kind::Module) => return Ok(Body::Module),
-        None if wire_type == SHARD_MESSAGE => return Ok(decode_shard_message(reader)),
+        None if wire_type == SHARD_MESSAGE => {
+            return Ok(decode_text(reader).map_or(Body::Unknown(wire_type), Body::ShardMessage));
+        }
+        None if wire_type == TRANSFER_MESSAGE => {
+            return Ok(decode_text(reader).map_or(Body::Unknown(wire_type), Body::Transfer));
+        }
         None => return Ok(Body::Unknown(wire_type)),
     };
     match reader.rest() {
@@ -216,11 +222,10 @@ fn decode_gossip(reader: &mut Reader<'_>) -> Result<GossipEntry, FrameError> {
     Ok(GossipEntry { node, ping_sent_s, pong_received_s, ip, port, bus_port, flags, other_port })
 }
 
-/// Decodes a shard message. One that does not parse is assumed to be from a later version.
-fn decode_shard_message(reader: &mut Reader<'_>) -> Body {
+/// Decodes a message in text form. One that does not parse is assumed to be from a later version.
+fn decode_text<T: std::str::FromStr>(reader: &mut Reader<'_>) -> Option<T> {
     let text = reader.take(reader.rest()).ok().and_then(|text| std::str::from_utf8(text).ok());
-    let message = text.and_then(|text| text.parse().ok());
-    message.map_or(Body::Unknown(SHARD_MESSAGE), Body::ShardMessage)
+    text?.parse().ok()
 }
 
 fn decode_message(reader: &mut Reader<'_>, bytes: &Bytes) -> Result<Message, FrameError> {

@@ -81,6 +81,7 @@ fn put_body(out: &mut Vec<u8>, body: &Body) {
         Body::ShardMessage(shard_message) => {
             out.extend_from_slice(shard_message.to_string().as_bytes())
         }
+        Body::Transfer(message) => out.extend_from_slice(message.to_string().as_bytes()),
         Body::AuthRequest | Body::AuthAck | Body::MfStart | Body::Module | Body::Unknown(_) => {}
     }
 }

@@ -31,6 +31,7 @@ mod tests;
 use bytes::Bytes;
 
 use super::flags::{MessageFlags, NodeFlags};
+use super::migration::TransferMessage;
 use crate::base::{ConfigEpoch, Epoch, NodeId, SlotSet};
 use crate::shard::ShardMessage;
 
@@ -53,6 +54,8 @@ pub const UNKNOWN_LEN_MAX: usize = 1024 * 1024;
 /// The frame type of shard messages, far from the types that Redis and Valkey use. It is sent only
 /// to nodes that advertise support, and CLUSTER INFO does not count it.
 pub const SHARD_MESSAGE: u16 = 0x7270;
+/// The frame type of transfer messages, for which the same holds.
+pub const TRANSFER_MESSAGE: u16 = 0x7272;
 
 /// The number of frame types that have a name.
 pub const KINDS: usize = 11;
@@ -187,6 +190,8 @@ pub enum Body {
     Module,
     /// A shard message, from one member of a shard to another.
     ShardMessage(ShardMessage),
+    /// A message about an ownership transfer, from the primary of one shard to that of another.
+    Transfer(TransferMessage),
     /// A frame of unknown type, which is ignored.
     Unknown(u16),
 }
@@ -247,6 +252,7 @@ impl Body {
             Body::MfStart => Kind::MfStart,
             Body::Module => Kind::Module,
             Body::ShardMessage(_) => return SHARD_MESSAGE,
+            Body::Transfer(_) => return TRANSFER_MESSAGE,
             Body::Unknown(number) => return *number,
         };
         kind as u16

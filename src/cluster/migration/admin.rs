@@ -5,6 +5,7 @@ use crate::base::number::parse_i64;
 use crate::base::{ConfigEpoch, JobId, NodeId, Slot, SlotSet};
 use crate::cluster::admin::AdminError;
 use crate::cluster::nodes_conf::ranges;
+use crate::shard::slots::TransferId;
 
 /// The slots that MIGRATESLOTS sends to one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +27,8 @@ pub enum SourceMessage {
     Paused,
     /// The source's config epoch. The target must claim the slots with a higher one.
     Epoch(ConfigEpoch),
+    /// The ownership transfer that the grant belongs to.
+    Transfer(TransferId),
     /// The source has granted the slots, and this node's replicas know of it.
     Granted,
     /// The source has disconnected, or one of its commands has failed.
@@ -47,6 +50,8 @@ pub enum Command {
     Report,
     /// Cancels the named exports, or all.
     Cancel(Vec<String>),
+    /// Cancels them even if the target's decision is unknown, which may lose acknowledged writes.
+    GiveUp(Vec<String>),
     /// Redis' form: this node fetches the slots.
     Import(SlotSet),
     /// Cancels one import of that form, or all.
@@ -74,6 +79,11 @@ pub enum Command {
     Replicated(ImportEvent),
     /// The dataset was flushed.
     Flushed,
+    /// The result of [`Order::CountKeys`](super::Order::CountKeys).
+    KeysCounted {
+        slot: Slot,
+        is_empty: bool,
+    },
 }
 
 impl ImportEvent {

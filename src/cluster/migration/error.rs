@@ -65,4 +65,24 @@ pub enum JobError {
     ExportInProgress,
     #[error("Slot import in progress.")]
     ImportInProgress,
+    #[error(
+        "This node cannot change the slots in its shard's log now: it awaits a failover or votes"
+    )]
+    NotLeader,
+    #[error("The shard has not committed the change. It may still take effect: repeat the command")]
+    NotCommitted,
+    #[error("The change is committed, but the cluster node config is not saved yet")]
+    NotSaved,
+    #[error("The durability guarantee of this shard is still starting: see shard_awaits in INFO")]
+    GuaranteeStarting,
+    #[error("The ownership transfer of slot {0} awaits the decision of its target")]
+    TransferOpen(Slot),
+    #[error("The log of this shard owns slot {0}: name the owner with CLUSTER SETSLOT NODE first")]
+    OwnedInLog(Slot),
+    #[error("The log of the target's shard still has slot {0}: an open transfer, or a conflict")]
+    StillHeld(Slot),
+    #[error("The owner of slot {0} has not released it. If it is lost, use DELSLOTS and ADDSLOTS")]
+    NotReleased(Slot),
+    #[error("The owner of slot {0} still holds keys for it")]
+    SourceHasKeys(Slot),
 }

@@ -51,6 +51,10 @@ impl Machine {
         if owner != Some(self.my_id()) {
             return Err(JobError::NotMine);
         }
+        let unowned = self.slot_state().map(|state| slots.without(&state.owned));
+        if let Some(slot) = unowned.and_then(|slots| slots.iter().next()) {
+            return Err(JobError::AlreadyMigrating(slot));
+        }
         let is_going = |slot| self.jobs.running().any(|job| job.slots.contains(slot));
         match slots.iter().find(|slot| is_going(*slot)) {
             Some(slot) => Err(JobError::AlreadyMigrating(slot)),
@@ -95,6 +99,14 @@ impl Machine {
         }
         match event {
             ExportEvent::Alive => {}
+            ExportEvent::TargetLog(log) if stage == Stage::Paused => job.target_log = Some(log),
+            ExportEvent::TargetLog(_) => {}
+            // Whatever the connection reports, only the target's log ends this job.
+            ExportEvent::Refused(reason) | ExportEvent::Lost(reason) if job.awaits_decision() => {
+                job.message = reason;
+                self.ask_soon(id);
+            }
+            _ if job.awaits_decision() => {}
             ExportEvent::Progress(progress) => job.progress = progress,
             ExportEvent::Reached(reached) => self.enter_stage(id, reached),
             ExportEvent::WantsPause if stage == Stage::Replicating => {
@@ -143,6 +155,13 @@ impl Machine {
         let me = self.my_id();
         let Some(job) = self.jobs.get_mut(id) else { return };
         let (slots, target, is_given) = (job.slots.clone(), job.target, job.is_granted());
+        if job.awaits_decision() {
+            if self.table.me().is_replica() {
+                let message = "A failover occurred: the new primary completes or aborts the export";
+                self.end_job(id, Stage::Failed, message);
+            }
+            return;
+        }
         let owned_by =
             |owner: NodeId| slots.iter().all(|slot| self.table.owner_id(slot) == Some(owner));
         if owned_by(me) && self.table.me().is_primary() {
@@ -165,6 +184,7 @@ impl Machine {
         let Some(job) = self.jobs.get_mut(id) else { return };
         let (waited, silent) = (now.since(job.since), now.since(job.last_received));
         match job.stage {
+            _ if job.awaits_decision() => {}
             Stage::Granted | Stage::Unsettled => self.tick_grant(id),
             Stage::TakingBack => {}
             Stage::Paused if waited > pause_max => {
@@ -181,6 +201,10 @@ impl Machine {
     /// Cancels the named exports, or all if `names` is empty.
     pub(super) fn cancel_jobs(&mut self, names: &[String]) -> Result<Value, AdminError> {
         for id in self.exports_named(names)? {
+            if self.jobs.get_mut(id).is_some_and(|job| job.awaits_decision()) {
+                self.ask_soon(id);
+                continue;
+            }
             match self.jobs.get_mut(id).map(|job| job.stage) {
                 // The operator accepts the loss of any writes that the target has served.
                 Some(Stage::Unsettled) => self.take_back(id),

@@ -11,7 +11,7 @@ use tracing::warn;
 
 use super::import_state::ImportStates;
 use super::{ExportCommand, ImportState, Job, Order, Side, Stage};
-use crate::base::{ConfigEpoch, Epoch, JobId, NodeId, Slot, SlotSet};
+use crate::base::{ConfigEpoch, Epoch, JobId, Millis, NodeId, Slot, SlotSet};
 use crate::cluster::Action;
 use crate::cluster::flags::NodeFlags;
 use crate::cluster::machine::Machine;
@@ -28,9 +28,13 @@ impl Machine {
             self.end_job(id, Stage::Failed, "A failover occurred during slot export");
             return;
         }
+        if self.slot_state().is_some() {
+            return self.release_export(id);
+        }
         let (epoch, now) = (self.table.me().config_epoch, self.now);
         if let Some(job) = self.jobs.get_mut(id) {
-            (job.granted_in, job.last_received) = (epoch, now);
+            (job.granted_in, job.last_received, job.is_outside_guarantee) = (epoch, now, true);
+            job.target_log = None;
         }
         self.enter_stage(id, Stage::Granted);
         self.defer_until_saved(Action::Migration(Order::Export(id, ExportCommand::Grant(epoch))));
@@ -58,7 +62,7 @@ impl Machine {
         for job in self.given().filter(|job| job.granted_in < epoch) {
             job.slots.iter().for_each(|slot| slots.remove(slot));
         }
-        slots
+        self.released_before(epoch).into_iter().fold(slots, |slots, gone| slots.without(gone))
     }
 
     /// The slots that this node has granted to the shard of `subject`, which claims them in
@@ -69,14 +73,14 @@ impl Machine {
         given.flat_map(|job| job.slots.iter()).collect()
     }
 
-    /// The unresolved grants, in the form that is persisted.
+    /// The unresolved grants, in the form that is persisted. The shard's log has the others.
     pub(in crate::cluster) fn grants(&self) -> ImportStates {
         let grant = |job: &Job| ImportState {
             peer: job.target,
             slots: job.slots.clone(),
             granted: Some(job.granted_in),
         };
-        self.given().map(|job| (job.id, grant(job))).collect()
+        self.given().filter(|job| !job.is_logged).map(|job| (job.id, grant(job))).collect()
     }
 
     /// Restores the unresolved grants after a restart: another node may own these slots.
@@ -90,7 +94,8 @@ impl Machine {
 
     /// Granted slots whose target is unreachable. Clients get an error instead of waiting.
     pub(in crate::cluster) fn unsettled_slots(&self) -> impl Iterator<Item = Slot> {
-        self.given().filter(|job| job.stage == Stage::Unsettled).flat_map(|job| job.slots.iter())
+        let jobs = self.given().filter(|job| job.stage == Stage::Unsettled);
+        jobs.flat_map(|job| job.slots.iter()).filter(|slot| self.table.me().slots.contains(*slot))
     }
 
     /// The node that would claim the slots granted to `target`: the target, or its replacement.
@@ -103,11 +108,16 @@ impl Machine {
         Some(replacement.unwrap_or(self.table.primary_of(node)))
     }
 
+    /// How long clients wait for granted slots whose target is silent.
+    pub(super) fn grant_timeout(&self) -> Millis {
+        self.settings.job_pause_max.max(self.settings.twice_timeout())
+    }
+
     /// Periodic check of an export whose granted slots no node has claimed yet.
     pub(super) fn tick_grant(&mut self, id: JobId) {
         let now = self.now;
         let is_in_touch = !self.is_lease_expired() && now < self.lease();
-        let timeout = self.settings.job_pause_max.max(self.settings.twice_timeout());
+        let timeout = self.grant_timeout();
         let Some(job) = self.jobs.get_mut(id) else { return };
         // While this node was paused or partitioned it may have missed the claim, so the wait
         // restarts.
@@ -135,10 +145,14 @@ impl Machine {
     /// Takes back unclaimed slots, with an epoch that overrides any claim the target has made.
     pub(super) fn take_back(&mut self, id: JobId) {
         warn!(job = %id, "migration target did not claim the slots in time: taking them back");
+        self.take_overriding_epoch();
+        self.enter_stage(id, Stage::TakingBack);
+    }
+
+    pub(super) fn take_overriding_epoch(&mut self) {
         let highest = self.table.max_epoch(self.current_epoch);
         self.defer_claims(true);
         self.take_epoch(Epoch(highest.saturating_add(EPOCHS_BEYOND)));
-        self.enter_stage(id, Stage::TakingBack);
     }
 
     /// Called once slot ownership is persisted: this node resumes its claim to the slots that it

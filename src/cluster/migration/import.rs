@@ -36,6 +36,9 @@ impl Machine {
         if slots.iter().any(|slot| self.table.owner_id(slot) != Some(source)) {
             return Err(JobError::OtherOwner.into());
         }
+        if let Some(slot) = slots.intersection(&self.held_slots()).iter().next() {
+            return Err(JobError::StillHeld(slot).into());
+        }
         let arriving = super::import_state::slots_of(&self.table.arriving);
         let is_named = self.jobs.is_running(id);
         if is_named || slots.iter().any(|slot| arriving.contains(slot)) {
@@ -47,6 +50,18 @@ impl Machine {
         self.table.arriving.insert(id, ImportState { peer: source, slots, granted: None });
         self.save_durably();
         Ok(Value::ok())
+    }
+
+    /// Asks the source to pause its writes, once this shard may take slots.
+    fn request_pause(&mut self, id: JobId, client: u64) {
+        if !self.may_take_slots() {
+            return;
+        }
+        self.enter_stage(id, Stage::WaitingForPaused);
+        if self.jobs.is_task(id) {
+            self.order(Order::SendToSource { client, message: TargetMessage::RequestFunctions });
+        }
+        self.order(Order::SendToSource { client, message: TargetMessage::RequestPause });
     }
 
     /// Handles a control message from the source, or the loss of its connection.
@@ -65,18 +80,23 @@ impl Machine {
             (SourceMessage::Epoch(epoch), _) => self.on_source_epoch(id, epoch),
             (SourceMessage::Ack, _) => {}
             (SourceMessage::SnapshotEof, Stage::WaitingForAck | Stage::ReceivingSnapshot) => {
-                self.enter_stage(id, Stage::WaitingForPaused);
-                if self.jobs.is_task(id) {
-                    self.order(Order::SendToSource {
-                        client,
-                        message: TargetMessage::RequestFunctions,
-                    });
-                }
-                self.order(Order::SendToSource { client, message: TargetMessage::RequestPause });
+                self.enter_stage(id, Stage::WaitingForGuarantee);
+                self.request_pause(id, client);
             }
             (SourceMessage::Paused, Stage::WaitingForPaused) => {
                 self.enter_stage(id, Stage::Requested);
+                if let Some(log) = self.slot_state().map(|state| state.id) {
+                    self.order(Order::SendToSource {
+                        client,
+                        message: TargetMessage::SlotLog(log),
+                    });
+                }
                 self.order(Order::SendToSource { client, message: TargetMessage::RequestFailover });
+            }
+            (SourceMessage::Transfer(transfer), Stage::Requested) => {
+                if let Some(job) = self.jobs.get_mut(id) {
+                    job.transfer = Some(transfer);
+                }
             }
             (SourceMessage::Granted, Stage::Requested) => self.take_granted(id),
             (SourceMessage::Broken(reason), _) => self.end_job(id, Stage::Failed, &reason),
@@ -96,11 +116,17 @@ impl Machine {
     fn take_granted(&mut self, id: JobId) {
         let Some(job) = self.jobs.get_mut(id) else { return };
         let (slots, asked, given_in) = (job.slots.clone(), job.since, job.granted_in);
-        let is_late = self.now.since(asked) > self.settings.half_timeout();
+        let is_transfer = job.transfer.is_some();
+        job.is_outside_guarantee = !is_transfer;
+        // A source that has released the slots in its log never takes them back by itself.
+        let is_late = !is_transfer && self.now.since(asked) > self.settings.half_timeout();
         if is_late || self.manual.replica.is_some() || !self.is_ok() {
             warn!(job = %id, is_late, "slot migration: granted slots were not taken");
             self.end_job(id, Stage::Failed, "The slots were not taken when they were granted");
             return;
+        }
+        if is_transfer || self.slot_state().is_some() {
+            return self.acquire_import(id);
         }
         // The claim is announced to all nodes only after it is persisted.
         self.defer_claims(true);
@@ -121,7 +147,8 @@ impl Machine {
     pub(in crate::cluster) fn give_back_late_slots(&mut self) {
         let is_late = |job: &&Job| {
             let waited = self.now.since(job.since);
-            job.is_import() && job.stage == Stage::Granted && waited > self.settings.half_timeout()
+            let may_return = job.is_import() && job.transfer.is_none();
+            may_return && job.stage == Stage::Granted && waited > self.settings.half_timeout()
         };
         for job in self.jobs.running().filter(is_late).cloned().collect::<Vec<Job>>() {
             if self.table.get(job.source).is_some() {
@@ -151,16 +178,25 @@ impl Machine {
             }
         } else if self.table.me().is_replica() {
             self.end_job(id, Stage::Failed, FAILED_OVER);
-        } else if slots.iter().any(|slot| self.table.owner_id(slot) != Some(source)) {
+        } else if stage != Stage::Acquiring
+            && slots.iter().any(|slot| self.table.owner_id(slot) != Some(source))
+        {
             self.end_job(id, Stage::Failed, "Slots are no longer owned by source node");
         }
     }
 
     pub(super) fn tick_import(&mut self, id: JobId) {
         let (now, timeout) = (self.now, self.settings.job_timeout);
+        let guarantee_timeout = self.grant_timeout();
         let Some(job) = self.jobs.get_mut(id) else { return };
         if !job.stage.is_granted() && now.since(job.last_received) > timeout {
             self.end_job(id, Stage::Failed, "Timed out after too long with no interaction");
+        } else if let (Stage::WaitingForGuarantee, Side::Import { client }) = (job.stage, job.side)
+        {
+            match now.since(job.since) > guarantee_timeout {
+                true => self.end_job(id, Stage::Failed, &JobError::GuaranteeStarting.to_string()),
+                false => self.request_pause(id, client),
+            }
         }
     }
 

@@ -12,6 +12,7 @@
 //!   persists the claim soon after that: see [`import`].
 //! - The target's replicas receive the keys too, and record the job in an [`ImportState`]. A
 //!   promoted replica claims the slots that were granted and drops the keys of the others.
+//! - With the durability guarantee, the two shards' logs decide instead: see [`transfer`].
 //!
 //! The control messages between the nodes are those of Valkey 9.
 
@@ -26,6 +27,7 @@ mod report;
 mod task;
 #[cfg(test)]
 mod tests;
+pub(super) mod transfer;
 
 use std::collections::VecDeque;
 
@@ -33,10 +35,13 @@ pub use admin::{Block, Command, Fields, ImportEvent, SourceMessage, all_of};
 pub use error::JobError;
 pub use import_state::ImportState;
 pub use order::{ExportCommand, ExportEvent, Order, PausedSlots, Route, TargetMessage};
+pub use transfer::CommandReply;
+pub use transfer::message::TransferMessage;
 
 use super::Action;
 use super::machine::Machine;
 use crate::base::{ConfigEpoch, JobId, Millis, NodeId, Slot, SlotSet};
+use crate::shard::slots::{SlotLogId, TransferId};
 
 /// The state of a migration job. [`Stage::name`] gives the name that clients see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,8 +66,12 @@ pub enum Stage {
     // At the target.
     WaitingForAck,
     ReceivingSnapshot,
+    /// The target has the snapshot, but its durability guarantee is still starting.
+    WaitingForGuarantee,
     WaitingForPaused,
     Requested,
+    /// The entry that takes the slots is in the target's log, and waits for its commit.
+    Acquiring,
     // At both.
     Success,
     Failed,
@@ -80,9 +89,11 @@ impl Stage {
             Stage::Replicating => "replicating",
             Stage::WaitingToPause => "waiting-to-pause",
             Stage::Paused => "failover-paused",
-            Stage::Granted | Stage::Unsettled | Stage::TakingBack => "failover-granted",
+            Stage::Granted | Stage::Unsettled | Stage::TakingBack | Stage::Acquiring => {
+                "failover-granted"
+            }
             Stage::WaitingForAck => "waiting-for-ack",
-            Stage::ReceivingSnapshot => "receiving-snapshot",
+            Stage::ReceivingSnapshot | Stage::WaitingForGuarantee => "receiving-snapshot",
             Stage::WaitingForPaused => "waiting-for-paused",
             Stage::Requested => "failover-requested",
             Stage::Success => "success",
@@ -93,7 +104,7 @@ impl Stage {
 
     /// Whether the source has granted the slots and the outcome is still open.
     fn is_granted(self) -> bool {
-        matches!(self, Stage::Granted | Stage::Unsettled | Stage::TakingBack)
+        matches!(self, Stage::Granted | Stage::Unsettled | Stage::TakingBack | Stage::Acquiring)
     }
 
     #[must_use]
@@ -149,6 +160,14 @@ pub struct Job {
     pub write_pause: Millis,
     /// The source's config epoch when it granted the slots.
     pub granted_in: ConfigEpoch,
+    /// The ownership transfer in the source's log. The target knows it only if its log decides.
+    transfer: Option<TransferId>,
+    /// On the source: the log in which the target keeps its slots.
+    target_log: Option<SlotLogId>,
+    /// This node has appended the job's `Release` or `Acquire`.
+    is_logged: bool,
+    /// The slots were granted although one of the two shards keeps no slots in its log.
+    pub is_outside_guarantee: bool,
 }
 
 impl Job {
@@ -176,6 +195,10 @@ impl Job {
             progress: Progress::default(),
             write_pause: Millis::ZERO,
             granted_in: ConfigEpoch(0),
+            transfer: None,
+            target_log: None,
+            is_logged: false,
+            is_outside_guarantee: false,
         }
     }
 
@@ -287,7 +310,9 @@ impl Machine {
     fn end_job(&mut self, id: JobId, stage: Stage, message: &str) {
         let Some(job) = self.jobs.get_mut(id) else { return };
         message.clone_into(&mut job.message);
-        let side = job.side;
+        let (side, transfer) = (job.side, job.transfer);
+        // A successor may still claim slots that the log has taken without a transfer.
+        let may_be_taken = job.is_logged && transfer.is_none();
         if job.is_granted() {
             self.save_soon();
         }
@@ -296,9 +321,12 @@ impl Machine {
         self.enter_stage(id, stage);
         self.pending.view = true;
         match side {
-            Side::Export => self.order(Order::Export(id, ExportCommand::Stop)),
+            Side::Export => {
+                self.order(Order::Export(id, ExportCommand::Stop));
+                transfer.into_iter().for_each(|transfer| self.close_inferred(transfer, stage));
+            }
             Side::Import { client } => {
-                if stage != Stage::Success {
+                if stage != Stage::Success && !may_be_taken {
                     // The source must learn that it keeps the slots, even if it is about to grant
                     // them.
                     self.order(Order::Refuse { client, reason: message.to_owned() });
@@ -322,6 +350,7 @@ impl Machine {
     /// Updates the jobs after a change of slot ownership or role. Must be called before the change
     /// is published to the data plane.
     pub(super) fn review_jobs(&mut self) {
+        self.follow_slot_log();
         let running: Vec<(JobId, bool)> =
             self.jobs.running().map(|job| (job.id, job.is_import())).collect();
         for (id, is_import) in running {
@@ -334,13 +363,16 @@ impl Machine {
     /// so that taken slots are paused before they appear as local. Pauses are lifted after it, so
     /// that granted slots stay paused until they appear as another node's.
     pub(super) fn update_paused_slots(&mut self, out: &mut Vec<Action>) {
-        if self.jobs.running().next().is_none() && self.jobs.paused.is_empty() {
+        let is_idle = self.jobs.running().next().is_none() && self.jobs.paused.is_empty();
+        if is_idle && self.transfers.paused().next().is_none() {
             return;
         }
-        let paused = self.jobs.slots_to_pause();
+        let mut paused = self.jobs.slots_to_pause();
+        self.transfers.paused().for_each(|slot| paused.all.insert(slot));
         if paused == self.jobs.paused {
             return;
         }
+        self.pending.view |= self.slot_state().is_some(); // see `unserved_slots`
         let both = paused.union(&self.jobs.paused);
         if both != self.jobs.paused {
             out.push(Action::Migration(Order::PauseSlots(both.clone())));
@@ -358,6 +390,7 @@ impl Machine {
         for (id, is_import) in running {
             if is_import { self.tick_import(id) } else { self.tick_export(id) }
         }
+        self.tick_transfers();
         self.tick_tasks();
         self.send_import_keepalives();
     }

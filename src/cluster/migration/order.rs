@@ -2,6 +2,7 @@
 
 use super::{Progress, Stage};
 use crate::base::{ConfigEpoch, JobId, NodeId, Slot, SlotSet};
+use crate::shard::slots::{SlotLogId, TransferId};
 
 /// A migration action. The driver performs it in order with the state machine's other actions.
 #[derive(Clone, Debug)]
@@ -20,6 +21,9 @@ pub enum Order {
     Close { client: u64 },
     /// Propagate a command to this node's replicas.
     Propagate(Vec<String>),
+    /// Wait for the commands that are running on this paused slot, and answer with
+    /// [`Command::KeysCounted`](super::Command::KeysCounted).
+    CountKeys(Slot),
 }
 
 /// Slots for which commands wait until their owner is settled.
@@ -39,8 +43,7 @@ impl PausedSlots {
 
     /// The union of two sets of paused slots.
     pub(super) fn union(&self, other: &PausedSlots) -> PausedSlots {
-        let both = |one: &SlotSet, other: &SlotSet| one.iter().chain(other.iter()).collect();
-        PausedSlots { writes: both(&self.writes, &other.writes), all: both(&self.all, &other.all) }
+        PausedSlots { writes: self.writes.union(&other.writes), all: self.all.union(&other.all) }
     }
 }
 
@@ -51,6 +54,8 @@ pub enum ExportCommand {
     /// Writes to the slots are paused: wait for running commands, send the remaining changes, then
     /// send `PAUSED`.
     Drain,
+    /// The grant that follows belongs to this ownership transfer.
+    Transfer(TransferId),
     /// Grant the slots. The target must claim them with a higher epoch than this one, the source's.
     Grant(ConfigEpoch),
     /// Pause (`true`) or resume the export.
@@ -82,6 +87,8 @@ pub enum ExportEvent {
     WantsPause,
     /// Few enough changes are unsent that writes may be paused.
     NearlyCaughtUp,
+    /// The target keeps its slots in this log.
+    TargetLog(SlotLogId),
     /// The target has all data and requests the slots.
     WantsSlots,
     /// The target has refused: it has not taken the slots, and will not.
@@ -97,17 +104,24 @@ pub enum TargetMessage {
     /// The source is to send its function libraries. Sources that do not know this message skip it.
     RequestFunctions,
     RequestPause,
+    /// This log will hold the decision. It is sent as a capability, which other servers ignore.
+    SlotLog(SlotLogId),
     RequestFailover,
 }
 
 impl TargetMessage {
+    /// The arguments after `CLUSTER SYNCSLOTS`.
     #[must_use]
-    pub fn text(self) -> &'static str {
-        match self {
+    pub fn args(self) -> Vec<String> {
+        let name = match self {
+            TargetMessage::SlotLog(id) => {
+                return vec!["CAPA".to_owned(), "SLOT-LOG".to_owned(), id.to_string()];
+            }
             TargetMessage::Ack => "ACK",
             TargetMessage::RequestFunctions => "REQUEST-FUNCTIONS",
             TargetMessage::RequestPause => "REQUEST-PAUSE",
             TargetMessage::RequestFailover => "REQUEST-FAILOVER",
-        }
+        };
+        vec![name.to_owned()]
     }
 }

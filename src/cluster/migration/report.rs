@@ -18,12 +18,19 @@ impl Machine {
         match command {
             Command::Migrate(blocks) => self.migrate_slots(blocks),
             Command::Report => {
-                Ok(Value::Array(self.jobs.iter().map(|job| describe(job, self.now)).collect()))
+                let is_wanted = self.settings.replicas_to_ack > 0;
+                let jobs = self.jobs.iter().map(|job| describe(job, self.now, is_wanted));
+                Ok(Value::Array(jobs.collect()))
             }
             Command::Import(slots) => self.import_slots(slots),
             Command::CancelImports(name) => Ok(self.cancel_tasks(name.as_deref())),
             Command::ReportImports(name) => Ok(self.report_tasks(name.as_deref())),
             Command::Cancel(names) => self.cancel_jobs(names),
+            Command::GiveUp(names) => self.give_up_transfers(names),
+            Command::KeysCounted { slot, is_empty } => {
+                self.on_keys_counted(*slot, *is_empty);
+                Ok(Value::ok())
+            }
             Command::Pause { jobs, on } => self.pause_jobs(jobs, *on),
             Command::Establish { client, job, source, slots, ranges } => {
                 self.establish(*client, (*job, *source), slots.clone(), ranges.clone())
@@ -37,7 +44,8 @@ impl Machine {
                 Ok(Value::ok())
             }
             Command::Flushed => {
-                let is_open = |job: &&Job| !(job.is_import() && job.stage == Stage::Granted);
+                let is_open =
+                    |job: &&Job| !(job.is_logged || job.is_import() && job.stage == Stage::Granted);
                 let running: Vec<_> =
                     self.jobs.running().filter(is_open).map(|job| job.id).collect();
                 for id in running {
@@ -59,7 +67,7 @@ impl Machine {
 }
 
 /// A job as GETSLOTMIGRATIONS shows it: Valkey's fields in Valkey's order, then redpoll's own.
-fn describe(job: &Job, now: Millis) -> Value {
+fn describe(job: &Job, now: Millis, wants_guarantee: bool) -> Value {
     let text = |text: &str| Value::bulk(text.as_bytes());
     let number = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
     let seconds = |at: Millis| number(at.0 / 1000);
@@ -97,5 +105,7 @@ fn describe(job: &Job, now: Millis) -> Value {
         ("seconds_left", Value::Int(seconds_left)),
         ("write_pause_ms", number(pause.0)),
     ];
-    Value::Map(fields.into_iter().map(|(name, value)| (text(name), value)).collect())
+    let outside = ("outside_guarantee", Value::Int(i64::from(job.is_outside_guarantee)));
+    let fields = fields.into_iter().chain(wants_guarantee.then_some(outside));
+    Value::Map(fields.map(|(name, value)| (text(name), value)).collect())
 }

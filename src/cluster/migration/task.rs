@@ -196,9 +196,11 @@ impl Task {
             (Some(_), _) if self.is_cancelled => "canceled",
             (Some(_), _) => "completed",
             (None, Some(Stage::WaitingForAck)) => "init-rdbchannel",
-            (None, Some(Stage::ReceivingSnapshot)) => "accumulate-buffer",
+            (None, Some(Stage::ReceivingSnapshot | Stage::WaitingForGuarantee)) => {
+                "accumulate-buffer"
+            }
             (None, Some(Stage::WaitingForPaused)) => "streaming-buffer",
-            (None, Some(Stage::Requested)) => "wait-stream-eof",
+            (None, Some(Stage::Requested | Stage::Acquiring)) => "wait-stream-eof",
             (None, _) if self.is_asked => "connecting",
             (None, _) => "none",
         };

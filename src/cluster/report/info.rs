@@ -76,6 +76,7 @@ impl Machine {
                 value.iter().for_each(|value| text += &format!("cluster_shard_{name}:{value}\r\n"));
             }
         }
+        text += &self.transfer_info();
         push_counters(&mut text, &self.stats.sent, "sent");
         push_counters(&mut text, &self.stats.received, "received");
         let _ = write!(

@@ -43,6 +43,8 @@ impl Machine {
     /// Compares the sender's claims with the slot map. Applies the claims that win, and sends an
     /// UPDATE for those that are stale.
     pub(super) fn update_claims(&mut self, sender: NodeId, header: &Header) {
+        self.record_slot_log_flag(sender, header);
+        self.confirm_acquired(sender, header);
         let Some(node) = self.table.get(sender) else { return };
         if node.is_primary() {
             self.apply_claims(sender, header.config_epoch, &header.slots);
@@ -162,7 +164,8 @@ impl Machine {
 
     /// Handles slots that this node's shard lost to `winner`. After the last slot, the primary and
     /// its replicas become replicas of `winner`. Otherwise the primary deletes the lost slots'
-    /// keys.
+    /// keys. If the shard's log records its slots, only a failover changes a role here, and keys
+    /// are deleted only once the log has given their slot up.
     fn settle_losses(
         &mut self,
         winner: NodeId,
@@ -174,10 +177,12 @@ impl Machine {
         let emptied =
             !lost.is_empty() && self.table.get(my_primary).is_some_and(|node| node.slot_count == 0);
         let taken_over = claims.len() == lost.len();
-        if emptied
-            && self.settings.can_replicate
-            && (self.settings.allow_replica_migration || taken_over)
-        {
+        let follows = if self.keeps_slots_in_log() {
+            !lost.is_empty() && self.is_failover(winner, my_primary)
+        } else {
+            emptied && (self.settings.allow_replica_migration || taken_over)
+        };
+        if follows && self.settings.can_replicate {
             self.become_replica_of(winner);
             return;
         }
@@ -187,6 +192,16 @@ impl Machine {
             self.forget_old_losses();
             self.bridge.lost_lately.push((self.now, lost.clone()));
         }
+    }
+
+    /// Whether `winner`, which has taken slots from `loser`, has replaced it as the primary of its
+    /// shard. The winner does not claim the slots that its log has released, so some may be left.
+    fn is_failover(&self, winner: NodeId, loser: NodeId) -> bool {
+        let Some((new, old)) = self.table.get(winner).zip(self.table.get(loser)) else {
+            return false;
+        };
+        self.shares_shard(winner, loser)
+            && (old.slot_count == 0 || new.config_epoch > old.config_epoch)
     }
 
     /// Drops the records of old slot losses. If the primary kept streaming for [`REMOVAL_MAX`]
@@ -246,9 +261,11 @@ impl Machine {
     ///   loading.
     /// - It marks any other slot as IMPORTING from its owner, so that an operator can finish the
     ///   move.
+    ///
+    /// If the shard's log records its slots, the log decides about the keys instead.
     pub(super) fn adopt_loaded(&mut self, slots: &SlotSet) {
         let me = self.my_id();
-        if !self.table.me().is_primary() {
+        if !self.table.me().is_primary() || self.keeps_slots_in_log() {
             return;
         }
         let arriving = slots_of(&self.table.arriving);

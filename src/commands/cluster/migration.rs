@@ -13,7 +13,7 @@ use crate::base::{ConfigEpoch, JobId, Slot};
 use crate::cluster::Admin;
 use crate::cluster::admin::AdminError;
 use crate::cluster::migration::{
-    Command as Wanted, Fields, ImportEvent, SourceMessage, Stage, all_of,
+    Command as Wanted, Fields, ImportEvent, JobError, SourceMessage, Stage, all_of,
 };
 use crate::commands::{Args, Command, Ctx, Observers, Reply, Report, observers};
 use crate::config::table::Fsync;
@@ -90,7 +90,10 @@ pub const CLUSTER_CANCELSLOTMIGRATIONS: Command = Command::new(
         group: Group::Cluster,
         arity: Arity::AtLeast(2),
         flags: FLAGS,
-        args: JOBS,
+        args: &[
+            Arg::pure_token("give-up-data", "GIVE-UP-DATA").optional(),
+            Arg::string("name").optional().multiple(),
+        ],
         databases: DatabaseUse::All,
         ..CommandSpec::BASE
     },
@@ -98,7 +101,14 @@ pub const CLUSTER_CANCELSLOTMIGRATIONS: Command = Command::new(
 );
 
 fn cluster_cancelslotmigrations(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    forward(cx, args, |argv| Ok(Admin::Migration(Wanted::Cancel(names(argv)))))
+    forward(cx, args, |argv| {
+        Ok(Admin::Migration(match argv {
+            [first, more @ ..] if first.eq_ignore_ascii_case(b"give-up-data") => {
+                Wanted::GiveUp(names(more))
+            }
+            _ => Wanted::Cancel(names(argv)),
+        }))
+    })
 }
 
 pub const CLUSTER_PAUSESLOTMIGRATIONS: Command = Command::new(
@@ -201,10 +211,8 @@ fn cluster_syncslots(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> 
     enabled(cx)?;
     let message = match arg.to_ascii_lowercase().as_slice() {
         b"establish" => return establish(cx, args.plan(), more),
-        b"capa" => match epoch_in(more) {
-            Some(epoch) if cx.client.flags.contains(ClientFlags::IMPORTS) => {
-                SourceMessage::Epoch(epoch)
-            }
+        b"capa" => match capability(more) {
+            Some(message) if cx.client.flags.contains(ClientFlags::IMPORTS) => message,
             _ => return Ok(Reply::Written), // No capability affects the import.
         },
         b"ack" => SourceMessage::Ack,
@@ -224,11 +232,14 @@ fn cluster_syncslots(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> 
     forward_control_message(cx, message)
 }
 
-/// Parses `EPOCH n`, which Valkey nodes do not send.
-fn epoch_in(args: &[&[u8]]) -> Option<ConfigEpoch> {
-    let [name, epoch] = args else { return None };
-    let epoch = parse_i64(epoch).filter(|_| name.eq_ignore_ascii_case(b"epoch"))?;
-    u64::try_from(epoch).ok().map(ConfigEpoch)
+/// Parses `EPOCH n` or `TRANSFER id`, which Valkey nodes do not send.
+fn capability(args: &[&[u8]]) -> Option<SourceMessage> {
+    let [name, value] = args else { return None };
+    if name.eq_ignore_ascii_case(b"transfer") {
+        return std::str::from_utf8(value).ok()?.parse().ok().map(SourceMessage::Transfer);
+    }
+    let epoch = parse_i64(value).filter(|_| name.eq_ignore_ascii_case(b"epoch"))?;
+    u64::try_from(epoch).ok().map(|epoch| SourceMessage::Epoch(ConfigEpoch(epoch)))
 }
 
 /// Handles a source's request to start an import.
@@ -237,6 +248,17 @@ fn establish(cx: &mut Ctx<'_>, plan: Plan, args: &[&[u8]]) -> CmdResult<Reply> {
     let Fields { job, source, ranges, .. } = Fields::read(args).map_err(refused)?;
     let source = source.filter(|_| !ranges.is_empty()).ok_or(CmdError::Syntax)?;
     let slots = all_of(&ranges);
+    // Refuse here: these slots are not emptied, and the log may have given them up by the time the
+    // cluster machine gets the request.
+    let is_kept = |slot: &Slot| {
+        cx.view.is_some_and(|view| {
+            let is_foreign = view.my_primary.is_none() && !view.is_mine(*slot);
+            is_foreign && view.held.contains(*slot) && view.importing_from(*slot).is_none()
+        })
+    };
+    if let Some(slot) = slots.iter().find(is_kept) {
+        return Err(refused(JobError::StillHeld(slot).into()));
+    }
     empty_foreign(cx, plan, slots.iter())?;
     cx.client.set(ClientFlags::IMPORTS, true);
     // A source's buffers hold whole values: they do not count for `maxmemory-clients`.
@@ -291,12 +313,14 @@ fn forward_control_message(cx: &mut Ctx<'_>, message: SourceMessage) -> CmdResul
             let view = cx.view.ok_or(CmdError::ClusterDisabled)?;
             let job = view.importers.iter().find(|(id, _)| *id == client).map(|(_, job)| *job);
             let kin = cx.server.count_redpoll_replicas();
-            if let Some(job) = job.filter(|_| kin > 0) {
+            if let Some(job) = job.filter(|_| kin > 0 && !view.has_slot_log) {
                 need.position = propagate_grant(cx, job);
                 need.replicas = kin;
             }
         }
-        SourceMessage::Ack | SourceMessage::Epoch(_) | SourceMessage::Broken(_) => {
+        // These must take the same queue as the grant, which could otherwise overtake them.
+        SourceMessage::Epoch(_) | SourceMessage::Transfer(_) => {}
+        SourceMessage::Ack | SourceMessage::Broken(_) => {
             let request = request(Wanted::FromSource { client, message });
             cx.server.control.post(ControlRequest { request, from: None });
             return Ok(Reply::Written);
@@ -307,7 +331,7 @@ fn forward_control_message(cx: &mut Ctx<'_>, message: SourceMessage) -> CmdResul
 }
 
 /// Propagates the grant to the replicas before the new slot claim is announced, so that a promoted
-/// replica knows that it owns these slots.
+/// replica knows that it owns these slots. A shard that keeps its slots in the log has no need to.
 fn propagate_grant(cx: &Ctx<'_>, job: JobId) -> WritePosition {
     let (args, mut command) = (ImportEvent::Granted { job }.to_args(""), Vec::new());
     encode(&mut command, args.iter().map(String::as_bytes));

@@ -172,8 +172,10 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         cx.server.key_transfers.lock().begin(slot);
     }
     let notice = propagation(&view, slot, change);
-    let listeners =
-        if notice == SetSlotPropagation::None { 0 } else { setslot_replicas(cx.server, &view) };
+    // Replicas learn of a new owner from the slot entry, if the log records slots.
+    let is_logged = view.has_slot_log && matches!(action, SetSlot::Node(_));
+    let is_silent = is_logged || notice == SetSlotPropagation::None;
+    let listeners = if is_silent { 0 } else { setslot_replicas(cx.server, &view) };
     let propagated =
         if listeners > 0 { Some(propagate_set_slot(cx, slot, &action)?) } else { None };
     let command = Admin::SetSlot(slot, action);

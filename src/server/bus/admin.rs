@@ -32,6 +32,10 @@ impl Bus {
             self.departing = waiting;
             return self.perform_after_change();
         }
+        if let Some(number) = self.machine.awaited_command() {
+            self.committing.insert(number, waiting);
+            return self.perform_after_change();
+        }
         let awaited = self.machine.awaited_save();
         self.perform_after_change();
         let answer = answer.map_err(|error| CmdError::owned(format!("ERR {error}")));
@@ -48,6 +52,15 @@ impl Bus {
         match result {
             Ok(()) => self.admin(&Admin::SaveConfig, LocalKeyStats::default(), waiting),
             Err(error) => answer_to(waiting, Err(CmdError::owned(format!("ERR {error}")))),
+        }
+    }
+
+    /// Replies to the commands that have waited for the shard's log.
+    pub(super) fn answer_committed(&mut self) {
+        for (number, reply) in self.machine.take_command_replies() {
+            let refused = |error| CmdError::owned(format!("ERR {error}"));
+            let waiting = self.committing.remove(&number).flatten();
+            answer_to(waiting, reply.map(|()| Value::ok()).map_err(refused));
         }
     }
 

@@ -6,13 +6,16 @@ use std::time::Duration;
 
 use super::Bus;
 use super::perform::wake_all;
-use crate::base::{Millis, SlotSet};
-use crate::cluster::migration::{Order, PausedSlots, TargetMessage};
+use crate::base::{Millis, Slot, SlotSet};
+use crate::cluster::Admin;
+use crate::cluster::migration::{Command, Order, PausedSlots, TargetMessage};
+use crate::keyspace::LockedSlots;
 use crate::replication::journal::encode;
 use crate::resp::Value;
 use crate::server::migration::{ExportContext, request_export};
 use crate::state::conditions::Condition;
-use crate::state::{Mail, Server};
+use crate::state::control::LocalKeyStats;
+use crate::state::{ControlRequest, Mail, Request, Server};
 
 /// The delay before a connection is closed, which lets its last messages be sent.
 const CLOSE_DELAY: Duration = Duration::from_millis(100);
@@ -40,6 +43,9 @@ impl Bus {
                 tokio::task::spawn_local(close_soon(server, client));
             }
             Order::Propagate(args) => propagate(&server, &args),
+            Order::CountKeys(slot) => {
+                tokio::task::spawn_blocking(move || count_keys(&server, slot));
+            }
         }
     }
 
@@ -59,9 +65,21 @@ impl Bus {
     }
 }
 
+/// Reports to the state machine whether a paused slot is empty. The exclusive lock waits for the
+/// commands that began before the pause.
+fn count_keys(server: &Server, slot: Slot) {
+    let alone = server.keyspace.keyspace_lock().exclusive();
+    let is_empty = LockedSlots::in_background(&server.keyspace, 0, |all| all.slot_len(slot) == 0);
+    drop(alone);
+    let command = Admin::Migration(Command::KeysCounted { slot, is_empty });
+    let key_stats = LocalKeyStats { keys_in_slot: 0, is_empty: false };
+    let request = Request::Cluster { command, key_stats };
+    server.control.post(ControlRequest { request, from: None });
+}
+
 fn to_command(message: TargetMessage) -> Value {
-    let args = ["CLUSTER", "SYNCSLOTS", message.text()];
-    Value::Array(args.into_iter().map(|arg| Value::bulk(arg.as_bytes())).collect())
+    let args = ["CLUSTER".to_owned(), "SYNCSLOTS".to_owned()].into_iter().chain(message.args());
+    Value::Array(args.map(|arg| Value::bulk(arg.as_bytes())).collect())
 }
 
 fn send_to_source(server: &Server, client: u64, value: &Value) {

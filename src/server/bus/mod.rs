@@ -82,6 +82,8 @@ pub(super) struct Bus {
     /// `None` only while the file is being passed to the writer thread.
     file_owner: Option<FileOwner>,
     answers: Vec<Answer>,
+    /// The clients of the commands that wait for the shard's log, by command number.
+    committing: BTreeMap<u64, Option<crate::state::control::ReplyHandle>>,
     /// The client of a CLUSTER REPLICATE that waits until the shard releases this node.
     departing: Option<crate::state::control::ReplyHandle>,
     links: BTreeMap<LinkId, LinkTasks>,
@@ -137,6 +139,7 @@ impl Bus {
             machine,
             file_owner: Some(FileOwner::Local(file)),
             answers: Vec::new(),
+            committing: BTreeMap::new(),
             departing: None,
             links: BTreeMap::new(),
             next_link: 0,
@@ -262,7 +265,10 @@ impl Bus {
                 self.confirmation = Some(done);
                 Input::ConfirmPrimary(expected)
             }
-            Event::Promoted => Input::Promoted,
+            Event::Promoted => {
+                self.tick_member();
+                Input::Promoted
+            }
             Event::Migration { job, event: export_event } => {
                 Input::Migration { job, event: export_event }
             }

@@ -36,6 +36,7 @@ impl Bus {
             self.perform_actions();
         }
         self.publish_lease();
+        self.answer_committed();
     }
 
     /// As [`Bus::perform`], and the workers' report is current afterwards even if no action shows a

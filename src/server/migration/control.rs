@@ -16,6 +16,7 @@ use crate::cluster::migration::{ExportEvent, Route, Stage};
 use crate::resp::client::encode_command;
 use crate::server::bus::Event;
 use crate::server::net::{Dialer, Stream};
+use crate::shard::slots::TransferId;
 
 /// The longest line accepted from a target.
 const LINE_MAX: u64 = 64 * 1024;
@@ -93,6 +94,34 @@ impl Link {
     }
 }
 
+/// Receiving the target's control messages.
+impl Link {
+    pub(super) async fn listen(&self, read: &mut Reader) -> End {
+        loop {
+            let args = match read_control(read).await {
+                Ok(args) => args,
+                Err(end) => return end,
+            };
+            match args[0].to_ascii_uppercase().as_str() {
+                "ACK" => self.send_event(ExportEvent::Alive).await,
+                "REQUEST-FUNCTIONS" => self.functions.request(),
+                "REQUEST-PAUSE" => {
+                    self.send_event(ExportEvent::WantsPause).await;
+                    self.is_awaited.set(true);
+                    self.wakeup.notify_one();
+                }
+                "REQUEST-FAILOVER" => self.send_event(ExportEvent::WantsSlots).await,
+                "CAPA" if args.get(1).is_some_and(|name| name == "SLOT-LOG") => {
+                    if let Some(log) = args.get(2).and_then(|id| id.parse().ok()) {
+                        self.send_event(ExportEvent::TargetLog(log)).await;
+                    }
+                }
+                _ => {} // a capability, or a message of a later version
+            }
+        }
+    }
+}
+
 async fn read_reply(read: &mut Reader, time_limit: Duration) -> Result<String, End> {
     let line = timeout(time_limit, line(read)).await;
     line.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(End::Broken)
@@ -111,17 +140,24 @@ pub(super) async fn send_control(write: &mut Writer, arg: &str) -> io::Result<()
     write.write_all(&encode_command(&["CLUSTER", "SYNCSLOTS", arg])).await
 }
 
-/// Grants the slots, preceded by the epoch that the target's claim must exceed. The epoch is sent
-/// as a capability, which Valkey nodes ignore.
-pub(super) async fn send_grant(write: &mut Writer, epoch: ConfigEpoch) -> io::Result<()> {
+/// Grants the slots, preceded by the epoch that the target's claim must exceed, and by the ID
+/// of the ownership transfer. Both are sent as capabilities, which Valkey nodes ignore.
+pub(super) async fn send_grant(
+    write: &mut Writer,
+    epoch: ConfigEpoch,
+    transfer: Option<TransferId>,
+) -> io::Result<()> {
     let epoch = epoch.to_string();
     let mut args = encode_command(&["CLUSTER", "SYNCSLOTS", "CAPA", "EPOCH", &epoch]);
+    if let Some(id) = transfer.map(|id| id.to_string()) {
+        args.extend(encode_command(&["CLUSTER", "SYNCSLOTS", "CAPA", "TRANSFER", &id]));
+    }
     args.extend(encode_command(&["CLUSTER", "SYNCSLOTS", "FAILOVER-GRANTED"]));
     write.write_all(&args).await
 }
 
-/// Reads the target's next command and returns its subcommand, the third argument.
-pub(super) async fn read_control(read: &mut Reader) -> Result<String, End> {
+/// Reads the target's next command and returns the arguments after `CLUSTER SYNCSLOTS`.
+async fn read_control(read: &mut Reader) -> Result<Vec<String>, End> {
     let head = line(read).await?;
     if head.starts_with('-') {
         return Err(End::Refused(head));
@@ -133,7 +169,7 @@ pub(super) async fn read_control(read: &mut Reader) -> Result<String, End> {
         line(read).await?; // the length; these arguments contain no newline
         args.push(line(read).await?);
     }
-    args.into_iter().nth(2).ok_or_else(malformed)
+    if args.len() > 2 { Ok(args.split_off(2)) } else { Err(malformed()) }
 }
 
 /// The most arguments read from one command of the target.

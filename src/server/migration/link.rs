@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 
 use super::ExportContext;
 use super::change_stream::ChangeStream;
-use super::control::{Reader, Writer, read_control, send_control, send_grant};
+use super::control::{Writer, send_control, send_grant};
 use super::end::End;
 use super::functions::Functions;
 use super::pace::Pace;
@@ -29,6 +29,7 @@ use crate::cluster::migration::{ExportCommand, ExportEvent, Progress, Route, Sta
 use crate::replication::LogReader;
 use crate::server::bus::Event;
 use crate::server::snapshot_iter::yield_core;
+use crate::shard::slots::TransferId;
 
 /// Bytes read from the replication log at a time.
 const CHUNK_BYTES: usize = 256 * 1024;
@@ -50,16 +51,17 @@ pub(super) struct Link {
     drains: Cell<bool>,
     /// Set once the slots are granted: this node's config epoch at the grant.
     granted_in: Cell<Option<ConfigEpoch>>,
+    transfer: Cell<Option<TransferId>>,
     /// The target has the snapshot and waits for the remaining changes.
-    is_awaited: Cell<bool>,
-    wakeup: Notify,
+    pub(super) is_awaited: Cell<bool>,
+    pub(super) wakeup: Notify,
     /// When the last keepalive was sent to the target.
     keepalive_sent: Cell<Instant>,
     progress: Cell<Progress>,
     /// When progress was last reported, and how many bytes were done then.
     reported: Cell<Option<(Instant, u64)>>,
     changes: RefCell<ChangeStream>,
-    functions: Functions,
+    pub(super) functions: Functions,
 }
 
 impl Link {
@@ -71,6 +73,7 @@ impl Link {
             is_paused: Cell::new(false),
             drains: Cell::new(false),
             granted_in: Cell::new(None),
+            transfer: Cell::new(None),
             is_awaited: Cell::new(false),
             wakeup: Notify::new(),
             keepalive_sent: Cell::new(Instant::now()),
@@ -102,7 +105,7 @@ impl Link {
         });
     }
 
-    async fn send_event(&self, event: ExportEvent) {
+    pub(super) async fn send_event(&self, event: ExportEvent) {
         // The receiver is gone only if the process is exiting.
         drop(self.context.events.send(Event::Migration { job: self.job, event }).await);
     }
@@ -132,6 +135,7 @@ impl Link {
             match commands.recv().await {
                 Some(ExportCommand::Pause(on)) => self.is_paused.set(on),
                 Some(ExportCommand::Drain) => self.drains.set(true),
+                Some(ExportCommand::Transfer(id)) => self.transfer.set(Some(id)),
                 Some(ExportCommand::Grant(epoch)) => self.granted_in.set(Some(epoch)),
                 Some(ExportCommand::Begin(_)) => {}
                 Some(ExportCommand::Stop) | None => return End::Stopped,
@@ -157,29 +161,6 @@ impl Link {
                 Err(end) => end,
                 Ok(never) => match never {},
             },
-        }
-    }
-}
-
-/// Receiving the target's control messages.
-impl Link {
-    async fn listen(&self, read: &mut Reader) -> End {
-        loop {
-            let message = match read_control(read).await {
-                Ok(message) => message,
-                Err(end) => return end,
-            };
-            match message.to_ascii_uppercase().as_str() {
-                "ACK" => self.send_event(ExportEvent::Alive).await,
-                "REQUEST-FUNCTIONS" => self.functions.request(),
-                "REQUEST-PAUSE" => {
-                    self.send_event(ExportEvent::WantsPause).await;
-                    self.is_awaited.set(true);
-                    self.wakeup.notify_one();
-                }
-                "REQUEST-FAILOVER" => self.send_event(ExportEvent::WantsSlots).await,
-                _ => {} // a capability, or a message of a later version
-            }
         }
     }
 }
@@ -327,7 +308,7 @@ impl Link {
                 None => self.wait_a_little(write).await?,
             }
         };
-        send_grant(write, epoch).await?;
+        send_grant(write, epoch, self.transfer.get()).await?;
         // The target reports the outcome, on this connection or on the cluster bus.
         std::future::pending().await
     }

@@ -165,6 +165,7 @@ impl Member {
         (self.entry, self.is_intact, self.term_end) = (None, false, None);
         self.led = None;
         self.disown_data_file();
+        self.slots.restore(None);
     }
 
     /// Applies a membership entry from the primary's stream.

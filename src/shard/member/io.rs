@@ -2,6 +2,7 @@
 
 use super::Report;
 use crate::base::{GroupId, NodeId, ReplId};
+use crate::shard::slots::{SlotEntry, SlotStatus};
 use crate::shard::{
     DataFile, HardState, LogState, MembershipEntry, RoleChanges, ShardMessage, StoredLog, Term,
 };
@@ -103,6 +104,13 @@ pub enum Input {
     },
     /// An operator forces this node to lead with the data that it has (`GIVE-UP-DATA`).
     ForceLead,
+    /// The cluster asks the leader of `term` to append a slot entry. [`SlotStatus`] reports on it
+    /// by its ticket.
+    AppendSlots {
+        term: Term,
+        ticket: u64,
+        entry: Box<SlotEntry>,
+    },
     /// An operator declares that this node will not return.
     Forget(NodeId),
     /// This node has left its shard. `me` is its node ID from now on.
@@ -178,6 +186,8 @@ pub struct Output {
     pub waiting_for: Option<String>,
     pub report: Option<Report>,
     pub leading: Option<Leading>,
+    /// `None` in an output that no step has produced.
+    pub slots: Option<SlotStatus>,
     /// See [`Member::active_group`](super::Member::active_group).
     pub active_group: Option<GroupId>,
     /// This node of the group leads a later term than this node's log has.

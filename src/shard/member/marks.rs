@@ -68,7 +68,7 @@ impl Member {
 
     /// The state that the entries in this node's log have built.
     fn log_state(&self) -> LogState {
-        LogState { entry: self.entry.clone() }
+        LogState { entry: self.entry.clone(), slots: self.slots.state().map(|it| (**it).clone()) }
     }
 
     /// Takes the state of a log whose entries this process has not seen, unless it is the log of
@@ -77,6 +77,7 @@ impl Member {
         let fits = |entry: &MembershipEntry| self.is_plausible(entry.term) && self.is_own(entry);
         if let Some(entry) = state.entry.filter(fits) {
             self.entry = Some(entry);
+            self.slots.restore(state.slots);
         }
     }
 }
@@ -123,7 +124,7 @@ impl Member {
         let (found, end) = point.unzip();
         let end = end.unwrap_or(mark.offset);
         if found == mark.replid && end >= mark.offset && !is_fsync_mark(&mark) {
-            self.resume_intact(LogState { entry: Some(mark.entry) }, end);
+            self.resume_intact(LogState { entry: Some(mark.entry), slots: None }, end);
             // Such a mark cannot match the files that this process writes.
             self.marks.is_valid = false;
         }

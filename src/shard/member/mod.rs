@@ -35,6 +35,7 @@ use self::leader::{Leadership, Link};
 use self::logging::{Logged, LoggedProblem};
 use self::marks::Marks;
 pub use self::report::Report;
+use super::slots::SlotLog;
 use super::{
     Exit, HardState, Log, LogPosition, MembershipEntry, MessageKind, ShardMessage, Term, VERSION,
 };
@@ -116,6 +117,7 @@ pub struct Member {
     /// On a primary: the members that replicate from it.
     links: BTreeMap<NodeId, Link>,
     marks: Marks,
+    slots: SlotLog,
     logged: Logged,
     logged_problem: LoggedProblem,
 }
@@ -152,6 +154,7 @@ impl Member {
             probed_at: Millis::ZERO,
             links: BTreeMap::new(),
             marks: Marks::default(),
+            slots: SlotLog::default(),
             logged: Logged::default(),
             logged_problem: None,
         }
@@ -177,6 +180,9 @@ impl Member {
             Input::Received { from, message } => self.on_message(from, message, log, out),
             Input::Campaign { is_forced } => self.on_campaign_request(now, end, is_forced, out),
             Input::ForceLead => self.force_lead(now, out),
+            Input::AppendSlots { term, ticket, entry } => {
+                self.append_slots((term, ticket), &entry, log)
+            }
             Input::Forget(id) => self.declare_lost(id),
             Input::LeftShard { me } => self.leave_shard(me, out),
             Input::Persisted(hard_state) => {
@@ -198,6 +204,7 @@ impl Member {
             waiting_for: self.waiting_for(),
             report,
             leading: self.leadership(),
+            slots: Some(self.slot_status()),
             active_group: self.active_group(),
             released: departure.filter(|_| self.is_released()).map(|it| it.request),
             ..output
@@ -219,7 +226,10 @@ impl Member {
                 self.log_changes();
             }
             MemberEvent::RecordReceived(text) => self.on_record(&text),
-            MemberEvent::ReplicaConnected => self.append_entry(log),
+            MemberEvent::ReplicaConnected => {
+                self.repeat_slot_state(log);
+                self.append_entry(log);
+            }
             MemberEvent::Acknowledged { from, term, offset } => {
                 self.on_acknowledged(from, term, offset)
             }

@@ -1,11 +1,10 @@
 //! The log entries that change slot ownership, and the records in them.
 
-use std::collections::BTreeMap;
-
+use super::SlotState;
 use crate::base::{ConfigEpoch, JobId, NodeId, ReplId, Slot, SlotSet};
 use crate::shard::Term;
 
-/// The random ID that a log's slot state gets from [`SlotEntry::Begin`]. A shard that loses its
+/// The random ID of a log's slot state. A shard that loses its
 /// slot state begins with a new ID, so it never answers for decisions that it no longer knows.
 pub type SlotLogId = ReplId;
 
@@ -54,12 +53,8 @@ pub enum OpenSlot {
 /// A change of the slot state. It travels in the replication stream as the argument of a PING.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SlotEntry {
-    /// From here on the log records the slots. Ignored if it does already.
-    Begin {
-        id: SlotLogId,
-        owned: SlotSet,
-        open: BTreeMap<Slot, OpenSlot>,
-    },
+    /// The whole state: a log's first slot entry, which is repeated for a replica that connects.
+    State(Box<SlotState>),
     /// An operator has assigned the slots to this shard.
     Add(SlotSet),
     /// An operator has unassigned the slots. Their keys stay.

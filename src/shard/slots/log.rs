@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::{SlotEntry, SlotState};
+use crate::base::GroupId;
 use crate::shard::Term;
 
 /// The slot state at the end of a member's log.
@@ -30,6 +31,8 @@ pub struct SlotStatus {
     pub state: Option<Arc<SlotState>>,
     /// The term in which this node leads and may append slot entries.
     pub term: Option<Term>,
+    /// This node leads, and the guarantee is in force, perhaps in version 1 of the protocol.
+    pub is_guaranteed: bool,
     pub handled: u64,
     pub committed: u64,
 }
@@ -41,7 +44,7 @@ impl SlotLog {
         self.state.as_ref()
     }
 
-    /// Replaces the state, because the log was replaced by a snapshot or the guarantee has ended.
+    /// Replaces the state, because the log was replaced by a snapshot.
     pub fn restore(&mut self, state: Option<SlotState>) {
         self.state = state.map(Arc::new);
     }
@@ -49,13 +52,7 @@ impl SlotLog {
     /// Applies the next entry of the log.
     pub fn apply(&mut self, entry: &SlotEntry) {
         match (&mut self.state, entry) {
-            (None, SlotEntry::Begin { id, owned, open }) => {
-                let mut state = SlotState { owned: owned.clone(), ..SlotState::new(*id) };
-                for (slot, open) in open {
-                    state.apply(&SlotEntry::SetOpen(*slot, Some(*open)));
-                }
-                self.state = Some(Arc::new(state));
-            }
+            (_, SlotEntry::State(state)) => self.state = Some(Arc::new(SlotState::clone(state))),
             (None, _) | (_, SlotEntry::Barrier) => {}
             (Some(state), _) => Arc::make_mut(state).apply(entry),
         }
@@ -73,6 +70,12 @@ impl SlotLog {
         self.uncommitted.push_back((end, ticket));
     }
 
+    /// Whether an entry that this node has appended waits for its commit.
+    #[must_use]
+    pub fn has_uncommitted(&self) -> bool {
+        !self.uncommitted.is_empty()
+    }
+
     /// Takes the commit offset of the leader of `term`. Returns whether a slot entry has just been
     /// committed.
     pub fn commit(&mut self, term: Term, offset: u64) -> bool {
@@ -87,10 +90,16 @@ impl SlotLog {
         self.committed != before
     }
 
-    /// The status of a node that may append slot entries in `term`, if any.
+    /// The status of a node of the active `group` that may append slot entries in `term`, if any.
     #[must_use]
-    pub fn status(&self, term: Option<Term>) -> SlotStatus {
+    pub fn status(
+        &self,
+        group: Option<GroupId>,
+        term: Option<Term>,
+        is_guaranteed: bool,
+    ) -> SlotStatus {
+        let state = self.state.clone().filter(|state| Some(state.group) == group);
         let (handled, committed) = (self.handled, self.committed);
-        SlotStatus { state: self.state.clone(), term, handled, committed }
+        SlotStatus { state, term, is_guaranteed, handled, committed }
     }
 }

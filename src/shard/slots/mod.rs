@@ -1,7 +1,7 @@
 //! Slot ownership in the shard's log: the entries, and the state that they add up to.
 //!
 //! A leader appends a [`SlotEntry`] for each change, and every member applies the entries in log
-//! order to its [`SlotState`]. `cluster::slot_log` decides which entries to append.
+//! order to its [`SlotState`]. The cluster state machine decides which entries to append.
 //!
 //! Slots move between two logs by a two-phase commit in which the target's log holds the decision:
 //!

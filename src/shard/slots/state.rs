@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Acquisition, OpenSlot, Release, SlotEntry, SlotLogId, TransferId};
-use crate::base::{NodeId, Slot, SlotSet};
+use crate::base::{GroupId, NodeId, Slot, SlotSet};
 use crate::shard::Term;
 
 /// The target's decision about a transfer.
@@ -29,6 +29,8 @@ impl Decision {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlotState {
     pub id: SlotLogId,
+    /// The state counts only while this group is active.
+    pub group: GroupId,
     /// The slots that this shard may serve. Released slots are not among them.
     pub owned: SlotSet,
     /// Slots that went to another shard. A primary deletes the keys that it finds in them.
@@ -49,9 +51,10 @@ pub struct SlotState {
 impl SlotState {
     /// The state of a log that owns nothing.
     #[must_use]
-    pub fn new(id: SlotLogId) -> SlotState {
+    pub fn new(id: SlotLogId, group: GroupId) -> SlotState {
         SlotState {
             id,
+            group,
             owned: SlotSet::empty(),
             given_away: SlotSet::empty(),
             open: BTreeMap::new(),
@@ -103,7 +106,8 @@ impl SlotState {
     /// Applies an entry. An entry that does not fit the state changes nothing, on every member.
     pub fn apply(&mut self, entry: &SlotEntry) {
         match entry {
-            SlotEntry::Begin { .. } | SlotEntry::Barrier => {}
+            SlotEntry::State(state) => self.clone_from(state),
+            SlotEntry::Barrier => {}
             SlotEntry::Add(slots) => self.gain(&slots.without(&self.released())),
             SlotEntry::Remove(slots) => self.lose(&slots.intersection(&self.owned)),
             SlotEntry::GiveAway(slots) => self.give_away(&slots.intersection(&self.owned)),

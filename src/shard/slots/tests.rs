@@ -1,7 +1,7 @@
 //! Tests of the slot state: the rules of a transfer within one log, and the text forms.
 
 use super::*;
-use crate::base::{ConfigEpoch, NodeId, Slot, SlotSet};
+use crate::base::{ConfigEpoch, Slot, SlotSet};
 use crate::shard::Term;
 
 fn hex<T: std::str::FromStr>(digit: char) -> T {
@@ -17,7 +17,7 @@ fn slot(number: u16) -> Slot {
 }
 
 fn term(number: u64) -> Term {
-    format!("{number}-{}", hex::<NodeId>('a')).parse().expect("a term")
+    Term::new(number, hex('a'))
 }
 
 /// A transfer from another log.
@@ -35,7 +35,7 @@ fn acquisition(slots: SlotSet) -> Acquisition {
 }
 
 fn state_after(entries: &[SlotEntry]) -> SlotState {
-    let mut state = SlotState { owned: slots(0..100), ..SlotState::new(hex('1')) };
+    let mut state = SlotState { owned: slots(0..100), ..SlotState::new(hex('1'), hex('f')) };
     entries.iter().for_each(|entry| state.apply(entry));
     state
 }
@@ -119,7 +119,7 @@ fn ticket_is_committed_only_in_the_term_of_its_entry() {
     assert!(!log.commit(term(1), 9) && log.commit(term(1), 10));
     assert!(!log.commit(term(2), 30));
     log.on_request(3, &SlotEntry::Barrier, None);
-    let status = log.status(None);
+    let status = log.status(None, None, false);
     assert_eq!((status.handled, status.committed), (3, 1));
 }
 
@@ -129,7 +129,7 @@ fn entries_and_states_round_trip_and_damaged_texts_are_rejected() {
     let open =
         [(slot(1), OpenSlot::Migrating(hex('b'))), (slot(400), OpenSlot::Importing(hex('c')))];
     let entries = [
-        SlotEntry::Begin { id: hex('1'), owned: slots(0..100), open: open.into() },
+        SlotEntry::State(Box::new(SlotState { open: open.into(), ..state_after(&[]) })),
         SlotEntry::Add(scattered),
         SlotEntry::Remove(SlotSet::empty()),
         SlotEntry::GiveAway(slots(50..52)),

@@ -163,6 +163,34 @@ impl<'a> Fields<'a> {
         })
     }
 
+    /// Reads all remaining fields.
+    fn state(&mut self) -> Result<SlotState, ParseError> {
+        let mut state = SlotState::new(self.value()?, self.value()?);
+        (state.owned, state.given_away) = (self.slots()?, self.slots()?);
+        (state.open, state.transfers) = (self.open_slots()?, self.value()?);
+        while let Some(tag) = self.0.next() {
+            match tag {
+                "release" => {
+                    state.releases.insert(self.value()?, self.release()?);
+                }
+                "acquired" => {
+                    let id = self.value()?;
+                    state.decisions.insert(id, Decision::Acquired(self.acquisition()?));
+                }
+                "aborted" => {
+                    state.decisions.insert(self.value()?, Decision::Aborted(self.value()?));
+                }
+                "closed" => {
+                    let lowest: TransferId = self.value()?;
+                    state.closed_below.insert(lowest.source, lowest);
+                }
+                "unconfirmed" => state.unconfirmed.push(self.acquisition()?),
+                _ => return Err(ParseError),
+            }
+        }
+        Ok(state)
+    }
+
     fn acquisition(&mut self) -> Result<Acquisition, ParseError> {
         Ok(Acquisition {
             job: self.optional()?,
@@ -173,21 +201,11 @@ impl<'a> Fields<'a> {
     }
 }
 
-impl SlotEntry {
-    /// Whether a log record may be a slot entry. This is a cheap check before parsing.
-    #[must_use]
-    pub fn has_prefix(message: &[u8]) -> bool {
-        message.starts_with(MARK.as_bytes())
-    }
-}
-
 impl Display for SlotEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{MARK} ")?;
         match self {
-            SlotEntry::Begin { id, owned, open } => {
-                write!(f, "begin {id} {} {}", Ranges(owned), OpenSlots(open))
-            }
+            SlotEntry::State(state) => write!(f, "state {state}"),
             SlotEntry::Add(slots) => write!(f, "add {}", Ranges(slots)),
             SlotEntry::Remove(slots) => write!(f, "remove {}", Ranges(slots)),
             SlotEntry::GiveAway(slots) => write!(f, "give-away {}", Ranges(slots)),
@@ -214,11 +232,7 @@ impl FromStr for SlotEntry {
             return Err(ParseError);
         }
         let entry = match fields.text()? {
-            "begin" => SlotEntry::Begin {
-                id: fields.value()?,
-                owned: fields.slots()?,
-                open: fields.open_slots()?,
-            },
+            "state" => SlotEntry::State(Box::new(fields.state()?)),
             "add" => SlotEntry::Add(fields.slots()?),
             "remove" => SlotEntry::Remove(fields.slots()?),
             "give-away" => SlotEntry::GiveAway(fields.slots()?),
@@ -239,11 +253,12 @@ impl FromStr for SlotEntry {
     }
 }
 
-/// The form for snapshots: five fixed fields, then any number of records that begin with a tag.
+/// The form for snapshots: six fixed fields, then any number of records that begin with a tag.
 impl Display for SlotState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (owned, given_away) = (Ranges(&self.owned), Ranges(&self.given_away));
-        write!(f, "{} {owned} {given_away} {} {}", self.id, OpenSlots(&self.open), self.transfers)?;
+        write!(f, "{} {} ", self.id, self.group)?;
+        write!(f, "{owned} {given_away} {} {}", OpenSlots(&self.open), self.transfers)?;
         for (id, release) in &self.releases {
             write!(f, " release {id} {release}")?;
         }
@@ -261,30 +276,6 @@ impl Display for SlotState {
 impl FromStr for SlotState {
     type Err = ParseError;
     fn from_str(text: &str) -> Result<SlotState, ParseError> {
-        let mut fields = Fields(text.split(' '));
-        let mut state = SlotState::new(fields.value()?);
-        (state.owned, state.given_away) = (fields.slots()?, fields.slots()?);
-        (state.open, state.transfers) = (fields.open_slots()?, fields.value()?);
-        while let Some(tag) = fields.0.next() {
-            match tag {
-                "release" => {
-                    state.releases.insert(fields.value()?, fields.release()?);
-                }
-                "acquired" => {
-                    let id = fields.value()?;
-                    state.decisions.insert(id, Decision::Acquired(fields.acquisition()?));
-                }
-                "aborted" => {
-                    state.decisions.insert(fields.value()?, Decision::Aborted(fields.value()?));
-                }
-                "closed" => {
-                    let lowest: TransferId = fields.value()?;
-                    state.closed_below.insert(lowest.source, lowest);
-                }
-                "unconfirmed" => state.unconfirmed.push(fields.acquisition()?),
-                _ => return Err(ParseError),
-            }
-        }
-        Ok(state)
+        Fields(text.split(' ')).state()
     }
 }

@@ -12,7 +12,7 @@ use crate::shard::{
     HandshakeReply, HardState, Host, Identity, Leading, Log, Member, MemberEvent, MembershipEntry,
     PrimaryRejected, RECORD_PREFIX, Report, StaleTerm, Term,
 };
-use crate::state::Server;
+use crate::state::{ControlRequest, Request, Server};
 
 /// The shard member behind a mutex, with a notification for when its hard state is persisted.
 #[derive(Debug)]
@@ -60,6 +60,10 @@ impl MemberHandle<'_> {
         self.server.durability.set_can_confirm_reads(member.can_confirm_reads());
         if let Some(offset) = member.commit_offset() {
             self.server.durability.commit(offset);
+        }
+        if member.commit_slots() {
+            let request = Request::PersistHardState;
+            self.server.control.post(ControlRequest { request, from: None });
         }
         result
     }
@@ -200,7 +204,9 @@ impl Log for ServerLog<'_> {
     }
 
     fn append_record(&mut self, text: &str) -> u64 {
-        self.append_ping(&format!("{RECORD_PREFIX}{text}"))
+        let end = self.append_ping(&format!("{RECORD_PREFIX}{text}"));
+        self.0.request_ack(end);
+        end
     }
 }
 

@@ -1,0 +1,339 @@
+//! ADDSLOTS, DELSLOTS, FLUSHSLOTS and SETSLOT on a primary that keeps its slots in the log. Each
+//! replies once its entry is committed and a new claim is announced.
+
+use std::collections::BTreeMap;
+
+use super::Step;
+use super::handover::Purpose;
+use super::message::TransferMessage;
+use crate::base::{ConfigEpoch, Millis, NodeId, Slot, SlotSet};
+use crate::cluster::admin::AdminError;
+use crate::cluster::machine::Machine;
+use crate::cluster::migration::JobError;
+use crate::cluster::slots::moves::Change;
+use crate::resp::Value;
+use crate::shard::slots::{Acquisition, OpenSlot, SlotEntry, SlotState, TransferId};
+
+/// The bounds of how long a command waits, which is the node timeout otherwise.
+const TIMEOUT_MIN: Millis = Millis::from_secs(3);
+const TIMEOUT_MAX: Millis = Millis::from_secs(10);
+/// The interval at which a target repeats its request for a slot.
+const REQUEST_INTERVAL: Millis = Millis(200);
+
+/// The deferred reply to the command with this number: `OK`, or an error.
+pub type CommandReply = (u64, Result<(), AdminError>);
+
+/// What a command waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Wait {
+    /// The commit of its entry.
+    Commit,
+    /// The announcement of this node's claim.
+    Claim,
+    /// SETSLOT IMPORTING: the start of the guarantee.
+    Guarantee { slot: Slot, source: NodeId },
+    /// SETSLOT NODE at the target: the slot's owner, which was last asked then.
+    Source { slot: Slot, asked: Option<(NodeId, Millis)> },
+    /// SETSLOT NODE at the source: the slot's departure from the log.
+    Departure { slot: Slot, to: NodeId },
+}
+
+/// The commands whose replies are deferred.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Commands {
+    /// Each command by number, with the time at which it began.
+    waiting: BTreeMap<u64, (Wait, Millis)>,
+    latest: u64,
+    /// The number of the command just run, if its reply is deferred.
+    awaited: Option<u64>,
+    replies: Vec<CommandReply>,
+}
+
+impl Commands {
+    pub(super) fn rewind(&mut self, now: Millis) {
+        self.waiting.values_mut().for_each(|(_, since)| *since = (*since).min(now));
+    }
+
+    fn set(&mut self, number: u64, wait: Wait) {
+        self.waiting.entry(number).and_modify(|(current, _)| *current = wait);
+    }
+
+    fn reply(&mut self, number: u64, reply: Result<(), AdminError>) {
+        if self.waiting.remove(&number).is_some() {
+            self.replies.push((number, reply));
+        }
+    }
+
+    fn numbers(&self, is_wanted: impl Fn(Wait) -> bool) -> Vec<u64> {
+        self.waiting.iter().filter(|(_, (wait, _))| is_wanted(*wait)).map(|(n, _)| *n).collect()
+    }
+
+    pub(super) fn on_committed(&mut self, number: u64) {
+        self.set(number, Wait::Claim);
+    }
+
+    /// Fails the commands whose entries this node can no longer commit.
+    pub(super) fn fail_uncommitted(&mut self) {
+        for number in self.numbers(|wait| wait == Wait::Commit) {
+            self.reply(number, Err(JobError::NotCommitted.into()));
+        }
+    }
+
+    /// The commands that have asked `node` for a slot.
+    fn requests(&self, wanted: Slot, node: NodeId) -> Vec<u64> {
+        self.numbers(|wait| {
+            matches!(wait, Wait::Source { slot, asked: Some((to, _)) }
+                if (slot, to) == (wanted, node))
+        })
+    }
+}
+
+impl Machine {
+    /// The number of the command just run, if the driver must not send its reply yet. The reply is
+    /// then among those of [`Machine::take_command_replies`], now or after a later step.
+    pub fn awaited_command(&mut self) -> Option<u64> {
+        self.transfers.commands.awaited.take()
+    }
+
+    /// The deferred replies that are due. The driver sends them after the step's actions.
+    pub fn take_command_replies(&mut self) -> Vec<CommandReply> {
+        std::mem::take(&mut self.transfers.commands.replies)
+    }
+
+    fn defer_reply(&mut self, wait: Wait) -> u64 {
+        let commands = &mut self.transfers.commands;
+        commands.latest += 1;
+        commands.waiting.insert(commands.latest, (wait, self.now));
+        *commands.awaited.insert(commands.latest)
+    }
+
+    /// Appends an entry for the command being run, which replies after the commit and `step`.
+    pub(super) fn reply_after_commit(&mut self, entry: SlotEntry, step: Option<Step>) -> Value {
+        let number = self.defer_reply(Wait::Commit);
+        self.append_for(&[number], entry, step.into_iter().collect());
+        Value::ok()
+    }
+
+    fn append_for(&mut self, numbers: &[u64], entry: SlotEntry, steps: Vec<Step>) {
+        numbers.iter().for_each(|number| self.transfers.commands.set(*number, Wait::Commit));
+        self.append(entry, steps.into_iter().chain(numbers.iter().copied().map(Step::Reply)));
+    }
+
+    /// Whether a command that concerns these slots must go through the log.
+    ///
+    /// # Errors
+    /// If it must, but cannot now.
+    fn is_for_log(&self, slots: &SlotSet) -> Result<bool, JobError> {
+        let Some(state) = self.slot_state().filter(|_| self.table.me().is_primary()) else {
+            return Ok(false);
+        };
+        if let Some(slot) = slots.intersection(&state.released()).iter().next() {
+            return Err(JobError::TransferOpen(slot));
+        }
+        let may_append = self.leading().is_some() && self.manual.replica.is_none();
+        if may_append { Ok(true) } else { Err(JobError::NotLeader) }
+    }
+
+    /// ADDSLOTS. Returns false if the log does not record slots.
+    pub(in crate::cluster) fn add_to_log(&mut self, slots: &SlotSet) -> Result<bool, JobError> {
+        let is_for_log = self.is_for_log(slots)?;
+        if is_for_log {
+            let assign = Step::Assign { slots: slots.clone(), bump: false };
+            self.reply_after_commit(SlotEntry::Add(slots.clone()), Some(assign));
+        }
+        Ok(is_for_log)
+    }
+
+    /// DELSLOTS and FLUSHSLOTS: removes those of the slots that the log owns.
+    pub(in crate::cluster) fn remove_from_log(&mut self, slots: &SlotSet) -> Result<(), JobError> {
+        let Some(state) = self.slot_state() else { return Ok(()) };
+        let slots = slots.intersection(&state.owned.union(&state.released()));
+        if !slots.is_empty() && self.is_for_log(&slots)? {
+            self.reply_after_commit(SlotEntry::Remove(slots), None);
+        }
+        Ok(())
+    }
+
+    /// SETSLOT. Returns false if the command changes only the slot map.
+    pub(in crate::cluster) fn set_in_log(
+        &mut self,
+        slot: Slot,
+        change: Change,
+        is_empty: bool,
+    ) -> Result<bool, JobError> {
+        let (me, slots) = (self.my_id(), SlotSet::from_iter([slot]));
+        let state = self.slot_state();
+        let is_owned = state.is_some_and(|state| state.owned.contains(slot));
+        let is_released = state.is_some_and(|state| state.released().contains(slot));
+        let open = match change {
+            Change::Import(source) if state.is_none() && !self.may_take_slots() => {
+                self.defer_reply(Wait::Guarantee { slot, source });
+                return Ok(true);
+            }
+            Change::Give(to) if to != me => {
+                let is_ours = is_owned || is_released;
+                if is_ours {
+                    self.defer_reply(Wait::Departure { slot, to });
+                }
+                return Ok(is_ours);
+            }
+            _ if !self.is_for_log(&slots)? => return Ok(false),
+            Change::Import(_) if is_owned => return Err(JobError::OwnedInLog(slot)),
+            Change::Give(_) if !is_owned => {
+                self.defer_reply(Wait::Source { slot, asked: None });
+                return Ok(true);
+            }
+            Change::Give(_) => {
+                // The operator settles a conflict, or ends a migration that has moved no key away.
+                let entry =
+                    if is_empty { SlotEntry::SetOpen(slot, None) } else { SlotEntry::Barrier };
+                self.reply_after_commit(entry, Some(Step::Assign { slots, bump: true }));
+                return Ok(true);
+            }
+            Change::Migrate(target) => Some(OpenSlot::Migrating(target)),
+            Change::Import(source) => Some(OpenSlot::Importing(source)),
+            Change::Close => None,
+        };
+        self.reply_after_commit(SlotEntry::SetOpen(slot, open), None);
+        Ok(true)
+    }
+
+    /// Advances the commands that wait for something other than a commit. Called in every step.
+    pub(in crate::cluster) fn advance_commands(&mut self) {
+        if self.transfers.commands.waiting.is_empty() {
+            return;
+        }
+        let timeout = self.settings.node_timeout.clamp(TIMEOUT_MIN, TIMEOUT_MAX);
+        for (number, (wait, since)) in self.transfers.commands.waiting.clone() {
+            let may_append = self.transfers.is_current() && self.manual.replica.is_none();
+            let leading = self.leading().filter(|_| may_append);
+            match (wait, leading) {
+                (Wait::Claim, _) if !self.persisted.has_pending_claim() => {
+                    self.transfers.commands.reply(number, Ok(()));
+                }
+                _ if self.now.since(since) > timeout => {
+                    self.transfers.commands.reply(number, Err(timed_out(wait).into()));
+                }
+                (Wait::Guarantee { slot, source }, Some(_)) => {
+                    let entry = SlotEntry::SetOpen(slot, Some(OpenSlot::Importing(source)));
+                    self.append_for(&[number], entry, Vec::new());
+                }
+                (Wait::Guarantee { slot, source }, None)
+                    if self.slot_state().is_none() && self.may_take_slots() =>
+                {
+                    self.table.importing.insert(slot, source);
+                    self.save();
+                    self.transfers.commands.reply(number, Ok(()));
+                }
+                (Wait::Source { slot, asked }, Some((_, state))) => {
+                    self.obtain_slot(number, &state, slot, asked);
+                }
+                (Wait::Departure { slot, to }, Some((_, state))) => {
+                    self.surrender_slot(number, &state, slot, to);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// SETSLOT NODE at the target. An owner that keeps its slots in the log must release the slot,
+    /// even if it has failed: its successor may still have keys there.
+    fn obtain_slot(
+        &mut self,
+        number: u64,
+        state: &SlotState,
+        slot: Slot,
+        asked: Option<(NodeId, Millis)>,
+    ) {
+        let (slots, bump) = (SlotSet::from_iter([slot]), state.open.contains_key(&slot));
+        let assign = vec![Step::Assign { slots: slots.clone(), bump }];
+        let owner = self.table.owner(slot).filter(|_| !state.owned.contains(slot));
+        let Some((source, epoch)) = owner.map(|node| (node.id, node.config_epoch)) else {
+            return self.append_for(&[number], SlotEntry::Add(slots), assign);
+        };
+        match self.has_slot_log(source) {
+            Some(false) if bump => {
+                let acquisition = Acquisition { job: None, slots, source, epoch };
+                self.append_for(&[number], SlotEntry::AcquireUnconfirmed(acquisition), assign);
+            }
+            Some(false) => self.append_for(&[number], SlotEntry::Add(slots), assign),
+            Some(true) if asked.is_none_or(|(_, at)| self.now.since(at) >= REQUEST_INTERVAL) => {
+                let asked = Some((source, self.now));
+                self.transfers.commands.set(number, Wait::Source { slot, asked });
+                let request = TransferMessage::Request { slot, target: state.id };
+                self.send_transfer_message(source, request);
+            }
+            Some(true) | None => {}
+        }
+    }
+
+    /// SETSLOT NODE at the source. If another shard claims the slot already, the operator has
+    /// settled that conflict, and the keys here are deleted.
+    fn surrender_slot(&mut self, number: u64, state: &SlotState, slot: Slot, to: NodeId) {
+        if state.released().contains(slot) || self.transfers.counting.contains_key(&slot) {
+            return;
+        }
+        if !state.owned.contains(slot) {
+            self.append_for(&[number], SlotEntry::Barrier, Vec::new());
+        } else if self.table.owner_id(slot).is_some_and(|owner| owner == to) {
+            self.give_away(slot, to);
+        } else {
+            self.count_keys(slot, Purpose::GiveAway(to));
+        }
+    }
+
+    pub(super) fn on_slot_has_keys(&mut self, full: Slot) {
+        let commands = &mut self.transfers.commands;
+        let is_concerned = |wait| matches!(wait, Wait::Departure { slot, .. } if slot == full);
+        for number in commands.numbers(is_concerned) {
+            commands.reply(number, Err(AdminError::SlotHasKeys(full)));
+        }
+    }
+
+    /// Takes a slot that its source has released, if a command still waits for it.
+    pub(super) fn on_slot_grant(
+        &mut self,
+        from: NodeId,
+        id: TransferId,
+        slot: Slot,
+        epoch: ConfigEpoch,
+    ) {
+        let Some((_, state)) = self.leading() else { return };
+        let numbers = self.transfers.commands.requests(slot, from);
+        if numbers.is_empty() || !self.is_plausible_epoch(epoch.0) {
+            return self.on_question(&state, from, id);
+        }
+        let slots = SlotSet::from_iter([slot]);
+        let acquisition = Acquisition { job: None, slots, source: from, epoch };
+        // The commands ask again if an earlier `Abort` has decided the transfer.
+        let is_undecided = state.is_undecided(id) && self.transfers.is_current();
+        let numbers = if is_undecided { &numbers[..] } else { &[] };
+        let steps = vec![Step::Claim, Step::Answer(from, id)];
+        self.append_for(numbers, SlotEntry::Acquire(id, acquisition), steps);
+    }
+
+    /// Takes a slot that its source has given away.
+    pub(super) fn on_slot_unowned(&mut self, from: NodeId, slot: Slot) {
+        let numbers = self.transfers.commands.requests(slot, from);
+        if !numbers.is_empty() && self.table.owner_id(slot) == Some(from) {
+            let slots = SlotSet::from_iter([slot]);
+            let assign = vec![Step::Assign { slots: slots.clone(), bump: true }];
+            self.append_for(&numbers, SlotEntry::Add(slots), assign);
+        }
+    }
+
+    pub(super) fn on_slot_not_empty(&mut self, from: NodeId, slot: Slot) {
+        for number in self.transfers.commands.requests(slot, from) {
+            self.transfers.commands.reply(number, Err(JobError::SourceHasKeys(slot).into()));
+        }
+    }
+}
+
+fn timed_out(wait: Wait) -> JobError {
+    match wait {
+        Wait::Commit | Wait::Departure { .. } => JobError::NotCommitted,
+        Wait::Claim => JobError::NotSaved,
+        Wait::Guarantee { .. } => JobError::GuaranteeStarting,
+        Wait::Source { slot, .. } => JobError::NotReleased(slot),
+    }
+}

@@ -1,0 +1,145 @@
+//! The target's side of an ownership transfer: `Acquire` or `Abort`, and discarding decisions.
+//!
+//! An import fails when this node stops being a primary. So the grant of a running import finds the
+//! complete copy earlier in this node's log, and a successor can only abort.
+
+use tracing::info;
+
+use super::Step;
+use super::message::TransferMessage;
+use crate::base::{JobId, Millis, NodeId};
+use crate::cluster::flags::NodeFlags;
+use crate::cluster::machine::Machine;
+use crate::cluster::migration::{Job, Stage};
+use crate::shard::slots::{Acquisition, Decision, SlotEntry, SlotState, TransferId};
+
+/// The interval at which the target asks the sources of its decisions whether they are closed.
+const PRUNE_INTERVAL: Millis = Millis::from_secs(3);
+/// The most decisions that questions may create. A source has one open transfer per slot at most.
+const DECISIONS_MAX: usize = 16384;
+
+impl Machine {
+    /// Whether this shard may take slots: not while its guarantee is starting, when a failover
+    /// could still elect a replica that lacks them.
+    pub(in crate::cluster::migration) fn may_take_slots(&self) -> bool {
+        let status = &self.transfers.status;
+        if status.state.is_some() || status.term.is_some() {
+            return self.leading().is_some();
+        }
+        let can_be_member = |flags: NodeFlags| {
+            flags.contains(NodeFlags::SHARD_MESSAGES) && !flags.contains(NodeFlags::NOFAILOVER)
+        };
+        self.settings.replicas_to_ack == 0
+            || status.is_guaranteed
+            || !self.table.replicas_of(self.my_id()).any(|node| can_be_member(node.flags))
+    }
+
+    /// Appends the entry that takes the granted slots of an import.
+    pub(in crate::cluster::migration) fn acquire_import(&mut self, id: JobId) {
+        let is_leading = self.leading().is_some();
+        let Some(job) = self.jobs.get_mut(id).filter(|_| is_leading) else {
+            return self.end_job(id, Stage::Failed, "The shard's log could not acquire the slots");
+        };
+        (job.is_logged, job.is_outside_guarantee) = (true, job.transfer.is_none());
+        let Job { slots, source, transfer, granted_in, .. } = job.clone();
+        // A Valkey source sends no epoch.
+        let known = self.table.get(source).map(|node| node.config_epoch);
+        let epoch =
+            known.filter(|_| transfer.is_none()).map_or(granted_in, |it| it.max(granted_in));
+        let acquisition = Acquisition { job: Some(id), slots, source, epoch };
+        self.enter_stage(id, Stage::Acquiring);
+        match transfer {
+            Some(transfer) => {
+                let steps = [Step::EndImport(id), Step::Answer(source, transfer)];
+                self.append(SlotEntry::Acquire(transfer, acquisition), steps);
+            }
+            None => self.append(SlotEntry::AcquireUnconfirmed(acquisition), [Step::EndImport(id)]),
+        }
+    }
+
+    /// Claims the slots of an import whose entry is committed. A source without slots in its log
+    /// takes them back after a timeout, so its slots are returned if the commit took too long.
+    pub(super) fn end_import(&mut self, state: &SlotState, id: JobId) {
+        let Some(Job { slots, since, transfer, .. }) = self.jobs.get_mut(id).cloned() else {
+            return self.claim_owned(state);
+        };
+        let is_late = transfer.is_none() && self.now.since(since) > self.settings.half_timeout();
+        if is_late || !slots.without(&state.owned).is_empty() {
+            let message = "The slots were not taken when they were granted";
+            return self.end_job(id, Stage::Failed, message);
+        }
+        self.claim_owned(state);
+        let is_claimed = slots.without(&self.table.me().slots).is_empty();
+        if is_claimed && self.persisted.has_pending_claim() {
+            info!(job = %id, slots = slots.len(), "slot migration: took ownership of the slots");
+            self.enter_stage(id, Stage::Granted);
+        } else if is_claimed || transfer.is_some() {
+            // A missing claim follows when the source has learned of the decision.
+            self.end_job(id, Stage::Success, "");
+        } else {
+            self.end_job(id, Stage::Failed, "The source has taken the slots back");
+        }
+    }
+
+    /// Ends the imports that wait for a commit, because the guarantee has ended. `state` is the
+    /// last state of the log, which may have reported its decisions already.
+    pub(super) fn end_acquiring_imports(&mut self, state: &SlotState) {
+        let is_primary = self.table.me().is_primary();
+        for id in self.acquiring_imports().into_iter().filter(|_| is_primary) {
+            self.end_import(state, id);
+        }
+    }
+
+    fn acquiring_imports(&self) -> Vec<JobId> {
+        self.jobs.running().filter(|job| job.stage == Stage::Acquiring).map(|job| job.id).collect()
+    }
+
+    /// Handles a source's question for a decision. If there is one already, the `Abort` changes
+    /// nothing, and its commit shows that the decision is committed.
+    pub(super) fn on_question(&mut self, state: &SlotState, from: NodeId, id: TransferId) {
+        let may_decide = state.is_undecided(id) && state.decisions.len() < DECISIONS_MAX;
+        let answer = Step::Answer(from, id);
+        if (may_decide || state.decisions.contains_key(&id))
+            && !self.transfers.is_waiting_for(|step| *step == answer)
+        {
+            self.append(SlotEntry::Abort(id, from), [answer]);
+        }
+    }
+
+    pub(super) fn report_decision(&mut self, state: &SlotState, to: NodeId, id: TransferId) {
+        let Some(decision) = state.decisions.get(&id) else { return };
+        let is_acquired = matches!(decision, Decision::Acquired(_));
+        self.transfers.pruned_at = self.now;
+        self.send_transfer_message(
+            to,
+            TransferMessage::Decided { id, target: state.id, is_acquired },
+        );
+    }
+
+    /// Discards the decisions about the transfers that a source has closed.
+    pub(super) fn on_closed(&mut self, state: &SlotState, lowest: TransferId) {
+        if state.decisions.keys().any(|id| id.source == lowest.source && *id < lowest) {
+            self.append(SlotEntry::Forget(lowest), []);
+        }
+    }
+
+    pub(super) fn tick_decisions(&mut self, state: &SlotState) {
+        // An import that was acquiring its slots when this node was elected again.
+        for id in self.acquiring_imports() {
+            self.after_barrier(Step::EndImport(id));
+        }
+        if self.now.since(self.transfers.pruned_at) < PRUNE_INTERVAL {
+            return;
+        }
+        self.transfers.pruned_at = self.now;
+        let mut sources: Vec<_> =
+            state.decisions.iter().map(|(id, decision)| (id.source, decision.source())).collect();
+        sources.dedup();
+        for (source, node) in sources {
+            let primary = self.shard_primary(node);
+            if let Some(primary) = primary.filter(|node| self.has_slot_log(*node) == Some(true)) {
+                self.send_transfer_message(primary, TransferMessage::AskClosed { source });
+            }
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! Tests of ADDSLOTS, DELSLOTS and SETSLOT on a shard that keeps its slots in the log.
+
+use super::world::{PLAIN, S, S2, T, T2, World, id, slot};
+use crate::cluster::Admin;
+use crate::cluster::admin::{AdminError, SetSlot};
+use crate::cluster::migration::JobError;
+
+/// Runs SETSLOT for slot 0, and returns the reply if it is due at once.
+fn set_slot(
+    world: &mut World,
+    node: usize,
+    action: fn(String) -> SetSlot,
+    other: usize,
+) -> Option<Result<(), AdminError>> {
+    let reply = world.admin(node, &Admin::SetSlot(slot(0), action(id(other).to_string())));
+    match world.nodes[node].machine.awaited_command() {
+        Some(_) => world.reply(node),
+        None => Some(reply),
+    }
+}
+
+/// A cluster in which slot 0 is MIGRATING from `source` to `target`.
+fn open(world: &mut World, source: usize, target: usize) {
+    assert_eq!(set_slot(world, target, SetSlot::Importing, source), Some(Ok(())));
+    assert_eq!(set_slot(world, source, SetSlot::Migrating, target), Some(Ok(())));
+}
+
+#[test]
+fn added_slot_is_claimed_and_acknowledged_only_after_the_commit() {
+    let mut world = World::new();
+    world.nodes[S].commits = false;
+    world.admin(S, &Admin::AddSlots(vec![slot(500)])).expect("a free slot");
+    world.run(1500);
+    assert_eq!(world.reply(S), None);
+    assert_eq!(world.nodes[T].machine.table().owner_id(slot(500)), None);
+    world.nodes[S].commits = true;
+    world.run(100);
+    assert_eq!((world.reply(S), world.servers(500)), (Some(Ok(())), vec![S]));
+
+    world.nodes[S].commits = false;
+    world.admin(S, &Admin::DelSlots(vec![slot(500)])).expect("an owned slot");
+    world.run(3100);
+    assert_eq!(world.reply(S), Some(Err(JobError::NotCommitted.into())));
+}
+
+#[test]
+fn successor_claims_a_slot_that_was_added_but_never_announced() {
+    let mut world = World::new();
+    world.nodes[S].is_isolated = true;
+    world.admin(S, &Admin::AddSlots(vec![slot(500)])).expect("a free slot");
+    world.fail_over(S, 0);
+    world.run(1500);
+    assert_eq!(world.servers(500), [S2]);
+}
+
+#[test]
+fn successors_continue_a_key_by_key_migration() {
+    let mut world = World::new();
+    open(&mut world, S, T);
+    world.fail_over(S, 0);
+    world.run(1000);
+    world.fail_over(T, 0);
+    world.run(1000);
+    assert_eq!(world.nodes[S2].machine.table().migrating.get(&slot(0)), Some(&id(T2)));
+    assert_eq!(world.nodes[T2].machine.table().importing.get(&slot(0)), Some(&id(S2)));
+    assert_eq!(set_slot(&mut world, T2, SetSlot::Node, T2), Some(Ok(())));
+    assert_eq!(world.servers(0), [T2]);
+}
+
+#[test]
+fn final_setslot_works_in_either_order() {
+    for order in [[T, S], [S, T]] {
+        let mut world = World::new();
+        open(&mut world, S, T);
+        for node in order {
+            assert_eq!(set_slot(&mut world, node, SetSlot::Node, T), Some(Ok(())));
+        }
+        assert!(world.servers(0) == [T] && !world.has_dropped(T));
+        for node in [S, T] {
+            let state = world.nodes[node].machine.slot_state().expect("a slot state");
+            assert_eq!(state.held().contains(slot(0)), node == T);
+            assert!(state.open.is_empty());
+        }
+    }
+}
+
+#[test]
+fn target_does_not_take_a_slot_whose_source_has_keys_or_is_silent() {
+    let mut world = World::new();
+    open(&mut world, S, T);
+    world.nodes[S].keys = 1;
+    let refused = JobError::SourceHasKeys(slot(0));
+    assert_eq!(set_slot(&mut world, T, SetSlot::Node, T), Some(Err(refused.into())));
+    assert_eq!(world.servers(0), [S]);
+
+    world.nodes[S].is_isolated = true;
+    assert_eq!(set_slot(&mut world, T, SetSlot::Node, T), None);
+    world.run(3100);
+    assert_eq!(world.reply(T), Some(Err(JobError::NotReleased(slot(0)).into())));
+    assert!(!world.has_dropped(S) && !world.has_dropped(T));
+}
+
+#[test]
+fn final_setslot_survives_a_failover_of_the_source() {
+    let mut world = World::new();
+    open(&mut world, S, T);
+    world.nodes[S].commits = false;
+    assert_eq!(set_slot(&mut world, T, SetSlot::Node, T), None);
+    world.fail_over(S, 0);
+    world.run(100);
+    // The target repeats its request, and the successor releases the slot again.
+    world.run(1500);
+    assert_eq!((world.reply(T), world.servers(0)), (Some(Ok(())), vec![T]));
+}
+
+#[test]
+fn slot_moves_key_by_key_to_and_from_a_shard_without_a_slot_log() {
+    let mut world = World::new();
+    open(&mut world, S, PLAIN);
+    // Such a target serves the slot before the source has heard of it, as in Redis.
+    world.nodes[S].commits = false;
+    assert_eq!(set_slot(&mut world, PLAIN, SetSlot::Node, PLAIN), Some(Ok(())));
+    world.nodes[S].commits = true;
+    world.run(1000);
+    assert!(world.nodes[S].machine.slot_state().is_some_and(|it| !it.held().contains(slot(0))));
+
+    open(&mut world, PLAIN, T);
+    world.nodes[PLAIN].commits = false;
+    assert_eq!(set_slot(&mut world, T, SetSlot::Node, T), Some(Ok(())));
+    world.nodes[PLAIN].commits = true;
+    assert_eq!(world.servers(0), [T]);
+}

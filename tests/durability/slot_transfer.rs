@@ -1,0 +1,125 @@
+//! Ownership transfers between two shards with the durability guarantee.
+
+use std::process::Command;
+
+use support::{Kind, TestServer, Value, eventually};
+
+use crate::cluster::{Cluster, ask, info, member_directives};
+
+/// The hash tag of slot 0.
+const TAG: &str = "{06S}";
+
+fn id(node: &TestServer) -> String {
+    node.client().run("CLUSTER MYID").text()
+}
+
+fn expect_ok(node: &TestServer, command: &str) {
+    let reply = node.client().run(command);
+    assert!(reply.is_ok(), "{command}: {reply}");
+}
+
+fn cluster_info(node: &TestServer) -> String {
+    node.client().run("CLUSTER INFO").text()
+}
+
+/// A cluster with a key in slot 0, and a new shard of three that has no slots.
+fn two_shards() -> (Cluster, Vec<TestServer>) {
+    let cluster = Cluster::start(&[]);
+    let directives = member_directives(&[]);
+    let directives: Vec<&str> = directives.iter().map(String::as_str).collect();
+    let new: Vec<TestServer> = (0..3).map(|_| TestServer::start(&directives)).collect();
+    for node in &new {
+        expect_ok(node, &format!("CLUSTER MEET 127.0.0.1 {}", cluster.shard[0].port()));
+    }
+    let replicate = format!("CLUSTER REPLICATE {}", id(&new[0]));
+    for replica in &new[1..] {
+        eventually("the replica joins", || replica.client().run(&replicate).is_ok());
+    }
+    cluster.wait_until_guaranteed();
+    eventually("the new shard has three members", || {
+        info(&new[0], "shard_promise") == "kept"
+            && info(&new[0], "shard_members").split(',').count() == 3
+            && new.iter().all(|node| info(node, "shard_whole") == "1")
+    });
+    eventually("all nodes know each other", || {
+        let knows_all = |node| {
+            let text = cluster_info(node);
+            text.contains("cluster_known_nodes:8") && text.contains("cluster_state:ok")
+        };
+        cluster.nodes().chain(&new).all(knows_all)
+    });
+    ask(&cluster, &["SET", TAG, "1"]);
+    (cluster, new)
+}
+
+fn migrate(source: &TestServer, target: &TestServer) {
+    expect_ok(source, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 9 NODE {}", id(target)));
+}
+
+/// Increments the key on whichever of the nodes serves it, and returns that node and the value.
+fn increment(nodes: &[TestServer]) -> (usize, i64) {
+    let mut found = None;
+    eventually("a node serves the slot", || {
+        let reply = |node: &TestServer| node.client().call(&["INCR", TAG]);
+        let mut replies = nodes.iter().map(reply).enumerate();
+        found = replies.find(|(_, reply)| !reply.is_error()).map(|(at, reply)| (at, reply.int()));
+        found.is_some()
+    });
+    found.expect("just seen")
+}
+
+fn has_no_keys(node: &TestServer) -> bool {
+    node.client().run("CLUSTER COUNTKEYSINSLOT 0") == Value::Int(0)
+}
+
+#[test]
+fn slots_survive_failovers_in_a_new_shard_and_on_the_way_back() {
+    let (mut cluster, mut new) = two_shards();
+    let at = cluster.primary().expect("a primary");
+    migrate(&cluster.shard[at], &new[0]);
+    eventually("the source has deleted the keys", || has_no_keys(&cluster.shard[at]));
+    new.remove(0).kill();
+    cluster.shard.remove(at).kill();
+    let (target, value) = increment(&new);
+    assert_eq!(value, 2);
+
+    // Back again, which drains the new shard; then into the drained shard, key by key.
+    ask(&cluster, &["SET", "other", "1"]);
+    let source = &cluster.shard[cluster.primary().expect("a primary")];
+    let target = &new[target];
+    eventually("the primaries know each other's slots", || {
+        let is_ok = |node| cluster_info(node).contains("cluster_state:ok");
+        let moved = source.client().call(&["GET", TAG]).to_string();
+        is_ok(source) && is_ok(target) && moved.contains(&format!(":{}", target.port()))
+    });
+    migrate(target, source);
+    assert_eq!(increment(std::slice::from_ref(source)).1, 3);
+    eventually("the drained shard has deleted the keys", || has_no_keys(target));
+    let report = source.client().run("CLUSTER GETSLOTMIGRATIONS").to_string();
+    assert!(report.contains("outside_guarantee"), "{report}");
+
+    let (from, to) = (id(source), id(target));
+    expect_ok(target, &format!("CLUSTER SETSLOT 0 IMPORTING {from}"));
+    expect_ok(source, &format!("CLUSTER SETSLOT 0 MIGRATING {to}"));
+    let node = format!("CLUSTER SETSLOT 0 NODE {to}");
+    assert!(target.client().run(&node).to_string().contains("still holds keys"));
+    expect_ok(source, &format!("MIGRATE 127.0.0.1 {} {TAG} 0 10000", target.port()));
+    expect_ok(target, &node);
+    expect_ok(source, &node);
+    assert_eq!(increment(std::slice::from_ref(target)).1, 4);
+}
+
+#[test]
+fn stock_tool_reshards_between_shards_with_the_guarantee() {
+    let (cluster, new) = two_shards();
+    let source = &cluster.shard[cluster.primary().expect("a primary")];
+    let (address, from, to) = (source.address().to_string(), id(source), id(&new[0]));
+    let output = Command::new(Kind::Redis.program("cli"))
+        .args(["--cluster", "reshard", &address, "--cluster-from", &from, "--cluster-to", &to])
+        .args(["--cluster-slots", "20", "--cluster-yes"])
+        .output()
+        .expect("redis-cli runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    assert_eq!(increment(&new), (0, 2));
+    assert!(has_no_keys(source) && !cluster_info(source).contains("cluster_slots_released"));
+}
