@@ -41,7 +41,13 @@ const TASKS: &[Task] = &[
     Task::Drain,
     Task::CancelMigrations,
     Task::MoveKeys,
+    // Moves have the most steps.
+    Task::MoveSlot,
+    Task::Drain,
+    Task::MoveKeys,
+    Task::MoveKeys,
     Task::ToggleGuarantee,
+    Task::ToggleShard,
     Task::ChangeAcks,
     Task::ChangeFsync,
     Task::Upgrade,
@@ -81,14 +87,9 @@ fn draw_tasks(rng: &mut Rng, tasks: &[Task]) -> Vec<Task> {
             chosen.push(needed);
         }
     }
-    // Version 1 does not keep the guarantee while nodes or slots move between shards.
     if chosen.contains(&Task::Upgrade) {
-        chosen.retain(|task| !task.moves_slots() && *task != Task::MoveReplica);
-        chosen.extend([Task::Upgrade; 3]);
-    }
-    // Without the guarantee, a migration may lose slots, which only an operator assigns again.
-    if chosen.iter().any(|task| task.moves_slots()) {
-        chosen.retain(|task| *task != Task::ToggleGuarantee);
+        chosen.retain(|task| *task != Task::MoveReplica); // version 1 cannot release a member
+        chosen.extend([Task::Upgrade; 2]);
     }
     chosen
 }
@@ -98,10 +99,13 @@ fn survive(seed: u64, tasks: &[Task]) -> Coverage {
     let mut rng = Rng::from_seed(seed ^ 0x7a5c);
     let chosen = draw_tasks(&mut rng, tasks);
     let mut world = settled(seed, if chosen.contains(&Task::Upgrade) { 1 } else { VERSION });
+    if chosen.contains(&Task::Upgrade) && chosen.iter().any(|task| task.moves_slots()) {
+        world.accept_loss(); // version 1 does not keep the guarantee while slots move
+    }
     world.faults = Faults::around_shards(&mut rng);
     world.plan = format!("plan: {chosen:?}\n{:?}\n{:?}", world.plane.timing, world.faults);
     world.aim.budget = 1 + rng.below(6) as u32;
-    let (end, strikes) = (world.now + TROUBLE, pick(&mut rng, &[0.05, 0.15, 0.4]));
+    let (end, strikes) = (world.now + TROUBLE, pick(&mut rng, &[0.0, 0.05, 0.15, 0.4]));
     while world.now < end {
         if rng.chance(0.5) {
             world.maintain(pick(&mut rng, &chosen));

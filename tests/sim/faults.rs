@@ -33,6 +33,8 @@ pub struct Faults {
     pub loses_data: bool,
     /// Aimed faults may destroy so much data that a shard has no quorum of intact members.
     pub loses_quorums: bool,
+    /// The probability that the machine of a node that an aimed fault kills is lost for good.
+    pub loses_machine: f64,
 }
 
 impl Faults {
@@ -54,6 +56,7 @@ impl Faults {
             disk_failure: 0.0,
             loses_data: false,
             loses_quorums: false,
+            loses_machine: 0.0,
         }
     }
 
@@ -83,12 +86,14 @@ impl Faults {
             loses_data: rng.chance(0.3),
             disk_failure: if rng.chance(0.3) { 0.1 } else { 0.0 },
             loses_quorums: false,
+            loses_machine: 0.0,
         }
     }
 
     /// The background for aimed faults: a lossy network, pauses and failing disks, but few crashes.
     pub fn around_shards(rng: &mut Rng) -> Faults {
-        let (swarm, loses_quorums) = (Faults::swarm(rng.next_u64()), rng.chance(0.15));
+        let swarm = if rng.chance(0.6) { Faults::swarm(rng.next_u64()) } else { Faults::none() };
+        let loses_quorums = rng.chance(0.15);
         Faults {
             delay_max: Millis(pick(rng, &[2, 5, 20, 80])),
             partition_max: Millis(pick(rng, &[500, 3000])),
@@ -100,6 +105,7 @@ impl Faults {
             clock_jump_max: Millis(3000),
             address_changes: false,
             loses_quorums,
+            loses_machine: pick(rng, &[0.0, 0.0, 0.5]),
             ..swarm
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! A step is an entry that was just appended or applied, a message that was just sent, or a stage
 //! of a sync or shutdown. Each seed arms a random subset of the steps, and each armed step gets at
-//! most one fault. A rare step is therefore hit about as often as a frequent one.
+//! most one fault.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Debug, Write as _};
@@ -104,8 +104,17 @@ pub struct Aim {
 }
 
 impl Aim {
-    /// The share of the steps that a run arms.
-    const ARMED: f64 = 0.2;
+    /// The probability that a run arms a step. Most runs reach the steps of elections and of
+    /// replication links, which would otherwise use up the faults.
+    fn armed_share(step: &str) -> f64 {
+        let frequent = ["membership", "slots state", "primary", "sync", "Vote", "Auth", "Fail"];
+        let is_frequent = frequent.iter().any(|word| step.contains(word));
+        if is_frequent || step.ends_with("handshake") || step.ends_with("started") {
+            0.08
+        } else {
+            0.25
+        }
+    }
 
     pub fn new(seed: u64) -> Aim {
         let (rng, coverage) = (Rng::from_seed(!seed), Coverage::default());
@@ -118,7 +127,7 @@ impl Aim {
         if self.budget == 0 || self.disarmed.contains(step) {
             return None;
         }
-        if self.armed.insert(step.to_owned()) && !self.rng.chance(Aim::ARMED) {
+        if self.armed.insert(step.to_owned()) && !self.rng.chance(Aim::armed_share(step)) {
             self.disarmed.insert(step.to_owned());
             return None;
         }

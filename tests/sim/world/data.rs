@@ -37,6 +37,8 @@ pub struct DataPlane {
     latest_terms: BTreeMap<Option<u64>, Term>,
     redirected: Vec<Redirected>,
     pub(super) exchanges: Vec<Exchange>,
+    /// The slots that the operator has begun to move key by key.
+    pub(super) opened: SlotSet,
 }
 
 /// A request that got an ASK redirect.
@@ -57,6 +59,7 @@ impl DataPlane {
             latest_terms: BTreeMap::new(),
             redirected: Vec::new(),
             exchanges: Vec::new(),
+            opened: SlotSet::empty(),
         }
     }
 }
@@ -198,6 +201,7 @@ impl World {
                 *latest = term.max(*latest);
             }
             if order == (RoleOrder::Promote { is_awaited: true }) {
+                self.tick_member(node);
                 self.step(node, Input::Promoted);
             }
         }
@@ -224,6 +228,9 @@ impl World {
                 let _span = self.span(node);
                 self.change_roles(node);
                 replication::poll(self, node);
+                if self.store(node).member.commit_slots() {
+                    self.tick_member(node);
+                }
             }
         }
         if let Some(request) = self.plane.clients.next_request(&mut self.rng) {
@@ -320,7 +327,10 @@ impl World {
     }
 
     fn run_request(&mut self, node: usize, request: Request) {
-        let is_guaranteed = self.is_latest_leader(node)
+        // After a loss, moved slots may have two owners until the operator has repaired them.
+        let has_moved = self.tally.migrations > 0 || !self.plane.opened.is_empty();
+        let is_guaranteed = !(self.tally.losses_accepted > 0 && has_moved)
+            && self.is_latest_leader(node)
             && self.stored(node).is_guaranteed()
             && (0..self.nodes.len()).all(|node| self.stored(node).wanted > 0);
         let store = self.nodes[node].store.as_mut().expect("it runs");

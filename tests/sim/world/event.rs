@@ -1,9 +1,11 @@
 //! The simulator's scheduled events.
 
 use bytes::Bytes;
-use redpoll::base::{JobId, Millis, NodeId};
+use redpoll::base::{JobId, Millis, NodeId, Slot};
+use redpoll::cluster::Input;
 use redpoll::cluster::migration::ExportEvent;
 
+use super::World;
 use super::saving::Save;
 use crate::network::End;
 use crate::shared::aim::Fault;
@@ -59,6 +61,12 @@ pub(super) enum Event {
         job: JobId,
         event: ExportEvent,
     },
+    /// The driver has counted the keys of a paused slot.
+    CountKeys {
+        node: usize,
+        incarnation: u64,
+        slot: Slot,
+    },
     Write,
     HealPartition,
     InjectFaults,
@@ -76,4 +84,77 @@ pub(super) enum Event {
         incarnation: u64,
         downtime: Millis,
     },
+}
+
+impl World {
+    pub(super) fn happen(&mut self, event: Event) {
+        match event {
+            Event::Tick { node, incarnation } if self.is_alive(node, incarnation) => {
+                self.tick(node)
+            }
+            Event::Connect { from, incarnation, target, ip, bus_port } => {
+                if self.is_alive(from, incarnation) {
+                    self.connect(from, target, ip, bus_port);
+                }
+            }
+            Event::Paused { node, incarnation } => {
+                if self.nodes[node].incarnation == incarnation {
+                    if self.keeps_data > 0 {
+                        self.nodes[node].offset = self.stored(node).end();
+                    }
+                    self.step(node, Input::WritesPaused { offset: self.nodes[node].offset });
+                }
+            }
+            Event::Loaded { node, incarnation } => {
+                if self.nodes[node].incarnation == incarnation {
+                    self.load(node);
+                }
+            }
+            Event::Arrive { to, frame } => {
+                let is_there = self.reaches(to) && self.network.is_open(to.link);
+                match self.pause_left(to.node) {
+                    _ if !is_there => {}
+                    Millis::ZERO => self.step(to.node, Input::Received { link: to.link, frame }),
+                    paused => self.schedule(paused, Event::Arrive { to, frame }),
+                }
+            }
+            Event::Saved { node, incarnation, save } if self.is_alive(node, incarnation) => {
+                self.save(node, save)
+            }
+            Event::Promoted { node, incarnation } if self.is_alive(node, incarnation) => {
+                self.step(node, Input::Promoted)
+            }
+            Event::Closed { end } => {
+                if self.reaches(end) {
+                    self.step(end.node, Input::Closed { link: end.link });
+                }
+            }
+            Event::Restart { node } => self.start(node),
+            Event::HealPartition => self.network.heal_partition(),
+            Event::InjectFaults => self.inject_faults(),
+            Event::Operator => {
+                self.operate();
+                self.operate_migrations();
+            }
+            Event::Packet { client, to_source } => self.arrive(client, to_source),
+            Event::Export { node, incarnation, job, event } => {
+                self.deliver_export_event(node, incarnation, job, event);
+            }
+            Event::CountKeys { node, incarnation, slot } if self.is_alive(node, incarnation) => {
+                self.count_keys(node, slot)
+            }
+            Event::Write => self.write(),
+            Event::Work => self.work(),
+            Event::Strike { node, fault } => self.strike(node, fault),
+            Event::Exit { node, incarnation, downtime } if self.is_alive(node, incarnation) => {
+                self.exit(node, downtime)
+            }
+            // The process has ended since.
+            Event::Tick { .. }
+            | Event::Saved { .. }
+            | Event::Promoted { .. }
+            | Event::CountKeys { .. }
+            | Event::Exit { .. } => {}
+        }
+    }
 }

@@ -228,13 +228,17 @@ impl World {
 
 /// The operator's side.
 impl World {
-    /// Starts to move a slot of `source` key by key.
+    /// Starts to move a slot of `source` key by key. The operator does that once for each slot,
+    /// because two targets must not import one slot.
     pub(super) fn open_slot(&mut self, source: usize, target: usize) -> bool {
-        let mine: Vec<Slot> = self.machine(source).table().me().slots.iter().collect();
-        if mine.is_empty() || source == target || self.has_open_slots() {
+        let mine: Vec<Slot> =
+            self.machine(source).table().me().slots.without(&self.plane.opened).iter().collect();
+        if mine.is_empty() || source == target {
             return false;
         }
         let (slot, from) = (pick(&mut self.rng, &mine), self.id(source).to_string());
+        self.plane.opened.insert(slot);
+        self.forget_if_unprotected();
         self.order(target, &Admin::SetSlot(slot, SetSlot::Importing(from)))
     }
 
@@ -250,8 +254,15 @@ impl World {
             return;
         };
         for slot in (0..SLOTS).map(slot_of).filter(|_| view.my_primary.is_none()) {
-            let owner = view.owner(slot).and_then(|owner| self.find(view.node(owner).id));
-            match (self.migrating_to(node, slot), view.importing_from(slot).and(owner)) {
+            let source = view.importing_from(slot).map(|named| view.owner(slot).unwrap_or(named));
+            match (self.migrating_to(node, slot), source.and_then(|it| self.find(view.node(it).id)))
+            {
+                // A restart without the guarantee has opened it, or the two shards have merged.
+                (Some(other), _) | (_, Some(other))
+                    if other == node || !self.plane.opened.contains(slot) =>
+                {
+                    self.order(node, &Admin::SetSlot(slot, SetSlot::Stable));
+                }
                 (Some(target), _) => self.advance_move(node, target, slot),
                 (None, Some(source)) => self.advance_move(source, node, slot),
                 (None, None) => {}

@@ -41,6 +41,8 @@ pub enum Task {
     MoveKeys,
     /// `min-replicas-to-ack` is set to 0 on every node, or back.
     ToggleGuarantee,
+    /// It is set to 0 in one shard, which then moves slots as a Valkey shard does, or back.
+    ToggleShard,
     /// `min-replicas-to-ack` is set to 1 or 2 on one node.
     ChangeAcks,
     ChangeFsync,
@@ -71,7 +73,9 @@ impl World {
             self.admin(node, &Admin::SetConfigEpoch(node as u64 + 1)).expect("a fresh node");
         }
         (0..count).for_each(|node| (0..node).for_each(|other| self.meet(node, other)));
-        self.run_until("all nodes have met", Millis::from_secs(20), World::knows_all);
+        self.run_until("all nodes have met", Millis::from_secs(20), |it| {
+            it.knows_all() && it.agree()
+        });
         let primaries = sizes.iter().enumerate().flat_map(|(primary, n)| vec![primary; n - 1]);
         for (replica, primary) in (sizes.len()..).zip(primaries) {
             let command = Admin::Replicate(self.id(primary).to_string());
@@ -135,7 +139,8 @@ impl World {
             Task::CancelMigrations => {
                 self.order(primary, &Admin::Migration(Command::Cancel(Vec::new())))
             }
-            Task::ToggleGuarantee => self.toggle_guarantee(),
+            Task::ToggleGuarantee => self.toggle_guarantee((0..self.nodes.len()).collect()),
+            Task::ToggleShard => self.toggle_guarantee(self.shard_of(primary)),
             Task::ChangeAcks => {
                 let (is_on, wanted) = (self.stored(node).wanted > 0, 1 + self.rng.index(2));
                 self.set_wanted(node, if is_on { wanted } else { 0 });
@@ -185,7 +190,7 @@ impl World {
             && self.may_lose_data(node)
     }
 
-    fn retire(&mut self, node: usize) -> bool {
+    pub(super) fn retire(&mut self, node: usize) -> bool {
         let may_retire = self.may_retire(node);
         if may_retire {
             self.crash(node);
@@ -224,20 +229,28 @@ impl World {
         let block = Block { ranges: ranges(&slots), slots, target, name: None };
         let is_begun = self.order(source, &Admin::Migration(Command::Migrate(vec![block])));
         self.tally.migrations += u64::from(is_begun);
+        self.forget_if_unprotected();
         is_begun
     }
 
-    fn toggle_guarantee(&mut self) -> bool {
-        let wanted = if self.stored(0).wanted == 0 { self.keeps_data } else { 0 };
+    fn toggle_guarantee(&mut self, nodes: Vec<usize>) -> bool {
+        let wanted = if self.stored(nodes[0]).wanted == 0 { self.keeps_data } else { 0 };
         if wanted == 0 {
             self.accept_loss();
         }
-        (0..self.nodes.len()).for_each(|node| self.set_wanted(node, wanted));
+        nodes.into_iter().for_each(|node| self.set_wanted(node, wanted));
         true
     }
 
+    /// Makes the checkers forget the past, if slots move after the guarantee was given up once.
+    pub(super) fn forget_if_unprotected(&mut self) {
+        if self.tally.losses_accepted > 0 {
+            self.plane.clients.history.forget();
+        }
+    }
+
     /// Makes the checkers forget the past, because the operator has given up the guarantee.
-    pub(super) fn accept_loss(&mut self) {
+    pub fn accept_loss(&mut self) {
         self.plane.clients.history.forget();
         self.tally.losses_accepted += 1;
     }

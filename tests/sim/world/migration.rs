@@ -125,7 +125,7 @@ impl World {
             Order::Export(_, command) => self.reach(node, &format!("export: {}", variant(command))),
             Order::SendToSource { message: TargetMessage::Ack, .. } | Order::Propagate(_) => {}
             Order::SendToSource { message, .. } => {
-                self.reach(node, &format!("import: {message:?}"))
+                self.reach(node, &format!("import: {}", variant(message)))
             }
             other => self.reach(node, &format!("migration: {}", variant(other))),
         }
@@ -138,6 +138,9 @@ impl World {
                 let Some(client) = found.map(|(client, _)| *client) else { return };
                 match request {
                     ExportCommand::Drain => self.carry(client, Packet::Rest),
+                    ExportCommand::Transfer(id) => {
+                        self.carry(client, Packet::ToTarget(SourceMessage::Transfer(id)));
+                    }
                     ExportCommand::Grant(epoch) => {
                         self.carry(client, Packet::ToTarget(SourceMessage::Epoch(epoch)));
                         self.carry(client, Packet::ToTarget(SourceMessage::Granted));
@@ -150,6 +153,7 @@ impl World {
             Order::SendToSource { client, message } => {
                 let event = match message {
                     TargetMessage::Ack | TargetMessage::RequestFunctions => ExportEvent::Alive,
+                    TargetMessage::SlotLog(id) => ExportEvent::TargetLog(id),
                     TargetMessage::RequestPause => ExportEvent::WantsPause,
                     TargetMessage::RequestFailover => ExportEvent::WantsSlots,
                 };
@@ -165,7 +169,17 @@ impl World {
                 self.store(node).propagate(Entry::Command(args));
             }
             Order::Propagate(_) | Order::RequestExport(..) => {}
+            Order::CountKeys(slot) => {
+                let (after, incarnation) = (self.delay(), self.nodes[node].incarnation);
+                self.schedule(after, Event::CountKeys { node, incarnation, slot });
+            }
         }
+    }
+
+    pub(super) fn count_keys(&mut self, node: usize, slot: Slot) {
+        let is_empty = self.stored(node).data.keys.keys().all(|key| slot_of(*key) != slot);
+        let counted = Admin::Migration(Command::KeysCounted { slot, is_empty });
+        self.submit(node, &counted).expect("never refused");
     }
 
     /// Deletes the keys of lost slots, unless the node owns or is importing the slot again.
@@ -175,7 +189,11 @@ impl World {
         let is_lost = |slot: &Slot| !view.is_mine(*slot) && !view.arriving.contains(*slot);
         sim.keys.retain(|slot, _| !(slots.contains(*slot) && is_lost(slot)));
         if self.keeps_data > 0 {
-            let lost = slots.iter().filter(is_lost).collect();
+            let is_kept = |slot: &Slot| {
+                let is_replica = view.my_primary.is_some();
+                is_replica || view.importing_from(*slot).is_some() || view.held.contains(*slot)
+            };
+            let lost = slots.iter().filter(|slot| is_lost(slot) && !is_kept(slot)).collect();
             self.delete_keys(node, &lost);
         }
     }
@@ -239,7 +257,7 @@ impl World {
             }
             Packet::ToTarget(SourceMessage::Granted) if self.keeps_data > 0 => {
                 let view = self.nodes[target].view.as_ref().expect("it runs");
-                if view.importers.contains(&(client, job)) {
+                if view.importers.contains(&(client, job)) && !view.has_slot_log {
                     let notice = ImportEvent::Granted { job }.to_args("");
                     self.store(target).propagate(Entry::Command(notice));
                 }

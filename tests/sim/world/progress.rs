@@ -1,13 +1,15 @@
 //! The progress checker: after the faults have ended, every shard must serve again. The operator
 //! does only what the manual asks for, and gives up data only if a shard has lost its quorum.
 
-use redpoll::base::Millis;
+use redpoll::base::{Millis, Slot};
 use redpoll::cluster::Admin;
-use redpoll::cluster::admin::Failover;
+use redpoll::cluster::admin::{Failover, SetSlot};
 use redpoll::cluster::flags::NodeFlags;
+use redpoll::cluster::migration::Command;
 use redpoll::shard::VERSION;
 
 use super::World;
+use super::data::{SLOTS, slot_of};
 use crate::shared::Deployment;
 use crate::shared::store::has_lost_quorum;
 
@@ -26,11 +28,16 @@ impl World {
         (0..self.nodes.len()).filter(|node| !self.nodes[*node].is_retired).collect()
     }
 
+    /// The number of slots that a running node considers its own.
+    fn slot_count(&self, node: usize) -> usize {
+        self.machine(node).table().me().slot_count
+    }
+
     fn knows(&self, node: usize, other: usize) -> bool {
         self.machine(node).table().get(self.stored(other).me).is_some_and(|it| !it.is_handshake())
     }
 
-    /// Whether all nodes run, know each other and no other node, and agree on the slots' owners.
+    /// Whether all nodes run, and know each other and no other node.
     pub(super) fn knows_all(&self) -> bool {
         let present = self.present();
         let knows_all = |node: &usize| {
@@ -38,12 +45,12 @@ impl World {
                 && self.machine(*node).table().node_count() == present.len()
                 && present.iter().all(|other| self.knows(*node, *other))
         };
-        present.iter().all(knows_all) && self.agree()
+        present.iter().all(knows_all)
     }
 
     /// What keeps the cluster from being settled, if anything does.
     pub fn unsettled(&self) -> Option<String> {
-        if !self.knows_all() {
+        if !self.knows_all() || !self.agree() {
             return Some("the nodes disagree".to_owned());
         }
         if self.has_open_slots() {
@@ -81,14 +88,13 @@ impl World {
         for _ in 0..MIGRATION_ATTEMPTS {
             let mut primaries = self.primaries();
             primaries.retain(|node| self.replicas_of(*node).len() >= self.keeps_data);
-            let slots = |world: &World, node: usize| world.machine(node).table().me().slot_count;
-            primaries.sort_by_key(|node| slots(self, *node));
+            primaries.sort_by_key(|node| self.slot_count(*node));
             let [target, .., source] = primaries[..] else { return };
-            let before = slots(self, target);
+            let before = self.slot_count(target);
             self.migrate(source, target, false);
             self.run(Millis(200));
             self.await_service();
-            if slots(self, target) > before {
+            if self.slot_count(target) > before {
                 return;
             }
             self.run(REPAIR_EVERY);
@@ -114,10 +120,13 @@ impl World {
             if self.now.since(healed_at) > SETTLES_WITHIN {
                 self.fail(&format!("no progress: {problem}"));
             }
-            if self.now.since(healed_at) > GIVES_UP_AFTER && given_up < 3 && self.give_up_lost() {
+            if self.now.since(healed_at) > GIVES_UP_AFTER && given_up < 5 && self.give_up_lost() {
                 (healed_at, given_up) = (self.now, given_up + 1);
             }
             self.repair();
+            if self.tally.losses_accepted > 0 && self.now.since(healed_at) > GIVES_UP_AFTER {
+                self.repair_slots();
+            }
             self.run(REPAIR_EVERY);
         }
     }
@@ -138,8 +147,16 @@ impl World {
                 }
             }
         }
-        let (owners, others): (Vec<usize>, Vec<usize>) = (self.primaries().into_iter())
-            .partition(|node| self.machine(*node).table().me().slot_count > 0);
+        // A shard without slots matters too while a source may wait for its decision.
+        let is_releasing =
+            |it| self.machine(it).slot_state().is_some_and(|it| !it.releases.is_empty());
+        let is_awaited = self.primaries().into_iter().any(is_releasing);
+        let (owners, others): (Vec<usize>, Vec<usize>) =
+            (self.primaries().into_iter()).partition(|node| {
+                self.slot_count(*node) > 0
+                    || is_awaited && self.stored(*node).member.requires_quorum()
+                    || self.nodes[*node].view.iter().any(|view| view.open_slots().next().is_some())
+            });
         let Some(&poorest) = owners.iter().min_by_key(|it| self.replicas_of(**it).len()) else {
             return;
         };
@@ -152,6 +169,37 @@ impl World {
         } else if is_short && self.knows_all() {
             self.join(poorest);
         }
+    }
+
+    /// Names an owner for each slot that has none or two, which only a loss may cause.
+    fn repair_slots(&mut self) {
+        for node in self.primaries() {
+            for slot in (0..SLOTS).map(slot_of) {
+                let machine = self.machine(node);
+                let is_held = |it: usize| {
+                    self.nodes[it].view.as_ref().is_some_and(|it| it.held.contains(slot))
+                };
+                let command = match machine.table().owner_id(slot) {
+                    Some(owner) if machine.slot_conflicts().contains(slot) => {
+                        Admin::SetSlot(slot, SetSlot::Node(owner.to_string()))
+                    }
+                    _ if self
+                        .primaries()
+                        .into_iter()
+                        .any(|it| self.has_slot(it, slot) || is_held(it)) =>
+                    {
+                        continue;
+                    }
+                    Some(_) => Admin::DelSlots(vec![slot]),
+                    None => Admin::AddSlots(vec![slot]),
+                };
+                self.order(node, &command);
+            }
+        }
+    }
+
+    fn has_slot(&self, node: usize, slot: Slot) -> bool {
+        self.machine(node).table().me().slots.contains(slot)
     }
 
     /// Makes a node forget a lost machine, once that has neither slots nor this node as a replica.
@@ -177,11 +225,28 @@ impl World {
     fn give_up_lost(&mut self) -> bool {
         let mut has_given_up = false;
         for primary in 0..self.nodes.len() {
-            let mut shard = self.replicas_of(primary);
-            shard.extend(self.primaries().contains(&primary).then_some(primary));
+            let mut owners = self.replicas_of(primary);
+            owners.extend(self.primaries().contains(&primary).then_some(primary));
+            let Some(&node) = owners.last() else { continue };
+            let mut shard = self.shard_of(node);
+            shard.retain(|node| self.is_up(*node));
             let stores: Vec<_> = shard.iter().map(|node| self.stored(*node)).collect();
-            if has_lost_quorum(&stores) {
-                has_given_up |= self.give_up(*shard.last().expect("it has a node"));
+            let has_more = |other: &usize| self.slot_count(*other) > self.slot_count(node);
+            if has_lost_quorum(&stores) && !shard.iter().any(has_more) {
+                has_given_up |= self.give_up(node);
+            }
+        }
+        has_given_up || self.give_up_transfers()
+    }
+
+    /// Closes the open transfers if a shard has given up its log, and with it its decisions.
+    fn give_up_transfers(&mut self) -> bool {
+        let mut has_given_up = false;
+        for node in self.primaries() {
+            let state = self.machine(node).slot_state();
+            if self.tally.losses_accepted > 0 && state.is_some_and(|it| !it.releases.is_empty()) {
+                has_given_up = self.order(node, &Admin::Migration(Command::GiveUp(Vec::new())));
+                self.accept_loss();
             }
         }
         has_given_up

@@ -69,7 +69,7 @@ impl World {
     }
 
     fn kill_within_limits(&mut self, node: usize, span: Millis) {
-        if !self.is_up(node) {
+        if !self.is_up(node) || self.rng.chance(self.faults.loses_machine) && self.retire(node) {
             return;
         }
         if !self.stored(node).loses_data_in_crash() || self.may_lose_data(node) {

@@ -50,6 +50,7 @@ impl World {
     fn reach_frame(&mut self, node: usize, body: &Body) {
         let name = match body {
             Body::ShardMessage(message) => variant(&message.kind),
+            Body::Transfer(message) => format!("transfer {}", variant(message)),
             other => variant(other),
         };
         if !["Ping", "Pong", "Meet", "Heartbeat"].contains(&name.as_str()) {
