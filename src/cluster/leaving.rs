@@ -184,12 +184,15 @@ impl Machine {
         astray.into_iter().for_each(|to| self.send_shard_message(to, message.clone()));
     }
 
-    /// Replicates from another primary of this node's group, unless this node's own has slots.
+    /// Replicates from another primary of this node's group, unless gossip decides that
+    /// through the slots of this node's own.
     pub(super) fn follow_leader(&mut self, leader: NodeId) {
         let mine = self.table.primary_of(self.table.me());
         let is_primary = self.table.get(leader).is_some_and(Node::is_primary);
         let is_bound = self.shard_hard_state().requires_quorum;
-        if is_bound && is_primary && mine.id != leader && mine.slot_count == 0 {
+        // A new leader does not claim the slots that its log has released.
+        let has_slots = mine.slot_count > 0 && !self.keeps_slots_in_log();
+        if is_bound && is_primary && mine.id != leader && !has_slots {
             self.switch_primary(leader);
         }
     }

@@ -253,8 +253,11 @@ impl Machine {
             return;
         }
         // This node was promoted without knowing of the shard's first slots. It can take them over
-        // only as a replica.
-        if is_in_group && node.is_voter() && message.kind == MessageKind::TransferLeadership {
+        // only as a replica, unless it leads and has them in its log.
+        let is_leading = self.bridge.output.leading.is_some() && self.slot_state().is_some();
+        let has_slots = self.table.primary_of(self.table.me()).slot_count > 0;
+        let is_transfer = node.is_voter() && message.kind == MessageKind::TransferLeadership;
+        if is_in_group && is_transfer && !has_slots && !is_leading {
             self.follow_leader(from);
         }
         self.outbox.push(Action::Member(shard::Input::Received { from, message }));

@@ -79,9 +79,9 @@ fn slots_survive_failovers_in_a_new_shard_and_on_the_way_back() {
     migrate(&cluster.shard[at], &new[0]);
     eventually("the source has deleted the keys", || has_no_keys(&cluster.shard[at]));
     new.remove(0).kill();
-    cluster.shard.remove(at).kill();
     let (target, value) = increment(&new);
     assert_eq!(value, 2);
+    cluster.shard.remove(at).kill();
 
     // Back again, which drains the new shard; then into the drained shard, key by key.
     ask(&cluster, &["SET", "other", "1"]);

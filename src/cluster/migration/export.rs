@@ -33,6 +33,9 @@ impl Machine {
         if self.table.me().is_replica() {
             return Err(JobError::OnReplica);
         }
+        if self.lacks_shard_votes() {
+            return Err(JobError::NotLeader);
+        }
         match (self.table.importing.is_empty(), self.table.migrating.is_empty()) {
             (false, _) => Err(JobError::ManuallyImported),
             (_, false) => Err(JobError::ManuallyMigrated),

@@ -28,7 +28,7 @@ impl Machine {
             self.end_job(id, Stage::Failed, "A failover occurred during slot export");
             return;
         }
-        if self.slot_state().is_some() {
+        if self.slot_state().is_some() || self.lacks_slot_state() {
             return self.release_export(id);
         }
         let (epoch, now) = (self.table.me().config_epoch, self.now);

@@ -125,7 +125,7 @@ impl Machine {
             self.end_job(id, Stage::Failed, "The slots were not taken when they were granted");
             return;
         }
-        if is_transfer || self.slot_state().is_some() {
+        if is_transfer || self.slot_state().is_some() || self.lacks_slot_state() {
             return self.acquire_import(id);
         }
         // The claim is announced to all nodes only after it is persisted.

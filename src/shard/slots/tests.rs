@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::base::{ConfigEpoch, Slot, SlotSet};
-use crate::shard::Term;
+use crate::shard::{LogState, RECORD_PREFIX, Term};
 
 fn hex<T: std::str::FromStr>(digit: char) -> T {
     digit.to_string().repeat(40).parse().ok().expect("a hex digit")
@@ -121,6 +121,17 @@ fn ticket_is_committed_only_in_the_term_of_its_entry() {
     log.on_request(3, &SlotEntry::Barrier, None);
     let status = log.status(None, None, false);
     assert_eq!((status.handled, status.committed), (3, 1));
+}
+
+#[test]
+fn data_file_has_the_state_of_its_records() {
+    let released = SlotEntry::Release(first_transfer(), release(slots(0..10)));
+    let mut stored = LogState::default();
+    for entry in [SlotEntry::State(Box::new(state_after(&[]))), released.clone()] {
+        stored.apply(&format!("{RECORD_PREFIX}{entry}"));
+    }
+    assert_eq!(stored.slots, Some(state_after(&[released])));
+    assert_eq!(stored.to_string().parse(), Ok(stored));
 }
 
 #[test]

@@ -125,7 +125,7 @@ impl Machine {
     /// If it must, but cannot now.
     fn is_for_log(&self, slots: &SlotSet) -> Result<bool, JobError> {
         let Some(state) = self.slot_state().filter(|_| self.table.me().is_primary()) else {
-            return Ok(false);
+            return if self.lacks_slot_state() { Err(JobError::NotLeader) } else { Ok(false) };
         };
         if let Some(slot) = slots.intersection(&state.released()).iter().next() {
             return Err(JobError::TransferOpen(slot));
@@ -146,7 +146,10 @@ impl Machine {
 
     /// DELSLOTS and FLUSHSLOTS: removes those of the slots that the log owns.
     pub(in crate::cluster) fn remove_from_log(&mut self, slots: &SlotSet) -> Result<(), JobError> {
-        let Some(state) = self.slot_state() else { return Ok(()) };
+        let Some(state) = self.slot_state() else {
+            let mine = slots.intersection(&self.table.me().slots);
+            return if mine.is_empty() { Ok(()) } else { self.is_for_log(&mine).map(drop) };
+        };
         let slots = slots.intersection(&state.owned.union(&state.released()));
         if !slots.is_empty() && self.is_for_log(&slots)? {
             self.reply_after_commit(SlotEntry::Remove(slots), None);
@@ -169,6 +172,9 @@ impl Machine {
             Change::Import(source) if state.is_none() && !self.may_take_slots() => {
                 self.defer_reply(Wait::Guarantee { slot, source });
                 return Ok(true);
+            }
+            Change::Give(_) if self.lacks_slot_state() && self.table.me().slots.contains(slot) => {
+                return Err(JobError::NotLeader);
             }
             Change::Give(to) if to != me => {
                 let is_ours = is_owned || is_released;

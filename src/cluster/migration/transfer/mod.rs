@@ -149,6 +149,13 @@ impl Machine {
         self.slot_state().is_some() || self.shard_hard_state().group.active().is_some()
     }
 
+    /// Whether this is a primary that cannot know which slots its shard owns, because it has
+    /// restarted without its log and does not lead.
+    pub(in crate::cluster::migration) fn lacks_slot_state(&self) -> bool {
+        let is_unknown = self.slot_state().is_none() && self.bridge.output.leading.is_none();
+        is_unknown && self.table.me().is_primary() && self.keeps_slots_in_log()
+    }
+
     /// Asks the member to append an entry. The `steps` follow in order, if it is committed.
     fn append(&mut self, entry: SlotEntry, steps: impl IntoIterator<Item = Step>) {
         let Some(term) = self.transfers.status.term else { return };

@@ -23,7 +23,7 @@ impl Machine {
     /// could still elect a replica that lacks them.
     pub(in crate::cluster::migration) fn may_take_slots(&self) -> bool {
         let status = &self.transfers.status;
-        if status.state.is_some() || status.term.is_some() {
+        if status.state.is_some() || status.term.is_some() || self.lacks_slot_state() {
             return self.leading().is_some();
         }
         let can_be_member = |flags: NodeFlags| {

@@ -291,6 +291,23 @@ fn slots_acquired_too_late_return_to_a_source_that_has_no_slot_log() {
 }
 
 #[test]
+fn primary_that_restarted_without_its_log_changes_no_slots() {
+    let mut world = World::new();
+    world.lose_log(S);
+    let other = SetSlot::Node(id(T).to_string());
+    for command in [
+        Admin::AddSlots(vec![slot(500)]),
+        Admin::DelSlots(vec![slot(0)]),
+        Admin::SetSlot(slot(0), other),
+        Admin::SetSlot(slot(100), SetSlot::Node(id(S).to_string())),
+    ] {
+        assert_eq!(world.admin(S, &command), Err(JobError::NotLeader.into()), "{command:?}");
+    }
+    world.release(S, T);
+    assert!(!world.deliver_grant() && world.stage(S) == Stage::Failed);
+}
+
+#[test]
 fn messages_round_trip() {
     let (log, slot) = ("9".repeat(40).parse().expect("an ID"), slot(7));
     let id = TransferId { source: log, term: Term::new(3, id(S)), number: 4 };

@@ -12,7 +12,7 @@ use crate::cluster::migration::{
 };
 use crate::cluster::{Action, Admin, ClusterView, Input, LocalKeys, Machine, Settings, nodes_conf};
 use crate::shard::slots::{SlotEntry, SlotLog};
-use crate::shard::{self, LeaderEligibility, Leading, Output, Term};
+use crate::shard::{self, Group, HardState, LeaderEligibility, Leading, Output, Term};
 
 /// The source's primary, which owns slots 0 to 99, and its replica.
 pub const S: usize = 0;
@@ -156,7 +156,12 @@ impl World {
             S2 | T2 if entries.is_empty() => LeaderEligibility::Ineligible,
             _ => LeaderEligibility::Eligible,
         };
+        let mut hard_state = HardState::default();
+        if !entries.is_empty() {
+            hard_state.group.current = group.map(|id| Group { id, is_active: true });
+        }
         let output = Output {
+            hard_state,
             eligibility,
             leading: term.map(|term| Leading { group, term, commit_offset: None }),
             active_group: group,
@@ -282,6 +287,14 @@ impl World {
         new.entries = entries;
         self.report(primary + 1);
         self.admin(primary + 1, &Admin::Failover(Failover::Takeover)).expect("a replica");
+    }
+
+    /// Makes a primary forget its log and its leadership, as a crash does.
+    pub fn lose_log(&mut self, node: usize) {
+        self.nodes[node].term = None;
+        self.nodes[node].log.restore(None);
+        self.report(node);
+        self.settle();
     }
 
     pub fn export_event(&mut self, event: ExportEvent) {
