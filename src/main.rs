@@ -19,9 +19,11 @@ static ALLOCATOR: ReportingAllocator<tikv_jemallocator::Jemalloc> =
 static ALLOCATOR: ReportingAllocator<redpoll::base::checked::CheckedAllocator> =
     ReportingAllocator(redpoll::base::checked::CheckedAllocator);
 
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (commit ", env!("REDPOLL_COMMIT"), ")");
+
 /// A sharded, replicated cache cluster that speaks the Redis protocol.
 #[derive(Parser)]
-#[command(name = "redpoll", version)]
+#[command(name = "redpoll", version = VERSION)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -156,13 +158,13 @@ fn alias(executable: Option<&OsString>) -> Option<(&'static str, &'static str)> 
 /// The answer to `--version`, in the form that scripts parse. Like INFO, it gives the compatible
 /// Redis version first and redpoll's own version as the build.
 fn version(product: &str, tool: &str) -> String {
-    let own = env!("CARGO_PKG_VERSION");
+    let (own, commit) = (env!("CARGO_PKG_VERSION"), env!("REDPOLL_COMMIT"));
     if tool.starts_with("check-") {
         return format!("{product}-{tool} {REDIS_VERSION} (redpoll {own})");
     }
     let title = if product == "valkey" { "Valkey" } else { "Redis" };
     format!(
-        "{title} server v={REDIS_VERSION} sha=00000000:0 malloc=jemalloc-5.3.0 bits={} \
+        "{title} server v={REDIS_VERSION} sha={commit}:0 malloc=jemalloc-5.3.0 bits={} \
          build=redpoll-{own}",
         usize::BITS
     )

@@ -56,11 +56,12 @@ impl Machine {
             (settings.announce_hostname.clone(), settings.announce_human_nodename.clone());
         let no_failover = settings.replica_no_failover;
         let me = self.table.me_mut();
+        let announced = std::mem::replace(&mut me.announcement, settings.announcement.clone());
         let before = (me.address.clone(), me.hostname.clone(), me.nodename.clone(), me.flags);
         me.flags.set(NodeFlags::NOFAILOVER, no_failover);
         (me.address, me.hostname, me.nodename) = (address, hostname, nodename);
         let after = (&me.address, &me.hostname, &me.nodename, me.flags);
-        if after == (&before.0, &before.1, &before.2, before.3) {
+        if after == (&before.0, &before.1, &before.2, before.3) && announced == me.announcement {
             return;
         }
         self.save();

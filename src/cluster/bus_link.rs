@@ -130,7 +130,7 @@ impl Machine {
         self.probes.retain(|_, probe| !probe.is_on(id));
         let Some(node) = link.node.and_then(|node| self.table.get_mut(node)) else { return };
         if node.outbound == Some(id) {
-            node.outbound = None;
+            (node.outbound, node.reads_announcements) = (None, false);
             node.unanswered.clear();
         }
         if node.inbound == Some(id) {

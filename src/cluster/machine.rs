@@ -106,6 +106,7 @@ pub struct Machine {
     pub(super) suspects: bool,
     pub(super) candidacy: Candidacy,
     pub(super) manual: ManualFailover,
+    pub(super) is_shutting_down: bool,
     pub(super) takeover_wait: TakeoverWait,
     /// On a replica: the time since it last received a byte from its primary.
     pub(super) data_age: Millis,
@@ -159,6 +160,7 @@ impl Machine {
             suspects: true,
             candidacy: Candidacy::default(),
             manual: ManualFailover::default(),
+            is_shutting_down: false,
             data_age: Millis::ZERO,
             has_loaded: false,
             stats: Stats::default(),

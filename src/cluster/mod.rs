@@ -24,6 +24,7 @@
 
 mod address_discovery;
 pub mod admin;
+pub mod announcement;
 pub mod bus_link;
 mod candidate;
 mod clock;
@@ -35,6 +36,7 @@ mod failure;
 pub mod flags;
 pub mod frame;
 mod gossip;
+pub mod handover;
 pub mod handshake;
 pub mod io;
 pub mod key_transfers;
@@ -65,6 +67,7 @@ mod tests;
 pub mod view;
 
 pub use admin::{Admin, AdminContext, AdminError, LocalKeys};
+pub use announcement::{Announcement, Audience, Network};
 pub use bus_link as link;
 pub use io::{Action, Input};
 pub use machine::Machine;

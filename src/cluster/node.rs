@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::announcement::Announcement;
 use super::bus_link::LinkId;
 use super::flags::NodeFlags;
 use super::lease_grant::LeaseGrant;
@@ -74,6 +75,10 @@ pub struct Node {
     pub hostname: String,
     /// The human-readable node name. Empty when not announced.
     pub nodename: String,
+    pub announcement: Announcement,
+    /// It may be sent this node's announcement. Cleared with the outbound link, because another
+    /// program may run the node afterwards.
+    pub reads_announcements: bool,
     /// The shard ID. Unknown for nodes older than Redis 7.2.
     pub shard: Option<ReplId>,
     /// Version of its slot claims. 0 for a replica.
@@ -119,6 +124,8 @@ impl Node {
             address: Address::default(),
             hostname: String::new(),
             nodename: String::new(),
+            announcement: Announcement::default(),
+            reads_announcements: false,
             shard: None,
             config_epoch: ConfigEpoch(0),
             slots: SlotSet::empty(),

@@ -54,6 +54,9 @@ impl Machine {
             (Some(_), Body::Update { config_epoch, node, slots }) => {
                 self.on_update(node, config_epoch, &slots);
             }
+            (Some(sender), Body::MfStart) if frame.header.primary.is_none() => {
+                self.handover_requested(sender);
+            }
             (Some(sender), Body::MfStart) => self.manual_failover_requested(sender, link),
             (Some(sender), Body::Transfer(message)) => self.on_transfer_message(sender, message),
             (Some(_), Body::Module | Body::Unknown(_)) => {}
@@ -122,6 +125,9 @@ impl Machine {
     ) {
         let tls = self.is_tls(link);
         let is_pong = heartbeat.kind == HeartbeatKind::Pong;
+        if let Some(sender) = sender {
+            self.classify_peer(sender, &heartbeat.extensions); // before the reply
+        }
         if !is_pong {
             self.learn_own_ip(link, heartbeat.kind);
             if heartbeat.kind == HeartbeatKind::Meet && sender.is_none() {
@@ -150,6 +156,8 @@ impl Machine {
         self.apply_gossip(sender, &heartbeat.gossip, tls);
         if self.table.get(sender).is_some() {
             self.read_extensions(sender, header, &heartbeat.extensions);
+            self.read_announcement(sender, header, &heartbeat.extensions);
+            self.classify_peer(sender, &heartbeat.extensions);
         }
     }
 
@@ -207,6 +215,12 @@ impl Machine {
                 Extension::Nodename(name) => nodename.clone_from(name),
                 Extension::ShardId(id) => shard = Some(*id),
                 Extension::Forgotten { node, ttl_s } => self.on_forget_extension(*node, *ttl_s),
+                Extension::ClientIpv4(_)
+                | Extension::ClientIpv6(_)
+                | Extension::ClientPort(_)
+                | Extension::ClientTlsPort(_)
+                | Extension::Zone(_)
+                | Extension::RedisSecret => {} // see `announcement.rs`
             }
         }
         let primary = header.primary.and_then(|id| self.table.get(id));

@@ -201,7 +201,8 @@ impl Machine {
             }
         }
         let gossip = self.gossip_for(peer);
-        let extensions = self.extensions_for(peer);
+        let mut extensions = self.extensions_for(peer);
+        self.add_announcement(peer, &mut header, &mut extensions);
         header.message_flags |= MessageFlags::EXT_DATA; // also advertises extension support
         let body = Body::Heartbeat(Heartbeat { kind, gossip, extensions });
         self.send_frame(link, Frame { header, body });

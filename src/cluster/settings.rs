@@ -1,5 +1,6 @@
 //! Settings of the cluster state machine. The driver passes all of them again after any change.
 
+use super::announcement::Announcement;
 use crate::base::Millis;
 
 /// The kind of endpoint that clients are given for a node (`cluster-preferred-endpoint-type`).
@@ -37,6 +38,7 @@ pub struct Settings {
     pub announce_bus_port: u16,
     pub announce_hostname: String,
     pub announce_human_nodename: String,
+    pub announcement: Announcement,
     pub preferred_endpoint_type: EndpointType,
 
     /// How long a peer may be silent before it is marked PFAIL.
@@ -93,6 +95,7 @@ impl Default for Settings {
             announce_bus_port: 0,
             announce_hostname: String::new(),
             announce_human_nodename: String::new(),
+            announcement: Announcement::default(),
             preferred_endpoint_type: EndpointType::Ip,
             node_timeout: Millis(15_000),
             ping_interval: Millis::ZERO,

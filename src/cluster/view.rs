@@ -7,9 +7,10 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 
 use super::admin::SetSlot;
+use super::announcement::{Announcement, Audience};
 use super::flags::NodeFlags;
 use super::machine::Machine;
-use super::node::Node;
+use super::node::{Address, Node};
 use super::report::Report;
 use super::settings::EndpointType;
 use super::state::{State, Why};
@@ -35,6 +36,7 @@ pub struct ViewNode {
     pub hostname: String,
     pub port: u16,
     pub tls_port: u16,
+    pub announcement: Announcement,
     pub failed: bool,
     pub is_replica: bool,
 }
@@ -47,6 +49,7 @@ impl ViewNode {
             hostname: node.hostname.clone(),
             port: node.address.port,
             tls_port: node.address.tls_port,
+            announcement: node.announcement.clone(),
             failed: node.has(NodeFlags::FAIL),
             is_replica: node.is_replica(),
         }
@@ -169,17 +172,22 @@ impl ClusterView {
         self.node(self.me).id
     }
 
-    /// The endpoint that clients are given for a node, by `cluster-preferred-endpoint-type`. The
-    /// empty string means the host that the client is connected to.
+    /// The endpoint and port that a client is given for a node, by
+    /// `cluster-preferred-endpoint-type`. An empty endpoint means the host that the client is
+    /// connected to.
     #[must_use]
-    pub fn endpoint(&self, node: NodeIndex) -> &str {
-        let node = self.node(node);
-        match self.preferred_endpoint_type {
-            EndpointType::Ip => &node.ip,
-            EndpointType::Hostname if node.hostname.is_empty() => "?",
-            EndpointType::Hostname => &node.hostname,
-            EndpointType::Unknown => "",
-        }
+    pub fn endpoint(&self, node: NodeIndex, audience: Audience) -> (String, u16) {
+        let ViewNode { ip, port, tls_port, hostname, announcement, .. } = self.node(node);
+        let internal = Address { ip: ip.clone(), port: *port, tls_port: *tls_port, bus_port: 0 };
+        let address = announcement.address(&internal, audience.network);
+        let port = address.client_port(audience.tls);
+        let endpoint = match self.preferred_endpoint_type {
+            EndpointType::Ip => address.ip,
+            EndpointType::Hostname if hostname.is_empty() => "?".to_owned(),
+            EndpointType::Hostname => hostname.clone(),
+            EndpointType::Unknown => String::new(),
+        };
+        (endpoint, port)
     }
 }
 

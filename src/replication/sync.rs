@@ -27,6 +27,8 @@ pub struct Announced {
     pub is_redpoll: bool,
     /// `shard-group`: the replica's version of the shard protocol, and its group.
     pub group: Option<GroupOption>,
+    /// `set-cluster-node-id`: the replica's ID in the cluster.
+    pub node: Option<NodeId>,
     /// The replica's ID as a shard member, and the term that it was given in the handshake.
     pub member: Option<(NodeId, Option<Term>)>,
 }
@@ -151,6 +153,8 @@ pub struct Replica {
     pub is_legacy: bool,
     /// The replica understands redpoll's extensions.
     pub is_redpoll: bool,
+    /// The replica's ID in the cluster, if it has announced it.
+    pub node: Option<NodeId>,
     /// The highest offset that the replica has acknowledged as applied.
     pub acknowledged: u64,
     /// The highest offset that the replica has acknowledged as fsynced.
@@ -193,6 +197,7 @@ impl Replica {
             rdb_only: false,
             is_legacy: false,
             is_redpoll: true,
+            node: None,
             acknowledged: 0,
             on_disk: 0,
             last_received: Millis(0),

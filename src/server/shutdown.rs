@@ -1,6 +1,7 @@
-//! The control loop's part in a shutdown: it waits for lagging replicas, has the AOF completed,
-//! saves the final snapshot and ends the process. The process stays up if the shutdown is aborted,
-//! or if the data cannot be persisted and the shutdown is not forced.
+//! The control loop's part in a shutdown: it hands the slots to a replica if it is asked to, waits
+//! for lagging replicas, has the AOF completed, saves the final snapshot and ends the process. The
+//! process stays up if the shutdown is aborted, or if it is not forced and would lose data or, with
+//! SAFE, slots.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,9 +9,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::signal::unix::SignalKind;
 
 use super::aof;
+use super::bus::Bus;
 use super::control::{ControlLoop, answer_to};
 use super::snapshot::{AfterSave, SaveError, Saved};
-use crate::base::{Millis, Slot};
+use crate::base::Millis;
+use crate::cluster::handover::Handover;
 use crate::commands::GETACK;
 use crate::config::kind::ShutdownOn;
 use crate::engine::unix_millis;
@@ -29,6 +32,7 @@ const SHUTDOWN_FAILED: CmdError = CmdError::text("ERR Errors trying to SHUTDOWN.
 /// What a shutdown waits for, in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
+    Handover,
     Replicas { deadline: Millis },
     Aof,
     Snapshot,
@@ -39,6 +43,7 @@ enum Stage {
 pub(super) struct PendingShutdown {
     options: Shutdown,
     stage: Stage,
+    handover: Option<Handover>,
     /// The offset that replicas must acknowledge. It is known only once all running writes have
     /// ended.
     goal: Arc<AtomicU64>,
@@ -48,12 +53,6 @@ pub(super) struct PendingShutdown {
     began: Millis,
     /// The log says that the shutdown waits for a script that cannot be killed.
     has_reported_script: bool,
-}
-
-/// Whether the node is a primary of a cluster that owns slots.
-fn serves_slots(server: &Server) -> bool {
-    let view = server.cluster.as_ref().map(|view| view.load());
-    view.is_some_and(|view| Slot::all().any(|slot| view.is_mine(slot)))
 }
 
 impl ControlLoop {
@@ -75,23 +74,21 @@ impl ControlLoop {
             true => settings.shutdown_on_sigint,
             false => settings.shutdown_on_sigterm,
         };
-        let is_safe = how.contains(ShutdownOn::SAFE) && !how.contains(ShutdownOn::FORCE);
-        if is_safe && serves_slots(&self.server) {
-            tracing::warn!(
-                signal = name,
-                "not shutting down: this node serves slots, and shutdown-on-sigterm or \
-                 shutdown-on-sigint is safe. Fail over first, or send SHUTDOWN"
-            );
-            return true;
-        }
         tracing::info!(signal = name, "shutting down");
         let save = match how {
             how if how.contains(ShutdownOn::SAVE) => Some(true),
             how if how.contains(ShutdownOn::NOSAVE) => Some(false),
             _ => None,
         };
-        let (now, force) = (how.contains(ShutdownOn::NOW), how.contains(ShutdownOn::FORCE));
-        let continues = self.begin_shutdown(Shutdown { save, now, force, abort: false }, None);
+        let options = Shutdown {
+            save,
+            now: how.contains(ShutdownOn::NOW),
+            force: how.contains(ShutdownOn::FORCE),
+            safe: how.contains(ShutdownOn::SAFE),
+            failover: how.contains(ShutdownOn::FAILOVER),
+            abort: false,
+        };
+        let continues = self.begin_shutdown(options, None);
         if let Some(ending) = &mut self.ending {
             ending.by_signal = true;
         }
@@ -108,25 +105,57 @@ impl ControlLoop {
             ending.options.save = options.save.filter(|save| !save).or(ending.options.save);
             return true;
         }
-        let waiting = from.into_iter().collect();
-        let server = &self.server;
-        let goal = Arc::new(AtomicU64::new(server.log.end()));
-        let timeout = Millis::from_secs(u64::from(server.settings.load().shutdown_timeout));
         let began = unix_millis();
-        let deadline = began + timeout;
-        let stage = Stage::Replicas { deadline };
-        let ending = self.ending.insert(PendingShutdown {
+        let hands_over = options.failover && self.serves_slots();
+        let deadline = began + replica_timeout(&self.server, options);
+        if hands_over {
+            self.server.shutdown_at.store(deadline.0, Ordering::Relaxed);
+        }
+        self.ending = Some(PendingShutdown {
             options,
-            stage,
-            goal,
-            waiting,
+            stage: Stage::Handover,
+            handover: hands_over.then(|| Handover::new(deadline)),
+            goal: Arc::default(),
+            waiting: from.into_iter().collect(),
             by_signal: false,
             began,
             has_reported_script: false,
         });
+        self.advance_shutdown(began)
+    }
+
+    /// Whether the node is a primary of a cluster that owns slots.
+    fn serves_slots(&self) -> bool {
+        self.bus.as_ref().is_some_and(Bus::serves_slots)
+    }
+
+    /// Advances the handover, if there is one; false if the process is to end now.
+    fn hand_over(&mut self, now: Millis) -> bool {
+        let handover = self.ending.as_mut().and_then(|ending| ending.handover.as_mut());
+        let running = self.bus.as_mut().zip(handover);
+        let is_over = running.is_none_or(|(bus, handover)| bus.hand_over(handover, now));
+        !is_over || self.stop_writes(now)
+    }
+
+    /// Pauses writes and starts to wait for replicas; false if the process is to end now.
+    fn stop_writes(&mut self, now: Millis) -> bool {
+        let serves_slots = self.serves_slots();
+        let Some(ending) = &mut self.ending else { return true };
+        if ending.options.safe && !ending.options.force && serves_slots {
+            tracing::warn!(
+                "not shutting down: this node serves slots, and the shutdown is SAFE. Fail over \
+                 first, or send SHUTDOWN without SAFE"
+            );
+            self.cancel_shutdown();
+            return true;
+        }
+        let server = &self.server;
+        let deadline = now + replica_timeout(server, ending.options);
+        (ending.stage, ending.began) = (Stage::Replicas { deadline }, now);
+        ending.goal.store(server.log.end(), Ordering::Relaxed);
         // Pause writes from now on: they would be lost, or the replicas would never catch up.
         server.conditions.set(Condition::SHUTTING_DOWN, true);
-        if !options.now && timeout > Millis::ZERO && lagging(server, &ending.goal) > 0 {
+        if deadline > now && lagging(server, &ending.goal) > 0 {
             tracing::info!("waiting for replicas before shutting down");
             server.shutdown_at.store(deadline.0, Ordering::Relaxed);
             set_goal(server, &ending.goal);
@@ -137,8 +166,12 @@ impl ControlLoop {
 
     /// Moves to the next stage when the current one is over; false if the process is to end now.
     pub(super) fn advance_shutdown(&mut self, now: Millis) -> bool {
+        if let Some(bus) = &mut self.bus {
+            bus.set_shutting_down(self.ending.is_some());
+        }
         let Some(ending) = &self.ending else { return true };
         match (ending.stage, self.server.aof.flush()) {
+            (Stage::Handover, _) => self.hand_over(now),
             (Stage::Replicas { deadline }, _) => {
                 let is_over = now >= deadline || lagging(&self.server, &ending.goal) == 0;
                 !is_over || self.flush_aof()
@@ -306,6 +339,12 @@ impl ControlLoop {
             ending.waiting.into_iter().for_each(|one| one.reply(Err(SHUTDOWN_FAILED)));
         }
     }
+}
+
+/// How long each stage that depends on replicas may wait for them.
+fn replica_timeout(server: &Server, options: Shutdown) -> Millis {
+    let seconds = if options.now { 0 } else { server.settings.load().shutdown_timeout };
+    Millis::from_secs(u64::from(seconds))
 }
 
 /// Kills the busy scripts that have only read; false if a busy one has written.

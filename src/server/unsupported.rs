@@ -1,7 +1,6 @@
 //! Rejection of settings for unsupported features. A node that ignored them could lose data or
 //! admit clients against its operator's intent.
 
-use crate::config::kind::ShutdownOn;
 use crate::config::table::LogFormat;
 use crate::config::{Settings, TABLE};
 use crate::spec::config::ConfigFlags;
@@ -37,10 +36,6 @@ const RULES: &[Rule] = &[
         |s| s.cluster_databases > 1 && s.cluster_enabled,
         "a cluster has only database 0: move the keys of the others there, then set it to 1",
     ),
-    ("cluster-announce-client-ipv4", |s| !s.cluster_announce_client_ipv4.is_empty(), ONE_ADDRESS),
-    ("cluster-announce-client-ipv6", |s| !s.cluster_announce_client_ipv6.is_empty(), ONE_ADDRESS),
-    ("cluster-announce-client-port", |s| s.cluster_announce_client_port != 0, ONE_ADDRESS),
-    ("cluster-announce-client-tls-port", |s| s.cluster_announce_client_tls_port != 0, ONE_ADDRESS),
 ];
 
 /// Values that are accepted with a warning, although a part of what they ask for is missing.
@@ -50,14 +45,8 @@ const PARTLY_FOLLOWED: &[Rule] = &[
         |s| s.notify_keyspace_events.intersects(EventClass::UNPUBLISHED),
         "the events of o, c, S, T, I and V are not published",
     ),
-    ("shutdown-on-sigterm", |s| s.shutdown_on_sigterm.contains(ShutdownOn::FAILOVER), NO_FAILOVER),
-    ("shutdown-on-sigint", |s| s.shutdown_on_sigint.contains(ShutdownOn::FAILOVER), NO_FAILOVER),
     ("log-format", |s| s.log_format == LogFormat::Logfmt, "logfmt is written as text"),
 ];
-
-const NO_FAILOVER: &str = "a signal starts no failover: run CLUSTER FAILOVER on a replica first";
-const ONE_ADDRESS: &str =
-    "the same address is announced to clients and nodes, see cluster-announce-ip";
 
 /// Rejects unsupported features that `settings` request, unless `before` already did.
 ///
@@ -100,10 +89,11 @@ mod tests {
     #[test]
     fn unsupported_setting_is_rejected_by_name() {
         assert_eq!(check(&Settings::default(), None), Ok(()));
-        let settings = Settings { cluster_announce_client_port: 1, ..Settings::default() };
+        let settings =
+            Settings { cluster_enabled: true, cluster_databases: 2, ..Settings::default() };
         assert_eq!(
             check(&settings, None).map_err(|refusal| refusal.setting),
-            Err("cluster-announce-client-port")
+            Err("cluster-databases")
         );
         assert_eq!(check(&settings, Some(&settings)), Ok(()));
     }

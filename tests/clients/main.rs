@@ -7,6 +7,7 @@
 
 mod failover;
 mod moving;
+mod rolling_restart;
 mod sentinels;
 
 use std::collections::HashMap;

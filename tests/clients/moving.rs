@@ -5,7 +5,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use redis::cluster::ClusterConnection;
+use redis::cluster::{ClusterClient, ClusterConnection};
 use redis::{Commands, ConnectionLike, ErrorKind, FromRedisValue, RedisResult, cmd};
 use support::{Kind, StopOnDrop, TestCluster, eventually, redis_cli, run_to_end, tls};
 
@@ -79,20 +79,29 @@ fn tags(name: &str, moved: usize) -> Vec<String> {
 
 /// Runs applications on three client libraries while `happens` executes.
 fn work_while(cluster: &TestCluster, mode: &str, moved: usize, happens: impl FnOnce()) {
+    work_against(&cluster.ports(), &cluster_client(cluster), mode, moved, happens);
+}
+
+/// As [`work_while`], without borrowing the nodes.
+pub fn work_against(
+    ports: &[u16],
+    client: &ClusterClient,
+    mode: &str,
+    moved: usize,
+    happens: impl FnOnce(),
+) {
     let Some(tools) = tools() else { return };
     let start = |name: &str, program: &mut Command| {
         let program = program.env("NODE_PATH", tools.join("node_modules")).arg(script(name));
         program.envs(tls::is_enabled().then(|| ("CERTIFICATES", tls::directory())));
         let tags = tags(&format!("{mode}{name}"), moved).join(",");
-        ClientScript::start(
-            program.args([mode, &tags]).args(cluster.ports().iter().map(u16::to_string)),
-        )
+        ClientScript::start(program.args([mode, &tags]).args(ports.iter().map(u16::to_string)))
     };
     let mut others = [
         start("moving_client.py", &mut Command::new(tools.join("venv/bin/python"))),
         start("moving_ioredis.js", &mut Command::new("node")),
     ];
-    let link = cluster_client(cluster).get_connection().expect("a connection to the cluster");
+    let link = client.get_connection().expect("a connection to the cluster");
     let mut own = Application { link, retries: mode == "patient" };
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -115,7 +124,7 @@ fn work_while(cluster: &TestCluster, mode: &str, moved: usize, happens: impl FnO
 }
 
 #[track_caller]
-fn manage(args: &[&str]) {
+pub fn manage(args: &[&str]) {
     let options = tls::client_options_if_enabled();
     let options: Vec<&str> = options.iter().map(String::as_str).collect();
     let args = [&["cluster"], &options[..], args, &["--yes"]].concat();

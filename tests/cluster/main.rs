@@ -3,6 +3,7 @@
 
 mod address_reuse;
 mod addresses;
+mod announcements;
 mod imports;
 mod key_migration;
 mod loading;
@@ -11,6 +12,7 @@ mod pubsub;
 mod reports;
 mod role_changes;
 mod saved_state;
+mod shutdown_failover;
 mod slot_stats;
 mod stale_replica;
 mod stalled_disk;

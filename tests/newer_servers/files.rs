@@ -37,7 +37,7 @@ fn check_users(client: &mut Client) {
 fn rewritten_configuration_files_are_read_and_rewritten() {
     let expected = [
         ("maxmemory-policy", "allkeys-lrm", "array-slice-size", "are not published"),
-        ("shutdown-on-sigterm", "safe failover", "availability-zone", "starts no failover"),
+        ("shutdown-on-sigterm", "safe failover", "cluster-message-gossip-perc", "written as text"),
     ];
     for (peer, (setting, value, ignored, warning)) in PEERS.into_iter().zip(expected) {
         let directory = tempfile::tempdir().expect("a directory");

@@ -94,7 +94,7 @@ fn unusable_files_keep_the_previous_pair_and_settings() {
     // The files are good, but another setting is refused.
     let pair = pki.path("second");
     let files = format!("tls-cert-file {pair}.crt tls-key-file {pair}.key");
-    assert!(admin.run(&format!("CONFIG SET {files} cluster-announce-client-port 1")).is_error());
+    assert!(admin.run(&format!("CONFIG SET {files} cluster-announce-client-ipv4 none")).is_error());
     assert!(presents(&pki, port, "first"));
 }
 

@@ -11,6 +11,7 @@ mod slots;
 #[cfg(test)]
 mod tests;
 
+use super::announcement::Audience;
 use super::io::Action;
 use super::machine::Machine;
 use super::migration::{self, JobError};
@@ -216,9 +217,9 @@ impl Machine {
                 let reports = self.count_reports(id).unwrap_or(0);
                 Ok(Value::Int(i64::try_from(reports).unwrap_or(i64::MAX)))
             }
-            Admin::Report(topic) => Ok(self.report().reply(*topic, cx.tls)),
+            Admin::Report(topic) => Ok(self.report().reply(*topic, Audience::internal(cx.tls))),
             Admin::Links => Ok(self.report_links()),
-            Admin::Replicas(node) => self.report().replicas_reply(node, cx.tls),
+            Admin::Replicas(node) => self.report().replicas_reply(node, Audience::internal(cx.tls)),
             Admin::Migration(command) => self.run_migration(command),
         }
     }

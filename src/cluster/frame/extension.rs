@@ -3,17 +3,27 @@
 //! A record is `length u32, type u16, reserved u16, data`; the length counts these eight bytes and
 //! is a multiple of eight.
 
+use std::net::{Ipv4Addr, Ipv6Addr};
+
 use super::decode::{FrameError, Reader};
 use crate::base::{NodeId, ReplId};
 
 const RECORD_HEADER_LEN: usize = 8;
-/// The maximum length of a hostname or a human-readable node name.
+/// The maximum length of a hostname, a human-readable node name or a zone.
 const NAME_MAX: usize = 255;
 
 const HOSTNAME: u16 = 0;
 const NODENAME: u16 = 1;
 const FORGOTTEN: u16 = 2;
 const SHARD_ID: u16 = 3;
+/// Valkey and Redis 8 use this type for different records, which differ in length.
+const CLIENT_IPV4_OR_SECRET: u16 = 4;
+const CLIENT_IPV6: u16 = 5;
+const CLIENT_PORT: u16 = 6;
+const CLIENT_TLS_PORT: u16 = 7;
+const ZONE: u16 = 8;
+
+const SECRET_LEN: usize = 40;
 
 /// A supported ping extension. The decoder skips other types.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +38,14 @@ pub enum Extension {
     },
     /// The sender's shard ID (Redis 7.2+).
     ShardId(ReplId),
+    /// The parts of the sender's announcement for clients (Valkey 8 and 9).
+    ClientIpv4(Ipv4Addr),
+    ClientIpv6(Ipv6Addr),
+    ClientPort(u16),
+    ClientTlsPort(u16),
+    Zone(String),
+    /// Redis 8's internal secret. Its value is discarded, and redpoll never sends this record.
+    RedisSecret,
 }
 
 impl Extension {
@@ -37,16 +55,25 @@ impl Extension {
             Extension::Nodename(_) => NODENAME,
             Extension::Forgotten { .. } => FORGOTTEN,
             Extension::ShardId(_) => SHARD_ID,
+            Extension::ClientIpv4(_) | Extension::RedisSecret => CLIENT_IPV4_OR_SECRET,
+            Extension::ClientIpv6(_) => CLIENT_IPV6,
+            Extension::ClientPort(_) => CLIENT_PORT,
+            Extension::ClientTlsPort(_) => CLIENT_TLS_PORT,
+            Extension::Zone(_) => ZONE,
         }
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let mut data = match self {
-            Extension::Hostname(text) | Extension::Nodename(text) => {
-                let mut data = text.clone().into_bytes();
-                data.push(0);
-                data
+            Extension::Hostname(text) | Extension::Nodename(text) | Extension::Zone(text) => {
+                format!("{text}\0").into_bytes()
             }
+            Extension::ClientIpv4(ip) => format!("{ip}\0").into_bytes(),
+            Extension::ClientIpv6(ip) => format!("{ip}\0").into_bytes(),
+            Extension::ClientPort(port) | Extension::ClientTlsPort(port) => {
+                port.to_be_bytes().to_vec()
+            }
+            Extension::RedisSecret => vec![0xff; SECRET_LEN],
             Extension::Forgotten { node, ttl_s } => {
                 [&node.to_text()[..], &ttl_s.to_be_bytes()].concat()
             }
@@ -84,17 +111,30 @@ impl Extension {
                 let id = data.get(..40).ok_or(bad)?;
                 Some(Extension::ShardId(ReplId::from_text(id).map_err(|_| bad)?))
             }
+            CLIENT_IPV4_OR_SECRET if data.len() >= SECRET_LEN => Some(Extension::RedisSecret),
+            CLIENT_IPV4_OR_SECRET => {
+                name(data).and_then(|ip| ip.parse().ok()).map(Extension::ClientIpv4)
+            }
+            CLIENT_IPV6 => name(data).and_then(|ip| ip.parse().ok()).map(Extension::ClientIpv6),
+            CLIENT_PORT => fields.u16().ok().map(Extension::ClientPort),
+            CLIENT_TLS_PORT => fields.u16().ok().map(Extension::ClientTlsPort),
+            ZONE => name(data).map(Extension::Zone),
             _ => None,
         })
     }
 }
 
-/// Decodes a NUL-terminated name, if it is valid in `nodes.conf`: at most [`NAME_MAX`] printable
-/// ASCII characters, without spaces, commas or equals signs. An invalid name does not invalidate
+/// Whether a name is valid in `nodes.conf`: at most 255 printable ASCII characters, without spaces,
+/// commas or equals signs.
+#[must_use]
+pub fn is_name(name: &[u8]) -> bool {
+    let is_allowed = |byte: &u8| byte.is_ascii_graphic() && *byte != b',' && *byte != b'=';
+    name.len() <= NAME_MAX && name.iter().all(is_allowed)
+}
+
+/// Decodes a NUL-terminated name, if it satisfies [`is_name`]. An invalid name does not invalidate
 /// the frame, because some server versions let operators announce names with spaces.
 fn name(data: &[u8]) -> Option<String> {
-    let end = data.iter().position(|&byte| byte == 0)?;
-    let name = &data[..end];
-    let ok = name.iter().all(|byte| byte.is_ascii_graphic() && *byte != b',' && *byte != b'=');
-    (ok && end <= NAME_MAX).then(|| name.iter().map(|&byte| char::from(byte)).collect())
+    let name = &data[..data.iter().position(|&byte| byte == 0)?];
+    is_name(name).then(|| name.iter().map(|&byte| char::from(byte)).collect())
 }

@@ -37,7 +37,7 @@ use crate::shard::ShardMessage;
 
 pub(crate) use decode::is_ip_text;
 pub use decode::{FrameError, SplitError, frame_len, kind_of};
-pub use extension::Extension;
+pub use extension::{Extension, is_name};
 
 /// The size of a header, and thus of the shortest frame.
 pub const HEADER_LEN: usize = 2256;

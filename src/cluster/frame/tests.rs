@@ -113,6 +113,12 @@ fn extensions_of_later_versions_round_trip() {
         Extension::Nodename("n".to_owned()),
         Extension::Forgotten { node: NodeId::random(&mut rng), ttl_s: 60 },
         Extension::ShardId(ReplId::random(&mut rng)),
+        Extension::ClientIpv4([255; 4].into()),
+        Extension::ClientIpv6([255; 16].into()),
+        Extension::ClientPort(1),
+        Extension::ClientTlsPort(u16::MAX),
+        Extension::Zone("z".repeat(255)),
+        Extension::RedisSecret,
     ];
     frame.header.message_flags = MessageFlags::EXT_DATA;
     frame.body = Body::Heartbeat(Heartbeat {
@@ -121,7 +127,7 @@ fn extensions_of_later_versions_round_trip() {
         extensions: extensions.clone(),
     });
     let bytes = frame.encode();
-    assert_eq!(bytes.len(), HEADER_LEN + 16 + 16 + 56 + 48);
+    assert_eq!(bytes.len(), HEADER_LEN + 16 + 16 + 56 + 48 + 24 + 48 + 16 + 16 + 264 + 48);
     assert_eq!(Frame::decode(&bytes), Ok(frame.clone()));
 
     // A record of an unknown type is skipped.

@@ -10,8 +10,9 @@
 //!
 //! Slots are `n`, `a-b`, and on this node's own line `[n->-id]` (migrating) and `[n-<-id]`
 //! (importing). The parser reads files of Redis 7.0 (no keys), Redis 7.2 and Valkey 8. The output
-//! has the keys of Redis 7.2. Further `vars` lines may follow, see [`in_place`]. This module does
-//! no I/O: the driver reads and writes the file.
+//! has the keys of Redis 7.2, and Valkey's for a node with addresses or a zone for clients. Further
+//! `vars` lines may follow, see [`in_place`]. This module does no I/O: the driver reads and writes
+//! the file.
 
 mod in_place;
 mod parse;
@@ -133,7 +134,9 @@ impl fmt::Display for NodeStatus {
 /// Appends a node's line of the file, ended by LF.
 fn push_line(out: &mut String, table: &NodeTable, node: &Node) {
     let Address { ip, port, tls_port, bus_port } = &node.address;
-    let _ = write!(out, "{} {ip}:{port}@{bus_port},{},tls-port={tls_port}", node.id, node.hostname);
+    let _ = write!(out, "{} {ip}:{port}@{bus_port},{}", node.id, node.hostname);
+    node.announcement.push_fields(out);
+    let _ = write!(out, ",tls-port={tls_port}");
     if !node.nodename.is_empty() {
         let _ = write!(out, ",nodename={}", node.nodename);
     }

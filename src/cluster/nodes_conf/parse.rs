@@ -265,7 +265,7 @@ fn parse_address(node: &mut Node, text: &str, tls_bus: bool) -> Result<(), ConfP
             }
             "nodename" => node.nodename = value.to_owned(),
             "shard-id" => node.shard = Some(value.parse::<ReplId>().map_err(|_| ConfProblem::Id)?),
-            _ => {} // written by another or a later version
+            _ => node.announcement.read_field(key, value),
         }
     }
     node.address = Address::from_wire(ip.to_owned(), port, other_port, bus_port, is_tls_first);

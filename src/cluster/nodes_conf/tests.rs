@@ -51,7 +51,11 @@ fn a_file_of_redis_7_0_is_understood() {
 fn lines_of_redis_7_0_are_written_back_verbatim() {
     let saved = parsed(REDIS_7_0);
     let report = Report::new(&saved.table, EndpointType::Ip, String::new());
-    let Value::Verbatim { text, .. } = report.reply(Topic::Nodes, false) else { panic!("no text") };
+    let Value::Verbatim { text, .. } =
+        report.reply(Topic::Nodes, crate::cluster::Audience::default())
+    else {
+        panic!("no text")
+    };
     let text = String::from_utf8_lossy(&text).replace("disconnected", "connected");
     let mut lines: Vec<String> = text.split_inclusive('\n').map(str::to_owned).collect();
     let mut expected: Vec<String> = REDIS_7_0
@@ -95,7 +99,6 @@ fn keys_of_later_versions_and_open_slots_round_trip() {
 
     let written = render(&saved.table, saved.current_epoch, saved.last_vote_epoch);
     let expected = text
-        .replace("client-ipv4=10.1.2.3,", "")
         .replace(" 0 0 9 ", " 0 0 4 ")
         .replace("currentEpoch 2", "currentEpoch 4")
         .replace(" later 7", "");

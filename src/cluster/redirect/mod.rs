@@ -8,6 +8,7 @@ use std::fmt;
 
 use bitflags::bitflags;
 
+use super::announcement::Audience;
 use super::state::State;
 use super::view::{ClusterView, NodeIndex};
 use crate::base::Slot;
@@ -33,8 +34,7 @@ bitflags! {
 pub struct ClientRouting {
     pub asking: bool,
     pub readonly: bool,
-    /// The client uses TLS, so redirects name TLS ports.
-    pub tls: bool,
+    pub audience: Audience,
 }
 
 /// How many of a command's keys exist. Needed only for a MIGRATING or IMPORTING slot.
@@ -149,13 +149,13 @@ fn check_state(view: &ClusterView, command: RoutingFlags) -> Result<(), Refusal>
 }
 
 fn moved(view: &ClusterView, slot: Slot, to: NodeIndex, client: ClientRouting) -> Refusal {
-    let port = view.node(to).client_port(client.tls);
-    Refusal::Moved { slot, endpoint: view.endpoint(to).to_owned(), port }
+    let (endpoint, port) = view.endpoint(to, client.audience);
+    Refusal::Moved { slot, endpoint, port }
 }
 
 fn ask(view: &ClusterView, slot: Slot, to: NodeIndex, client: ClientRouting) -> Refusal {
-    let port = view.node(to).client_port(client.tls);
-    Refusal::Ask { slot, endpoint: view.endpoint(to).to_owned(), port }
+    let (endpoint, port) = view.endpoint(to, client.audience);
+    Refusal::Ask { slot, endpoint, port }
 }
 
 #[cfg(test)]

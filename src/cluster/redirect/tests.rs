@@ -12,7 +12,8 @@ const WRITE: RoutingFlags = RoutingFlags::WRITE;
 const READ: RoutingFlags = RoutingFlags::empty();
 const SHARD: RoutingFlags = RoutingFlags::PUBSUB_SHARD;
 const MIGRATE: RoutingFlags = RoutingFlags::MIGRATE.union(WRITE);
-const PLAIN: ClientRouting = ClientRouting { asking: false, readonly: false, tls: false };
+const PLAIN: ClientRouting =
+    ClientRouting { asking: false, readonly: false, audience: Audience::internal(false) };
 const ASKING: ClientRouting = ClientRouting { asking: true, ..PLAIN };
 const READONLY: ClientRouting = ClientRouting { readonly: true, ..PLAIN };
 
@@ -169,7 +170,7 @@ fn endpoints_follow_the_preference_and_ports_the_client() {
         view("myself,master", "-", "0-99", &settings)
     };
     let none = KeyPresence::default();
-    let tls = ClientRouting { tls: true, ..PLAIN };
+    let tls = ClientRouting { audience: Audience::internal(true), ..PLAIN };
     let host = of(EndpointType::Hostname);
     assert_eq!(reply(&host, &[100], READ, PLAIN, none), "MOVED 100 b.example:6380");
     assert_eq!(reply(&host, &[300], READ, PLAIN, none), "MOVED 300 ?:6382");

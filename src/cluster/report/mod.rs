@@ -17,6 +17,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 
 pub use self::info::LinkCounts;
+use super::announcement::{Announcement, Audience, Network};
 use super::flags::NodeFlags;
 use super::machine::Machine;
 use super::node::{Address, Node};
@@ -39,8 +40,8 @@ pub enum Topic {
 
 const TOPICS: usize = Topic::MyShardId as usize + 1;
 
-/// The encoded forms of one reply, by protocol version and by whether the client uses TLS.
-type Encodings = [[OnceLock<Bytes>; 2]; 2];
+/// The encoded forms of one reply, by network, protocol version and whether the client uses TLS.
+type Encodings = [[[OnceLock<Bytes>; 2]; 2]; Network::COUNT];
 
 /// One node's entry in a report.
 #[derive(Debug)]
@@ -48,6 +49,7 @@ struct NodeReport {
     id: NodeId,
     address: Address,
     hostname: String,
+    announcement: Announcement,
     shard: Option<ReplId>,
     status: NodeStatus,
     slot_count: usize,
@@ -60,11 +62,16 @@ impl NodeReport {
             id: node.id,
             address: node.address.clone(),
             hostname: node.hostname.clone(),
+            announcement: node.announcement.clone(),
             shard: node.shard,
             status: NodeStatus::of(table, node),
             slot_count: node.slot_count,
             replication_offset: node.replication_offset,
         }
+    }
+
+    fn address_in(&self, network: Network) -> Address {
+        self.announcement.address(&self.address, network)
     }
 
     fn has(&self, flag: NodeFlags) -> bool {
@@ -77,8 +84,8 @@ impl NodeReport {
     }
 
     /// The fields that CLUSTER SLOTS depends on.
-    fn in_slots(&self) -> (NodeId, &Address, &str, Option<NodeId>) {
-        (self.id, &self.address, &self.hostname, self.listed_under())
+    fn in_slots(&self) -> (NodeId, &Address, &str, &Announcement, Option<NodeId>) {
+        (self.id, &self.address, &self.hostname, &self.announcement, self.listed_under())
     }
 }
 
@@ -136,13 +143,13 @@ impl Report {
         self
     }
 
-    /// The reply for a client. With `tls` it has TLS ports.
+    /// The reply with the addresses for `audience`.
     #[must_use]
-    pub fn reply(&self, topic: Topic, tls: bool) -> Value {
+    pub fn reply(&self, topic: Topic, audience: Audience) -> Value {
         match topic {
-            Topic::Slots => self.slots_reply(tls),
-            Topic::Shards => self.shards_reply(),
-            Topic::Nodes => self.nodes_reply(tls),
+            Topic::Slots => self.slots_reply(audience),
+            Topic::Shards => self.shards_reply(audience.network),
+            Topic::Nodes => self.nodes_reply(audience),
             Topic::Info => Value::Verbatim { format: *b"txt", text: self.info.clone() },
             Topic::MyId => Value::bulk(&self.me.to_text()),
             Topic::MyShardId => {
@@ -154,14 +161,15 @@ impl Report {
 
     /// [`Report::reply`] in the given protocol version.
     #[must_use]
-    pub fn encoded(&self, topic: Topic, proto: Proto, tls: bool) -> &Bytes {
+    pub fn encoded(&self, topic: Topic, proto: Proto, audience: Audience) -> &Bytes {
         let encodings = match topic {
             Topic::Slots => &*self.encoded_slots,
             _ => &self.encoded[topic as usize],
         };
-        encodings[usize::from(proto == Proto::Resp3)][usize::from(tls)].get_or_init(|| {
+        let encodings = &encodings[audience.network as usize];
+        encodings[usize::from(proto == Proto::Resp3)][usize::from(audience.tls)].get_or_init(|| {
             let mut out = Encoder::new(proto);
-            out.value(&self.reply(topic, tls));
+            out.value(&self.reply(topic, audience));
             Bytes::from(out.into_bytes())
         })
     }

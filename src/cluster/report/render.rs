@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::{NodeReport, Report};
 use crate::base::Slot;
 use crate::cluster::admin::AdminError;
+use crate::cluster::announcement::{Audience, Network};
 use crate::cluster::flags::NodeFlags;
 use crate::cluster::node::Address;
 use crate::cluster::nodes_conf::push_ranges;
@@ -16,10 +17,10 @@ use crate::cluster::settings::EndpointType;
 use crate::resp::Value;
 
 impl Report {
-    pub(super) fn nodes_reply(&self, tls: bool) -> Value {
+    pub(super) fn nodes_reply(&self, audience: Audience) -> Value {
         let mut text = String::new();
         for (node, ranges) in self.nodes.iter().zip(self.ranges_by_node()) {
-            self.push_line(&mut text, node, &ranges, tls);
+            self.push_line(&mut text, node, &ranges, audience);
             text.push('\n');
         }
         Value::Verbatim { format: *b"txt", text: Bytes::from(text) }
@@ -29,7 +30,7 @@ impl Report {
     ///
     /// # Errors
     /// If `name` is not the ID of a known primary.
-    pub fn replicas_reply(&self, name: &str, tls: bool) -> Result<Value, AdminError> {
+    pub fn replicas_reply(&self, name: &str, audience: Audience) -> Result<Value, AdminError> {
         let primary = name.parse().ok().and_then(|id| self.node(id));
         let primary = primary.ok_or_else(|| AdminError::UnknownNode(name.to_owned()))?;
         if primary.has(NodeFlags::REPLICA) {
@@ -39,16 +40,23 @@ impl Report {
         let replicas = nodes.filter(|(node, _)| node.status.primary == Some(primary.id));
         let lines = replicas.map(|(node, ranges)| {
             let mut line = String::new();
-            self.push_line(&mut line, node, &ranges, tls);
+            self.push_line(&mut line, node, &ranges, audience);
             bulk(line)
         });
         Ok(Value::Array(lines.collect()))
     }
 
     /// Appends a node's line of CLUSTER NODES, without a line end.
-    fn push_line(&self, out: &mut String, node: &NodeReport, ranges: &[(Slot, Slot)], tls: bool) {
-        let Address { ip, bus_port, .. } = &node.address;
-        let _ = write!(out, "{} {ip}:{}@{bus_port}", node.id, node.address.client_port(tls));
+    fn push_line(
+        &self,
+        out: &mut String,
+        node: &NodeReport,
+        ranges: &[(Slot, Slot)],
+        audience: Audience,
+    ) {
+        let address = node.address_in(audience.network);
+        let Address { ip, bus_port, .. } = &address;
+        let _ = write!(out, "{} {ip}:{}@{bus_port}", node.id, address.client_port(audience.tls));
         if !node.hostname.is_empty() {
             let _ = write!(out, ",{}", node.hostname);
         }
@@ -70,13 +78,13 @@ impl Report {
         ranges
     }
 
-    pub(super) fn slots_reply(&self, tls: bool) -> Value {
+    pub(super) fn slots_reply(&self, audience: Audience) -> Value {
         // Each node's own entry, followed by those of its replicas.
         let mut entries: Vec<Vec<Value>> =
-            self.nodes.iter().map(|node| vec![self.slots_node(node, tls)]).collect();
+            self.nodes.iter().map(|node| vec![self.slots_node(node, audience)]).collect();
         for node in &self.nodes {
             if let Some(at) = node.listed_under().and_then(|primary| self.position(primary)) {
-                entries[at].push(self.slots_node(node, tls));
+                entries[at].push(self.slots_node(node, audience));
             }
         }
         let ranges = self.ranges.iter().filter_map(|&(first, last, owner)| {
@@ -86,7 +94,7 @@ impl Report {
         Value::Array(ranges.collect())
     }
 
-    pub(super) fn shards_reply(&self) -> Value {
+    pub(super) fn shards_reply(&self, network: Network) -> Value {
         let heads = self.heads();
         let mut members = vec![Vec::new(); self.nodes.len()];
         let is_joined = |at: &usize| !self.nodes[*at].has(NodeFlags::HANDSHAKE);
@@ -98,7 +106,7 @@ impl Report {
         let shard = |head: usize| {
             let slots = ranges[head].iter().flat_map(|&(first, last)| [first, last]);
             let nodes = std::iter::once(head).chain(members[head].iter().copied());
-            let nodes = nodes.map(|at| self.shards_node(&self.nodes[at]));
+            let nodes = nodes.map(|at| self.shards_node(&self.nodes[at], network));
             Value::Map(vec![
                 (key("slots"), Value::Array(slots.map(slot_value).collect())),
                 (key("nodes"), Value::Array(nodes.collect())),
@@ -129,37 +137,38 @@ impl Report {
     }
 
     /// A node's entry in CLUSTER SLOTS: endpoint, port, ID, and a map of its other addresses.
-    fn slots_node(&self, node: &NodeReport, tls: bool) -> Value {
-        let preferred = self.endpoint_type;
+    fn slots_node(&self, node: &NodeReport, audience: Audience) -> Value {
+        let (preferred, address) = (self.endpoint_type, node.address_in(audience.network));
         let mut rest = Vec::new();
         if preferred != EndpointType::Ip {
-            rest.push((key("ip"), bulk(node.address.ip.clone())));
+            rest.push((key("ip"), bulk(address.ip.clone())));
         }
         if preferred != EndpointType::Hostname && !node.hostname.is_empty() {
             rest.push((key("hostname"), bulk(node.hostname.clone())));
         }
+        rest.extend(zone(node));
         Value::Array(vec![
             match self.endpoint_type {
                 EndpointType::Unknown => Value::Null,
-                _ => self.endpoint_value(node),
+                _ => self.endpoint_value(node, &address),
             },
-            Value::Int(i64::from(node.address.client_port(tls))),
+            Value::Int(i64::from(address.client_port(audience.tls))),
             Value::bulk(&node.id.to_text()),
             Value::Map(rest),
         ])
     }
 
-    fn endpoint_value(&self, node: &NodeReport) -> Value {
+    fn endpoint_value(&self, node: &NodeReport, address: &Address) -> Value {
         match self.endpoint_type {
-            EndpointType::Ip => bulk(node.address.ip.clone()),
+            EndpointType::Ip => bulk(address.ip.clone()),
             EndpointType::Hostname if node.hostname.is_empty() => key("?"),
             EndpointType::Hostname => bulk(node.hostname.clone()),
             EndpointType::Unknown => key(""),
         }
     }
 
-    fn shards_node(&self, node: &NodeReport) -> Value {
-        let address = &node.address;
+    fn shards_node(&self, node: &NodeReport, network: Network) -> Value {
+        let address = &node.address_in(network);
         let mut pairs = vec![(key("id"), Value::bulk(&node.id.to_text()))];
         for (name, port) in [("port", address.port), ("tls-port", address.tls_port)] {
             if port != 0 {
@@ -167,7 +176,7 @@ impl Report {
             }
         }
         pairs.push((key("ip"), bulk(address.ip.clone())));
-        pairs.push((key("endpoint"), self.endpoint_value(node)));
+        pairs.push((key("endpoint"), self.endpoint_value(node, address)));
         if !node.hostname.is_empty() {
             pairs.push((key("hostname"), bulk(node.hostname.clone())));
         }
@@ -183,8 +192,14 @@ impl Report {
         pairs.push((key("role"), key(if is_replica { "replica" } else { "master" })));
         pairs.push((key("replication-offset"), Value::Int(offset)));
         pairs.push((key("health"), key(health)));
+        pairs.extend(zone(node));
         Value::Map(pairs)
     }
+}
+
+fn zone(node: &NodeReport) -> Option<(Value, Value)> {
+    let zone = &node.announcement.zone;
+    (!zone.is_empty()).then(|| (key("availability-zone"), bulk(zone.clone())))
 }
 
 fn key(name: &'static str) -> Value {

@@ -28,7 +28,8 @@ fn each_protocol_and_kind_of_client_gets_its_own_encoding() {
         for (proto, tls) in
             [Proto::Resp2, Proto::Resp3].into_iter().flat_map(|it| [(it, false), (it, true)])
         {
-            let text = String::from_utf8_lossy(report.encoded(topic, proto, tls));
+            let text =
+                String::from_utf8_lossy(report.encoded(topic, proto, Audience::internal(tls)));
             assert_eq!((text.contains(":8001"), text.contains(":7001")), (tls, !tls), "{text}");
             assert_eq!(text.contains(['%', '=']), proto == Proto::Resp3, "{text}");
         }
@@ -38,11 +39,14 @@ fn each_protocol_and_kind_of_client_gets_its_own_encoding() {
 #[test]
 fn encoded_slots_are_reused_until_their_contents_change() {
     let first = report(&table());
-    let encoded = first.encoded(Topic::Slots, Proto::Resp2, false);
+    let encoded = first.encoded(Topic::Slots, Proto::Resp2, Audience::internal(false));
     let after = |change: fn(&mut NodeTable)| {
         let mut table = table();
         change(&mut table);
-        report(&table).reusing(&first).encoded(Topic::Slots, Proto::Resp2, false).clone()
+        report(&table)
+            .reusing(&first)
+            .encoded(Topic::Slots, Proto::Resp2, Audience::internal(false))
+            .clone()
     };
     assert_eq!(after(|table| replica(table).replication_offset = 2).as_ptr(), encoded.as_ptr());
     let changes: [fn(&mut NodeTable); 6] = [

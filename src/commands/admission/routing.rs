@@ -100,7 +100,7 @@ fn client_routing(cx: &Ctx<'_>) -> ClientRouting {
     ClientRouting {
         asking: cx.client.flags.contains(ClientFlags::ASKING),
         readonly: cx.client.flags.contains(ClientFlags::READONLY),
-        tls: cx.client.shared.tls,
+        audience: cx.client.shared.audience(),
     }
 }
 

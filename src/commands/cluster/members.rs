@@ -1,10 +1,12 @@
 //! CLUSTER subcommands that change membership, roles and epochs.
 
-use super::{enabled, forward, too_many};
+use super::{enabled, forward, local_key_stats, refused, rest, too_many};
 use crate::cluster::Admin;
 use crate::commands::replication::GIVE_UP_DATA;
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::spec::{Arg, Arity, CmdResult, CommandSpec, Flags, Group};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
+use crate::state::conditions::Condition;
+use crate::state::{ControlRequest, Request};
 
 pub const CLUSTER_BUMPEPOCH: Command = Command::new(
     CommandSpec {
@@ -49,11 +51,33 @@ pub const CLUSTER_FAILOVER: Command = Command::new(
 );
 
 fn cluster_failover(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
+    if cx.client.is_trusted() && args.left() > 1 {
+        return failover_from_primary(cx, args);
+    }
     enabled(cx)?;
     if args.left() > 1 {
         return Err(too_many(args));
     }
     forward(cx, args, Admin::failover)
+}
+
+/// Handles `[FORCE] REPLICAID id` in the replication stream, by which a primary that shuts down
+/// names its successor.
+fn failover_from_primary(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
+    let args = rest(args)?;
+    let [options @ .., keyword, id] = &args[..] else { return Err(CmdError::Syntax) };
+    if !keyword.eq_ignore_ascii_case(b"replicaid") {
+        return Err(CmdError::Syntax);
+    }
+    let command = Admin::failover(options).map_err(refused)?;
+    // In the AOF, the request is obsolete.
+    let is_file = cx.server.conditions.load().contains(Condition::LOADING);
+    let view = cx.server.cluster.as_ref().filter(|_| !is_file);
+    if view.is_some_and(|view| view.load().my_id().to_text()[..] == **id) {
+        let request = Request::Cluster { command, key_stats: local_key_stats(cx, 0) };
+        cx.server.control.post(ControlRequest { request, from: None });
+    }
+    Ok(Reply::Ok)
 }
 
 pub const CLUSTER_FORGET: Command = Command::new(

@@ -7,15 +7,15 @@ use crate::commands::{Args, CallContext, Command, Ctx, Reply};
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Deprecated, Flags, Group, Plan};
 use crate::state::Request;
 
-/// Answers from the published report, with the ports of the client's kind.
+/// Answers from the published report, with the addresses for this client.
 fn answer(cx: &mut Ctx<'_>, topic: Topic) -> CmdResult<Reply> {
     let view = cx.view.ok_or(CmdError::ClusterDisabled)?;
     if follows_deferred_command(cx) {
         let (command, key_stats) = (Admin::Report(topic), local_key_stats(cx, 0));
         return cx.post_control_request(Request::Cluster { command, key_stats });
     }
-    let (report, tls) = (view.report.load(), cx.client.shared.tls);
-    let encoded = report.encoded(topic, cx.out.proto(), tls);
+    let (report, audience) = (view.report.load(), cx.client.shared.audience());
+    let encoded = report.encoded(topic, cx.out.proto(), audience);
     if encoded.len() < COPIED_LEN_MAX {
         cx.out.raw(encoded);
     } else {
@@ -170,7 +170,7 @@ fn cluster_replicas(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     let report = cx.view.ok_or(CmdError::ClusterDisabled)?.report.load();
     let name = String::from_utf8_lossy(args.bytes()?);
-    cx.out.value(&report.replicas_reply(&name, cx.client.shared.tls).map_err(refused)?);
+    cx.out.value(&report.replicas_reply(&name, cx.client.shared.audience()).map_err(refused)?);
     Ok(Reply::Written)
 }
 

@@ -243,6 +243,31 @@ fn client_no_touch(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Ok)
 }
 
+pub const CLIENT_INTERNAL_ADDRESSES: Command = Command::new(
+    CommandSpec {
+        name: "client|internal-addresses",
+        summary: "Controls whether the connection is given the addresses that cluster nodes use \
+            among themselves. Only redpoll has this command.",
+        since: "7.4.0",
+        complexity: "O(1)",
+        group: Group::Connection,
+        arity: Arity::Exact(3),
+        flags: Flags::NO_SCRIPT.union(Flags::LOADING).union(Flags::STALE),
+        args: &[Arg::one_of(
+            "enabled",
+            &[Arg::pure_token("on", "ON"), Arg::pure_token("off", "OFF")],
+        )],
+        ..CommandSpec::BASE
+    },
+    client_internal_addresses,
+);
+
+fn client_internal_addresses(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
+    let on = on_or_off(args)?;
+    cx.client.set(ClientFlags::INTERNAL_ADDRESSES, on);
+    Ok(Reply::Ok)
+}
+
 fn on_or_off(args: &mut Args<'_>) -> CmdResult<bool> {
     match args.bytes()?.to_ascii_uppercase().as_slice() {
         b"ON" => Ok(true),
@@ -328,6 +353,8 @@ const HELP: &[&str] = &[
     "    Report tracking status for the current connection.",
     "NO-EVICT (ON|OFF)",
     "    Protect current client connection from eviction.",
+    "INTERNAL-ADDRESSES (ON|OFF)",
+    "    Ignore cluster-announce-client-* in redirects and CLUSTER replies.",
     "NO-TOUCH (ON|OFF)",
     "    Will not touch LRU/LFU stats when this mode is on.",
     "HELP",

@@ -24,6 +24,7 @@ pub const COMMANDS: &[&Command] = &[
     &client::CLIENT_HELP,
     &client::CLIENT_ID,
     &client::CLIENT_INFO,
+    &client::CLIENT_INTERNAL_ADDRESSES,
     &client::CLIENT_NO_EVICT,
     &client::CLIENT_NO_TOUCH,
     &client::CLIENT_REPLY,

@@ -223,7 +223,8 @@ fn greet(cx: &mut Ctx<'_>) {
     let mode = cx.server.mode();
     let is_sentinel = cx.server.identity.is_sentinel;
     let out = &mut *cx.out;
-    out.map(if is_sentinel { 6 } else { 7 });
+    let zone = &cx.settings.availability_zone;
+    out.map(if is_sentinel { 6 } else { 7 } + usize::from(!zone.is_empty()));
     for (key, value) in [("server", "redis"), ("version", crate::REDIS_VERSION)] {
         out.bulk(key.as_bytes());
         out.bulk(value.as_bytes());
@@ -240,6 +241,10 @@ fn greet(cx: &mut Ctx<'_>) {
     }
     out.bulk(b"modules");
     out.array(0);
+    if !zone.is_empty() {
+        out.bulk(b"availability_zone");
+        out.bulk(zone);
+    }
 }
 
 /// Sets the connection's name. An empty name clears it.

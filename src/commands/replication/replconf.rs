@@ -1,5 +1,6 @@
 //! REPLCONF: a replica's handshake options and acknowledgements, and sentinel requests.
 
+use crate::base::NodeId;
 use crate::base::number::parse_i64;
 use crate::base::tokens::split;
 use crate::commands::{Args, Command, Ctx, Reply, permission};
@@ -87,6 +88,10 @@ fn replconf(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
                 return Ok(Reply::Written);
             }
             b"version" => announced.version = version(value)?,
+            b"set-cluster-node-id" => {
+                let unknown = |_| CmdError::echoing(&[b"ERR Unknown node ", value]);
+                announced.node = Some(NodeId::from_text(value).map_err(unknown)?);
+            }
             b"rdb-only" => {
                 let wanted = parse_i64(value).ok_or(CmdError::NotInteger)?;
                 if !(0..=1).contains(&wanted) {

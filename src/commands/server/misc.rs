@@ -104,6 +104,8 @@ pub const SHUTDOWN: Command = Command::new(
             .optional(),
             Arg::pure_token("now", "NOW").since("7.0.0").optional(),
             Arg::pure_token("force", "FORCE").since("7.0.0").optional(),
+            Arg::pure_token("safe", "SAFE").since("9.0.0").optional(),
+            Arg::pure_token("failover", "FAILOVER").since("9.0.0").optional(),
             Arg::pure_token("abort", "ABORT").since("7.0.0").optional(),
         ],
         history: &[("7.0.0", "Added the `NOW`, `FORCE` and `ABORT` modifiers.")],
@@ -120,13 +122,17 @@ fn shutdown(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             b"NOSAVE" if options.save.is_none() => options.save = Some(false),
             b"NOW" => options.now = true,
             b"FORCE" => options.force = true,
+            b"SAFE" => options.safe = true,
+            b"FAILOVER" => options.failover = true,
             b"ABORT" => options.abort = true,
             _ => return Err(CmdError::Syntax),
         }
     }
-    let others = options.now || options.force || options.save.is_some();
-    if options.abort && others {
+    if options.abort && options != (Shutdown { abort: true, ..Shutdown::default() }) {
         return Err(CmdError::Syntax);
+    }
+    if options.failover && cx.server.cluster.is_none() {
+        return Err(CmdError::text("ERR SHUTDOWN FAILOVER is only supported in cluster mode."));
     }
     cx.post_control_request(Request::Shutdown(options))
 }

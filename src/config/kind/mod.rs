@@ -24,7 +24,7 @@ pub use number::{
     AtLeast, ClientsMemory, Int, KIB, MIB, Memory, MemoryOrPercent, Octal, Rounded, parse_memory,
 };
 pub use shutdown::{ShutdownKeywords, ShutdownOn};
-pub use text::{FileName, HostName, OptionalText, Text, TitleTemplate};
+pub use text::{FileName, HostName, IpAddress, OptionalText, Text, TitleTemplate};
 
 use crate::base::tokens::quote_if_needed;
 

@@ -14,9 +14,9 @@ bitflags! {
         const NOW = 1 << 2;
         /// Stops even if saving failed.
         const FORCE = 1 << 3;
-        /// A cluster node that serves slots ignores the signal, unless FORCE is set too.
+        /// A cluster node that still serves slots stays up, unless FORCE is set too.
         const SAFE = 1 << 4;
-        /// Valkey hands over to a replica first. Accepted without effect.
+        /// A cluster node that serves slots hands them to a replica first.
         const FAILOVER = 1 << 5;
     }
 }

@@ -1,5 +1,8 @@
 //! Text settings. They are byte strings, because paths and passwords need not be UTF-8.
 
+use std::fmt::Display;
+use std::str::FromStr;
+
 use super::{Kind, Source, ValueError, single};
 use crate::base::tokens::quote;
 
@@ -50,6 +53,34 @@ impl Kind<Option<Vec<u8>>> for OptionalText {
 
     fn describe(&self) -> String {
         "text, or `\"\"` for none".to_owned()
+    }
+}
+
+/// An IP address of the value's family, or none when empty. The field is the error text.
+#[derive(Clone, Copy, Debug)]
+pub struct IpAddress(pub &'static str);
+
+impl<A: FromStr + Display> Kind<Option<A>> for IpAddress {
+    fn read(&self, args: &[&[u8]], _: &Option<A>, _: Source) -> Result<Option<A>, ValueError> {
+        match single(args)? {
+            [] => Ok(None),
+            arg => {
+                let address = String::from_utf8_lossy(arg).parse();
+                address.map(Some).map_err(|_| ValueError::Refused(self.0))
+            }
+        }
+    }
+
+    fn show(&self, value: &Option<A>) -> Vec<u8> {
+        value.as_ref().map(|address| address.to_string().into_bytes()).unwrap_or_default()
+    }
+
+    fn lines(&self, value: &Option<A>) -> Vec<Vec<u8>> {
+        vec![quote(&self.show(value))]
+    }
+
+    fn describe(&self) -> String {
+        "an IP address, or `\"\"` for none".to_owned()
     }
 }
 

@@ -112,18 +112,20 @@ macro_rules! newer {
             /// CONFIG SET.
             cluster_bus_port_protected_mode: bool = false, YesNo, AtRuntime + NEWER;
 
-            /// A separate IPv4 address to announce to clients. redpoll rejects it: see
-            /// `cluster-announce-ip`.
-            cluster_announce_client_ipv4: Vec<u8> = Vec::new(), Text, AtRuntime + NEWER;
+            /// The address that redirects and CLUSTER SLOTS, SHARDS and NODES give for this node to
+            /// clients on IPv4, for example outside a NAT. The nodes do not use it.
+            cluster_announce_client_ipv4: Option<std::net::Ipv4Addr>
+                = None, IpAddress("Invalid IPv4 address"), AtRuntime + NEWER;
 
-            /// A separate IPv6 address to announce to clients. redpoll rejects it.
-            cluster_announce_client_ipv6: Vec<u8> = Vec::new(), Text, AtRuntime + NEWER;
+            /// As `cluster-announce-client-ipv4`, for clients on IPv6.
+            cluster_announce_client_ipv6: Option<std::net::Ipv6Addr>
+                = None, IpAddress("Invalid IPv6 address"), AtRuntime + NEWER;
 
-            /// A separate port to announce to clients. redpoll rejects it: see
-            /// `cluster-announce-port`.
+            /// The port that clients without TLS are given for this node. With 0, it is the port
+            /// that the nodes use.
             cluster_announce_client_port: u16 = 0, Int(0..=65_535), AtRuntime + NEWER;
 
-            /// A separate TLS port to announce to clients. redpoll rejects it.
+            /// As `cluster-announce-client-port`, for clients with TLS.
             cluster_announce_client_tls_port: u16 = 0, Int(0..=65_535), AtRuntime + NEWER;
 
             /// How times are written in the log. See `log-format`.
@@ -137,8 +139,9 @@ macro_rules! newer {
             /// Neither expire nor evict while data is imported.
             import_mode: bool = false, YesNo, AtRuntime + NO_EFFECT + NEWER;
 
-            /// The server's availability zone, for clients that prefer nearby nodes.
-            availability_zone: Vec<u8> = Vec::new(), Text, AtRuntime + NO_EFFECT + NEWER;
+            /// The server's availability zone, for clients that prefer nearby nodes. INFO, HELLO,
+            /// CLUSTER SLOTS and CLUSTER SHARDS show it.
+            availability_zone: Vec<u8> = Vec::new(), Text, AtRuntime + NEWER;
 
             /// The seed of hash tables.
             hash_seed: Vec<u8> = Vec::new(), Text, AtStart + NO_EFFECT + NEWER;

@@ -79,11 +79,12 @@ macro_rules! process {
             hz: u32 = 10, Rounded { accepts: 0..=INT_MAX, to: 1..=500 }, AtRuntime;
 
             /// How long a shutdown waits for replicas that are behind, in seconds. Zero does not
-            /// wait.
+            /// wait. A shutdown with a failover first tries for that long to find a successor.
             shutdown_timeout: u32 = 10, Int(0..=INT_MAX), AtRuntime;
 
             /// What SIGINT does: `save` or `nosave` a snapshot, `now` without waiting for replicas,
-            /// `force` even if saving failed; several may be given.
+            /// `force` even if saving failed. In a cluster, `failover` hands the slots to a replica
+            /// first, and `safe` keeps a node running that still has slots. Several may be given.
             shutdown_on_sigint: ShutdownOn = ShutdownOn::DEFAULT, ShutdownKeywords, AtRuntime;
 
             /// What SIGTERM does. The options are those of `shutdown-on-sigint`.

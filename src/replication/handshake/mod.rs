@@ -38,6 +38,8 @@ pub struct HandshakeParams {
     pub member: Option<Identity>,
     /// In a cluster, the node ID that the peer must have.
     pub primary: Option<NodeId>,
+    /// In a cluster, this node's ID, so that a primary that shuts down can ask it to take over.
+    pub node: Option<NodeId>,
     /// How long the primary may send nothing.
     pub timeout: Millis,
 }
@@ -229,6 +231,9 @@ impl Handshake {
         }
         send(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"redpoll"]);
         send(&[b"REPLCONF", b"version", VALKEY_VERSION]);
+        if let Some(node) = self.params.node {
+            send(&[b"REPLCONF", b"set-cluster-node-id", &node.to_text()]);
+        }
         if let Some(identity) = self.params.member {
             send(&[b"REPLCONF", b"shard-group", identity.group_option().as_bytes()]);
             send(&[b"REPLCONF", b"shard-member", identity.member_option().as_bytes()]);

@@ -25,9 +25,16 @@ impl Bus {
         waiting: Option<ReplyHandle>,
     ) {
         self.answer_departure();
-        let tls = waiting.as_ref().is_some_and(|handle| handle.client.tls);
-        let cx = AdminContext { keys: &key_stats, tls };
-        let answer = self.machine.admin(unix_millis(), command, cx, &mut self.actions);
+        let audience = waiting.as_ref().map(|handle| handle.client.audience()).unwrap_or_default();
+        let (answer, awaited) = match command {
+            Admin::Report(topic) => (Ok(self.machine.report().reply(*topic, audience)), None),
+            Admin::Replicas(node) => (self.machine.report().replicas_reply(node, audience), None),
+            _ => {
+                let cx = AdminContext { keys: &key_stats, tls: audience.tls };
+                let answer = self.machine.admin(unix_millis(), command, cx, &mut self.actions);
+                (answer, self.machine.awaited_save())
+            }
+        };
         if answer.is_ok() && matches!(command, Admin::Replicate(_)) && self.machine.is_departing() {
             self.departing = waiting;
             return self.perform_after_change();
@@ -36,7 +43,6 @@ impl Bus {
             self.committing.insert(number, waiting);
             return self.perform_after_change();
         }
-        let awaited = self.machine.awaited_save();
         self.perform_after_change();
         let answer = answer.map_err(|error| CmdError::owned(format!("ERR {error}")));
         match awaited {

@@ -3,6 +3,7 @@
 //! It runs on the control thread and makes no decisions. `cluster::machine` has its contract.
 
 mod admin;
+mod handover;
 mod link;
 mod member;
 mod migration;

@@ -2,9 +2,9 @@
 
 use super::BusError;
 use crate::base::Millis;
-use crate::cluster::frame::is_ip_text;
+use crate::cluster::frame::{is_ip_text, is_name};
 use crate::cluster::security::{LinkPolicy, Protection, Secret};
-use crate::cluster::{self, EndpointType};
+use crate::cluster::{self, Announcement, EndpointType};
 use crate::config::Settings;
 use crate::config::table::PreferredEndpoint;
 
@@ -76,6 +76,23 @@ fn announced_ip(settings: &Settings) -> String {
     }
 }
 
+fn announcement(settings: &Settings) -> Announcement {
+    let zone = Some(&settings.availability_zone).filter(|zone| is_name(zone));
+    if zone.is_none() {
+        tracing::warn!(
+            "availability-zone is not announced: peers take up to 255 printable ASCII characters, \
+             without spaces, commas or equals signs"
+        );
+    }
+    Announcement {
+        ipv4: settings.cluster_announce_client_ipv4,
+        ipv6: settings.cluster_announce_client_ipv6,
+        port: settings.cluster_announce_client_port,
+        tls_port: settings.cluster_announce_client_tls_port,
+        zone: zone.map(|zone| String::from_utf8_lossy(zone).into_owned()).unwrap_or_default(),
+    }
+}
+
 /// Builds the state machine's settings.
 pub(super) fn settings(settings: &Settings, bus_port: BusPort) -> cluster::Settings {
     let text = |args: &Option<Vec<u8>>| {
@@ -93,6 +110,7 @@ pub(super) fn settings(settings: &Settings, bus_port: BusPort) -> cluster::Setti
         announce_tls_port: settings.cluster_announce_tls_port,
         announce_bus_port: settings.cluster_announce_bus_port,
         announce_hostname: text(&settings.cluster_announce_hostname),
+        announcement: announcement(settings),
         preferred_endpoint_type: match settings.cluster_preferred_endpoint_type {
             PreferredEndpoint::Ip => EndpointType::Ip,
             PreferredEndpoint::Hostname => EndpointType::Hostname,

@@ -179,6 +179,8 @@ pub struct Shutdown {
     pub save: Option<bool>,
     pub now: bool,
     pub force: bool,
+    pub safe: bool,
+    pub failover: bool,
     pub abort: bool,
 }
 

@@ -160,7 +160,7 @@ pub(super) fn ask_at(address: &Address, login: &Login) -> Result<Node, ToolError
 /// If the node does not answer, or is not in cluster mode.
 pub(super) fn ask(link: &mut Link) -> Result<Node, ToolError> {
     const COMMAND: [&str; 2] = ["CLUSTER", "NODES"];
-    let reply = link.call(&COMMAND)?;
+    let reply = link.call_with_internal_addresses(&COMMAND)?;
     if let Some(error) = reply.error() {
         return Err(link.refusal(&COMMAND, error));
     }

@@ -20,6 +20,7 @@ use crate::server::net::tls::Client;
 const DIAL_LIMIT: Duration = Duration::from_secs(5);
 /// How long a node that is loading its dataset may report no progress.
 const LOADING_LIMIT: Duration = Duration::from_secs(600);
+const INTERNAL_ADDRESSES: [&str; 3] = ["CLIENT", "INTERNAL-ADDRESSES", "ON"];
 
 /// A command and its arguments.
 pub(super) type Argv = Vec<Vec<u8>>;
@@ -215,6 +216,32 @@ impl Link {
             Some(text) => Ok(String::from_utf8_lossy(text).into_owned()),
             None => Err(self.strange(line)),
         }
+    }
+
+    /// Asks for the addresses that the nodes use among themselves, which MEET and MIGRATE need,
+    /// instead of those for clients. Redis and Valkey refuse the command.
+    ///
+    /// # Errors
+    /// If the connection breaks.
+    pub(super) fn use_internal_addresses(&mut self) -> Result<(), ToolError> {
+        self.call(&INTERNAL_ADDRESSES).map(drop)
+    }
+
+    /// [`Link::use_internal_addresses`] and [`Link::call`], in one round trip.
+    ///
+    /// # Errors
+    /// If the connection breaks.
+    pub(super) fn call_with_internal_addresses(
+        &mut self,
+        command: &[&str],
+    ) -> Result<Value, ToolError> {
+        self.send(&[encode_command(&INTERNAL_ADDRESSES), encode_command(command)].concat())?;
+        let first = self.read_reply_to(command)?;
+        // A node that refuses the connection, as in protected mode, sends one error and closes it.
+        let is_refusal = first.error().is_some_and(|error| {
+            !String::from_utf8_lossy(error).to_uppercase().contains(INTERNAL_ADDRESSES[1])
+        });
+        self.read_reply_to(command).or_else(|error| if is_refusal { Ok(first) } else { Err(error) })
     }
 
     /// Accepts the hostnames in this node's reply to CLUSTER NODES in the nodes' certificates.

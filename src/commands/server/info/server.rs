@@ -12,7 +12,9 @@ pub(super) const FIELDS: &[Field] = &[
     }),
     text("server_name", "`redpoll`.", |_| "redpoll".into()),
     text("redpoll_version", "The version of this server.", |_| env!("CARGO_PKG_VERSION").into()),
-    always("redis_git_sha1", "00000000"),
+    text("redis_git_sha1", "The commit that this server was built from.", |_| {
+        env!("REDPOLL_COMMIT").into()
+    }),
     always("redis_git_dirty", "0"),
     text("redis_build_id", "The version of this server.", |_| env!("CARGO_PKG_VERSION").into()),
     text("redis_mode", "`cluster`, `standalone` or `sentinel`.", |it| it.server.mode().into()),
@@ -56,6 +58,9 @@ pub(super) const FIELDS: &[Field] = &[
         path.map(|path| path.display().to_string()).unwrap_or_default().into()
     }),
     always("io_threads_active", "0"),
+    text("availability_zone", "The setting `availability-zone`.", |it| {
+        String::from_utf8_lossy(&it.settings.availability_zone).into_owned().into()
+    }),
     gauge(
         "shutdown_in_milliseconds",
         "Time left for a pending shutdown to wait for replicas.",

@@ -238,6 +238,7 @@ impl PrimaryLink {
             cached_position: role.can_partial_resync.then_some((role.identity.id, end)),
             is_failover: role.failover == Failover::InProgress,
             primary: self.cluster_primary.as_ref().map(|primary| primary.expected.node),
+            node: self.server.cluster.as_ref().map(|view| view.load().my_id()),
             timeout: Millis::from_secs(u64::from(settings.repl_timeout)),
         })
     }

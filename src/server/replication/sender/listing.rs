@@ -93,6 +93,7 @@ impl ReplicaSender<'_> {
             rdb_only: self.announced.rdb_only,
             is_legacy: self.ask == SyncRequest::Legacy,
             is_redpoll: self.announced.is_redpoll,
+            node: self.announced.node,
             acknowledged: 0,
             on_disk: 0,
             last_received: unix_millis(),

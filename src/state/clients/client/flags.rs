@@ -50,6 +50,8 @@ bitflags! {
         const IMPORTS = 1 << 28;
         /// The connection has closed, so messages to it are lost.
         const GONE = 1 << 26;
+        /// CLIENT INTERNAL-ADDRESSES ON.
+        const INTERNAL_ADDRESSES = 1 << 31;
         /// CLIENT TRACKING ON, with its options.
         const TRACKING = 1 << 16;
         const BROADCAST = 1 << 17;

@@ -11,6 +11,7 @@ use super::ClientFlags;
 use super::mail::{Mail, Mailbox};
 use crate::acl::DEFAULT_USER;
 use crate::base::Millis;
+use crate::cluster::{Audience, Network};
 use crate::resp::{Proto, Value};
 use crate::state::metrics::stats::Counter;
 
@@ -145,6 +146,17 @@ impl ClientShared {
             details: Mutex::new(details),
             mailbox: Mailbox::default(),
         }
+    }
+
+    /// Which of a cluster node's addresses this client is given.
+    #[must_use]
+    pub fn audience(&self) -> Audience {
+        let network = match self.flags().contains(ClientFlags::INTERNAL_ADDRESSES) {
+            true => Network::Internal,
+            false if self.local.starts_with('[') => Network::Ipv6,
+            false => Network::Ipv4,
+        };
+        Audience { network, tls: self.tls }
     }
 
     /// The worker that serves the connection.

@@ -286,6 +286,7 @@ impl Router {
             return Ok(link);
         }
         let mut link = Link::open(&self.addresses[node], &self.login, REPLY_LIMIT)?;
+        link.use_internal_addresses()?;
         if self.database != 0 {
             link.ask(&["SELECT", &self.database.to_string()])?;
         }

@@ -5,9 +5,9 @@ use super::field_of;
 use super::fields::parse;
 use super::names::by_rule;
 use crate::base::Slot;
-use crate::cluster::ClusterView;
 use crate::cluster::admin::SetSlot;
 use crate::cluster::report::Topic;
+use crate::cluster::{Audience, ClusterView};
 use crate::resp::Value;
 
 /// The fields of CLUSTER GETSLOTMIGRATIONS that are summed over the running exports, with the
@@ -23,7 +23,8 @@ const PROGRESS: &[(&str, &str, &str)] = &[
 pub(super) fn write(out: &mut Exposition, view: &ClusterView, migrations: Option<&Value>) {
     let report = view.report.load();
     let text = |topic| {
-        String::from_utf8_lossy(report.reply(topic, false).text().unwrap_or_default()).into_owned()
+        String::from_utf8_lossy(report.reply(topic, Audience::default()).text().unwrap_or_default())
+            .into_owned()
     };
     for (field, value) in text(Topic::Info).lines().filter_map(|line| line.split_once(':')) {
         // The shard's fields repeat those of INFO.

@@ -1,0 +1,74 @@
+//! The driver of a handover at shutdown. `cluster/handover.rs` makes the decisions.
+
+use std::sync::Arc;
+
+use super::Bus;
+use crate::base::{Millis, NodeId, Slot};
+use crate::cluster::handover::{Handover, Observation, ReplicaLink, Step};
+use crate::replication::journal::encode;
+use crate::replication::{Phase, Replica};
+use crate::state::Server;
+use crate::state::conditions::Condition;
+
+impl Bus {
+    /// Whether this node is a primary that owns slots.
+    pub(in crate::server) fn serves_slots(&self) -> bool {
+        self.machine.table().me().is_voter() || Slot::all().any(|slot| self.view.is_mine(slot))
+    }
+
+    pub(in crate::server) fn set_shutting_down(&mut self, is_shutting_down: bool) {
+        self.machine.set_shutting_down(is_shutting_down);
+    }
+
+    /// Performs the next step of a handover. Returns true when the handover is over.
+    pub(in crate::server) fn hand_over(&mut self, handover: &mut Handover, now: Millis) -> bool {
+        let Some(server) = self.server.clone() else { return true };
+        let step = handover.step(now, &self.observe(&server));
+        match step {
+            Step::Wait | Step::Done => {}
+            Step::AskOnBus(replica) => {
+                self.machine.request_handover(now, replica, &mut self.actions);
+                self.perform();
+            }
+            Step::AskInStream(replica) => ask_in_stream(server, replica),
+        }
+        step == Step::Done
+    }
+
+    fn observe(&self, server: &Server) -> Observation {
+        let link = |replica: &Replica| ReplicaLink {
+            node: replica.node,
+            is_redpoll: replica.is_redpoll,
+            is_online: replica.phase == Phase::Online,
+            acknowledged: replica.acknowledged,
+        };
+        let moved = server.stats.errors().into_iter().find(|(code, _)| code == "MOVED");
+        let role = server.replication.lock();
+        Observation {
+            serves_slots: self.serves_slots(),
+            successors: self.machine.possible_successors(),
+            links: role.replicas.values().filter(|replica| !replica.rdb_only).map(link).collect(),
+            redirects: moved.map_or(0, |(_, count)| count),
+        }
+    }
+}
+
+/// Asks a Valkey replica for a manual failover. A thread appends the command, because the control
+/// plane never waits for the keyspace lock.
+fn ask_in_stream(server: Arc<Server>, replica: NodeId) {
+    let mut command = Vec::new();
+    encode(
+        &mut command,
+        [&b"CLUSTER"[..], b"FAILOVER", b"REPLICAID", &replica.to_text()].into_iter(),
+    );
+    let append = move || {
+        // Under the exclusive lock, neither the role nor the pause of writes changes.
+        let _exclusive = server.keyspace.keyspace_lock().exclusive();
+        if !server.conditions.load().intersects(Condition::WRITES_WAIT | Condition::REPLICA) {
+            server.log.append_if_active(&command);
+        }
+    };
+    if let Err(error) = std::thread::Builder::new().name("shutdown".to_owned()).spawn(append) {
+        tracing::error!(%error, "could not start a thread to ask a replica for a failover");
+    }
+}

@@ -1,0 +1,68 @@
+//! Rolling restarts by SIGTERM alone, with `shutdown-on-sigterm failover`. The applications check
+//! every reply, so a lost write, a repeated write and an error all fail the test.
+
+use support::{TestCluster, TestServer, eventually};
+
+use crate::moving::{manage, work_against};
+use crate::{cluster_client, tools};
+
+const SHARDS: usize = 3;
+
+fn replication(node: &TestServer) -> String {
+    node.client().run("INFO replication").text()
+}
+
+/// Whether an orchestrator may go on to the next node.
+fn is_ready(node: &TestServer, replicas_to_ack: usize) -> bool {
+    let info = replication(node);
+    let is_member = info.contains("shard_whole:1") && info.contains("shard_promise:kept");
+    let is_linked = info.contains("role:master") || info.contains("master_link_status:up");
+    is_linked && (replicas_to_ack == 0 || is_member)
+}
+
+fn restart_every_node(replicas_to_ack: usize) {
+    if tools().is_none() {
+        return;
+    }
+    let directives = format!(
+        "--cluster-enabled yes --cluster-node-timeout 60000 --repl-diskless-sync-delay 0 \
+         --appendonly yes --shutdown-on-sigterm failover --shutdown-timeout 60 \
+         --min-replicas-to-ack {replicas_to_ack}"
+    );
+    let directives: Vec<&str> = directives.split_whitespace().collect();
+    let replicas = replicas_to_ack + 1;
+    let nodes = (0..SHARDS * (replicas + 1)).map(|_| TestServer::start(&directives));
+    let mut cluster = TestCluster { nodes: nodes.collect() };
+    let (addresses, replicas) = (cluster.addresses(), replicas.to_string());
+    let addresses = addresses.iter().map(String::as_str);
+    manage(&["create", "--replicas", &replicas].into_iter().chain(addresses).collect::<Vec<_>>());
+    let all_ready = |cluster: &TestCluster| {
+        let is_ready = |node| is_ready(node, replicas_to_ack);
+        eventually("every node is ready", || cluster.nodes.iter().all(is_ready));
+    };
+    all_ready(&cluster);
+    let mut handovers = 0;
+    work_against(&cluster.ports(), &cluster_client(&cluster), "strict", 8192, || {
+        for at in 0..cluster.nodes.len() {
+            let node = &mut cluster.nodes[at];
+            let was_primary = replication(node).contains("role:master");
+            node.stop();
+            assert_eq!(node.log().contains("failover on shutdown complete"), was_primary, "{at}");
+            handovers += usize::from(was_primary);
+            node.restart();
+            all_ready(&cluster);
+        }
+    });
+    assert!(handovers >= SHARDS, "{handovers} handovers");
+    cluster.nodes.iter_mut().for_each(TestServer::kill);
+}
+
+#[test]
+fn applications_see_no_error_in_a_rolling_restart() {
+    restart_every_node(0);
+}
+
+#[test]
+fn applications_see_no_error_in_a_rolling_restart_with_acknowledging_replicas() {
+    restart_every_node(1);
+}
