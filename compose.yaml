@@ -1,0 +1,86 @@
+# A cluster of three primaries with one replica each. See docs/install.md.
+#
+#   docker compose up --build --detach
+#   redis-cli -c -p 7001 SET greeting hello
+#
+# Clients on the host are redirected to 127.0.0.1. For clients in other containers, set
+# REDPOLL_CLIENT_IP to the empty string.
+name: redpoll
+
+x-node: &node
+  image: redpoll
+  pull_policy: never
+  restart: unless-stopped
+  # A primary hands its slots to its replica before it exits.
+  stop_grace_period: 60s
+  healthcheck:
+    test: ["CMD-SHELL", "redis-cli -e -p \"$$PORT\" PING"]
+    interval: 2s
+    start_period: 10m
+  command:
+    - sh
+    - -c
+    - >-
+      exec docker-entrypoint.sh --port "$$PORT" --cluster-enabled yes --appendonly yes
+      --cluster-announce-hostname "$$NODE" --shutdown-on-sigterm failover
+      --cluster-announce-client-ipv4 "${REDPOLL_CLIENT_IP-127.0.0.1}"
+
+services:
+  node1:
+    <<: *node
+    build: .
+    environment: { NODE: node1, PORT: 7001 }
+    ports: ["127.0.0.1:7001:7001"]
+    volumes: ["node1:/data"]
+  node2:
+    <<: *node
+    environment: { NODE: node2, PORT: 7002 }
+    ports: ["127.0.0.1:7002:7002"]
+    volumes: ["node2:/data"]
+  node3:
+    <<: *node
+    environment: { NODE: node3, PORT: 7003 }
+    ports: ["127.0.0.1:7003:7003"]
+    volumes: ["node3:/data"]
+  node4:
+    <<: *node
+    environment: { NODE: node4, PORT: 7004 }
+    ports: ["127.0.0.1:7004:7004"]
+    volumes: ["node4:/data"]
+  node5:
+    <<: *node
+    environment: { NODE: node5, PORT: 7005 }
+    ports: ["127.0.0.1:7005:7005"]
+    volumes: ["node5:/data"]
+  node6:
+    <<: *node
+    environment: { NODE: node6, PORT: 7006 }
+    ports: ["127.0.0.1:7006:7006"]
+    volumes: ["node6:/data"]
+
+  # Creates the cluster, unless the volumes already hold one.
+  create:
+    image: redpoll
+    pull_policy: never
+    depends_on:
+      node1: { condition: service_healthy }
+      node2: { condition: service_healthy }
+      node3: { condition: service_healthy }
+      node4: { condition: service_healthy }
+      node5: { condition: service_healthy }
+      node6: { condition: service_healthy }
+    command:
+      - sh
+      - -c
+      - >-
+        redis-cli -h node1 -p 7001 CLUSTER INFO | grep -q '^cluster_slots_assigned:16384' ||
+        redpoll cluster create node1:7001 node2:7002 node3:7003 node4:7004 node5:7005 node6:7006
+        --replicas 1 --yes
+
+volumes:
+  node1:
+  node2:
+  node3:
+  node4:
+  node5:
+  node6:
