@@ -27,7 +27,7 @@ fn restart_every_node(replicas_to_ack: usize) {
     let directives = format!(
         "--cluster-enabled yes --cluster-node-timeout 60000 --repl-diskless-sync-delay 0 \
          --appendonly yes --shutdown-on-sigterm failover --shutdown-timeout 60 \
-         --min-replicas-to-ack {replicas_to_ack}"
+         --min-replicas-to-ack {replicas_to_ack} --min-replicas-ack-timeout 60000"
     );
     let directives: Vec<&str> = directives.split_whitespace().collect();
     let replicas = replicas_to_ack + 1;
