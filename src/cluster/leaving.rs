@@ -14,7 +14,7 @@ use super::io::Action;
 use super::machine::Machine;
 use super::node::Node;
 use crate::base::{Millis, NodeId};
-use crate::shard::{self, Departure, Exit, HardState, MessageKind, Reason, ShardMessage};
+use crate::shard::{self, Departure, Exit, HardState, MessageKind, Reason, Report, ShardMessage};
 
 /// How long CLUSTER REPLICATE and replica migration wait for the release.
 const RELEASE_TIMEOUT: Millis = Millis(5000);
@@ -151,6 +151,26 @@ impl Machine {
             |pending: PendingMove| self.now.since(pending.since) > self.settings.node_timeout;
         primary.is_replica()
             && self.bridge.pending_move.is_some_and(|it| it.reason == Reason::Gossip && is_old(it))
+    }
+
+    /// Goes where a former member has gone, if the group was dissolved while this node was away.
+    pub(super) fn follow_former_member(&mut self, member: NodeId) {
+        let mine = self.table.primary_of(self.table.me());
+        let Some(theirs) = self.table.get(member).map(|node| self.table.primary_of(node)) else {
+            return;
+        };
+        if mine.slot_count == 0 && theirs.id != mine.id && !theirs.is_me() {
+            self.leave_for(theirs.id);
+        }
+    }
+
+    /// Whether this replica's shard could release it for a replica migration.
+    pub(super) fn may_migrate_replica(&self) -> bool {
+        let can_shrink = |it: &Report| it.group.is_some() && it.members.len() > it.needed + 1;
+        let is_needed = self.is_shard_member(self.my_id())
+            && self.shard_hard_state().requires_quorum
+            && !self.bridge.output.report.as_ref().is_some_and(can_shrink);
+        self.bridge.pending_move.is_none() && !is_needed
     }
 
     /// Answers a request of a group that this node has left. After CLUSTER RESET it does not know

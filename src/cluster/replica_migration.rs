@@ -24,9 +24,7 @@ impl Machine {
         let settings = &self.settings;
         let me = self.table.me();
         let Some(primary) = me.primary else { return };
-        if !settings.allow_replica_migration
-            || self.bridge.pending_move.is_some()
-            || !self.health.is_ok()
+        if !settings.allow_replica_migration || !self.may_migrate_replica() || !self.health.is_ok()
         {
             return;
         }

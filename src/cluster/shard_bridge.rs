@@ -230,6 +230,8 @@ impl Machine {
         }
         if self.bridge.output.released.is_some() {
             self.review_move();
+        } else if let Some(member) = self.bridge.output.ended_by {
+            self.follow_former_member(member);
         }
     }
 

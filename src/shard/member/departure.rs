@@ -43,7 +43,7 @@ impl Member {
         }
         self.hard_state.leave(exit);
         (self.seen.generation, self.seen.log_generation) = (0, 0);
-        self.has_foreign_primary = false;
+        (self.has_foreign_primary, self.ended_by) = (false, None);
     }
 
     /// Whether the node may now leave as the cluster wants it to.
@@ -52,7 +52,8 @@ impl Member {
             return false;
         };
         let has_no_part = primary.is_some() && self.environment.is_ready && !self.is_intact;
-        if !self.hard_state.requires_quorum || self.released == Some(request) {
+        let has_ended = !self.hard_state.requires_quorum || self.ended_by.is_some();
+        if has_ended || self.released == Some(request) {
             return true;
         }
         match (reason, self.hard_state.group.active()) {
@@ -152,9 +153,8 @@ impl Member {
         }
         // A later leader may have carried on with the group.
         let has_ended = exit == Exit::Ended && self.log_position(0).term <= voted_term;
-        let departure = self.environment.departure.filter(|it| it.primary == Some(from));
-        if let Some(departure) = departure.filter(|_| has_ended) {
-            self.released = Some(departure.request);
+        if has_ended && self.hard_state.group.active().is_some() && self.leader_term().is_none() {
+            self.ended_by = Some(from);
         }
     }
 }

@@ -145,7 +145,7 @@ impl Member {
         self.state = State::Follower { term, goal };
         self.drop_spent_mark();
         (self.has_linked, self.keeps_leading, self.has_pending_transfer) = (true, false, false);
-        self.is_primary_named = false;
+        (self.is_primary_named, self.ended_by) = (false, None);
         Ok(())
     }
 

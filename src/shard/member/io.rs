@@ -194,6 +194,8 @@ pub struct Output {
     pub follow: Option<NodeId>,
     /// The request of the [`Departure`] that may now take place.
     pub released: Option<u64>,
+    /// A former member has reported the end of the group, which this node has missed.
+    pub ended_by: Option<NodeId>,
     /// The input was [`Input::LeftShard`].
     pub has_left: bool,
 }

@@ -106,7 +106,7 @@ impl Member {
         });
         (self.is_intact, self.keeps_leading, self.term_end) = (true, true, None);
         self.led = Some(term);
-        self.has_pending_transfer = false;
+        (self.has_pending_transfer, self.ended_by) = (false, None);
         self.links.clear();
         // The node may have crashed before it saved the latest stage that its log has.
         let in_log = self.entry.as_ref().and_then(|entry| entry.group);

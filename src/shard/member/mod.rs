@@ -113,6 +113,8 @@ pub struct Member {
     holds_commit: bool,
     /// The latest request to leave that was granted.
     released: Option<u64>,
+    /// See [`Output::ended_by`].
+    ended_by: Option<NodeId>,
     probed_at: Millis,
     /// On a primary: the members that replicate from it.
     links: BTreeMap<NodeId, Link>,
@@ -151,6 +153,7 @@ impl Member {
             has_foreign_primary: false,
             holds_commit: false,
             released: None,
+            ended_by: None,
             probed_at: Millis::ZERO,
             links: BTreeMap::new(),
             marks: Marks::default(),
@@ -207,6 +210,7 @@ impl Member {
             slots: Some(self.slot_status()),
             active_group: self.active_group(),
             released: departure.filter(|_| self.is_released()).map(|it| it.request),
+            ended_by: self.ended_by,
             ..output
         }
     }
