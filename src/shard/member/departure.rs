@@ -76,7 +76,7 @@ impl Member {
         else {
             return;
         };
-        if self.hard_state.group.active().is_none() || self.is_released() {
+        if self.hard_state.group.active().is_none() {
             return;
         }
         let is_forced = reason == Reason::Operator;

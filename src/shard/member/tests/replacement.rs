@@ -77,6 +77,19 @@ fn of_two_replacements_that_share_a_member_only_one_commits() {
 }
 
 #[test]
+fn first_entry_of_a_replacement_needs_every_remaining_member() {
+    let mut world = World::grouped(1, 3, 2);
+    world.step(P, Input::Forget(id(A)));
+    world.tick(P);
+    world.exchange_messages(P, &[B]);
+    assert_eq!(world.report(P).generation(), 1);
+    world.failed = vec![A, B];
+    let new = [world.add_node(), world.add_node()];
+    world.settle(P, &new);
+    assert!(!world.commits(P, &new), "B could still take part in another replacement");
+}
+
+#[test]
 fn primary_that_lost_data_replaces_no_member() {
     let mut world = World::grouped(1, 2, 1);
     assert!(world.commits(P, &[A]));
