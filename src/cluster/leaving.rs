@@ -39,8 +39,11 @@ impl Machine {
     pub(super) fn move_to(&mut self, target: NodeId, reason: Reason) {
         let hard_state = self.shard_hard_state();
         // Version 1 has no way to release a node, but the member can refuse a migration.
-        let must_wait = hard_state.group.active().is_some()
-            || hard_state.requires_quorum && reason == Reason::Migration;
+        let must_wait = match reason {
+            Reason::Gossip => hard_state.group.active().is_some(),
+            Reason::Operator => hard_state.group.current.is_some(),
+            Reason::Migration => hard_state.requires_quorum,
+        };
         if self.shares_shard(self.my_id(), target) {
             self.switch_primary(target);
         } else if must_wait {

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::term::{format_optional, parse_optional};
-use super::{Exit, FormerGroup, GroupState, MembershipEntry, ParseError, Term};
+use super::{Exit, FormerGroup, Group, GroupState, MembershipEntry, ParseError, Term};
 use crate::base::ReplId;
 
 /// A member's hard state. Its text form is one token of `nodes.conf`: `<term>;bound` or
@@ -34,11 +34,13 @@ impl HardState {
     }
 
     /// Ends the node's part in its group, and with it the need for a quorum. The vote is kept with
-    /// the record of an active group. If that group continues, the vote means nothing elsewhere.
+    /// the record of the group. If an active group continues, the vote means nothing elsewhere.
     pub fn leave(&mut self, exit: Exit) {
-        if let Some(id) = self.group.active() {
+        // The other members may have activated a group that is only proposed here.
+        let counts = |group: &Group| group.is_active || exit == Exit::Left;
+        if let Some(Group { id, is_active }) = self.group.current.filter(counts) {
             self.group.remember(FormerGroup { id, exit, voted_term: self.voted_term });
-            self.voted_term.take_if(|_| exit == Exit::Left);
+            self.voted_term.take_if(|_| is_active && exit == Exit::Left);
         }
         self.voted_term = self.voted_term.map(Term::without_generation);
         (self.requires_quorum, self.clean_shutdown, self.group.current) = (false, None, None);

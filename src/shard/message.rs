@@ -28,6 +28,9 @@ pub enum MessageKind {
     VoteGranted { term: Term },
     /// Rejects the request for `term`. `voted_term` is the sender's highest vote.
     VoteRejected { term: Term, voted_term: Option<Term>, position: LogPosition, is_intact: bool },
+    /// Rejects the request of a candidate without a log position, and says that the sender requires
+    /// no quorum.
+    Unbound { term: Term },
     /// Leadership transfer: the receiver's log is more up to date than the sender's, so the sender
     /// asks the receiver to campaign.
     TransferLeadership,
@@ -53,6 +56,7 @@ impl MessageKind {
                 [Some(term), voted_term, position.term]
             }
             MessageKind::VoteGranted { term }
+            | MessageKind::Unbound { term }
             | MessageKind::Leads { term }
             | MessageKind::Leave { term, .. } => [Some(term), None, None],
             MessageKind::Gone { voted_term, .. } => [voted_term, None, None],
@@ -66,8 +70,15 @@ impl MessageKind {
     /// Whether the message answers another one.
     #[must_use]
     pub fn is_reply(&self) -> bool {
-        use MessageKind::{Gone, Released, VoteGranted, VoteRejected};
-        matches!(self, VoteGranted { .. } | VoteRejected { .. } | Released { .. } | Gone { .. })
+        use MessageKind::{Gone, Released, Unbound, VoteGranted, VoteRejected};
+        matches!(
+            self,
+            VoteGranted { .. }
+                | VoteRejected { .. }
+                | Unbound { .. }
+                | Released { .. }
+                | Gone { .. }
+        )
     }
 }
 
@@ -83,6 +94,7 @@ impl fmt::Display for ShardMessage {
                 let voted_term = format_optional(voted_term);
                 write!(f, "no {term} {voted_term} {position} {}", u8::from(is_intact))
             }
+            MessageKind::Unbound { term } => write!(f, "unbound {term}"),
             MessageKind::TransferLeadership => f.write_str("take-over"),
             MessageKind::Leads { term } => write!(f, "leads {term}"),
             MessageKind::Leave { term, request, is_forced } => {
@@ -129,6 +141,7 @@ fn parse_kind(tokens: &[&str]) -> Result<MessageKind, ParseError> {
             position: position.parse()?,
             is_intact: flag(intact)?,
         },
+        ["unbound", term] => MessageKind::Unbound { term: term.parse()? },
         ["take-over"] => MessageKind::TransferLeadership,
         ["leads", term] => MessageKind::Leads { term: term.parse()? },
         ["leave", term, request, forced] => MessageKind::Leave {

@@ -14,7 +14,7 @@
 //! - The entry that starts a term also lists the members ([`JointMembership`]). Membership changes
 //!   use joint consensus.
 //! - A member is *intact* if it has everything that it acknowledged. A member that restarts without
-//!   its data is *recovering*, and does not vote until it has caught up.
+//!   its data is *recovering*, and votes only for a candidate that cannot lack what it lost.
 //! - A log belongs to one [`Group`], and a node to at most one. A node that moves to another shard
 //!   leaves its group first.
 //! - A group that has lost too many members for a joint change replaces them in a new generation of

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Member, Output, State};
+use super::{Environment, Member, Output, State};
 use crate::base::{Millis, NodeId};
-use crate::shard::{JointMembership, LogPosition, Membership, MessageKind, Term};
+use crate::shard::{Exit, JointMembership, LogPosition, Membership, MessageKind, Term};
 
 /// Interval at which the vote request is repeated to members that have not granted it.
 const REQUEST_INTERVAL: Millis = Millis(200);
@@ -33,6 +33,8 @@ pub(super) struct Candidacy {
     is_forced: bool,
     pub votes: BTreeSet<NodeId>,
     pub rejections: BTreeMap<NodeId, Rejection>,
+    /// The nodes that have replied that they require no quorum.
+    unbound: BTreeSet<NodeId>,
     started_at: Millis,
     /// When the cluster last asked this node to campaign.
     requested_at: Millis,
@@ -153,6 +155,7 @@ impl Member {
             is_forced: true,
             votes: self.is_intact.then_some(self.me).into_iter().collect(),
             rejections: BTreeMap::new(),
+            unbound: BTreeSet::new(),
             started_at: now,
             requested_at: now,
             asked_at: None,
@@ -228,11 +231,11 @@ impl Member {
 
     /// The log position to send in a vote request. Replicas keep replicating while the request is
     /// in flight, so they may be past the offset that it names. But all their data of a term came
-    /// from that term's leader. If this node was that leader and is intact, no member has more of
-    /// the term, and the request names the maximum offset.
+    /// from that term's leader. If this node was that leader and is intact, no member has a
+    /// committed write of the term that it lacks, and the request names the maximum offset.
     pub(super) fn position_for_votes(&self, end: u64) -> LogPosition {
         let position = self.log_position(end);
-        let has_all = self.is_intact && self.led.is_some() && self.led == position.term;
+        let has_all = self.is_intact && position.term.is_some_and(|term| term.leader == self.me);
         if has_all { LogPosition { offset: u64::MAX, ..position } } else { position }
     }
 
@@ -294,6 +297,28 @@ impl Member {
             candidacy.rejections.remove(&from);
             candidacy.votes.insert(from);
             self.campaign(now, end, out);
+        }
+    }
+
+    /// Handles the reply of a node that requires no quorum. If no other node of the shard does,
+    /// this primary crashed before any of them had learned of the guarantee, so it starts again.
+    pub(super) fn on_unbound(&mut self, from: NodeId, term: Term) {
+        let State::Candidate(candidacy) = &mut self.state else { return };
+        if candidacy.term != term || candidacy.lists.is_some() {
+            return;
+        }
+        candidacy.unbound.insert(from);
+        let position = LogPosition { term: None, offset: 0 };
+        candidacy
+            .rejections
+            .insert(from, Rejection { voted_term: None, position, is_intact: false });
+        let Environment { peers, electable, supports_groups, .. } = &self.environment;
+        let mut others = peers.iter().map(|peer| &peer.id).chain(electable);
+        let was_starting = self.hard_state.group.current.is_some_and(|group| !group.is_active);
+        if was_starting && *supports_groups && others.all(|id| candidacy.unbound.contains(id)) {
+            tracing::info!("the durability guarantee had not started before the restart");
+            self.state = State::Idle;
+            self.exit_group(Exit::Ended);
         }
     }
 

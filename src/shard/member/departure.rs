@@ -56,8 +56,8 @@ impl Member {
         if has_ended || self.released == Some(request) {
             return true;
         }
-        match (reason, self.hard_state.group.active()) {
-            (Reason::Gossip, group) => group.is_none(),
+        match (reason, self.hard_state.group.id()) {
+            (Reason::Gossip, _) => self.hard_state.group.active().is_none(),
             // A version 1 primary cannot release a member.
             (Reason::Operator, group) => group.is_none() || has_no_part || self.has_foreign_primary,
             (Reason::Migration, None) => self.is_intact && !self.lists(self.me),
@@ -76,7 +76,7 @@ impl Member {
         else {
             return;
         };
-        if self.hard_state.group.active().is_none() {
+        if self.hard_state.group.current.is_none() {
             return;
         }
         let is_forced = reason == Reason::Operator;
@@ -139,7 +139,7 @@ impl Member {
         }
         let mut absent = &lists.members() - &self.hard_state.group.lost;
         absent.retain(|id| *id != self.me && self.peer(*id).is_none());
-        if !absent.is_empty() && self.hard_state.group.active().is_some() {
+        if !absent.is_empty() && self.hard_state.group.current.is_some() {
             self.probe(absent, out);
         }
     }

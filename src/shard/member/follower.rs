@@ -117,7 +117,6 @@ impl Member {
         state.group.current = group;
         if let Some(former) = state.group.former(state.group.id()) {
             state.group.former.retain(|other| other.id != former.id);
-            state.group.current = Some(Group { id: former.id, is_active: true });
             state.voted_term = state.voted_term.max(former.voted_term);
         }
         state.requires_quorum = true;
@@ -163,7 +162,6 @@ impl Member {
             self.state = State::Idle;
         }
         (self.entry, self.is_intact, self.term_end) = (None, false, None);
-        self.led = None;
         self.disown_data_file();
         self.slots.restore(None);
     }

@@ -139,7 +139,7 @@ impl Member {
         rejection: Rejection,
         out: &mut Output,
     ) {
-        let (is_superseded, is_member) = (self.is_superseded(), self.lists(from));
+        let is_superseded = self.is_superseded();
         let State::Leader(leadership) = &mut self.state else { return };
         let Some(vote) = rejection.voted_term.filter(|vote| *vote > term) else { return };
         if !leadership.has_asked || leadership.term != term {
@@ -150,8 +150,8 @@ impl Member {
             self.give_way(from, out);
         } else if vote.generation == term.generation {
             leadership.stale_since.get_or_insert(self.now);
-        } else if rejection.is_intact || !is_member {
-            leadership.voted_ahead.insert(from);
+        } else {
+            leadership.voted_ahead.insert(from, rejection.is_intact);
         }
     }
 }

@@ -31,8 +31,9 @@ pub(super) struct Leadership {
     pub to_ask: BTreeSet<NodeId>,
     /// The leader has asked a replica for its vote since the election.
     pub has_asked: bool,
-    /// Replicas that cannot connect, because they have voted in a generation that never started.
-    pub voted_ahead: BTreeSet<NodeId>,
+    /// Replicas that cannot connect, because they have voted in a generation that never started,
+    /// and whether each is intact.
+    pub voted_ahead: BTreeMap<NodeId, bool>,
     pub leavers: BTreeMap<NodeId, Leaver>,
 }
 
@@ -101,11 +102,10 @@ impl Member {
             is_first,
             to_ask: BTreeSet::new(),
             has_asked: false,
-            voted_ahead: BTreeSet::new(),
+            voted_ahead: BTreeMap::new(),
             leavers: BTreeMap::new(),
         });
         (self.is_intact, self.keeps_leading, self.term_end) = (true, true, None);
-        self.led = Some(term);
         (self.has_pending_transfer, self.ended_by) = (false, None);
         self.links.clear();
         // The node may have crashed before it saved the latest stage that its log has.

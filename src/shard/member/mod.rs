@@ -88,9 +88,6 @@ pub struct Member {
     /// The offset at which the data of the latest entry's term ends, if the log has continued
     /// outside any term.
     term_end: Option<u64>,
-    /// The latest term that this process has led, provided that it has had all data of that term
-    /// ever since.
-    led: Option<Term>,
     seen: Seen,
     /// The number of the term in the saved state when this process started.
     term_at_start: u64,
@@ -144,7 +141,6 @@ impl Member {
             is_intact: false,
             state: State::Idle,
             term_end: None,
-            led: None,
             backoff_until: Millis::ZERO,
             keeps_leading: false,
             has_linked: false,

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 
+use super::candidate::Rejection;
 use super::{Member, Output, State};
 use crate::base::{Millis, NodeId};
 use crate::shard::group::LOST_MAX;
@@ -59,12 +60,14 @@ impl Member {
     pub(super) fn unready_members(&self, remaining: &BTreeSet<NodeId>) -> Vec<NodeId> {
         let is_ready = |id: &NodeId| match &self.state {
             State::Leader(leadership) => {
-                let is_linked = self.has_caught_up(id) || leadership.voted_ahead.contains(id);
-                is_linked && !self.has_failed(*id)
+                let is_intact = leadership.voted_ahead.get(id).copied();
+                is_intact.unwrap_or_else(|| self.has_caught_up(id)) && !self.has_failed(*id)
             }
             State::Candidate(candidacy) => {
-                candidacy.votes.contains(id)
-                    || candidacy.rejections.get(id).is_some_and(|it| it.is_intact)
+                let can_vote = |it: &Rejection| {
+                    it.is_intact || it.voted_term.is_some_and(|term| term.leader == self.me)
+                };
+                candidacy.votes.contains(id) || candidacy.rejections.get(id).is_some_and(can_vote)
             }
             _ => false,
         };

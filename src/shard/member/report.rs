@@ -121,7 +121,9 @@ impl Member {
     /// On a leader: the problem of members that are lost or down, if it prevents commits.
     fn write_problem(&self) -> Option<Problem> {
         let lists = &self.entry.as_ref().filter(|_| self.leader_term().is_some())?.lists;
-        if self.needs_replacement() {
+        let is_fenced = matches!(&self.state, State::Leader(it)
+            if !lists.can_commit_without(&it.voted_ahead.keys().copied().collect()));
+        if self.needs_replacement() || is_fenced {
             let Some(remaining) = self.remaining_members() else {
                 return Some(Problem::MembersLost(
                     self.hard_state.group.lost.iter().copied().collect(),

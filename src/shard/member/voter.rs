@@ -41,6 +41,7 @@ impl Member {
                 self.confirm_vote((from, term), rejection, out);
                 self.on_rejection(now, (from, term), rejection);
             }
+            MessageKind::Unbound { term } => self.on_unbound(from, term),
             MessageKind::TransferLeadership
                 if self.entry.is_some() && !self.environment.is_primary =>
             {
@@ -89,6 +90,9 @@ impl Member {
             self.grant_vote(self.now, term, out);
             return MessageKind::VoteGranted { term };
         }
+        if group.is_some() && position.term.is_none() && !self.hard_state.requires_quorum {
+            return MessageKind::Unbound { term };
+        }
         MessageKind::VoteRejected {
             term,
             voted_term: self.hard_state.voted_term,
@@ -117,7 +121,18 @@ impl Member {
             return false;
         }
         let has_live_primary = self.environment.has_primary || self.environment.is_primary;
-        self.is_intact && position >= self.log_position(end) && (is_forced || !has_live_primary)
+        (self.is_intact || self.is_covered_by(term.leader, position))
+            && position >= self.log_position(end)
+            && (is_forced || !has_live_primary)
+    }
+
+    /// Whether the candidate has every committed write that this recovering member may have lost.
+    /// All of them are of its voted term or earlier. So a log of a later term has them, and so has
+    /// the node of that term, if it is intact and was the last to write to its log.
+    fn is_covered_by(&self, candidate: NodeId, position: LogPosition) -> bool {
+        let voted_term = self.hard_state.voted_term;
+        position.term > voted_term
+            || position.offset == u64::MAX && voted_term.is_some_and(|it| it.leader == candidate)
     }
 
     /// Votes in `term`. From now on the member does not acknowledge, lead or campaign in a lower

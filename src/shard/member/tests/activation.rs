@@ -93,3 +93,47 @@ fn turning_the_guarantee_off_restores_the_saved_form_of_version_1() {
     world.settle(P, &[A, B]);
     assert!(world.commits(P, &[B]) && world.group(B).is_some());
 }
+
+/// P has just appended the first entry of the guarantee, and no replica knows of it.
+fn starting_shard() -> World {
+    let mut world = World::grouped(1, 3, 1);
+    world.nodes.iter_mut().for_each(|node| node.member.environment.wanted = 0);
+    world.settle(P, &[A, B]);
+    assert!(world.link(A, P) && world.link(B, P));
+    [A, B].into_iter().for_each(|replica| world.pull(replica, ALL));
+    world.nodes.iter_mut().for_each(|node| node.member.environment.wanted = 1);
+    world.tick(P);
+    assert!(world.leads(P) && !world.nodes[A].disk.requires_quorum);
+    world
+}
+
+#[test]
+fn guarantee_starts_although_the_primary_restarts_right_after_its_first_entry() {
+    for is_clean in [true, false] {
+        let mut world = starting_shard();
+        if is_clean {
+            world.restart_cleanly(P)
+        } else {
+            world.restart(P, 0)
+        }
+        world.settle(P, &[A, B]);
+        assert!(world.commits(P, &[A]) && world.group(B).is_some(), "{is_clean}");
+    }
+}
+
+#[test]
+fn crashed_primary_does_not_start_again_while_a_replica_may_have_the_guarantee() {
+    let mut world = starting_shard();
+    assert!(world.link(A, P) && world.commits(P, &[A]));
+    world.restart(P, 0);
+    world.settle(P, &[B]);
+    assert!(!world.leads(P) && world.nodes[P].disk.requires_quorum);
+}
+
+#[test]
+fn node_that_leaves_a_proposed_group_remembers_it() {
+    let mut world = World::upgraded(1, 3, 1);
+    world.settle(P, &[A]);
+    world.leave(A);
+    assert!(world.nodes[A].disk.group.former(world.nodes[P].disk.group.id()).is_some());
+}

@@ -150,3 +150,15 @@ fn shard_that_was_stuck_in_version_1_is_rescued() {
     (0..2).for_each(|_| world.settle(P, &[new]));
     assert!(world.commits(P, &[new]) && world.group(new).is_some());
 }
+
+#[test]
+fn replacement_completes_although_a_remaining_member_crashes_before_its_vote() {
+    let mut world = World::grouped(1, 3, 2);
+    world.failed = vec![A];
+    world.step(P, Input::Forget(id(A)));
+    world.tick(P);
+    world.restart(B, 0);
+    let new = world.add_node();
+    world.settle(P, &[B, new]);
+    assert!(world.commits(P, &[B, new]));
+}

@@ -2,8 +2,9 @@
 
 use super::world::{clean_shutdown, entry, id, plain, position};
 use crate::shard::{
-    CleanShutdown, HardState, MemberStatus, Membership, MembershipEntry, MessageKind, Peer,
-    SentinelPoll, SentinelRequest, ShardMessage, Term,
+    CleanShutdown, Exit, Group, GroupOption, Groups, HandshakeReply, HardState, Identity,
+    MemberStatus, Membership, MembershipEntry, MessageKind, Peer, SentinelPoll, SentinelRequest,
+    ShardMessage, Term,
 };
 
 #[test]
@@ -42,9 +43,39 @@ fn entries_messages_and_hard_state_round_trip() {
             is_intact: true,
         },
         MessageKind::TransferLeadership,
+        MessageKind::Unbound { term },
+        MessageKind::Leads { term: Term { generation: 2, ..term } },
+        MessageKind::Leave { term, request: u64::MAX, is_forced: true },
+        MessageKind::Released { request: 1 },
+        MessageKind::Probe,
+        MessageKind::Gone { exit: Exit::Ended, voted_term: Some(term) },
     ];
     for message in messages.map(plain) {
+        assert_eq!(message.to_string().parse(), Ok(message.clone()));
+        let message = ShardMessage { group: id(5).to_string().parse().ok(), ..message };
         assert_eq!(message.to_string().parse(), Ok(message));
+    }
+}
+
+#[test]
+fn handshake_round_trips_and_keeps_the_forms_of_version_1() {
+    let (node, term) = (id(2), Term { generation: 3, number: 7, leader: id(2) });
+    let group: Option<Group> = format!("{}?", id(5)).parse().ok();
+    let identity = Identity { id: node, voted_term: Some(term), group, version: 2 };
+    assert_eq!(identity.member_option(), format!("{node} 7-{node}"));
+    let option = GroupOption::parse(&identity.group_option()).ok();
+    assert_eq!(Identity::parse(&identity.member_option(), option), Ok(identity));
+    assert_eq!(Identity::parse(&format!("{node} -"), None).map(|it| it.version), Ok(1));
+    for wrong in ["", "2", "2 - x", "2 g 0", "256 - 0"] {
+        assert!(GroupOption::parse(wrong).is_err(), "{wrong}");
+    }
+    let (none, both) = (Groups::default(), Groups { own: group, exit: Some(Exit::Left) });
+    let free = HandshakeReply::GuaranteeOff(None, none);
+    let leads = HandshakeReply::Leads(term.without_generation(), 9, none);
+    assert_eq!([free.to_string(), leads.to_string()], ["FREE", &format!("LEADS 7-{node} 9")]);
+    let grouped = [HandshakeReply::GuaranteeOff(None, both), HandshakeReply::Leads(term, 9, both)];
+    for reply in [free, leads].into_iter().chain(grouped) {
+        assert_eq!(HandshakeReply::from_line(format!("+{reply}").as_bytes()), reply);
     }
 }
 
