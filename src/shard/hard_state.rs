@@ -36,6 +36,9 @@ impl HardState {
     /// Ends the node's part in its group, and with it the need for a quorum. The vote is kept with
     /// the record of the group. If an active group continues, the vote means nothing elsewhere.
     pub fn leave(&mut self, exit: Exit) {
+        // The vote in a group that has ended would only force an election in the next shard.
+        let has_ended = !self.requires_quorum && !self.group.former.is_empty();
+        self.voted_term.take_if(|_| has_ended && exit == Exit::Left);
         // The other members may have activated a group that is only proposed here.
         let counts = |group: &Group| group.is_active || exit == Exit::Left;
         if let Some(Group { id, is_active }) = self.group.current.filter(counts) {

@@ -28,8 +28,8 @@ pub enum MessageKind {
     VoteGranted { term: Term },
     /// Rejects the request for `term`. `voted_term` is the sender's highest vote.
     VoteRejected { term: Term, voted_term: Option<Term>, position: LogPosition, is_intact: bool },
-    /// Rejects the request of a candidate without a log position, and says that the sender requires
-    /// no quorum.
+    /// Rejects the request of a candidate without a log position, and says that the sender has
+    /// seen no entry of the guarantee.
     Unbound { term: Term },
     /// Leadership transfer: the receiver's log is more up to date than the sender's, so the sender
     /// asks the receiver to campaign.

@@ -53,6 +53,9 @@ impl StandaloneMember {
         if let Err(error) = moved.and(created) {
             tracing::error!(%error, "failed to save shard vote state");
         }
+        if wants(before) && !wants(after) {
+            self.step(None); // periodic ticks may end, so the member must learn of it now
+        }
         let is_new = wants(after) != wants(before)
             || (before.replica_priority == 0) != (after.replica_priority == 0);
         if is_new && self.server.replication.is_replica() {

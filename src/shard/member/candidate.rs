@@ -33,7 +33,7 @@ pub(super) struct Candidacy {
     is_forced: bool,
     pub votes: BTreeSet<NodeId>,
     pub rejections: BTreeMap<NodeId, Rejection>,
-    /// The nodes that have replied that they require no quorum.
+    /// The nodes that have replied that they have seen no entry of the guarantee.
     unbound: BTreeSet<NodeId>,
     started_at: Millis,
     /// When the cluster last asked this node to campaign.
@@ -300,7 +300,7 @@ impl Member {
         }
     }
 
-    /// Handles the reply of a node that requires no quorum. If no other node of the shard does,
+    /// Handles the reply of a node without the guarantee. If no other node of the shard has it,
     /// this primary crashed before any of them had learned of the guarantee, so it starts again.
     pub(super) fn on_unbound(&mut self, from: NodeId, term: Term) {
         let State::Candidate(candidacy) = &mut self.state else { return };

@@ -90,7 +90,9 @@ impl Member {
             self.grant_vote(self.now, term, out);
             return MessageKind::VoteGranted { term };
         }
-        if group.is_some() && position.term.is_none() && !self.hard_state.requires_quorum {
+        // A leader that asks for a reported vote needs the full rejection.
+        let is_probe = position.term.is_none() && self.hard_state.voted_term < Some(term);
+        if group.is_some() && is_probe && self.is_unbound() {
             return MessageKind::Unbound { term };
         }
         MessageKind::VoteRejected {
@@ -99,6 +101,13 @@ impl Member {
             position: self.log_position(end),
             is_intact: self.is_intact,
         }
+    }
+
+    /// Whether this node has seen no entry of a guarantee, although it may have been told of one.
+    fn is_unbound(&self) -> bool {
+        let is_proposed = self.hard_state.group.current.is_some_and(|group| !group.is_active);
+        !self.hard_state.requires_quorum
+            || is_proposed && self.entry.as_ref().is_some_and(|entry| entry.lists.is_off())
     }
 
     /// Whether this member votes for the candidate.

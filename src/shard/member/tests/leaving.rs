@@ -156,3 +156,26 @@ fn members_that_return_after_giving_up_data_join_the_new_group() {
     assert_eq!(world.group(P), world.group(A));
     assert!(world.commits(A, &[P]));
 }
+
+#[test]
+fn node_of_an_ended_group_joins_another_without_an_election() {
+    let mut world = shard();
+    assert!(world.elect(A, &[P, B]));
+    world.step(A, Input::ForceLead);
+    assert!(world.report(A).term.is_some());
+    world.leave(A);
+    assert_eq!(world.report(A).term, None);
+}
+
+#[test]
+fn leader_learns_the_higher_vote_of_a_node_without_the_guarantee() {
+    let mut world = shard();
+    let new = world.add_node();
+    world.nodes[new].member.hard_state.voted_term = Some(Term::new(50, id(new)));
+    let identity = world.nodes[new].member.handshake_identity(true).expect("it is wanted");
+    assert_eq!(world.nodes[P].member.on_handshake(world.now, identity, false, 0), None);
+    world.tick(P);
+    world.exchange_messages(P, &[new]);
+    world.settle(P, &[A, B]);
+    assert!(world.link(new, P));
+}
