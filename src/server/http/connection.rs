@@ -142,7 +142,7 @@ async fn answer(
 ) -> Response {
     let (head, body) = request.into_parts();
     match Limited::new(body, BODY_BYTES_MAX).collect().await {
-        Ok(body) => routes.answer(&Request { head, body: body.to_bytes(), peer, is_tls }).await,
+        Ok(_) => routes.answer(&Request { head, peer, is_tls }).await,
         Err(error) if error.is::<LengthLimitError>() => {
             text(StatusCode::PAYLOAD_TOO_LARGE, "the request body is too large")
         }

@@ -8,11 +8,9 @@ use hyper::{Method, StatusCode};
 
 use crate::server::net::Address;
 
-/// A request whose body has been read.
+/// A request. No route takes a body, so that has been read and discarded.
 pub(super) struct Request {
     pub head: Parts,
-    #[allow(dead_code, reason = "for routes that take a body")]
-    pub body: Bytes,
     pub peer: Address,
     pub is_tls: bool,
 }
