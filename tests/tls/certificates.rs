@@ -37,6 +37,7 @@ const AUTHORITIES: &[(&str, &str, &str, &str)] = &[
     ("last", "ca", "basicConstraints=CA:TRUE,pathlen:0", ""),
     ("below-last", "last", CA, ""),
     ("narrow", "ca", "basicConstraints=CA:TRUE;nameConstraints=permitted|DNS:a.example", ""),
+    ("barred", "barred", "basicConstraints=CA:TRUE;nameConstraints=excluded|DNS:b.example", ""),
 ];
 
 /// A leaf to issue: its issuer, further extensions and options; the intermediates that it sends;
@@ -126,6 +127,18 @@ static CASES: LazyLock<(Pki, Vec<Case>)> = LazyLock::new(|| {
         ("ns-client", "keyUsage=digitalSignature,keyEncipherment;nsCertType=client"),
     ] {
         pki.issue(name, "ca", extensions, "");
+    }
+    // Without SANs, name constraints apply to the common name.
+    for (name, issuer, trusted, refusal) in [
+        ("n.a.example", "narrow", "ca", ""),
+        ("one-label", "narrow", "ca", ""),
+        ("na.example", "narrow", "ca", "name constraints"),
+        ("n.c.example", "barred", "barred", ""),
+        ("n.b.example", "barred", "barred", "name constraints"),
+    ] {
+        pki.issue(name, issuer, V3, "");
+        let chain = format!("{name} {issuer}");
+        cases.push(Case { chain, key: name.into(), trusted, refusals: [refusal; 2] });
     }
     for (chain, key, trusted, refusals) in [
         ("ca-leaf", "ca-leaf", "ca", ["", ""]),

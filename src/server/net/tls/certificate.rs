@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
 use x509_parser::certificate::X509Certificate;
-use x509_parser::extensions::{GeneralName, ParsedExtension};
+use x509_parser::extensions::{GeneralName, GeneralSubtree, ParsedExtension};
 use x509_parser::prelude::FromDer;
 use x509_parser::x509::X509Version;
 
@@ -150,13 +150,55 @@ pub(super) fn hosts(leaf: &X509Certificate<'_>) -> Vec<String> {
     alternative_names(leaf).iter().filter_map(host).collect()
 }
 
-/// Whether the certificate is for `wanted`, a host name or an IP address. The common name counts
-/// only if there is no DNS name among the subject alternative names.
-pub(super) fn is_for(leaf: &X509Certificate<'_>, wanted: &str) -> bool {
+/// The common name, if it counts as a host: no subject alternative name is a DNS name.
+fn common_host<'a>(leaf: &'a X509Certificate<'_>) -> Option<&'a str> {
     let has_dns_name =
         alternative_names(leaf).iter().any(|name| matches!(name, GeneralName::DNSName(_)));
-    let common = common_name(leaf).filter(|_| !has_dns_name);
+    common_name(leaf).filter(|_| !has_dns_name)
+}
+
+/// Whether the certificate is for `wanted`, a host name or an IP address.
+pub(super) fn is_for(leaf: &X509Certificate<'_>, wanted: &str) -> bool {
+    let common = common_host(leaf);
     hosts(leaf).iter().map(String::as_str).chain(common).any(|name| name_matches(name, wanted))
+}
+
+/// Applies an issuer's DNS name constraints to a common name that counts as a host. As in OpenSSL,
+/// the name is exempt unless it has the form of a host name with at least two labels.
+pub(super) fn check_common_name(
+    leaf: &X509Certificate<'_>,
+    issuer: &X509Certificate<'_>,
+) -> Result<(), CertificateError> {
+    let is_host = |name: &&str| {
+        name.contains('.')
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._*".contains(&byte))
+    };
+    let Some(host) = common_host(leaf).filter(is_host) else { return Ok(()) };
+    let constraints = issuer.name_constraints().map_err(|_| CertificateError::BadEncoding)?;
+    let Some(constraints) = constraints.map(|found| found.value) else { return Ok(()) };
+    let is_permitted = is_in_subtrees(host, constraints.permitted_subtrees.as_deref());
+    let is_excluded = is_in_subtrees(host, constraints.excluded_subtrees.as_deref());
+    if is_permitted == Some(false) || is_excluded == Some(true) {
+        return Err(refusal("its common name violates the name constraints of a CA"));
+    }
+    Ok(())
+}
+
+/// Whether a DNS name among the subtrees covers the host. `None` if there is no DNS name.
+fn is_in_subtrees(host: &str, subtrees: Option<&[GeneralSubtree<'_>]>) -> Option<bool> {
+    let covers = |subtree: &GeneralSubtree<'_>| match subtree.base {
+        GeneralName::DNSName(domain) => Some(is_in_domain(host, domain)),
+        _ => None,
+    };
+    subtrees?.iter().filter_map(covers).reduce(|one, other| one || other)
+}
+
+/// Whether the host is the domain or below it. A domain that starts with a dot excludes itself.
+fn is_in_domain(host: &str, domain: &str) -> bool {
+    let (host, domain) = (host.to_ascii_lowercase(), domain.to_ascii_lowercase());
+    let is_whole_labels = domain.is_empty() || domain.starts_with('.');
+    host.strip_suffix(domain.as_str())
+        .is_some_and(|rest| is_whole_labels || rest.is_empty() || rest.ends_with('.'))
 }
 
 /// Compares a certificate's name with a host. A leading `*` stands for exactly one label.

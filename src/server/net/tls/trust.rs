@@ -72,7 +72,7 @@ impl Trust {
         if leaf.version() == X509Version::V1 || leaf.is_ca() {
             return fallback::verify(leaf, &pool, &self.roots, role, now);
         }
-        match self.verify_with_webpki(&leaf.as_raw().into(), &pool, role, now) {
+        match self.verify_with_webpki(leaf, &pool, role, now) {
             Err(CertificateError::UnhandledCriticalExtension) => {
                 fallback::verify(leaf, &pool, &self.roots, role, now)
             }
@@ -82,7 +82,7 @@ impl Trust {
 
     fn verify_with_webpki(
         &self,
-        leaf: &CertificateDer<'_>,
+        leaf: &X509Certificate<'_>,
         pool: &[CertificateDer<'_>],
         role: Role,
         now: UnixTime,
@@ -93,28 +93,34 @@ impl Trust {
         };
         let objection = Cell::new(None);
         let check = |path: &VerifiedPath<'_>| {
-            self.check_issuers(path, role, now).map_err(|error| {
+            self.check_issuers(leaf, path, role, now).map_err(|error| {
                 objection.set(Some(error));
                 // webpki then tries the other paths.
                 webpki::Error::UnknownIssuer
             })
         };
-        let leaf = EndEntityCert::try_from(leaf).map_err(from_webpki)?;
+        let der = CertificateDer::from(leaf.as_raw());
+        let entity = EndEntityCert::try_from(&der).map_err(from_webpki)?;
         let algorithms = webpki::ALL_VERIFICATION_ALGS;
-        leaf.verify_for_usage(algorithms, &self.anchors, pool, now, usage, None, Some(&check))
+        entity
+            .verify_for_usage(algorithms, &self.anchors, pool, now, usage, None, Some(&check))
             .map(drop)
             .map_err(|error| objection.take().unwrap_or_else(|| from_webpki(error)))
     }
 
-    /// Checks what webpki ignores: the key usage of intermediates, and a root's dates and limits.
+    /// Checks what webpki ignores: the key usage of intermediates, a root's dates and limits, and
+    /// name constraints on the leaf's common name.
     fn check_issuers(
         &self,
+        leaf: &X509Certificate<'_>,
         path: &VerifiedPath<'_>,
         role: Role,
         now: UnixTime,
     ) -> Result<(), CertificateError> {
         let check = |der: &[u8], is_root, depth| {
-            certificate::check_issuer(&certificate::parse(der)?, is_root, depth, role, now)
+            let issuer = certificate::parse(der)?;
+            certificate::check_common_name(leaf, &issuer)?;
+            certificate::check_issuer(&issuer, is_root, depth, role, now)
         };
         let mut depth = 0;
         for intermediate in path.intermediate_certificates() {
