@@ -180,6 +180,11 @@ fn clients_are_filtered_as_in_valkey() {
         }
         assert_eq!(listed(a, &format!("ID {id_a} {id_b} SKIPME yes")), "b");
         assert_eq!(listed(a, "IDLE 100000") + &listed(a, "MAXAGE 100000"), "");
+        let mut unnamed = server.client();
+        check(&mut unnamed, "PING => +PONG");
+        for filter in ["NAME", "LIB-NAME", "LIB-VER"] {
+            assert_eq!(a.call(&["CLIENT", "KILL", filter, ""]).int(), 0, "{filter}");
+        }
         let counts = ["pubsub_clients", "watching_clients", "total_watched_keys"];
         assert_eq!(counts.map(|name| info(a, name)), ["1", "1", "2"]);
         assert!(a.run("CLIENT LIST NAME b").text().contains(" watch=2 "));

@@ -81,6 +81,8 @@ impl Test<'_> {
                 [host, host.trim_matches(['[', ']'])].iter().any(|it| it.as_bytes() == *ip)
             }),
             Test::User(name) => *name == client.details.lock().user,
+            // An empty name is one that was never set, and matches nothing.
+            Test::Name([]) | Test::LibName([]) | Test::LibVersion([]) => false,
             Test::Name(name) => *name == client.details.lock().name,
             Test::LibName(name) => *name == client.details.lock().lib_name,
             Test::LibVersion(version) => *version == client.details.lock().lib_version,
