@@ -60,8 +60,15 @@ impl Inspector {
             self.examine(&topology, subjects);
             self.inspect(topology, subjects, login);
         }
-        let note = self.findings.is_none().then(|| "the first check is running".to_owned());
-        Section { items: self.findings.clone().unwrap_or_default(), note }
+        let Some(mut items) = self.findings.clone() else {
+            let note = Some("the first check is running".to_owned());
+            return Section { items: Vec::new(), note };
+        };
+        // A user's lack of permissions says nothing about the cluster's health.
+        let count = items.len();
+        items.retain(|it| !(it.what.contains(" not checked on ") && it.what.contains("NOPERM")));
+        let note = "this user may not run all commands of the check (NOPERM)";
+        Section { note: (items.len() < count).then(|| note.to_owned()), items }
     }
 
     fn examine(&mut self, topology: &Topology, subjects: &[Subject<'_>]) {
