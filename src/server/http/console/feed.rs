@@ -24,6 +24,8 @@ pub struct ConsoleAccess {
     /// Empty for a user that needs none.
     pub(crate) password: String,
     pub(crate) tls: Option<Arc<Client>>,
+    /// False if links between nodes use TLS but the collector cannot: it would expose the password.
+    pub(crate) may_dial_peers: bool,
 }
 
 /// Publishes overviews as JSON, until the callback returns `false`.
@@ -58,6 +60,7 @@ struct Endpoint {
     host: String,
     port: u16,
     is_tls: bool,
+    may_dial_peers: bool,
 }
 
 impl Endpoint {
@@ -73,7 +76,8 @@ impl Endpoint {
             "::*" | "::" => "::1".to_owned(),
             other => other.to_owned(),
         };
-        (port != 0).then_some(Endpoint { host, port, is_tls })
+        let may_dial_peers = is_tls || !prefers_tls;
+        (port != 0).then_some(Endpoint { host, port, is_tls, may_dial_peers })
     }
 }
 
@@ -119,10 +123,11 @@ impl Feed {
         let utf8 = |bytes: &[u8]| {
             String::from_utf8(bytes.to_vec()).map_err(|_| "the login is not valid UTF-8")
         };
-        let Endpoint { host, port, is_tls } = self.endpoint.clone();
+        let Endpoint { host, port, is_tls, may_dial_peers } = self.endpoint.clone();
         let tls = is_tls.then(Client::of_node).transpose().map_err(|error| error.to_string())?;
         let (user, password) = (utf8(&self.user.name)?, utf8(&self.password)?);
-        let access = ConsoleAccess { host, port, user, password, tls: tls.map(Arc::new) };
+        let tls = tls.map(Arc::new);
+        let access = ConsoleAccess { host, port, user, password, tls, may_dial_peers };
         let thread = std::thread::Builder::new().name("console".to_owned()).spawn(move || {
             collect(access, &mut |overview: Vec<u8>| {
                 self.state.lock().latest = Some(overview.into());

@@ -29,6 +29,8 @@ const DIALS_MAX: usize = 32;
 pub struct Collector {
     login: Login,
     trusts_replicas: bool,
+    /// If false, the collector connects only to the entry node.
+    pub(super) may_dial_peers: bool,
     mode: Mode,
     entry: Probe,
     /// The entry node's ID in a cluster, once it is known.
@@ -75,6 +77,7 @@ impl Collector {
         Collector {
             login,
             trusts_replicas,
+            may_dial_peers: true,
             mode: Mode::default(),
             listed: vec![Listed::entry(&entry, Instant::now())],
             entry: Probe::new(entry),
@@ -152,7 +155,8 @@ impl Collector {
             }
             (_, None) => self.entry.is_open().then(|| vec![entry]),
         };
-        let Some(listed) = listed else { return };
+        let Some(mut listed) = listed else { return };
+        listed.iter_mut().for_each(|it| it.may_dial &= it.is_entry || self.may_dial_peers);
         let addresses: BTreeMap<&String, &Address> =
             listed.iter().filter(|it| !it.is_entry).map(|it| (&it.id, &it.address)).collect();
         self.peers.retain(|id, probe| addresses.get(id) == Some(&&probe.address));

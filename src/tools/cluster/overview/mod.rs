@@ -64,11 +64,12 @@ impl Target {
 
 /// The console's source of data: publishes overviews as JSON, until `publish` returns `false`.
 pub fn collect_for_console(access: ConsoleAccess, publish: &mut dyn FnMut(Vec<u8>) -> bool) {
-    let ConsoleAccess { host, port, user, password, tls } = access;
+    let ConsoleAccess { host, port, user, password, tls, may_dial_peers } = access;
     let trusts_replicas = password.is_empty();
     // AUTH is sent even without a password, because the node's certificate may name another user.
     let login = Login { user: Some(user), password: Some(password), tls };
-    let collector = Collector::new(Address::new(host, port), login, trusts_replicas);
+    let mut collector = Collector::new(Address::new(host, port), login, trusts_replicas);
+    collector.may_dial_peers = may_dial_peers;
     collector.run(|overview| serde_json::to_vec(&overview).is_ok_and(&mut *publish));
 }
 
