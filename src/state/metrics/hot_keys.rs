@@ -62,13 +62,16 @@ pub struct Tally {
     pub by_traffic: HeavyHitters,
 }
 
+/// One thread's tally, and the generator for its sampling.
+type Lane = Mutex<(Tally, Rng)>;
+
 /// One run of hot key tracking.
 #[derive(Debug)]
 pub struct Tracking {
     pub options: Options,
     pub start: Moment,
     end: Mutex<Option<Moment>>,
-    lanes: Box<[CachePadded<Mutex<(Tally, Rng)>>]>,
+    lanes: Box<[CachePadded<Lane>]>,
 }
 
 impl Tracking {

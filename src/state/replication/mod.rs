@@ -89,7 +89,7 @@ impl Server {
         let id = role.identity.id;
         drop(role);
         let db = self.log.db().unwrap_or(0);
-        is_known.then(|| ReplPosition { id, offset, db })
+        is_known.then_some(ReplPosition { id, offset, db })
     }
 
     /// Parses the stream's selected database from a snapshot's auxiliary field. The primary may
