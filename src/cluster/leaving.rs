@@ -89,6 +89,7 @@ impl Machine {
             && self.table.importing.is_empty()
             && self.table.arriving.is_empty()
             && self.slot_state().is_none_or(|state| state.is_drained())
+            && !self.is_needed_by_sources()
     }
 
     /// The pending move, as the member needs to know it.

@@ -68,7 +68,7 @@ impl Machine {
     pub(super) fn on_source_message(&mut self, client: u64, message: SourceMessage) {
         let now = self.now;
         let Some(job) = self.jobs.by_client(client) else { return };
-        let (id, stage) = (job.id, job.stage);
+        let (id, stage, source) = (job.id, job.stage, job.source);
         if let Some(job) = self.jobs.get_mut(id) {
             job.last_received = now;
         }
@@ -85,6 +85,7 @@ impl Machine {
             }
             (SourceMessage::Paused, Stage::WaitingForPaused) => {
                 self.enter_stage(id, Stage::Requested);
+                self.expect_question(source);
                 if let Some(log) = self.slot_state().map(|state| state.id) {
                     self.order(Order::SendToSource {
                         client,
@@ -307,6 +308,9 @@ impl Machine {
             self.table.arriving.keys().copied().filter(|id| !self.jobs.is_running(*id)).collect();
         for id in orphans {
             let Some(import) = self.table.arriving.remove(&id) else { continue };
+            if self.jobs.iter().all(|job| job.id != id) {
+                self.expect_question(import.peer); // a predecessor may have requested the slots
+            }
             let me = self.my_id();
             let others = import.slots.iter().filter(|slot| self.table.owner_id(*slot) != Some(me));
             let others: Vec<Slot> = others.collect();

@@ -28,8 +28,6 @@ use crate::shard::slots::{Acquisition, Decision, OpenSlot, SlotEntry, SlotState}
 /// How long an owned slot must have been unclaimed before the leader claims it again. A slot that
 /// moves between two other shards can look unclaimed for a moment.
 const UNCLAIMED_DELAY: Millis = Millis(1000);
-/// How long a drained shard keeps its decisions for their sources before it joins another shard.
-const DECISIONS_DELAY: Millis = Millis::from_secs(60);
 /// The most open slots whose other node one tick updates in the log.
 const UPDATES_PER_TICK: usize = 64;
 
@@ -87,7 +85,8 @@ impl Machine {
         let mut primaries = BTreeMap::new();
         for (slot, open) in &state.open {
             let (OpenSlot::Migrating(node) | OpenSlot::Importing(node)) = *open;
-            let primary = *primaries.entry(node).or_insert_with(|| self.shard_primary(node));
+            let other = || self.shard_primary(node).filter(|primary| *primary != self.my_id());
+            let primary = *primaries.entry(node).or_insert_with(other);
             let owner = self.table.owner_id(*slot);
             let is_mine = owner == Some(self.my_id());
             match open {
@@ -252,7 +251,7 @@ impl Machine {
         self.save_soon();
         self.pending.state = true;
         if let Some(owner) = owner.filter(|_| self.table.me().slot_count == 0) {
-            self.transfers.drained_to = Some((owner, self.now));
+            self.transfers.drained_to = Some(owner);
         }
     }
 
@@ -283,7 +282,8 @@ impl Machine {
         self.follow_if_drained(state);
     }
 
-    /// Records in the log that the other node of an open slot has been replaced or forgotten.
+    /// Records in the log that the other node of an open slot has been replaced, has been
+    /// forgotten or has joined this shard.
     fn update_open_slots(&mut self, state: &SlotState) {
         let update = |(slot, open): (&Slot, &OpenSlot)| {
             let (node, current) = match open {
@@ -294,7 +294,9 @@ impl Machine {
                     (node, self.table.importing.get(slot).copied().map(OpenSlot::Importing))
                 }
             };
-            let is_due = current.map_or(self.blacklist.contains_key(node), |it| it != *open);
+            let is_gone =
+                || self.blacklist.contains_key(node) || self.is_in_shard_of(*node, self.my_id());
+            let is_due = current.map_or_else(is_gone, |it| it != *open);
             is_due.then_some(SlotEntry::SetOpen(*slot, current))
         };
         let entries: Vec<_> = state.open.iter().filter_map(update).take(UPDATES_PER_TICK).collect();
@@ -305,10 +307,9 @@ impl Machine {
 
     /// Joins the shard that took the last slots, as `cluster-allow-replica-migration` asks.
     fn follow_if_drained(&mut self, state: &SlotState) {
-        let Some((owner, since)) = self.transfers.drained_to else { return };
-        let is_needed = !state.decisions.is_empty() && self.now.since(since) < DECISIONS_DELAY;
+        let Some(owner) = self.transfers.drained_to else { return };
         let is_busy = !self.transfers.waiting.is_empty() || self.jobs.running().next().is_some();
-        if !state.is_drained() || is_needed || is_busy {
+        if !state.is_drained() || self.is_needed_by_sources() || is_busy {
             return;
         }
         self.transfers.drained_to = None;

@@ -93,8 +93,12 @@ pub(in crate::cluster) struct Transfers {
     unclaimed: Option<(SlotSet, Millis)>,
     /// Owned slots that another shard claims, which wait for an operator.
     conflicts: SlotSet,
-    /// The node that took the shard's last slots, and when.
-    drained_to: Option<(NodeId, Millis)>,
+    /// The node that took the shard's last slots.
+    drained_to: Option<NodeId>,
+    /// Sources that may have released slots to this log and have not asked yet, and since when.
+    askers: BTreeMap<NodeId, Millis>,
+    /// When this node last reported a decision, or began to lead.
+    decided_at: Millis,
     /// When the sources of the remaining decisions were last asked whether they still need them.
     pruned_at: Millis,
 }
@@ -102,8 +106,8 @@ pub(in crate::cluster) struct Transfers {
 impl Transfers {
     pub(in crate::cluster) fn rewind(&mut self, now: Millis) {
         let unclaimed = self.unclaimed.as_mut().map(|(_, since)| since);
-        let drained = self.drained_to.as_mut().map(|(_, since)| since);
-        for time in [Some(&mut self.pruned_at), unclaimed, drained].into_iter().flatten() {
+        let times = [&mut self.pruned_at, &mut self.decided_at].into_iter().chain(unclaimed);
+        for time in times.chain(self.askers.values_mut()) {
             *time = (*time).min(now);
         }
         self.open.values_mut().for_each(|open| open.rewind(now));
@@ -214,6 +218,7 @@ impl Machine {
         transfers.waiting.clear();
         transfers.open.clear();
         transfers.gains.clear();
+        transfers.decided_at = self.now;
         (transfers.unclaimed, transfers.conflicts) = (None, SlotSet::empty());
         transfers.commands.fail_uncommitted();
     }

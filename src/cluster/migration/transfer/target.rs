@@ -15,6 +15,8 @@ use crate::shard::slots::{Acquisition, Decision, SlotEntry, SlotState, TransferI
 
 /// The interval at which the target asks the sources of its decisions whether they are closed.
 const PRUNE_INTERVAL: Millis = Millis::from_secs(3);
+/// How long a shard without slots stays for sources that may still ask it, before it may dissolve.
+const SOURCES_TIMEOUT: Millis = Millis::from_secs(60);
 /// The most decisions that questions may create. A source has one open transfer per slot at most.
 const DECISIONS_MAX: usize = 16384;
 
@@ -32,6 +34,23 @@ impl Machine {
         self.settings.replicas_to_ack == 0
             || status.is_guaranteed
             || !self.table.replicas_of(self.my_id()).any(|node| can_be_member(node.flags))
+    }
+
+    /// Records that `source` may release slots to this log, and then needs its decision.
+    pub(in crate::cluster::migration) fn expect_question(&mut self, source: NodeId) {
+        if self.slot_state().is_some() && self.has_slot_log(source) != Some(false) {
+            self.transfers.askers.insert(source, self.now);
+        }
+    }
+
+    /// Whether a source may still ask this log for a decision. If the shard were dissolved, that
+    /// source's slots would wait for an operator.
+    pub(in crate::cluster) fn is_needed_by_sources(&self) -> bool {
+        let is_recent = |at: &Millis| self.now.since(*at) < SOURCES_TIMEOUT;
+        self.slot_state().is_some_and(|state| {
+            self.transfers.askers.values().any(is_recent)
+                || !state.decisions.is_empty() && is_recent(&self.transfers.decided_at)
+        })
     }
 
     /// Appends the entry that takes the granted slots of an import.
@@ -109,7 +128,10 @@ impl Machine {
     pub(super) fn report_decision(&mut self, state: &SlotState, to: NodeId, id: TransferId) {
         let Some(decision) = state.decisions.get(&id) else { return };
         let is_acquired = matches!(decision, Decision::Acquired(_));
-        self.transfers.pruned_at = self.now;
+        (self.transfers.pruned_at, self.transfers.decided_at) = (self.now, self.now);
+        let mut askers = std::mem::take(&mut self.transfers.askers);
+        askers.retain(|source, _| !self.is_in_shard_of(*source, to));
+        self.transfers.askers = askers;
         self.send_transfer_message(
             to,
             TransferMessage::Decided { id, target: state.id, is_acquired },
@@ -132,6 +154,7 @@ impl Machine {
             return;
         }
         self.transfers.pruned_at = self.now;
+        self.transfers.askers.retain(|_, since| self.now.since(*since) < SOURCES_TIMEOUT);
         let mut sources: Vec<_> =
             state.decisions.iter().map(|(id, decision)| (id.source, decision.source())).collect();
         sources.dedup();

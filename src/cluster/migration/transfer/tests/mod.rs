@@ -188,9 +188,7 @@ fn foreign_claim_deletes_no_key_and_moves_no_node() {
     world.nodes[S].commits = false; // keeps the check for two servers quiet
     let all: Vec<_> = (0..100).map(slot).collect();
     for command in [Admin::DelSlots(all.clone()), Admin::AddSlots(all.clone()), Admin::BumpEpoch] {
-        let machine = &mut world.nodes[PLAIN].machine;
-        let (cx, now) = (crate::cluster::AdminContext { keys: &NoKeys, tls: false }, machine.now);
-        machine.admin(now, &command, cx, &mut Vec::new()).expect("a valid command");
+        world.admin(PLAIN, &command).expect("a valid command");
     }
     world.run(2000);
     world.nodes[S].commits = true;
@@ -205,17 +203,6 @@ fn foreign_claim_deletes_no_key_and_moves_no_node() {
     let node = SetSlot::Node(id(PLAIN).to_string());
     world.admin(S, &Admin::SetSlot(slot(0), node)).expect("deferred");
     assert!(world.reply(S) == Some(Ok(())) && world.has_dropped(S));
-}
-
-struct NoKeys;
-
-impl crate::cluster::LocalKeys for NoKeys {
-    fn count_in_slot(&self, _: crate::base::Slot) -> u64 {
-        0
-    }
-    fn is_empty(&self) -> bool {
-        true
-    }
 }
 
 #[test]
@@ -305,6 +292,18 @@ fn primary_that_restarted_without_its_log_changes_no_slots() {
     }
     world.release(S, T);
     assert!(!world.deliver_grant() && world.stage(S) == Stage::Failed);
+}
+
+#[test]
+fn target_may_not_dissolve_until_the_source_has_its_decision() {
+    let mut world = World::new();
+    world.release(S, T);
+    world.nodes[S].is_isolated = true;
+    world.run(2000);
+    assert!(world.nodes[T].machine.is_needed_by_sources());
+    world.nodes[S].is_isolated = false;
+    world.run(4000);
+    assert!(world.servers(0) == [S] && !world.nodes[T].machine.is_needed_by_sources());
 }
 
 #[test]
