@@ -253,7 +253,9 @@ impl Machine {
     ) {
         let (slots, bump) = (SlotSet::from_iter([slot]), state.open.contains_key(&slot));
         let assign = vec![Step::Assign { slots: slots.clone(), bump }];
-        let owner = self.table.owner(slot).filter(|_| !state.owned.contains(slot));
+        // A slot has no owner in the slot map for a moment when its shard fails over.
+        let named = || self.table.get(*self.table.importing.get(&slot)?);
+        let owner = self.table.owner(slot).or_else(named).filter(|_| !state.owned.contains(slot));
         let Some((source, epoch)) = owner.map(|node| (node.id, node.config_epoch)) else {
             return self.append_for(&[number], SlotEntry::Add(slots), assign);
         };
@@ -321,7 +323,7 @@ impl Machine {
     /// Takes a slot that its source has given away.
     pub(super) fn on_slot_unowned(&mut self, from: NodeId, slot: Slot) {
         let numbers = self.transfers.commands.requests(slot, from);
-        if !numbers.is_empty() && self.table.owner_id(slot) == Some(from) {
+        if !numbers.is_empty() && self.table.owner_id(slot).is_none_or(|owner| owner == from) {
             let slots = SlotSet::from_iter([slot]);
             let assign = vec![Step::Assign { slots: slots.clone(), bump: true }];
             self.append_for(&numbers, SlotEntry::Add(slots), assign);
