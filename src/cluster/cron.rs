@@ -46,6 +46,7 @@ impl Machine {
         self.run_candidate();
         self.review_move();
         self.announce_leadership();
+        self.break_replication_cycle();
         if self.cron_count.is_multiple_of(MIGRATE_EVERY) {
             self.migrate_replica();
         }

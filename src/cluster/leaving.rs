@@ -19,6 +19,10 @@ use crate::shard::{self, Departure, Exit, HardState, MessageKind, Reason, Report
 /// How long CLUSTER REPLICATE and replica migration wait for the release.
 const RELEASE_TIMEOUT: Millis = Millis(5000);
 
+/// For how many cron runs two nodes replicate each other before one stops. Stale gossip can show
+/// such a cycle for a moment.
+const CYCLE_RUNS_MAX: u32 = 20;
+
 /// A move that waits for the group's release.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PendingMove {
@@ -206,6 +210,19 @@ impl Machine {
         let kind = MessageKind::Leads { term: leading.term };
         let message = ShardMessage { group: output.hard_state.group.id(), kind };
         astray.into_iter().for_each(|to| self.send_shard_message(to, message.clone()));
+    }
+
+    /// Two primaries of a group can each give way to the other, one to a slot claim and one to an
+    /// announcement. The node with the lower ID then becomes a primary again, and campaigns.
+    pub(super) fn break_replication_cycle(&mut self) {
+        let (me, primary) = (self.my_id(), self.table.primary_of(self.table.me()));
+        let is_cycle = primary.primary == Some(me) && self.shard_hard_state().requires_quorum;
+        let is_mine = is_cycle && me < primary.id;
+        self.bridge.cycle_runs = if is_mine { self.bridge.cycle_runs + 1 } else { 0 };
+        if self.bridge.cycle_runs > CYCLE_RUNS_MAX {
+            warn!("this node and its primary replicate each other: becoming a primary");
+            self.take_over();
+        }
     }
 
     /// Replicates from another primary of this node's group, unless gossip decides that

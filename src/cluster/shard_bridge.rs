@@ -38,6 +38,8 @@ pub(super) struct ShardBridge {
     pub move_result: Option<Result<(), AdminError>>,
     /// This node has left its group, and the member has not handled that input yet.
     pub is_leaving: bool,
+    /// For how many cron runs this node's primary has been this node's replica.
+    pub cycle_runs: u32,
 }
 
 impl ShardBridge {
@@ -58,6 +60,7 @@ impl ShardBridge {
             pending_move: None,
             move_result: None,
             is_leaving: false,
+            cycle_runs: 0,
         }
     }
 }

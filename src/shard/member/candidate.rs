@@ -87,6 +87,8 @@ impl Member {
     ) {
         let is_bootstrap = matches!(&self.state, State::Leader(leadership) if leadership.is_first);
         let is_starting = is_bootstrap && self.commit_offset().is_none();
+        // A node that has just left a group may still have received one of its entries.
+        let has_own_entry = self.entry.as_ref().is_some_and(|entry| self.is_own(entry));
         match &mut self.state {
             // The first entry is not committed, so possibly no other node has it. No member could
             // then vote for this node in a further term.
@@ -96,7 +98,7 @@ impl Member {
                 candidacy.is_forced |= is_forced;
                 self.campaign(now, end, out);
             }
-            _ if self.entry.is_some() => self.start_election(now, end, is_forced, out),
+            _ if has_own_entry => self.start_election(now, end, is_forced, out),
             _ => {}
         }
     }
