@@ -50,6 +50,7 @@ const TASKS: &[Task] = &[
     Task::ToggleShard,
     Task::ChangeAcks,
     Task::ChangeFsync,
+    Task::GiveUpData,
     Task::Upgrade,
     Task::RollBack,
 ];
@@ -124,7 +125,6 @@ fn survive(seed: u64, tasks: &[Task]) -> Coverage {
 
 /// `REDPOLL_SIM_TASKS` restricts the tasks. Run with `--nocapture` to see the coverage.
 #[test]
-#[ignore = "needs slot ownership in the log"]
 fn no_change_of_the_cluster_loses_a_write_or_stops_a_shard() {
     let names = std::env::var("REDPOLL_SIM_TASKS").ok();
     let is_named = |task: &Task| names.as_ref().is_none_or(|it| it.contains(&variant(task)));
@@ -152,6 +152,20 @@ fn keys_that_vanish_from_a_primary_are_noticed() {
     world.run(Millis::from_secs(1));
     world.store(0).data.keys.clear();
     assert!(violation(|| world.run(Millis::from_secs(2))).contains("found None in key"));
+}
+
+/// A primary that is cut off from its replicas shows writes that its successor lacks.
+#[test]
+fn replies_that_are_not_confirmed_are_noticed() {
+    let mut world = World::keeping_data(1, Shape { primaries: 3, replicas_each: 2 }, 1);
+    world.create_cluster();
+    world.run_until("the cluster is settled", Millis::from_secs(20), |it| it.unsettled().is_none());
+    (world.plane.clients.rate, world.plane.clients.confirms) = (1.0, false);
+    world.run(Millis::from_secs(1));
+    [3, 6].into_iter().for_each(|replica| world.network.cut_pair(0, replica));
+    world.run(Millis(600));
+    world.crash(0);
+    assert!(violation(|| world.run(Millis::from_secs(8))).contains(" in key "));
 }
 
 #[test]

@@ -37,8 +37,10 @@ impl Epochs {
             return Err(format!("epoch of {} went from {} to {current}", header.sender, before.0));
         }
         before.0 = current;
-        // A replica sends its primary's config epoch, and its primary may change.
-        if header.primary.is_none() {
+        // A replica sends its primary's config epoch, and its primary may change. A vote is built
+        // before the save that it waits for, and may follow the claim that the same save releases.
+        let is_vote = matches!(frame.body, Body::AuthAck | Body::ShardMessage(_));
+        if header.primary.is_none() && !is_vote {
             let config = header.config_epoch.0;
             if config < before.1 || config > current {
                 let sender = header.sender;

@@ -63,7 +63,7 @@ impl World {
                 let cuts = fault == Fault::PowerCut && (is_lossless || self.faults.loses_quorums);
                 self.aim.coverage.count(if cuts { "power cut" } else { "shard restart" });
                 for place in servers {
-                    let span = span + up_to(&mut self.rng, Millis(500));
+                    let span = up_to(&mut self.rng, self.faults.downtime_max);
                     if cuts { self.crash_for(place, span) } else { self.shut_down_for(place, span) }
                 }
             }
@@ -206,7 +206,7 @@ impl World {
     /// gives up data only if the group has no quorum of servers that must be intact.
     pub fn heal_and_check_progress(&mut self) {
         self.heal();
-        self.aim.budget = 0;
+        (self.aim.budget, self.timing.stall) = (0, 0.0);
         for place in self.servers() {
             self.set_wanted(place, 1);
             self.data(place).disk_fails_until = Millis::ZERO;

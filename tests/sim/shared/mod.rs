@@ -27,6 +27,8 @@ pub struct Timing {
     pub fsync: Millis,
     /// The probability that the backlog is too short for a partial resync.
     pub backlog_miss: f64,
+    /// The probability per poll that a replica stops receiving its stream for a while.
+    pub stall: f64,
 }
 
 impl Timing {
@@ -36,6 +38,7 @@ impl Timing {
         shutdown: Millis(1),
         fsync: Millis(1),
         backlog_miss: 0.0,
+        stall: 0.0,
     };
 
     pub fn draw(rng: &mut Rng) -> Timing {
@@ -43,8 +46,9 @@ impl Timing {
             full_sync: Millis(pick(rng, &[20, 300, 1500, 4000])),
             role_change: Millis(pick(rng, &[1, 30, 300])),
             shutdown: Millis(pick(rng, &[1, 100, 800])),
-            fsync: Millis(pick(rng, &[1, 20, 100])),
+            fsync: Millis(pick(rng, &[1, 30, 200])),
             backlog_miss: pick(rng, &[0.0, 0.0, 0.3]),
+            stall: pick(rng, &[0.0, 0.003, 0.01, 0.03]),
         }
     }
 }

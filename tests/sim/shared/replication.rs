@@ -14,6 +14,7 @@ use super::{Deployment, POLL, up_to};
 
 /// A replica closes a link on which its primary has been silent for this long.
 const LINK_TIMEOUT: Millis = Millis(2000);
+const STALL_MAX: Millis = Millis(1000);
 /// The pause between two connection attempts.
 const RETRY: Millis = Millis(100);
 /// The average interval of a primary's keepalives.
@@ -53,6 +54,8 @@ struct Stream {
     sent: u64,
     in_flight: VecDeque<(Millis, Rc<Record>)>,
     acknowledged: Option<u64>,
+    /// The replica lags: it receives nothing until this time.
+    stalled_until: Millis,
 }
 
 /// A replica's acknowledgement on its way to the primary. It may outlive its link.
@@ -98,7 +101,9 @@ pub fn change_role(world: &mut impl Deployment, node: usize) -> Option<(RoleOrde
 pub fn poll<D: Deployment>(world: &mut D, node: usize) {
     let (timing, mut rng) = (world.timing(), world.rng().fork());
     world.store(node).tend_file(timing, &mut rng);
-    match world.store(node).upstream {
+    let store = world.store(node);
+    store.must_be_intact &= store.member.requires_quorum();
+    match store.upstream {
         None => lead(world, node),
         Some(primary) => follow(world, node, primary),
     }
@@ -236,7 +241,12 @@ fn advance<D: Deployment>(world: &mut D, node: usize, link: &mut Link) -> bool {
 
 fn begin_stream(world: &mut impl Deployment, node: usize, link: &mut Link) {
     let sent = world.store(node).end();
-    link.stage = Stage::Streaming(Stream { sent, in_flight: VecDeque::new(), acknowledged: None });
+    link.stage = Stage::Streaming(Stream {
+        sent,
+        in_flight: VecDeque::new(),
+        acknowledged: None,
+        stalled_until: Millis::ZERO,
+    });
     let is_open = world.is_up(link.primary) && world.store(link.primary).session == link.session;
     if is_open && link.is_member {
         world.store(link.primary).notify(MemberEvent::ReplicaConnected);
@@ -247,7 +257,11 @@ fn begin_stream(world: &mut impl Deployment, node: usize, link: &mut Link) {
 fn stream(world: &mut impl Deployment, node: usize, link: &mut Link, is_heard: bool) -> bool {
     let now = world.now();
     let Stage::Streaming(stream) = &mut link.stage else { return true };
-    if is_heard && stream.sent < world.store(link.primary).reported {
+    let stall = world.timing().stall;
+    if now > stream.stalled_until && world.rng().chance(stall) {
+        stream.stalled_until = now + up_to(world.rng(), STALL_MAX);
+    }
+    if is_heard && now > stream.stalled_until && stream.sent < world.store(link.primary).reported {
         let due = now + world.delay();
         let there = world.store(link.primary);
         let records = there.data.after(stream.sent).iter();
@@ -278,7 +292,7 @@ fn stream(world: &mut impl Deployment, node: usize, link: &mut Link, is_heard: b
     let (offset, member) = (store.end(), link.is_member.then_some((store.me, link.term)));
     let Ok(may_acknowledge) = store.member.acknowledges(offset) else { return false };
     let offset = offset.min(store.member.fsync_limit().unwrap_or(offset));
-    if !store.must_be_intact && !store.is_shutting_down {
+    if !store.must_be_intact && !store.is_shutting_down && store.member.requires_quorum() {
         store.must_be_intact = store.member.report().is_some_and(|report| report.is_intact);
     }
     if may_acknowledge && stream.acknowledged < Some(offset) && world.can_pass(node, link.primary) {

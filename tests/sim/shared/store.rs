@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
 use redpoll::base::{Millis, NodeId, Rng};
-use redpoll::shard::{HardState, Host, Log, Member, MemberEvent, Term, VERSION};
+use redpoll::shard::{HardState, Host, Log, Member, MemberEvent, MembershipEntry, Term, VERSION};
 
 use super::files::{File, Persistence};
 use super::log::Dataset;
@@ -216,6 +216,21 @@ pub fn has_lost_quorum(shard: &[&Store]) -> bool {
     let is_intact = |it: &&&Store| it.must_be_intact && it.data.lineage() == best.data.lineage();
     let intact: BTreeSet<NodeId> = shard.iter().filter(is_intact).map(|store| store.me).collect();
     let entry = best.data.membership().filter(|entry| !entry.lists.is_off());
-    !entry.is_some_and(|entry| entry.lists.has_quorum(&intact))
+    // The primary that was starting the guarantee has everything, even if no replica knows of it.
+    let is_start = |it: &MembershipEntry| {
+        it.lists.starting().is_some() || it.group.is_some_and(|it| !it.is_active)
+    };
+    if best.must_be_intact
+        && entry.is_some_and(|it| it.term.leader == best.me && is_start(it))
+        && shard.len() > 1
+    {
+        return false;
+    }
+    // A recovering node may have committed in a generation of which no log is left.
+    let generation = |store: &Store| store.member.final_hard_state().generation();
+    let is_ahead = |it: &&Store| {
+        !it.must_be_intact && generation(it) > entry.map_or(0, |it| it.term.generation)
+    };
+    (!entry.is_some_and(|entry| entry.lists.has_quorum(&intact)) || shard.iter().any(is_ahead))
         && !shard.iter().any(|store| store.commits())
 }

@@ -33,6 +33,8 @@ pub fn slot_of(key: Key) -> Slot {
 pub struct DataPlane {
     pub clients: Clients,
     pub timing: Timing,
+    /// Whether the history is checked again when the guarantee is active again.
+    pub(super) is_checked: bool,
     /// The highest term that a node has led, for each lineage of logs.
     latest_terms: BTreeMap<Option<u64>, Term>,
     redirected: Vec<Redirected>,
@@ -56,6 +58,7 @@ impl DataPlane {
         DataPlane {
             clients: Clients::new(KEYS),
             timing: Timing::QUICK,
+            is_checked: true,
             latest_terms: BTreeMap::new(),
             redirected: Vec::new(),
             exchanges: Vec::new(),
@@ -238,7 +241,9 @@ impl World {
         }
         self.follow_redirects();
         self.exchange_keys();
-        if self.rng.chance(0.5) {
+        // A slow operator leaves time for faults and for clients between two steps.
+        let is_slow = self.faults.downtime_max > Millis::ZERO && self.plane.clients.rate > 0.5;
+        if self.rng.chance(if is_slow { 0.15 } else { 0.5 }) {
             self.advance_open_slot();
         }
         let mut clients = std::mem::replace(&mut self.plane.clients, Clients::new(0));
@@ -327,9 +332,7 @@ impl World {
     }
 
     fn run_request(&mut self, node: usize, request: Request) {
-        // After a loss, moved slots may have two owners until the operator has repaired them.
-        let has_moved = self.tally.migrations > 0 || !self.plane.opened.is_empty();
-        let is_guaranteed = !(self.tally.losses_accepted > 0 && has_moved)
+        let is_guaranteed = self.plane.is_checked
             && self.is_latest_leader(node)
             && self.stored(node).is_guaranteed()
             && (0..self.nodes.len()).all(|node| self.stored(node).wanted > 0);

@@ -6,6 +6,7 @@ use redpoll::base::Millis;
 
 use super::{Event, World};
 use crate::faults::Faults;
+use crate::shared::Timing;
 
 impl World {
     /// Injects random faults. Runs ten times a second.
@@ -73,7 +74,8 @@ impl World {
     pub fn heal(&mut self) {
         self.note("healed".to_owned());
         self.faults = Faults::none();
-        self.aim.budget = 0;
+        (self.aim.budget, self.plane.timing.stall) = (0, 0.0);
+        self.plane.timing.fsync = Timing::QUICK.fsync; // MIGRATE needs four commits in time
         self.operator_moves_slots = false;
         self.migrations.is_on = false;
         self.network.heal_partition();

@@ -197,7 +197,7 @@ impl World {
         is_importing.is_some() && routes.next() == Some(Some(Ok(())))
     }
 
-    /// Sends the keys. One payload in ten is delayed until after the source's timeout.
+    /// Sends the keys. One payload in four is delayed until after the source's timeout.
     fn send_payload(&mut self, exchange: &mut Exchange) {
         if let Some(unresolved) = &exchange.revokes {
             let present = &self.stored(exchange.source.0).data.keys;
@@ -208,7 +208,7 @@ impl World {
             exchange.payload =
                 keys_in(exchange.slot).filter(is_revoked).map(|it| (it, None)).collect();
         }
-        let is_late = self.faults.downtime_max > Millis::ZERO && self.rng.chance(0.1);
+        let is_late = self.faults.downtime_max > Millis::ZERO && self.rng.chance(0.25);
         let delay = if is_late { up_to(&mut self.rng, Millis(2000)) } else { self.delay() };
         (exchange.stage, exchange.due) = (Stage::PayloadSent, self.now + delay);
     }

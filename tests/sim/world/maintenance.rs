@@ -46,6 +46,8 @@ pub enum Task {
     /// `min-replicas-to-ack` is set to 1 or 2 on one node.
     ChangeAcks,
     ChangeFsync,
+    /// CLUSTER FAILOVER GIVE-UP-DATA, whether or not the shard needs it.
+    GiveUpData,
     /// A node restarts with the current version.
     Upgrade,
     /// A node restarts with version 1, if its hard state allows that.
@@ -150,6 +152,13 @@ impl World {
                 let wanted = pick(&mut self.rng, &[Persistence::Everysec, Persistence::Always]);
                 self.is_awake(node) && self.store(node).set_fsync(wanted)
             }
+            Task::GiveUpData => {
+                // The old group may still commit, so no later write is certain to survive.
+                if self.give_up(node) {
+                    self.plane.is_checked = false;
+                }
+                false
+            }
             Task::Upgrade => self.install(node, VERSION),
             Task::RollBack => self.install(node, 1),
         };
@@ -242,9 +251,11 @@ impl World {
         true
     }
 
-    /// Makes the checkers forget the past, if slots move after the guarantee was given up once.
+    /// Ends the check of the history if slots move after the guarantee was given up once. They may
+    /// then have two owners until the operator has repaired them.
     pub(super) fn forget_if_unprotected(&mut self) {
         if self.tally.losses_accepted > 0 {
+            self.plane.is_checked = false;
             self.plane.clients.history.forget();
         }
     }
@@ -252,6 +263,7 @@ impl World {
     /// Makes the checkers forget the past, because the operator has given up the guarantee.
     pub fn accept_loss(&mut self) {
         self.plane.clients.history.forget();
+        self.plane.is_checked &= self.tally.migrations == 0 && self.plane.opened.is_empty();
         self.tally.losses_accepted += 1;
     }
 

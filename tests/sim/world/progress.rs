@@ -6,6 +6,7 @@ use redpoll::cluster::Admin;
 use redpoll::cluster::admin::{Failover, SetSlot};
 use redpoll::cluster::flags::NodeFlags;
 use redpoll::cluster::migration::Command;
+use redpoll::cluster::node_table::NodeTable;
 use redpoll::shard::VERSION;
 
 use super::World;
@@ -134,6 +135,13 @@ impl World {
     /// Takes one step towards a cluster without lost or idle nodes, and with enough replicas.
     pub fn repair(&mut self) {
         for node in self.running() {
+            // Two primaries are too few to fail over by themselves.
+            let has_failed =
+                |table: &NodeTable| table.primary_of(table.me()).has(NodeFlags::FAILING);
+            let is_impatient = self.faults.downtime_max > Millis::ZERO && self.rng.chance(0.4);
+            if is_impatient && self.is_up(node) && has_failed(self.machine(node).table()) {
+                self.order(node, &Admin::Failover(Failover::Takeover));
+            }
             for other in 0..self.nodes.len() {
                 if !self.is_up(node) {
                     break;
@@ -143,6 +151,9 @@ impl World {
                 match (self.nodes[other].is_retired, self.knows(node, other)) {
                     (true, is_known) if is_known || is_listed => self.forget_lost(node, other),
                     (false, false) if self.is_up(other) => self.meet(node, other),
+                    (false, true) if is_listed && self.has_left_version_1(node, other) => {
+                        self.order(node, &Admin::Forget(self.stored(other).me.to_string()));
+                    }
                     _ => {}
                 }
             }
@@ -171,6 +182,13 @@ impl World {
         }
     }
 
+    /// Whether a member has moved from a shard of version 1, which cannot notice that, to another.
+    fn has_left_version_1(&self, primary: usize, member: usize) -> bool {
+        let (here, there) = (self.stored(primary), self.stored(member));
+        let is_elsewhere = there.upstream.is_some() && !self.shard_of(primary).contains(&member);
+        here.member.final_hard_state().group.current.is_none() && is_elsewhere
+    }
+
     /// Names an owner for each slot that has none or two, which only a loss may cause.
     fn repair_slots(&mut self) {
         for node in self.primaries() {
@@ -190,10 +208,12 @@ impl World {
                     {
                         continue;
                     }
+                    Some(owner) if machine.table().replicas_of(owner).next().is_some() => continue,
                     Some(_) => Admin::DelSlots(vec![slot]),
                     None => Admin::AddSlots(vec![slot]),
                 };
                 self.order(node, &command);
+                self.forget_if_unprotected();
             }
         }
     }
@@ -213,6 +233,10 @@ impl World {
         if table.me().primary != Some(id) {
             if entry.slot_count == 0 {
                 self.order(node, &Admin::Forget(id.to_string()));
+            }
+        } else if entry.slot_count == 0 && !self.stored(node).member.requires_quorum() {
+            if let Some(owner) = self.primaries().into_iter().find(|it| self.slot_count(*it) > 0) {
+                self.order(node, &Admin::Replicate(self.id(owner).to_string()));
             }
         } else if entry.has(NodeFlags::FAILING) && self.rng.index(TAKEOVER_EVERY) == 0 {
             // The remaining primaries may be too few for a failover election.
@@ -239,14 +263,19 @@ impl World {
         has_given_up || self.give_up_transfers()
     }
 
-    /// Closes the open transfers if a shard has given up its log, and with it its decisions.
+    /// Closes the open transfers whose target has given up its log or was dissolved, and so cannot
+    /// report a decision. The latter must not lose a write.
     fn give_up_transfers(&mut self) -> bool {
         let mut has_given_up = false;
         for node in self.primaries() {
+            let log_of = |node| self.stored(node).member.slot_state().map(|state| state.id);
+            let is_gone = |log| self.running().into_iter().all(|node| log_of(node) != Some(log));
             let state = self.machine(node).slot_state();
-            if self.tally.losses_accepted > 0 && state.is_some_and(|it| !it.releases.is_empty()) {
+            let mut logs = state.iter().flat_map(|it| it.releases.values()).map(|it| it.target_log);
+            if logs.any(|log| log.is_some_and(is_gone)) {
                 has_given_up = self.order(node, &Admin::Migration(Command::GiveUp(Vec::new())));
-                self.accept_loss();
+                self.forget_if_unprotected();
+                self.reach(node, "operator: transfer given up");
             }
         }
         has_given_up

@@ -53,7 +53,7 @@ impl World {
                 let cuts = fault == Fault::PowerCut && (is_lossless || self.faults.loses_quorums);
                 self.aim.coverage.count(if cuts { "power cut" } else { "shard restart" });
                 for node in shard {
-                    let span = span + up_to(&mut self.rng, Millis(500));
+                    let span = up_to(&mut self.rng, self.faults.downtime_max);
                     if cuts { self.crash_for(node, span) } else { self.shut_down_for(node, span) }
                 }
             }
