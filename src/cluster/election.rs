@@ -105,7 +105,9 @@ impl Machine {
         if !is_again && primary.voted_at.is_some_and(|at| self.now.since(at) < timeout) {
             return Err(Refusal::VotedForSibling);
         }
-        let outdated = header.slots.iter().any(|slot| {
+        // This node's own claim to a slot that it has released may be the outdated one.
+        let released = self.slot_state().map(|state| state.released()).unwrap_or_default();
+        let outdated = header.slots.without(&released).iter().any(|slot| {
             let owner = self.table.owner(slot);
             !self.table.not_claimed.contains(slot)
                 && owner.is_some_and(|owner| owner.config_epoch > header.config_epoch)

@@ -83,6 +83,7 @@ impl Machine {
     pub(super) fn leave_group(&mut self) {
         self.bridge.output.hard_state.leave(Exit::Left);
         (self.bridge.output.leading, self.bridge.output.active_group) = (None, None);
+        self.forget_slot_state();
         self.bridge.is_leaving = true;
         self.outbox.push(Action::Member(shard::Input::LeftShard { me: self.my_id() }));
     }

@@ -47,6 +47,7 @@ impl Machine {
         self.add_job(Job::new(id, Side::Import { client }, (source, me), ranges, self.now));
         let record = ImportEvent::Establish { job: id, source, slots: slots.clone() };
         self.propagate_import_event(&record, "");
+        self.log_import(&slots);
         self.table.arriving.insert(id, ImportState { peer: source, slots, granted: None });
         self.save_durably();
         Ok(Value::ok())

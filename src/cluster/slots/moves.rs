@@ -108,7 +108,11 @@ impl Known for ClusterView {
     }
 
     fn is_mine(&self, slot: Slot) -> bool {
-        ClusterView::is_mine(self, slot)
+        // The view names no owner for a slot that this node has but must not serve.
+        let is_unserved = self.owner(slot).is_none()
+            && self.held.contains(slot)
+            && self.importing_from(slot).is_none();
+        ClusterView::is_mine(self, slot) || is_unserved
     }
 
     fn find(&self, name: &str) -> Option<(NodeId, bool)> {

@@ -174,8 +174,13 @@ fn examine(cx: &mut Ctx<'_>, asked: AdmissionRequest<'_>, keys: &[Key<'_>]) -> R
     let flags = if runs_scripts { flags_with_scripts(cx, asked) } else { asked.flags };
     routing::check(cx, flags, keys).map_err(Refusal::Redirect)?;
     node_state::check(cx, asked.command, flags)?;
-    if cx.conditions.contains(Condition::SLOTS_PAUSED) && is_paused(cx, flags, keys) {
-        return Err(Refusal::Paused);
+    if cx.conditions.contains(Condition::SLOTS_PAUSED) && !cx.client.is_trusted() {
+        if is_paused(cx, flags, keys) {
+            return Err(Refusal::Paused);
+        }
+        // The pause may have ended since this batch loaded its view. The view that names the new
+        // owner was published before that.
+        routing::check_latest(cx, flags, keys).map_err(Refusal::Redirect)?;
     }
     Ok(())
 }
@@ -196,9 +201,6 @@ fn flags_with_scripts(cx: &Ctx<'_>, asked: AdmissionRequest<'_>) -> Flags {
 /// may touch any slot.
 #[cold]
 fn is_paused(cx: &Ctx<'_>, flags: Flags, keys: &[Key<'_>]) -> bool {
-    if cx.client.is_trusted() {
-        return false;
-    }
     let locked = cx.server.paused_slots.load();
     let writes = flags.intersects(Flags::WRITE.union(Flags::MAY_REPLICATE));
     let may_touch_any_key = flags.intersects(Flags::WRITE.union(Flags::NO_MANDATORY_KEYS));

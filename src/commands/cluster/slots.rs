@@ -168,7 +168,7 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Ok(Reply::Written); // the engine retries the command
     }
     let change = validate_set_slot(&*view, slot, &action, || keys).map_err(refused)?;
-    if matches!(action, SetSlot::Migrating(_)) && view.migrating_to(slot).is_none() {
+    if matches!(action, SetSlot::Migrating(_)) && view.is_simply_mine(slot) {
         cx.server.key_transfers.lock().begin(slot);
     }
     let notice = propagation(&view, slot, change);

@@ -61,6 +61,8 @@ pub enum SlotEntry {
     Remove(SlotSet),
     /// The slots belong to another shard, without a transfer. Their keys are deleted.
     GiveAway(SlotSet),
+    /// An atomic import begins. A later primary deletes its keys, unless the slots were acquired.
+    Import(SlotSet),
     /// SETSLOT MIGRATING, IMPORTING or STABLE (`None`).
     SetOpen(Slot, Option<OpenSlot>),
     Release(TransferId, Release),

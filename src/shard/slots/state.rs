@@ -33,7 +33,8 @@ pub struct SlotState {
     pub group: GroupId,
     /// The slots that this shard may serve. Released slots are not among them.
     pub owned: SlotSet,
-    /// Slots that went to another shard. A primary deletes the keys that it finds in them.
+    /// Slots that went to another shard, or whose import was not acquired.
+    /// A primary deletes the keys that it finds in them.
     pub given_away: SlotSet,
     pub open: BTreeMap<Slot, OpenSlot>,
     /// The open transfers from this shard.
@@ -109,6 +110,9 @@ impl SlotState {
             SlotEntry::State(state) => self.clone_from(state),
             SlotEntry::Barrier => {}
             SlotEntry::Add(slots) => self.gain(&slots.without(&self.released())),
+            SlotEntry::Import(slots) => {
+                self.given_away = self.given_away.union(&slots.without(&self.held()));
+            }
             SlotEntry::Remove(slots) => self.lose(&slots.intersection(&self.owned)),
             SlotEntry::GiveAway(slots) => self.give_away(&slots.intersection(&self.owned)),
             SlotEntry::SetOpen(slot, open) => self.set_open(*slot, *open),

@@ -144,6 +144,7 @@ fn entries_and_states_round_trip_and_damaged_texts_are_rejected() {
         SlotEntry::Add(scattered),
         SlotEntry::Remove(SlotSet::empty()),
         SlotEntry::GiveAway(slots(50..52)),
+        SlotEntry::Import(slots(600..602)),
         SlotEntry::SetOpen(slot(2), Some(OpenSlot::Migrating(hex('b')))),
         SlotEntry::SetOpen(slot(2), None),
         SlotEntry::Release(first_transfer(), release(slots(5..9))),

@@ -207,6 +207,7 @@ impl Display for SlotEntry {
         match self {
             SlotEntry::State(state) => write!(f, "state {state}"),
             SlotEntry::Add(slots) => write!(f, "add {}", Ranges(slots)),
+            SlotEntry::Import(slots) => write!(f, "import {}", Ranges(slots)),
             SlotEntry::Remove(slots) => write!(f, "remove {}", Ranges(slots)),
             SlotEntry::GiveAway(slots) => write!(f, "give-away {}", Ranges(slots)),
             SlotEntry::SetOpen(slot, open) => write!(f, "open {slot} {}", Optional(*open)),
@@ -234,6 +235,7 @@ impl FromStr for SlotEntry {
         let entry = match fields.text()? {
             "state" => SlotEntry::State(Box::new(fields.state()?)),
             "add" => SlotEntry::Add(fields.slots()?),
+            "import" => SlotEntry::Import(fields.slots()?),
             "remove" => SlotEntry::Remove(fields.slots()?),
             "give-away" => SlotEntry::GiveAway(fields.slots()?),
             "open" => SlotEntry::SetOpen(parse_slot(fields.text()?)?, fields.optional()?),

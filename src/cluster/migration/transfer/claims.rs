@@ -294,8 +294,12 @@ impl Machine {
                     (node, self.table.importing.get(slot).copied().map(OpenSlot::Importing))
                 }
             };
-            let is_gone =
-                || self.blacklist.contains_key(node) || self.is_in_shard_of(*node, self.my_id());
+            // A forgotten target's shard may still have keys, so its slot waits for an operator.
+            let is_importing = matches!(open, OpenSlot::Importing(_));
+            let is_gone = || {
+                is_importing && self.blacklist.contains_key(node)
+                    || self.is_in_shard_of(*node, self.my_id())
+            };
             let is_due = current.map_or_else(is_gone, |it| it != *open);
             is_due.then_some(SlotEntry::SetOpen(*slot, current))
         };

@@ -210,6 +210,12 @@ impl Machine {
         }
     }
 
+    /// Drops the slot state at once, because this node leaves its group and may delete its keys.
+    pub(in crate::cluster) fn forget_slot_state(&mut self) {
+        let status = self.transfers.status.clone();
+        self.on_slot_status(SlotStatus { state: None, term: None, is_guaranteed: false, ..status });
+    }
+
     /// Drops the work that belongs to one term. The next leader starts again from its log.
     fn end_leadership(&mut self) {
         let transfers = &mut self.transfers;

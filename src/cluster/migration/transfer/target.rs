@@ -7,7 +7,7 @@ use tracing::info;
 
 use super::Step;
 use super::message::TransferMessage;
-use crate::base::{JobId, Millis, NodeId};
+use crate::base::{JobId, Millis, NodeId, SlotSet};
 use crate::cluster::flags::NodeFlags;
 use crate::cluster::machine::Machine;
 use crate::cluster::migration::{Job, Stage};
@@ -34,6 +34,13 @@ impl Machine {
         self.settings.replicas_to_ack == 0
             || status.is_guaranteed
             || !self.table.replicas_of(self.my_id()).any(|node| can_be_member(node.flags))
+    }
+
+    /// Records in the log that keys are about to arrive in these slots.
+    pub(in crate::cluster::migration) fn log_import(&mut self, slots: &SlotSet) {
+        if self.leading().is_some() && self.manual.replica.is_none() {
+            self.append(SlotEntry::Import(slots.clone()), []);
+        }
     }
 
     /// Records that `source` may release slots to this log, and then needs its decision.

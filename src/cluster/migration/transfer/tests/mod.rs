@@ -56,7 +56,7 @@ fn successors_neither_release_nor_acquire_the_copy_of_a_predecessor() {
     world.fail_over(T, 0);
     world.run(1500);
     assert_eq!((world.stage(S), world.servers(0)), (Stage::Failed, vec![S]));
-    assert!(!world.has_dropped(S));
+    assert!(!world.has_dropped(S) && world.has_dropped(T2));
 }
 
 #[test]
