@@ -169,7 +169,8 @@ impl Machine {
             has_primary: me.primary.is_some()
                 && primary.is_primary()
                 && !primary.has(NodeFlags::FAIL),
-            is_ready: self.bridge.is_loaded,
+            // A primary that has voted for its successor must not campaign against it.
+            is_ready: self.bridge.is_loaded && !super::failover::is_paused(self),
             wanted,
             peers: peers
                 .map(|node| Peer { id: node.id, has_failed: node.has(NodeFlags::FAIL) })

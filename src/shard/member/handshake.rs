@@ -42,14 +42,6 @@ impl Member {
         let exit = exit.or(theirs.filter(|_| is_new).map(|_| Exit::Left));
         let groups =
             if version < 2 { Groups::default() } else { Groups { own: own.current, exit } };
-        // A version 1 replica gets the data of an active group, but never counts. Its term in the
-        // reply makes it wait for shard votes, which it cannot get.
-        if let Some(term) = self.leader_term().filter(|_| version < 2 && own.active().is_some()) {
-            self.link(identity.id, Link::new(None, u64::MAX, version));
-            let term = term.without_generation();
-            let term = identity.voted_term.map_or(term, |vote| vote.max(term));
-            return Some(HandshakeReply::Leads(term, end, groups));
-        }
         let vote = match theirs {
             Some(id) if Some(id) == own.id() => identity.voted_term,
             // A vote in another group says nothing about this one.
@@ -60,6 +52,17 @@ impl Member {
             return None;
         }
         let term = self.leader_term();
+        // A version 1 replica gets the data of an active group, but never counts. The term in the
+        // reply makes it wait for shard votes, which it cannot get. No member can be of version 1,
+        // so a handshake in a member's name leaves that member's link alone.
+        if let Some(term) = term.filter(|_| version < 2 && self.hard_state.group.active().is_some())
+        {
+            if !self.lists(identity.id) {
+                self.links.remove(&identity.id);
+            }
+            let term = term.without_generation();
+            return Some(HandshakeReply::Leads(vote.map_or(term, |it| it.max(term)), end, groups));
+        }
         self.link(identity.id, Link::new(term, end, version));
         let off = HandshakeReply::GuaranteeOff(self.hard_state.voted_term, groups);
         Some(term.map_or(off, |term| HandshakeReply::Leads(term, end, groups)))

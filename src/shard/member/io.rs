@@ -35,7 +35,7 @@ pub struct Environment {
     pub is_replica: bool,
     /// This node is a replica whose primary has not failed.
     pub has_primary: bool,
-    /// This node has loaded its data.
+    /// This node has loaded its data, and is not paused for a manual failover.
     pub is_ready: bool,
     /// `min-replicas-to-ack`.
     pub wanted: usize,

@@ -200,6 +200,9 @@ impl Log for ServerLog<'_> {
     fn append(&mut self, entry: &MembershipEntry) -> u64 {
         let end = self.append_ping(&entry.to_string());
         tracing::debug!(%entry, end, "shard membership entry appended");
+        if entry.group.is_some() {
+            self.0.request_ack(end); // otherwise each step of a change waits for a periodic ACK
+        }
         end
     }
 

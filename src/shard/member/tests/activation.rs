@@ -3,7 +3,7 @@
 use super::super::LeaderEligibility;
 use super::grouped::{A, ALL, B, P};
 use super::world::{World, id};
-use crate::shard::{HardState, Problem};
+use crate::shard::{HardState, Identity, Problem};
 
 /// Whether version 1 can start with this hard state. It reads only the first variable.
 fn is_version_1(hard_state: &HardState) -> bool {
@@ -136,4 +136,12 @@ fn node_that_leaves_a_proposed_group_remembers_it() {
     world.settle(P, &[A]);
     world.leave(A);
     assert!(world.nodes[A].disk.group.former(world.nodes[P].disk.group.id()).is_some());
+}
+
+#[test]
+fn version_1_handshake_in_a_members_name_does_not_stop_commits() {
+    let mut world = World::grouped(1, 2, 1);
+    let identity = Identity { id: id(A), voted_term: None, group: None, version: 1 };
+    assert!(world.nodes[P].member.on_handshake(world.now, identity, false, 0).is_some());
+    assert!(world.commits(P, &[A]));
 }
