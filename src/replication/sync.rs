@@ -25,6 +25,8 @@ pub struct Announced {
     pub version: u32,
     /// `capa redpoll`: the replica reads every format that this server writes.
     pub is_redpoll: bool,
+    /// The client is a sentinel: it has sent a request to this node's shard member.
+    pub is_sentinel: bool,
     /// `shard-group`: the replica's version of the shard protocol, and its group.
     pub group: Option<GroupOption>,
     /// `set-cluster-node-id`: the replica's ID in the cluster.

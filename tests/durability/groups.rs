@@ -98,3 +98,30 @@ fn shard_without_slots_fails_over_and_dissolves() {
     let group = info(&cluster.shard[0], "shard_group");
     [&first, &second].into_iter().for_each(|node| wait_for(node, "shard_group", &group));
 }
+
+#[test]
+fn only_an_operator_takes_a_member_to_a_primary_without_its_group() {
+    let directives = ["--min-replicas-to-ack", "1", "--repl-diskless-sync-delay", "0"];
+    let [primary, replica, empty] = [(); 3].map(|()| TestServer::start(&directives));
+    let follow = |node: &TestServer| format!("REPLICAOF 127.0.0.1 {}", node.port());
+    eventually_ok(&replica, &follow(&primary));
+    // The test plays the only sentinel.
+    let poll = |client: &mut support::Client, members: &str| {
+        let poll = format!("visit {} 1 1 - {members} 2", "a".repeat(40));
+        client.call(&["REPLCONF", "shard-errand", &poll]).items()[0].text()
+    };
+    let mut sentinel = replica.client();
+    let member = poll(&mut sentinel, "")[..40].to_owned();
+    eventually("the group is active", || {
+        poll(&mut primary.client(), &member);
+        info(&replica, "shard_protocol") == "2"
+    });
+    eventually_ok(&primary, "SET b 1");
+
+    assert!(sentinel.run(&follow(&empty)).is_ok());
+    eventually("the replica refuses", || replica.log().contains("has lost its shard state"));
+    assert_eq!(replica.client().run("DBSIZE").int(), 1);
+    eventually_ok(&replica, "REPLICAOF NO ONE");
+    eventually_ok(&replica, &follow(&empty));
+    wait_for(&replica, "master_link_status", "up");
+}

@@ -133,6 +133,7 @@ fn greet(cx: &mut Ctx<'_>, value: &[u8]) -> CmdResult<Reply> {
 /// Forwards a sentinel request to this server's shard member.
 fn forward_sentinel_request(cx: &mut Ctx<'_>, value: &[u8]) -> CmdResult<Reply> {
     let request = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok());
+    cx.client.announced.is_sentinel = true;
     cx.post_control_request(Request::SentinelRequest(request.ok_or(CmdError::Syntax)?))
 }
 

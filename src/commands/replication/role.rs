@@ -5,6 +5,7 @@ use crate::commands::suspension::busy_error;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::replication::Phase;
 use crate::replication::role::{Failover, LinkStatus, Upstream};
+use crate::shard::MemberEvent;
 use crate::spec::{
     Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Deprecated, Flags, Group, Plan,
 };
@@ -70,6 +71,11 @@ fn replicaof(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Ok(Reply::Simple("OK Already connected to specified master"));
     }
     drop(role);
+    // Only an operator may take a member out of its group: a sentinel's primary may lose its disk.
+    let is_in_group = cx.server.member().and_then(|member| member.report()?.group).is_some();
+    if !(is_in_group && cx.client.announced.is_sentinel) {
+        cx.server.notify_member(MemberEvent::PrimaryNamed);
+    }
     cx.post_control_request(Request::Replication(ReplicationRequest::ReplicaOf(Some((host, port)))))
 }
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use super::{Order, Replicator};
 use crate::config::Settings;
 use crate::config::kind::PrimaryAddress;
-use crate::shard::MemberEvent;
 use crate::state::Server;
 use crate::state::control::{ReplicationRequest, ReplyHandle};
 
@@ -18,9 +17,6 @@ pub(in crate::server) fn serve(
 ) {
     match request {
         ReplicationRequest::ReplicaOf(primary) => {
-            if primary.is_some() && primary != primary_address(server) {
-                server.notify_member(MemberEvent::PrimaryNamed);
-            }
             record_primary(server, primary.as_ref());
             replicator.order(match primary {
                 Some((host, port)) => Order::ReplicateFrom { host, port, waiting },

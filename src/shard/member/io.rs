@@ -132,8 +132,8 @@ pub enum MemberEvent {
     Loaded(Option<(ReplId, u64)>),
     /// A dataset with this log state has been loaded.
     Restored(StoredLog, DataFile),
-    /// An operator or a sentinel has named the primary. The member then accepts that primary even
-    /// if it offers no guarantee.
+    /// An operator has named the primary, or a sentinel has while no group is active. The member
+    /// then accepts that primary even if it offers no guarantee.
     PrimaryNamed,
     /// This replica connects without being a member, because it is never promoted.
     ConnectingAsNonMember,
