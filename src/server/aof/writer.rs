@@ -17,7 +17,7 @@ use std::time::Duration;
 use super::base::Written;
 use super::dir::{self, AofDir, AofDirError};
 use super::flush::Incomplete;
-use super::incremental::{Incremental, LogPoint, WriteOptions, write_checkpoint};
+use super::incremental::{Incremental, LogPoint, WriteOptions};
 use super::marks::Reports;
 use super::output::Output;
 use super::rewrite::Rewrite;
@@ -136,9 +136,8 @@ impl Writer {
         let incremental = Incremental::new(Output::new(file, size.len()), log, point);
         drop(alone);
         let mut incremental = incremental.expect("the log cannot restart under the exclusive lock");
-        let stamp = write_checkpoint(&mut incremental.output, point, stored.as_ref())
-            .map_err(AofDirError::io("write", &self.dir.file(&part.name)))?;
-        let incremental = incremental.after_checkpoint(stamp);
+        // It is written like any command, so that a full disk does not prevent the start.
+        stored.iter().for_each(|stored| incremental.queue_checkpoint(stored, point.db));
         let written = incremental.written();
         let other_bytes = total.saturating_sub(size.len());
         self.open = Some(Open { manifest, incremental, other_bytes, temporary: None });

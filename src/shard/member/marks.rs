@@ -87,6 +87,11 @@ impl Member {
     /// Records that data with a stored log state has been loaded at startup. The member is intact
     /// if the file matches its mark.
     pub(super) fn on_restored(&mut self, stored: StoredLog, file: DataFile) {
+        // Release 52ac145 has continued this AOF and set the mark, so the stored state is outdated.
+        let is_old = self.hard_state.clean_shutdown.as_ref().is_some_and(|it| it.replid.is_none());
+        if is_old && file != DataFile::Snapshot {
+            return self.on_loaded(None);
+        }
         if std::mem::replace(&mut self.marks.is_loaded, true) {
             return;
         }

@@ -68,8 +68,7 @@ pub(super) struct Incremental {
     has_unstamped: bool,
 }
 
-/// Writes and fsyncs the checkpoint with which a shard member begins or continues a file. Returns
-/// its stamp.
+/// Writes and fsyncs the checkpoint with which a shard member begins a file. Returns its stamp.
 ///
 /// # Errors
 /// On an I/O error.
@@ -111,6 +110,11 @@ impl Incremental {
     /// Records that the file ends with a checkpoint that has this stamp.
     pub(super) fn after_checkpoint(self, stamp: Option<Stamp>) -> Incremental {
         Incremental { stamp, ..self }
+    }
+
+    /// Makes the next write start with a checkpoint. `db` is the log's selected database.
+    pub(super) fn queue_checkpoint(&mut self, stored: &StoredLog, db: Option<u8>) {
+        (self.pending, self.stamp) = (position::checkpoint(stored, db), Some(stored.stamp));
     }
 
     /// The stamp with which the file ends, if it ends with one.

@@ -3,7 +3,7 @@
 use super::super::MemberEvent;
 use super::grouped::{A, ALL, B, P};
 use super::world::World;
-use crate::shard::{DataFile, StoredLog};
+use crate::shard::{CleanShutdown, DataFile, StoredLog};
 
 /// A data file, with the record of the offset that it had reached.
 #[derive(Clone)]
@@ -142,6 +142,17 @@ fn old_file_keeps_a_member_intact_until_its_full_sync_is_durable() {
     assert!(world.nodes[B].member.is_intact && !world.is_committed(P));
     let new = world.file(B);
     assert!(world.load(B, new) && world.load(B, old));
+}
+
+#[test]
+fn mark_of_the_old_release_counts_for_an_aof_that_it_has_continued() {
+    let mut world = World::grouped(1, 3, 1);
+    let outdated = world.file(B);
+    assert!(world.commits(P, &[B]));
+    let (offset, entry) = (world.end(B), world.nodes[B].member.entry.clone().expect("an entry"));
+    world.nodes[B].disk.clean_shutdown = Some(CleanShutdown { replid: None, offset, entry });
+    assert!(world.load(B, outdated));
+    assert_eq!(world.nodes[B].member.log_position(0).offset, offset);
 }
 
 #[test]
