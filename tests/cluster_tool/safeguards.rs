@@ -99,6 +99,59 @@ fn shard_without_a_quorum_is_diagnosed_and_repaired_only_by_giving_up_data() {
     assert_eq!(replication(&spare.nodes[1], "role"), "master");
 }
 
+/// A cluster of three primaries, and the replicas of the first two, which have the guarantee.
+fn guaranteed_cluster() -> (TestCluster, TestCluster) {
+    let (cluster, spare) = (TestCluster::start(3), TestCluster::unjoined(&[Redpoll; 2]));
+    for (primary, replica) in cluster.nodes.iter().zip(&spare.nodes) {
+        for node in [primary, replica] {
+            ok(node, "CONFIG SET min-replicas-to-ack 1 min-replicas-ack-timeout 0");
+        }
+        done(&["add-node", &address(replica), &address(primary), "--replica-of", &id(primary)]);
+    }
+    eventually("both shards have the guarantee", || {
+        cluster.nodes[..2].iter().all(|node| replication(node, "shard_problem") == "none")
+    });
+    (cluster, spare)
+}
+
+#[test]
+fn slots_released_to_a_lost_shard_are_taken_back_only_on_request() {
+    let (mut cluster, mut spare) = guaranteed_cluster();
+    let (entry, target) = (address(&cluster.nodes[0]), id(&cluster.nodes[1]));
+    ok(&cluster.nodes[0], "SET {b} kept");
+    // Without its replica, the target cannot commit its decision.
+    spare.nodes[1].kill();
+    ok(&cluster.nodes[0], &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {target}"));
+    eventually("the source has released the slot", || {
+        cluster.nodes[0].client().run("CLUSTER INFO").text().contains("cluster_slots_released")
+    });
+    cluster.nodes[1].kill();
+    fails(&["check", &entry], 3, "slots 3300 of");
+    eventually("the tool asks before it gives up the transfer", || {
+        let run = run(&["fix", &entry, "--give-up-lost"]);
+        run.code == 4 && run.out.contains("takes back slots")
+    });
+    done(&["fix", &entry, "--give-up-lost", "--yes"]);
+    eventually("the source serves the key", || {
+        cluster.nodes[0].client().run("GET {b}").to_string().contains("kept")
+    });
+}
+
+#[test]
+fn last_replica_is_removed_and_check_names_the_remedy() {
+    let (cluster, spare) = guaranteed_cluster();
+    let (primary, replica) = (&cluster.nodes[0], &spare.nodes[0]);
+    ok(primary, "SET {b} kept");
+    let (entry, name) = (address(primary), address(replica));
+    assert!(done(&["del-node", &entry, &name, "--yes"]).contains("will take no writes"));
+    assert_eq!(replication(primary, "shard_members"), id(primary));
+    fails(&["check", &entry], 3, "add a replica");
+    // The other nodes refuse a forgotten ID for a minute.
+    ok(replica, "CLUSTER RESET HARD");
+    done(&["add-node", &name, &entry, "--replica-of", &entry]);
+    assert_eq!(primary.client().run("SET {b} again GET").text(), "kept");
+}
+
 #[test]
 fn check_finds_stranded_keys_and_del_node_finishes_started_migrations() {
     let cluster = TestCluster::start(2);

@@ -111,10 +111,14 @@ impl ToolError {
     /// Whether the error is transient, as during a failover, so that a retry may succeed.
     pub(super) fn is_transient(&self) -> bool {
         /// Replies during a role change, or while a replica is slow.
-        const PASSING: [&str; 10] = [
+        const PASSING: [&str; 14] = [
             "LOADING",
             "CLUSTERDOWN",
             "NOREPLICAS",
+            "NOACK",
+            "has not committed the change",
+            "guarantee of this shard is still starting",
+            "awaits the decision of its target",
             "TRYAGAIN",
             "MASTERDOWN",
             "IOERR",

@@ -1,6 +1,8 @@
 //! Bringing an empty node into a cluster with the cluster's users and functions: the common part
 //! of `add-node` and `replace-node`.
 
+use std::time::{Duration, Instant};
+
 use serde::Serialize;
 
 use super::address::Address;
@@ -12,6 +14,9 @@ use super::operation::Operation;
 use super::status::{self, Info, Status};
 use super::topology::{Node, Topology};
 use super::{REPLY_LIMIT, Session, check, discovery, show, sync, users};
+
+/// The interval at which a new node is introduced again to nodes that do not know it.
+const MEET_AGAIN_AFTER: Duration = Duration::from_secs(3);
 
 const DEFAULT_USER: &str = "default";
 
@@ -246,8 +251,15 @@ impl NewNode {
         }
         all.nodes.push(self.node.clone());
         let what = format!("all nodes to know {}", me.address);
+        let (link, mut met_at) = (&mut self.link, Instant::now());
         operation.wait_for_views(&all, &what, |topology| {
             secret.iter_mut().for_each(SecretCheck::warn_of_refusals);
+            // A handshake that times out on a busy node is not repeated.
+            if met_at.elapsed() >= MEET_AGAIN_AFTER {
+                met_at = Instant::now();
+                let unaware = |node: &&Node| node.me.id != me.id && node.view_of(me.id).is_none();
+                topology.nodes.iter().filter(unaware).for_each(|node| drop(meet(link, &node.me)));
+            }
             let own = topology.node(me.id)?;
             topology
                 .nodes

@@ -193,6 +193,12 @@ impl Info {
         self.text("cluster_slots_released").split(',').filter_map(transfer).collect()
     }
 
+    /// The slots that this primary's log owns although another shard claims them.
+    pub(super) fn slots_in_conflict(&self) -> SlotSet {
+        let text = self.text("cluster_slots_in_conflict").replace('+', ",");
+        super::ranges::parse(&text).unwrap_or_else(|_| SlotSet::empty())
+    }
+
     /// Whether CLUSTER FORGET makes this primary replace a member without the member's help.
     /// Release 52ac145 does not.
     pub(super) fn replaces_lost_members(&self) -> bool {

@@ -70,7 +70,7 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         let has_quorum = promotion::check_quorum(session, &whole, replica).is_ok();
         promotions.push(Promotion { primary, replica, has_copy, has_quorum });
     }
-    let repairs = plan(&topology, &strays(session, &topology)?);
+    let repairs = repairs(session, &topology)?;
     let moves = reshard::unfinished_moves(session, &topology)?;
     let unacquainted_pairs = topology.unacquainted_pairs();
     let mut lines: Vec<Line> = promotions.iter().map(Promotion::line).collect();
@@ -113,6 +113,15 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         })?;
     }
     finish(session, &entry, options.give_up_lost, &lines)
+}
+
+/// The repairs, except in slots that only the shards' logs may decide about.
+fn repairs(session: &Session, topology: &Topology) -> Result<Vec<Repair>, ToolError> {
+    let unsettled = released::unsettled_slots(session, topology);
+    let mut repairs = plan(topology, &strays(session, topology)?);
+    repairs.iter_mut().for_each(|repair| repair.slots = repair.slots.without(&unsettled));
+    repairs.retain(|repair| !repair.slots.is_empty());
+    Ok(repairs)
 }
 
 fn print_steps(session: &Session, lines: &[Line]) {

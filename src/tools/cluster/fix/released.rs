@@ -1,5 +1,5 @@
-//! The part of `fix --give-up-lost` for slots that a source has released to a target whose shard
-//! cannot decide on the transfer.
+//! The part of `fix` for slots whose owner the shards' logs have not settled. `--give-up-lost`
+//! returns them to their source if the target's shard cannot decide on the transfer.
 
 use std::time::{Duration, Instant};
 
@@ -14,6 +14,18 @@ use crate::tools::cluster::{Session, ranges};
 
 /// A target that can commit decides within this time.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The slots that a shard has released, or owns against another's claim. Its keys in them are no
+/// stray keys: at the other shard they could revive deleted ones.
+pub(super) fn unsettled_slots(session: &Session, topology: &Topology) -> SlotSet {
+    let mut slots = SlotSet::empty();
+    for primary in topology.primaries() {
+        let info = Info::fetch(&primary.address, &session.login).unwrap_or_default();
+        slots = slots.union(&info.slots_in_conflict());
+        slots = info.released_slots().iter().fold(slots, |all, (_, some)| all.union(some));
+    }
+    slots
+}
 
 /// A source's transfers that wait for a decision.
 pub(super) struct Undecided {

@@ -145,7 +145,7 @@ impl Cluster<'_> {
                 format!("the shard of {name} waits for votes and serves no keys: {reason}"),
                 remedy,
             ),
-            "no-write-quorum" | "members-lost" | "replacing" => {
+            "no-write-quorum" | "too-few-replicas" | "members-lost" | "replacing" => {
                 Finding::error(format!("{name} cannot take writes: {reason}"), remedy)
             }
             "foreign-primary" => {
@@ -243,8 +243,9 @@ impl Cluster<'_> {
             }
         };
         let mut found: Vec<Finding> = info.released_slots().into_iter().map(released).collect();
-        let conflicts = info.text("cluster_slots_in_conflict").replace('+', ",");
+        let conflicts = info.slots_in_conflict();
         if !conflicts.is_empty() {
+            let conflicts = ranges::show_short(&conflicts);
             found.push(Finding::error(
                 format!("{name} has the keys of slots {conflicts}, which another shard claims"),
                 "if this lasts, send it CLUSTER SETSLOT slot NODE id: with its own ID it serves \
