@@ -11,11 +11,13 @@ mod faults;
 mod groups;
 mod key_migration;
 mod linearizable_reads;
+mod load;
 mod redis_replicas;
 mod replication_user;
 mod restarts;
 mod shards;
 mod slot_transfer;
+mod upgrade;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;

@@ -17,6 +17,8 @@ const START_LIMIT: Duration = Duration::from_secs(120);
 /// If the test fails, its log is printed.
 pub struct TestSentinel {
     kind: Kind,
+    /// The program and its first arguments.
+    command: Vec<String>,
     port: u16,
     directory: TempDir,
     child: Option<Child>,
@@ -31,6 +33,24 @@ impl TestSentinel {
     #[must_use]
     #[track_caller]
     pub fn start(kind: Kind, lines: &str) -> TestSentinel {
+        TestSentinel::start_command(kind, command_of(kind), lines)
+    }
+
+    /// [`TestSentinel::start`] with another redpoll binary.
+    #[must_use]
+    #[track_caller]
+    pub fn start_program(program: &str, lines: &str) -> TestSentinel {
+        let command = vec![program.to_owned(), "server".to_owned()];
+        TestSentinel::start_command(Kind::Redpoll, command, lines)
+    }
+
+    /// Replaces the redpoll binary that it is started with from now on.
+    pub fn set_program(&mut self, program: &str) {
+        program.clone_into(&mut self.command[0]);
+    }
+
+    #[track_caller]
+    fn start_command(kind: Kind, command: Vec<String>, lines: &str) -> TestSentinel {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let port = free_port();
         let dir = directory.path().display();
@@ -39,7 +59,7 @@ impl TestSentinel {
         let ports: String = ports.chunks(2).map(line).collect();
         let text = format!("{ports}bind 127.0.0.1\ndir {dir}\n{lines}\n");
         fs::write(directory.path().join("sentinel.conf"), text).expect("a file");
-        let mut sentinel = TestSentinel { kind, port, directory, child: None };
+        let mut sentinel = TestSentinel { kind, command, port, directory, child: None };
         sentinel.restart();
         sentinel
     }
@@ -48,7 +68,7 @@ impl TestSentinel {
     /// If it does not answer within two minutes.
     #[track_caller]
     pub fn restart(&mut self) {
-        let mut args = command_of(self.kind).into_iter();
+        let mut args = self.command.iter();
         let mut command = Command::new(args.next().expect("a program"));
         let log = File::options().create(true).append(true).open(self.directory.path().join("log"));
         let log = log.expect("a log file");

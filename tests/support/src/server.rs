@@ -76,6 +76,8 @@ pub struct TestServer {
     kind: Kind,
     /// A command prefix that runs the server.
     wrapper: Vec<String>,
+    /// The program and its first arguments.
+    command: Vec<String>,
     ip: Ipv4Addr,
     port: u16,
     /// Whether TLS was enabled when the server was created.
@@ -161,6 +163,7 @@ impl TestServer {
         TestServer {
             kind,
             wrapper: wrapper.iter().map(ToString::to_string).collect(),
+            command: command_of(kind),
             ip: Ipv4Addr::LOCALHOST,
             port: if tls::is_enabled() { tls::free_port() } else { free_port() },
             is_tls: tls::is_enabled(),
@@ -307,6 +310,11 @@ impl TestServer {
         self.port = port;
     }
 
+    /// Replaces the redpoll binary that it is started with from now on.
+    pub fn set_program(&mut self, program: &str) {
+        self.command = vec![program.to_owned(), "server".to_owned()];
+    }
+
     /// Replaces the directives that it is started with from now on.
     pub fn set_directives(&mut self, directives: &[&str]) {
         self.directives = directives.iter().map(ToString::to_string).collect();
@@ -325,7 +333,7 @@ impl TestServer {
     }
 
     fn launch(&mut self) -> Result<(), Failure> {
-        let mut args = self.wrapper.iter().cloned().chain(command_of(self.kind));
+        let mut args = self.wrapper.iter().chain(&self.command);
         let mut command = Command::new(args.next().expect("a program"));
         let log = File::options().create(true).append(true).open(self.log_path());
         let log = log.expect("a log file");
