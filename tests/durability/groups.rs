@@ -125,3 +125,24 @@ fn only_an_operator_takes_a_member_to_a_primary_without_its_group() {
     eventually_ok(&replica, &follow(&empty));
     wait_for(&replica, "master_link_status", "up");
 }
+
+#[test]
+fn primary_does_not_campaign_against_its_successor_in_a_manual_failover() {
+    let timeouts =
+        ["--cluster-node-timeout", "30000", "--cluster-manual-failover-timeout", "60000"];
+    let cluster = Cluster::start(&timeouts);
+    cluster.wait_until_guaranteed();
+    let (old, new) = (&cluster.shard[0], &cluster.shard[1]);
+    let is_ok = |node: &TestServer| node.client().run("CLUSTER INFO").text().contains("state:ok");
+    eventually("the cluster is up", || cluster.nodes().all(is_ok));
+    // The successor gets its shard votes, and then waits for failover votes.
+    cluster.voters.iter().for_each(TestServer::pause);
+    eventually_ok(new, "CLUSTER FAILOVER");
+    let successor = id(new);
+    let has_voted = || info(old, "shard_term").ends_with(&successor);
+    eventually("the primary has voted", has_voted);
+    // A vote alone keeps a member from campaigning for up to 1.5 s.
+    assert!(!support::until(std::time::Duration::from_millis(2500), || !has_voted()));
+    cluster.voters.iter().for_each(TestServer::resume);
+    wait_for(new, "role", "master");
+}
