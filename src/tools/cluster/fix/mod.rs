@@ -148,7 +148,7 @@ fn take_back_released(
     let lines: Vec<Line> = undecided.iter().flat_map(|one| one.lines(&whole)).collect();
     print_steps(session, &lines);
     if !lines.is_empty() && !options.dry_run {
-        session.show.confirm("Take these slots back, which may lose acknowledged writes?")?;
+        session.show.confirm("Close these transfers, which may lose acknowledged writes?")?;
         undecided.iter().try_for_each(|one| one.give_up(session))?;
     }
     Ok(lines)

@@ -39,10 +39,20 @@ pub(super) fn find(session: &Session, topology: &Topology, succeeded: &[Member])
     let released = |source: &Member| {
         Info::fetch(&source.address, &session.login).unwrap_or_default().released_slots()
     };
-    let may_be_acquired = |source: &Member, (target, slots): &(NodeId, SlotSet)| {
-        let mut others = topology.primaries().filter(|primary| primary.id != source.id);
-        succeeded.iter().any(|primary| primary.id == *target)
-            || others.any(|primary| slots.iter().any(|slot| primary.slots.contains(slot)))
+    let may_be_decided = |source: &Member, (target, slots): &(NodeId, SlotSet)| {
+        let successor = topology.primary_of(*target).map_or(*target, |primary| primary.id);
+        let is_involved = |lost: &Member| {
+            [*target, successor].contains(&lost.id) || !lost.slots.intersection(slots).is_empty()
+        };
+        // The source leaves the slots to their claimant only if it reaches that node.
+        let is_unseen = |claimant: &Member| {
+            topology.node(source.id).is_none_or(|node| {
+                let seen = node.view_of(claimant.id).filter(|_| node.sees(claimant.id));
+                seen.is_none_or(|seen| seen.slots.intersection(slots).is_empty())
+            })
+        };
+        succeeded.iter().any(is_involved)
+            || claimant(topology, source, slots).is_some_and(is_unseen)
     };
     let undecided = |source: &Member| {
         let (mut transfers, until) = (released(source), Instant::now() + DECISION_TIMEOUT);
@@ -54,33 +64,42 @@ pub(super) fn find(session: &Session, topology: &Topology, succeeded: &[Member])
         // The command gives up all of a source's transfers, so none may have a chance.
         let is_stuck = !transfers.is_empty()
             && released(source) == transfers
-            && !transfers.iter().any(|transfer| may_be_acquired(source, transfer));
+            && !transfers.iter().any(|transfer| may_be_decided(source, transfer));
         is_stuck.then(|| Undecided { source: source.clone(), transfers })
     };
     topology.primaries().filter_map(undecided).collect()
+}
+
+/// The primary other than `source` that answers and claims some of the slots.
+fn claimant<'a>(topology: &'a Topology, source: &Member, slots: &SlotSet) -> Option<&'a Member> {
+    let mut others = topology.primaries().filter(|primary| primary.id != source.id);
+    others.find(|primary| !primary.slots.intersection(slots).is_empty())
 }
 
 impl Undecided {
     pub(super) fn lines(&self, topology: &Topology) -> Vec<Line> {
         let line = |(target, slots): &(NodeId, SlotSet)| Line {
             node: self.source.name(),
-            what: format!(
-                "takes back slots from {}, WITHOUT the writes that it acknowledged",
-                topology.name(*target)
-            ),
+            what: match claimant(topology, &self.source, slots) {
+                Some(owner) => format!("leaves slots with {}, and deletes its copy", owner.name()),
+                None => format!(
+                    "takes back slots from {}, WITHOUT the writes that it acknowledged",
+                    topology.name(*target)
+                ),
+            },
             slots: ranges::show_short(slots),
         };
         self.transfers.iter().map(line).collect()
     }
 
-    /// Makes the source take its slots back.
+    /// Makes the source close its transfers without a decision.
     pub(super) fn give_up(&self, session: &Session) -> Result<(), ToolError> {
         let address = &self.source.address;
         Operation::run(session, RUN_AGAIN, |operation| {
             let mut link = session.link(address)?;
             link.ask(&["CLUSTER", "CANCELSLOTMIGRATIONS", "GIVE-UP-DATA"])?;
             operation.record(format!("made {address} give up its undecided slot transfers"));
-            operation.wait_until(&format!("{address} to take back its slots"), || {
+            operation.wait_until(&format!("{address} to close its transfers"), || {
                 let info = Info::fetch(address, &session.login);
                 let is_done = info.is_ok_and(|info| info.released_slots().is_empty());
                 (!is_done).then(|| "its shard has not committed that".to_owned())
