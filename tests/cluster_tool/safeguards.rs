@@ -138,6 +138,24 @@ fn slots_released_to_a_lost_shard_are_taken_back_only_on_request() {
 }
 
 #[test]
+fn shard_whose_members_run_without_their_data_is_repaired_only_on_request() {
+    let (mut cluster, mut spare) = guaranteed_cluster();
+    let entry = address(&cluster.nodes[2]);
+    let mut shard = [&mut cluster.nodes[0], &mut spare.nodes[0]];
+    shard.iter().for_each(|node| node.pause());
+    shard.iter_mut().for_each(|node| node.kill());
+    shard.iter_mut().for_each(|node| node.restart());
+    eventually("the tool asks before it forces a failover", || {
+        let run = run(&["fix", &entry, "--give-up-lost"]);
+        run.code == 4 && run.out.contains("WITHOUT a quorum")
+    });
+    done(&["fix", &entry, "--give-up-lost", "--yes"]);
+    eventually("the shard takes writes", || {
+        shard.iter().any(|node| node.client().run("SET {b} 1").is_ok())
+    });
+}
+
+#[test]
 fn last_replica_is_removed_and_check_names_the_remedy() {
     let (cluster, spare) = guaranteed_cluster();
     let (primary, replica) = (&cluster.nodes[0], &spare.nodes[0]);

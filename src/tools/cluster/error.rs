@@ -111,11 +111,12 @@ impl ToolError {
     /// Whether the error is transient, as during a failover, so that a retry may succeed.
     pub(super) fn is_transient(&self) -> bool {
         /// Replies during a role change, or while a replica is slow.
-        const PASSING: [&str; 14] = [
+        const PASSING: [&str; 15] = [
             "LOADING",
             "CLUSTERDOWN",
             "NOREPLICAS",
             "NOACK",
+            "config is not saved yet",
             "has not committed the change",
             "guarantee of this shard is still starting",
             "awaits the decision of its target",

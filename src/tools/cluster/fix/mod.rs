@@ -1,6 +1,7 @@
 //! `fix`: repairs slot ownership and unfinished migrations, without deleting a key.
 
 mod plan;
+mod quorum;
 mod released;
 #[cfg(test)]
 mod tests;
@@ -31,7 +32,7 @@ pub(super) struct Options {
     node: Option<Address>,
     /// Treat primaries that do not answer as lost: promote a replica of each, or assign its slots
     /// to other nodes, without the keys, if it has no replica. Return slots to the source of a
-    /// migration whose target cannot decide on it.
+    /// migration whose target cannot decide on it. Force a failover in a shard without a quorum.
     #[arg(long, alias = "cluster-fix-with-unreachable-masters")]
     give_up_lost: bool,
     /// Only show what would be done.
@@ -55,7 +56,7 @@ struct Line {
 /// If a node refuses, or a problem remains that needs an operator.
 pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError> {
     let entry = session.entry(options.node.as_ref());
-    let taken_back = take_back_released(session, &entry, options)?;
+    let given_up = give_up_waits(session, &entry, options)?;
     let mut topology = settled(&entry, &session.login, health::is_settled)?;
     // The primaries that are given up still count for the majority of an election.
     let whole = topology.clone();
@@ -87,7 +88,7 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     }));
     print_steps(session, &lines);
     let has_steps = !lines.is_empty();
-    lines.splice(..0, taken_back);
+    lines.splice(..0, given_up);
     if options.dry_run && !lines.is_empty() {
         return session.show.result(&lines);
     }
@@ -132,9 +133,9 @@ fn print_steps(session: &Session, lines: &[Line]) {
     }
 }
 
-/// With `--give-up-lost`, returns slots to their source if their target cannot decide. This comes
+/// With `--give-up-lost`, unblocks shards without a quorum and undecided transfers. This comes
 /// first, because the other repairs depend on the owners that result. Returns the steps.
-fn take_back_released(
+fn give_up_waits(
     session: &Session,
     entry: &Address,
     options: &Options,
@@ -144,6 +145,9 @@ fn take_back_released(
     }
     let whole = settled(entry, &session.login, health::is_settled)?;
     let (succeeded, _) = give_up(&mut whole.clone())?;
+    let mut forced = quorum::force_leaders(session, &whole, options.dry_run)?;
+    let whole =
+        if forced.is_empty() { whole } else { settled(entry, &session.login, health::is_settled)? };
     let undecided = released::find(session, &whole, &succeeded);
     let lines: Vec<Line> = undecided.iter().flat_map(|one| one.lines(&whole)).collect();
     print_steps(session, &lines);
@@ -151,7 +155,8 @@ fn take_back_released(
         session.show.confirm("Close these transfers, which may lose acknowledged writes?")?;
         undecided.iter().try_for_each(|one| one.give_up(session))?;
     }
-    Ok(lines)
+    forced.extend(lines);
+    Ok(forced)
 }
 
 fn question(lost_slots: usize, promotions: &[Promotion<'_>]) -> String {
@@ -336,7 +341,9 @@ fn apply(
         }
     };
     let replies = link.call_all(&commands)?;
-    let refused = commands.iter().zip(&replies).find(|(_, reply)| reply.error().is_some());
+    // A change that a shard has committed takes effect even if nodes.conf is slow to be saved.
+    let is_refusal = |error: &[u8]| !error.starts_with(b"ERR The change is committed");
+    let refused = commands.iter().zip(&replies).find(|(_, it)| it.error().is_some_and(is_refusal));
     match refused {
         Some((command, reply)) => Err(link.refusal(command, reply.error().unwrap_or_default())),
         None => Ok(()),

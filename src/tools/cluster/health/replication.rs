@@ -143,7 +143,7 @@ impl Cluster<'_> {
             "" | "none" => return None,
             "no-election-quorum" => Finding::error(
                 format!("the shard of {name} waits for votes and serves no keys: {reason}"),
-                remedy,
+                format!("{remedy}; `fix --give-up-lost` chooses that node"),
             ),
             "no-write-quorum" | "too-few-replicas" | "members-lost" | "replacing" => {
                 Finding::error(format!("{name} cannot take writes: {reason}"), remedy)
@@ -197,6 +197,12 @@ impl Cluster<'_> {
         }
         let required = |name| status.setting(name).and_then(|text| text.parse().ok()).unwrap_or(0);
         let acks = info.number("shard_acks_needed").max(required("min-replicas-to-ack"));
+        if acks == 0 && status.setting("linearizable-reads") == Some("yes") {
+            return Some(Finding::error(
+                format!("{name} refuses reads: linearizable-reads needs min-replicas-to-ack"),
+                "set min-replicas-to-ack, or run CONFIG SET linearizable-reads no",
+            ));
+        }
         let good = info.text("min_slaves_good_slaves").parse::<u64>().ok();
         for (setting, needed, available) in [
             ("min-replicas-to-ack", acks, Some(info.number("connected_slaves"))),

@@ -1,0 +1,72 @@
+//! The part of `fix --give-up-lost` for a shard whose primary runs, but which has too few intact
+//! members to elect one.
+
+use super::{Line, print_steps};
+use crate::tools::cluster::error::ToolError;
+use crate::tools::cluster::member::Member;
+use crate::tools::cluster::operation::{Operation, RUN_AGAIN};
+use crate::tools::cluster::status::Info;
+use crate::tools::cluster::topology::Topology;
+use crate::tools::cluster::{Session, ranges};
+
+/// The most up-to-date node of the shard of `primary`, if that shard can elect none.
+fn forced_leader<'a>(
+    session: &Session,
+    topology: &'a Topology,
+    primary: &'a Member,
+) -> Option<&'a Member> {
+    let fetch = |node: &'a Member| Some((node, Info::fetch(&node.address, &session.login).ok()?));
+    fetch(primary).filter(|(_, info)| info.text("shard_promise") == "waiting")?;
+    // The primary comes last, so that it wins a tie.
+    let shard = topology.replicas(primary.id).chain([primary]);
+    let nodes: Vec<(&Member, Info)> = shard.map(fetch).collect::<Option<_>>()?;
+    let is_intact = |info: &Info| info.number("shard_whole") == 1;
+    let has_quorum = |info: &Info| {
+        let voters =
+            nodes.iter().filter(|(node, own)| is_intact(own) && info.lists_member(node.id));
+        let needed =
+            (info.members().count() as u64).saturating_sub(info.number("shard_acks_needed"));
+        is_intact(info) && voters.count() as u64 >= needed
+    };
+    if nodes.iter().any(|(_, info)| info.is_loading() || has_quorum(info)) {
+        return None;
+    }
+    nodes.iter().max_by_key(|(_, info)| (is_intact(info), info.offset())).map(|(node, _)| *node)
+}
+
+/// Forces a failover in each such shard, after asking. Returns the steps.
+///
+/// # Errors
+/// If the user declines, or a node refuses or does not become primary.
+pub(super) fn force_leaders(
+    session: &Session,
+    topology: &Topology,
+    is_dry_run: bool,
+) -> Result<Vec<Line>, ToolError> {
+    let (mut leaders, mut lines) = (Vec::new(), Vec::new());
+    for primary in topology.primaries() {
+        let Some(leader) = forced_leader(session, topology, primary) else { continue };
+        let what = "leads its shard WITHOUT a quorum (GIVE-UP-DATA)".to_owned();
+        lines.push(Line { node: leader.name(), what, slots: ranges::show_short(&primary.slots) });
+        leaders.push(&leader.address);
+    }
+    print_steps(session, &lines);
+    if lines.is_empty() || is_dry_run {
+        return Ok(lines);
+    }
+    session.show.confirm("Force these failovers, which may lose acknowledged writes?")?;
+    Operation::run(session, RUN_AGAIN, |operation| {
+        for &address in &leaders {
+            session.link(address)?.ask(&["CLUSTER", "FAILOVER", "GIVE-UP-DATA"])?;
+            operation.record(format!("sent CLUSTER FAILOVER GIVE-UP-DATA to {address}"));
+            operation.wait_until(&format!("{address} to lead its shard"), || {
+                let info = Info::fetch(address, &session.login);
+                let leads =
+                    |info: Info| !info.is_replica() && info.text("shard_promise") != "waiting";
+                (!info.is_ok_and(leads)).then(|| "it has not been promoted".to_owned())
+            })?;
+        }
+        Ok(())
+    })?;
+    Ok(lines)
+}
