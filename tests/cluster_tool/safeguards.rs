@@ -119,13 +119,15 @@ fn slots_released_to_a_lost_shard_are_taken_back_only_on_request() {
     let (mut cluster, mut spare) = guaranteed_cluster();
     let (entry, target) = (address(&cluster.nodes[0]), id(&cluster.nodes[1]));
     ok(&cluster.nodes[0], "SET {b} kept");
-    // Without its replica, the target cannot commit its decision.
-    spare.nodes[1].kill();
+    // The source sends no grant until its replica has the release.
+    spare.nodes[0].pause();
     ok(&cluster.nodes[0], &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {target}"));
     eventually("the source has released the slot", || {
         cluster.nodes[0].client().run("CLUSTER INFO").text().contains("cluster_slots_released")
     });
+    spare.nodes[1].kill();
     cluster.nodes[1].kill();
+    spare.nodes[0].resume();
     fails(&["check", &entry], 3, "slots 3300 of");
     eventually("the tool asks before it gives up the transfer", || {
         let run = run(&["fix", &entry, "--give-up-lost"]);
