@@ -124,9 +124,13 @@ impl Machine {
 
     pub(super) fn end_manual_failover(&mut self) {
         if self.manual.replica.is_some() {
-            info!("manual failover ended: clients unpaused");
-            self.outbox.push(Action::ResumeWrites);
+            self.resume_writes();
         }
         self.manual = ManualFailover::default();
+    }
+
+    pub(super) fn resume_writes(&mut self) {
+        info!("manual failover ended: clients unpaused");
+        self.outbox.push(Action::ResumeWrites);
     }
 }

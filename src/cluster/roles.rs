@@ -2,7 +2,6 @@
 
 use tracing::info;
 
-use super::failover::ManualFailover;
 use super::flags::NodeFlags;
 use super::frame::Header;
 use super::io::Action;
@@ -133,8 +132,7 @@ impl Machine {
         self.attach(me, Some(primary));
         self.table.migrating = migrating;
         self.close_settled_slots();
-        self.end_manual_failover();
-        self.manual = ManualFailover::default();
+        let was_paused = std::mem::take(&mut self.manual).replica.is_some();
         self.end_takeover_wait();
         self.cancel_move();
         self.persisted.discard_pending_claim();
@@ -143,6 +141,10 @@ impl Machine {
         self.pending.state = true;
         self.tick_member_now();
         self.replicate_from(primary);
+        if was_paused {
+            // Only now: a log that grew on this node as primary would rule out a partial resync.
+            self.resume_writes();
+        }
         self.send_pongs(|_| true); // the next pings may be far off
     }
 

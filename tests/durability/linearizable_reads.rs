@@ -1,7 +1,8 @@
-//! Confirmed replies in a real cluster.
+//! Confirmed replies on real servers.
 
 use support::{encode, eventually};
 
+use crate::Pair;
 use crate::cluster::{Cluster, ask, info};
 
 #[test]
@@ -56,4 +57,55 @@ fn deposed_or_isolated_primary_reports_no_state() {
     assert!(reader.run("READONLY").is_ok());
     eventually("a replica serves reads", || reader.run("GET k").to_string().contains("new"));
     assert_eq!(ask(&cluster, &["GET", "k"]).text(), "new");
+}
+
+#[test]
+fn demoted_server_refuses_scripts_and_transactions_that_may_write() {
+    let pair = Pair::start(&["--min-replicas-to-ack", "1", "--linearizable-reads", "yes"]);
+    let (mut script, mut transaction) = (pair.primary.client(), pair.primary.client());
+    assert!(script.run("PING").text() == "PONG" && transaction.run("WATCH k").is_ok());
+    assert!(pair.replica.client().run("REPLICAOF NO ONE").is_ok());
+    let demote = format!("REPLICAOF 127.0.0.1 {}", pair.replica.port());
+    assert!(pair.primary.client().run(&demote).is_ok());
+    eventually("the old primary is in sync", || info(&pair.primary, "master_link_status") == "up");
+    assert!(transaction.run("MULTI").is_ok() && !transaction.run("GET k").is_error());
+    let read = ["EVAL", "return redis.call('EXISTS', KEYS[1])", "1", "k"];
+    let replies = [script.call(&read), transaction.run("EXEC")].map(|reply| reply.to_string());
+    assert!(replies.iter().all(|reply| reply.contains("TRYAGAIN")), "{replies:?}");
+    assert_eq!(pair.primary.client().call(&read).int(), 0, "a new connection reads a replica");
+}
+
+#[test]
+fn aborted_manual_failover_confirms_the_replies_that_waited() {
+    let directives =
+        "--min-replicas-to-ack 1 --min-replicas-ack-timeout 0 --repl-ping-replica-period 3600";
+    let Pair { primary, replica } = Pair::start(&directives.split(' ').collect::<Vec<_>>());
+    // A PING would serve as a barrier.
+    eventually("the first PING is sent", || info(&primary, "master_repl_offset") != "0");
+    let (mut admin, mut client) = (primary.client(), primary.client());
+    assert!(client.run("SET k v").is_ok() && client.run("WATCH k").is_ok());
+    assert!(client.run("MULTI").is_ok() && !client.run("GET k").is_error());
+    replica.pause();
+    assert!(admin.run("FAILOVER").is_ok());
+    client.send(&encode(&["EXEC"])).expect("the socket is open");
+    eventually("EXEC has run", || admin.run("INFO commandstats").text().contains("cmdstat_exec"));
+    assert!(admin.run("FAILOVER ABORT").is_ok());
+    replica.resume();
+    assert!(!client.read().expect("a reply").is_error());
+}
+
+/// A barrier at the end of the pause would make the old primary's log diverge.
+#[test]
+fn completed_manual_failover_needs_no_full_sync() {
+    let cluster = Cluster::start(&["--cluster-node-timeout", "3000"]);
+    cluster.wait_until_guaranteed();
+    ask(&cluster, &["SET", "k", "v"]);
+    let (old, new) = (&cluster.shard[0], &cluster.shard[1]);
+    eventually("the replica knows all voters", || {
+        new.client().run("CLUSTER INFO").text().contains("cluster_state:ok")
+    });
+    assert!(new.client().run("CLUSTER FAILOVER").is_ok());
+    eventually("the old primary is in sync", || info(old, "master_link_status") == "up");
+    let stats = new.client().run("INFO stats").text();
+    assert!(stats.contains("sync_full:0"), "{stats}");
 }

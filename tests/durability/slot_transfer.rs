@@ -24,12 +24,20 @@ fn cluster_info(node: &TestServer) -> String {
 
 /// A cluster with a key in slot 0, and a new shard of three that has no slots.
 fn two_shards() -> (Cluster, Vec<TestServer>) {
-    let cluster = Cluster::start(&[]);
-    let directives = member_directives(&[]);
+    add_shard(Cluster::start(&[]), &[])
+}
+
+/// As [`two_shards`], for this cluster and with more directives for the new shard.
+pub fn add_shard(cluster: Cluster, more: &[&str]) -> (Cluster, Vec<TestServer>) {
+    let directives = member_directives(more);
     let directives: Vec<&str> = directives.iter().map(String::as_str).collect();
     let new: Vec<TestServer> = (0..3).map(|_| TestServer::start(&directives)).collect();
     for node in &new {
-        expect_ok(node, &format!("CLUSTER MEET 127.0.0.1 {}", cluster.shard[0].port()));
+        // A handshake may time out on a loaded machine.
+        eventually("the cluster knows the new node", || {
+            expect_ok(node, &format!("CLUSTER MEET 127.0.0.1 {}", cluster.shard[0].port()));
+            cluster.shard[0].client().run("CLUSTER NODES").text().contains(&id(node))
+        });
     }
     let replicate = format!("CLUSTER REPLICATE {}", id(&new[0]));
     for replica in &new[1..] {

@@ -61,11 +61,14 @@ pub fn admit_read(
     asked: AdmissionRequest<'_>,
     keys: &[Key<'_>],
 ) -> Result<(), Refusal> {
-    if cx.client.is_trusted() || ReplyKind::of(cx, asked) != ReplyKind::Read {
+    if cx.client.is_trusted() {
         return Ok(());
     }
-    if cx.conditions.contains(Condition::REPLICA) {
-        return admit_on_replica(cx, keys);
+    match (ReplyKind::of(cx, asked), cx.conditions.contains(Condition::REPLICA)) {
+        (ReplyKind::Other, _) | (ReplyKind::Write, false) => return Ok(()),
+        // A replica confirms nothing, and runs a script or an EXEC that turns out only to read.
+        (ReplyKind::Read | ReplyKind::Write, true) => return admit_on_replica(cx, keys),
+        (ReplyKind::Read, false) => {}
     }
     // Cluster tools count the keys of a new node, which has no guarantee yet.
     if keys.is_empty() && cx.view.is_some_and(|view| !Slot::all().any(|slot| view.is_mine(slot))) {
@@ -94,7 +97,7 @@ pub fn admit_read(
     Ok(())
 }
 
-/// Refuses the reads of a client that takes this replica for the primary.
+/// Refuses the requests of a client that takes this replica for the primary.
 fn admit_on_replica(cx: &mut Ctx<'_>, keys: &[Key<'_>]) -> Result<(), Refusal> {
     let expects_primary = match cx.view {
         // Routing has accepted the keys, because the view is ahead of or behind the role.

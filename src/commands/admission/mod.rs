@@ -171,7 +171,11 @@ pub fn under_locks(
 #[cold]
 fn examine(cx: &mut Ctx<'_>, asked: AdmissionRequest<'_>, keys: &[Key<'_>]) -> Result<(), Refusal> {
     let runs_scripts = asked.flags.contains(Flags::NO_MANDATORY_KEYS);
-    let flags = if runs_scripts { flags_with_scripts(cx, asked) } else { asked.flags };
+    let mut flags = if runs_scripts { flags_with_scripts(cx, asked) } else { asked.flags };
+    // A queued MIGRATE must not exempt the rest of its transaction from the checks of an open slot.
+    if cx.settings.min_replicas_to_ack > 0 && asked.command.spec.plan == Plan::Transaction {
+        flags.remove(Flags::MIGRATES);
+    }
     routing::check(cx, flags, keys).map_err(Refusal::Redirect)?;
     node_state::check(cx, asked.command, flags)?;
     if cx.conditions.contains(Condition::SLOTS_PAUSED) && !cx.client.is_trusted() {

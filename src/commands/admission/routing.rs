@@ -18,6 +18,9 @@ use crate::state::conditions::Condition;
 const UNRESOLVED: CmdError = CmdError::text(
     "TRYAGAIN The migration of this key was interrupted, and its target has not answered yet",
 );
+const EXPIRY_PAUSED: CmdError = CmdError::text(
+    "TRYAGAIN This key of a migrating slot has expired, and cannot be deleted during a pause",
+);
 
 /// Checks that this node serves a request with these flags and keys.
 ///
@@ -65,12 +68,35 @@ fn check_in(view: &ClusterView, cx: &mut Ctx<'_>, flags: Flags, keys: &[Key<'_>]
     let client = client_routing(cx);
     let slots = keys.iter().map(|key| key.slot);
     let db = &mut cx.db;
-    decide(view, slots, routing_flags(flags), client, || key_presence(db, keys)).map_err(
-        |refusal| {
-            cx.effects.redirected = matches!(refusal, Refusal::Ask { .. });
-            CmdError::owned(refusal.to_string())
-        },
-    )
+    let decision = decide(view, slots, routing_flags(flags), client, || key_presence(db, keys));
+    let Err(refusal) = decision else { return Ok(()) };
+    let is_ask = matches!(refusal, Refusal::Ask { .. });
+    if is_ask && cx.settings.min_replicas_to_ack > 0 && view.my_primary.is_none() {
+        delete_expired(cx, keys)?;
+    }
+    cx.effects.redirected = is_ask;
+    Err(CmdError::owned(refusal.to_string()))
+}
+
+/// Deletes the expired ones among keys that are about to get ASK, so that the redirect's
+/// confirmation covers the deletion. A successor would revoke the target's value of a key that it
+/// still stores.
+fn delete_expired(cx: &mut Ctx<'_>, keys: &[Key<'_>]) -> CmdResult<()> {
+    for key in keys {
+        cx.db.exists(key);
+    }
+    cx.report_side_effects();
+    let is_stored = keys.iter().any(|key| cx.db.expiry_of(key).is_some());
+    if is_stored { Err(EXPIRY_PAUSED) } else { Ok(()) }
+}
+
+/// Refuses unresolved keys, for a MIGRATE that removes keys without resolving their slot.
+///
+/// # Errors
+/// TRYAGAIN.
+pub fn check_resolved(cx: &Ctx<'_>, keys: &[Key<'_>]) -> CmdResult<()> {
+    let is_refused = cx.view.is_some_and(|view| is_unresolved(view, cx, Flags::WRITE, keys));
+    if is_refused { Err(UNRESOLVED) } else { Ok(()) }
 }
 
 /// Whether the target of an interrupted MIGRATE may have a copy of one of the keys.

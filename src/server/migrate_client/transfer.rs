@@ -10,6 +10,7 @@ use super::{Connection, ConnectionPool, converse, failed};
 use crate::base::{Millis, Slot};
 use crate::cluster::key_transfers::Unresolved;
 use crate::cluster::state::State;
+use crate::cluster::view::ViewNode;
 use crate::keyspace::LockedSlots;
 use crate::resp::client::encode_command;
 use crate::state::conditions::Condition;
@@ -64,6 +65,12 @@ fn key_in(slot: Slot) -> Vec<u8> {
     number.unwrap_or_default().to_string().into_bytes()
 }
 
+/// The current primary of a MIGRATING slot's target.
+fn target_of(server: &Server, slot: Slot) -> Option<ViewNode> {
+    let view = server.cluster.as_ref()?.load();
+    view.migrating_to(slot).map(|index| view.node(index).clone())
+}
+
 /// The unresolved keys, by database.
 fn list_keys(server: &Server, slot: Slot, unresolved: &Unresolved) -> Vec<(u8, Vec<Vec<u8>>)> {
     if let Unresolved::Keys { db, keys } = unresolved {
@@ -91,8 +98,8 @@ impl ConnectionPool {
     ) -> MigrateOutcome {
         let KeyBatch { key, mut requests } = batch;
         let (slot, tenure) = (Slot::of(&key), server.durability.tenure());
-        let fenced =
-            self.resolve(server, to, &key).and_then(|()| self.fence(server, to, &key, tenure));
+        let resolved = self.resolve(server, &key, to.auth, to.timeout);
+        let fenced = resolved.and_then(|()| self.fence(server, to, &key, tenure));
         let Fenced { mut connection, holds_fence } = match fenced {
             Ok(fenced) => fenced,
             Err(failure) => return failed(failure),
@@ -142,8 +149,14 @@ impl ConnectionPool {
     }
 
     /// Revokes the target's copies of the unresolved keys in the slot of `key`, and serves those
-    /// keys again.
-    fn resolve(&self, server: &Server, to: MigrateTarget<'_>, key: &[u8]) -> Result<(), Failure> {
+    /// keys again. The target is the node that ASK names, whichever server a MIGRATE names.
+    fn resolve(
+        &self,
+        server: &Server,
+        key: &[u8],
+        auth: Option<(Option<&[u8]>, &[u8])>,
+        timeout: Millis,
+    ) -> Result<(), Failure> {
         let slot = Slot::of(key);
         if server.unresolved_keys(slot).is_none() {
             return Ok(());
@@ -153,6 +166,11 @@ impl ConnectionPool {
         if server.unresolved_keys(slot).is_none() {
             return Ok(());
         }
+        let Some(target) = target_of(server, slot) else { return Ok(()) };
+        let is_tls = server.settings().tls_cluster;
+        let port = target.client_port(is_tls).to_string();
+        let (host, port) = (target.ip.as_bytes(), port.as_bytes());
+        let to = MigrateTarget { host, port, is_tls, db: 0, auth, timeout };
         let Fenced { mut connection, holds_fence } = self.fence(server, to, key, tenure)?;
         // Read under the fence, in case an operator has started the migration again meanwhile.
         let Some(unresolved) = server.unresolved_keys(slot) else { return Ok(()) };
@@ -181,9 +199,9 @@ impl ConnectionPool {
 
     /// Makes one attempt to resolve a slot with its target's current primary.
     pub(super) fn resolve_in_background(&self, server: &Server, slot: Slot) {
-        let Some(view) = server.cluster.as_ref().map(|view| view.load_full()) else { return };
-        let Some(target) = view.migrating_to(slot).map(|index| view.node(index)) else { return };
-        if view.state != State::Ok || server.conditions.load().intersects(Condition::WRITES_WAIT) {
+        let Some(target) = target_of(server, slot) else { return };
+        let is_up = server.cluster.as_ref().is_some_and(|view| view.load().state == State::Ok);
+        if !is_up || server.conditions.load().intersects(Condition::WRITES_WAIT) {
             return;
         }
         let settings = server.settings();
@@ -191,22 +209,13 @@ impl ConnectionPool {
         let present = |text: &Option<Vec<u8>>| text.clone().filter(|text| !text.is_empty());
         let credentials =
             given.or_else(|| Some((present(&settings.masteruser), present(&settings.masterauth)?)));
-        let port = target.client_port(settings.tls_cluster).to_string();
-        let to = MigrateTarget {
-            host: target.ip.as_bytes(),
-            port: port.as_bytes(),
-            is_tls: settings.tls_cluster,
-            db: 0,
-            auth: credentials.as_ref().map(|(user, password)| (user.as_deref(), &password[..])),
-            timeout: RESOLUTION_TIMEOUT,
-        };
+        let auth = credentials.as_ref().map(|(user, password)| (user.as_deref(), &password[..]));
         let key = match server.unresolved_keys(slot) {
             Some(Unresolved::Keys { keys, .. }) => keys.first().cloned(),
             _ => None,
         };
-        let Err(failure) = self.resolve(server, to, &key.unwrap_or_else(|| key_in(slot))) else {
-            return;
-        };
+        let key = key.unwrap_or_else(|| key_in(slot));
+        let Err(failure) = self.resolve(server, &key, auth, RESOLUTION_TIMEOUT) else { return };
         if self.resolver.logged.lock().insert(slot, failure.clone()).as_ref() != Some(&failure) {
             tracing::warn!(
                 %slot,

@@ -94,7 +94,7 @@ pub(super) fn promote(server: &Server, name: ReplId, client: Option<&str>) {
 
 /// Resumes paused writes.
 pub(super) fn release_writes(server: &Server) {
-    server.conditions.set(Condition::MANUAL_FAILOVER, false);
+    server.end_manual_failover();
     server.clients.all().iter().for_each(|client| client.post(Mail::Wake));
 }
 

@@ -6,7 +6,8 @@ use crate::state::conditions::Condition;
 
 impl Server {
     /// Makes the replicas acknowledge `offset` now. One byte beyond the log's end appends a
-    /// barrier. During a manual failover the log must not grow, and the last barrier covers it.
+    /// barrier. During a manual failover the log must not grow: the last barrier covers earlier
+    /// commands, and [`Server::end_manual_failover`] covers later ones.
     pub fn request_ack(&self, offset: u64) {
         if !self.conditions.load().contains(Condition::MANUAL_FAILOVER) {
             self.log.request_ack(offset);
@@ -16,6 +17,22 @@ impl Server {
     /// Appends a barrier for all commands that ran before a manual failover. Call it under the
     /// exclusive lock.
     pub fn append_last_barrier(&self) {
+        self.append_barrier();
+    }
+
+    /// Lets the log grow again. If this node is still the primary, appends a barrier for the
+    /// replies that have started to wait during the failover.
+    pub fn end_manual_failover(&self) {
+        let conditions = self.conditions.load();
+        self.conditions.set(Condition::MANUAL_FAILOVER, false);
+        if conditions.contains(Condition::MANUAL_FAILOVER)
+            && !conditions.contains(Condition::REPLICA)
+        {
+            self.append_barrier();
+        }
+    }
+
+    fn append_barrier(&self) {
         if self.settings.load().min_replicas_to_ack > 0 {
             self.log.request_ack(self.log.end() + 1);
         }

@@ -7,8 +7,11 @@
 
 pub(super) mod fencing;
 
+use std::collections::BTreeSet;
+
 use crate::base::Millis;
 use crate::base::number::parse_i64;
+use crate::commands::admission::routing;
 use crate::commands::keys::Found;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::Key;
@@ -170,23 +173,32 @@ fn migrate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     } else {
         keys.push(only.key()?);
     }
+    // Redirected clients find a key on the target only if it leaves, and keeps its database.
+    let is_fenced = cx.settings.min_replicas_to_ack > 0
+        && !options.copy
+        && db == i64::from(cx.client.db)
+        && cx
+            .view
+            .zip(keys.first())
+            .is_some_and(|(view, key)| view.migrating_to(key.slot).is_some());
+    if is_fenced {
+        // A key sent twice could be both deleted here and revoked on the target.
+        let mut seen = BTreeSet::new();
+        keys.retain(|key| seen.insert(key.bytes));
+    } else if !options.copy {
+        routing::check_resolved(cx, &keys)?;
+    }
     let (keys, requests) = pack(cx, keys, options.replace);
     if keys.is_empty() {
         return Ok(Reply::Simple("NOKEY"));
     }
     let (is_tls, timeout) = (cx.settings.tls_cluster, timeout.unwrap_or(TIMEOUT));
     let to = MigrateTarget { host, port, is_tls, db, auth: options.auth, timeout };
-    let slot = keys[0].slot;
-    // Redirected clients find a key on the target only if it leaves, and keeps its database.
-    let is_fenced = cx.settings.min_replicas_to_ack > 0
-        && !options.copy
-        && db == i64::from(cx.client.db)
-        && cx.view.is_some_and(|view| view.migrating_to(slot).is_some());
     let outcome = deliver(cx, to, requests, is_fenced.then(|| keys[0].bytes.to_vec()));
     if is_fenced {
         let unanswered = outcome.unanswered.iter().filter_map(|index| keys.get(*index));
         let names = unanswered.map(|key| key.bytes.to_vec()).collect();
-        cx.server.key_transfers.lock().leave_unresolved(slot, cx.client.db, names);
+        cx.server.key_transfers.lock().leave_unresolved(keys[0].slot, cx.client.db, names);
     }
     let mut removal: Vec<&[u8]> = Vec::with_capacity(keys.len() + 1);
     removal.push(b"DEL");
