@@ -155,7 +155,10 @@ impl Server {
                 let primary = Some(hosts.place(host).expect("a host of this world"));
                 self.primary_host = Some((*host).to_owned());
                 if let Some(data) = self.data.as_mut().filter(|_| self.follows != primary) {
-                    data.store.notify(MemberEvent::PrimaryNamed);
+                    // A sentinel can't take a member out of its group.
+                    if data.store.member.report().and_then(|report| report.group).is_none() {
+                        data.store.notify(MemberEvent::PrimaryNamed);
+                    }
                     data.set_primary(primary);
                 }
                 self.follows = primary;
