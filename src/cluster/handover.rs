@@ -39,8 +39,12 @@ pub struct ReplicaLink {
 #[derive(Clone, Debug, Default)]
 pub struct Observation {
     pub serves_slots: bool,
-    /// See [`Machine::possible_successors`].
+    /// This node's replicas that are reachable and allowed to fail over.
     pub successors: Vec<NodeId>,
+    /// The nodes with `cluster-replica-no-failover`.
+    pub unwilling: Vec<NodeId>,
+    /// The nodes that have the role of a primary and are not marked FAIL.
+    pub primaries: Vec<NodeId>,
     pub links: Vec<ReplicaLink>,
     /// The number of MOVED replies so far.
     pub redirects: u64,
@@ -81,6 +85,8 @@ impl Handover {
     }
 
     pub fn step(&mut self, now: Millis, seen: &Observation) -> Step {
+        // A replica that has won announces its role at once, and its slots only after a save.
+        let has_won = seen.primaries.iter().any(|id| self.attempts.contains_key(id));
         match &mut self.phase {
             Phase::Draining { redirects, quiet_at, until } => {
                 if std::mem::replace(redirects, seen.redirects) != seen.redirects {
@@ -95,10 +101,11 @@ impl Handover {
                 Step::Wait
             }
             Phase::Asked { replica, until }
-                if now < *until && seen.successors.contains(replica) =>
+                if now < *until && (has_won || seen.successors.contains(replica)) =>
             {
                 Step::Wait
             }
+            _ if has_won && now < self.deadline => Step::Wait,
             Phase::Asked { .. } | Phase::Choosing => self.choose(now, seen),
         }
     }
@@ -134,7 +141,11 @@ impl Handover {
         let is_syncing = online().filter(is_successor).count() < seen.successors.len();
         // A replica that has won closes its link, and announces its slots only after a save.
         let may_have_won = seen.successors.iter().any(|id| self.attempts.contains_key(id));
-        if has_time && (is_syncing || may_have_won) {
+        // The bus may learn of a restarted replica seconds after its replication link is up.
+        let mut linked = seen.links.iter().filter_map(|link| link.node);
+        let is_rejoining =
+            linked.any(|id| !seen.successors.contains(&id) && !seen.unwilling.contains(&id));
+        if has_time && (is_syncing || may_have_won || is_rejoining) {
             return Step::Wait;
         }
         warn!("failover on shutdown failed: no replica can take over");
@@ -144,14 +155,26 @@ impl Handover {
 
 impl Machine {
     /// This node's replicas that are reachable and allowed to fail over.
-    #[must_use]
-    pub fn possible_successors(&self) -> Vec<NodeId> {
+    fn possible_successors(&self) -> Vec<NodeId> {
         let replicas = self.table.iter().filter(|node| node.primary == Some(self.my_id()));
         replicas
             .filter(|node| node.outbound.is_some())
             .filter(|node| !node.has(NodeFlags::FAILING | NodeFlags::NOFAILOVER))
             .map(|node| node.id)
             .collect()
+    }
+
+    /// The bus's part of an [`Observation`].
+    #[must_use]
+    pub fn observe_handover(&self) -> Observation {
+        let flagged = |flag: NodeFlags| self.table.iter().filter(move |node| node.has(flag));
+        let primaries = flagged(NodeFlags::PRIMARY).filter(|node| !node.has(NodeFlags::FAIL));
+        Observation {
+            successors: self.possible_successors(),
+            unwilling: flagged(NodeFlags::NOFAILOVER).map(|node| node.id).collect(),
+            primaries: primaries.map(|node| node.id).collect(),
+            ..Observation::default()
+        }
     }
 
     /// Asks a redpoll replica to start a manual failover.
@@ -194,7 +217,7 @@ mod tests {
 
     fn primary(links: &[ReplicaLink]) -> Observation {
         let successors = ["a", "b"].map(id)[..links.len()].to_vec();
-        Observation { serves_slots: true, successors, links: links.to_vec(), redirects: 0 }
+        Observation { serves_slots: true, successors, links: links.to_vec(), ..Default::default() }
     }
 
     fn first_step(deadline: u64, seen: &Observation) -> Step {
@@ -224,6 +247,33 @@ mod tests {
         let older = ReplicaLink { node: None, ..link("a", 0) };
         assert_eq!(first_step(1, &primary(&[older])), Step::Done);
         assert_eq!(first_step(0, &primary(&[link("a", 0)])), Step::AskOnBus(id("a")));
+    }
+
+    #[test]
+    fn primary_waits_for_a_connected_replica_that_the_bus_does_not_list_yet() {
+        let listed = primary(&[link("a", 0)]);
+        let unlisted = Observation { successors: Vec::new(), ..listed.clone() };
+        let mut handover = Handover::new(Millis(1_000));
+        assert_eq!(handover.step(Millis::ZERO, &unlisted), Step::Wait);
+        assert_eq!(handover.step(Millis(999), &listed), Step::AskOnBus(id("a")));
+        assert_eq!(first_step(0, &unlisted), Step::Done);
+        assert_eq!(
+            first_step(1, &Observation { unwilling: vec![id("a")], ..unlisted }),
+            Step::Done
+        );
+    }
+
+    #[test]
+    fn primary_waits_for_the_slot_claim_of_a_promoted_replica() {
+        let both = primary(&[link("a", 2), link("b", 1)]);
+        for successors in [vec![], vec![id("b")]] {
+            let mut handover = Handover::new(Millis(10_000));
+            assert_eq!(handover.step(Millis::ZERO, &both), Step::AskOnBus(id("a")));
+            let links = both.links[1..][..successors.len()].to_vec();
+            let won = Observation { successors, links, primaries: vec![id("a")], ..both.clone() };
+            let steps = [100, 9_999, 10_000].map(|at| handover.step(Millis(at), &won));
+            assert_eq!(steps, [Step::Wait, Step::Wait, Step::Done]);
+        }
     }
 
     #[test]

@@ -114,3 +114,53 @@ fn primary_serves_writes_while_it_waits_for_a_successor_and_can_abort() {
     shut_down(&mut primaries[0], &["FAILOVER"]);
     assert!(primaries[0].log().contains("no replica can take over"));
 }
+
+#[test]
+fn blocked_clients_are_redirected_in_every_failover() {
+    const BLOCKING: [&str; 4] = [
+        "BLPOP {b}list 0",
+        "XREAD BLOCK 0 STREAMS {b}stream $",
+        "BZPOPMIN {b}zset 0",
+        "BLMOVE {b}from {b}to LEFT LEFT 0",
+    ];
+    let (primaries, replicas) = cluster(&[Redpoll], &[Redpoll]);
+    let (mut old, mut new) = (&primaries[0], &replicas[0]);
+    for _ in 0..3 {
+        let block = |line: &&str| {
+            let mut client = old.client();
+            client.send(format!("{line}\r\n").as_bytes()).expect("sent");
+            client
+        };
+        let blocked: Vec<_> = BLOCKING.iter().cycle().take(40).map(block).collect();
+        let info = |node: &TestServer| node.client().run("INFO").text();
+        eventually("all clients are blocked", || info(old).contains("blocked_clients:40"));
+        eventually("the replica is linked", || info(new).contains("master_link_status:up"));
+        // A manual failover gives up after five seconds.
+        eventually("the replica takes over", || {
+            new.client().run("CLUSTER FAILOVER");
+            support::until(std::time::Duration::from_secs(6), || is_primary(new))
+        });
+        for mut client in blocked {
+            let reply = client.read().expect("a reply").text();
+            assert_eq!(reply, format!("MOVED 3300 127.0.0.1:{}", new.port()));
+            assert_eq!(client.run("PING").text(), "PONG");
+        }
+        std::mem::swap(&mut old, &mut new);
+    }
+}
+
+#[test]
+fn successor_hands_back_as_soon_as_the_restarted_node_replicates() {
+    let (mut primaries, mut replicas) = cluster(&[Redpoll], &[Redpoll]);
+    let (old, new) = (&mut primaries[0], &mut replicas[0]);
+    for node in [&*old, &*new] {
+        assert!(node.client().run("CONFIG SET shutdown-timeout 100").is_ok());
+    }
+    shut_down(old, &["FAILOVER", "SAFE"]);
+    old.stop();
+    old.restart();
+    let is_online = || new.client().run("INFO replication").text().contains("state=online");
+    eventually("the restarted node replicates", is_online);
+    shut_down(new, &["FAILOVER", "SAFE"]);
+    eventually("the restarted node serves the key", || old.client().run("GET b").text() == "1");
+}

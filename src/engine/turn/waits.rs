@@ -42,7 +42,11 @@ impl Session {
         let now = worker.clock.time().0;
         let is_over = wait.deadline.is_some_and(|deadline| deadline <= now);
         let is_due = wait.waiter.retry.as_ref().is_some_and(|retry| retry.take_if_due(now));
-        let wakeup = wakeup.max(is_due.then_some(Wakeup::Recheck));
+        let wakeup = match wakeup.max(is_due.then_some(Wakeup::Recheck)) {
+            // In a cluster the client gets MOVED: now, or when the new view is published.
+            Some(Wakeup::Demoted) if worker.server.cluster.is_some() => Some(Wakeup::Recheck),
+            other => other,
+        };
         let outcome = match wakeup {
             Some(Wakeup::Unblock(true)) => Err(UNBLOCKED),
             Some(Wakeup::Demoted) => Err(DEMOTED),

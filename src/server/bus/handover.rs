@@ -46,9 +46,9 @@ impl Bus {
         let role = server.replication.lock();
         Observation {
             serves_slots: self.serves_slots(),
-            successors: self.machine.possible_successors(),
             links: role.replicas.values().filter(|replica| !replica.rdb_only).map(link).collect(),
             redirects: moved.map_or(0, |(_, count)| count),
+            ..self.machine.observe_handover()
         }
     }
 }
