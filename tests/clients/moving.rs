@@ -34,7 +34,9 @@ impl Application {
                 Err(error) => {
                     let is_aborted = error.kind() == ErrorKind::ExecAbortError;
                     let is_refused = error.is_cluster_error() || is_aborted;
-                    let may_ask_again = self.retries && is_refused;
+                    // A client that has missed a node's last redirects finds its port closed. This
+                    // crate reports that, although it has not sent the request.
+                    let may_ask_again = self.retries && is_refused || error.is_connection_refusal();
                     assert!(may_ask_again && Instant::now() < deadline, "{error:?}");
                 }
             }

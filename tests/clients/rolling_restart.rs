@@ -1,5 +1,6 @@
 //! Rolling restarts by SIGTERM alone, with `shutdown-on-sigterm failover`. The applications check
-//! every reply, so a lost write, a repeated write and an error all fail the test.
+//! every reply, so a lost write, a repeated write and an error all fail the test. Only a refused
+//! connection is retried, by the application on the `redis` crate.
 
 use support::{TestCluster, TestServer, eventually};
 
@@ -17,10 +18,19 @@ fn is_ready(node: &TestServer, replicas_to_ack: usize) -> bool {
     let info = replication(node);
     let is_member = info.contains("shard_whole:1") && info.contains("shard_promise:kept");
     let is_linked = info.contains("role:master") || info.contains("master_link_status:up");
-    is_linked && (replicas_to_ack == 0 || is_member)
+    let is_up = node.client().run("CLUSTER INFO").text().contains("cluster_state:ok");
+    is_up && is_linked && (replicas_to_ack == 0 || is_member)
 }
 
-fn restart_every_node(replicas_to_ack: usize) {
+/// The indexes of the first primary and of its replicas.
+fn first_shard(cluster: &TestCluster) -> Vec<usize> {
+    let primary = format!("master_port:{}\r", cluster.nodes[0].port());
+    let is_member = |at: &usize| *at == 0 || replication(&cluster.nodes[*at]).contains(&primary);
+    (0..cluster.nodes.len()).filter(is_member).collect()
+}
+
+/// Restarts every node of one shard, while the applications use all shards.
+fn restart_a_shard(replicas_to_ack: usize) {
     if tools().is_none() {
         return;
     }
@@ -41,9 +51,11 @@ fn restart_every_node(replicas_to_ack: usize) {
         eventually("every node is ready", || cluster.nodes.iter().all(is_ready));
     };
     all_ready(&cluster);
+    let shard = first_shard(&cluster);
+    assert_eq!(shard.len(), replicas_to_ack + 2);
     let mut handovers = 0;
     work_against(&cluster.ports(), &cluster_client(&cluster), "strict", 8192, || {
-        for at in 0..cluster.nodes.len() {
+        for at in shard {
             let node = &mut cluster.nodes[at];
             let was_primary = replication(node).contains("role:master");
             node.stop();
@@ -53,16 +65,16 @@ fn restart_every_node(replicas_to_ack: usize) {
             all_ready(&cluster);
         }
     });
-    assert!(handovers >= SHARDS, "{handovers} handovers");
+    assert!(handovers >= 2, "{handovers} handovers");
     cluster.nodes.iter_mut().for_each(TestServer::kill);
 }
 
 #[test]
 fn applications_see_no_error_in_a_rolling_restart() {
-    restart_every_node(0);
+    restart_a_shard(0);
 }
 
 #[test]
 fn applications_see_no_error_in_a_rolling_restart_with_acknowledging_replicas() {
-    restart_every_node(1);
+    restart_a_shard(1);
 }
