@@ -228,3 +228,45 @@ fn thirty_nodes_scroll_under_a_fixed_header() {
     assert!(!screen.update(Overview::default()), "a paused screen keeps its overview");
     assert!(screen.press(KeyCode::Char('q').into()).is_break());
 }
+
+#[test]
+fn hot_keys_include_the_key_with_the_most_traffic() {
+    let server = TestServer::start(&[]);
+    let mut client = server.client();
+    assert!(client.run("HOTKEYS START METRICS 2 CPU NET COUNT 30").is_ok());
+    assert!(client.call(&["SET", "large", &"x".repeat(20_000)]).is_ok());
+    let writes: Vec<String> = (0..1000).map(|n| format!("SET small{} 1\r\n", n % 25)).collect();
+    client.send(writes.concat().as_bytes()).expect("sent");
+    assert!(writes.iter().all(|_| client.read().expect("a reply").is_ok()));
+    let overview = Top::start(&server, &[]).sees("hot keys", |it| !it.hot_keys.items.is_empty());
+    let keys: Vec<&str> = overview.hot_keys.items.iter().map(|it| it.key.as_str()).collect();
+    assert!(keys.len() == 20 && keys[..4].contains(&"large"), "{keys:?}");
+}
+
+#[test]
+fn large_request_is_listed_once_for_its_shard() {
+    let cluster = cluster_with_replica(Kind::Redpoll, 1);
+    let [primary, replica] = [0, 1].map(|index| &cluster.nodes[index]);
+    cluster.nodes.iter().for_each(|it| run(it, "CONFIG SET commandlog-request-larger-than 5000"));
+    let large = "x".repeat(6000);
+    run(primary, &format!("SET b {large}"));
+    run(replica, &format!("ECHO {large}"));
+    let logged = || replica.client().run("COMMANDLOG LEN large-request").int();
+    eventually("the replica has logged both", || logged() == 2);
+    let overview = Top::start(primary, &[]).sees("the logs of both nodes", |it| {
+        let has = |node| it.large_requests.items.iter().any(|entry| entry.node == address(node));
+        has(primary) && has(replica)
+    });
+    assert_eq!(overview.large_requests.items.len(), 2, "{:?}", overview.large_requests.items);
+}
+
+#[test]
+fn denied_slot_statistics_count_once_in_the_acl_log() {
+    let cluster = TestCluster::start(1);
+    let server = &cluster.nodes[0];
+    run(server, "ACL SETUSER low on >pw +@all -cluster|slot-stats");
+    Top::start(server, &["--user", "low", "-a", "pw"]).sees("3 rounds", |it| it.history.len() > 2);
+    let log = server.client().run("ACL LOG");
+    let counts: Vec<i64> = log.items().iter().map(|entry| entry.items()[1].int()).collect();
+    assert_eq!(counts, [1], "{log}");
+}

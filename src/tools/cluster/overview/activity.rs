@@ -161,8 +161,10 @@ impl FailoverLog {
     }
 }
 
-/// The newest entries of SLOWLOG or of a COMMANDLOG, without the collector's own queries.
+/// The newest entries of SLOWLOG or of a COMMANDLOG, without the collector's own queries. A large
+/// request is listed only for the node that got it from a client, not for its replicas.
 pub(super) fn commands(subjects: &[Subject<'_>], query: Query) -> Section<LoggedCommand> {
+    let nodes: BTreeSet<String> = subjects.iter().map(|subject| subject.name()).collect();
     let mut entries = Vec::new();
     for (node, log) in replies(subjects, query) {
         for entry in log.items().unwrap_or_default() {
@@ -170,7 +172,9 @@ pub(super) fn commands(subjects: &[Subject<'_>], query: Query) -> Section<Logged
             let args = args.items().unwrap_or_default();
             let is_own = name.text() == Some(CLIENT_NAME.as_bytes())
                 && args.first().is_some_and(|command| is_overhead(&lossy(command)));
-            if let Some(rank) = unsigned(time).zip(unsigned(value)).filter(|_| !is_own) {
+            let is_replicated = query == Query::LargeRequests && nodes.contains(&lossy(client));
+            let rank = unsigned(time).zip(unsigned(value));
+            if let Some(rank) = rank.filter(|_| !is_own && !is_replicated) {
                 entries.push((rank, node, args, [client, name]));
             }
         }
@@ -203,8 +207,8 @@ pub(super) fn hot_key_sessions(subjects: &[Subject<'_>]) -> usize {
     hot_key_results(subjects).filter(|(_, it)| number(it, "tracking-active") == Some(1)).count()
 }
 
-/// The keys with the most execution time, then those with the most traffic. The costs of a key are
-/// summed over its shard, and it is listed with the node on which they are highest.
+/// The keys with the most execution time and those with the most traffic, alternately. The costs of
+/// a key are summed over its shard, and it is listed with the node on which they are highest.
 pub(super) fn hot_keys(subjects: &[Subject<'_>]) -> Section<HotKey> {
     type Costs = [Option<u64>; 2];
     let mut all: Vec<(Costs, &[u8], Subject<'_>)> = Vec::new();
@@ -226,7 +230,18 @@ pub(super) fn hot_keys(subjects: &[Subject<'_>]) -> Section<HotKey> {
         }
         key == kept
     });
-    all.sort_by_key(|(costs, ..)| Reverse(*costs));
+    // Each key is placed by the better of its two ranks.
+    let rankings = [0, 1].map(|index| {
+        let mut ranking: Vec<u64> = all.iter().filter_map(|(costs, ..)| costs[index]).collect();
+        ranking.sort_unstable_by_key(|cost| Reverse(*cost));
+        ranking
+    });
+    all.sort_by_cached_key(|(costs, ..)| {
+        let ranks = costs.iter().zip(&rankings).filter_map(|(cost, ranking)| {
+            cost.map(|cost| ranking.partition_point(|other| *other > cost))
+        });
+        (ranks.min().unwrap_or(usize::MAX), Reverse(*costs))
+    });
     let items = all.into_iter().take(ITEMS_MAX).map(|([cpu_micros, net_bytes], key, node)| {
         HotKey { key: shortened(key), node: node.name(), cpu_micros, net_bytes }
     });

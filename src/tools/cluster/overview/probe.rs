@@ -52,6 +52,9 @@ enum State {
     Open(Box<Connection>),
 }
 
+/// Encoded commands, each with the slot that it is about.
+type Commands = Vec<(Option<Slot>, Vec<u8>)>;
+
 struct Connection {
     link: Link,
     decoder: ReplyDecoder,
@@ -59,6 +62,9 @@ struct Connection {
     asked_at: BTreeMap<Query, Instant>,
     /// The queries whose replies are outstanding, each with the slot that it is about.
     pending: VecDeque<(Query, Option<Slot>)>,
+    /// The commands of each query about slots that wait for the reply to one trial command. A
+    /// denied query thus counts once in the node's ACL log.
+    after_trial: BTreeMap<Query, Commands>,
     /// The replies so far to a query about slots, or the first refusal.
     slots: Result<Vec<SlotReading>, Refusal>,
     exchange: Exchange,
@@ -172,6 +178,7 @@ impl Connection {
             received: BytesMut::new(),
             asked_at: BTreeMap::new(),
             pending: VecDeque::new(),
+            after_trial: BTreeMap::new(),
             slots: Ok(Vec::new()),
             exchange,
             bytes_sent: 0,
@@ -200,10 +207,12 @@ impl Connection {
                 self.asked_at.remove(&query);
             } else if self.is_due(query, readings, round) {
                 self.asked_at.insert(query, now);
-                for (slot, command) in query.commands(&slots) {
-                    bytes.extend(command);
-                    self.pending.push_back((query, slot));
+                let mut commands = query.commands(&slots);
+                if commands.len() > 1 && readings.reply(query).is_none() {
+                    let trial = commands[..1].to_vec();
+                    self.after_trial.insert(query, std::mem::replace(&mut commands, trial));
                 }
+                bytes.extend(self.expect_replies(query, commands));
             }
         }
         if bytes.is_empty() {
@@ -212,9 +221,19 @@ impl Connection {
         // When the node runs INFO, it has read and answered all earlier pipelines.
         let (own_bytes_in, own_bytes_out) = (self.bytes_sent, self.bytes_received);
         self.exchange = Exchange { sent_at: now, own_bytes_in, own_bytes_out };
+        self.send(&bytes).map(|()| true)
+    }
+
+    /// Marks the commands as pending, and returns the bytes to send.
+    fn expect_replies(&mut self, query: Query, commands: Commands) -> Vec<u8> {
+        self.pending.extend(commands.iter().map(|(slot, _)| (query, *slot)));
+        commands.into_iter().flat_map(|(_, command)| command).collect()
+    }
+
+    fn send(&mut self, bytes: &[u8]) -> Result<(), ToolError> {
         self.bytes_sent += bytes.len() as u64;
         self.link.limit_waits(SLOW_AFTER)?;
-        self.link.send(&bytes).map(|()| true)
+        self.link.send(bytes)
     }
 
     fn receive(&mut self, readings: &mut Readings, deadline: Instant) -> Result<(), ToolError> {
@@ -223,7 +242,7 @@ impl Connection {
         while !self.pending.is_empty() {
             let decoded = self.decoder.decode(&mut self.received);
             if let Some(reply) = decoded.map_err(|error| ToolError::Failed(error.to_string()))? {
-                self.record(readings, reply);
+                self.record(readings, reply)?;
                 continue;
             }
             let wait = deadline.saturating_duration_since(Instant::now());
@@ -250,13 +269,19 @@ impl Connection {
         Ok(())
     }
 
-    fn record(&mut self, readings: &mut Readings, reply: Value) {
-        let Some((query, slot)) = self.pending.pop_front() else { return };
+    fn record(&mut self, readings: &mut Readings, reply: Value) -> Result<(), ToolError> {
+        let Some((query, slot)) = self.pending.pop_front() else { return Ok(()) };
+        if let Some(commands) = self.after_trial.remove(&query).filter(|_| reply.error().is_none())
+        {
+            let bytes = self.expect_replies(query, commands);
+            return self.send(&bytes);
+        }
         let Some(slot) = slot else {
             if query == Query::Nodes {
                 self.link.learn_hostnames(&lossy(&reply));
             }
-            return readings.record(query, reply, self.exchange);
+            readings.record(query, reply, self.exchange);
+            return Ok(());
         };
         if let Ok(slots) = &mut self.slots {
             match reply.error() {
@@ -268,5 +293,6 @@ impl Connection {
             let slots = std::mem::replace(&mut self.slots, Ok(Vec::new()));
             readings.record_slots(query, slots, self.exchange.sent_at);
         }
+        Ok(())
     }
 }
