@@ -144,6 +144,10 @@ impl Deployment<'_> {
         for node in &self.nodes {
             assert!(node.client().run("CONFIG SET min-replicas-to-ack 1").is_ok());
         }
+        // In that release, a replica becomes a member only when it connects.
+        for node in &self.nodes {
+            assert!(!node.client().run("CLIENT KILL TYPE replica").is_error());
+        }
         wait_until_guaranteed(&self.nodes, self.shards);
     }
 

@@ -203,6 +203,15 @@ impl Cluster<'_> {
                 "set min-replicas-to-ack, or run CONFIG SET linearizable-reads no",
             ));
         }
+        if info.text("shard_promise") == "acknowledged"
+            && status.setting("linearizable-reads") == Some("yes")
+        {
+            let reason = self.with_names(info.text("shard_reason"));
+            return Some(Finding::error(
+                format!("{name} refuses reads, because it has linearizable-reads: {reason}"),
+                info.text("shard_remedy"),
+            ));
+        }
         let good = info.text("min_slaves_good_slaves").parse::<u64>().ok();
         for (setting, needed, available) in [
             ("min-replicas-to-ack", acks, Some(info.number("connected_slaves"))),
