@@ -158,6 +158,27 @@ fn shard_whose_members_run_without_their_data_is_repaired_only_on_request() {
 }
 
 #[test]
+fn drained_primary_without_the_setting_does_not_weaken_its_target() {
+    let (cluster, _spare) = guaranteed_cluster();
+    let (target, source) = (&cluster.nodes[0], &cluster.nodes[2]);
+    ok(source, "CONFIG SET cluster-allow-replica-migration yes");
+    let output = done(&[
+        "reshard",
+        &address(target),
+        "--to",
+        &id(target),
+        "--range",
+        "10922-16383",
+        "--yes",
+    ]);
+    assert!(output.contains("cluster-replica-no-failover yes"), "{output}");
+    eventually("the drained node is a replica of a shard with the guarantee", || {
+        replication(target, "connected_slaves") == "2"
+            && replication(target, "shard_promise") == "kept"
+    });
+}
+
+#[test]
 fn last_replica_is_removed_and_check_names_the_remedy() {
     let (cluster, spare) = guaranteed_cluster();
     let (primary, replica) = (&cluster.nodes[0], &spare.nodes[0]);

@@ -1,0 +1,62 @@
+//! The protection of a shard with `min-replicas-to-ack` from the nodes of a drained shard.
+//!
+//! A primary that loses its last slot becomes a replica of the slot's new owner, and so do its
+//! replicas. If they cannot be members there, they could be promoted without shard votes.
+
+use crate::tools::cluster::balance::Move;
+use crate::tools::cluster::error::ToolError;
+use crate::tools::cluster::member::Member;
+use crate::tools::cluster::status::{self, Info};
+use crate::tools::cluster::topology::Topology;
+use crate::tools::cluster::{Session, show};
+
+const NO_FAILOVER: &str = "cluster-replica-no-failover";
+
+/// Keeps the nodes that `moves` will add to a shard with the guarantee from being promoted, unless
+/// they can be members.
+///
+/// # Errors
+/// If such a node refuses the setting. No slot has moved then.
+pub(super) fn forbid_promotion(
+    session: &Session,
+    topology: &Topology,
+    moves: &[Move],
+) -> Result<(), ToolError> {
+    let has_guarantee = |node: &Member| {
+        let info = Info::fetch(&node.address, &session.login);
+        info.is_ok_and(|info| !info.text("shard_promise").is_empty())
+    };
+    for source in topology.primaries().filter(|primary| !primary.slots.is_empty()) {
+        let leaving: Vec<&Move> = moves.iter().filter(|one| one.from == source.id).collect();
+        let is_target = |node: &&Member| leaving.iter().any(|one| one.to == node.id);
+        let is_drained = leaving.len() >= source.slots.len();
+        if !is_drained || !topology.primaries().filter(is_target).any(has_guarantee) {
+            continue;
+        }
+        for node in topology.replicas(source.id).chain([source]) {
+            if !has_guarantee(node) {
+                forbid(session, node).map_err(|error| {
+                    let (address, name) = (&node.address, NO_FAILOVER);
+                    error.after(format!("no slot was moved: {address} needs {name} yes"))
+                })?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn forbid(session: &Session, node: &Member) -> Result<(), ToolError> {
+    let mut link = session.link(&node.address)?;
+    let settings = status::settings(&mut link, "cluster-*")?;
+    let is = |name: &str, value: &str| settings.get(name).is_some_and(|own| own == value);
+    if is(NO_FAILOVER, "yes") || is("cluster-allow-replica-migration", "no") {
+        return Ok(());
+    }
+    link.ask(&["CONFIG", "SET", NO_FAILOVER, "yes"])?;
+    session.show.say(show::warning(&format!(
+        "set {NO_FAILOVER} yes on {}: it will join a shard with min-replicas-to-ack, and cannot \
+         be a member. Keep that setting until you remove the node, or undo it if the move fails",
+        node.address
+    )));
+    Ok(())
+}
