@@ -10,7 +10,7 @@ use crate::state::conditions::Condition;
 
 const NOT_GUARANTEED: CmdError = CmdError::text(
     "TRYAGAIN linearizable-reads is on, but the durability guarantee of min-replicas-to-ack is \
-     not active: see shard_promise in INFO replication",
+     not active: set min-replicas-to-ack, or see shard_problem in INFO replication",
 );
 const NOT_PRIMARY: CmdError =
     CmdError::text("TRYAGAIN linearizable-reads is on, and this node is not the primary");
