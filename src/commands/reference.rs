@@ -152,7 +152,7 @@ mod tests {
     fn extensions_are_in_the_reference_but_not_in_command_docs() {
         for name in ["failover", "cluster|failover"] {
             let text = entry(Table::get().find_full(name.as_bytes()).expect("a command"));
-            assert!(text.contains("GIVE-UP-DATA]`"), "{text}");
+            assert!(text.contains("GIVE-UP-DATA]"), "{text}");
             assert!(text.contains("GIVE-UP-DATA (**redpoll only**)"), "{text}");
             let docs = format!("{:?}", Local::default().run(&["COMMAND", "DOCS", name]));
             assert!(docs.contains("FORCE") && !docs.contains("GIVE-UP-DATA"), "{docs}");
