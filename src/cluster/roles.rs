@@ -19,6 +19,15 @@ impl Machine {
             }
             return;
         };
+        // Two links connect two nodes, so a header from before a promotion can arrive after
+        // the claim. It would take the slots away again, and send replicas back to a failed node.
+        let is_replaced = |old: &Node| old.has(NodeFlags::FAIL) && old.slot_count == 0;
+        if node.is_voter()
+            && header.config_epoch < node.config_epoch
+            && self.table.get(primary).is_some_and(is_replaced)
+        {
+            return;
+        }
         if !node.is_replica() {
             let addr = self.table.addr(sender);
             info!(node = %sender, %addr, primary = %primary, "node changed role to replica");

@@ -49,7 +49,11 @@ impl Member {
                 out.start_failover = true;
             }
             MessageKind::Leads { term } if term.leader == from => {
-                out.follow = (Some(term) > self.log_position(end).term).then_some(from);
+                // Gossip may have sent this node back to a failed primary after it had reached the
+                // leader's term.
+                let is_orphan = self.environment.is_replica && !self.environment.has_primary;
+                let order = Some(term).cmp(&self.log_position(end).term);
+                out.follow = (order.is_gt() || order.is_eq() && is_orphan).then_some(from);
             }
             MessageKind::Leave { term, request, is_forced } => {
                 self.on_leave_request(from, (term, request, is_forced), log);

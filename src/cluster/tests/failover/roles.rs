@@ -91,3 +91,18 @@ fn a_primary_without_replicas_answers_pings_while_it_loads() {
     fixture.ping_from('c', vec![]);
     assert_eq!(fixture.sent_to('c').len(), 1);
 }
+
+#[test]
+fn header_from_before_a_promotion_is_ignored_after_the_claim() {
+    let mut fixture = siblings();
+    fixture.receive(fixture.header_of('c'), Body::Fail(id('b')));
+    let stale = fixture.header_of('e');
+    let config_epoch = ConfigEpoch(6);
+    let flags = NodeFlags::PRIMARY | NodeFlags::MYSELF;
+    let claim = Header { primary: None, flags, config_epoch, ..stale.clone() };
+    for header in [claim, stale] {
+        fixture.receive(header, news(HeartbeatKind::Ping, None));
+        assert_eq!(fixture.owner(100), Some(id('e')));
+        assert_eq!(fixture.machine.table().me().primary, Some(id('e')));
+    }
+}
