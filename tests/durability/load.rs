@@ -9,12 +9,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard};
 use std::thread;
 use std::time::Duration;
 
 use fastrand::Rng;
+use parking_lot::{Mutex, MutexGuard};
 use support::{Client, StopOnDrop, Value, until};
+
+/// A generator with a seed that no other client of this run has.
+fn next_rng() -> Rng {
+    static SEED: AtomicU64 = AtomicU64::new(1);
+    Rng::with_seed(SEED.fetch_add(1, Ordering::Relaxed))
+}
 
 /// The number of hash tags, and so of slots, that have keys.
 pub const TAGS: usize = 24;
@@ -47,7 +53,7 @@ pub struct Router {
 impl Router {
     pub fn new(nodes: &[SocketAddr]) -> Router {
         let (routes, connections, failure) = Default::default();
-        let (nodes, rng) = (nodes.to_vec(), Rng::new());
+        let (nodes, rng) = (nodes.to_vec(), next_rng());
         Router { nodes, routes, connections, timeout: QUIET_TIMEOUT, rng, failure }
     }
 
@@ -157,7 +163,7 @@ impl Verifier {
     }
 
     fn facts(&self, tag: usize) -> MutexGuard<'_, Facts> {
-        self.facts[tag].lock().expect("no client panics")
+        self.facts[tag].lock()
     }
 
     /// Runs `work` while the clients use the keys.
@@ -168,7 +174,7 @@ impl Verifier {
             for client in 0..WRITERS + readers {
                 let (stop, next) = (&stop, &next);
                 scope.spawn(move || {
-                    let (mut router, mut rng) = (Router::new(nodes).impatient(), Rng::new());
+                    let (mut router, mut rng) = (Router::new(nodes).impatient(), next_rng());
                     while !until(PAUSE, || stop.load(Ordering::Relaxed)) {
                         let tag = rng.usize(..TAGS);
                         if client < WRITERS {
@@ -214,7 +220,7 @@ impl Verifier {
             let (reply, node) = run(&[command, &key])?;
             self.reads.fetch_add(1, Ordering::Relaxed);
             let violation = problem(&reply).map(|problem| format!("{key} at {node} {problem}"));
-            self.violations.lock().expect("no client panics").extend(violation);
+            self.violations.lock().extend(violation);
             Some(())
         };
         check("SMEMBERS", "set", &|reply| {
@@ -242,7 +248,7 @@ impl Verifier {
 
     /// The violations that readers have found so far.
     pub fn take_violations(&self) -> Vec<String> {
-        std::mem::take(&mut self.violations.lock().expect("no client panics"))
+        std::mem::take(&mut self.violations.lock())
     }
 
     /// Reads every key. Returns all violations.
