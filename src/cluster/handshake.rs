@@ -46,14 +46,14 @@ impl Machine {
         }
     }
 
-    /// Repeats the MEET to a node that answered it but has not opened a link since. The peer's own
-    /// handshake may have timed out. It then treats this node as unknown and never gossips about
-    /// it.
+    /// Repeats the MEET to a node that answered it but has not kept a link open since. The peer's
+    /// own handshake may have timed out, even after it connected. It then treats this node as
+    /// unknown and never gossips about it.
     pub(super) fn meet_again(&mut self, id: NodeId) {
         let (now, timeout) = (self.now, self.handshake_timeout());
         let Some(node) = self.table.get_mut(id) else { return };
         let Some((link, at)) = node.outbound.zip(node.met_at) else { return };
-        if now.since(at) > timeout {
+        if node.inbound.is_none() && now.since(at) > timeout {
             info!(node = %id, "peer has not connected back: sending MEET again");
             node.met_at = Some(now);
             self.send_heartbeat(link, HeartbeatKind::Meet);

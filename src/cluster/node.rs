@@ -63,8 +63,8 @@ pub struct Node {
     pub outbound: Option<LinkId>,
     /// When the oldest unanswered PING was sent.
     pub ping_sent: Option<Millis>,
-    /// When this node last sent it a MEET after CLUSTER MEET. Cleared once the peer opens its own
-    /// link; until then the peer may not have added this node to its table.
+    /// When this node last sent it a MEET after CLUSTER MEET. Cleared by the second frame on
+    /// the peer's own link; until then the peer may not have added this node to its table.
     pub met_at: Option<Millis>,
     /// When this node sent the latest ping or vote request for which the peer granted a lease.
     pub lease_granted_at: Millis,

@@ -70,7 +70,14 @@ impl Machine {
         let link = self.links.get(&link_id)?;
         let bound = link.node.and_then(|id| self.table.get(id)).filter(|node| !node.is_handshake());
         match bound {
-            Some(node) if node.id == header.sender => return Some(node.id),
+            Some(node) if node.id == header.sender => {
+                // A peer sends only one frame on the link of a handshake, which may still time out.
+                // A further frame shows that the peer knows this node.
+                if link.direction == Direction::Inbound && node.met_at.is_some() {
+                    self.table.get_mut(header.sender)?.met_at = None;
+                }
+                return Some(header.sender);
+            }
             // A different node answers at that address, so its frames must not be attributed to the
             // expected node.
             Some(_) if link.direction == Direction::Outbound => return None,
@@ -83,8 +90,7 @@ impl Machine {
                 self.close_link(before); // the peer has replaced it with this link
             }
             self.links.get_mut(&link_id)?.node = Some(sender);
-            let node = self.table.get_mut(sender)?;
-            (node.inbound, node.met_at) = (Some(link_id), None);
+            self.table.get_mut(sender)?.inbound = Some(link_id);
         }
         Some(sender)
     }

@@ -72,8 +72,14 @@ fn meet_is_repeated_until_the_peer_connects_back() {
     assert_eq!(meets_in(&mut fixture, 20), 2);
     let inbound = fixture.accept("10.0.0.6");
     let ping = heartbeat(HeartbeatKind::Ping, vec![]);
-    fixture.receive_on(inbound, fixture.header_of('f'), ping);
+    fixture.receive_on(inbound, fixture.header_of('f'), ping.clone());
     assert_eq!(meets_in(&mut fixture, 30), 0, "the peer has connected back");
+    fixture.machine.forget_link(inbound);
+    assert_eq!(meets_in(&mut fixture, 5), 1, "the peer's handshake has timed out");
+    let inbound = fixture.accept("10.0.0.6");
+    (0..2).for_each(|_| fixture.receive_on(inbound, fixture.header_of('f'), ping.clone()));
+    fixture.machine.forget_link(inbound);
+    assert_eq!(meets_in(&mut fixture, 30), 0, "the peer has completed its handshake");
 }
 
 #[test]
