@@ -159,8 +159,12 @@ impl Machine {
             node.is_replica() && !node.has(NodeFlags::SHARD_MESSAGES | NodeFlags::FAIL)
         });
         // The shard ID also covers replicas that have not learned of a new primary yet.
-        let has_data_here =
-            |node: &&Node| in_shard(node) || node.shard.is_some() && node.shard == me.shard;
+        // A failover without the guarantee can leave two primaries with slots and one shard ID.
+        let serves_other_slots = |node: &Node| self.table.primary_of(node).is_voter();
+        let has_data_here = |node: &&Node| {
+            in_shard(node)
+                || node.shard.is_some() && node.shard == me.shard && !serves_other_slots(node)
+        };
         let replicas = self.table.iter().filter(|node| node.is_replica() && !node.is_me());
         let reachable = self.table.iter().filter(|it| it.is_voter() && !it.has(NodeFlags::FAILING));
         Environment {

@@ -230,6 +230,9 @@ impl World {
             if self.is_awake(node) {
                 let _span = self.span(node);
                 self.change_roles(node);
+                if !self.is_up(node) {
+                    continue; // it has crashed in the role change
+                }
                 replication::poll(self, node);
                 if self.store(node).member.commit_slots() {
                     self.tick_member(node);
