@@ -83,13 +83,19 @@ impl Group {
         if server.polled_at.is_some_and(|at| cx.now.since(at) < period) {
             return;
         }
-        let poll = self.poll_contents(cx, server.poll_version(cx.now));
+        let poll = self.poll_contents(cx, id);
         if self.send_request(cx, id, &SentinelRequest::Poll(poll)) {
             self.get_mut(id).polled_at = Some(cx.now);
         }
     }
 
-    fn poll_contents(&self, cx: &Context, version: u8) -> SentinelPoll {
+    fn poll_contents(&self, cx: &Context, id: InstanceId) -> SentinelPoll {
+        let primary = match self.failover.as_ref().filter(|failover| failover.chosen.is_some()) {
+            Some(failover) => failover.promoted(),
+            None => Some(self.primary),
+        };
+        // The sentinel may know one server under two addresses.
+        let is_primary = |primary| primary == id || self.get(id).is_alias_of(self.get(primary));
         let asks = |other: &Instance| cx.links.get(other.link).requires_shard_votes;
         let others: Vec<Option<bool>> = self.of_kind(Kind::Sentinel).map(asks).collect();
         // Once the guarantee is on, an unreachable sentinel is assumed to still support it.
@@ -105,7 +111,8 @@ impl Group {
             all_require_votes: is_known && !others.contains(&Some(false)),
             term: terms.max().filter(|_| self.needs_shard_votes),
             members: known.collect(),
-            version,
+            version: self.get(id).poll_version(cx.now),
+            names_other_primary: !primary.is_some_and(is_primary),
         }
     }
 

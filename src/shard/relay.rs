@@ -49,7 +49,8 @@ pub struct Relay<S> {
 
 impl<S: Storage> Relay<S> {
     pub fn new(me: NodeId, storage: S) -> Relay<S> {
-        Relay { me, storage, sentinels: Sentinels::default(), outbox: BTreeMap::new() }
+        let sentinels = Sentinels::open(storage.saved());
+        Relay { me, storage, sentinels, outbox: BTreeMap::new() }
     }
 
     /// Drives the member with a tick and then with `input`, if any. `status` is read under the
@@ -122,18 +123,22 @@ impl<S: Storage, F: Fn() -> ServerStatus> Transport for Run<'_, S, F> {
         // The tick comes first, so that the member handles the input with current information.
         let ServerStatus { is_replica, is_linked, is_ready, wanted } = (self.status)();
         let Relay { me, storage, sentinels, .. } = &*self.relay;
+        // A primary that may have been replaced while the guarantee was off must not start it.
+        let may_be_replaced = !is_replica
+            && !storage.saved().requires_quorum
+            && sentinels.name_other_primary(self.now);
         Some(Input::Tick(Environment {
             is_primary: !is_replica,
             is_replica,
             has_primary: is_replica && is_linked,
-            is_ready,
+            is_ready: is_ready && !may_be_replaced,
             wanted,
             peers: sentinels.members(self.now, *me),
             non_members: Vec::new(),
             electable: Vec::new(),
             authority: sentinels.authority(self.now, storage.saved()),
             is_cluster: false,
-            supports_groups: sentinels.support_groups(self.now),
+            supports_groups: sentinels.support_groups(self.now, storage.saved()),
             reaches_majority: sentinels.have_majority(self.now),
             departure: None,
         }))

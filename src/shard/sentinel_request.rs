@@ -42,6 +42,9 @@ pub struct SentinelPoll {
     /// The highest version of the protocol whose messages the sentinel relays. A version 1 member
     /// refuses a poll that names one.
     pub version: u8,
+    /// The sentinel takes another server for the primary, or is promoting one. A poll of version 1
+    /// cannot say so.
+    pub names_other_primary: bool,
 }
 
 impl fmt::Display for SentinelRequest {
@@ -54,6 +57,7 @@ impl fmt::Display for SentinelRequest {
                 term: voted_term,
                 members,
                 version,
+                names_other_primary,
             }) => {
                 let all_require_votes = u8::from(*all_require_votes);
                 write!(
@@ -64,7 +68,8 @@ impl fmt::Display for SentinelRequest {
                 let failed = |peer: &Peer| if peer.has_failed { "!" } else { "" };
                 let names = members.iter().map(|peer| format!("{}{}", peer.id, failed(peer)));
                 f.write_str(&names.collect::<Vec<_>>().join(","))?;
-                if *version > 1 { write!(f, " {version}") } else { Ok(()) }
+                let other = if *names_other_primary { " other" } else { "" };
+                if *version > 1 { write!(f, " {version}{other}") } else { Ok(()) }
             }
             SentinelRequest::Campaign => f.write_str("stand"),
             SentinelRequest::Message { from, message } => {
@@ -103,6 +108,7 @@ impl FromStr for SentinelRequest {
                     term: parse_optional(voted_term)?,
                     members: names.map(peer).collect::<Result<_, ParseError>>()?,
                     version: tokens.next().unwrap_or("1").parse().map_err(|_| ParseError)?,
+                    names_other_primary: tokens.next() == Some("other"),
                 }))
             }
             _ => Err(ParseError),

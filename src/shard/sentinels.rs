@@ -19,7 +19,8 @@ const POLLS_TO_PERSIST: u32 = 2;
 struct LastPoll {
     at: Millis,
     poll: SentinelPoll,
-    /// The number of polls by this sentinel since the guarantee was turned on.
+    /// The number of polls in a row by this sentinel, since the guarantee was turned on, that have
+    /// named this server as the primary.
     polls: u32,
 }
 
@@ -31,7 +32,18 @@ pub struct Sentinels {
     may_be_unaware: bool,
 }
 
+fn has_proposal(hard_state: &HardState) -> bool {
+    hard_state.group.current.is_some_and(|group| !group.is_active)
+}
+
 impl Sentinels {
+    /// The view of a server that starts with this hard state. If its group is only proposed, it may
+    /// have stopped before the sentinels learned of the guarantee.
+    #[must_use]
+    pub fn open(hard_state: &HardState) -> Sentinels {
+        Sentinels { seen: BTreeMap::new(), may_be_unaware: has_proposal(hard_state) }
+    }
+
     /// Records that the guarantee has just been turned on, which the sentinels do not know yet.
     pub fn on_guarantee_started(&mut self) {
         self.may_be_unaware = true;
@@ -47,11 +59,21 @@ impl Sentinels {
             self.seen.remove(&oldest);
         }
         let polls = before.map_or(0, |seen| seen.polls).saturating_add(u32::from(requires_quorum));
+        let polls = if poll.names_other_primary { 0 } else { polls };
         self.seen.insert(poll.sentinel, LastPoll { at: now, poll, polls });
-        let knows = |seen: &LastPoll| seen.polls >= POLLS_TO_PERSIST;
-        if self.have_all_polled(now) && self.recent(now).all(knows) {
-            self.may_be_unaware = false;
-        }
+        self.may_be_unaware &= !self.have_all_confirmed(now);
+    }
+
+    /// Whether every sentinel has named this server as the primary after it learned of the
+    /// guarantee. No failover without shard votes has then replaced this server, and none can.
+    fn have_all_confirmed(&self, now: Millis) -> bool {
+        self.have_all_polled(now) && self.recent(now).all(|seen| seen.polls >= POLLS_TO_PERSIST)
+    }
+
+    /// Whether a sentinel takes another server for the primary.
+    #[must_use]
+    pub fn name_other_primary(&self, now: Millis) -> bool {
+        self.recent(now).any(|seen| seen.poll.names_other_primary)
     }
 
     fn recent(&self, now: Millis) -> impl Iterator<Item = &LastPoll> {
@@ -64,10 +86,14 @@ impl Sentinels {
         known.is_some_and(|known| self.recent(now).count() >= known)
     }
 
-    /// Whether every sentinel has said that it relays the messages of version 2.
+    /// Whether every sentinel has said that it relays the messages of version 2. A proposed group
+    /// also waits until all have confirmed this primary, because the members of an active group
+    /// would refuse the primary that a sentinel has promoted meanwhile.
     #[must_use]
-    pub fn support_groups(&self, now: Millis) -> bool {
-        self.have_all_polled(now) && self.recent(now).all(|seen| seen.poll.version >= 2)
+    pub fn support_groups(&self, now: Millis, hard_state: &HardState) -> bool {
+        self.have_all_polled(now)
+            && self.recent(now).all(|seen| seen.poll.version >= 2)
+            && (!has_proposal(hard_state) || self.have_all_confirmed(now))
     }
 
     /// Whether a majority of the sentinels reach this server.
@@ -95,7 +121,7 @@ impl Sentinels {
         if !all_require_votes || !hard_state.requires_quorum && !may_begin {
             return FailoverAuthority::IgnoresVotes;
         }
-        if self.may_be_unaware {
+        if self.may_be_unaware && hard_state.group.active().is_none() {
             FailoverAuthority::Learning
         } else {
             FailoverAuthority::RequiresVotes
@@ -119,6 +145,8 @@ impl Sentinels {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::{GroupId, Rng};
+    use crate::shard::Group;
 
     fn id(number: u8) -> NodeId {
         format!("{number:040x}").parse().expect("an id")
@@ -135,6 +163,28 @@ mod tests {
             term: None,
             members,
             version: 2,
+            names_other_primary: false,
+        }
+    }
+
+    #[test]
+    fn proposed_group_waits_until_every_sentinel_names_this_primary() {
+        let mut proposed = HardState { requires_quorum: true, ..HardState::default() };
+        let id = GroupId::random(&mut Rng::from_seed(1));
+        proposed.group.current = Some(Group { id, is_active: false });
+        let (mut sentinels, now) = (Sentinels::open(&proposed), Millis(1));
+        for (names_other_primary, holds) in
+            [(false, false), (true, false), (true, false), (false, false), (false, true)]
+        {
+            sentinels.on_poll(now, poll(1, true, &[]), true);
+            sentinels.on_poll(
+                now,
+                SentinelPoll { names_other_primary, ..poll(2, true, &[]) },
+                true,
+            );
+            assert_eq!(sentinels.name_other_primary(now), names_other_primary);
+            assert_eq!(sentinels.support_groups(now, &proposed), holds);
+            assert_eq!(sentinels.authority(now, &proposed) != FailoverAuthority::Learning, holds);
         }
     }
 

@@ -31,9 +31,10 @@ impl World {
                 if let [_, _, request] = &mut command[..]
                     && self.old_sentinels.contains(&place)
                     && request.starts_with(b"visit ")
-                    && request.ends_with(b" 2")
                 {
-                    request.truncate(request.len() - 2); // its polls name no version
+                    // Its polls end before the version.
+                    let tokens: Vec<&[u8]> = request.split(|byte| *byte == b' ').take(6).collect();
+                    *request = tokens.join(&b' ');
                 }
                 self.record_request(place, &command);
                 let Some(number) = self.number_of(place, connection) else { return };

@@ -90,9 +90,11 @@ fn sentinel_requests_and_replies_round_trip() {
         term: voted_term,
         members: members.to_vec(),
         version: if members.is_empty() { 2 } else { 1 },
+        names_other_primary: members.is_empty() && voted_term == Some(term),
     };
     let commands = [
         SentinelRequest::Poll(poll(&[], None)),
+        SentinelRequest::Poll(poll(&[], Some(term))),
         SentinelRequest::Poll(poll(&peers, Some(term))),
         SentinelRequest::Campaign,
         SentinelRequest::Message { from: id(1), message: plain(MessageKind::VoteGranted { term }) },
