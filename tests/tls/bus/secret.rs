@@ -29,7 +29,8 @@ fn only_a_node_with_the_secret_joins() {
         }
         assert_eq!(count(&member, "cluster_stats_messages_received"), 0);
         assert_eq!(count(&member, "cluster_stats_messages_sent"), 0);
-        assert!(kind == Redis || stranger.log().contains("connection rejected"));
+        let has_logged = || kind == Redis || stranger.log().contains("connection rejected");
+        eventually("the stranger logs the rejection", has_logged);
     }
     let logged = member.log().matches("connection rejected").count() as u64;
     assert!(logged > 0 && logged < count(&member, FAILURES), "{}", member.log());
