@@ -242,6 +242,9 @@ impl Group {
     /// Handles the case that no replica can be promoted. `has_primary` is set if the old primary
     /// has won the shard votes.
     fn on_no_replica(&mut self, cx: &mut Context, has_primary: bool) {
+        if has_primary && self.is_demoted(cx) {
+            self.send_replicaof(cx, self.primary, None);
+        }
         let waits = self.needs_shard_votes && !self.has_waited(cx, self.options.failover_timeout);
         if !waits || has_primary {
             self.abort(cx, "-failover-abort-no-good-slave");

@@ -234,13 +234,15 @@ impl Group {
     }
 
     /// The server that has won the shard votes, if there is one yet. Otherwise asks the best
-    /// eligible server to campaign. The old primary is eligible if it is back.
+    /// eligible server to campaign. The old primary is eligible if it is back, or if a stale
+    /// command has made it a replica: it may be the only server with every acknowledged write.
     pub fn find_elected(&mut self, cx: &mut Context) -> Option<InstanceId> {
         let is_member = |id: &InstanceId| self.get(*id).member.is_some();
         let mut able: Vec<InstanceId> =
             self.fit_replicas(cx).into_iter().filter(is_member).collect();
         let primary = self.primary().member.as_ref();
-        able.extend(primary.filter(|it| it.waits_since.is_some()).map(|_| self.primary));
+        let is_able = primary.is_some_and(|it| it.waits_since.is_some()) || self.is_demoted(cx);
+        able.extend(is_able.then_some(self.primary));
         if let Some(chosen) = able.iter().find(|id| self.was_forced_to_lead(**id)) {
             return Some(*chosen);
         }
@@ -268,6 +270,13 @@ impl Group {
             self.failover.as_mut()?.candidate = Some(Candidate { asked, ..candidate });
         }
         None
+    }
+
+    /// Whether the group's primary has just reported that it is an intact replica.
+    pub fn is_demoted(&self, cx: &Context) -> bool {
+        self.primary().member.as_ref().is_some_and(|Member { answer, at, .. }| {
+            !answer.is_primary && answer.is_intact && cx.now.since(*at) < CAMPAIGN_TIMEOUT
+        })
     }
 
     /// Whether an operator has forced this server to lead (`GIVE-UP-DATA`). Such a primary requires
