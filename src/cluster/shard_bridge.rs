@@ -159,11 +159,15 @@ impl Machine {
             node.is_replica() && !node.has(NodeFlags::SHARD_MESSAGES | NodeFlags::FAIL)
         });
         // The shard ID also covers replicas that have not learned of a new primary yet.
-        // A failover without the guarantee can leave two primaries with slots and one shard ID.
-        let serves_other_slots = |node: &Node| self.table.primary_of(node).is_voter();
+        // A failover without the guarantee can leave two primaries with one shard ID. The other one
+        // has slots of its own, or is up and claims none.
+        let has_split_off = |node: &Node| {
+            let other = self.table.primary_of(node);
+            other.is_voter()
+                || other.is_primary() && !other.claims_slots && !other.has(NodeFlags::FAILING)
+        };
         let has_data_here = |node: &&Node| {
-            in_shard(node)
-                || node.shard.is_some() && node.shard == me.shard && !serves_other_slots(node)
+            in_shard(node) || node.shard.is_some() && node.shard == me.shard && !has_split_off(node)
         };
         let replicas = self.table.iter().filter(|node| node.is_replica() && !node.is_me());
         let reachable = self.table.iter().filter(|it| it.is_voter() && !it.has(NodeFlags::FAILING));

@@ -151,6 +151,11 @@ impl Member {
         if self.peer(from).is_none() && self.lists(from) {
             self.declare_lost(from);
         }
+        // A node of the shard cannot return while its last vote here is above the leader's term.
+        let has_asked = matches!(&self.state, State::Leader(it) if it.has_asked);
+        if let Some(vote) = voted_term.filter(|_| has_asked && self.peer(from).is_some()) {
+            self.on_higher_term(vote.without_generation());
+        }
         // A later leader may have carried on with the group.
         let has_ended = exit == Exit::Ended && self.log_position(0).term <= voted_term;
         if has_ended && self.hard_state.group.active().is_some() && self.leader_term().is_none() {

@@ -135,6 +135,15 @@ impl Member {
         nodes.into_iter().for_each(|to| self.send(to, kind.clone(), out));
     }
 
+    /// Makes a leader campaign again soon, if `term` is above its own in the same generation.
+    pub(super) fn on_higher_term(&mut self, term: Term) {
+        let State::Leader(leadership) = &mut self.state else { return };
+        if term > leadership.term && term.generation == leadership.term.generation {
+            self.seen.number = self.seen.number.max(term.number);
+            leadership.stale_since.get_or_insert(self.now);
+        }
+    }
+
     /// Handles a replica's rejection of the leader's own `term`.
     pub(super) fn confirm_vote(
         &mut self,

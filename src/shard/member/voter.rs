@@ -54,6 +54,9 @@ impl Member {
                 let is_orphan = self.environment.is_replica && !self.environment.has_primary;
                 let order = Some(term).cmp(&self.log_position(end).term);
                 out.follow = (order.is_gt() || order.is_eq() && is_orphan).then_some(from);
+                if group.is_some() && group == self.hard_state.group.active() {
+                    self.on_higher_term(term);
+                }
             }
             MessageKind::Leave { term, request, is_forced } => {
                 self.on_leave_request(from, (term, request, is_forced), log);
