@@ -265,6 +265,11 @@ impl Group {
             return Some(candidate.id);
         }
         let is_due = candidate.asked.is_none_or(|asked| now.since(asked) >= URGENT_POLL_PERIOD);
+        if candidate.asked.is_none() && candidate.id != self.primary {
+            // The poll names the latest term, which stops a replica that has missed the guarantee.
+            let poll = self.poll_contents(cx, candidate.id);
+            self.send_request(cx, candidate.id, &SentinelRequest::Poll(poll)).then_some(())?;
+        }
         if is_due && self.send_request(cx, candidate.id, &SentinelRequest::Campaign) {
             let asked = Some(now);
             self.failover.as_mut()?.candidate = Some(Candidate { asked, ..candidate });

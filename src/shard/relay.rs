@@ -81,6 +81,12 @@ impl<S: Storage> Relay<S> {
                 self.sentinels.on_poll(now, poll, self.storage.saved().requires_quorum);
                 None
             }
+            // This server has missed the start of the guarantee, and would win without votes.
+            SentinelRequest::Campaign
+                if self.sentinels.know_of_lost_state(self.storage.saved()) =>
+            {
+                None
+            }
             SentinelRequest::Campaign => Some(Input::Campaign { is_forced: true }),
             SentinelRequest::Message { from, message } => Some(Input::Received { from, message }),
         }
