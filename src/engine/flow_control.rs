@@ -68,12 +68,12 @@ impl Session {
 }
 
 /// PFCOUNT counts as a read, although it may propagate its cached result.
-fn may_write(flags: Flags) -> bool {
+pub(super) fn may_write(flags: Flags) -> bool {
     flags.contains(Flags::WRITE)
         || (flags.contains(Flags::MAY_REPLICATE) && !flags.contains(Flags::READONLY))
 }
 
-fn is_sentinel_message(flags: Flags, request: RawRequest<'_>) -> bool {
+pub(super) fn is_sentinel_message(flags: Flags, request: RawRequest<'_>) -> bool {
     flags.contains(Flags::PUBSUB) && request.get(1) == Some(SENTINEL_CHANNEL)
 }
 

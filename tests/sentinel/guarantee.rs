@@ -232,6 +232,7 @@ fn forgotten_member_is_replaced_in_a_new_generation() {
     group.servers[2].kill();
 
     let mut client = group.servers[0].client();
+    assert!(!client.run("PUBLISH __sentinel__:hello x").is_error(), "it needs no write quorum");
     assert!(client.run(&format!("FAILOVER FORGET {:040}", 0)).is_error_of("ERR"));
     assert!(client.run("FAILOVER FORGET x").is_error_of("ERR"));
     assert!(client.run(&format!("FAILOVER FORGET {lost}")).is_ok());

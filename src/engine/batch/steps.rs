@@ -10,6 +10,7 @@ use crate::commands::admission::{self, AdmissionRequest, Refusal};
 use crate::commands::{Ctx, Observers, Registered, Retry, parse_database, reply_limit};
 use crate::engine::clock::Clock;
 use crate::engine::eviction::Allowance;
+use crate::engine::flow_control::{is_sentinel_message, may_write};
 use crate::engine::plan::Step;
 use crate::engine::serve;
 use crate::engine::wait::{KeyWait, Reason, Replies, need_of_writes};
@@ -87,6 +88,7 @@ pub(super) fn run(
     allowance: Option<Allowance>,
 ) -> BatchOutcome {
     let mut ran = BatchOutcome::new(cx);
+    ran.need.take_if(|_| writes_only_sentinel_messages(steps));
     // Checked under the locks: no command of a killed client follows the kill.
     let steps = if cx.client.shared.is_killed() { &mut [] } else { steps };
     cx.out.set_limit(reply_limit::bytes_max(cx.server, cx.settings, cx.client.flags));
@@ -165,6 +167,18 @@ fn reason_to_defer(cx: &mut Ctx<'_>, step: &Step<'_>, changes: u64) -> Option<Re
     } else {
         (is_confirmed && step.command.is_some_and(may_write)).then_some(Reason::Unchanged)
     }
+}
+
+/// Whether a batch has a sentinel's message, and no command on data. Its replies must not wait for
+/// replicas: the same connection relays the shard votes that a commit may depend on.
+fn writes_only_sentinel_messages(steps: &[Step<'_>]) -> bool {
+    let is_message = |step: &Step<'_>| is_sentinel_message(step.flags, step.request);
+    let is_harmless = |step: &Step<'_>| {
+        !may_write(step.flags)
+            && ReplyKind::of_flags(step.flags) == ReplyKind::Other
+            && step.command.is_none_or(|command| command.spec.plan != Plan::Transaction)
+    };
+    steps.iter().all(|step| is_message(step) || is_harmless(step)) && steps.iter().any(is_message)
 }
 
 /// Whether the batch has served a blocked client and may have more scripts to run. That client's

@@ -80,15 +80,16 @@ impl Machine {
     }
 
     /// Sets the MIGRATING and IMPORTING states of the slot map to those of the log.
-    fn copy_open_slots(&mut self, state: &SlotState) {
+    pub(super) fn copy_open_slots(&mut self, state: &SlotState) {
+        let mine = self.table.served_by();
         let (mut migrating, mut importing) = (BTreeMap::new(), BTreeMap::new());
         let mut primaries = BTreeMap::new();
         for (slot, open) in &state.open {
             let (OpenSlot::Migrating(node) | OpenSlot::Importing(node)) = *open;
-            let other = || self.shard_primary(node).filter(|primary| *primary != self.my_id());
+            let other = || self.shard_primary(node).filter(|primary| *primary != mine);
             let primary = *primaries.entry(node).or_insert_with(other);
             let owner = self.table.owner_id(*slot);
-            let is_mine = owner == Some(self.my_id());
+            let is_mine = owner == Some(mine);
             match open {
                 OpenSlot::Migrating(_) if is_mine => {
                     migrating.extend(primary.map(|it| (*slot, it)))

@@ -247,6 +247,10 @@ impl Machine {
     /// Brings the jobs and the slot map in line with the log. Must be called before a change of
     /// either is published to the data plane.
     pub(in crate::cluster) fn follow_slot_log(&mut self) {
+        // A replica that was away has missed the SETSLOT commands that closed its open slots.
+        if let Some(state) = self.slot_state().filter(|_| self.table.me().is_replica()).cloned() {
+            self.copy_open_slots(&state);
+        }
         if self.transfers.status.term.is_none() || !self.transfers.is_current() {
             return;
         }
