@@ -68,6 +68,12 @@ impl Cluster {
                 replica.client().run(&replicate).is_ok()
             });
         }
+        // Only the first node could introduce the others, and a test may kill it at once.
+        let known = format!("cluster_known_nodes:{}\r", cluster.nodes().count());
+        for node in cluster.nodes() {
+            let knows_all = || node.client().run("CLUSTER INFO").text().contains(&known);
+            eventually("the node knows all others", knows_all);
+        }
         cluster
     }
 
