@@ -81,6 +81,14 @@ fn join(nodes: Vec<TestServer>) -> TestCluster {
             field(&mut replica.client(), "INFO replication", "master_link_status") == "up"
         });
     }
+    // A primary denies its vote to a node that it does not know as a replica, and Redis 7.0 waits
+    // for four node timeouts before it asks again.
+    for node in &cluster.nodes {
+        eventually("the node knows every replica", || {
+            let nodes = node.client().run("CLUSTER NODES").text();
+            nodes.matches("slave").count() == cluster.nodes.len() - 3
+        });
+    }
     cluster
 }
 
