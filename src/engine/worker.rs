@@ -92,10 +92,11 @@ impl Worker {
     }
 
     /// Updates a connection's memory usage, and evicts clients if `maxmemory-clients` is exceeded.
-    pub fn update_client_memory(&mut self, client: &ClientShared) {
+    /// Its output buffers have `retained` bytes, some of which may have been sent.
+    pub fn update_client_memory(&mut self, client: &ClientShared, retained: usize) {
         let grown = self.server.clients.update_memory(client);
         // Eviction notices are exempt. The next sample accounts for the rest of such output.
-        if !self.server.clients.eviction_notices.settle(client) {
+        if !self.server.clients.eviction_notices.settle(client, retained as u64) {
             self.server.keyspace.accounting().add_external(grown);
         }
         evict_clients(&self.server, self.settings.load());

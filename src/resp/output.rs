@@ -51,6 +51,13 @@ impl OutputQueue {
         self.pending
     }
 
+    /// The pending bytes, and the sent ones that share a buffer with them.
+    #[inline]
+    #[must_use]
+    pub fn retained(&self) -> usize {
+        self.pending + self.sent
+    }
+
     /// The number of chunks after the front buffer.
     #[must_use]
     pub fn chunks(&self) -> usize {
@@ -255,6 +262,18 @@ mod tests {
             queue.advance(taken);
             n -= taken;
         }
+    }
+
+    #[test]
+    fn sent_bytes_are_retained_until_their_buffer_is_empty() {
+        let mut queue = OutputQueue::new();
+        queue.push_copy(&[0; 2 * SHARED_MIN]);
+        queue.push(Bytes::from(vec![0; SHARED_MIN]));
+        let retained = [2 * SHARED_MIN - 1, 2, SHARED_MIN - 1].map(|count| {
+            queue.advance(count);
+            queue.retained()
+        });
+        assert_eq!(retained, [3 * SHARED_MIN, SHARED_MIN, 0]);
     }
 
     #[test]

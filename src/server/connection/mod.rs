@@ -357,8 +357,12 @@ impl Connection {
 
     /// Publishes the connection's memory usage and enforces `maxmemory-clients`.
     fn publish_sizes(&self) {
-        let chunks = self.backlog.as_ref().map_or(0, |backlog| backlog.chunks());
+        let (chunks, retained) =
+            self.backlog.as_ref().map_or((0, 0), |backlog| (backlog.chunks(), backlog.retained()));
         self.session.publish_sizes(self.pending(), chunks);
-        self.context.worker.borrow_mut().update_client_memory(&self.session.client.shared);
+        self.context
+            .worker
+            .borrow_mut()
+            .update_client_memory(&self.session.client.shared, retained);
     }
 }

@@ -36,16 +36,16 @@ impl EvictionNotices {
         }
     }
 
-    /// Stops counting the notices that have left a client's output buffer. The connection's thread
-    /// calls this after it has published that buffer's size. Returns whether there were notices.
+    /// Stops counting the notices that have left a client's output buffers, which still have
+    /// `retained` bytes. Returns whether there were notices.
     #[inline]
-    pub fn settle(&self, client: &ClientShared) -> bool {
+    pub fn settle(&self, client: &ClientShared, retained: u64) -> bool {
         let collected = &client.mailbox.collected_notices;
         if collected.load(Ordering::Relaxed) == 0 {
             return false;
         }
         // A buffer's capacity can be twice its length.
-        let unsent = (2 * client.output_bytes.load(Ordering::Relaxed)).min(UNSENT_BYTES_MAX);
+        let unsent = (2 * retained).min(UNSENT_BYTES_MAX);
         let before = collected.fetch_min(unsent, Ordering::Relaxed);
         self.bytes.fetch_sub(before.saturating_sub(unsent), Ordering::Relaxed);
         true
@@ -72,8 +72,7 @@ mod tests {
             (EvictionNotices::default(), ClientShared::new(1, Origin::here(), Millis(1)));
         let post = |key: &[u8]| notices.post(&client, Arc::new(Value::Null), key);
         let left_with_output = |bytes| {
-            client.output_bytes.store(bytes, Ordering::Relaxed);
-            notices.settle(&client);
+            notices.settle(&client, bytes);
             notices.bytes()
         };
         post(b"");
