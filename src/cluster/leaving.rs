@@ -199,7 +199,7 @@ impl Machine {
 
     /// On a leader: tells the nodes of its shard that have another primary, without slots, that
     /// this node leads. No claim of slots would tell them. A leader without slots also tells a
-    /// member that has some, which may still lead an earlier term.
+    /// node of its shard that has some, which may still lead an earlier term or generation.
     pub(super) fn announce_leadership(&mut self) {
         let Some(leading) = self.bridge.output.leading else { return };
         let (me, output) = (self.table.me(), &self.bridge.output);
@@ -207,8 +207,7 @@ impl Machine {
             let primary = self.table.primary_of(node);
             let is_of_shard = node.shard == me.shard || self.is_shard_member(node.id);
             let is_rival = node.is_voter() && me.slot_count == 0 && leading.group.is_some();
-            is_of_shard && !primary.is_me() && primary.slot_count == 0
-                || is_rival && self.is_shard_member(node.id)
+            is_of_shard && (is_rival || !primary.is_me() && primary.slot_count == 0)
         };
         let astray: Vec<NodeId> = self.table.iter().filter(is_astray).map(|node| node.id).collect();
         let kind = MessageKind::Leads { term: leading.term };

@@ -174,6 +174,7 @@ impl Machine {
         Environment {
             is_primary: me.is_primary(),
             is_replica: me.is_replica(),
+            primary: me.primary,
             has_primary: me.primary.is_some()
                 && primary.is_primary()
                 && !primary.has(NodeFlags::FAIL),

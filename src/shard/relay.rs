@@ -136,6 +136,7 @@ impl<S: Storage, F: Fn() -> ServerStatus> Transport for Run<'_, S, F> {
         Some(Input::Tick(Environment {
             is_primary: !is_replica,
             is_replica,
+            primary: None,
             has_primary: is_replica && is_linked,
             is_ready: is_ready && !may_be_replaced,
             wanted,

@@ -46,6 +46,8 @@ pub(super) enum LinkError {
     PrimaryLostState,
     #[error("the primary is not in this replica's group: see shard_remedy in INFO")]
     OtherGroup,
+    #[error("this replica has moved to another shard")]
+    FormerShard,
     #[error("failed to save shard vote state")]
     NotPersisted,
     #[error("the full sync's RDB transfer failed")]

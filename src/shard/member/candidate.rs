@@ -88,7 +88,8 @@ impl Member {
         let is_bootstrap = matches!(&self.state, State::Leader(leadership) if leadership.is_first);
         let is_starting = is_bootstrap && self.commit_offset().is_none();
         // A node that has just left a group may still have received one of its entries.
-        let has_own_entry = self.entry.as_ref().is_some_and(|entry| self.is_own(entry));
+        let has_own_entry =
+            !self.is_between_shards && self.entry.as_ref().is_some_and(|entry| self.is_own(entry));
         match &mut self.state {
             // The first entry is not committed, so possibly no other node has it. No member could
             // then vote for this node in a further term.

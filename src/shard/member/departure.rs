@@ -32,6 +32,7 @@ impl Member {
         self.on_full_sync();
         self.links.clear();
         (self.me, self.environment.departure) = (me, None);
+        (self.is_between_shards, self.environment.primary) = (true, None);
         (self.keeps_leading, self.has_linked, self.has_pending_transfer) = (false, false, false);
         out.has_left = true;
     }
@@ -87,6 +88,17 @@ impl Member {
             _ => {}
         }
         self.probe([to], out);
+    }
+
+    /// On a replica that refuses its primary: asks the other nodes whether the group has ended. A
+    /// primary that was never a member cannot report that.
+    pub(super) fn ask_whether_group_ended(&mut self, out: &mut Output) {
+        if self.has_foreign_primary && self.environment.is_cluster {
+            let mut nodes = self.entry.as_ref().map(|it| it.lists.members()).unwrap_or_default();
+            nodes.extend(self.environment.peers.iter().map(|peer| peer.id));
+            nodes.remove(&self.me);
+            self.probe(nodes, out);
+        }
     }
 
     /// Asks these nodes whether they have left, unless this node has just asked.

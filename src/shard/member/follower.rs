@@ -2,6 +2,7 @@
 //! acknowledges.
 
 use super::{Member, State};
+use crate::base::NodeId;
 use crate::shard::{Exit, Group, HandshakeReply, Identity, MembershipEntry, Term};
 
 /// The error for a primary whose term is stale (lower than the term that this node has voted in or
@@ -20,6 +21,8 @@ pub enum PrimaryRejected {
     LostState,
     /// The primary is outside this member's group, which has not ended.
     OtherGroup,
+    /// The primary is of the shard that this member has just left.
+    FormerShard,
 }
 
 impl Member {
@@ -36,20 +39,29 @@ impl Member {
     }
 
     /// Prepares to replicate from the primary that sent `reply`. The caller must then wait for
-    /// [`Member::is_persisted`]. Set `is_identified` if the primary was found by its node ID, as in
-    /// a cluster: a node that has lost its hard state has a new ID there.
+    /// [`Member::is_persisted`]. `primary` is its node ID, if it was found by that ID as in a
+    /// cluster: a node that has lost its hard state has a new ID there.
     ///
     /// # Errors
     /// [`PrimaryRejected`]
     pub fn accept_primary(
         &mut self,
         reply: HandshakeReply,
-        is_identified: bool,
+        primary: Option<NodeId>,
     ) -> Result<(), PrimaryRejected> {
         if reply.term().is_some_and(|term| !self.is_plausible(term)) {
             return Err(PrimaryRejected::StaleTerm);
         }
-        let exit = self.exit_for(reply, is_identified);
+        if self.is_between_shards {
+            // The old primary's reply would make this node electable in the new shard, with the
+            // data of the old one.
+            if primary != self.environment.primary {
+                return Err(PrimaryRejected::FormerShard);
+            }
+            self.is_between_shards = false;
+            self.on_full_sync(); // the old link may have delivered more entries
+        }
+        let exit = self.exit_for(reply, primary.is_some());
         self.has_foreign_primary = exit == Err(PrimaryRejected::OtherGroup);
         let exit = exit?;
         self.holds_commit = false;
@@ -93,7 +105,7 @@ impl Member {
             Ok(None)
         } else if self.is_primary_named {
             Ok(Some(Exit::Left))
-        } else if groups.exit.is_none() && is_off {
+        } else if groups.exit.is_none() && is_off || is_identified && self.ended_by.is_some() {
             Ok(Some(Exit::Ended))
         } else if groups.exit.is_none() && has_nothing {
             Ok(Some(Exit::Left))

@@ -33,6 +33,8 @@ pub struct Environment {
     /// This node has the primary role, with or without slots.
     pub is_primary: bool,
     pub is_replica: bool,
+    /// On a cluster's replica: its primary.
+    pub primary: Option<NodeId>,
     /// This node is a replica whose primary has not failed.
     pub has_primary: bool,
     /// This node has loaded its data, and is not paused for a manual failover.

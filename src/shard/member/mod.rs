@@ -99,6 +99,9 @@ pub struct Member {
     keeps_leading: bool,
     /// The node has connected to a primary since it last started, was a primary or left a shard.
     has_linked: bool,
+    /// The node has left a shard, and has not connected to its new primary yet. The link to its old
+    /// primary may still be open.
+    is_between_shards: bool,
     /// An operator or a sentinel has named a primary, and the node has not connected to it yet.
     is_primary_named: bool,
     /// Another member has transferred leadership to this node, and this node has not replicated
@@ -144,6 +147,7 @@ impl Member {
             backoff_until: Millis::ZERO,
             keeps_leading: false,
             has_linked: false,
+            is_between_shards: false,
             is_primary_named: false,
             has_pending_transfer: false,
             has_foreign_primary: false,
@@ -246,6 +250,7 @@ impl Member {
         let is_primary = self.environment.is_primary;
         self.prune_lost();
         self.request_release(out);
+        self.ask_whether_group_ended(out);
         match &self.state {
             State::Leader(_) if !is_primary => self.state = State::Idle,
             State::Leader(_) => self.tick_leader(now, end, log, out),
@@ -256,6 +261,7 @@ impl Member {
         }
         self.keeps_leading &= is_primary;
         self.has_linked &= !is_primary;
+        self.is_between_shards &= !is_primary;
         self.has_foreign_primary &= !is_primary;
         self.holds_commit &= !is_primary;
     }

@@ -24,8 +24,11 @@ impl Member {
         out: &mut Output,
     ) {
         let ShardMessage { group, kind } = message;
-        if !self.accepts(group) || kind.terms().any(|term| !self.is_plausible(term)) {
+        if kind.terms().any(|term| !self.is_plausible(term)) {
             return;
+        }
+        if !self.accepts(group) {
+            return self.report_later_vote(from, &ShardMessage { group, kind }, out);
         }
         let (now, end) = (self.now, log.end());
         match kind {
@@ -67,6 +70,19 @@ impl Member {
             | MessageKind::TransferLeadership
             | MessageKind::Leads { .. }
             | MessageKind::Probe => {}
+        }
+    }
+
+    /// Answers the leader of a former group, which asks for the vote that this node has reported in
+    /// a handshake. The node may have cast it since it left, so the reply `gone` does not name it.
+    fn report_later_vote(&self, to: NodeId, request: &ShardMessage, out: &mut Output) {
+        let MessageKind::RequestVote { term, position, .. } = request.kind else { return };
+        let (groups, voted_term) = (&self.hard_state.group, self.hard_state.voted_term);
+        let may_return = groups.active().is_none() && groups.former(request.group).is_some();
+        if may_return && position.term.is_none() && voted_term > Some(term) {
+            let position = LogPosition { term: None, offset: 0 };
+            let kind = MessageKind::VoteRejected { term, voted_term, position, is_intact: false };
+            out.messages.push((to, ShardMessage { group: request.group, kind }));
         }
     }
 

@@ -130,11 +130,12 @@ impl MemberHandle<'_> {
     ///
     /// # Errors
     /// See [`Member::accept_primary`].
-    pub fn accept_primary(self, reply: HandshakeReply) -> Result<bool, PrimaryRejected> {
-        let is_identified = self.server.cluster.is_some();
-        self.lock(|member, _| {
-            member.accept_primary(reply, is_identified).map(|()| member.is_persisted())
-        })
+    pub fn accept_primary(
+        self,
+        reply: HandshakeReply,
+        primary: Option<NodeId>,
+    ) -> Result<bool, PrimaryRejected> {
+        self.lock(|member, _| member.accept_primary(reply, primary).map(|()| member.is_persisted()))
     }
 
     /// Whether this replica may acknowledge its log.

@@ -197,7 +197,14 @@ fn advance<D: Deployment>(world: &mut D, node: usize, link: &mut Link) -> bool {
     match std::mem::replace(&mut link.stage, Stage::Persisting) {
         Stage::Greeted(reply) => {
             link.term = reply.term();
-            if world.store(node).member.accept_primary(reply, D::IS_CLUSTER).is_err() {
+            let primary = D::IS_CLUSTER.then_some(world.store(link.primary).me);
+            let store = world.store(node);
+            let group = store.member.final_hard_state().group.active();
+            let accepted = store.member.accept_primary(reply, primary);
+            // The manual's promise ends with the group.
+            store.must_be_intact &=
+                group.is_none() || group == store.member.final_hard_state().group.active();
+            if accepted.is_err() {
                 return false;
             }
             world.tick_member(node);

@@ -120,9 +120,9 @@ impl World {
         let is_done = match task {
             Task::AddNode => self.nodes.len() < NODES_MAX && self.join(primary),
             Task::MoveReplica => {
-                // Without the guarantee, nothing stops the last copy of a shard from leaving.
+                // Only an intact member refuses to take the last copy of a shard away.
                 let store = self.stored(node);
-                let is_needed = !store.member.requires_quorum()
+                let is_needed = !(store.member.requires_quorum() && store.must_be_intact)
                     && store.upstream.is_some_and(|primary| self.nodes[primary].is_retired);
                 let command = Admin::Replicate(self.id(primary).to_string());
                 is_replica && !is_needed && self.order(node, &command)

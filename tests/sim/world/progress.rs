@@ -7,7 +7,7 @@ use redpoll::cluster::admin::{Failover, SetSlot};
 use redpoll::cluster::flags::NodeFlags;
 use redpoll::cluster::migration::Command;
 use redpoll::cluster::node_table::NodeTable;
-use redpoll::shard::VERSION;
+use redpoll::shard::{Problem, VERSION};
 
 use super::World;
 use super::data::{SLOTS, slot_of};
@@ -127,6 +127,7 @@ impl World {
             self.repair();
             if self.tally.losses_accepted > 0 && self.now.since(healed_at) > GIVES_UP_AFTER {
                 self.repair_slots();
+                self.drop_foreign_data();
             }
             self.run(REPAIR_EVERY);
         }
@@ -218,6 +219,31 @@ impl World {
         }
     }
 
+    /// Follows `shard_remedy` on each replica whose primary is outside its group. Only a promotion
+    /// without the guarantee may cause that, and each side may have acknowledged writes.
+    fn drop_foreign_data(&mut self) {
+        for node in self.running() {
+            let problem = self.stored(node).member.report().and_then(|report| report.problem);
+            if let (Some(Problem::ForeignPrimary), Some(primary)) =
+                (problem, self.machine(node).table().me().primary)
+            {
+                self.order(node, &Admin::Replicate(primary.to_string()));
+            }
+        }
+    }
+
+    /// Whether a failover during a slot move has split a shard of version 1, so that `primary` and
+    /// the primary of `other` each have slots of their own.
+    fn has_split_off(&self, primary: usize, other: usize) -> bool {
+        let table = self.machine(other).table();
+        let theirs = table.primary_of(table.me());
+        self.tally.losses_accepted > 0
+            && self.stored(primary).member.active_group().is_none()
+            && self.slot_count(primary) > 0
+            && theirs.id != self.id(primary)
+            && theirs.slot_count > 0
+    }
+
     fn has_slot(&self, node: usize, slot: Slot) -> bool {
         self.machine(node).table().me().slots.contains(slot)
     }
@@ -253,7 +279,7 @@ impl World {
             owners.extend(self.primaries().contains(&primary).then_some(primary));
             let Some(&node) = owners.last() else { continue };
             let mut shard = self.shard_of(node);
-            shard.retain(|node| self.is_up(*node));
+            shard.retain(|other| self.is_up(*other) && !self.has_split_off(node, *other));
             let stores: Vec<_> = shard.iter().map(|node| self.stored(*node)).collect();
             let has_more = |other: &usize| self.slot_count(*other) > self.slot_count(node);
             if has_lost_quorum(&stores) && !shard.iter().any(has_more) {

@@ -26,11 +26,14 @@ impl PrimaryLink {
     pub(super) async fn accept_term(&self, reply: HandshakeReply) -> Result<(), LinkError> {
         let server = &self.server;
         let Some(member) = server.member() else { return Ok(()) };
-        let is_persisted = member.accept_primary(reply).map_err(|rejected| match rejected {
-            PrimaryRejected::StaleTerm => LinkError::StaleTerm(StaleTerm),
-            PrimaryRejected::LostState => LinkError::PrimaryLostState,
-            PrimaryRejected::OtherGroup => LinkError::OtherGroup,
-        })?;
+        let primary = self.cluster_primary.as_ref().map(|primary| primary.expected.node);
+        let is_persisted =
+            member.accept_primary(reply, primary).map_err(|rejected| match rejected {
+                PrimaryRejected::StaleTerm => LinkError::StaleTerm(StaleTerm),
+                PrimaryRejected::LostState => LinkError::PrimaryLostState,
+                PrimaryRejected::OtherGroup => LinkError::OtherGroup,
+                PrimaryRejected::FormerShard => LinkError::FormerShard,
+            })?;
         if !is_persisted {
             server.control.post(ControlRequest { request: Request::PersistHardState, from: None });
         }

@@ -1,9 +1,11 @@
 //! Tests of the boundary of a group: other groups' messages and primaries, leaving and dissolving.
 
-use super::super::{Departure, Input, PrimaryRejected, Reason};
+use super::super::{Departure, Input, LeaderEligibility, MemberEvent, PrimaryRejected, Reason};
 use super::grouped::{A, ALL, B, P};
 use super::world::{World, id};
-use crate::shard::{Exit, LogPosition, MessageKind, Problem, ShardMessage, Term};
+use crate::shard::{
+    Exit, Groups, HandshakeReply, LogPosition, MessageKind, Problem, ShardMessage, Term,
+};
 
 fn shard() -> World {
     World::grouped(1, 3, 1)
@@ -63,13 +65,13 @@ fn member_refuses_a_primary_outside_its_group_unless_an_operator_names_it() {
     world.leave(A);
     let of_former = world.nodes[A].member.on_handshake(now, identity, true, 0).expect("it is free");
     for reply in [of_other, of_new, of_former] {
-        let accepted = world.nodes[B].member.accept_primary(reply, true);
+        let accepted = world.nodes[B].member.accept_primary(reply, Some(id(new)));
         assert_eq!(accepted, Err(PrimaryRejected::OtherGroup), "{reply}");
     }
     assert_eq!(world.report(B).problem, Some(Problem::ForeignPrimary));
     assert!(world.report(B).is_intact);
     world.nodes[B].member.is_primary_named = true;
-    assert_eq!(world.nodes[B].member.accept_primary(of_other, false), Ok(()));
+    assert_eq!(world.nodes[B].member.accept_primary(of_other, None), Ok(()));
     assert_eq!((world.report(B).group, world.report(B).is_intact), (other.group(P), false));
 }
 
@@ -178,4 +180,67 @@ fn leader_learns_the_higher_vote_of_a_node_without_the_guarantee() {
     world.exchange_messages(P, &[new]);
     world.settle(P, &[A, B]);
     assert!(world.link(new, P));
+}
+
+#[test]
+fn leader_learns_a_vote_that_a_former_member_has_cast_since_it_left() {
+    let mut world = shard();
+    world.leave(B);
+    world.nodes[B].member.hard_state.voted_term = Some(Term::new(50, id(B)));
+    let identity = world.nodes[B].member.handshake_identity(true).expect("it is wanted");
+    assert_eq!(world.nodes[P].member.on_handshake(world.now, identity, false, 0), None);
+    world.tick(P);
+    world.exchange_messages(P, &[B]);
+    world.settle(P, &[A]);
+    assert!(world.link(B, P));
+}
+
+#[test]
+fn node_that_left_ignores_a_late_handshake_reply_of_its_old_primary() {
+    let (mut world, other) = (shard(), id(9));
+    let identity = world.nodes[B].member.handshake_identity(true).expect("it is wanted");
+    let leads = world.nodes[P].member.on_handshake(world.now, identity, true, 0).expect("it leads");
+    world.leave(B);
+    for primary in [None, Some(other)] {
+        world.nodes[B].member.environment.primary = primary;
+        for reply in [leads, HandshakeReply::GuaranteeOff(None, Groups::default())] {
+            let accepted = world.nodes[B].member.accept_primary(reply, Some(id(P)));
+            assert_eq!(accepted, Err(PrimaryRejected::FormerShard), "{reply}");
+        }
+    }
+    assert!(world.link(B, P), "the node may return");
+}
+
+#[test]
+fn node_that_left_is_not_elected_on_the_entry_that_ends_its_old_group() {
+    let mut world = shard();
+    world.step(P, Input::ForceLead);
+    world.tick(P);
+    let last = world.nodes[P].member.entry.clone().filter(|entry| entry.lists.is_off());
+    world.leave(B);
+    world.nodes[B].member.environment.is_replica = true;
+    world.notify(B, MemberEvent::EntryReceived(last.expect("the group has ended")));
+    world.wait();
+    world.step(B, Input::Campaign { is_forced: true });
+    assert_eq!(world.nodes[B].member.eligibility(), LeaderEligibility::Ineligible);
+}
+
+#[test]
+fn replica_accepts_a_foreign_primary_once_a_former_member_reports_the_end_of_the_group() {
+    let (mut world, mut other) = (shard(), World::grouped(2, 2, 1));
+    let identity = world.nodes[B].member.handshake_identity(true).expect("it is wanted");
+    let reply = other.nodes[P].member.on_handshake(world.now, identity, true, 0).expect("it leads");
+    let accepts =
+        |world: &mut World| world.nodes[B].member.accept_primary(reply, Some(id(9))).is_ok();
+    world.nodes[B].member.environment.is_cluster = true;
+    assert!(!accepts(&mut world));
+    world.tick(B);
+    assert!(world.messages.iter().any(|(_, to, it)| *to == A && it.kind == MessageKind::Probe));
+    let (group, vote) = (world.group(B), world.report(B).term);
+    for (exit, voted_term, has_ended) in
+        [(Exit::Left, vote, false), (Exit::Ended, None, false), (Exit::Ended, vote, true)]
+    {
+        world.arrive(A, B, ShardMessage { group, kind: MessageKind::Gone { exit, voted_term } });
+        assert_eq!(accepts(&mut world), has_ended);
+    }
 }

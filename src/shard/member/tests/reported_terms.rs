@@ -90,7 +90,9 @@ fn no_message_raises_a_term_above_the_ceiling() {
     let member = &mut world.nodes[REPLICA].member;
     member.apply_entry(entry(term.number, &[0, 1, 2], None));
     assert!(
-        member.accept_primary(HandshakeReply::Leads(term, 0, Groups::default()), true).is_err()
+        member
+            .accept_primary(HandshakeReply::Leads(term, 0, Groups::default()), Some(id(0)))
+            .is_err()
     );
     assert_eq!((member.hard_state.voted_term, member.next_number()), (own, before));
 }

@@ -326,7 +326,7 @@ fn failed_candidate_accepts_a_primary_that_turned_the_guarantee_off() {
         let reply = primary.on_handshake(now, identity, true, end);
         let known = primary.hard_state.voted_term;
         assert_eq!(reply, Some(HandshakeReply::GuaranteeOff(known, Groups::default())));
-        reply.is_some_and(|it| world.nodes[B].member.clone().accept_primary(it, false).is_ok())
+        reply.is_some_and(|it| world.nodes[B].member.clone().accept_primary(it, None).is_ok())
     };
     assert!(
         world.nodes[P].member.hard_state.voted_term < world.nodes[B].member.hard_state.voted_term

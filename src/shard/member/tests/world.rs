@@ -256,7 +256,8 @@ impl World {
             *goal = 0;
         }
         let led = reply.term();
-        self.nodes[node].member.accept_primary(reply, true).ok()?;
+        self.nodes[node].member.environment.primary = Some(id(primary));
+        self.nodes[node].member.accept_primary(reply, Some(id(primary))).ok()?;
         self.save(node);
         (self.nodes[node].follows, self.nodes[node].is_primary) = (None, false);
         self.note(format!("{node} greets {primary} in {led:?}"));
