@@ -35,6 +35,7 @@ impl Machine {
         }
         if self.cron_count.is_multiple_of(RANDOM_PING_EVERY) {
             self.ping_at_random();
+            self.introduce_orphan();
         }
         self.ping_ahead();
         for id in self.pick(Machine::has_to_be_scanned) {

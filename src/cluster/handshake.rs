@@ -139,6 +139,7 @@ impl Machine {
         self.save();
         self.pending.state = true;
         self.apply_header(header.sender, header);
+        self.send_contacts();
         false
     }
 }

@@ -38,6 +38,7 @@ pub mod frame;
 mod gossip;
 pub mod handover;
 pub mod handshake;
+mod introduction;
 pub mod io;
 pub mod key_transfers;
 mod lease;

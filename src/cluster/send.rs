@@ -234,6 +234,11 @@ impl Machine {
                 chosen.push(node);
             }
         }
+        for contact in peer.map(|peer| self.contacts_for(peer)).unwrap_or_default() {
+            if chosen.iter().all(|node| node.id != contact.id) {
+                chosen.push(contact);
+            }
+        }
         if self.suspects {
             let is_suspected = |node: &&Node| node.has(NodeFlags::PFAIL) && !node.is_handshake();
             chosen.extend(self.table.iter().filter(is_suspected));

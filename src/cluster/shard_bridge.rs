@@ -225,7 +225,13 @@ impl Machine {
             }
         }
         let (messages, slots) = (std::mem::take(&mut output.messages), output.slots.take());
+        let has_new_member = output.report.as_ref().is_some_and(|report| {
+            output.leading.is_some() && !report.listed.iter().all(|id| self.is_shard_member(*id))
+        });
         self.bridge.output = output;
+        if has_new_member {
+            self.send_contacts();
+        }
         let hard_state = &self.bridge.output.hard_state;
         if self.bridge.submitted.as_ref() != Some(hard_state) {
             let hard_state = hard_state.clone();

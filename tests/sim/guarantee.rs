@@ -1,11 +1,14 @@
 //! Tests of the durability guarantee: no acknowledged write is lost.
 
-use redpoll::base::Millis;
+use redpoll::base::{Millis, Slot};
 use redpoll::cluster::Admin;
 use redpoll::cluster::admin::Failover;
+use redpoll::shard::VERSION;
 
 use crate::faults::Faults;
 use crate::for_each_seed;
+use crate::shared::Deployment;
+use crate::shared::files::Persistence;
 use crate::world::{Shape, World};
 
 const SECOND: Millis = Millis(1000);
@@ -101,4 +104,79 @@ fn begin_without_a_replica(seed: u64) {
 #[test]
 fn a_replica_that_missed_the_start_of_the_guarantee_does_not_break_it() {
     for_each_seed(begin_without_a_replica);
+}
+
+/// Node 0 meets the other primaries before or after node 3 becomes its member, and is lost as soon
+/// as both have happened.
+fn lose_primary_of_a_new_cluster(seed: u64, meets_first: bool) {
+    let mut world = World::keeping_data(seed, Shape { primaries: 0, replicas_each: 0 }, 1);
+    world.settings.require_full_coverage = false;
+    for node in 0..4 {
+        world.add_node();
+        world.admin(node, &Admin::SetConfigEpoch(node as u64 + 1)).expect("a fresh node");
+    }
+    let slots: Vec<Slot> = Slot::all().take(3).collect();
+    for (node, slot) in slots.iter().enumerate() {
+        world.admin(node, &Admin::AddSlots(vec![*slot])).expect("a free slot");
+    }
+    let owner = |world: &World, node| world.machine(node).table().owner_id(slots[0]);
+    let (primary, replica) = (world.id(0), world.id(3));
+    world.meet(1, 2);
+    if meets_first {
+        (1..3).for_each(|other| world.meet(other, 0));
+    }
+    world.meet(3, 0);
+    world.run_until("the replica knows its primary", SECOND, |it| owner(it, 3).is_some());
+    world.admin(3, &Admin::Replicate(primary.to_string())).expect("an empty node");
+    world.run_until("the guarantee is active", Millis::from_secs(5), |world| {
+        world.stored(0).is_guaranteed() && world.stored(3).member.active_group().is_some()
+    });
+    (1..3).for_each(|other| world.meet(other, 0));
+    world.run_until("the primaries have met", Millis::from_secs(5), |world| {
+        let knows = |other| world.machine(0).table().get(world.id(other)).is_some();
+        (1..3).all(|other| owner(world, other).is_some() && knows(other))
+    });
+    world.run(Millis(20));
+    world.crash(0);
+    world.run_until("the replica is promoted", Millis::from_secs(20), |world| {
+        (1..4).all(|node| owner(world, node) == Some(replica))
+    });
+}
+
+#[test]
+fn a_member_is_promoted_although_its_primary_had_not_introduced_it() {
+    for seed in 0..12 {
+        lose_primary_of_a_new_cluster(seed, seed % 2 == 0);
+    }
+}
+
+/// Node 0 replaces its lost replica, and is paused. The forgotten replica returns and is elected.
+#[test]
+fn a_forgotten_member_that_was_elected_gives_way_to_the_later_generation() {
+    let mut world = World::keeping_data(5, Shape { primaries: 0, replicas_each: 0 }, 1);
+    world.settings.require_full_coverage = false;
+    world.settings.blacklist_ttl = SECOND;
+    world.create_shards(&[2, 2, 2], 3, VERSION);
+    world.store(3).configure(Persistence::Always);
+    world.run_until("the guarantee is active", Millis::from_secs(30), is_settled);
+    let (primary, lost) = (world.id(0), world.id(3));
+    world.crash(3);
+    for node in world.running() {
+        world.admin(node, &Admin::Forget(lost.to_string())).expect("a known node");
+    }
+    world.run_until("a generation starts", Millis::from_secs(5), |world| {
+        world.stored(0).member.leader_term().is_some_and(|term| term.generation == 1)
+    });
+    world.run(world.settings.blacklist_ttl + SECOND);
+    world.pause(0, Millis::from_secs(10));
+    world.restart_with(3, |_| {});
+    (1..3).for_each(|other| world.meet(3, other));
+    let owner =
+        |world: &World, node| world.machine(node).table().owner_id(Slot::new(0).expect("a slot"));
+    world.run_until("the lost member is elected", Millis::from_secs(9), |world| {
+        owner(world, 1) == Some(lost)
+    });
+    world.run_until("the primary has its slots again", Millis::from_secs(30), |world| {
+        is_settled(world) && owner(world, 1) == Some(primary)
+    });
 }
