@@ -1,11 +1,13 @@
 //! Tests of the durability guarantee with sentinels.
 
 use redpoll::base::{Millis, Rng};
+use redpoll::shard::Log;
 
 use crate::faults::Faults;
 use crate::for_each_seed;
 use crate::shared::aim::{Coverage, Fault};
 use crate::shared::files::Persistence;
+use crate::shared::log::Entry;
 use crate::shared::{Deployment, Timing, pick, up_to};
 use crate::world::{Shape, Task, World};
 
@@ -19,7 +21,7 @@ const TASKS: &[Task] = &[
     Task::Upgrade,
 ];
 
-fn settle(world: &mut World) {
+pub fn settle(world: &mut World) {
     world.await_discovery();
     world.run_until("the group is settled", Millis::from_secs(30), |it| it.unsettled().is_none());
 }
@@ -118,6 +120,20 @@ fn keys_that_vanish_from_the_primary_are_noticed() {
     let mut world = with_guarantee(1);
     world.run(Millis::from_secs(1));
     world.store(0).data.keys.clear();
+    world.run(Millis::from_secs(1));
+}
+
+#[test]
+#[should_panic(expected = "has lost an acknowledged operation")]
+fn log_that_loses_records_is_noticed_although_the_values_fit() {
+    let mut world = with_guarantee(1);
+    world.run(Millis::from_secs(1));
+    let rng = world.rng.fork();
+    let data = &mut world.store(0).data;
+    let mut forged = data.until(1, rng);
+    (1..data.end()).for_each(|_| _ = forged.push(Entry::Ping));
+    forged.keys.clone_from(&data.keys);
+    *data = forged;
     world.run(Millis::from_secs(1));
 }
 

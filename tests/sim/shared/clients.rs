@@ -106,7 +106,15 @@ impl Clients {
             true if self.confirms => store.data.push(Entry::Ping),
             true => 0,
         };
-        let ticket = self.history.begin(Operation { key, node, found, left, is_guaranteed });
+        let ticket = self.history.begin(Operation {
+            key,
+            node,
+            found,
+            left,
+            is_guaranteed,
+            record: store.data.last_record().filter(|_| offset > 0),
+            ran_on_incomplete_log: self.history.is_missing_from(key, &store.data),
+        });
         let session = store.session;
         self.deferred.push(Deferred { request, ticket, node, session, offset, since: now });
     }

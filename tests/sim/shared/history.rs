@@ -7,8 +7,14 @@
 //! A history that passes is therefore linearizable.
 //!
 //! A retried write is an operation like any other, so its reply counts even if it changed nothing.
+//!
+//! Values alone miss many losses: while a shard cannot commit, unacknowledged deletions make almost
+//! any value possible. So an acknowledged operation must also have run on a log that contains the
+//! key's previous acknowledged operation, unless the key has moved to another shard's log.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use super::log::{Dataset, RecordId};
 
 pub type Key = u16;
 pub type Value = u64;
@@ -23,6 +29,10 @@ pub struct Operation {
     /// The server reported the guarantee as active. A key is checked from the first acknowledged
     /// operation of this kind on, whatever the servers report later.
     pub is_guaranteed: bool,
+    /// The log record on whose commit the reply depends.
+    pub record: Option<RecordId>,
+    /// See [`History::is_missing_from`].
+    pub ran_on_incomplete_log: bool,
 }
 
 /// The handle of an operation that waits for its reply.
@@ -35,6 +45,8 @@ struct Register {
     possible: BTreeSet<Option<Value>>,
     /// Operations in the order in which they ran, each with whether it was acknowledged, if known.
     open: VecDeque<(Ticket, Operation, Option<bool>)>,
+    /// The log record of the latest operation that was acknowledged and checked.
+    acknowledged: Option<RecordId>,
 }
 
 #[derive(Debug, Default)]
@@ -46,6 +58,11 @@ pub struct History {
 }
 
 impl History {
+    /// Whether `log` has lost the latest acknowledged operation on a key.
+    pub fn is_missing_from(&self, key: Key, log: &Dataset) -> bool {
+        self.registers.get(&key).and_then(|it| it.acknowledged).is_some_and(|id| log.lacks(id))
+    }
+
     pub fn begin(&mut self, operation: Operation) -> Ticket {
         self.count += 1;
         let ticket = Ticket(operation.key, self.count);
@@ -55,7 +72,8 @@ impl History {
 
     /// Records an operation's outcome, and checks the operations that no longer wait for any.
     pub fn end(&mut self, ticket: Ticket, is_acknowledged: bool) -> Result<(), String> {
-        let Some(Register { possible, open }) = self.registers.get_mut(&ticket.0) else {
+        let Some(Register { possible, open, acknowledged }) = self.registers.get_mut(&ticket.0)
+        else {
             return Ok(());
         };
         if let Some((.., outcome)) = open.iter_mut().find(|(other, ..)| *other == ticket) {
@@ -63,12 +81,16 @@ impl History {
         }
         while let Some(&(_, operation, Some(is_acknowledged))) = open.front() {
             open.pop_front();
-            let Operation { key, node, found, left, is_guaranteed } = operation;
+            let Operation { key, node, found, left, is_guaranteed, .. } = operation;
             let fits = possible.contains(&found);
             if is_acknowledged && !fits && !possible.is_empty() {
                 return Err(format!("node {node} found {found:?} in key {key}, not {possible:?}"));
             }
+            if is_acknowledged && operation.ran_on_incomplete_log {
+                return Err(format!("node {node} has lost an acknowledged operation on key {key}"));
+            }
             if is_acknowledged && (fits || is_guaranteed) {
+                *acknowledged = operation.record;
                 possible.clear();
                 possible.insert(left);
                 self.checked += 1;
@@ -93,7 +115,15 @@ mod tests {
     fn check(operations: &[(Option<Value>, Option<Value>, bool)]) -> Result<(), String> {
         let mut history = History::default();
         let begin = |&(found, left, is_acknowledged): &(_, _, bool)| {
-            let operation = Operation { key: 0, node: 0, found, left, is_guaranteed: true };
+            let operation = Operation {
+                key: 0,
+                node: 0,
+                found,
+                left,
+                is_guaranteed: true,
+                record: None,
+                ran_on_incomplete_log: false,
+            };
             (history.begin(operation), is_acknowledged)
         };
         let tickets: Vec<_> = operations.iter().map(begin).collect();

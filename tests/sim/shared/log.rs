@@ -55,6 +55,14 @@ pub struct Record {
     pub entry: Entry,
 }
 
+/// The identity of one record in the logs of one lineage.
+#[derive(Clone, Copy, Debug)]
+pub struct RecordId {
+    lineage: u64,
+    index: usize,
+    serial: u64,
+}
+
 #[derive(Clone, Debug)]
 pub struct Dataset {
     records: Vec<Rc<Record>>,
@@ -103,6 +111,17 @@ impl Dataset {
     /// The log's lineage: a number that all logs of one shard share, whatever its nodes report.
     pub fn lineage(&self) -> Option<u64> {
         self.records.first().map(|record| record.serial)
+    }
+
+    pub fn last_record(&self) -> Option<RecordId> {
+        let (lineage, serial) = (self.lineage()?, self.records.last()?.serial);
+        Some(RecordId { lineage, index: self.records.len() - 1, serial })
+    }
+
+    /// Whether this log is of the record's lineage, but does not contain the record.
+    pub fn lacks(&self, id: RecordId) -> bool {
+        self.lineage() == Some(id.lineage)
+            && self.records.get(id.index).is_none_or(|record| record.serial != id.serial)
     }
 
     /// The latest membership entry.
