@@ -13,6 +13,7 @@ mod faults;
 mod guarantee;
 mod hosts;
 mod misconfiguration;
+mod rare_faults;
 mod scenarios;
 mod server;
 #[path = "../sim/shared/mod.rs"]

@@ -42,8 +42,8 @@ pub(super) struct Leadership {
 pub(super) struct Link {
     /// The term that the replica was given in the handshake.
     term: Option<Term>,
-    /// The log's end at the handshake. The replica has caught up once it has acknowledged this
-    /// offset.
+    /// The log's end at the handshake, or when the guarantee ended. The replica has caught up once
+    /// it has acknowledged this offset.
     goal: u64,
     pub acknowledged: u64,
     /// The highest version of the protocol that the replica speaks.
@@ -137,6 +137,9 @@ impl Member {
             // From now on, the node that the cluster elects needs no shard votes.
             self.exit_group(Exit::Ended);
             self.state = State::Idle;
+            // A replica without this entry is still in the ended group, and drops the messages of
+            // the next one. It could not vote there, so it must not be on the first member list.
+            self.links.values_mut().for_each(|link| link.goal = end);
         }
     }
 

@@ -91,7 +91,7 @@ impl World {
     }
 
     /// Partitions `group` from the other machines of `all` for `span`.
-    fn separate(&mut self, group: &[usize], all: &[usize], span: Millis) {
+    pub fn separate(&mut self, group: &[usize], all: &[usize], span: Millis) {
         for other in all.iter().filter(|other| !group.contains(other)) {
             self.cut.extend(group.iter().flat_map(|one| [(*one, *other), (*other, *one)]));
         }
@@ -184,7 +184,7 @@ impl World {
         true
     }
 
-    fn set_wanted(&mut self, place: Place, wanted: usize) {
+    pub fn set_wanted(&mut self, place: Place, wanted: usize) {
         let (now, store) = (self.now, self.store(place));
         if (std::mem::replace(&mut store.wanted, wanted) == 0) != (wanted == 0) {
             store.order(now, RoleOrder::Reconnect);

@@ -1,0 +1,112 @@
+//! Scripted sequences of faults that random runs of the durability guarantee rarely produce. Each
+//! loses a write or stalls without one rule of the shard protocol.
+
+use redpoll::base::Millis;
+use redpoll::shard::{Input, Report};
+
+use crate::guarantee::settle;
+use crate::server::Place;
+use crate::shared::Deployment;
+use crate::shared::files::Persistence;
+use crate::world::{Shape, World};
+
+const SECOND: Millis = Millis::from_secs(1);
+const LIMIT: Millis = Millis::from_secs(60);
+
+/// A settled group with one server for each persistence. Server 0 is the primary.
+fn group(seed: u64, persistence: &[Persistence]) -> World {
+    let shape = Shape { servers: persistence.len(), ..Shape::SMALL };
+    let mut world = World::with_guarantee(seed, &shape);
+    for (place, persistence) in persistence.iter().enumerate() {
+        world.store(place).configure(*persistence);
+    }
+    settle(&mut world);
+    world.run(SECOND);
+    world
+}
+
+fn report(world: &World, place: Place) -> Report {
+    world.stored(place).member.report().expect("the server has the setting")
+}
+
+fn isolate(world: &mut World, places: &[usize]) {
+    world.partition(&places.iter().copied().collect(), false);
+}
+
+/// Ends the faults. The group must serve every key again, without an operator's help.
+fn recover(world: &mut World) {
+    world.heal_and_check_progress();
+    assert_eq!(world.aim.coverage.reached("operator: GiveUpData"), 0);
+}
+
+/// A member of the ended group drops the messages of the next one, so it could never vote there.
+#[test]
+fn replica_that_missed_the_end_of_a_group_is_not_a_member_of_the_next() {
+    let mut world = group(1, &[Persistence::Snapshots, Persistence::Always, Persistence::Always]);
+    world.separate(&[1], &[0], LIMIT);
+    (0..3).for_each(|place| world.set_wanted(place, 0));
+    world.clients.history.forget();
+    world.run_until("the group has ended", LIMIT, |it| !it.stored(2).must_be_intact);
+    (0..3).for_each(|place| world.set_wanted(place, 1));
+    world.run_until("server 2 is in the next group", LIMIT, |it| it.stored(2).must_be_intact);
+    world.crash(0);
+    recover(&mut world);
+}
+
+/// The primary has every acknowledged write on its disk, so a replica's lost write shows only if
+/// the replica is promoted before the primary returns.
+#[test]
+fn replica_that_returns_first_after_a_power_cut_has_every_acknowledged_write() {
+    for seed in 1..=3 {
+        let mut world = group(seed, &[Persistence::Always; 2]);
+        world.timing.fsync = Millis(200);
+        world.run_until("the replica's disk lags", LIMIT, |it| {
+            it.stored(0).file.synced() > it.stored(1).file.synced() + 20
+        });
+        (0..2).for_each(|place| world.crash(place));
+        world.restart(1);
+        world.run_until("the replica is promoted", LIMIT, |it| it.agreed_primary(0) == Some(1));
+        recover(&mut world);
+    }
+}
+
+/// Replies no longer wait for an fsync, but the mark on the disk still makes a restart intact.
+#[test]
+fn primary_commits_only_fsynced_writes_until_it_has_removed_its_fsync_mark() {
+    for seed in 1..=3 {
+        let mut world = group(seed, &[Persistence::Always; 2]);
+        world.data(0).disk_fails_until = world.now + LIMIT;
+        world.store(0).set_fsync(Persistence::Everysec);
+        world.run_until("the primary's disk lags", LIMIT, |it| {
+            it.stored(0).end() > it.stored(0).file.synced() + 40
+        });
+        world.crash(0);
+        recover(&mut world);
+    }
+}
+
+/// In a list of two, the forgotten member's own vote is a quorum. With a term of the new
+/// generation, it would make the other servers drop their data.
+#[test]
+fn forgotten_member_that_is_promoted_cannot_lead_the_next_generation() {
+    let mut world = group(1, &[Persistence::Always; 3]);
+    world.crash(2);
+    world.run_until("two members remain", LIMIT, |it| report(it, 1).listed.len() == 2);
+    isolate(&mut world, &[1]);
+    let (now, lost) = (world.now, world.stored(1).me);
+    world.data(0).step(now, Some(Input::Forget(lost)));
+    world.run_until("a generation starts", LIMIT, |it| report(it, 0).generation() == 1);
+    world.restart(2);
+    let since = world.now;
+    world.run_until("all keys are served", LIMIT, |it| it.clients.unserved(since).is_empty());
+    world.run(SECOND);
+
+    isolate(&mut world, &[0, 2]);
+    world.run_until("server 1 is promoted", LIMIT, |it| it.agreed_primary(0) == Some(1));
+    world.heal_partition();
+    world.run_until("server 1 gives way", LIMIT, |it| it.stored(1).member.leader_term().is_none());
+    // No failover replaces it before it campaigns again.
+    isolate(&mut world, &[0, 1, 2]);
+    world.run(Millis::from_secs(3));
+    recover(&mut world);
+}
