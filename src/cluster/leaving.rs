@@ -184,14 +184,29 @@ impl Machine {
 
     /// Answers a request of a group that this node has left. After CLUSTER RESET it does not know
     /// the sender, so the reply takes the request's link.
-    pub(super) fn answer_as_former_member(&mut self, link: LinkId, message: &ShardMessage) {
+    pub(super) fn answer_as_former_member(
+        &mut self,
+        link: LinkId,
+        sender: Option<NodeId>,
+        message: &ShardMessage,
+    ) {
         let output = &self.bridge.output;
-        let Some(former) = output.hard_state.group.former(message.group) else { return };
+        let (groups, me) = (&output.hard_state.group, self.table.me());
+        // This node has no record of a group that was only proposed when it ended here, or that it
+        // left long ago. A probe from another shard shows that a member list still names it.
+        let shard = sender.and_then(|id| self.table.get(id)?.shard);
+        let has_moved = message.kind == MessageKind::Probe
+            && message.group.is_some_and(|group| Some(group) != groups.id())
+            && shard.zip(me.shard).is_some_and(|(theirs, own)| theirs != own);
+        let kind = match groups.former(message.group) {
+            Some(former) => MessageKind::Gone { exit: former.exit, voted_term: former.voted_term },
+            None if has_moved => MessageKind::Gone { exit: Exit::Left, voted_term: None },
+            None => return,
+        };
         // The sender repeats its request, so a reply need not wait for the save.
         if message.kind.is_reply() || !output.is_persisted || self.bridge.is_leaving {
             return;
         }
-        let kind = MessageKind::Gone { exit: former.exit, voted_term: former.voted_term };
         let body = Body::ShardMessage(ShardMessage { group: message.group, kind });
         let frame = Frame { header: self.header(), body }.encode();
         self.outbox.push(Action::Send { link, frame });

@@ -262,7 +262,7 @@ impl Machine {
         sender: Option<NodeId>,
         message: ShardMessage,
     ) {
-        self.answer_as_former_member(link, &message);
+        self.answer_as_former_member(link, sender, &message);
         let Some(node) = sender.and_then(|id| self.table.get(id)) else { return };
         let (from, primary) = (node.id, self.table.served_by());
         let is_in_group =

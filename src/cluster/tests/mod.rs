@@ -8,6 +8,7 @@ mod failures;
 mod hostile;
 mod lease;
 mod lease_grant;
+mod leaving;
 mod membership;
 mod ownership;
 mod primary_identity;

@@ -226,11 +226,11 @@ pub fn has_lost_quorum(shard: &[&Store]) -> bool {
     {
         return false;
     }
-    // A recovering node may have committed in a generation of which no log is left.
+    // A recovering node may have committed in a generation of which no intact log is left.
     let generation = |store: &Store| store.member.final_hard_state().generation();
-    let is_ahead = |it: &&Store| {
-        !it.must_be_intact && generation(it) > entry.map_or(0, |it| it.term.generation)
-    };
+    let logs = shard.iter().filter(is_intact).filter_map(|store| store.data.membership());
+    let latest = logs.map(|entry| entry.term.generation).max().unwrap_or(0);
+    let is_ahead = |it: &&Store| !it.must_be_intact && generation(it) > latest;
     (!entry.is_some_and(|entry| entry.lists.has_quorum(&intact)) || shard.iter().any(is_ahead))
         && !shard.iter().any(|store| store.commits())
 }
