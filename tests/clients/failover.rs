@@ -64,8 +64,40 @@ impl Drop for ClientScript {
 
 #[test]
 fn cluster_clients_continue_after_a_failover() {
+    let (primaries, replicas) = with_replicas();
+    run_through_a_failover(primaries, &replicas);
+}
+
+#[test]
+fn cluster_clients_continue_after_a_failover_with_linearizable_reads() {
+    let (primaries, mut replicas) = with_replicas();
+    // The shard that fails over needs a third member to take writes afterwards.
+    let third = TestCluster::unjoined(&[Kind::Redpoll]).nodes.remove(0);
+    for node in primaries.nodes.iter().chain(&replicas.nodes) {
+        assert!(third.client().run(&format!("CLUSTER MEET 127.0.0.1 {}", node.port())).is_ok());
+    }
+    let id = primaries.nodes[1].client().run("CLUSTER MYID").text();
+    let replicate = format!("CLUSTER REPLICATE {id}");
+    eventually("CLUSTER REPLICATE is accepted", || third.client().run(&replicate).is_ok());
+    replicas.nodes.push(third);
+    let nodes = || primaries.nodes.iter().chain(&replicas.nodes);
+    let settings = "min-replicas-to-ack 1 min-replicas-ack-timeout 60000 linearizable-reads yes";
+    nodes().for_each(|node| assert!(node.client().run(&format!("CONFIG SET {settings}")).is_ok()));
+    eventually("every node is a member", || {
+        nodes().all(|node| {
+            let info = node.client().run("INFO replication").text();
+            let lists = |line: &str| line.strip_prefix("shard_members:").map(str::to_owned);
+            let id = node.client().run("CLUSTER MYID").text();
+            info.contains("shard_promise:kept")
+                && info.lines().find_map(lists).is_some_and(|members| members.contains(&id))
+        })
+    });
+    run_through_a_failover(primaries, &replicas);
+}
+
+/// Runs each library's script while the second primary is killed.
+fn run_through_a_failover(mut primaries: TestCluster, replicas: &TestCluster) {
     let Some(tools) = tools() else { return };
-    let (mut primaries, replicas) = with_replicas();
     let ports: Vec<String> =
         primaries.ports().iter().chain(&replicas.ports()).map(ToString::to_string).collect();
     let commands = [

@@ -14,6 +14,7 @@ mod failover;
 mod faults;
 mod guarantee;
 mod loading;
+mod moving_replicas;
 mod network;
 mod scale;
 mod scenarios;
