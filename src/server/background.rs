@@ -14,7 +14,6 @@ use super::active_expiry::ActiveExpiry;
 use super::resources::ThreadCache;
 use super::snapshot_iter::yield_core;
 use crate::base::{Rng, Slot};
-use crate::cluster::ClusterView;
 use crate::commands::Observers;
 use crate::commands::observers;
 use crate::engine::{EvictionContext, EvictionDriver, unix_millis};
@@ -125,7 +124,7 @@ fn empty(server: &Server, lost: &mut LostSlots) -> Vec<Table> {
         let followers = Observers::of(server, &server.settings.load());
         let mut told = 0;
         while let Some(slot) = lost.slots.pop_front() {
-            if is_lost(&view, slot) {
+            if server.garbage.take_lost_slot(&view, slot) {
                 LockedSlots::in_background(&server.keyspace, 0, |all| {
                     told += KEYS_PER_SLOT
                         + observers::report_slot_deleted(server, followers, all, slot);
@@ -141,19 +140,12 @@ fn empty(server: &Server, lost: &mut LostSlots) -> Vec<Table> {
     tables
 }
 
-/// Whether this node has no use for a slot's keys any more.
-fn is_lost(view: &ClusterView, slot: Slot) -> bool {
-    // A replica has the keys that its primary has.
-    let is_replica = view.my_primary.is_some();
-    let is_coming = view.importing_from(slot).is_some() || view.arriving.contains(slot);
-    !is_replica && !view.is_mine(slot) && !is_coming && !view.held.contains(slot)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::base::Millis;
-    use crate::cluster::{Action, Input, Machine, Settings, nodes_conf};
+    use crate::cluster::{Action, ClusterView, Input, Machine, Settings, nodes_conf};
+    use crate::state::LazyFree;
 
     /// The view of node a, where node b owns slots 100 to 199.
     fn view(me: &str, slots: &str) -> Arc<ClusterView> {
@@ -176,7 +168,12 @@ mod tests {
     #[test]
     fn keys_of_slots_that_are_imported_stay() {
         let lost = |view: &ClusterView| {
-            [5, 100, 105, 300].map(|slot| is_lost(view, Slot::new(slot).expect("a slot")))
+            let slots = [5, 100, 105, 300].map(|slot| Slot::new(slot).expect("a slot"));
+            let queue = LazyFree::default();
+            queue.drop_slots(slots.into_iter());
+            let lost = slots.map(|slot| queue.take_lost_slot(view, slot));
+            assert!(!slots.into_iter().any(|slot| queue.take_lost_slot(view, slot)), "only once");
+            lost
         };
         let primary = view("master -", "0-99 [105-<-{b}]");
         assert_eq!(lost(&primary), [false, true, false, true]);

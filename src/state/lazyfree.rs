@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-use crate::base::Slot;
+use crate::base::{Slot, SlotSet};
+use crate::cluster::ClusterView;
 use crate::keyspace::Garbage;
 use crate::types::Kind;
 
@@ -20,6 +21,8 @@ const BATCH_MAX: usize = 64;
 #[repr(align(128))]
 pub struct LazyFree {
     waiting: Mutex<LazyFreeWork>,
+    /// The queued slots that no thread has emptied yet.
+    undeleted: Mutex<SlotSet>,
     /// Objects as INFO counts them.
     pending: AtomicUsize,
     freed: AtomicU64,
@@ -51,6 +54,14 @@ fn objects(garbage: &Garbage) -> usize {
     }
 }
 
+/// Whether this node has no use for a slot's keys any more.
+fn is_lost(view: &ClusterView, slot: Slot) -> bool {
+    // A replica has the keys that its primary has.
+    let is_replica = view.my_primary.is_some();
+    let is_coming = view.importing_from(slot).is_some() || view.arriving.contains(slot);
+    !is_replica && !view.is_mine(slot) && !is_coming && !view.held.contains(slot)
+}
+
 impl LazyFree {
     /// Queues values to be freed.
     pub fn enqueue(&self, garbage: Vec<Garbage>) {
@@ -77,8 +88,22 @@ impl LazyFree {
 
     /// Queues slots to be emptied.
     pub fn drop_slots(&self, slots: impl Iterator<Item = Slot>) {
+        let slots: Vec<Slot> = slots.collect();
+        let mut undeleted = self.undeleted.lock();
+        slots.iter().for_each(|slot| undeleted.insert(*slot));
+        drop(undeleted);
         self.waiting.lock().lost_slots.extend(slots);
         self.arrived.notify_one();
+    }
+
+    /// Takes over the deletion of a queued slot. Returns true if the caller must empty the slot,
+    /// and false if the slot is not queued or has come back.
+    #[must_use]
+    pub fn take_lost_slot(&self, view: &ClusterView, slot: Slot) -> bool {
+        let mut undeleted = self.undeleted.lock();
+        let is_queued = undeleted.contains(slot);
+        undeleted.remove(slot);
+        is_queued && is_lost(view, slot)
     }
 
     /// Takes a portion of the pending work, waiting up to `timeout` if there is none.

@@ -246,3 +246,26 @@ fn active_expiry_continues_while_a_lost_slot_waits_for_a_script() {
     let _gate = open(source);
     eventually("the slot is emptied", || client.run("CLUSTER COUNTKEYSINSLOT 3168").int() == 0);
 }
+
+#[test]
+fn slot_that_is_imported_while_its_deletion_waits_has_no_old_keys() {
+    let cluster = TestCluster::start(2);
+    let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let id = |node: &TestServer| node.client().run("CLUSTER MYID").text();
+    let (mut client, mut operator) = (source.client(), target.client());
+    client.run("SET f old");
+    let mut caller = begin_gated(source, &["EVAL", &gated("GATE return 1"), "0"]);
+    for line in [format!("IMPORTING {}", id(source)), format!("NODE {}", id(target))] {
+        assert!(operator.run(&format!("CLUSTER SETSLOT 3168 {line}")).is_ok());
+    }
+    eventually("the slot is lost", || {
+        operator.run("CLUSTER BUMPEPOCH");
+        client.run("GET f").is_error_of("MOVED")
+    });
+    // The control loop answers this after the step that has queued the deletion.
+    client.run("CLUSTER SAVECONFIG");
+    assert!(client.run(&format!("CLUSTER SETSLOT 3168 IMPORTING {}", id(target))).is_ok());
+    let _gate = open(source);
+    assert_eq!(reply(&mut caller), ":1");
+    assert_eq!(show(&client.run("CLUSTER COUNTKEYSINSLOT 3168")), ":0");
+}

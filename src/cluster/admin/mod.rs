@@ -16,7 +16,7 @@ use super::io::Action;
 use super::machine::Machine;
 use super::migration::{self, JobError};
 use super::report::Topic;
-pub use super::slots::moves::{SetSlotPropagation, propagation, validate_set_slot};
+pub use super::slots::moves::{Change, SetSlotPropagation, propagation, validate_set_slot};
 use crate::base::{Millis, NodeId, Slot};
 use crate::resp::Value;
 

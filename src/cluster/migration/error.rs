@@ -85,4 +85,8 @@ pub enum JobError {
     NotReleased(Slot),
     #[error("The owner of slot {0} still holds keys for it")]
     SourceHasKeys(Slot),
+    #[error("This node is still deleting its old keys of slot {0}: repeat the command")]
+    StillDeleting(Slot),
+    #[error("Source and target have the same shard ID: repeat the command in a few node timeouts")]
+    SameShardId,
 }

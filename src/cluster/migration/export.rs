@@ -70,6 +70,9 @@ impl Machine {
         if self.table.get(id).is_none_or(|node| node.is_handshake()) {
             return Err(JobError::UnknownNode(name.to_owned()));
         }
+        if self.is_twin(id) {
+            return Err(JobError::SameShardId);
+        }
         if id == self.my_id() { Err(JobError::ToMyself) } else { Ok(id) }
     }
 

@@ -14,6 +14,12 @@ use crate::resp::Value;
 /// may have connected since.
 const KEEPALIVE_INTERVAL: Millis = Millis(1000);
 const FAILED_OVER: &str = "A failover occurred during slot import";
+const GRANT_LATE: &str = "The source's grant took more than half of cluster-node-timeout: check \
+    its disk and the network, then repeat the migration";
+const GRANT_IN_FAILOVER: &str = "The target was in a manual failover when the slots were granted: \
+    repeat the migration when the failover has ended";
+const GRANT_WHILE_DOWN: &str = "The target saw the cluster as down when the slots were granted: \
+    repeat the migration when its CLUSTER INFO has cluster_state:ok";
 
 impl Machine {
     /// Starts an import at the request of a source. The reply waits until the import state is
@@ -32,6 +38,9 @@ impl Machine {
         }
         if self.table.get(source).is_none_or(|node| node.is_handshake()) {
             return Err(JobError::UnknownSource.into());
+        }
+        if self.is_twin(source) {
+            return Err(JobError::SameShardId.into());
         }
         if slots.iter().any(|slot| self.table.owner_id(slot) != Some(source)) {
             return Err(JobError::OtherOwner.into());
@@ -122,10 +131,14 @@ impl Machine {
         job.is_outside_guarantee = !is_transfer;
         // A source that has released the slots in its log never takes them back by itself.
         let is_late = !is_transfer && self.now.since(asked) > self.settings.half_timeout();
-        if is_late || self.manual.replica.is_some() || !self.is_ok() {
-            warn!(job = %id, is_late, "slot migration: granted slots were not taken");
-            self.end_job(id, Stage::Failed, "The slots were not taken when they were granted");
-            return;
+        let refusals = [
+            (is_late, GRANT_LATE),
+            (self.manual.replica.is_some(), GRANT_IN_FAILOVER),
+            (!self.is_ok(), GRANT_WHILE_DOWN),
+        ];
+        if let Some((_, reason)) = refusals.into_iter().find(|(applies, _)| *applies) {
+            warn!(job = %id, reason, "slot migration: granted slots were not taken");
+            return self.end_job(id, Stage::Failed, reason);
         }
         if is_transfer || self.slot_state().is_some() || self.lacks_slot_state() {
             return self.acquire_import(id);

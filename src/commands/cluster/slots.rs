@@ -7,8 +7,8 @@ use super::moves::{on_replicated_set_slot, propagate_set_slot, setslot_replicas,
 use super::{enabled, forward, local_key_stats, refused, rest};
 use crate::base::Millis;
 use crate::cluster::Admin;
-use crate::cluster::admin::{SetSlot, SetSlotPropagation, propagation, validate_set_slot};
-use crate::commands::{Args, Command, Ctx, Reply, Report};
+use crate::cluster::admin::{Change, SetSlot, SetSlotPropagation, propagation, validate_set_slot};
+use crate::commands::{Args, Command, Ctx, Observers, Reply, Report, observers};
 use crate::replication::WritePosition;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::state::replication::durability::Requirement;
@@ -163,11 +163,20 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     let view = Arc::clone(cx.view.ok_or(CmdError::ClusterDisabled)?);
     // A migrating slot accepts no new keys, so this count cannot grow.
-    let keys = cx.db.all_slots(args.plan())?.slot_len(slot) as u64;
+    let mut keys = cx.db.all_slots(args.plan())?.slot_len(slot) as u64;
     if cx.db.has_met_reservation() {
         return Ok(Reply::Written); // the engine retries the command
     }
     let change = validate_set_slot(&*view, slot, &action, || keys).map_err(refused)?;
+    let is_arriving = matches!(change, Change::Import(_)) || change == Change::Give(view.my_id());
+    // The background thread would skip the slot from now on, and its old keys would come back.
+    if is_arriving && cx.server.garbage.take_lost_slot(&view, slot) {
+        let observers = Observers::of(cx.server, cx.settings);
+        let mut all = cx.db.all_slots(args.plan())?;
+        observers::report_slot_deleted(cx.server, observers, &all, slot);
+        drop(all.flush_slot(slot));
+        keys = 0;
+    }
     if matches!(action, SetSlot::Migrating(_)) && view.is_simply_mine(slot) {
         cx.server.key_transfers.lock().begin(slot);
     }

@@ -46,7 +46,9 @@ pub struct Acquisition {
 /// The state of a slot in a key-by-key migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenSlot {
-    Migrating(NodeId),
+    /// The target's primary, and its shard ID if that is known. The shard ID identifies the
+    /// successor of a target that has been forgotten.
+    Migrating(NodeId, Option<ReplId>),
     Importing(NodeId),
 }
 

@@ -176,7 +176,7 @@ impl SlotState {
         let is_ours = self.owned.contains(slot) || self.released().contains(slot);
         match open {
             None => drop(self.open.remove(&slot)),
-            Some(open) if matches!(open, OpenSlot::Migrating(_)) == is_ours => {
+            Some(open) if matches!(open, OpenSlot::Migrating(..)) == is_ours => {
                 self.open.insert(slot, open);
                 self.given_away.remove(slot);
             }

@@ -137,15 +137,17 @@ fn data_file_has_the_state_of_its_records() {
 #[test]
 fn entries_and_states_round_trip_and_damaged_texts_are_rejected() {
     let scattered = slots(300..302).union(&slots(16383..16384));
-    let open =
-        [(slot(1), OpenSlot::Migrating(hex('b'))), (slot(400), OpenSlot::Importing(hex('c')))];
+    let open = [
+        (slot(1), OpenSlot::Migrating(hex('b'), Some(hex('d')))),
+        (slot(400), OpenSlot::Importing(hex('c'))),
+    ];
     let entries = [
         SlotEntry::State(Box::new(SlotState { open: open.into(), ..state_after(&[]) })),
         SlotEntry::Add(scattered),
         SlotEntry::Remove(SlotSet::empty()),
         SlotEntry::GiveAway(slots(50..52)),
         SlotEntry::Import(slots(600..602)),
-        SlotEntry::SetOpen(slot(2), Some(OpenSlot::Migrating(hex('b')))),
+        SlotEntry::SetOpen(slot(2), Some(OpenSlot::Migrating(hex('b'), None))),
         SlotEntry::SetOpen(slot(2), None),
         SlotEntry::Release(first_transfer(), release(slots(5..9))),
         SlotEntry::Finish(foreign(9)),

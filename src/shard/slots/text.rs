@@ -42,7 +42,7 @@ impl Display for Ranges<'_> {
     }
 }
 
-/// Open slots: `5><node>,6<<node>`.
+/// Open slots: `5><node>/<shard>,6<<node>`.
 struct OpenSlots<'a>(&'a BTreeMap<Slot, OpenSlot>);
 
 impl Display for OpenSlots<'_> {
@@ -57,7 +57,8 @@ impl Display for OpenSlots<'_> {
 impl Display for OpenSlot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            OpenSlot::Migrating(target) => write!(f, ">{target}"),
+            OpenSlot::Migrating(target, None) => write!(f, ">{target}"),
+            OpenSlot::Migrating(target, Some(shard)) => write!(f, ">{target}/{shard}"),
             OpenSlot::Importing(source) => write!(f, "<{source}"),
         }
     }
@@ -67,7 +68,10 @@ impl FromStr for OpenSlot {
     type Err = ParseError;
     fn from_str(text: &str) -> Result<OpenSlot, ParseError> {
         match text.split_at_checked(1) {
-            Some((">", target)) => parse(target).map(OpenSlot::Migrating),
+            Some((">", target)) => Ok(match target.split_once('/') {
+                Some((node, shard)) => OpenSlot::Migrating(parse(node)?, Some(parse(shard)?)),
+                None => OpenSlot::Migrating(parse(target)?, None),
+            }),
             Some(("<", source)) => parse(source).map(OpenSlot::Importing),
             _ => Err(ParseError),
         }

@@ -195,7 +195,16 @@ impl Info {
 
     /// The slots that this primary's log owns although another shard claims them.
     pub(super) fn slots_in_conflict(&self) -> SlotSet {
-        let text = self.text("cluster_slots_in_conflict").replace('+', ",");
+        self.slots("cluster_slots_in_conflict")
+    }
+
+    /// This primary's slots that are MIGRATING to a shard of which it knows no primary.
+    pub(super) fn slots_without_target(&self) -> SlotSet {
+        self.slots("cluster_slots_without_target")
+    }
+
+    fn slots(&self, field: &str) -> SlotSet {
+        let text = self.text(field).replace('+', ",");
         super::ranges::parse(&text).unwrap_or_else(|_| SlotSet::empty())
     }
 

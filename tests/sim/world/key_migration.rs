@@ -242,8 +242,15 @@ impl World {
         self.order(target, &Admin::SetSlot(slot, SetSlot::Importing(from)))
     }
 
+    /// Whether a node has an open slot. The simulator does not replicate SETSLOT, so a replica
+    /// counts only if its log records slots.
     pub(super) fn has_open_slots(&self) -> bool {
-        let views = self.primaries().into_iter().filter_map(|node| self.nodes[node].view.as_ref());
+        let counts = |node: &usize| {
+            self.machine(*node).table().me().is_primary()
+                || self.machine(*node).slot_state().is_some()
+        };
+        let nodes = self.running().into_iter().filter(counts);
+        let views = nodes.filter_map(|node| self.nodes[node].view.as_ref());
         views.flat_map(|view| view.open_slots()).next().is_some()
     }
 

@@ -165,7 +165,9 @@ impl World {
         let is_awaited = self.primaries().into_iter().any(is_releasing);
         let (owners, others): (Vec<usize>, Vec<usize>) =
             (self.primaries().into_iter()).partition(|node| {
+                // A leader claims the slots of its log only once it has the replicas for a commit.
                 self.slot_count(*node) > 0
+                    || self.machine(*node).slot_state().is_some_and(|it| !it.owned.is_empty())
                     || is_awaited && self.stored(*node).member.requires_quorum()
                     || self.nodes[*node].view.iter().any(|view| view.open_slots().next().is_some())
             });
@@ -195,8 +197,10 @@ impl World {
         for node in self.primaries() {
             for slot in (0..SLOTS).map(slot_of) {
                 let machine = self.machine(node);
+                // As in `cluster fix`, an IMPORTING state does not make a node the owner.
                 let is_held = |it: usize| {
-                    self.nodes[it].view.as_ref().is_some_and(|it| it.held.contains(slot))
+                    let state = self.machine(it).slot_state();
+                    state.is_some_and(|it| it.owned.union(&it.released()).contains(slot))
                 };
                 let command = match machine.table().owner_id(slot) {
                     Some(owner) if machine.slot_conflicts().contains(slot) => {

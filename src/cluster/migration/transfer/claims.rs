@@ -85,17 +85,17 @@ impl Machine {
         let (mut migrating, mut importing) = (BTreeMap::new(), BTreeMap::new());
         let mut primaries = BTreeMap::new();
         for (slot, open) in &state.open {
-            let (OpenSlot::Migrating(node) | OpenSlot::Importing(node)) = *open;
-            let other = || self.shard_primary(node).filter(|primary| *primary != mine);
+            let (OpenSlot::Migrating(node, _) | OpenSlot::Importing(node)) = *open;
+            let other = || self.other_primary(*open).filter(|primary| *primary != mine);
             let primary = *primaries.entry(node).or_insert_with(other);
             let owner = self.table.owner_id(*slot);
             let is_mine = owner == Some(mine);
             match open {
-                OpenSlot::Migrating(_) if is_mine => {
+                OpenSlot::Migrating(..) if is_mine => {
                     migrating.extend(primary.map(|it| (*slot, it)))
                 }
                 OpenSlot::Importing(_) => importing.extend(primary.or(owner).map(|it| (*slot, it))),
-                OpenSlot::Migrating(_) => {}
+                OpenSlot::Migrating(..) => {}
             }
         }
         if (&migrating, &importing) != (&self.table.migrating, &self.table.importing) {
@@ -109,12 +109,20 @@ impl Machine {
     /// for them, unless they are paused.
     pub(in crate::cluster) fn unserved_slots(&self) -> SlotSet {
         let Some(state) = self.slot_state() else { return SlotSet::empty() };
-        let is_hidden = |(slot, open): &(&Slot, &OpenSlot)| {
-            matches!(open, OpenSlot::Migrating(_)) && !self.table.migrating.contains_key(*slot)
-        };
-        let hidden: SlotSet = state.open.iter().filter(is_hidden).map(|(slot, _)| *slot).collect();
-        let served = state.owned.without(&hidden).union(&self.jobs.paused.all);
+        let served = state.owned.without(&self.slots_without_target()).union(&self.jobs.paused.all);
         self.table.me().slots.without(&served)
+    }
+
+    /// This node's slots that are MIGRATING to a shard of which it knows no primary.
+    #[must_use]
+    pub fn slots_without_target(&self) -> SlotSet {
+        let is_hidden = |(slot, open): &(&Slot, &OpenSlot)| {
+            matches!(open, OpenSlot::Migrating(..))
+                && self.table.me().slots.contains(**slot)
+                && !self.table.migrating.contains_key(*slot)
+        };
+        let open = self.slot_state().into_iter().flat_map(|state| &state.open);
+        open.filter(is_hidden).map(|(slot, _)| *slot).collect()
     }
 
     fn track_unclaimed(&mut self, missing: &SlotSet) {
@@ -131,7 +139,7 @@ impl Machine {
             conflicts.insert(slot);
             // A target without slots in its log ends a key-by-key migration by its claim alone.
             let is_target = matches!(state.open.get(&slot),
-                Some(OpenSlot::Migrating(target)) if self.is_in_shard_of(claimant, *target));
+                Some(OpenSlot::Migrating(target, _)) if self.is_in_shard_of(claimant, *target));
             let is_new = !self.transfers.conflicts.contains(slot);
             if is_new && is_target && self.has_slot_log(claimant) == Some(false) {
                 self.count_keys(slot, Purpose::GiveAway(claimant));
@@ -288,8 +296,8 @@ impl Machine {
     fn update_open_slots(&mut self, state: &SlotState) {
         let update = |(slot, open): (&Slot, &OpenSlot)| {
             let (node, current) = match open {
-                OpenSlot::Migrating(node) => {
-                    (node, self.table.migrating.get(slot).copied().map(OpenSlot::Migrating))
+                OpenSlot::Migrating(node, _) => {
+                    (node, self.table.migrating.get(slot).map(|to| self.migrating_state(*to)))
                 }
                 OpenSlot::Importing(node) => {
                     (node, self.table.importing.get(slot).copied().map(OpenSlot::Importing))

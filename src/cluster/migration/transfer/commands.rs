@@ -168,7 +168,12 @@ impl Machine {
         let state = self.slot_state();
         let is_owned = state.is_some_and(|state| state.owned.contains(slot));
         let is_released = state.is_some_and(|state| state.released().contains(slot));
+        // Keys that this shard has given up must not return among the new ones.
+        let has_old_keys = !is_empty && state.is_some_and(|state| state.given_away.contains(slot));
         let open = match change {
+            Change::Import(node) | Change::Migrate(node) if self.is_twin(node) => {
+                return Err(JobError::SameShardId);
+            }
             Change::Import(source) if state.is_none() && !self.may_take_slots() => {
                 self.defer_reply(Wait::Guarantee { slot, source });
                 return Ok(true);
@@ -185,6 +190,10 @@ impl Machine {
             }
             _ if !self.is_for_log(&slots)? => return Ok(false),
             Change::Import(_) if is_owned => return Err(JobError::OwnedInLog(slot)),
+            Change::Import(_) | Change::Give(_) if has_old_keys => {
+                self.pending.lost.insert(slot);
+                return Err(JobError::StillDeleting(slot));
+            }
             Change::Give(_) if !is_owned => {
                 self.defer_reply(Wait::Source { slot, asked: None });
                 return Ok(true);
@@ -196,7 +205,7 @@ impl Machine {
                 self.reply_after_commit(entry, Some(Step::Assign { slots, bump: true }));
                 return Ok(true);
             }
-            Change::Migrate(target) => Some(OpenSlot::Migrating(target)),
+            Change::Migrate(target) => Some(self.migrating_state(target)),
             Change::Import(source) => Some(OpenSlot::Importing(source)),
             Change::Close => None,
         };

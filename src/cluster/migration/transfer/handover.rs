@@ -28,7 +28,8 @@ impl Machine {
         slot: Slot,
         (from, target): (NodeId, SlotLogId),
     ) {
-        if target == state.id || self.jobs.running().any(|job| job.slots.contains(slot)) {
+        let is_moving = self.jobs.running().any(|job| job.slots.contains(slot));
+        if target == state.id || is_moving || self.is_twin(from) {
             return;
         }
         if state.owned.contains(slot) {

@@ -8,6 +8,7 @@
 //! - [`claims`]: how the slot map follows the log, and conflicts between the two.
 //! - [`commands`]: ADDSLOTS, DELSLOTS and SETSLOT, which reply after a commit.
 //! - [`handover`]: the source's side of the final SETSLOT NODE of a key-by-key migration.
+//! - [`twins`]: separate shards that have the same shard ID.
 //!
 //! # Invariants
 //! - A primary serves a slot only if both the slot map and the end of its log say that it may. A
@@ -24,6 +25,7 @@ mod source;
 mod target;
 #[cfg(test)]
 mod tests;
+mod twins;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -66,6 +68,8 @@ enum Step {
     },
     /// Send this node's claims to all nodes.
     Announce,
+    /// Take a new shard ID, if a separate shard still has this one's.
+    NewShardId,
     Send(NodeId, TransferMessage),
     /// Reply to the operator's command with this number.
     Reply(u64),
@@ -87,6 +91,8 @@ pub(in crate::cluster) struct Transfers {
     commands: Commands,
     /// For each node that has sent a frame: whether its shard keeps its slots in the log.
     peers: BTreeMap<NodeId, bool>,
+    /// A primary that has had this shard's ID, and has been reachable, since that time.
+    twin: Option<(NodeId, Millis)>,
     /// Owned slots that no node has claimed since that time.
     unclaimed: Option<(SlotSet, Millis)>,
     /// Owned slots that another shard claims, which wait for an operator.
@@ -104,8 +110,9 @@ pub(in crate::cluster) struct Transfers {
 impl Transfers {
     pub(in crate::cluster) fn rewind(&mut self, now: Millis) {
         let unclaimed = self.unclaimed.as_mut().map(|(_, since)| since);
+        let twin = self.twin.as_mut().map(|(_, since)| since);
         let times = [&mut self.pruned_at, &mut self.decided_at].into_iter().chain(unclaimed);
-        for time in times.chain(self.askers.values_mut()) {
+        for time in times.chain(twin).chain(self.askers.values_mut()) {
             *time = (*time).min(now);
         }
         self.open.values_mut().for_each(|open| open.rewind(now));
@@ -222,7 +229,7 @@ impl Machine {
         transfers.waiting.clear();
         transfers.open.clear();
         transfers.gains.clear();
-        transfers.decided_at = self.now;
+        (transfers.decided_at, transfers.twin) = (self.now, None);
         (transfers.unclaimed, transfers.conflicts) = (None, SlotSet::empty());
         transfers.commands.fail_uncommitted();
     }
@@ -239,6 +246,7 @@ impl Machine {
                 self.claim_slots(&slots.intersection(&state.owned), bump)
             }
             Step::Announce => self.send_pongs(|_| true),
+            Step::NewShardId => self.take_new_shard_id(),
             Step::Send(node, message) => self.send_transfer_message(node, message),
             Step::Reply(number) => self.transfers.commands.on_committed(number),
         }
@@ -271,7 +279,8 @@ impl Machine {
             return;
         }
         let Some(group) = self.bridge.output.active_group else { return };
-        let migrating = self.table.migrating.iter().map(|(at, to)| (*at, OpenSlot::Migrating(*to)));
+        let migrating =
+            self.table.migrating.iter().map(|(at, to)| (*at, self.migrating_state(*to)));
         let importing = self.table.importing.iter().map(|(at, of)| (*at, OpenSlot::Importing(*of)));
         let (owned, open) = (me.slots.clone(), migrating.chain(importing).collect());
         tracing::info!(slots = owned.len(), "slot ownership is now recorded in the shard's log");
@@ -296,6 +305,7 @@ impl Machine {
         self.tick_releases(&state);
         self.tick_decisions(&state);
         self.tick_ownership(&state);
+        self.tick_twin();
     }
 
     /// Handles a message from the primary of another shard. The sender repeats what matters.
@@ -349,6 +359,10 @@ impl Machine {
         }
         if !self.transfers.conflicts.is_empty() {
             text += &format!("cluster_slots_in_conflict:{}\r\n", show(&self.transfers.conflicts));
+        }
+        let without_target = self.slots_without_target();
+        if !without_target.is_empty() {
+            text += &format!("cluster_slots_without_target:{}\r\n", show(&without_target));
         }
         text
     }

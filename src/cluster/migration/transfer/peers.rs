@@ -7,6 +7,7 @@ use crate::cluster::flags::MessageFlags;
 use crate::cluster::frame::{Body, Frame, Header};
 use crate::cluster::machine::Machine;
 use crate::cluster::node::Node;
+use crate::shard::slots::OpenSlot;
 
 impl Machine {
     pub(super) fn send_transfer_message(&mut self, to: NodeId, message: TransferMessage) {
@@ -41,6 +42,22 @@ impl Machine {
         let is_candidate = |node: &&Node| node.is_primary() && self.is_in_shard_of(node.id, id);
         let newest = |node: &&Node| (node.config_epoch, node.id == id);
         self.table.iter().filter(is_candidate).max_by_key(newest).map(|node| node.id)
+    }
+
+    /// The log's state of a slot that is MIGRATING to `target`.
+    pub(super) fn migrating_state(&self, target: NodeId) -> OpenSlot {
+        OpenSlot::Migrating(target, self.table.get(target).and_then(|node| node.shard))
+    }
+
+    /// The current primary of the other shard of an open slot.
+    pub(super) fn other_primary(&self, open: OpenSlot) -> Option<NodeId> {
+        match open {
+            OpenSlot::Migrating(target, shard @ Some(_)) if self.table.get(target).is_none() => {
+                let is_successor = |node: &&Node| node.is_primary() && node.shard == shard;
+                self.shard_primary(self.table.iter().find(is_successor)?.id)
+            }
+            OpenSlot::Migrating(node, _) | OpenSlot::Importing(node) => self.shard_primary(node),
+        }
     }
 
     pub(super) fn is_in_shard_of(&self, one: NodeId, other: NodeId) -> bool {

@@ -19,6 +19,10 @@ const PRUNE_INTERVAL: Millis = Millis::from_secs(3);
 const SOURCES_TIMEOUT: Millis = Millis::from_secs(60);
 /// The most decisions that questions may create. A source has one open transfer per slot at most.
 const DECISIONS_MAX: usize = 16384;
+const COMMIT_LATE: &str = "The target's shard took more than half of cluster-node-timeout to \
+    commit the slots: check its replicas, then repeat the migration";
+const ABORTED: &str = "The transfer was aborted before the target could commit it, after a timeout \
+    or failover: repeat the migration";
 
 impl Machine {
     /// Whether this shard may take slots: not while its guarantee is starting, when a failover
@@ -91,8 +95,7 @@ impl Machine {
         };
         let is_late = transfer.is_none() && self.now.since(since) > self.settings.half_timeout();
         if is_late || !slots.without(&state.owned).is_empty() {
-            let message = "The slots were not taken when they were granted";
-            return self.end_job(id, Stage::Failed, message);
+            return self.end_job(id, Stage::Failed, if is_late { COMMIT_LATE } else { ABORTED });
         }
         self.claim_owned(state);
         let is_claimed = slots.without(&self.table.me().slots).is_empty();

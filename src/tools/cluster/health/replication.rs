@@ -267,6 +267,15 @@ impl Cluster<'_> {
                  them again, and with the other primary's ID it deletes the keys",
             ));
         }
+        let without_target = info.slots_without_target();
+        if !without_target.is_empty() {
+            let slots = ranges::show_short(&without_target);
+            found.push(Finding::error(
+                format!("slots {slots} of {name} are MIGRATING to a shard that it does not know"),
+                "send it CLUSTER SETSLOT slot MIGRATING id with the target's primary; if that \
+                 shard is lost, CLUSTER SETSLOT slot STABLE gives up the keys that have moved",
+            ));
+        }
         found
     }
 

@@ -139,6 +139,7 @@ fn each_info_field_that_shows_a_problem_gives_one_finding() {
         (0, &released(C), "warning: slots 1-2,7 of h:97 are unavailable until h:99"),
         (0, &released(&"d".repeat(40)), "error: slots 1-2,7 of h:97 are unavailable"),
         (0, "cluster_slots_in_conflict:1-2+7", "error: h:97 has the keys of slots 1-2,7"),
+        (0, "cluster_slots_without_target:7-7", "error: slots 7 of h:97 are MIGRATING to a shard"),
         (1, "cluster_state:fail", "error: cluster_state is fail on h:98"),
         (1, "aof_last_write_status:err", "warning: h:98 cannot save"),
         (

@@ -130,3 +130,95 @@ fn slot_moves_key_by_key_to_and_from_a_shard_without_a_slot_log() {
     world.nodes[PLAIN].commits = true;
     assert_eq!(world.servers(0), [T]);
 }
+
+#[test]
+fn source_finds_the_successor_of_a_target_that_is_forgotten_at_once() {
+    let mut world = World::new();
+    open(&mut world, S, T);
+    // The source's log still names the old target when the source's replica takes over.
+    world.nodes[S].is_isolated = true;
+    world.fail_over(T, 0);
+    world.run(500);
+    world.admin(S2, &Admin::Forget(id(T).to_string())).expect("a known node");
+    world.fail_over(S, 0);
+    world.run(500);
+    assert_eq!(world.nodes[S2].machine.table().migrating.get(&slot(0)), Some(&id(T2)));
+    assert_eq!(world.servers(0), [S2]);
+}
+
+#[test]
+fn slot_whose_target_shard_is_forgotten_is_reported_until_it_is_closed() {
+    let mut world = World::new();
+    open(&mut world, S, T);
+    for node in [T, T2] {
+        world.nodes[node].is_isolated = true;
+        world.admin(S, &Admin::Forget(id(node).to_string())).expect("a known node");
+    }
+    world.run(500);
+    assert!(world.servers(0).is_empty());
+    assert_eq!(world.nodes[S].machine.transfer_info(), "cluster_slots_without_target:0-0\r\n");
+    assert_eq!(set_slot(&mut world, S, |_| SetSlot::Stable, S), Some(Ok(())));
+    assert!(world.servers(0) == [S] && world.nodes[S].machine.transfer_info().is_empty());
+}
+
+#[test]
+fn replica_takes_its_open_slots_from_the_log() {
+    let mut world = World::new();
+    let open_slots = |world: &World| {
+        let (source, target) = (world.nodes[S2].machine.table(), world.nodes[T2].machine.table());
+        (source.migrating.get(&slot(0)).copied(), target.importing.get(&slot(0)).copied())
+    };
+    // The replicas get no SETSLOT commands, as after a full sync.
+    open(&mut world, S, T);
+    [S, T].into_iter().for_each(|primary| world.sync_replica(primary));
+    assert_eq!(open_slots(&world), (Some(id(T)), Some(id(S))));
+    for primary in [S, T] {
+        assert_eq!(set_slot(&mut world, primary, |_| SetSlot::Stable, S), Some(Ok(())));
+        world.sync_replica(primary);
+    }
+    assert_eq!(open_slots(&world), (None, None));
+}
+
+#[test]
+fn slot_does_not_return_before_its_old_keys_are_deleted() {
+    let mut world = World::new();
+    world.release(S, T);
+    assert!(world.deliver_grant());
+    world.nodes[S].keys = 1;
+    let refused = Some(Err(JobError::StillDeleting(slot(0)).into()));
+    assert_eq!(set_slot(&mut world, S, SetSlot::Importing, T), refused);
+    assert_eq!(set_slot(&mut world, S, SetSlot::Node, S), refused);
+    world.nodes[S].keys = 0;
+    assert_eq!(set_slot(&mut world, S, SetSlot::Importing, T), Some(Ok(())));
+
+    // The keys of an import that was closed are no old keys.
+    world.nodes[S].keys = 1;
+    assert_eq!(set_slot(&mut world, S, |_| SetSlot::Stable, S), Some(Ok(())));
+    assert_eq!(set_slot(&mut world, S, SetSlot::Importing, T), Some(Ok(())));
+}
+
+#[test]
+fn shards_with_one_id_exchange_no_slots_until_a_leader_has_taken_another() {
+    let mut world = World::new();
+    let shard = |world: &World, node: usize| world.nodes[node].machine.table().me().shard;
+    let duplicate = shard(&world, S);
+    world.nodes[T].machine.table.me_mut().shard = duplicate;
+    world.run(1000);
+    let refused = Err(JobError::SameShardId.into());
+    assert_eq!(world.copy(S, T, 9), refused);
+    assert_eq!(set_slot(&mut world, T, SetSlot::Importing, S), Some(refused));
+
+    // A leader that cannot commit may have been replaced.
+    [S, T].into_iter().for_each(|node| world.nodes[node].commits = false);
+    world.run(3000);
+    assert_eq!((shard(&world, S), shard(&world, T)), (duplicate, duplicate));
+    world.nodes[T].commits = true;
+    world.run(500);
+    world.nodes[S].commits = true;
+    world.run(500);
+    assert!(shard(&world, S) == duplicate && shard(&world, T) != duplicate);
+    assert_eq!(shard(&world, T2), shard(&world, T));
+    world.release(S, T);
+    assert!(world.deliver_grant());
+    assert_eq!((world.servers(0), world.servers(10)), (vec![T], vec![S]));
+}

@@ -11,7 +11,7 @@ use crate::cluster::migration::{
     Command, ExportCommand, ExportEvent, Order, PausedSlots, SourceMessage, Stage, TargetMessage,
 };
 use crate::cluster::{Action, Admin, ClusterView, Input, LocalKeys, Machine, Settings, nodes_conf};
-use crate::shard::slots::{SlotEntry, SlotLog};
+use crate::shard::slots::{SlotEntry, SlotLog, SlotState};
 use crate::shard::{self, Group, HardState, LeaderEligibility, Leading, Output, Term};
 
 /// The source's primary, which owns slots 0 to 99, and its replica.
@@ -287,6 +287,13 @@ impl World {
         new.entries = entries;
         self.report(primary + 1);
         self.admin(primary + 1, &Admin::Failover(Failover::Takeover)).expect("a replica");
+    }
+
+    /// Gives a primary's slot state to its replica.
+    pub fn sync_replica(&mut self, primary: usize) {
+        let state = self.nodes[primary].log.state().map(|state| SlotState::clone(state));
+        self.nodes[primary + 1].log.restore(state);
+        self.run(100);
     }
 
     /// Makes a primary forget its log and its leadership, as a crash does.
