@@ -110,3 +110,39 @@ fn forgotten_member_that_is_promoted_cannot_lead_the_next_generation() {
     world.run(Millis::from_secs(3));
     recover(&mut world);
 }
+
+/// The members of the later group would neither follow that primary nor answer its vote requests.
+#[test]
+fn deposed_primary_is_not_promoted_again_without_new_votes() {
+    let mut world = group(1, &[Persistence::Always; 3]);
+    isolate(&mut world, &[0]);
+    world.run_until("two members remain", LIMIT, |it| report(it, 1).listed.len() == 2);
+    (1..3).for_each(|place| world.set_wanted(place, 0));
+    world.clients.history.forget();
+    world.run_until("the group has ended", LIMIT, |it| !it.stored(1).must_be_intact);
+    (1..3).for_each(|place| world.set_wanted(place, 1));
+    let is_active = |world: &World, place| world.stored(place).member.active_group().is_some();
+    world.run_until("the next is active", LIMIT, |it| is_active(it, 1) && is_active(it, 2));
+    isolate(&mut world, &[1, 2]);
+    world.run(Millis::from_secs(10));
+    recover(&mut world);
+}
+
+/// The primary would return recovering, because its shutdown began before it had a log position.
+#[test]
+fn primary_does_not_start_the_guarantee_while_it_shuts_down() {
+    let mut world = group(1, &[Persistence::Snapshots; 2]);
+    world.set_wanted(0, 0);
+    world.clients.history.forget();
+    world.run_until("the group has ended", LIMIT, |it| !it.stored(1).must_be_intact);
+    world.data(0).stop();
+    world.crash(0);
+    world.restart(0);
+    world.run(Millis::from_secs(3));
+    world.store(0).begin_shutdown();
+    world.set_wanted(0, 1);
+    world.run(Millis::from_secs(3));
+    world.data(0).stop();
+    (0..2).for_each(|place| world.crash(place));
+    recover(&mut world);
+}

@@ -85,6 +85,9 @@ impl Member {
         is_forced: bool,
         out: &mut Output,
     ) {
+        // Sentinels ask a primary to campaign only if it may have been replaced. Its earlier term
+        // must not make them promote it.
+        self.keeps_leading = false;
         let is_bootstrap = matches!(&self.state, State::Leader(leadership) if leadership.is_first);
         let is_starting = is_bootstrap && self.commit_offset().is_none();
         // A node that has just left a group may still have received one of its entries.
@@ -177,7 +180,7 @@ impl Member {
     /// Turns the durability guarantee on, if enough replicas have caught up.
     pub(super) fn bootstrap(&mut self, now: Millis, end: u64, out: &mut Output) {
         let list = self.wanted_list(&Membership::default());
-        if list.members.is_empty() {
+        if list.members.is_empty() || self.is_shutting_down() {
             return;
         }
         let lists = match self.environment.electable.is_empty() {

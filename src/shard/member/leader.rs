@@ -81,13 +81,16 @@ impl Member {
         }
     }
 
-    /// Becomes the leader. Returns false if the node lacks votes or already leads.
+    /// Becomes the leader. Returns false if the node lacks votes, already leads, or must wait.
     fn start_term(&mut self) -> bool {
         let State::Candidate(candidacy) = &self.state else { return false };
         let Some(lists) = candidacy.lists.clone().filter(|_| self.is_elected()) else {
             return false;
         };
         let (term, is_first) = (candidacy.term, candidacy.needs_no_votes);
+        if is_first && self.is_shutting_down() {
+            return false; // the shutdown has no mark for this term, so the node would be recovering
+        }
         if is_first {
             tracing::info!(term = term.number, "shard term started without an election");
         } else {
