@@ -1,5 +1,6 @@
 //! The handler context (`Ctx`), a batch's side effects, and the handler's reply type.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -102,6 +103,8 @@ pub struct Effects {
     /// The reply is an ASK redirect for keys that were migrated. Their deletion must be durable
     /// before it is sent, or a promoted replica could still serve them.
     pub redirected: bool,
+    /// The keys that the running transaction has sent away with a fenced MIGRATE.
+    pub migrated: BTreeSet<Vec<u8>>,
     /// The running command is a read whose reply the replicas must confirm.
     pub is_linearizable: bool,
     /// The last command came from the primary or the AOF, and this node does not support it. It

@@ -273,6 +273,51 @@ fn queued_migrate_does_not_exempt_its_transaction() {
 }
 
 #[test]
+fn transaction_or_script_does_not_write_a_key_that_it_has_migrated() {
+    let (cluster, target) = with_target(LONG_NODE_TIMEOUT);
+    let source = &cluster.shard[open_slot(&cluster, &target, "tag")];
+    let migrate = |key: &str| format!("MIGRATE 127.0.0.1 {} {key} 0 10000", target.port());
+    let script = format!("redis.call('MIGRATE','127.0.0.1',{},KEYS[1],0,10000)", target.port());
+    let mut client = source.client();
+    let mut transact = |commands: &[&str]| {
+        assert!(client.run("MULTI").is_ok());
+        for command in commands {
+            let reply = client.call(&command.split(' ').collect::<Vec<_>>());
+            assert_eq!(reply.text(), "QUEUED", "{command}");
+        }
+        client.run("EXEC").items().iter().map(Value::is_error).collect::<Vec<_>>()
+    };
+    let (a, others) = (migrate("{tag}:a"), ["DEL {tag}:b", "SET {tag}:b new"]);
+    let errors = transact(&[&a, "SET {tag}:a new", &a, others[0], others[1]]);
+    assert_eq!(errors, [false, true, false, false, false]);
+    assert_eq!(transact(&[&format!("EVAL {script} 1 {{tag}}:b"), others[1]]), [false, true]);
+
+    // The key is sent, but no reply arrives.
+    let relay = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let port = relay.local_addr().expect("its address").port();
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let (mut stream, _) = relay.accept().expect("the source connects");
+            read_until(&mut stream, b"FENCE\r\n");
+            stream.write_all(b"+OK\r\n+OK\r\n").expect("sent");
+            read_until(&mut stream, b"FENCED\r\n");
+        });
+        let migrate = format!("MIGRATE 127.0.0.1 {port} {{tag}}:c 0 10000");
+        assert_eq!(transact(&[&migrate, "DEL {tag}:c"]), [true, true]);
+    });
+    assert_eq!(when_resolved(source, "GET {tag}:c").text(), "old");
+
+    let script = format!("{script} return redis.call('SET',KEYS[1],'new')");
+    let reply = source.client().call(&["EVAL", &script, "1", "{tag}:c"]);
+    assert!(reply.to_string().contains("non local key"), "{reply}");
+    for (name, value) in [("a", "old"), ("b", "new"), ("c", "old")] {
+        let get = format!("GET {{tag}}:{name}");
+        assert!(source.client().run(&get).is_error_of("ASK"), "{name}");
+        assert_eq!(asking(&target, &get).text(), value);
+    }
+}
+
+#[test]
 fn slot_with_an_unresolved_key_moves_after_a_failover_of_its_target() {
     let (cluster, mut new) = add_shard(start_cluster(LONG_NODE_TIMEOUT), LONG_NODE_TIMEOUT);
     let mut target = new.remove(0);

@@ -11,6 +11,8 @@ use crate::state::clients::transaction::{Execution, Queued};
 
 const SELECT_FAILED: CmdError =
     CmdError::text("ERR The command was not executed because an earlier SELECT failed");
+const KEY_MIGRATED: CmdError =
+    CmdError::text("ERR The command was not executed because an earlier MIGRATE has sent its key");
 
 pub const EXEC: Command = Command::new(
     CommandSpec {
@@ -64,6 +66,9 @@ fn exec(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
                 cx.out.rewind(mark);
             }
         }
+        if !cx.effects.migrated.is_empty() {
+            cx.effects.migrated.clear();
+        }
         if defers {
             cx.send_deferred();
         }
@@ -98,9 +103,20 @@ fn run(
     let inner = NestedCommand::bind(cx, cx.client.db, command, queued.request.as_raw());
     // Planning cannot foresee that a concurrent ACL change makes a SELECT fail.
     let inner = inner.ok_or(SELECT_FAILED)?;
+    if !cx.effects.migrated.is_empty() && uses_migrated_key(cx, &inner) {
+        return Err(KEY_MIGRATED);
+    }
     cx.refresh_permissions();
     match inner.admit(cx, AdmissionChecks::PERMISSION) {
         Ok(()) => inner.call(cx, lap),
         Err(denied) => Err(cx.denied_at_exec(&inner, &denied, exec)),
     }
+}
+
+/// Whether a command names a key that the target may have by now. The transaction was routed before
+/// that, and a write would leave two different copies. A repeated MIGRATE resolves the key itself.
+#[cold]
+fn uses_migrated_key(cx: &Ctx<'_>, inner: &NestedCommand<'_>) -> bool {
+    !inner.command.flags.contains(Flags::MIGRATES)
+        && inner.keys.iter().any(|key| cx.effects.migrated.contains(key.bytes))
 }

@@ -197,7 +197,12 @@ fn migrate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let outcome = deliver(cx, to, requests, is_fenced.then(|| keys[0].bytes.to_vec()));
     if is_fenced {
         let unanswered = outcome.unanswered.iter().filter_map(|index| keys.get(*index));
-        let names = unanswered.map(|key| key.bytes.to_vec()).collect();
+        let names: BTreeSet<_> = unanswered.map(|key| key.bytes.to_vec()).collect();
+        if cx.execution.is_some() {
+            let moved = keys.iter().zip(&outcome.done).filter(|(_, done)| **done);
+            let moved = moved.map(|(key, _)| key.bytes.to_vec());
+            cx.effects.migrated.extend(moved.chain(names.iter().cloned()));
+        }
         cx.server.key_transfers.lock().leave_unresolved(keys[0].slot, cx.client.db, names);
     }
     let mut removal: Vec<&[u8]> = Vec::with_capacity(keys.len() + 1);
