@@ -12,7 +12,7 @@ use tracing::{debug, info};
 use super::flags::MessageFlags;
 use super::frame::{Body, Header};
 use super::machine::Machine;
-use crate::base::NodeId;
+use crate::base::{ConfigEpoch, NodeId};
 
 /// The reason for denying a failover vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +30,8 @@ pub enum Refusal {
     LeaseHeld,
     /// This node's own lease has expired, or its own election is not confirmed yet.
     LeaseExpired,
-    /// This node recently voted for another replica of the same primary.
+    /// This node recently voted for another replica of the same primary, in a later epoch than the
+    /// primary's own.
     VotedForSibling,
     /// The candidate claims a slot whose owner has a higher config epoch.
     ClaimsOutdated,
@@ -101,8 +102,11 @@ impl Machine {
             }
         }
         let timeout = self.settings.twice_timeout();
-        let is_again = primary.voted_for == Some(candidate);
-        if !is_again && primary.voted_at.is_some_and(|at| self.now.since(at) < timeout) {
+        // A primary that has been elected again since that vote has superseded the sibling's claim.
+        let has_rival = primary.voted_for.is_some_and(|(sibling, epoch)| {
+            sibling != candidate && primary.config_epoch <= ConfigEpoch::from(epoch)
+        });
+        if has_rival && primary.voted_at.is_some_and(|at| self.now.since(at) < timeout) {
             return Err(Refusal::VotedForSibling);
         }
         // This node's own claim to a slot that it has released may be the outdated one.
@@ -121,7 +125,7 @@ impl Machine {
         self.last_vote_epoch = epoch;
         let now = self.now;
         if let Some(primary) = self.table.get_mut(primary) {
-            (primary.voted_at, primary.voted_for) = (Some(now), Some(candidate));
+            (primary.voted_at, primary.voted_for) = (Some(now), Some((candidate, epoch)));
         }
         self.grant_lease(primary, candidate);
         let addr = self.table.addr(candidate);

@@ -6,7 +6,7 @@ use super::announcement::Announcement;
 use super::bus_link::LinkId;
 use super::flags::NodeFlags;
 use super::lease_grant::LeaseGrant;
-use crate::base::{ConfigEpoch, Millis, NodeId, ReplId, SlotSet};
+use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, ReplId, SlotSet};
 
 /// The most unanswered pings recorded per node. PONGs answer the oldest, so later ones are dropped.
 pub(super) const UNANSWERED_MAX: usize = 8;
@@ -102,9 +102,10 @@ pub struct Node {
     pub failed_at: Millis,
     /// When it last announced its own FAIL, which a primary does after restarting without data.
     pub own_fail_at: Option<Millis>,
-    /// When this node last voted for one of its replicas. `voted_for` is that replica.
+    /// When this node last voted for one of its replicas. `voted_for` is that replica, with the
+    /// vote's epoch.
     pub voted_at: Option<Millis>,
-    pub voted_for: Option<NodeId>,
+    pub voted_for: Option<(NodeId, Epoch)>,
     pub replication_offset: u64,
     /// Since when it has served slots without a working replica.
     pub orphaned_since: Option<Millis>,
