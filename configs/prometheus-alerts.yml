@@ -69,14 +69,17 @@ groups:
         annotations:
           summary: "A replica of {{ $labels.instance }} is {{ $value }} seconds behind"
       - alert: RedpollGuaranteeInactive
-        expr: redis_shard_guarantee{state!="kept"} == 1
+        expr: >-
+          redis_shard_guarantee{state!="kept"} == 1 unless on (job, instance)
+          redis_shard_problem{problem=~"unassigned|priority-zero"} == 1
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "The guarantee of min-replicas-to-ack is {{ $labels.state }} on {{ $labels.instance }}; see INFO replication"
+      # Only the primary reports these problems, so every node must be scraped.
       - alert: RedpollShardRefusesWrites
         expr: >-
-          redis_shard_problem{problem=~"no-election-quorum|no-write-quorum|members-lost|replacing"}
+          redis_shard_problem{problem=~"no-(election|write)-quorum|too-few-replicas|members-lost|replacing"}
           == 1
         for: 1m
         labels: { severity: critical }

@@ -178,6 +178,9 @@ impl Machine {
             has_primary: me.primary.is_some()
                 && primary.is_primary()
                 && !primary.has(NodeFlags::FAIL),
+            is_unassigned: me.is_primary()
+                && me.slot_count == 0
+                && self.table.replicas_of(me.id).next().is_none(),
             // A primary that has voted for its successor must not campaign against it.
             is_ready: self.bridge.is_loaded && !super::failover::is_paused(self),
             wanted,

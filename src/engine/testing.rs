@@ -9,6 +9,7 @@ use bytes::BytesMut;
 
 use super::{Clock, Progress, Session, Worker, unix_time};
 use crate::base::{KeyHasher, Millis, ReplId, Rng};
+use crate::cluster::ClusterView;
 use crate::commands::Table;
 use crate::config::Settings;
 use crate::keyspace::Keyspace;
@@ -52,6 +53,21 @@ impl Local {
     /// A standalone server with this command table and this number of workers.
     #[must_use]
     pub fn with_workers(settings: Settings, table: &'static Table, workers: usize) -> Local {
+        Local::start(settings, table, workers, None)
+    }
+
+    /// A cluster node without a bus, which routes by this view.
+    #[must_use]
+    pub fn in_cluster(settings: Settings, table: &'static Table, view: ClusterView) -> Local {
+        Local::start(settings, table, THREADS, Some(view))
+    }
+
+    fn start(
+        settings: Settings,
+        table: &'static Table,
+        workers: usize,
+        view: Option<ClusterView>,
+    ) -> Local {
         let mut rng = Rng::from_seed(1);
         let identity = Identity {
             run_id: ReplId::random(&mut rng),
@@ -74,7 +90,7 @@ impl Local {
             keyspace,
             stats,
             control,
-            None,
+            view,
             &table.catalog,
         ));
         Local::connect(server, table, queue, 0, unix_time())

@@ -29,6 +29,12 @@ pub enum Problem {
     Recovering,
     /// The shard has no active group. These nodes have not confirmed version 2.
     Version1(Vec<NodeId>),
+    /// This cluster node has no slots, no replicas and no primary, so it has nothing to protect.
+    Unassigned,
+    /// This replica's primary has not started the guarantee, and may not support it.
+    UnprotectedPrimary,
+    /// This replica is no member, because sentinels never promote it.
+    PriorityZero,
 }
 
 /// Node IDs separated by spaces, or `otherwise` if there are none.
@@ -39,7 +45,7 @@ fn list(ids: &[NodeId], otherwise: &str) -> String {
 
 impl Problem {
     /// Every value of [`Problem::name`].
-    pub const NAMES: [&str; 11] = [
+    pub const NAMES: [&str; 14] = [
         "no-election-quorum",
         "no-write-quorum",
         "too-few-replicas",
@@ -51,6 +57,9 @@ impl Problem {
         "starting",
         "recovering",
         "version-1",
+        "unassigned",
+        "unprotected-primary",
+        "priority-zero",
     ];
 
     /// The name that programs read.
@@ -68,6 +77,9 @@ impl Problem {
             Problem::Starting(_) => 8,
             Problem::Recovering => 9,
             Problem::Version1(_) => 10,
+            Problem::Unassigned => 11,
+            Problem::UnprotectedPrimary => 12,
+            Problem::PriorityZero => 13,
         }]
     }
 
@@ -112,6 +124,13 @@ impl Problem {
                 "moves of nodes and slots are not covered until version 2 is confirmed by {}",
                 list(ids, "every replica and sentinel")
             ),
+            Problem::Unassigned => "this node has no slots, no replicas and no primary".to_owned(),
+            Problem::UnprotectedPrimary => {
+                "this replica's primary has not started the guarantee".to_owned()
+            }
+            Problem::PriorityZero => {
+                "this replica is no member, because it has replica-priority 0".to_owned()
+            }
         }
     }
 
@@ -155,6 +174,17 @@ impl Problem {
             Problem::Recovering => "wait until this node has caught up with its primary".to_owned(),
             Problem::Version1(_) => {
                 format!("upgrade or start these nodes, or run {forget} for one that is gone")
+            }
+            Problem::Unassigned => "none for a spare node; to use it, run redpoll cluster \
+                add-node, and give it a replica before it gets slots"
+                .to_owned(),
+            Problem::UnprotectedPrimary => format!(
+                "set min-replicas-to-ack on the primary and see its shard_remedy; if it runs Redis \
+                 or Valkey, promote a redpoll replica with {}",
+                if is_cluster { "CLUSTER FAILOVER" } else { "SENTINEL FAILOVER" }
+            ),
+            Problem::PriorityZero => {
+                "raise replica-priority, or set min-replicas-to-ack to 0 on this replica".to_owned()
             }
         }
     }

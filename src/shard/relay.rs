@@ -138,6 +138,7 @@ impl<S: Storage, F: Fn() -> ServerStatus> Transport for Run<'_, S, F> {
             is_replica,
             primary: None,
             has_primary: is_replica && is_linked,
+            is_unassigned: false,
             is_ready: is_ready && !may_be_replaced,
             wanted,
             peers: sentinels.members(self.now, *me),

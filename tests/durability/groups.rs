@@ -4,19 +4,19 @@ use support::{TestServer, eventually};
 
 use super::cluster::{Cluster, info, member_directives, voter_directives};
 
-fn start(directives: Vec<String>) -> TestServer {
+pub fn start(directives: Vec<String>) -> TestServer {
     TestServer::start(&directives.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
-fn id(node: &TestServer) -> String {
+pub fn id(node: &TestServer) -> String {
     node.client().run("CLUSTER MYID").text()
 }
 
-fn eventually_ok(node: &TestServer, command: &str) {
+pub fn eventually_ok(node: &TestServer, command: &str) {
     eventually(command, || node.client().run(command).is_ok());
 }
 
-fn wait_for(node: &TestServer, field: &str, value: &str) {
+pub fn wait_for(node: &TestServer, field: &str, value: &str) {
     eventually(&format!("{field} is {value}"), || info(node, field) == value);
 }
 
@@ -145,4 +145,37 @@ fn primary_does_not_campaign_against_its_successor_in_a_manual_failover() {
     assert!(!support::until(std::time::Duration::from_millis(2500), || !has_voted()));
     cluster.voters.iter().for_each(TestServer::resume);
     wait_for(new, "role", "master");
+}
+
+#[test]
+fn primary_that_was_elected_again_hands_over_to_another_replica_at_once() {
+    // A voter remembers its vote for two node timeouts, which outlast this test.
+    let slow = ["--cluster-node-timeout", "600000", "--cluster-manual-failover-timeout", "60000"];
+    let voter = || start([voter_directives(), slow.map(String::from).into()].concat());
+    let shard = (0..3).map(|_| start(member_directives(&slow))).collect();
+    let cluster = Cluster::join(shard, vec![voter(), voter()]);
+    let is_primary = |at: usize| {
+        let name = id(&cluster.shard[at]);
+        let knows = |node: &TestServer| {
+            let nodes = node.client().run("CLUSTER NODES").text();
+            nodes.lines().any(|line| line.starts_with(&name) && line.ends_with(" 0-16381"))
+                && nodes.matches(&format!("slave {name}")).count() == 2
+        };
+        cluster.is_guaranteed() && cluster.nodes().all(knows)
+    };
+    eventually("the shard is up", || is_primary(0));
+    for successor in [1, 0, 2] {
+        eventually_ok(&cluster.shard[successor], "CLUSTER FAILOVER");
+        eventually("the replica has taken over", || is_primary(successor));
+    }
+}
+
+#[test]
+fn replica_that_is_reset_drops_its_keys_and_is_unassigned() {
+    let cluster = shard_of_two();
+    let replica = &cluster.shard[1];
+    assert_eq!(replica.client().run("DBSIZE").int(), 1);
+    eventually_ok(replica, "CLUSTER RESET");
+    eventually("the keys are gone", || replica.client().run("DBSIZE").int() == 0);
+    wait_for(replica, "shard_problem", "unassigned");
 }

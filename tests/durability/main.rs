@@ -12,6 +12,8 @@ mod groups;
 mod key_migration;
 mod linearizable_reads;
 mod load;
+mod ownership_race;
+mod problems;
 mod redis_replicas;
 mod replication_user;
 mod restarts;

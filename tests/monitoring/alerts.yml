@@ -160,6 +160,10 @@ tests:
         values: 1+0x70
       - series: 'redis_shard_guarantee{job="redpoll",instance="b:1",state="waiting"}'
         values: 0+0x70
+      - series: 'redis_shard_guarantee{job="redpoll",instance="c:1",state="starting"}'
+        values: 1+0x70
+      - series: 'redis_shard_problem{job="redpoll",instance="c:1",problem="unassigned"}'
+        values: 1+0x70
     alert_rule_test:
       - alertname: RedpollGuaranteeInactive
         eval_time: 65m
@@ -173,6 +177,8 @@ tests:
         values: 1+0x70
       - series: 'redis_shard_problem{job="redpoll",instance="b:1",problem="members-lost"}'
         values: 0+0x70
+      - series: 'redis_shard_problem{job="redpoll",instance="c:1",problem="too-few-replicas"}'
+        values: 1+0x70
     alert_rule_test:
       - alertname: RedpollShardRefusesWrites
         eval_time: 65m
@@ -180,6 +186,9 @@ tests:
           - exp_labels: { job: "redpoll", instance: "a:1", problem: "members-lost", severity: "critical" }
             exp_annotations:
               summary: "The shard of a:1 refuses writes (members-lost); see shard_remedy in INFO"
+          - exp_labels: { job: "redpoll", instance: "c:1", problem: "too-few-replicas", severity: "critical" }
+            exp_annotations:
+              summary: "The shard of c:1 refuses writes (too-few-replicas); see shard_remedy in INFO"
   - interval: 1m
     input_series:
       - series: 'redis_rdb_last_bgsave_status{job="redpoll",instance="a:1"}'

@@ -226,6 +226,21 @@ fn password_is_sent_only_to_nodes_with_a_bus_link() {
 }
 
 #[test]
+fn password_is_not_sent_in_plain_text_if_links_use_tls() {
+    let _plain = tls::disable();
+    let cluster = TestCluster::start(2);
+    let (own, peer) = (&cluster.nodes[0], &cluster.nodes[1]);
+    run(own, "ACL SETUSER admin on >sesame +@all");
+    let port = http::enable(own);
+    let certificates = tls::certificate_directives().join(" ").replace("--tls", "tls");
+    run(own, &format!("CONFIG SET {certificates} tls-http no tls-replication yes"));
+    let overview = Viewer::log_in(port, "admin", "sesame").wait_for_rounds();
+    assert!(node(&overview, own.port()).is_some_and(|node| node.keys.is_some()));
+    assert!(node(&overview, peer.port()).is_some());
+    assert!(info(peer).contains("acl_access_denied_auth:0\r"), "the peer has received a login");
+}
+
+#[test]
 fn collector_uses_tls_and_not_the_user_of_the_node_certificate() {
     let _tls = tls::enable();
     let cluster = TestCluster::start(2);

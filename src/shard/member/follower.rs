@@ -64,7 +64,7 @@ impl Member {
         let exit = self.exit_for(reply, primary.is_some());
         self.has_foreign_primary = exit == Err(PrimaryRejected::OtherGroup);
         let exit = exit?;
-        self.holds_commit = false;
+        (self.holds_commit, self.has_priority_zero) = (false, false);
         let HandshakeReply::Leads(term, goal, groups) = reply else {
             self.follow_without_guarantee(exit.unwrap_or(Exit::Ended));
             return Ok(());

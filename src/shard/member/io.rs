@@ -37,6 +37,8 @@ pub struct Environment {
     pub primary: Option<NodeId>,
     /// This node is a replica whose primary has not failed.
     pub has_primary: bool,
+    /// This node is a cluster's primary without slots and without replicas.
+    pub is_unassigned: bool,
     /// This node has loaded its data, and is not paused for a manual failover.
     pub is_ready: bool,
     /// `min-replicas-to-ack`.

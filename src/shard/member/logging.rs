@@ -68,6 +68,7 @@ impl Member {
 
     /// Logs a lasting problem with its remedy, and later its end.
     pub(super) fn log_problem(&mut self, problem: Option<&Problem>) {
+        let problem = problem.filter(|problem| **problem != Problem::Unassigned);
         let name = problem.map(Problem::name);
         if let Some((problem, _, true)) = self.logged_problem.take_if(|it| Some(it.0) != name) {
             info!(problem, "shard problem ended");

@@ -109,6 +109,8 @@ pub struct Member {
     has_pending_transfer: bool,
     /// This replica has refused its primary, which is outside its group.
     has_foreign_primary: bool,
+    /// This replica's latest link was opened without a shard handshake.
+    has_priority_zero: bool,
     /// The node has left its group as a primary. Its waiting writes must not count as committed.
     holds_commit: bool,
     /// The latest request to leave that was granted.
@@ -151,6 +153,7 @@ impl Member {
             is_primary_named: false,
             has_pending_transfer: false,
             has_foreign_primary: false,
+            has_priority_zero: false,
             holds_commit: false,
             released: None,
             ended_by: None,
@@ -221,7 +224,10 @@ impl Member {
             MemberEvent::Loaded(point) => self.on_loaded(point),
             MemberEvent::Restored(stored, file) => self.on_restored(stored, file),
             MemberEvent::PrimaryNamed => self.is_primary_named = true,
-            MemberEvent::ConnectingAsNonMember => self.follow_without_guarantee(Exit::Left),
+            MemberEvent::ConnectingAsNonMember => {
+                self.has_priority_zero = true;
+                self.follow_without_guarantee(Exit::Left);
+            }
             MemberEvent::PartialResync => self.on_partial_resync(),
             MemberEvent::FullSync => self.begin_full_sync(),
             MemberEvent::FullSyncLoaded(state) => self.end_full_sync(state),

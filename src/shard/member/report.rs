@@ -71,7 +71,9 @@ impl Member {
             _ if !self.environment.non_members.is_empty() => "acknowledged",
             _ if !self.hard_state.requires_quorum => "starting",
             _ if lists.is_some_and(|lists| lists.current.members.is_empty()) => "starting",
-            (State::Leader(_), _) if self.quorum_offset().is_none() => "starting",
+            (State::Leader(_), _) if self.quorum_offset().is_none() && !self.is_stalled() => {
+                "starting"
+            }
             (State::Leader(_), _) if self.environment.authority == FailoverAuthority::Learning => {
                 "starting"
             }
@@ -107,15 +109,36 @@ impl Member {
         } else if !environment.non_members.is_empty() {
             Some(Problem::NonMemberReplica(environment.non_members.clone()))
         } else if environment.is_primary && self.has_too_few_replicas() {
-            Some(Problem::TooFewReplicas { wanted: environment.wanted })
+            Some(match environment.is_unassigned {
+                true => Problem::Unassigned,
+                false => Problem::TooFewReplicas { wanted: environment.wanted },
+            })
         } else if guarantee == "starting" {
-            Some(Problem::Starting(self.pending_replicas()))
+            Some(self.starting_problem())
         } else if !self.is_intact {
             Some(Problem::Recovering)
         } else {
             let is_version_1 = self.hard_state.group.active().is_none();
             is_version_1.then(|| Problem::Version1(self.unconfirmed_replicas()))
         }
+    }
+
+    /// Why the guarantee has not started on this node.
+    fn starting_problem(&self) -> Problem {
+        let is_linked = self.environment.has_primary && self.has_linked;
+        if self.hard_state.requires_quorum || !is_linked {
+            Problem::Starting(self.pending_replicas())
+        } else if self.has_priority_zero {
+            Problem::PriorityZero
+        } else {
+            Problem::UnprotectedPrimary
+        }
+    }
+
+    /// Whether the guarantee has started, but members that are down or lost prevent commits. It
+    /// then holds for a new leader as it would for the old one.
+    fn is_stalled(&self) -> bool {
+        self.active_group().is_some() && self.write_problem().is_some()
     }
 
     /// On a leader: the problem of members that are lost or down, if it prevents commits.

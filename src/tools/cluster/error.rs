@@ -142,3 +142,21 @@ impl ToolError {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::Slot;
+    use crate::cluster::migration::JobError;
+
+    #[test]
+    fn timeouts_of_setslot_are_retried_but_its_refusal_is_not() {
+        let is_retried = |error: JobError| {
+            let (node, command) = (Address::new("h".to_owned(), 1), "CLUSTER SETSLOT".to_owned());
+            ToolError::Refused { node, command, answer: format!("ERR {error}") }.is_transient()
+        };
+        let timeouts = [JobError::NotSaved, JobError::NotCommitted, JobError::GuaranteeStarting];
+        assert_eq!(timeouts.map(is_retried), [true; 3]);
+        assert!(!is_retried(JobError::SourceHasKeys(Slot::of(b"key"))));
+    }
+}

@@ -35,7 +35,8 @@ pub(super) fn examine(
             }
         };
         if me.is_replica {
-            found.extend(cluster.replica(me, info, status));
+            let finding = cluster.replica(me, info, status);
+            found.extend(finding.or_else(|| cluster.unprotected_primary(me, info)));
         } else if info.is_loading() {
             let what = format!("{} is loading its dataset", me.address);
             found.push(Finding::error(what, "wait until it has finished"));
@@ -130,6 +131,14 @@ impl Cluster<'_> {
             format!("replica {name} lags behind {primary} by more than {seconds} s ({bytes})"),
             "a failover now would lose writes: check the replica's load and the network",
         ))
+    }
+
+    /// A replica's report about a primary without `min-replicas-to-ack`, which reports nothing.
+    fn unprotected_primary(&self, me: &Member, info: &Info) -> Option<Finding> {
+        let primary = self.info(self.topology.member(me.primary?)?)?;
+        let is_unreported = info.text("shard_problem") == "unprotected-primary"
+            && primary.text("shard_promise").is_empty();
+        self.reported_problem(me, info).filter(|_| is_unreported)
     }
 
     /// The problem with the durability guarantee that a node reports itself, with its remedy.

@@ -1,0 +1,80 @@
+//! The problems that INFO and `cluster check` report, and whether their remedies work.
+
+use std::process::Command;
+
+use support::{Kind, TestCluster, TestSentinel, TestServer, eventually};
+
+use crate::cluster::{Cluster, info, member_directives, voter_directives};
+use crate::groups::{eventually_ok, id, start, wait_for};
+
+/// Waits until `cluster check` exits with `code` and prints `text`.
+fn wait_for_check(node: &TestServer, code: i32, text: &str) {
+    eventually(text, || {
+        let mut check = Command::new(env!("CARGO_BIN_EXE_redpoll"));
+        check.args(["cluster", "check"]).args(support::tls::client_options_if_enabled());
+        let output = check.arg(node.address().to_string()).output().expect("the tool runs");
+        output.status.code() == Some(code) && String::from_utf8_lossy(&output.stdout).contains(text)
+    });
+}
+
+#[test]
+fn replica_reports_a_primary_without_the_guarantee() {
+    let shard = [voter_directives(), member_directives(&[])].map(start);
+    let cluster = Cluster::join(shard.into(), (0..2).map(|_| start(voter_directives())).collect());
+    let (old, new) = (&cluster.shard[0], &cluster.shard[1]);
+    wait_for(new, "shard_problem", "unprotected-primary");
+    wait_for_check(old, 0, "primary has not started the guarantee");
+
+    // The remedy for a Redis or Valkey primary, which then becomes a non-member.
+    assert!(info(new, "shard_remedy").contains("CLUSTER FAILOVER"));
+    eventually("the replica is promoted", || {
+        new.client().run("CLUSTER FAILOVER FORCE");
+        support::until(std::time::Duration::from_secs(6), || info(new, "role") == "master")
+    });
+    wait_for(new, "shard_problem", "non-member-replica");
+    eventually_ok(new, "CONFIG SET linearizable-reads yes");
+    wait_for_check(old, 3, "refuses reads, because it has linearizable-reads");
+    eventually_ok(new, "CONFIG SET min-replicas-to-ack 0");
+    wait_for_check(old, 3, "refuses reads: linearizable-reads needs min-replicas-to-ack");
+}
+
+#[test]
+fn node_without_slots_and_replicas_is_unassigned() {
+    let nodes = TestCluster::unjoined(&[Kind::Redpoll; 2]).nodes;
+    let (node, replica) = (&nodes[0], &nodes[1]);
+    nodes.iter().for_each(|node| eventually_ok(node, "CONFIG SET min-replicas-to-ack 2"));
+    wait_for(node, "shard_problem", "unassigned");
+    eventually_ok(node, "CLUSTER ADDSLOTS 0");
+    wait_for(node, "shard_problem", "too-few-replicas");
+    eventually_ok(node, "CLUSTER DELSLOTS 0");
+    wait_for(node, "shard_problem", "unassigned");
+    eventually_ok(replica, &format!("CLUSTER MEET 127.0.0.1 {}", node.port()));
+    eventually_ok(replica, &format!("CLUSTER REPLICATE {}", id(node)));
+    wait_for(node, "shard_problem", "too-few-replicas");
+}
+
+#[test]
+fn members_under_a_sentinel_report_what_keeps_them_from_the_guarantee() {
+    let directives = ["--repl-diskless-sync-delay", "0"];
+    let [mut primary, replica] = [(); 2].map(|()| TestServer::start(&directives));
+    eventually_ok(&replica, "CONFIG SET min-replicas-to-ack 1 replica-priority 0");
+    eventually_ok(&replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+    wait_for(&replica, "master_link_status", "up");
+    let lines = format!(
+        "sentinel monitor m 127.0.0.1 {} 1\nsentinel down-after-milliseconds m 1500\n",
+        primary.port()
+    );
+    let sentinel = TestSentinel::start(Kind::Redpoll, &lines);
+    wait_for(&replica, "shard_problem", "priority-zero");
+    eventually_ok(&replica, "CONFIG SET replica-priority 100");
+    wait_for(&replica, "shard_problem", "unprotected-primary");
+    eventually_ok(&primary, "CONFIG SET min-replicas-to-ack 1");
+    // The sentinel would otherwise read the primary's INFO only after ten seconds.
+    assert_eq!(sentinel.client().run("SENTINEL RESET m").int(), 1);
+    [&primary, &replica].into_iter().for_each(|node| wait_for(node, "shard_problem", "none"));
+
+    // The promoted node of a shard of two has every acknowledged write, but can commit nothing.
+    primary.kill();
+    wait_for(&replica, "shard_problem", "no-write-quorum");
+    assert_eq!(info(&replica, "shard_promise"), "kept");
+}
