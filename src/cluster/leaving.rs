@@ -78,6 +78,22 @@ impl Machine {
         self.switch_primary(target);
     }
 
+    /// Handles a new shard ID of this replica's primary. If that primary has slots, it may have
+    /// joined another shard and been promoted there, and this node has none of that shard's data.
+    /// A member stays if its own log has slots.
+    pub(super) fn leave_with_primary(&mut self) {
+        let hard_state = self.shard_hard_state();
+        let is_drained = hard_state.group.active().is_some()
+            && self.slot_state().is_none_or(|state| state.is_drained());
+        if self.settings.replicas_to_ack > 0
+            && self.table.primary_of(self.table.me()).is_voter()
+            && (is_drained || !hard_state.requires_quorum)
+        {
+            self.leave_group();
+            self.tick_member_now();
+        }
+    }
+
     /// Leaves the group at once. The next save must not pair the new role with the old group, so
     /// the member's outputs are ignored until it has left too.
     pub(super) fn leave_group(&mut self) {

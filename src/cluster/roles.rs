@@ -107,6 +107,9 @@ impl Machine {
     /// Copies a primary's shard ID to its replicas, in case this node learned of them first.
     pub(super) fn share_shard(&mut self, primary: NodeId) {
         let Some(shard) = self.table.get(primary).and_then(|node| node.shard) else { return };
+        if self.table.me().primary == Some(primary) && self.table.me().shard != Some(shard) {
+            self.leave_with_primary();
+        }
         // A member of a group does not move with a primary that has gone to another shard.
         let stays = self.shard_hard_state().group.active().is_some()
             && self.table.get(primary).is_some_and(Node::is_replica);

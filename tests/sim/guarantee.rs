@@ -180,3 +180,31 @@ fn a_forgotten_member_that_was_elected_gives_way_to_the_later_generation() {
         is_settled(world) && owner(world, 1) == Some(primary)
     });
 }
+
+/// Node 1 has no slots, and too few replicas for the guarantee. While its replica is partitioned,
+/// it joins the shard of node 0 and is promoted there. It fails before the replica has reconnected.
+#[test]
+fn a_replica_is_not_promoted_in_a_shard_that_its_primary_has_joined_without_it() {
+    let mut world = World::keeping_data(6, Shape { primaries: 0, replicas_each: 0 }, 2);
+    world.settings.require_full_coverage = false;
+    world.create_shards(&[4, 2], 1, VERSION);
+    world.run_until("the guarantee is active", Millis::from_secs(30), is_settled);
+    let (moved, replica) = (1, 5);
+    world.network.partition(world.nodes.len(), &[replica].into(), false);
+    world.admin(moved, &Admin::Replicate(world.id(0).to_string())).expect("an empty node");
+    world.run(SECOND);
+    world.admin(moved, &Admin::Failover(Failover::Ask)).expect("it is a replica");
+    world.run_until("it is promoted", SECOND, |world| world.stored(moved).is_guaranteed());
+    world.run(SECOND);
+    world.store(replica).connect_at = world.now + Millis::from_secs(5);
+    world.network.heal_partition();
+    world.run_until("the replica learns of the slots", Millis::from_secs(5), |world| {
+        let table = world.machine(replica).table();
+        table.primary_of(table.me()).slot_count > 0
+    });
+    world.crash_for(moved, Millis::from_secs(5));
+    world.admin(replica, &Admin::Failover(Failover::Takeover)).expect("it is a replica");
+    world.run(SECOND);
+    assert!(world.machine(replica).table().me().is_replica());
+    world.heal_and_check_progress();
+}

@@ -28,6 +28,8 @@ impl Member {
     pub(super) fn leave_shard(&mut self, me: NodeId, out: &mut Output) {
         self.holds_commit = self.hard_state.requires_quorum && self.environment.is_primary;
         self.stop(out);
+        // Only a new handshake makes the node electable again, even if its primary stays the same.
+        out.role.disconnect |= self.environment.is_replica && self.environment.wanted > 0;
         self.exit_group(Exit::Left);
         self.on_full_sync();
         self.links.clear();
