@@ -146,3 +146,24 @@ fn primary_does_not_start_the_guarantee_while_it_shuts_down() {
     (0..2).for_each(|place| world.crash(place));
     recover(&mut world);
 }
+
+/// The other servers cannot replicate from a primary without a quorum, and cannot vote for it.
+#[test]
+fn primary_that_missed_the_end_of_its_group_learns_of_it() {
+    let mut world = group(1, &[Persistence::Always; 3]);
+    let sentinel = world.sentinels()[0];
+    let file = world.disk(sentinel).clone();
+    isolate(&mut world, &[1, 2, sentinel]);
+    world.checkers.forced(world.epoch_of(sentinel) + 1);
+    world.ask(sentinel, &["failover", "m"]);
+    (1..3).for_each(|place| world.set_wanted(place, 0));
+    world.clients.history.forget();
+    let is_off = |world: &World, place| !world.stored(place).member.requires_quorum();
+    world.run_until("the group has ended", LIMIT, |it| is_off(it, 1) && is_off(it, 2));
+    // No sentinel knows of the failover any more.
+    world.crash(sentinel);
+    *world.disk(sentinel) = file;
+    world.heal();
+    world.run_until("all replicate from server 0", LIMIT, World::has_converged);
+    recover(&mut world);
+}

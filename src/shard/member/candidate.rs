@@ -17,6 +17,8 @@ const RETRY_JITTER: u64 = 250;
 const TRANSFER_AFTER: Millis = Millis(300);
 /// A replica ends its campaign if the cluster has not repeated its request for this long.
 const CAMPAIGN_TIMEOUT: Millis = Millis(1000);
+/// Under sentinels, a candidate relies on an earlier term or on unused votes for at most this long.
+const SENTINEL_TIMEOUT: Millis = Millis(3000);
 
 /// The state of one campaign.
 #[derive(Clone, Debug)]
@@ -33,8 +35,8 @@ pub(super) struct Candidacy {
     is_forced: bool,
     pub votes: BTreeSet<NodeId>,
     pub rejections: BTreeMap<NodeId, Rejection>,
-    /// The nodes that have replied that they have seen no entry of the guarantee.
-    unbound: BTreeSet<NodeId>,
+    /// The nodes that have replied that they have seen no entry of the guarantee, or its end.
+    pub unbound: BTreeSet<NodeId>,
     started_at: Millis,
     /// When the cluster last asked this node to campaign.
     requested_at: Millis,
@@ -206,6 +208,10 @@ impl Member {
     /// votes.
     pub(super) fn campaign(&mut self, now: Millis, end: u64, out: &mut Output) {
         let is_primary = self.environment.is_primary;
+        if !self.environment.is_cluster {
+            self.expire_eligibility(now);
+            self.leave_ended_group(end);
+        }
         if self.is_elected() {
             out.role.promote |= is_primary;
             return;
@@ -232,6 +238,19 @@ impl Member {
             candidacy.asked_at = Some(now);
             let kind = MessageKind::RequestVote { term: candidacy.term, position: mine, is_forced };
             missing.into_iter().for_each(|to| self.send(to, kind.clone(), out));
+        }
+    }
+
+    /// Stops telling the sentinels that this candidate may lead, once that is old news. The members
+    /// may be in a later group by now, where none would reject this node.
+    fn expire_eligibility(&mut self, now: Millis) {
+        let State::Candidate(candidacy) = &self.state else { return };
+        if candidacy.needs_no_votes {
+            return;
+        }
+        self.keeps_leading &= now.since(candidacy.started_at) <= SENTINEL_TIMEOUT;
+        if !self.environment.is_primary && now.since(candidacy.requested_at) > SENTINEL_TIMEOUT {
+            self.state = State::Idle;
         }
     }
 

@@ -5,7 +5,7 @@
 
 use super::{Departure, Member, Output, Reason, State};
 use crate::base::{Millis, NodeId};
-use crate::shard::{Exit, Log, MessageKind, Term};
+use crate::shard::{Exit, FormerGroup, Log, MessageKind, ShardMessage, Term};
 
 /// A leader forgets a request to leave that has not been repeated for this long.
 const REQUEST_TIMEOUT: Millis = Millis(2000);
@@ -174,6 +174,48 @@ impl Member {
         let has_ended = exit == Exit::Ended && self.log_position(0).term <= voted_term;
         if has_ended && self.hard_state.group.active().is_some() && self.leader_term().is_none() {
             self.ended_by = Some(from);
+            if let State::Candidate(candidacy) = &mut self.state {
+                candidacy.unbound.insert(from);
+            }
+        }
+    }
+
+    /// Under sentinels: tells a candidate that its group has ended, unless a new guarantee has
+    /// started. In a cluster, the transport sends this reply.
+    pub(super) fn report_end_of_group(
+        &mut self,
+        to: NodeId,
+        request: &ShardMessage,
+        out: &mut Output,
+    ) {
+        let MessageKind::RequestVote { term, .. } = request.kind else { return };
+        let former = self.hard_state.group.former(request.group);
+        if let Some(FormerGroup { exit: Exit::Ended, voted_term, .. }) = former
+            && !self.environment.is_cluster
+            && !self.hard_state.requires_quorum
+        {
+            self.seen.number = self.seen.number.max(term.number);
+            let kind = MessageKind::Gone { exit: Exit::Ended, voted_term };
+            out.messages.push((to, ShardMessage { group: request.group, kind }));
+        }
+    }
+
+    /// Under sentinels: ends the guarantee on a primary that has missed the end of its group. It
+    /// waits for every member's reply, because a silent one may be in a later group.
+    pub(super) fn leave_ended_group(&mut self, end: u64) {
+        let State::Candidate(candidacy) = &self.state else { return };
+        if !self.environment.is_primary || candidacy.has_quorum() {
+            return;
+        }
+        let mine = self.position_for_votes(end);
+        let has_replied = |id: &NodeId| {
+            candidacy.unbound.contains(id)
+                || candidacy.votes.contains(id)
+                || candidacy.rejections.get(id).is_some_and(|it| it.position <= mine)
+        };
+        let has_ended = self.ended_by.is_some_and(|id| candidacy.unbound.contains(&id));
+        if has_ended && self.missing_voters().iter().all(has_replied) {
+            self.follow_without_guarantee(Exit::Ended);
         }
     }
 }

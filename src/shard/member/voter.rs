@@ -28,7 +28,9 @@ impl Member {
             return;
         }
         if !self.accepts(group) {
-            return self.report_later_vote(from, &ShardMessage { group, kind }, out);
+            let request = ShardMessage { group, kind };
+            self.report_end_of_group(from, &request, out);
+            return self.report_later_vote(from, &request, out);
         }
         let (now, end) = (self.now, log.end());
         match kind {

@@ -1,6 +1,8 @@
-//! Tests of the order in which the relay saves the hard state and releases messages.
+//! Tests of a member under sentinels: the order in which the relay saves the hard state and
+//! releases messages, and how long the member reports that it may lead.
 
 use super::world::{Without, World, id, plain};
+use crate::base::Millis;
 use crate::resp::Value;
 use crate::shard::{
     HardState, Input, LogPosition, MessageKind, Relay, ServerStatus, Storage, Term,
@@ -53,4 +55,31 @@ fn vote_fences_the_log_at_once_and_is_sent_only_after_it_is_saved() {
     assert!(node.member.is_persisted());
     let vote = format!("{} {}", id(CANDIDATE), plain(MessageKind::VoteGranted { term }));
     assert_eq!(messages(relay.reply(node)), [Value::bulk(vote.as_bytes())]);
+}
+
+/// Checks that the node may lead for three more seconds, and no longer.
+fn assert_eligibility_expires(world: &mut World, node: usize) {
+    for (wait, may_lead) in [(3000, true), (1, false)] {
+        world.now = world.now + Millis(wait);
+        world.tick(node);
+        assert_eq!(world.nodes[node].member.status().may_lead, may_lead);
+    }
+}
+
+#[test]
+fn votes_of_a_replica_that_is_not_promoted_expire() {
+    let mut world = World::new(1, 3, 1, Without::Nothing);
+    world.step(CANDIDATE, Input::Campaign { is_forced: true });
+    world.exchange_messages(CANDIDATE, &[VOTER]);
+    assert_eligibility_expires(&mut world, CANDIDATE);
+}
+
+#[test]
+fn primary_whose_vote_requests_get_no_reply_stops_serving() {
+    let mut world = World::new(1, 3, 1, Without::Nothing);
+    world.nodes[0].member.on_higher_term(Term::new(9, id(CANDIDATE)));
+    world.wait();
+    world.tick(0);
+    assert!(!world.leads(0));
+    assert_eligibility_expires(&mut world, 0);
 }
