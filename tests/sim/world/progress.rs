@@ -62,6 +62,8 @@ impl World {
             let me = machine.table().me();
             let problem = if machine.jobs().iter().any(|job| !job.stage.is_over()) {
                 "migrates slots"
+            } else if !machine.slot_conflicts().is_empty() {
+                "has slots that another shard claims"
             } else if me.is_replica() != store.upstream.is_some() {
                 "changes its role"
             } else {

@@ -266,7 +266,11 @@ impl Machine {
         let named = || self.table.get(*self.table.importing.get(&slot)?);
         let owner = self.table.owner(slot).or_else(named).filter(|_| !state.owned.contains(slot));
         let Some((source, epoch)) = owner.map(|node| (node.id, node.config_epoch)) else {
-            return self.append_for(&[number], SlotEntry::Add(slots), assign);
+            // The slot map may lack both for a moment, so a slot with a source is not free.
+            if state.owned.contains(slot) || !bump && asked.is_none() {
+                self.append_for(&[number], SlotEntry::Add(slots), assign);
+            }
+            return;
         };
         match self.has_slot_log(source) {
             Some(false) if bump => {

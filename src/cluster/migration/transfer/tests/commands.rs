@@ -3,6 +3,7 @@
 use super::world::{PLAIN, S, S2, T, T2, World, id, slot};
 use crate::cluster::Admin;
 use crate::cluster::admin::{AdminError, SetSlot};
+use crate::cluster::flags::NodeFlags;
 use crate::cluster::migration::JobError;
 
 /// Runs SETSLOT for slot 0, and returns the reply if it is due at once.
@@ -221,4 +222,20 @@ fn shards_with_one_id_exchange_no_slots_until_a_leader_has_taken_another() {
     world.release(S, T);
     assert!(world.deliver_grant());
     assert_eq!((world.servers(0), world.servers(10)), (vec![T], vec![S]));
+}
+
+#[test]
+fn target_does_not_take_an_imported_slot_that_has_no_owner_in_its_slot_map() {
+    let mut world = World::new();
+    open(&mut world, S, T);
+    // In a failover, the target may learn of the demotion before it learns of the promotion.
+    [S, S2].into_iter().for_each(|node| world.nodes[node].is_isolated = true);
+    let table = &mut world.nodes[T].machine.table;
+    table.unassign_all(id(S));
+    let demoted = table.get_mut(id(S)).expect("a known node");
+    (demoted.flags, demoted.primary) = (NodeFlags::REPLICA, Some(id(S2)));
+    world.run(100);
+    assert_eq!(set_slot(&mut world, T, SetSlot::Node, T), None);
+    world.run(3100);
+    assert_eq!(world.reply(T), Some(Err(JobError::NotReleased(slot(0)).into())));
 }

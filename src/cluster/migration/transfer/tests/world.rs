@@ -79,7 +79,7 @@ fn new_node(me: usize, now: Millis) -> Node {
             0 => format!("master - 0 0 {} connected {first}-{}", node + 1, first + 99),
             _ => format!("slave {} 0 0 {node} connected", id(node - 1)),
         };
-        format!("{} {address} {myself}{role}\n", id(node))
+        format!("{} {address},,shard-id={} {myself}{role}\n", id(node), id(node / 2))
     };
     let text = (0..=PLAIN).map(line).collect::<String>() + "vars currentEpoch 5 lastVoteEpoch 0\n";
     let settings = Settings {
