@@ -106,8 +106,8 @@ fn a_replica_that_missed_the_start_of_the_guarantee_does_not_break_it() {
     for_each_seed(begin_without_a_replica);
 }
 
-/// Node 0 meets the other primaries before or after node 3 becomes its member, and is lost as soon
-/// as both have happened.
+/// Node 0 meets the other primaries, gains node 3 as a member, and is then lost. If it meets them
+/// first, a partition keeps its gossip from them.
 fn lose_primary_of_a_new_cluster(seed: u64, meets_first: bool) {
     let mut world = World::keeping_data(seed, Shape { primaries: 0, replicas_each: 0 }, 1);
     world.settings.require_full_coverage = false;
@@ -121,9 +121,17 @@ fn lose_primary_of_a_new_cluster(seed: u64, meets_first: bool) {
     }
     let owner = |world: &World, node| world.machine(node).table().owner_id(slots[0]);
     let (primary, replica) = (world.id(0), world.id(3));
+    let meet_primaries = |world: &mut World| {
+        (1..3).for_each(|other| world.meet(other, 0));
+        world.run_until("the primaries have met", Millis::from_secs(5), |world| {
+            let knows = |other| world.machine(0).table().get(world.id(other)).is_some();
+            (1..3).all(|other| owner(world, other).is_some() && knows(other))
+        });
+    };
     world.meet(1, 2);
     if meets_first {
-        (1..3).for_each(|other| world.meet(other, 0));
+        meet_primaries(&mut world);
+        (1..3).for_each(|other| world.network.cut_pair(other, 0));
     }
     world.meet(3, 0);
     world.run_until("the replica knows its primary", SECOND, |it| owner(it, 3).is_some());
@@ -131,11 +139,9 @@ fn lose_primary_of_a_new_cluster(seed: u64, meets_first: bool) {
     world.run_until("the guarantee is active", Millis::from_secs(5), |world| {
         world.stored(0).is_guaranteed() && world.stored(3).member.active_group().is_some()
     });
-    (1..3).for_each(|other| world.meet(other, 0));
-    world.run_until("the primaries have met", Millis::from_secs(5), |world| {
-        let knows = |other| world.machine(0).table().get(world.id(other)).is_some();
-        (1..3).all(|other| owner(world, other).is_some() && knows(other))
-    });
+    if !meets_first {
+        meet_primaries(&mut world);
+    }
     world.run(Millis(20));
     world.crash(0);
     world.run_until("the replica is promoted", Millis::from_secs(20), |world| {
