@@ -238,13 +238,14 @@ impl World {
         }
     }
 
-    /// Whether a failover during a slot move has split a shard of version 1, so that `primary` and
-    /// the primary of `other` each have slots of their own.
+    /// Whether a shard has split, so that `primary` and the primary of `other` each have slots of
+    /// their own. GIVE-UP-DATA can cause that, and so can a slot move in version 1.
     fn has_split_off(&self, primary: usize, other: usize) -> bool {
         let table = self.machine(other).table();
         let theirs = table.primary_of(table.me());
+        let [mine, other] = [primary, other].map(|node| self.stored(node).member.active_group());
         self.tally.losses_accepted > 0
-            && self.stored(primary).member.active_group().is_none()
+            && (mine.is_none() || mine != other)
             && self.slot_count(primary) > 0
             && theirs.id != self.id(primary)
             && theirs.slot_count > 0
