@@ -44,7 +44,7 @@ pub(super) struct Link {
     term: Option<Term>,
     /// The log's end at the handshake, or when the guarantee ended. The replica has caught up once
     /// it has acknowledged this offset.
-    goal: u64,
+    pub goal: u64,
     pub acknowledged: u64,
     /// The highest version of the protocol that the replica speaks.
     pub version: u8,
@@ -146,6 +146,16 @@ impl Member {
         }
     }
 
+    /// Appends the entry that ended the guarantee again, if a link was opened before it. A full
+    /// sync on that link may have skipped the entry, and the replica would stay in the ended term.
+    pub(super) fn repeat_last_entry(&self, log: &mut dyn Log) {
+        let has_ended_here = self.keeps_leading && !self.hard_state.requires_quorum;
+        let is_awaited = self.links.values().any(|link| link.term.is_some());
+        if let Some(entry) = self.entry.as_ref().filter(|_| has_ended_here && is_awaited) {
+            log.append(entry);
+        }
+    }
+
     pub(super) fn on_acknowledged(&mut self, from: NodeId, term: Option<Term>, offset: u64) {
         if let Some(link) = self.links.get_mut(&from).filter(|link| link.term == term) {
             link.acknowledged = link.acknowledged.max(offset);
@@ -233,6 +243,7 @@ impl Member {
         }
         let term = leadership.term;
         self.release_leavers(out);
+        self.readmit_returned();
         if self.start_generation(now, end, out) {
             return;
         }

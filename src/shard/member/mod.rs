@@ -239,6 +239,7 @@ impl Member {
             MemberEvent::ReplicaConnected => {
                 self.repeat_slot_state(log);
                 self.append_entry(log);
+                self.repeat_last_entry(log);
             }
             MemberEvent::Acknowledged { from, term, offset } => {
                 self.on_acknowledged(from, term, offset)

@@ -28,6 +28,10 @@ impl Member {
         let applies = self.version >= 2 && self.hard_state.requires_quorum && id != self.me;
         if applies && may_be_member && lost.len() < LOST_MAX && lost.insert(id) {
             tracing::info!(member = %id, "shard member declared lost");
+            // Only a further acknowledgement shows that the member has returned.
+            if let Some(link) = self.links.get_mut(&id) {
+                link.goal = link.goal.max(link.acknowledged.saturating_add(1));
+            }
         }
     }
 
@@ -37,6 +41,18 @@ impl Member {
         {
             let members = entry.lists.members();
             self.hard_state.group.lost.retain(|id| members.contains(id));
+        }
+    }
+
+    /// On a leader that has too few members left to replace the lost ones: withdraws the
+    /// declarations of those that have returned.
+    pub(super) fn readmit_returned(&mut self) {
+        if self.needs_replacement() && self.remaining_members().is_none() {
+            let has_returned = |id: &NodeId| {
+                self.peer(*id).is_some_and(|peer| !peer.has_failed) && self.has_caught_up(id)
+            };
+            let lost = self.hard_state.group.lost.iter().copied();
+            self.hard_state.group.lost = lost.filter(|id| !has_returned(id)).collect();
         }
     }
 

@@ -244,3 +244,17 @@ fn replica_accepts_a_foreign_primary_once_a_former_member_reports_the_end_of_the
         assert_eq!(accepts(&mut world), has_ended);
     }
 }
+
+#[test]
+fn replica_learns_of_the_end_of_the_group_although_a_full_sync_has_skipped_that_entry() {
+    let mut world = shard();
+    let term = world.handshake(B, P).expect("P leads");
+    world.nodes[P].member.environment.wanted = 0;
+    world.settle(P, &[A]);
+    assert!(!world.nodes[P].member.requires_quorum());
+    (world.nodes[B].log, world.nodes[B].follows) = (world.nodes[P].log.clone(), Some((P, term)));
+    world.notify(B, MemberEvent::FullSync);
+    world.notify(P, MemberEvent::ReplicaConnected);
+    world.pull(B, ALL);
+    assert!(!world.nodes[B].member.requires_quorum());
+}

@@ -162,3 +162,17 @@ fn replacement_completes_although_a_remaining_member_crashes_before_its_vote() {
     world.settle(P, &[B, new]);
     assert!(world.commits(P, &[B, new]));
 }
+
+#[test]
+fn forgotten_member_that_returns_counts_again_if_too_few_others_remain() {
+    let mut world = World::grouped(1, 3, 1);
+    world.outside = vec![A, B];
+    [A, B].into_iter().for_each(|node| world.step(P, Input::Forget(id(node))));
+    world.settle(P, &[]);
+    assert_eq!(world.report(P).problem, Some(Problem::MembersLost(vec![id(A), id(B)])));
+    world.outside = vec![B];
+    world.ping(P);
+    world.settle(P, &[A]);
+    assert_eq!((world.report(P).members, world.report(P).problem), (vec![id(P), id(A)], None));
+    assert!(world.commits(P, &[A]));
+}
