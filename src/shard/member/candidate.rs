@@ -210,7 +210,7 @@ impl Member {
         let is_primary = self.environment.is_primary;
         if !self.environment.is_cluster {
             self.expire_eligibility(now);
-            self.leave_ended_group(end);
+            self.leave_ended_group(end, out);
         }
         if self.is_elected() {
             out.role.promote |= is_primary;

@@ -5,7 +5,7 @@
 
 use super::{Departure, Member, Output, Reason, State};
 use crate::base::{Millis, NodeId};
-use crate::shard::{Exit, FormerGroup, Log, MessageKind, ShardMessage, Term};
+use crate::shard::{Exit, FormerGroup, Group, HardState, Log, MessageKind, ShardMessage, Term};
 
 /// A leader forgets a request to leave that has not been repeated for this long.
 const REQUEST_TIMEOUT: Millis = Millis(2000);
@@ -47,6 +47,18 @@ impl Member {
         self.hard_state.leave(exit);
         (self.seen.generation, self.seen.log_generation) = (0, 0);
         (self.has_foreign_primary, self.ended_by) = (false, None);
+    }
+
+    /// Handles the entry that ends the guarantee. Under sentinels the node records even a group that
+    /// was only proposed, because nothing else would tell a deposed primary of the end.
+    pub(super) fn end_group(&mut self) {
+        let HardState { group, voted_term, .. } = &mut self.hard_state;
+        if let Some(Group { id, is_active: false }) = group.current
+            && !self.environment.is_cluster
+        {
+            group.remember(FormerGroup { id, exit: Exit::Ended, voted_term: *voted_term });
+        }
+        self.exit_group(Exit::Ended);
     }
 
     /// Whether the node may now leave as the cluster wants it to.
@@ -172,7 +184,8 @@ impl Member {
         }
         // A later leader may have carried on with the group.
         let has_ended = exit == Exit::Ended && self.log_position(0).term <= voted_term;
-        if has_ended && self.hard_state.group.active().is_some() && self.leader_term().is_none() {
+        let may_end = self.hard_state.group.active().is_some() || !self.environment.is_cluster;
+        if has_ended && may_end && self.leader_term().is_none() {
             self.ended_by = Some(from);
             if let State::Candidate(candidacy) = &mut self.state {
                 candidacy.unbound.insert(from);
@@ -202,7 +215,7 @@ impl Member {
 
     /// Under sentinels: ends the guarantee on a primary that has missed the end of its group. It
     /// waits for every member's reply, because a silent one may be in a later group.
-    pub(super) fn leave_ended_group(&mut self, end: u64) {
+    pub(super) fn leave_ended_group(&mut self, end: u64, out: &mut Output) {
         let State::Candidate(candidacy) = &self.state else { return };
         if !self.environment.is_primary || candidacy.has_quorum() {
             return;
@@ -215,7 +228,7 @@ impl Member {
         };
         let has_ended = self.ended_by.is_some_and(|id| candidacy.unbound.contains(&id));
         if has_ended && self.missing_voters().iter().all(has_replied) {
-            self.follow_without_guarantee(Exit::Ended);
+            self.force_lead(self.now, out); // its term has only the entry that ends the guarantee
         }
     }
 }

@@ -195,7 +195,7 @@ impl Member {
                 return;
             }
         } else if entry.lists.is_off() {
-            self.exit_group(Exit::Ended);
+            self.end_group();
         } else if self.hard_state.requires_quorum && own.active().is_none() {
             own.current = entry.group;
         }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::departure::Leaver;
 use super::{FailoverAuthority, Leading, Member, Output, State};
 use crate::base::{Millis, NodeId};
-use crate::shard::{Exit, Group, JointMembership, Log, Membership, MembershipEntry, Term};
+use crate::shard::{Group, JointMembership, Log, Membership, MembershipEntry, Term};
 
 /// How long a leader waits to be replaced, after a replica has voted in a higher term, before it
 /// campaigns again.
@@ -138,7 +138,7 @@ impl Member {
         leadership.proposal_end = entry.group.and(leadership.proposal_end.or(Some(end)));
         if entry.lists.is_off() {
             // From now on, the node that the cluster elects needs no shard votes.
-            self.exit_group(Exit::Ended);
+            self.end_group();
             self.state = State::Idle;
             // A replica without this entry is still in the ended group, and drops the messages of
             // the next one. It could not vote there, so it must not be on the first member list.

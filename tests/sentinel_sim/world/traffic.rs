@@ -56,7 +56,7 @@ impl World {
             }
             Action::Event(event) => {
                 self.checkers.event(place, event.name, &event.text);
-                self.log.push((self.now, place, format!("{} {}", event.name, event.text)));
+                self.note(place, format!("{} {}", event.name, event.text));
                 if self.server(0).data.is_some() && FAILOVER_STEPS.contains(&event.name) {
                     self.reach(place, event.name);
                 }
