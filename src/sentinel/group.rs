@@ -262,6 +262,7 @@ impl Group {
         report.priority = info.priority.unwrap_or(report.priority);
         report.offset = info.offset.or(promoted_at).unwrap_or(report.offset);
         report.has_guarantee = info.has_guarantee;
+        report.has_started_guarantee = info.has_started_guarantee;
         report.is_announced = info.is_announced.unwrap_or(report.is_announced);
         if has_moved {
             (report.primary, report.primary_since) = (primary, now);

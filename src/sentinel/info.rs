@@ -67,6 +67,8 @@ pub(super) struct Info {
     pub is_announced: Option<bool>,
     /// INFO has `shard_promise`: the durability guarantee is configured or on.
     pub has_guarantee: bool,
+    /// Its value says that the guarantee has started.
+    pub has_started_guarantee: bool,
     pub dataset: Dataset,
 }
 
@@ -84,6 +86,7 @@ impl Info {
             offset: None,
             is_announced: None,
             has_guarantee: false,
+            has_started_guarantee: false,
             dataset: Dataset::default(),
         };
         for line in text.split(|byte| *byte == b'\n') {
@@ -112,7 +115,10 @@ impl Info {
             }
             "slave_priority" => self.priority = value.parse().ok(),
             "slave_repl_offset" => self.offset = value.parse().ok(),
-            "shard_promise" => self.has_guarantee = true,
+            "shard_promise" => {
+                self.has_guarantee = true;
+                self.has_started_guarantee = matches!(value, "kept" | "waiting");
+            }
             "replica_announced" => self.is_announced = Some(value != "0"),
             "master_replid" => self.dataset.replid = replid(value),
             "master_replid2" => self.dataset.replid2 = replid(value),

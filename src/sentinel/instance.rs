@@ -75,6 +75,7 @@ pub(super) struct Report {
     pub offset: u64,
     pub is_announced: bool,
     pub has_guarantee: bool,
+    pub has_started_guarantee: bool,
 }
 
 impl Report {
@@ -94,6 +95,7 @@ impl Report {
             offset: 0,
             is_announced: true,
             has_guarantee: false,
+            has_started_guarantee: false,
         }
     }
 

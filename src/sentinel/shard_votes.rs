@@ -98,8 +98,10 @@ impl Group {
         let is_primary = |primary| primary == id || self.get(id).is_alias_of(self.get(primary));
         let asks = |other: &Instance| cx.links.get(other.link).requires_shard_votes;
         let others: Vec<Option<bool>> = self.of_kind(Kind::Sentinel).map(asks).collect();
-        // Once the guarantee is on, an unreachable sentinel is assumed to still support it.
-        let is_known = self.needs_shard_votes || others.iter().all(Option::is_some);
+        // Once the guarantee is on, an unreachable sentinel is assumed to still support it. That
+        // includes the first poll of a sentinel that has missed the start, which would else end it.
+        let is_on = self.needs_shard_votes || self.get(id).report.has_started_guarantee;
+        let is_known = is_on || others.iter().all(Option::is_some);
         let known = self.servers().filter_map(|server| {
             let id = server.member.as_ref()?.answer.me;
             Some(Peer { id, has_failed: server.is_down() })

@@ -41,6 +41,9 @@ pub struct Data {
     pub disk_fails_until: Millis,
     /// The protocol steps that the world has not yet collected.
     pub steps: Vec<String>,
+    /// Another primary has started the guarantee, and this one has been without it ever since. It
+    /// may never hear of that, and reports that its writes are not protected.
+    pub is_bypassed: bool,
 }
 
 impl Data {
@@ -54,6 +57,7 @@ impl Data {
             role_change: Millis(1),
             disk_fails_until: Millis::ZERO,
             steps: Vec::new(),
+            is_bypassed: false,
         }
     }
 

@@ -147,10 +147,9 @@ fn primary_does_not_start_the_guarantee_while_it_shuts_down() {
     recover(&mut world);
 }
 
-/// The other servers cannot replicate from a primary without a quorum, and cannot vote for it.
-#[test]
-fn primary_that_missed_the_end_of_its_group_learns_of_it() {
-    let mut world = group(1, &[Persistence::Always; 3]);
+/// Replaces server 0, ends the guarantee, and makes the sentinels return to server 0. The other
+/// servers cannot vote for it.
+fn end_guarantee_without_primary(mut world: World) {
     let sentinel = world.sentinels()[0];
     let file = world.disk(sentinel).clone();
     isolate(&mut world, &[1, 2, sentinel]);
@@ -166,4 +165,31 @@ fn primary_that_missed_the_end_of_its_group_learns_of_it() {
     world.heal();
     world.run_until("all replicate from server 0", LIMIT, World::has_converged);
     recover(&mut world);
+}
+
+#[test]
+fn primary_that_missed_the_end_of_its_group_learns_of_it() {
+    end_guarantee_without_primary(group(1, &[Persistence::Always; 3]));
+}
+
+#[test]
+fn primary_that_missed_the_end_of_its_proposed_group_learns_of_it() {
+    let mut world = World::with_guarantee(1, &Shape::SMALL);
+    world.run_until("the sentinels know of the guarantee", LIMIT, |it| it.count("+promise") == 3);
+    assert_eq!(report(&world, 0).group, None);
+    end_guarantee_without_primary(world);
+}
+
+/// The sentinel cannot tell whether the one that it does not reach requires shard votes.
+#[test]
+fn sentinel_that_missed_the_start_of_the_guarantee_does_not_end_it() {
+    let mut world = group(1, &[Persistence::Always; 3]);
+    let [sentinel, other, _] = world.sentinels()[..] else { unreachable!() };
+    world.crash(sentinel);
+    world.crash(other);
+    world.disk(sentinel).retain(|line| !line.contains("needs-words"));
+    world.restart(sentinel);
+    world.run(Millis::from_secs(3));
+    assert_eq!(world.aim.coverage.reached("appended ending entry"), 0);
+    assert_eq!(world.count("+promise"), 4);
 }

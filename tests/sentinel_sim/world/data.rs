@@ -89,6 +89,10 @@ impl World {
         self.at(self.now + POLL, Event::Work);
         let mut awake = self.servers();
         awake.retain(|place| self.is_awake(*place));
+        for place in self.servers() {
+            let Data { store, is_bypassed, .. } = self.data(place);
+            *is_bypassed &= store.upstream.is_none() && !store.member.requires_quorum();
+        }
         for place in awake.iter().copied() {
             let _span = tracing::info_span!("at", ms = self.now.0, place).entered();
             self.change_roles(place);
@@ -107,6 +111,9 @@ impl World {
     pub(super) fn change_roles(&mut self, place: Place) {
         while let Some((_, term)) = replication::change_role(self, place) {
             self.latest_term = self.latest_term.max(term);
+            for other in self.servers().into_iter().filter(|_| term.is_some()) {
+                self.data(other).is_bypassed = other != place;
+            }
         }
         if self.stored(place).upstream.is_none() {
             self.server_mut(place).forget_primary();
@@ -134,6 +141,9 @@ impl World {
             return;
         }
         let place = pick(&mut self.rng, &servers);
+        if self.data(place).is_bypassed {
+            return;
+        }
         // With polls of version 1, the manual makes the operator rule out a second primary.
         let is_told = self.stored(place).version >= 2 && self.old_sentinels.is_empty();
         let is_replica = |other| other == place || self.stored(other).upstream.is_some();
