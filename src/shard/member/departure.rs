@@ -49,8 +49,8 @@ impl Member {
         (self.has_foreign_primary, self.ended_by) = (false, None);
     }
 
-    /// Handles the entry that ends the guarantee. Under sentinels the node records even a group that
-    /// was only proposed, because nothing else would tell a deposed primary of the end.
+    /// Handles the entry that ends the guarantee. Under sentinels the node records even a group
+    /// that was only proposed, because nothing else would tell a deposed primary of the end.
     pub(super) fn end_group(&mut self) {
         let HardState { group, voted_term, .. } = &mut self.hard_state;
         if let Some(Group { id, is_active: false }) = group.current
