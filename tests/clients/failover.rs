@@ -121,7 +121,7 @@ fn run_through_a_failover(mut primaries: TestCluster, replicas: &TestCluster) {
     // Wait until the replica has every acknowledged write.
     let mut client = primaries.nodes[1].client();
     assert!(client.run("SET {jobs}last 1").is_ok());
-    assert_eq!(client.run("WAIT 1 0").int(), 1);
+    assert!(client.run("WAIT 1 0").int() >= 1);
     primaries.nodes[1].kill();
     for story in &mut stories {
         writeln!(story.child.stdin.as_mut().expect("piped"), "killed").expect("it waits");
