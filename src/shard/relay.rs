@@ -160,10 +160,13 @@ impl<S: Storage, F: Fn() -> ServerStatus> Transport for Run<'_, S, F> {
         }
         let Relay { storage, sentinels, .. } = &mut *self.relay;
         let starts_guarantee = hard_state.requires_quorum && !storage.saved().requires_quorum;
-        if starts_guarantee && !(self.status)().is_replica {
+        let informs_sentinels = starts_guarantee && !(self.status)().is_replica;
+        if informs_sentinels {
             sentinels.on_guarantee_started();
         }
         if storage.save(&hard_state) {
+            // Without another tick, the member would report `kept` before the sentinels know of it.
+            self.has_ticked &= !informs_sentinels;
             self.inputs.push_back(Input::Persisted(hard_state));
         } else {
             self.messages.clear();

@@ -193,3 +193,24 @@ fn sentinel_that_missed_the_start_of_the_guarantee_does_not_end_it() {
     assert_eq!(world.aim.coverage.reached("appended ending entry"), 0);
     assert_eq!(world.count("+promise"), 4);
 }
+
+#[test]
+fn guarantee_is_reported_as_kept_only_when_every_sentinel_knows_of_it() {
+    let await_guarantee = |world: &mut World| {
+        world.run_until("it is kept", LIMIT, |it| it.stored(0).is_guaranteed());
+        assert_eq!(world.count("+promise") - world.count("-promise"), 3);
+    };
+    for seed in 1..=2 {
+        let mut world = World::with_guarantee(seed, &Shape::SMALL);
+        await_guarantee(&mut world);
+        // The primary restarts the guarantee before it has saved its end.
+        world.run(SECOND);
+        world.data(0).disk_fails_until = world.now + LIMIT;
+        world.set_wanted(0, 0);
+        world.clients.history.forget();
+        world.run_until("the sentinels know of the end", LIMIT, |it| it.count("-promise") == 3);
+        world.data(0).disk_fails_until = Millis::ZERO;
+        world.set_wanted(0, 1);
+        await_guarantee(&mut world);
+    }
+}

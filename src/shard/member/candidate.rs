@@ -182,7 +182,9 @@ impl Member {
     /// Turns the durability guarantee on, if enough replicas have caught up.
     pub(super) fn bootstrap(&mut self, now: Millis, end: u64, out: &mut Output) {
         let list = self.wanted_list(&Membership::default());
-        if list.members.is_empty() || self.is_shutting_down() {
+        // The relay notices the start of a guarantee by the change of the saved state.
+        let is_end_unsaved = !self.environment.is_cluster && self.persisted.requires_quorum;
+        if list.members.is_empty() || is_end_unsaved || self.is_shutting_down() {
             return;
         }
         let lists = match self.environment.electable.is_empty() {

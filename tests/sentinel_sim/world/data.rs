@@ -91,7 +91,9 @@ impl World {
         awake.retain(|place| self.is_awake(*place));
         for place in self.servers() {
             let Data { store, is_bypassed, .. } = self.data(place);
-            *is_bypassed &= store.upstream.is_none() && !store.member.requires_quorum();
+            *is_bypassed &= store.upstream.is_none()
+                && !store.is_guaranteed()
+                && store.member.active_group().is_none();
         }
         for place in awake.iter().copied() {
             let _span = tracing::info_span!("at", ms = self.now.0, place).entered();

@@ -297,7 +297,7 @@ fn operator_can_force_a_failover_with_data_loss() {
     );
     world.step(P, Input::ForceLead);
     assert_eq!(world.nodes[P].member.eligibility(), LeaderEligibility::Unrestricted);
-    for _ in 0..2 {
+    for _ in 0..3 {
         [A, B].into_iter().for_each(|replica| {
             assert!(world.link(replica, P));
             world.pull(replica, ALL);
