@@ -190,6 +190,7 @@ impl Machine {
         }
         machine.restore_grants(saved.grants);
         machine.announce();
+        machine.await_member_tick();
         machine.resume_replication();
         machine
     }

@@ -112,8 +112,9 @@ impl Machine {
     #[must_use]
     pub fn member_tick(&self, wanted: usize) -> Option<shard::Input> {
         // The member must also see the tick on which it has nothing more to report.
-        let is_in_use =
-            self.shard_hard_state().requires_quorum || self.bridge.output.report.is_some();
+        let is_in_use = self.shard_hard_state().requires_quorum
+            || self.bridge.output.report.is_some()
+            || !self.is_guarantee_off();
         (wanted > 0 || is_in_use || self.bridge.pending_move.is_some())
             .then(|| shard::Input::Tick(self.shard_environment(wanted)))
     }
@@ -121,11 +122,20 @@ impl Machine {
     /// Ticks the member after a change that it must know of at once. Until it has answered, a
     /// replica that wants the guarantee cannot be promoted.
     pub(super) fn tick_member_now(&mut self) {
+        self.await_member_tick();
         let wanted = self.settings.replicas_to_ack as usize;
-        if wanted > 0 && self.table.me().is_replica() {
+        self.outbox.extend(self.member_tick(wanted).map(Action::Member));
+    }
+
+    /// Keeps a replica that wants the guarantee from being promoted until the member's next output.
+    pub(super) fn await_member_tick(&mut self) {
+        if self.is_replica_with_setting() {
             self.bridge.output.eligibility = LeaderEligibility::Ineligible;
         }
-        self.outbox.extend(self.member_tick(wanted).map(Action::Member));
+    }
+
+    fn is_replica_with_setting(&self) -> bool {
+        self.settings.replicas_to_ack > 0 && self.table.me().is_replica()
     }
 
     /// Whether a member list names this node.
@@ -208,6 +218,11 @@ impl Machine {
         self.bridge.is_leaving &= !output.has_left;
         if self.bridge.is_leaving {
             return;
+        }
+        // The member learns of the setting with its first tick, and has no report before that.
+        let is_unrestricted = output.eligibility == LeaderEligibility::Unrestricted;
+        if is_unrestricted && output.report.is_none() && self.is_replica_with_setting() {
+            output.eligibility = LeaderEligibility::Ineligible;
         }
         self.pending.state |= self.bridge.output.eligibility != output.eligibility;
         if self.bridge.output.has_pending_transfer

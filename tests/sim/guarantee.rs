@@ -214,3 +214,18 @@ fn a_replica_is_not_promoted_in_a_shard_that_its_primary_has_joined_without_it()
     assert!(world.machine(replica).table().me().is_replica());
     world.heal_and_check_progress();
 }
+
+#[test]
+fn a_replica_that_never_connected_is_not_promoted_just_after_a_restart() {
+    let mut world = waiting_for(7, 1, 1);
+    let node = world.add_node();
+    world.meet(node, 0);
+    world.run(SECOND);
+    let primary = world.id(0);
+    world.crash(0);
+    world.admin(node, &Admin::Replicate(primary.to_string())).expect("an empty node");
+    world.restart_with(node, |_| {});
+    world.admin(node, &Admin::Failover(Failover::Takeover)).expect("it is a replica");
+    world.run(Millis(500));
+    assert!(world.machine(node).table().me().is_replica());
+}

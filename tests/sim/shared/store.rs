@@ -231,6 +231,11 @@ pub fn has_lost_quorum(shard: &[&Store]) -> bool {
     let logs = shard.iter().filter(is_intact).filter_map(|store| store.data.membership());
     let latest = logs.map(|entry| entry.term.generation).max().unwrap_or(0);
     let is_ahead = |it: &&Store| !it.must_be_intact && generation(it) > latest;
-    (!entry.is_some_and(|entry| entry.lists.has_quorum(&intact)) || shard.iter().any(is_ahead))
+    // If only a recovering node has the entry that ends a change, the others need both quorums.
+    let furthest = shard.iter().filter(is_intact).max_by_key(position);
+    let change = furthest.and_then(|it| it.data.membership()).filter(|it| it.lists.next.is_some());
+    let is_changing = change.is_some_and(|it| !it.lists.has_quorum(&intact));
+    let has_quorum = entry.is_some_and(|entry| entry.lists.has_quorum(&intact));
+    (!has_quorum || is_changing || shard.iter().any(is_ahead))
         && !shard.iter().any(|store| store.commits())
 }

@@ -251,6 +251,14 @@ impl World {
             && theirs.slot_count > 0
     }
 
+    /// Whether `other` has ended the group in which `primary` still has slots.
+    fn has_ended_group(&self, primary: usize, other: usize) -> bool {
+        let groups = |node| self.stored(node).member.final_hard_state().group;
+        self.tally.losses_accepted > 0
+            && self.slot_count(primary) > 0
+            && groups(other).former(groups(primary).active()).is_some()
+    }
+
     fn has_slot(&self, node: usize, slot: Slot) -> bool {
         self.machine(node).table().me().slots.contains(slot)
     }
@@ -287,6 +295,7 @@ impl World {
             let Some(&node) = owners.last() else { continue };
             let mut shard = self.shard_of(node);
             shard.retain(|other| self.is_up(*other) && !self.has_split_off(node, *other));
+            shard.retain(|other| !self.has_ended_group(node, *other));
             let stores: Vec<_> = shard.iter().map(|node| self.stored(*node)).collect();
             let has_more = |other: &usize| self.slot_count(*other) > self.slot_count(node);
             if has_lost_quorum(&stores) && !shard.iter().any(has_more) {
