@@ -41,6 +41,8 @@ pub struct DataPlane {
     pub(super) exchanges: Vec<Exchange>,
     /// The slots that the operator has begun to move key by key.
     pub(super) opened: SlotSet,
+    /// Those of them that a target without slots in its log has taken, outside the guarantee.
+    pub(super) taken_without_log: SlotSet,
 }
 
 /// A request that got an ASK redirect.
@@ -63,6 +65,7 @@ impl DataPlane {
             redirected: Vec::new(),
             exchanges: Vec::new(),
             opened: SlotSet::empty(),
+            taken_without_log: SlotSet::empty(),
         }
     }
 }

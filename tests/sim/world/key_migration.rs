@@ -254,6 +254,18 @@ impl World {
         views.flat_map(|view| view.open_slots()).next().is_some()
     }
 
+    /// Follows `cluster check` if a source has failed over without its record of such a move.
+    pub(super) fn settle_moves_without_log(&mut self) {
+        for node in self.primaries() {
+            let machine = self.machine(node);
+            let slots = machine.slot_conflicts().intersection(&self.plane.taken_without_log);
+            let conflict = slots.iter().find_map(|it| Some((it, machine.table().owner_id(it)?)));
+            if let Some((slot, owner)) = conflict {
+                self.order(node, &Admin::SetSlot(slot, SetSlot::Node(owner.to_string())));
+            }
+        }
+    }
+
     /// Takes the next step for an open slot, as a random primary sees it.
     pub(super) fn advance_open_slot(&mut self) {
         let node = self.rng.index(self.nodes.len());
@@ -296,6 +308,9 @@ impl World {
         } else if has_keys || self.unresolved(source, slot).is_some() {
             return self.open_exchange(source, target, slot);
         } else {
+            if !view.has_slot_log {
+                self.plane.taken_without_log.insert(slot);
+            }
             (target, SetSlot::Node(to))
         };
         let step = format!("SETSLOT {}", crate::shared::aim::variant(&action));

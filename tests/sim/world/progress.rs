@@ -127,6 +127,9 @@ impl World {
                 (healed_at, given_up) = (self.now, given_up + 1);
             }
             self.repair();
+            if self.now.since(healed_at) > GIVES_UP_AFTER {
+                self.settle_moves_without_log();
+            }
             if self.tally.losses_accepted > 0 && self.now.since(healed_at) > GIVES_UP_AFTER {
                 self.repair_slots();
                 self.drop_foreign_data();

@@ -159,9 +159,11 @@ impl Machine {
     }
 
     /// Whether this is a primary that cannot know which slots its shard owns, because it has
-    /// restarted without its log and does not lead.
+    /// restarted without its log and does not lead. The same holds while it ends its group: the
+    /// log's slots count again if that end is never committed.
     pub(in crate::cluster::migration) fn lacks_slot_state(&self) -> bool {
-        let is_unknown = self.slot_state().is_none() && self.bridge.output.leading.is_none();
+        let is_unknown = self.slot_state().is_none()
+            && self.bridge.output.leading.is_none_or(|leading| leading.group.is_none());
         is_unknown && self.table.me().is_primary() && self.keeps_slots_in_log()
     }
 

@@ -239,3 +239,20 @@ fn target_does_not_take_an_imported_slot_that_has_no_owner_in_its_slot_map() {
     world.run(3100);
     assert_eq!(world.reply(T), Some(Err(JobError::NotReleased(slot(0)).into())));
 }
+
+#[test]
+fn shard_changes_no_slots_outside_its_log_until_the_end_of_its_group_is_committed() {
+    let mut world = World::new();
+    world.nodes[T].is_ending = true;
+    world.run(100);
+    let refused = Err(JobError::NotLeader.into());
+    assert_eq!(world.admin(T, &Admin::AddSlots(vec![slot(500)])), refused);
+    assert_eq!(set_slot(&mut world, T, SetSlot::Node, T), Some(refused));
+    assert_eq!(set_slot(&mut world, T, SetSlot::Importing, S), None);
+
+    // A replacement of lost members cancels the end, and the log's slots count again.
+    world.nodes[T].is_ending = false;
+    world.run(200);
+    assert_eq!(world.reply(T), Some(Ok(())));
+    assert_eq!(world.nodes[T].machine.table().importing.get(&slot(0)), Some(&id(S)));
+}

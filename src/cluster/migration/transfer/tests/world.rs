@@ -40,6 +40,8 @@ pub struct Node {
     term: Option<Term>,
     /// The node's replicas acknowledge its entries.
     pub commits: bool,
+    /// The last membership entry ends the guarantee, and is not committed.
+    pub is_ending: bool,
     /// Frames from and to the node are lost.
     pub is_isolated: bool,
     /// The number of keys in every slot.
@@ -97,6 +99,7 @@ fn new_node(me: usize, now: Millis) -> Node {
         entries: Vec::new(),
         term: None,
         commits: true,
+        is_ending: false,
         is_isolated: false,
         keys: 0,
         view: None,
@@ -145,7 +148,7 @@ impl World {
 
     /// Passes the member's output to the machine, as the driver does after each input.
     fn report(&mut self, node: usize) {
-        let Node { log, entries, term, commits, .. } = &mut self.nodes[node];
+        let Node { log, entries, term, commits, is_ending, .. } = &mut self.nodes[node];
         if let Some(term) = term.filter(|_| *commits) {
             log.commit(term, entries.len() as u64);
         }
@@ -160,12 +163,13 @@ impl World {
         if !entries.is_empty() {
             hard_state.group.current = group.map(|id| Group { id, is_active: true });
         }
+        let group = group.filter(|_| !*is_ending);
         let output = Output {
             hard_state,
             eligibility,
             leading: term.map(|term| Leading { group, term, commit_offset: None }),
             active_group: group,
-            slots: Some(log.status(group, *term, term.is_some())),
+            slots: Some(log.status(group, term.filter(|_| !*is_ending), term.is_some())),
             ..Output::default()
         };
         self.step(node, Input::Member(Box::new(output)));
