@@ -266,9 +266,11 @@ impl Machine {
         let mine = self.table.primary_of(self.table.me());
         let is_primary = self.table.get(leader).is_some_and(Node::is_primary);
         let is_bound = self.shard_hard_state().requires_quorum;
+        // The primary may have failed before this replica could join its group.
+        let is_orphan = mine.has(NodeFlags::FAILING);
         // A new leader does not claim the slots that its log has released.
         let has_slots = mine.slot_count > 0 && !self.keeps_slots_in_log();
-        if is_bound && is_primary && mine.id != leader && !has_slots {
+        if (is_bound || is_orphan) && is_primary && mine.id != leader && !has_slots {
             self.switch_primary(leader);
         }
     }

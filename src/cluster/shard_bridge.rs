@@ -190,6 +190,7 @@ impl Machine {
                 && !primary.has(NodeFlags::FAIL),
             is_unassigned: me.is_primary()
                 && me.slot_count == 0
+                && self.slot_state().is_none_or(|state| state.is_drained())
                 && self.table.replicas_of(me.id).next().is_none(),
             // A primary that has voted for its successor must not campaign against it.
             is_ready: self.bridge.is_loaded && !super::failover::is_paused(self),

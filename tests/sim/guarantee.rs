@@ -229,3 +229,19 @@ fn a_replica_that_never_connected_is_not_promoted_just_after_a_restart() {
     world.run(Millis(500));
     assert!(world.machine(node).table().me().is_replica());
 }
+
+#[test]
+fn a_replica_that_never_connected_follows_the_successor_of_a_primary_without_slots() {
+    let mut world = World::keeping_data(8, Shape { primaries: 0, replicas_each: 0 }, 1);
+    world.settings.require_full_coverage = false;
+    world.create_shards(&[2, 2], 1, VERSION);
+    let node = world.add_node();
+    world.meet(node, 1);
+    world.run(Millis::from_secs(3));
+    let (primary, successor) = (world.id(1), world.id(3));
+    world.crash(1);
+    world.admin(node, &Admin::Replicate(primary.to_string())).expect("an empty node");
+    world.run_until("it has the new primary", Millis::from_secs(10), |world| {
+        world.machine(node).table().me().primary == Some(successor)
+    });
+}
