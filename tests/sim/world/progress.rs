@@ -133,6 +133,7 @@ impl World {
             if self.tally.losses_accepted > 0 && self.now.since(healed_at) > GIVES_UP_AFTER {
                 self.repair_slots();
                 self.drop_foreign_data();
+                self.forget_split_members();
             }
             self.run(REPAIR_EVERY);
         }
@@ -252,6 +253,23 @@ impl World {
             && self.slot_count(primary) > 0
             && theirs.id != self.id(primary)
             && theirs.slot_count > 0
+    }
+
+    /// Follows `shard_remedy` on a primary of version 1 whose members have split off.
+    fn forget_split_members(&mut self) {
+        for node in self.primaries() {
+            for other in self.running() {
+                let (member, id) = (&self.stored(node).member, self.stored(other).me);
+                let is_version_1 = member.final_hard_state().group.current.is_none();
+                let is_waiting = member.report().is_some_and(|report| {
+                    matches!(report.problem, Some(Problem::NoWriteQuorum(it)) if it.contains(&id))
+                });
+                let are_up = self.is_up(node) && self.is_up(other);
+                if is_version_1 && is_waiting && are_up && self.has_split_off(node, other) {
+                    self.order(node, &Admin::Forget(id.to_string()));
+                }
+            }
+        }
     }
 
     /// Whether `other` has ended the group in which `primary` still has slots.
