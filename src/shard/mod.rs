@@ -25,6 +25,7 @@
 //! bus carries the messages. Elsewhere sentinels relay them ([`Relay`]). Both run the member
 //! through [`drive`].
 
+mod advertised;
 mod driver;
 mod entry;
 mod group;
@@ -41,6 +42,7 @@ mod sentinels;
 pub mod slots;
 mod term;
 
+pub use advertised::Advertised;
 pub use driver::{Host, Log, RoleChanges, Transport, drive};
 pub use entry::{MembershipEntry, RECORD_PREFIX};
 pub use group::{Exit, FormerGroup, Group, GroupState, VERSION};

@@ -76,6 +76,28 @@ fn demoted_server_refuses_scripts_and_transactions_that_may_write() {
 }
 
 #[test]
+fn replica_refuses_reads_while_a_sentinel_names_it_as_the_primary() {
+    let Pair { primary: _primary, replica } =
+        Pair::start(&["--min-replicas-to-ack", "1", "--linearizable-reads", "yes"]);
+    let is_refused = || replica.client().run("GET k").is_error_of("TRYAGAIN");
+    let poll = |end: &str| {
+        let poll = format!("visit {} 1 1 -  2{end}", "1".repeat(40));
+        assert!(!replica.client().call(&["REPLCONF", "shard-errand", &poll]).is_error());
+    };
+    poll(" other");
+    assert!(!is_refused());
+    poll("");
+    let mut idle = replica.client();
+    assert_eq!(idle.run("PING").text(), "PONG");
+    eventually("a new connection is refused", || {
+        poll("");
+        is_refused()
+    });
+    eventually("a new connection reads the replica again", || !is_refused());
+    assert!(idle.run("GET k").is_error_of("TRYAGAIN") && idle.try_call(&["PING"]).is_err());
+}
+
+#[test]
 fn aborted_manual_failover_confirms_the_replies_that_waited() {
     let directives =
         "--min-replicas-to-ack 1 --min-replicas-ack-timeout 0 --repl-ping-replica-period 3600";

@@ -102,7 +102,7 @@ fn admit_on_replica(cx: &mut Ctx<'_>, keys: &[Key<'_>]) -> Result<(), Refusal> {
     let expects_primary = match cx.view {
         // Routing has accepted the keys, because the view is ahead of or behind the role.
         Some(_) => !keys.is_empty() && !cx.client.flags.contains(ClientFlags::READONLY),
-        None => cx.server.durability.predates_demotion(cx.client.shared.id),
+        None => cx.server.durability.expects_primary(cx.client.shared.id),
     };
     if !expects_primary {
         return Ok(());

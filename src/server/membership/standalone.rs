@@ -9,7 +9,7 @@ use crate::config::Settings;
 use crate::engine::unix_millis;
 use crate::resp::Value;
 use crate::server::replication::{Order, Replicator};
-use crate::shard::{Input, Relay, SentinelRequest, ServerStatus, Storage};
+use crate::shard::{Advertised, Input, Relay, SentinelRequest, ServerStatus, Storage};
 use crate::spec::CmdError;
 use crate::state::Server;
 use crate::state::conditions::Condition;
@@ -20,6 +20,7 @@ pub(in crate::server) struct StandaloneMember {
     server: Arc<Server>,
     replicator: Replicator,
     relay: Relay<HardStateFile>,
+    advertised: Advertised,
 }
 
 impl StandaloneMember {
@@ -29,13 +30,17 @@ impl StandaloneMember {
         file: HardStateFile,
     ) -> StandaloneMember {
         let (server, replicator) = (Arc::clone(server), replicator.clone());
-        let standalone = StandaloneMember { server, replicator, relay: Relay::new(file.me, file) };
+        let advertised = Advertised::open(unix_millis(), file.me, file.saved());
+        let relay = Relay::new(file.me, file);
+        let mut standalone = StandaloneMember { server, replicator, relay, advertised };
         standalone.update_eligibility();
+        standalone.update_advertised();
         standalone
     }
 
     /// Runs the member's periodic work, if the durability guarantee is in use.
     pub(in crate::server) fn tick(&mut self) {
+        self.update_advertised();
         let wanted = self.server.settings.load().min_replicas_to_ack;
         if wanted > 0 || self.relay.storage.saved().requires_quorum {
             self.step(None);
@@ -65,6 +70,10 @@ impl StandaloneMember {
 
     /// Handles a sentinel's request. The reply has the member's status and its pending messages.
     pub(in crate::server) fn serve(&mut self, request: SentinelRequest) -> Value {
+        if let SentinelRequest::Poll(poll) = &request {
+            self.advertised.on_poll(unix_millis(), poll, !self.server.replication.is_replica());
+        }
+        self.update_advertised();
         let input = self.relay.accept(unix_millis(), request);
         self.step(input);
         self.relay.reply(&mut member(&self.server))
@@ -110,6 +119,14 @@ impl StandaloneMember {
         let changes = self.relay.step(unix_millis(), &mut member, || status(&self.server), input);
         finish_step(member, changes, |order| self.replicator.order(order));
         self.update_eligibility();
+    }
+
+    /// Tells the admission of linearizable reads which clients may expect a primary here.
+    fn update_advertised(&mut self) {
+        let server = &self.server;
+        let is_advertised = self.advertised.update(unix_millis(), !server.replication.is_replica())
+            && server.settings.load().linearizable_reads;
+        server.durability.set_advertised(is_advertised, || server.clients.next_id());
     }
 
     /// Updates the condition under which a primary refuses commands, because it may lack

@@ -17,10 +17,19 @@ impl Durability {
         self.tenure.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Whether this client connected before the latest demotion.
+    /// Publishes whether sentinels may advertise this server as the primary.
+    pub fn set_advertised(&self, is_advertised: bool, next_client: impl FnOnce() -> u64) {
+        let first = &self.first_client_not_misled;
+        if is_advertised != (first.load(Ordering::SeqCst) == u64::MAX) {
+            first.store(if is_advertised { u64::MAX } else { next_client() }, Ordering::SeqCst);
+        }
+    }
+
+    /// Whether this client connected while this server was the primary, or was advertised as such.
     #[must_use]
-    pub fn predates_demotion(&self, client: u64) -> bool {
+    pub fn expects_primary(&self, client: u64) -> bool {
         client < self.first_client_of_tenure.load(Ordering::SeqCst)
+            || client < self.first_client_not_misled.load(Ordering::SeqCst)
     }
 
     #[must_use]

@@ -92,6 +92,9 @@ pub struct Durability {
     tenure: AtomicU32,
     /// Clients with lower IDs connected before the latest demotion.
     first_client_of_tenure: AtomicU64,
+    /// Clients with lower IDs connected before sentinels stopped advertising this server as the
+    /// primary. It is `u64::MAX` while they may still do so.
+    first_client_not_misled: AtomicU64,
     /// One queue per worker, and a last one for connections without a worker.
     queues: Vec<Mutex<WaitQueue>>,
     /// The number of connections in all queues whose requirement is not met.
@@ -113,6 +116,7 @@ impl Durability {
             can_confirm_reads: AtomicBool::new(false),
             tenure: AtomicU32::new(0),
             first_client_of_tenure: AtomicU64::new(0),
+            first_client_not_misled: AtomicU64::new(0),
             queues: (0..=workers).map(|_| Mutex::default()).collect(),
             waiting: AtomicUsize::new(0),
             wanted: AtomicUsize::new(usize::MAX),
