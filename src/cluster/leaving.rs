@@ -238,7 +238,9 @@ impl Machine {
             let primary = self.table.primary_of(node);
             let is_of_shard = node.shard == me.shard || self.is_shard_member(node.id);
             let has_group = output.hard_state.group.active().is_some();
-            let is_rival = node.is_voter() && me.slot_count == 0 && has_group;
+            let is_rival = node.is_voter()
+                && (me.slot_count == 0 || self.is_shard_member(node.id))
+                && has_group;
             is_of_shard && (is_rival || !primary.is_me() && primary.slot_count == 0)
         };
         let astray: Vec<NodeId> = self.table.iter().filter(is_astray).map(|node| node.id).collect();

@@ -107,12 +107,16 @@ impl Machine {
     /// Copies a primary's shard ID to its replicas, in case this node learned of them first.
     pub(super) fn share_shard(&mut self, primary: NodeId) {
         let Some(shard) = self.table.get(primary).and_then(|node| node.shard) else { return };
-        if self.table.me().primary == Some(primary) && self.table.me().shard != Some(shard) {
+        // A member decides only when it knows whether its log has slots.
+        let waits =
+            self.shard_hard_state().group.active().is_some() && !self.bridge.knows_logged_slots;
+        let me = self.table.me();
+        if me.primary == Some(primary) && me.shard != Some(shard) && !waits {
             self.leave_with_primary();
         }
         // A member of a group does not move with a primary that has gone to another shard.
         let stays = self.shard_hard_state().group.active().is_some()
-            && self.table.get(primary).is_some_and(Node::is_replica);
+            && (waits || self.table.get(primary).is_some_and(Node::is_replica));
         let is_other = |node: &&mut Node| {
             node.primary == Some(primary) && node.shard != Some(shard) && !(stays && node.is_me())
         };
@@ -123,6 +127,16 @@ impl Machine {
         }
         if changed {
             self.save();
+        }
+    }
+
+    /// Handles a shard ID that this member's primary took before the member had loaded its log.
+    pub(super) fn review_shard_after_loading(&mut self) {
+        let is_known =
+            std::mem::replace(&mut self.bridge.knows_logged_slots, self.bridge.is_loaded);
+        let is_due = !is_known && self.shard_hard_state().group.active().is_some();
+        if let Some(primary) = self.table.me().primary.filter(|_| is_due) {
+            self.share_shard(primary);
         }
     }
 

@@ -29,6 +29,8 @@ pub(super) struct ShardBridge {
     /// The latest hard state that was submitted for saving; `None` after a failed save.
     pub submitted: Option<HardState>,
     pub is_loaded: bool,
+    /// The member has reported the slots in its log since the data was loaded.
+    pub knows_logged_slots: bool,
     /// Slots that were lost before the dataset was loaded. Their keys are deleted after loading.
     pub lost_before: SlotSet,
     /// On a replica: slots that its primary recently lost, with the time of each loss.
@@ -55,6 +57,7 @@ impl ShardBridge {
             output,
             submitted: Some(hard_state.clone()),
             is_loaded: false,
+            knows_logged_slots: false,
             lost_before: SlotSet::empty(),
             lost_lately: Vec::new(),
             pending_move: None,
@@ -262,6 +265,7 @@ impl Machine {
         }
         if let Some(status) = slots {
             self.on_slot_status(status);
+            self.review_shard_after_loading();
         }
         if let Some(leader) = self.bridge.output.follow.take() {
             self.follow_leader(leader);

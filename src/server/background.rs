@@ -120,11 +120,10 @@ fn empty(server: &Server, lost: &mut LostSlots) -> Vec<Table> {
             lost.ticket = ticket.or_else(|| queue.join(Scope::WHOLE, unix_millis(), None));
             break;
         };
-        let view = published.load();
         let followers = Observers::of(server, &server.settings.load());
         let mut told = 0;
         while let Some(slot) = lost.slots.pop_front() {
-            if server.garbage.take_lost_slot(&view, slot) {
+            if server.garbage.take_lost_slot(published, slot) {
                 LockedSlots::in_background(&server.keyspace, 0, |all| {
                     told += KEYS_PER_SLOT
                         + observers::report_slot_deleted(server, followers, all, slot);
@@ -167,7 +166,8 @@ mod tests {
 
     #[test]
     fn keys_of_slots_that_are_imported_stay() {
-        let lost = |view: &ClusterView| {
+        let lost = |view: &Arc<ClusterView>| {
+            let view = &arc_swap::ArcSwap::new(Arc::clone(view));
             let slots = [5, 100, 105, 300].map(|slot| Slot::new(slot).expect("a slot"));
             let queue = LazyFree::default();
             queue.drop_slots(slots.into_iter());

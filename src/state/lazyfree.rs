@@ -4,6 +4,7 @@
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use parking_lot::{Condvar, Mutex};
 
 use crate::base::{Slot, SlotSet};
@@ -99,11 +100,12 @@ impl LazyFree {
     /// Takes over the deletion of a queued slot. Returns true if the caller must empty the slot,
     /// and false if the slot is not queued or has come back.
     #[must_use]
-    pub fn take_lost_slot(&self, view: &ClusterView, slot: Slot) -> bool {
+    pub fn take_lost_slot(&self, published: &ArcSwap<ClusterView>, slot: Slot) -> bool {
         let mut undeleted = self.undeleted.lock();
         let is_queued = undeleted.contains(slot);
         undeleted.remove(slot);
-        is_queued && is_lost(view, slot)
+        // A view that was loaded before the lock may predate the loss.
+        is_queued && is_lost(&published.load(), slot)
     }
 
     /// Takes a portion of the pending work, waiting up to `timeout` if there is none.

@@ -9,6 +9,7 @@ use crate::base::Millis;
 use crate::cluster::Admin;
 use crate::cluster::admin::{Change, SetSlot, SetSlotPropagation, propagation, validate_set_slot};
 use crate::commands::{Args, Command, Ctx, Observers, Reply, Report, observers};
+use crate::keyspace::Garbage;
 use crate::replication::WritePosition;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::state::replication::durability::Requirement;
@@ -169,12 +170,7 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     let change = validate_set_slot(&*view, slot, &action, || keys).map_err(refused)?;
     let is_arriving = matches!(change, Change::Import(_)) || change == Change::Give(view.my_id());
-    // The background thread would skip the slot from now on, and its old keys would come back.
-    if is_arriving && cx.server.garbage.take_lost_slot(&view, slot) {
-        let observers = Observers::of(cx.server, cx.settings);
-        let mut all = cx.db.all_slots(args.plan())?;
-        observers::report_slot_deleted(cx.server, observers, &all, slot);
-        drop(all.flush_slot(slot));
+    if is_arriving && !view.is_mine(slot) && empty_if_lost(cx, args.plan(), slot)? {
         keys = 0;
     }
     if matches!(action, SetSlot::Migrating(_)) && view.is_simply_mine(slot) {
@@ -201,4 +197,19 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         Requirement { position, replicas, is_committed: required > 0, ..Requirement::default() };
     let deadline = timeout.map(|timeout| Millis(cx.now.0.saturating_add(timeout.0)));
     cx.wait_durable(need, deadline, Report::ControlRequest(Box::new(request)))
+}
+
+/// Empties a slot whose deletion is still queued, and returns whether it did. The background thread
+/// skips a slot that is coming back, so its old keys would return.
+fn empty_if_lost(cx: &mut Ctx<'_>, plan: Plan, slot: Slot) -> CmdResult<bool> {
+    let (server, observers) = (cx.server, Observers::of(cx.server, cx.settings));
+    let mut all = cx.db.all_slots(plan)?;
+    let is_lost = server.cluster.as_ref().is_some_and(|it| server.garbage.take_lost_slot(it, slot));
+    if is_lost {
+        observers::report_slot_deleted(server, observers, &all, slot);
+        let (_, bytes) = all.slot_size(slot);
+        server.garbage.enqueue(vec![Garbage::Table(all.flush_slot(slot), bytes)]);
+        server.stats.reset_slot(slot);
+    }
+    Ok(is_lost)
 }

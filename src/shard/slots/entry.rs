@@ -46,9 +46,7 @@ pub struct Acquisition {
 /// The state of a slot in a key-by-key migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenSlot {
-    /// The target's primary, and its shard ID if that is known. The shard ID identifies the
-    /// successor of a target that has been forgotten.
-    Migrating(NodeId, Option<ReplId>),
+    Migrating(NodeId),
     Importing(NodeId),
 }
 
@@ -67,6 +65,8 @@ pub enum SlotEntry {
     Import(SlotSet),
     /// SETSLOT MIGRATING, IMPORTING or STABLE (`None`).
     SetOpen(Slot, Option<OpenSlot>),
+    /// The shard ID of a MIGRATING slot's target. A member may skip this entry.
+    TargetShard(NodeId, ReplId),
     Release(TransferId, Release),
     /// The target has acquired the slots. The source deletes their keys.
     Finish(TransferId),

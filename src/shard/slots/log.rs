@@ -52,7 +52,7 @@ impl SlotLog {
     /// Applies the next entry of the log.
     pub fn apply(&mut self, entry: &SlotEntry) {
         match (&mut self.state, entry) {
-            (_, SlotEntry::State(state)) => self.state = Some(Arc::new(SlotState::clone(state))),
+            (None, SlotEntry::State(state)) => self.state = Some(Arc::new(SlotState::clone(state))),
             (None, _) | (_, SlotEntry::Barrier) => {}
             (Some(state), _) => Arc::make_mut(state).apply(entry),
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Acquisition, OpenSlot, Release, SlotEntry, SlotLogId, TransferId};
-use crate::base::{GroupId, NodeId, Slot, SlotSet};
+use crate::base::{GroupId, NodeId, ReplId, Slot, SlotSet};
 use crate::shard::Term;
 
 /// The target's decision about a transfer.
@@ -37,6 +37,9 @@ pub struct SlotState {
     /// A primary deletes the keys that it finds in them.
     pub given_away: SlotSet,
     pub open: BTreeMap<Slot, OpenSlot>,
+    /// The shard IDs of MIGRATING slots' targets, which identify the successor of a forgotten one.
+    /// They are only hints: the text form of the state omits them, so a member may lack them.
+    pub target_shards: BTreeMap<NodeId, ReplId>,
     /// The open transfers from this shard.
     pub releases: BTreeMap<TransferId, Release>,
     /// The number of the latest transfer from this shard.
@@ -59,6 +62,7 @@ impl SlotState {
             owned: SlotSet::empty(),
             given_away: SlotSet::empty(),
             open: BTreeMap::new(),
+            target_shards: BTreeMap::new(),
             releases: BTreeMap::new(),
             transfers: 0,
             decisions: BTreeMap::new(),
@@ -107,7 +111,11 @@ impl SlotState {
     /// Applies an entry. An entry that does not fit the state changes nothing, on every member.
     pub fn apply(&mut self, entry: &SlotEntry) {
         match entry {
-            SlotEntry::State(state) => self.clone_from(state),
+            SlotEntry::State(state) => {
+                let target_shards = std::mem::take(&mut self.target_shards);
+                *self = SlotState { target_shards, ..SlotState::clone(state) };
+            }
+            SlotEntry::TargetShard(target, shard) => self.set_target_shard(*target, *shard),
             SlotEntry::Barrier => {}
             SlotEntry::Add(slots) => self.gain(&slots.without(&self.released())),
             SlotEntry::Import(slots) => {
@@ -176,12 +184,18 @@ impl SlotState {
         let is_ours = self.owned.contains(slot) || self.released().contains(slot);
         match open {
             None => drop(self.open.remove(&slot)),
-            Some(open) if matches!(open, OpenSlot::Migrating(..)) == is_ours => {
+            Some(open) if matches!(open, OpenSlot::Migrating(_)) == is_ours => {
                 self.open.insert(slot, open);
                 self.given_away.remove(slot);
             }
             Some(_) => {}
         }
+    }
+
+    fn set_target_shard(&mut self, target: NodeId, shard: ReplId) {
+        self.target_shards.insert(target, shard);
+        let is_target = |node| self.open.values().any(|open| *open == OpenSlot::Migrating(node));
+        self.target_shards.retain(|node, _| is_target(*node));
     }
 
     fn release(&mut self, id: TransferId, release: &Release) {

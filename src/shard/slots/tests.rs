@@ -137,17 +137,15 @@ fn data_file_has_the_state_of_its_records() {
 #[test]
 fn entries_and_states_round_trip_and_damaged_texts_are_rejected() {
     let scattered = slots(300..302).union(&slots(16383..16384));
-    let open = [
-        (slot(1), OpenSlot::Migrating(hex('b'), Some(hex('d')))),
-        (slot(400), OpenSlot::Importing(hex('c'))),
-    ];
+    let open =
+        [(slot(1), OpenSlot::Migrating(hex('b'))), (slot(400), OpenSlot::Importing(hex('c')))];
     let entries = [
         SlotEntry::State(Box::new(SlotState { open: open.into(), ..state_after(&[]) })),
         SlotEntry::Add(scattered),
         SlotEntry::Remove(SlotSet::empty()),
         SlotEntry::GiveAway(slots(50..52)),
         SlotEntry::Import(slots(600..602)),
-        SlotEntry::SetOpen(slot(2), Some(OpenSlot::Migrating(hex('b'), None))),
+        SlotEntry::SetOpen(slot(2), Some(OpenSlot::Migrating(hex('b')))),
         SlotEntry::SetOpen(slot(2), None),
         SlotEntry::Release(first_transfer(), release(slots(5..9))),
         SlotEntry::Finish(foreign(9)),
@@ -171,4 +169,18 @@ fn entries_and_states_round_trip_and_damaged_texts_are_rejected() {
     for bad in ["add", "add 5-4", "add 0-16384", "add 0-5,5-6", "open 1 é", "other"] {
         assert!(format!("slots {bad}").parse::<SlotEntry>().is_err(), "{bad}");
     }
+}
+
+#[test]
+fn shard_id_of_a_target_outlasts_a_repeated_state_whose_text_omits_it() {
+    let open = [(slot(1), OpenSlot::Migrating(hex('b')))].into();
+    let state = SlotEntry::State(Box::new(SlotState { open, ..state_after(&[]) }));
+    let hints = [hex('b'), hex('c')].map(|target| SlotEntry::TargetShard(target, hex('d')));
+    let mut log = SlotLog::default();
+    for entry in [&state, &hints[0], &hints[1], &state] {
+        log.apply(&entry.to_string().parse().expect("an entry"));
+    }
+    let known = log.state().expect("a state");
+    assert_eq!(known.target_shards, [(hex('b'), hex('d'))].into());
+    assert_eq!(SlotEntry::State(Box::new(SlotState::clone(known))).to_string(), state.to_string());
 }

@@ -42,7 +42,7 @@ impl Display for Ranges<'_> {
     }
 }
 
-/// Open slots: `5><node>/<shard>,6<<node>`.
+/// Open slots: `5><node>,6<<node>`.
 struct OpenSlots<'a>(&'a BTreeMap<Slot, OpenSlot>);
 
 impl Display for OpenSlots<'_> {
@@ -57,8 +57,7 @@ impl Display for OpenSlots<'_> {
 impl Display for OpenSlot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            OpenSlot::Migrating(target, None) => write!(f, ">{target}"),
-            OpenSlot::Migrating(target, Some(shard)) => write!(f, ">{target}/{shard}"),
+            OpenSlot::Migrating(target) => write!(f, ">{target}"),
             OpenSlot::Importing(source) => write!(f, "<{source}"),
         }
     }
@@ -68,10 +67,7 @@ impl FromStr for OpenSlot {
     type Err = ParseError;
     fn from_str(text: &str) -> Result<OpenSlot, ParseError> {
         match text.split_at_checked(1) {
-            Some((">", target)) => Ok(match target.split_once('/') {
-                Some((node, shard)) => OpenSlot::Migrating(parse(node)?, Some(parse(shard)?)),
-                None => OpenSlot::Migrating(parse(target)?, None),
-            }),
+            Some((">", target)) => parse(target).map(OpenSlot::Migrating),
             Some(("<", source)) => parse(source).map(OpenSlot::Importing),
             _ => Err(ParseError),
         }
@@ -215,6 +211,7 @@ impl Display for SlotEntry {
             SlotEntry::Remove(slots) => write!(f, "remove {}", Ranges(slots)),
             SlotEntry::GiveAway(slots) => write!(f, "give-away {}", Ranges(slots)),
             SlotEntry::SetOpen(slot, open) => write!(f, "open {slot} {}", Optional(*open)),
+            SlotEntry::TargetShard(target, shard) => write!(f, "target-shard {target} {shard}"),
             SlotEntry::Release(id, release) => write!(f, "release {id} {release}"),
             SlotEntry::Finish(id) => write!(f, "finish {id}"),
             SlotEntry::Reclaim(id) => write!(f, "reclaim {id}"),
@@ -243,6 +240,7 @@ impl FromStr for SlotEntry {
             "remove" => SlotEntry::Remove(fields.slots()?),
             "give-away" => SlotEntry::GiveAway(fields.slots()?),
             "open" => SlotEntry::SetOpen(parse_slot(fields.text()?)?, fields.optional()?),
+            "target-shard" => SlotEntry::TargetShard(fields.value()?, fields.value()?),
             "release" => SlotEntry::Release(fields.value()?, fields.release()?),
             "finish" => SlotEntry::Finish(fields.value()?),
             "reclaim" => SlotEntry::Reclaim(fields.value()?),

@@ -111,7 +111,7 @@ impl ToolError {
     /// Whether the error is transient, as during a failover, so that a retry may succeed.
     pub(super) fn is_transient(&self) -> bool {
         /// Replies during a role change, or while a replica is slow.
-        const PASSING: [&str; 15] = [
+        const PASSING: [&str; 17] = [
             "LOADING",
             "CLUSTERDOWN",
             "NOREPLICAS",
@@ -120,6 +120,8 @@ impl ToolError {
             "has not committed the change",
             "guarantee of this shard is still starting",
             "awaits the decision of its target",
+            "still deleting its old keys",
+            "have the same shard ID",
             "TRYAGAIN",
             "MASTERDOWN",
             "IOERR",
@@ -136,6 +138,7 @@ impl ToolError {
                 let why = why.to_lowercase();
                 ["failover", "connection lost", "no longer owned", "restarted", "unable to connect"]
                     .iter()
+                    .chain(&["have the same shard id"])
                     .any(|known| why.contains(known))
             }
             _ => false,
@@ -157,6 +160,8 @@ mod tests {
         };
         let timeouts = [JobError::NotSaved, JobError::NotCommitted, JobError::GuaranteeStarting];
         assert_eq!(timeouts.map(is_retried), [true; 3]);
+        assert!(is_retried(JobError::StillDeleting(Slot::of(b"key"))));
+        assert!(is_retried(JobError::SameShardId));
         assert!(!is_retried(JobError::SourceHasKeys(Slot::of(b"key"))));
     }
 }

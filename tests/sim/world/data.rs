@@ -10,6 +10,7 @@ use redpoll::cluster::migration::{Command, Fields, ImportEvent, Stage, all_of};
 use redpoll::cluster::redirect::decide;
 use redpoll::cluster::{Admin, ClientRouting, Input, KeyPresence, Refusal, RoutingFlags};
 use redpoll::shard::Term;
+use redpoll::shard::slots::SlotLogId;
 
 use super::key_migration::Exchange;
 use super::{Event, World};
@@ -41,8 +42,9 @@ pub struct DataPlane {
     pub(super) exchanges: Vec<Exchange>,
     /// The slots that the operator has begun to move key by key.
     pub(super) opened: SlotSet,
-    /// Those of them that a target without slots in its log has taken, outside the guarantee.
-    pub(super) taken_without_log: SlotSet,
+    /// Those of them that a target without slots in its log has taken, outside the guarantee,
+    /// each with the source's log. Its conflict is excused until the slot is moved back.
+    pub(super) taken_without_log: BTreeMap<Slot, SlotLogId>,
 }
 
 /// A request that got an ASK redirect.
@@ -65,7 +67,7 @@ impl DataPlane {
             redirected: Vec::new(),
             exchanges: Vec::new(),
             opened: SlotSet::empty(),
-            taken_without_log: SlotSet::empty(),
+            taken_without_log: BTreeMap::new(),
         }
     }
 }

@@ -258,8 +258,10 @@ impl World {
     pub(super) fn settle_moves_without_log(&mut self) {
         for node in self.primaries() {
             let machine = self.machine(node);
-            let slots = machine.slot_conflicts().intersection(&self.plane.taken_without_log);
-            let conflict = slots.iter().find_map(|it| Some((it, machine.table().owner_id(it)?)));
+            let log = machine.slot_state().map(|state| state.id);
+            let is_excused = |slot: &Slot| self.plane.taken_without_log.get(slot) == log.as_ref();
+            let slot = machine.slot_conflicts().iter().find(is_excused);
+            let conflict = slot.and_then(|it| Some((it, machine.table().owner_id(it)?)));
             if let Some((slot, owner)) = conflict {
                 self.order(node, &Admin::SetSlot(slot, SetSlot::Node(owner.to_string())));
             }
@@ -308,9 +310,9 @@ impl World {
         } else if has_keys || self.unresolved(source, slot).is_some() {
             return self.open_exchange(source, target, slot);
         } else {
-            if !view.has_slot_log {
-                self.plane.taken_without_log.insert(slot);
-            }
+            let log = self.machine(source).slot_state().filter(|_| !view.has_slot_log);
+            let taken = log.map(|log| (slot, log.id));
+            self.plane.taken_without_log.extend(taken);
             (target, SetSlot::Node(to))
         };
         let step = format!("SETSLOT {}", crate::shared::aim::variant(&action));

@@ -234,6 +234,10 @@ impl World {
         }
         let slots: SlotSet =
             if drains { mine } else { vec![pick(&mut self.rng, &mine)] }.into_iter().collect();
+        if let Some(log) = self.machine(target).slot_state().cloned() {
+            let returning = slots.without(&log.owned);
+            self.plane.taken_without_log.retain(|at, id| *id != log.id || !returning.contains(*at));
+        }
         let target = self.id(target).to_string();
         let block = Block { ranges: ranges(&slots), slots, target, name: None };
         let is_begun = self.order(source, &Admin::Migration(Command::Migrate(vec![block])));

@@ -85,17 +85,17 @@ impl Machine {
         let (mut migrating, mut importing) = (BTreeMap::new(), BTreeMap::new());
         let mut primaries = BTreeMap::new();
         for (slot, open) in &state.open {
-            let (OpenSlot::Migrating(node, _) | OpenSlot::Importing(node)) = *open;
-            let other = || self.other_primary(*open).filter(|primary| *primary != mine);
+            let (OpenSlot::Migrating(node) | OpenSlot::Importing(node)) = *open;
+            let other = || self.other_primary(state, node).filter(|primary| *primary != mine);
             let primary = *primaries.entry(node).or_insert_with(other);
             let owner = self.table.owner_id(*slot);
             let is_mine = owner == Some(mine);
             match open {
-                OpenSlot::Migrating(..) if is_mine => {
+                OpenSlot::Migrating(_) if is_mine => {
                     migrating.extend(primary.map(|it| (*slot, it)))
                 }
                 OpenSlot::Importing(_) => importing.extend(primary.or(owner).map(|it| (*slot, it))),
-                OpenSlot::Migrating(..) => {}
+                OpenSlot::Migrating(_) => {}
             }
         }
         if (&migrating, &importing) != (&self.table.migrating, &self.table.importing) {
@@ -117,7 +117,7 @@ impl Machine {
     #[must_use]
     pub fn slots_without_target(&self) -> SlotSet {
         let is_hidden = |(slot, open): &(&Slot, &OpenSlot)| {
-            matches!(open, OpenSlot::Migrating(..))
+            matches!(open, OpenSlot::Migrating(_))
                 && self.table.me().slots.contains(**slot)
                 && !self.table.migrating.contains_key(*slot)
         };
@@ -139,7 +139,7 @@ impl Machine {
             conflicts.insert(slot);
             // A target without slots in its log ends a key-by-key migration by its claim alone.
             let is_target = matches!(state.open.get(&slot),
-                Some(OpenSlot::Migrating(target, _)) if self.is_in_shard_of(claimant, *target));
+                Some(OpenSlot::Migrating(target)) if self.is_in_shard_of(claimant, *target));
             let is_new = !self.transfers.conflicts.contains(slot);
             if is_new && is_target && self.has_slot_log(claimant) == Some(false) {
                 self.count_keys(slot, Purpose::GiveAway(claimant));
@@ -288,6 +288,7 @@ impl Machine {
         let is_gone = |it: &&Acquisition| self.table.get(it.source).is_none();
         self.confirm(state.unconfirmed.iter().filter(is_gone).collect());
         self.update_open_slots(state);
+        self.record_target_shards(state);
         self.follow_if_drained(state);
     }
 
@@ -296,8 +297,8 @@ impl Machine {
     fn update_open_slots(&mut self, state: &SlotState) {
         let update = |(slot, open): (&Slot, &OpenSlot)| {
             let (node, current) = match open {
-                OpenSlot::Migrating(node, _) => {
-                    (node, self.table.migrating.get(slot).map(|to| self.migrating_state(*to)))
+                OpenSlot::Migrating(node) => {
+                    (node, self.table.migrating.get(slot).copied().map(OpenSlot::Migrating))
                 }
                 OpenSlot::Importing(node) => {
                     (node, self.table.importing.get(slot).copied().map(OpenSlot::Importing))

@@ -205,7 +205,7 @@ impl Machine {
                 self.reply_after_commit(entry, Some(Step::Assign { slots, bump: true }));
                 return Ok(true);
             }
-            Change::Migrate(target) => Some(self.migrating_state(target)),
+            Change::Migrate(target) => Some(OpenSlot::Migrating(target)),
             Change::Import(source) => Some(OpenSlot::Importing(source)),
             Change::Close => None,
         };

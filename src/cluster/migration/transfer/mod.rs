@@ -281,8 +281,7 @@ impl Machine {
             return;
         }
         let Some(group) = self.bridge.output.active_group else { return };
-        let migrating =
-            self.table.migrating.iter().map(|(at, to)| (*at, self.migrating_state(*to)));
+        let migrating = self.table.migrating.iter().map(|(at, to)| (*at, OpenSlot::Migrating(*to)));
         let importing = self.table.importing.iter().map(|(at, of)| (*at, OpenSlot::Importing(*of)));
         let (owned, open) = (me.slots.clone(), migrating.chain(importing).collect());
         tracing::info!(slots = owned.len(), "slot ownership is now recorded in the shard's log");

@@ -1,5 +1,7 @@
 //! The other shards of a transfer: their primaries, and whether they keep their slots in a log.
 
+use std::collections::BTreeMap;
+
 use super::message::TransferMessage;
 use crate::base::NodeId;
 use crate::cluster::Action;
@@ -7,7 +9,7 @@ use crate::cluster::flags::MessageFlags;
 use crate::cluster::frame::{Body, Frame, Header};
 use crate::cluster::machine::Machine;
 use crate::cluster::node::Node;
-use crate::shard::slots::OpenSlot;
+use crate::shard::slots::{OpenSlot, SlotEntry, SlotState};
 
 impl Machine {
     pub(super) fn send_transfer_message(&mut self, to: NodeId, message: TransferMessage) {
@@ -44,20 +46,28 @@ impl Machine {
         self.table.iter().filter(is_candidate).max_by_key(newest).map(|node| node.id)
     }
 
-    /// The log's state of a slot that is MIGRATING to `target`.
-    pub(super) fn migrating_state(&self, target: NodeId) -> OpenSlot {
-        OpenSlot::Migrating(target, self.table.get(target).and_then(|node| node.shard))
+    /// Appends the shard IDs of MIGRATING slots' targets that the log lacks.
+    pub(super) fn record_target_shards(&mut self, state: &SlotState) {
+        let missing = |open: &OpenSlot| {
+            let OpenSlot::Migrating(target) = open else { return None };
+            let shard = self.table.get(*target)?.shard?;
+            (state.target_shards.get(target) != Some(&shard)).then_some((*target, shard))
+        };
+        let shards: BTreeMap<_, _> = state.open.values().filter_map(missing).collect();
+        for (target, shard) in shards {
+            self.append(SlotEntry::TargetShard(target, shard), []);
+        }
     }
 
-    /// The current primary of the other shard of an open slot.
-    pub(super) fn other_primary(&self, open: OpenSlot) -> Option<NodeId> {
-        match open {
-            OpenSlot::Migrating(target, shard @ Some(_)) if self.table.get(target).is_none() => {
-                let is_successor = |node: &&Node| node.is_primary() && node.shard == shard;
-                self.shard_primary(self.table.iter().find(is_successor)?.id)
-            }
-            OpenSlot::Migrating(node, _) | OpenSlot::Importing(node) => self.shard_primary(node),
-        }
+    /// The current primary of the shard of `other`, the other node of an open slot.
+    pub(super) fn other_primary(&self, state: &SlotState, other: NodeId) -> Option<NodeId> {
+        let Some(shard) =
+            state.target_shards.get(&other).filter(|_| self.table.get(other).is_none())
+        else {
+            return self.shard_primary(other);
+        };
+        let is_successor = |node: &&Node| node.is_primary() && node.shard == Some(*shard);
+        self.shard_primary(self.table.iter().find(is_successor)?.id)
     }
 
     pub(super) fn is_in_shard_of(&self, one: NodeId, other: NodeId) -> bool {

@@ -1,10 +1,11 @@
 //! Tests of ADDSLOTS, DELSLOTS and SETSLOT on a shard that keeps its slots in the log.
 
 use super::world::{PLAIN, S, S2, T, T2, World, id, slot};
-use crate::cluster::Admin;
+use crate::base::SlotSet;
 use crate::cluster::admin::{AdminError, SetSlot};
 use crate::cluster::flags::NodeFlags;
 use crate::cluster::migration::JobError;
+use crate::cluster::{Admin, Input};
 
 /// Runs SETSLOT for slot 0, and returns the reply if it is due at once.
 fn set_slot(
@@ -136,6 +137,7 @@ fn slot_moves_key_by_key_to_and_from_a_shard_without_a_slot_log() {
 fn source_finds_the_successor_of_a_target_that_is_forgotten_at_once() {
     let mut world = World::new();
     open(&mut world, S, T);
+    world.run(100);
     // The source's log still names the old target when the source's replica takes over.
     world.nodes[S].is_isolated = true;
     world.fail_over(T, 0);
@@ -255,4 +257,18 @@ fn shard_changes_no_slots_outside_its_log_until_the_end_of_its_group_is_committe
     world.run(200);
     assert_eq!(world.reply(T), Some(Ok(())));
     assert_eq!(world.nodes[T].machine.table().importing.get(&slot(0)), Some(&id(S)));
+}
+
+#[test]
+fn replica_that_is_loading_stays_a_member_when_its_primary_takes_a_new_shard_id() {
+    let mut world = World::new();
+    let shard = |world: &World, node: usize| world.nodes[node].machine.table().me().shard;
+    world.begin_loading(S2);
+    world.nodes[S].machine.table.me_mut().shard = Some("e".repeat(40).parse().expect("an ID"));
+    world.run(1500);
+    world.sync_replica(S);
+    world.step(S2, Input::Loaded { slots: SlotSet::empty() });
+    world.run(100);
+    assert!(world.nodes[S2].machine.slot_state().is_some());
+    assert_eq!(shard(&world, S2), shard(&world, S));
 }

@@ -140,7 +140,7 @@ impl World {
         self.nodes[node].term = Some(Term::new(term, id(node)));
     }
 
-    fn step(&mut self, node: usize, input: Input) {
+    pub fn step(&mut self, node: usize, input: Input) {
         let mut actions = Vec::new();
         self.nodes[node].machine.step(self.now, input, &mut actions);
         self.actions.extend(actions.into_iter().map(|action| (node, action)));
@@ -162,6 +162,7 @@ impl World {
         let mut hard_state = HardState::default();
         if !entries.is_empty() {
             hard_state.group.current = group.map(|id| Group { id, is_active: true });
+            hard_state.requires_quorum = true;
         }
         let group = group.filter(|_| !*is_ending);
         let output = Output {
@@ -291,6 +292,13 @@ impl World {
         new.entries = entries;
         self.report(primary + 1);
         self.admin(primary + 1, &Admin::Failover(Failover::Takeover)).expect("a replica");
+    }
+
+    /// Makes a replica a member that has restarted, and is still loading its log.
+    pub fn begin_loading(&mut self, replica: usize) {
+        self.nodes[replica].entries = self.nodes[replica - 1].entries.clone();
+        self.nodes[replica].machine.bridge.is_loaded = false;
+        self.lose_log(replica);
     }
 
     /// Gives a primary's slot state to its replica.
