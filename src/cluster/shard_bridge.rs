@@ -195,6 +195,7 @@ impl Machine {
                 && me.slot_count == 0
                 && self.slot_state().is_none_or(|state| state.is_drained())
                 && self.table.replicas_of(me.id).next().is_none(),
+            is_other_primary_named: false,
             // A primary that has voted for its successor must not campaign against it.
             is_ready: self.bridge.is_loaded && !super::failover::is_paused(self),
             wanted,

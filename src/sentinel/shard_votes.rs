@@ -303,10 +303,11 @@ impl Group {
     /// them are intact and reachable.
     pub fn missing_shard_votes(&self) -> Option<String> {
         let answers = self.servers().filter_map(|server| Some(&server.member.as_ref()?.answer));
-        let latest =
-            answers.max_by_key(|answer| answer.voted_term).filter(|_| self.needs_shard_votes)?;
+        // A server that has lost its data knows its term, but no members.
+        let latest = answers.max_by_key(|it| (!it.list.members.is_empty(), it.voted_term));
+        let latest = latest.filter(|_| self.needs_shard_votes)?;
         let Membership { members, needed } = &latest.list;
-        let wanted = members.len().saturating_sub(*needed);
+        let wanted = members.len().saturating_sub(*needed).max(1);
         let counts = |server: &&Instance| {
             let answer = server.member.as_ref().map(|member| &member.answer);
             let is_intact = answer.is_some_and(|it| it.is_intact && members.contains(&it.me));

@@ -35,6 +35,10 @@ pub enum Problem {
     UnprotectedPrimary,
     /// This replica is no member, because sentinels never promote it.
     PriorityZero,
+    /// This primary has the setting off, but the guarantee's end waits for these members.
+    Ending(Vec<NodeId>),
+    /// This primary is not elected, and a sentinel names another server as the primary.
+    Replaced,
 }
 
 /// Node IDs separated by spaces, or `otherwise` if there are none.
@@ -45,7 +49,7 @@ fn list(ids: &[NodeId], otherwise: &str) -> String {
 
 impl Problem {
     /// Every value of [`Problem::name`].
-    pub const NAMES: [&str; 14] = [
+    pub const NAMES: [&str; 16] = [
         "no-election-quorum",
         "no-write-quorum",
         "too-few-replicas",
@@ -60,6 +64,8 @@ impl Problem {
         "unassigned",
         "unprotected-primary",
         "priority-zero",
+        "ending",
+        "replaced",
     ];
 
     /// The name that programs read.
@@ -80,6 +86,8 @@ impl Problem {
             Problem::Unassigned => 11,
             Problem::UnprotectedPrimary => 12,
             Problem::PriorityZero => 13,
+            Problem::Ending(_) => 14,
+            Problem::Replaced => 15,
         }]
     }
 
@@ -131,6 +139,12 @@ impl Problem {
             Problem::PriorityZero => {
                 "this replica is no member, because it has replica-priority 0".to_owned()
             }
+            Problem::Ending(ids) => format!(
+                "writes are not protected, because min-replicas-to-ack is 0, but elections need \
+                 shard votes until that is confirmed by {}",
+                list(ids, "the other members")
+            ),
+            Problem::Replaced => "a sentinel names another server as the primary".to_owned(),
         }
     }
 
@@ -142,10 +156,12 @@ impl Problem {
             false => ("FAILOVER", "FAILOVER FORGET <id>"),
         };
         let give_up = format!("accept the loss with {failover} GIVE-UP-DATA");
+        let restore_quorum = format!(
+            "start the missing members, or {give_up} on the most up-to-date node{}",
+            if is_cluster { "" } else { " (on a replica, after REPLICAOF NO ONE)" }
+        );
         match self {
-            Problem::NoElectionQuorum(_) => {
-                format!("start the missing members, or {give_up} on the most up-to-date node")
-            }
+            Problem::NoElectionQuorum(_) => restore_quorum,
             Problem::NoWriteQuorum(_) | Problem::Replacing(_) => format!(
                 "start these nodes, or run {forget} on the primary for each that will not return \
                  and add a new replica"
@@ -171,7 +187,11 @@ impl Problem {
                 format!("wait, or run {forget} for a replica that will not return")
             }
             Problem::Starting(_) => "wait until every sentinel has polled the primary".to_owned(),
-            Problem::Recovering => "wait until this node has caught up with its primary".to_owned(),
+            Problem::Recovering => format!(
+                "wait until this node has caught up with its primary{}; if no primary can be \
+                 elected, {restore_quorum}",
+                if is_cluster { "" } else { ", which the sentinels may first have to correct" }
+            ),
             Problem::Version1(_) => {
                 format!("upgrade or start these nodes, or run {forget} for one that is gone")
             }
@@ -186,6 +206,13 @@ impl Problem {
             Problem::PriorityZero => {
                 "raise replica-priority, or set min-replicas-to-ack to 0 on this replica".to_owned()
             }
+            Problem::Ending(_) => format!(
+                "start these nodes, run {forget} for each that will not return, or set \
+                 min-replicas-to-ack again"
+            ),
+            Problem::Replaced => "wait until the sentinels make this node a replica; if their \
+                primary is down, see SENTINEL CKQUORUM and the shard_remedy of its replicas"
+                .to_owned(),
         }
     }
 }

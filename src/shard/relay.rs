@@ -139,6 +139,7 @@ impl<S: Storage, F: Fn() -> ServerStatus> Transport for Run<'_, S, F> {
             primary: None,
             has_primary: is_replica && is_linked,
             is_unassigned: false,
+            is_other_primary_named: sentinels.name_other_primary(self.now),
             is_ready: is_ready && !may_be_replaced,
             wanted,
             peers: sentinels.members(self.now, *me),

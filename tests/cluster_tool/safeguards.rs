@@ -158,6 +158,26 @@ fn shard_whose_members_run_without_their_data_is_repaired_only_on_request() {
 }
 
 #[test]
+fn restarted_replica_of_a_lost_primary_is_promoted_with_its_snapshot() {
+    let (mut cluster, mut spare) = guaranteed_cluster();
+    let (entry, replica) = (address(&cluster.nodes[2]), &mut spare.nodes[0]);
+    ok(&cluster.nodes[0], "SET {b} kept");
+    ok(replica, "SAVE");
+    replica.kill();
+    cluster.nodes[0].kill();
+    replica.restart();
+    eventually("the tool asks before it forces a failover", || {
+        let run = run(&["fix", &entry, "--give-up-lost"]);
+        run.code == 4 && run.out.contains("WITHOUT a quorum")
+    });
+    assert!(replication(replica, "shard_remedy").contains("CLUSTER FAILOVER GIVE-UP-DATA"));
+    done(&["fix", &entry, "--give-up-lost", "--yes"]);
+    eventually("the replica serves the key", || {
+        replica.client().run("GET {b}").to_string().contains("kept")
+    });
+}
+
+#[test]
 fn drained_primary_without_the_setting_does_not_weaken_its_target() {
     let (cluster, _spare) = guaranteed_cluster();
     let (target, source) = (&cluster.nodes[0], &cluster.nodes[2]);

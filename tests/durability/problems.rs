@@ -56,7 +56,7 @@ fn node_without_slots_and_replicas_is_unassigned() {
 #[test]
 fn members_under_a_sentinel_report_what_keeps_them_from_the_guarantee() {
     let directives = ["--repl-diskless-sync-delay", "0"];
-    let [mut primary, replica] = [(); 2].map(|()| TestServer::start(&directives));
+    let [mut primary, mut replica] = [(); 2].map(|()| TestServer::start(&directives));
     eventually_ok(&replica, "CONFIG SET min-replicas-to-ack 1 replica-priority 0");
     eventually_ok(&replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
     wait_for(&replica, "master_link_status", "up");
@@ -77,4 +77,21 @@ fn members_under_a_sentinel_report_what_keeps_them_from_the_guarantee() {
     primary.kill();
     wait_for(&replica, "shard_problem", "no-write-quorum");
     assert_eq!(info(&replica, "shard_promise"), "kept");
+
+    primary.restart();
+    wait_for(&primary, "shard_problem", "replaced");
+    primary.kill();
+
+    // Without the other member the guarantee cannot end, but writes no longer wait.
+    eventually_ok(&replica, "CONFIG SET min-replicas-to-ack 0");
+    wait_for(&replica, "shard_problem", "ending");
+    assert_eq!(info(&replica, "shard_promise"), "ending");
+    assert_eq!(info(&replica, "shard_lacks"), "");
+
+    // No server that the sentinel has polled last knows the members.
+    replica.kill();
+    replica.restart();
+    eventually("the sentinel has polled", || info(&replica, "shard_lacks").contains("not answer"));
+    let reply = sentinel.client().run("SENTINEL CKQUORUM m").to_string();
+    assert!(reply.contains("Not enough intact replicas"), "{reply}");
 }

@@ -39,6 +39,8 @@ pub struct Environment {
     pub has_primary: bool,
     /// This node is a cluster's primary without slots and without replicas.
     pub is_unassigned: bool,
+    /// A sentinel names another server as the primary. Only reports use this.
+    pub is_other_primary_named: bool,
     /// This node has loaded its data, and is not paused for a manual failover.
     pub is_ready: bool,
     /// `min-replicas-to-ack`.

@@ -11,7 +11,8 @@ use crate::shard::{Group, JointMembership, MemberStatus, Problem, Term};
 pub struct Report {
     /// The highest term that the member has led, replicated from, campaigned in or voted in.
     pub term: Option<Term>,
-    /// The state of the durability guarantee: `kept`, `starting`, `acknowledged` or `waiting`.
+    /// The state of the durability guarantee: `kept`, `starting`, `acknowledged`, `waiting` or
+    /// `ending`.
     pub guarantee: &'static str,
     pub is_intact: bool,
     pub members: Vec<NodeId>,
@@ -66,6 +67,8 @@ impl Member {
         let waiting_for = self.waiting_for();
         let guarantee = match (&self.state, waiting_for.is_some()) {
             (_, true) => "waiting",
+            // Writes stop waiting for replicas as soon as the setting is off.
+            _ if self.environment.is_primary && self.environment.wanted == 0 => "ending",
             _ if self.environment.authority == FailoverAuthority::IgnoresVotes => "acknowledged",
             // One electable non-member is enough, even if the other replicas can be members.
             _ if !self.environment.non_members.is_empty() => "acknowledged",
@@ -96,10 +99,20 @@ impl Member {
     fn problem(&self, guarantee: &str, waiting_for: Option<&str>) -> Option<Problem> {
         let environment = &self.environment;
         if let Some(missing) = waiting_for {
-            return Some(Problem::NoElectionQuorum(missing.to_owned()));
+            let may_have_successor = environment.peers.iter().any(|peer| !peer.has_failed);
+            return Some(match environment.is_other_primary_named && may_have_successor {
+                true => Problem::Replaced,
+                false => Problem::NoElectionQuorum(missing.to_owned()),
+            });
         }
         if self.has_foreign_primary {
             return Some(Problem::ForeignPrimary);
+        }
+        if guarantee == "ending" {
+            return Some(match self.write_problem() {
+                Some(Problem::NoWriteQuorum(ids) | Problem::Replacing(ids)) => Problem::Ending(ids),
+                other => other.unwrap_or(Problem::Ending(Vec::new())),
+            });
         }
         if let Some(problem) = self.write_problem() {
             return Some(problem);

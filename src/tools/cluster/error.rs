@@ -111,7 +111,7 @@ impl ToolError {
     /// Whether the error is transient, as during a failover, so that a retry may succeed.
     pub(super) fn is_transient(&self) -> bool {
         /// Replies during a role change, or while a replica is slow.
-        const PASSING: [&str; 17] = [
+        const PASSING: [&str; 18] = [
             "LOADING",
             "CLUSTERDOWN",
             "NOREPLICAS",
@@ -122,6 +122,7 @@ impl ToolError {
             "awaits the decision of its target",
             "still deleting its old keys",
             "have the same shard ID",
+            "awaits a failover or votes",
             "TRYAGAIN",
             "MASTERDOWN",
             "IOERR",
@@ -162,6 +163,7 @@ mod tests {
         assert_eq!(timeouts.map(is_retried), [true; 3]);
         assert!(is_retried(JobError::StillDeleting(Slot::of(b"key"))));
         assert!(is_retried(JobError::SameShardId));
+        assert!(is_retried(JobError::NotLeader));
         assert!(!is_retried(JobError::SourceHasKeys(Slot::of(b"key"))));
     }
 }

@@ -229,7 +229,13 @@ fn why_not_promoted(session: &Session, replica: &Member, primary: &Member) -> St
     let info = Info::fetch(&replica.address, &session.login).unwrap_or_default();
     match (info.text("shard_lacks"), info.link_problem(&primary.name())) {
         ("", None) => "it has not caught up with its primary, or has not won the election".into(),
-        ("", Some(problem)) => format!("it has not won the election, and {problem}"),
+        ("", Some(problem)) if info.text("shard_promise").is_empty() => {
+            format!("it has not won the election, and {problem}")
+        }
+        ("", Some(problem)) => format!(
+            "it has not won the election, and {problem}; if its shard's other members are lost, \
+             send it CLUSTER FAILOVER GIVE-UP-DATA"
+        ),
         (lacks, _) => format!(
             "its shard waits for votes ({lacks}); if those members are lost, send it CLUSTER \
              FAILOVER GIVE-UP-DATA"
@@ -248,8 +254,9 @@ pub(super) fn best_replica<'a>(
 ) -> Result<(&'a Member, bool), ToolError> {
     let ranked = topology.replicas(primary.id).map(|replica| {
         let info = Info::fetch(&replica.address, &session.login);
-        let rank = |info: Info| (promotion::has_copy(topology, replica, &info), info.offset());
-        (replica, info.map_or((false, 0), rank))
+        let has_copy = |info: &Info| promotion::has_copy(topology, replica, info);
+        let rank = |info: Info| (has_copy(&info), info.is_intact(), info.offset());
+        (replica, info.map_or((false, false, 0), rank))
     });
     let best = ranked.max_by_key(|(_, rank)| *rank).map(|(replica, rank)| (replica, rank.0));
     best.ok_or_else(|| ToolError::Usage(format!("{} has no replica that answers", primary.name())))

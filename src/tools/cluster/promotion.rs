@@ -26,7 +26,12 @@ pub(super) fn has_foreign_data(topology: &Topology, replica: &Member, info: &Inf
 
 /// Whether a replica has a complete, though possibly outdated, copy of its own primary's data.
 pub(super) fn has_copy(topology: &Topology, replica: &Member, info: &Info) -> bool {
-    info.has_copy() && !has_foreign_data(topology, replica, info)
+    // A node that is still in its group after a restart has loaded that group's data.
+    let is_restored = !info.text("shard_group").is_empty()
+        && info.text("shard_problem") != "foreign-primary"
+        && !info.is_loading()
+        && (info.is_intact() || info.keys() > 0 && info.number("master_sync_in_progress") == 0);
+    (info.has_copy() || is_restored) && !has_foreign_data(topology, replica, info)
 }
 
 /// Why the shard of the replica that reported `info` cannot elect a primary, as a sentence without
@@ -37,8 +42,14 @@ pub(super) fn missing_quorum(
     info: &Info,
     info_of: impl Fn(&Member) -> Option<Info>,
 ) -> Option<String> {
-    if !matches!(info.text("shard_promise"), "kept" | "waiting") {
-        return None;
+    match info.text("shard_promise") {
+        "" => return None,
+        // A replica with the setting is not electable before it has connected to a primary.
+        "starting" if !info.never_synced() => return None,
+        _ => {}
+    }
+    if info.members().next().is_none() && !info.is_intact() && !info.is_linked() {
+        return Some("has no quorum: its replica has lost data, and cannot be elected".to_owned());
     }
     let may_vote = |id: &NodeId| match topology.node(*id) {
         Some(node) => info_of(&node.me).is_none_or(|own| own.text("shard_whole") != "0"),

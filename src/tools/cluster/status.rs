@@ -127,7 +127,7 @@ impl Info {
     }
 
     /// Whether this replica's link has not been up since it started or got its primary.
-    fn never_synced(&self) -> bool {
+    pub(super) fn never_synced(&self) -> bool {
         self.text("master_link_down_since_seconds") == "-1"
     }
 
@@ -136,6 +136,11 @@ impl Info {
         let was_flushed =
             self.keys() == 0 && (self.offset() <= 1 || self.number("master_sync_in_progress") == 1);
         self.is_linked() || !(self.never_synced() || self.is_loading() || was_flushed)
+    }
+
+    /// Whether this member of a shard with `min-replicas-to-ack` has all that it acknowledged.
+    pub(super) fn is_intact(&self) -> bool {
+        self.number("shard_whole") == 1
     }
 
     /// Describes a replica whose link is down, as text that follows its name: "has never synced

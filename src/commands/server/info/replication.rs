@@ -169,7 +169,8 @@ pub(super) const FIELDS: &[Field] = &[
         "The state of the durability guarantee of `min-replicas-to-ack`. `kept`: no failover \
          loses an acknowledged write. `starting`: not active yet. `acknowledged`: writes wait \
          for replicas, but a node that cannot be a member could be promoted. `waiting`: this \
-         node has not won its shard's election.",
+         node has not won its shard's election. `ending`: this primary has the setting off, \
+         which its members have not confirmed yet.",
         |it| it.replication().shard.as_ref().map(|shard| shard.guarantee).into(),
     ),
     text(

@@ -218,7 +218,8 @@ impl Promotion<'_> {
 
     fn line(&self) -> Line {
         let caveat = match (self.has_copy, self.has_quorum) {
-            (false, _) => ", WITHOUT a copy of its data",
+            (false, true) => ", WITHOUT a copy of its data",
+            (false, false) => ", WITHOUT a copy of its data or a quorum (GIVE-UP-DATA)",
             (true, false) => ", WITHOUT a quorum (GIVE-UP-DATA): acknowledged writes may be lost",
             (true, true) => "",
         };

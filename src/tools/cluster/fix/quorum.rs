@@ -1,5 +1,5 @@
 //! The part of `fix --give-up-lost` for a shard whose primary runs, but which has too few intact
-//! members to elect one.
+//! members to elect one or to replace the forgotten members.
 
 use super::{Line, print_steps};
 use crate::tools::cluster::error::ToolError;
@@ -9,6 +9,10 @@ use crate::tools::cluster::status::Info;
 use crate::tools::cluster::topology::Topology;
 use crate::tools::cluster::{Session, ranges};
 
+fn lacks_quorum(primary: &Info) -> bool {
+    primary.text("shard_promise") == "waiting" || primary.text("shard_problem") == "members-lost"
+}
+
 /// The most up-to-date node of the shard of `primary`, if that shard can elect none.
 fn forced_leader<'a>(
     session: &Session,
@@ -16,22 +20,24 @@ fn forced_leader<'a>(
     primary: &'a Member,
 ) -> Option<&'a Member> {
     let fetch = |node: &'a Member| Some((node, Info::fetch(&node.address, &session.login).ok()?));
-    fetch(primary).filter(|(_, info)| info.text("shard_promise") == "waiting")?;
+    fetch(primary).filter(|(_, info)| lacks_quorum(info))?;
     // The primary comes last, so that it wins a tie.
     let shard = topology.replicas(primary.id).chain([primary]);
     let nodes: Vec<(&Member, Info)> = shard.map(fetch).collect::<Option<_>>()?;
-    let is_intact = |info: &Info| info.number("shard_whole") == 1;
     let has_quorum = |info: &Info| {
         let voters =
-            nodes.iter().filter(|(node, own)| is_intact(own) && info.lists_member(node.id));
+            nodes.iter().filter(|(node, own)| own.is_intact() && info.lists_member(node.id));
         let needed =
             (info.members().count() as u64).saturating_sub(info.number("shard_acks_needed"));
-        is_intact(info) && voters.count() as u64 >= needed
+        info.is_intact() && voters.count() as u64 >= needed
     };
+    if nodes.last().is_some_and(|(_, info)| info.text("shard_problem") == "members-lost") {
+        return Some(primary);
+    }
     if nodes.iter().any(|(_, info)| info.is_loading() || has_quorum(info)) {
         return None;
     }
-    nodes.iter().max_by_key(|(_, info)| (is_intact(info), info.offset())).map(|(node, _)| *node)
+    nodes.iter().max_by_key(|(_, info)| (info.is_intact(), info.offset())).map(|(node, _)| *node)
 }
 
 /// Forces a failover in each such shard, after asking. Returns the steps.
@@ -61,8 +67,7 @@ pub(super) fn force_leaders(
             operation.record(format!("sent CLUSTER FAILOVER GIVE-UP-DATA to {address}"));
             operation.wait_until(&format!("{address} to lead its shard"), || {
                 let info = Info::fetch(address, &session.login);
-                let leads =
-                    |info: Info| !info.is_replica() && info.text("shard_promise") != "waiting";
+                let leads = |info: Info| !info.is_replica() && !lacks_quorum(&info);
                 (!info.is_ok_and(leads)).then(|| "it has not been promoted".to_owned())
             })?;
         }

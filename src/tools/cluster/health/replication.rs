@@ -192,7 +192,9 @@ impl Cluster<'_> {
                  to the most up-to-date node",
             ));
         }
-        if info.lacks_members(self.topology) {
+        // The writes of a primary that has the setting off wait for no member.
+        let is_ending = info.text("shard_promise") == "ending";
+        if info.lacks_members(self.topology) && !is_ending {
             let members = self.with_names(info.text("shard_members"));
             return Some(Finding::error(
                 format!("{name} cannot take writes: too few of its members answer ({members})"),
@@ -205,7 +207,8 @@ impl Cluster<'_> {
             ));
         }
         let required = |name| status.setting(name).and_then(|text| text.parse().ok()).unwrap_or(0);
-        let acks = info.number("shard_acks_needed").max(required("min-replicas-to-ack"));
+        let acks = if is_ending { 0 } else { info.number("shard_acks_needed") };
+        let acks = acks.max(required("min-replicas-to-ack"));
         if acks == 0 && status.setting("linearizable-reads") == Some("yes") {
             return Some(Finding::error(
                 format!("{name} refuses reads: linearizable-reads needs min-replicas-to-ack"),

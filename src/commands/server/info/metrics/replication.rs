@@ -10,7 +10,7 @@ use crate::shard::Problem;
 use crate::state::Server;
 
 /// The states of the durability guarantee, as `shard_promise` shows them.
-const GUARANTEES: [&str; 4] = ["kept", "starting", "acknowledged", "waiting"];
+const GUARANTEES: [&str; 5] = ["kept", "starting", "acknowledged", "waiting", "ending"];
 
 /// The address of this node's primary.
 pub(super) struct Primary {
