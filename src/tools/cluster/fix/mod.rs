@@ -241,14 +241,20 @@ fn finish(
     let topology = settled(entry, &session.login, health::is_settled)?;
     // The nodes that were given up are expected to stay silent.
     let is_left = |one: &health::Finding| one.is_error && (!gave_up || one.blocks_moves);
-    let left = health::examine(&topology).into_iter().filter(is_left);
-    let left: Vec<String> = left.map(|one| format!("{}: {}", one.what, one.remedy)).collect();
+    let mut left: Vec<_> = health::examine(&topology).into_iter().filter(is_left).collect();
+    let mut errors = Vec::new();
+    if left.is_empty() {
+        let found = check::diagnose(session, &topology).0.into_iter().filter(|one| one.is_error);
+        (left, errors) = found.partition(|one| one.remedy == health::CONFLICT_REMEDY);
+    }
+    let left: Vec<String> =
+        left.iter().map(|one| format!("{}: {}", one.what, one.remedy)).collect();
     if !left.is_empty() {
         let done = if lines.is_empty() { "nothing was changed" } else { "the repairs were made" };
         return Err(ToolError::Unhealthy(format!("{done}, and this is left: {}", left.join("; "))));
     }
-    let errors = check::diagnose(session, &topology).0.into_iter().filter(|one| one.is_error);
-    let warnings: Vec<_> = errors.map(|one| health::Finding { is_error: false, ..one }).collect();
+    let warnings: Vec<_> =
+        errors.into_iter().map(|one| health::Finding { is_error: false, ..one }).collect();
     check::report(session, &warnings);
     session.show.say(show::good(match lines.is_empty() {
         true => "there is nothing to repair in the assignment of slots",

@@ -10,6 +10,7 @@ mod topology;
 
 use serde::Serialize;
 
+pub(super) use self::replication::CONFLICT_REMEDY;
 use super::member::Member;
 use super::status::{Status, Statuses};
 use super::topology::Topology;

@@ -8,6 +8,11 @@ use crate::tools::cluster::status::{GRACE, Info, Status, Statuses};
 use crate::tools::cluster::topology::Topology;
 use crate::tools::cluster::{promotion, ranges, show};
 
+/// The remedy for slots that one shard's log owns while another shard claims them.
+pub(in crate::tools::cluster) const CONFLICT_REMEDY: &str = "if this lasts, send it CLUSTER \
+    SETSLOT slot NODE id for each slot: with the other primary's ID it deletes its keys; with its \
+    own ID it serves them again, which hides the writes that the other shard has acknowledged";
+
 /// What the rules of this module look at.
 struct Cluster<'a> {
     topology: &'a Topology,
@@ -275,8 +280,7 @@ impl Cluster<'_> {
             let conflicts = ranges::show_short(&conflicts);
             found.push(Finding::error(
                 format!("{name} has the keys of slots {conflicts}, which another shard claims"),
-                "if this lasts, send it CLUSTER SETSLOT slot NODE id: with its own ID it serves \
-                 them again, and with the other primary's ID it deletes the keys",
+                CONFLICT_REMEDY,
             ));
         }
         let without_target = info.slots_without_target();

@@ -33,7 +33,13 @@ pub(in crate::tools::cluster) fn find(
     };
     let primaries: Vec<&Member> = topology.primaries().filter(is_idle).collect();
     let results = discovery::in_parallel(&primaries, |primary| {
-        stranded(primary, login).map_err(|error| discovery::reason(&error))
+        let mut counts = stranded(primary, login).map_err(|error| discovery::reason(&error))?;
+        // `fix` leaves the keys of these slots alone, and they have a finding of their own.
+        if let Some(Ok(info)) = statuses.get(&primary.id).map(|status| &status.info) {
+            let conflicts = info.slots_in_conflict();
+            counts.retain(|slot, _| !conflicts.contains(*slot));
+        }
+        Ok::<_, String>(counts)
     });
     let (mut found, mut failures) = (Vec::new(), Vec::new());
     for (primary, result) in primaries.iter().zip(&results) {
