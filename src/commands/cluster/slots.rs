@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::keys::waits_for_reservation;
 use super::moves::{on_replicated_set_slot, propagate_set_slot, setslot_replicas, take_timeout};
 use super::{enabled, forward, local_key_stats, refused, rest};
-use crate::base::Millis;
+use crate::base::{Millis, Slot};
 use crate::cluster::Admin;
 use crate::cluster::admin::{Change, SetSlot, SetSlotPropagation, propagation, validate_set_slot};
 use crate::commands::{Args, Command, Ctx, Observers, Reply, Report, observers};
