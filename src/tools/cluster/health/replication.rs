@@ -197,8 +197,7 @@ impl Cluster<'_> {
                  to the most up-to-date node",
             ));
         }
-        // The writes of a primary that has the setting off wait for no member.
-        let is_ending = info.text("shard_promise") == "ending";
+        let is_ending = info.text("shard_promise") == "ending"; // writes wait for no member
         if info.lacks_members(self.topology) && !is_ending {
             let members = self.with_names(info.text("shard_members"));
             return Some(Finding::error(
