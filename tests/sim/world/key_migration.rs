@@ -254,7 +254,8 @@ impl World {
         views.flat_map(|view| view.open_slots()).next().is_some()
     }
 
-    /// Follows `cluster check` if a source has failed over without its record of such a move.
+    /// Follows `cluster check` if a source has failed over without its record of a move outside the
+    /// guarantee, or if no node of a MIGRATING slot's target shard is left.
     pub(super) fn settle_moves_without_log(&mut self) {
         for node in self.primaries() {
             let machine = self.machine(node);
@@ -264,8 +265,17 @@ impl World {
             let conflict = slot.and_then(|it| Some((it, machine.table().owner_id(it)?)));
             if let Some((slot, owner)) = conflict {
                 self.order(node, &Admin::SetSlot(slot, SetSlot::Node(owner.to_string())));
+            } else if let Some(slot) = self.abandoned_slot(node) {
+                self.order(node, &Admin::SetSlot(slot, SetSlot::Stable));
             }
         }
+    }
+
+    /// A slot of this source that has no target, and that no node imports.
+    fn abandoned_slot(&self, source: usize) -> Option<Slot> {
+        let imports = |node, slot| self.machine(node).table().importing.contains_key(&slot);
+        let is_abandoned = |slot: &Slot| !self.running().into_iter().any(|it| imports(it, *slot));
+        self.machine(source).slots_without_target().iter().find(is_abandoned)
     }
 
     /// Takes the next step for an open slot, as a random primary sees it.
