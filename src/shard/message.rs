@@ -34,6 +34,11 @@ pub enum MessageKind {
     /// Leadership transfer: the receiver's log is more up to date than the sender's, so the sender
     /// asks the receiver to campaign.
     TransferLeadership,
+    /// The sender wants to catch up before a forced election, and asks the receiver to pause its
+    /// replication in `term`.
+    Pause { term: Term },
+    /// The sender has paused its replication in `term` at this log position.
+    Paused { term: Term, position: LogPosition },
     /// The sender leads `term`. A shard without slots has no other way to announce a failover.
     Leads { term: Term },
     /// A replica asks the leader of `term` to release it. With `is_forced`, it wants to leave even
@@ -51,12 +56,14 @@ impl MessageKind {
     /// The terms that the message names.
     pub(super) fn terms(&self) -> impl Iterator<Item = Term> {
         let terms = match *self {
-            MessageKind::RequestVote { term, position, .. } => [Some(term), position.term, None],
+            MessageKind::RequestVote { term, position, .. }
+            | MessageKind::Paused { term, position } => [Some(term), position.term, None],
             MessageKind::VoteRejected { term, voted_term, position, .. } => {
                 [Some(term), voted_term, position.term]
             }
             MessageKind::VoteGranted { term }
             | MessageKind::Unbound { term }
+            | MessageKind::Pause { term }
             | MessageKind::Leads { term }
             | MessageKind::Leave { term, .. } => [Some(term), None, None],
             MessageKind::Gone { voted_term, .. } => [voted_term, None, None],
@@ -70,12 +77,13 @@ impl MessageKind {
     /// Whether the message answers another one.
     #[must_use]
     pub fn is_reply(&self) -> bool {
-        use MessageKind::{Gone, Released, Unbound, VoteGranted, VoteRejected};
+        use MessageKind::{Gone, Paused, Released, Unbound, VoteGranted, VoteRejected};
         matches!(
             self,
             VoteGranted { .. }
                 | VoteRejected { .. }
                 | Unbound { .. }
+                | Paused { .. }
                 | Released { .. }
                 | Gone { .. }
         )
@@ -96,6 +104,8 @@ impl fmt::Display for ShardMessage {
             }
             MessageKind::Unbound { term } => write!(f, "unbound {term}"),
             MessageKind::TransferLeadership => f.write_str("take-over"),
+            MessageKind::Pause { term } => write!(f, "pause {term}"),
+            MessageKind::Paused { term, position } => write!(f, "paused {term} {position}"),
             MessageKind::Leads { term } => write!(f, "leads {term}"),
             MessageKind::Leave { term, request, is_forced } => {
                 write!(f, "leave {term} {request} {}", u8::from(is_forced))
@@ -143,6 +153,10 @@ fn parse_kind(tokens: &[&str]) -> Result<MessageKind, ParseError> {
         },
         ["unbound", term] => MessageKind::Unbound { term: term.parse()? },
         ["take-over"] => MessageKind::TransferLeadership,
+        ["pause", term] => MessageKind::Pause { term: term.parse()? },
+        ["paused", term, position] => {
+            MessageKind::Paused { term: term.parse()?, position: position.parse()? }
+        }
         ["leads", term] => MessageKind::Leads { term: term.parse()? },
         ["leave", term, request, forced] => MessageKind::Leave {
             term: term.parse()?,

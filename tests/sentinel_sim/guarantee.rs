@@ -60,6 +60,26 @@ fn a_primary_that_was_restarted_empty_is_replaced() {
     });
 }
 
+/// The replica that a sentinel chooses lags behind the other one when it is asked to campaign.
+#[test]
+fn sentinel_failover_under_writes_promotes_the_chosen_replica_in_one_term() {
+    for seed in 0..8 {
+        let mut world = with_guarantee(seed);
+        world.clients.rate = 1.0;
+        world.server_mut(2).priority += 1;
+        world.run(Millis::from_secs(12));
+        let term = world.stored(0).member.leader_term().expect("it leads");
+        let sentinel = world.sentinels()[0];
+        world.separate(&[1], &[0, 1], Millis(400));
+        world.run_until("it lags", Millis(200), |it| it.stored(1).end() < it.stored(2).end());
+        world.ask(sentinel, &["failover", "m"]);
+        world.run_until("it is promoted", Millis(1200), |it| it.stored(1).is_guaranteed());
+        settle(&mut world);
+        let latest = world.stored(1).member.leader_term();
+        assert_eq!(latest.map(|it| it.number), Some(term.number + 1));
+    }
+}
+
 /// Runs some tasks under faults, then heals. No checker may fail.
 fn survive(seed: u64) -> Coverage {
     let mut rng = Rng::from_seed(seed ^ 0x5eed);

@@ -245,3 +245,54 @@ fn a_replica_that_never_connected_follows_the_successor_of_a_primary_without_slo
         world.machine(node).table().me().primary == Some(successor)
     });
 }
+
+/// A cluster under constant writes, in which replica 3 lags behind replica 6 when it is forced to
+/// take over. Its link to the primary is still cut.
+fn force_lagging_replica(seed: u64, kind: Failover) -> World {
+    let mut world = with_guarantee(seed);
+    world.plane.clients.rate = 1.0;
+    world.run(Millis::from_secs(2));
+    world.network.cut_pair(0, 3);
+    world.run_until("the replica lags", SECOND, |it| it.stored(3).end() < it.stored(6).end());
+    world.admin(3, &Admin::Failover(kind)).expect("it is a replica");
+    world
+}
+
+#[test]
+fn a_forced_failover_under_writes_promotes_the_chosen_replica_in_one_term() {
+    for seed in 0..8 {
+        let kind = if seed % 2 == 0 { Failover::Force } else { Failover::Takeover };
+        let mut world = force_lagging_replica(seed, kind);
+        let terms = world.tally.terms;
+        world.run(Millis(150));
+        world.network.heal_partition();
+        world.run_until("it is promoted", SECOND, |world| world.stored(3).is_guaranteed());
+        world.run(Millis::from_secs(6));
+        assert!(is_settled(&world) && world.stored(3).is_guaranteed());
+        assert_eq!(world.tally.terms, terms + 1);
+    }
+}
+
+#[test]
+fn a_shard_resumes_if_a_forced_replica_fails_before_it_has_caught_up() {
+    let mut world = force_lagging_replica(1, Failover::Force);
+    let terms = world.tally.terms;
+    world.run_until("the other replica pauses", SECOND, |it| it.stored(6).link.is_none());
+    world.crash(3);
+    let since = world.now;
+    world.run_until("all keys are served again", Millis::from_secs(2), |world| {
+        world.stored(6).link.is_some() && world.plane.clients.unserved(since).is_empty()
+    });
+    assert_eq!(world.tally.terms, terms);
+}
+
+#[test]
+fn a_shard_resumes_if_a_forced_replica_cannot_catch_up() {
+    let mut world = force_lagging_replica(2, Failover::Force);
+    world.run(Millis(1500));
+    let since = world.now;
+    world.run_until("all keys are served again", Millis::from_secs(3), |world| {
+        world.plane.clients.unserved(since).is_empty()
+    });
+    world.heal_and_check_progress();
+}

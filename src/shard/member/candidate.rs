@@ -15,6 +15,9 @@ const RETRY_JITTER: u64 = 250;
 /// How long a candidate that has found a more up-to-date member waits for the remaining replies
 /// before it transfers leadership.
 const TRANSFER_AFTER: Millis = Millis(300);
+/// The same wait for a candidate that has caught up. It expects the paused members' votes, although
+/// the leader is ahead.
+const TRANSFER_AFTER_CATCH_UP: Millis = Millis(1000);
 /// A replica ends its campaign if the cluster has not repeated its request for this long.
 const CAMPAIGN_TIMEOUT: Millis = Millis(1000);
 /// Under sentinels, a candidate relies on an earlier term or on unused votes for at most this long.
@@ -33,6 +36,8 @@ pub(super) struct Candidacy {
     /// The term starts a generation, so every node of `lists` must vote.
     pub needs_all_votes: bool,
     is_forced: bool,
+    /// The candidate had reached the log positions of an election quorum when it started.
+    pub has_caught_up: bool,
     pub votes: BTreeSet<NodeId>,
     pub rejections: BTreeMap<NodeId, Rejection>,
     /// The nodes that have replied that they have seen no entry of the guarantee, or its end.
@@ -92,9 +97,10 @@ impl Member {
         self.keeps_leading = false;
         let is_bootstrap = matches!(&self.state, State::Leader(leadership) if leadership.is_first);
         let is_starting = is_bootstrap && self.commit_offset().is_none();
-        // A node that has just left a group may still have received one of its entries.
-        let has_own_entry =
-            !self.is_between_shards && self.entry.as_ref().is_some_and(|entry| self.is_own(entry));
+        let has_own_entry = self.own_lists().is_some();
+        if is_forced && has_own_entry && self.start_catch_up() {
+            return;
+        }
         match &mut self.state {
             // The first entry is not committed, so possibly no other node has it. No member could
             // then vote for this node in a further term.
@@ -161,6 +167,7 @@ impl Member {
             needs_no_votes: false,
             needs_all_votes: false,
             is_forced: true,
+            has_caught_up: false,
             votes: self.is_intact.then_some(self.me).into_iter().collect(),
             rejections: BTreeMap::new(),
             unbound: BTreeSet::new(),
@@ -295,7 +302,8 @@ impl Member {
         let Some((&to, _)) = best else { return false };
         let is_silent = |id: &&NodeId| !rejections.contains_key(*id) && !self.has_failed(**id);
         let all_replied = missing.iter().find(is_silent).is_none();
-        if !all_replied && now.since(candidacy.started_at) < TRANSFER_AFTER {
+        let wait = if candidacy.has_caught_up { TRANSFER_AFTER_CATCH_UP } else { TRANSFER_AFTER };
+        if !all_replied && now.since(candidacy.started_at) < wait {
             return false;
         }
         self.give_way(to, out);

@@ -14,7 +14,7 @@ pub struct StaleTerm;
 /// The reason why a member does not replicate from a primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PrimaryRejected {
-    /// See [`StaleTerm`].
+    /// See [`StaleTerm`]. A member that has paused for a catch-up gives this reason too.
     StaleTerm,
     /// The primary's guarantee is off, and it has never seen this member's term. So it has lost its
     /// hard state, and its data with it.
@@ -148,7 +148,7 @@ impl Member {
         if is_returning || Some(term) >= self.hard_state.voted_term {
             self.join(group);
         }
-        if Some(term) < self.hard_state.voted_term {
+        if Some(term) < self.hard_state.voted_term || self.is_paused(term) {
             return Err(PrimaryRejected::StaleTerm);
         }
         self.hard_state.voted_term = Some(term);

@@ -7,6 +7,7 @@
 
 mod activation;
 mod candidate;
+mod catch_up;
 mod confirmation;
 mod departure;
 mod follower;
@@ -25,6 +26,7 @@ mod voter;
 use std::collections::BTreeMap;
 
 use self::candidate::Candidacy;
+use self::catch_up::{CatchUp, Pause};
 pub use self::confirmation::{Confirmation, ConfirmationState};
 pub use self::follower::{PrimaryRejected, StaleTerm};
 pub use self::io::{
@@ -95,6 +97,9 @@ pub struct Member {
     now: Millis,
     /// The node does not campaign on its own before this time.
     backoff_until: Millis,
+    catch_up: Option<CatchUp>,
+    /// The latest pause of this member's replication for another member's catch-up.
+    pause: Option<Pause>,
     /// The node has been leader since it became a primary, and knows of no more up-to-date node.
     keeps_leading: bool,
     /// The node has connected to a primary since it last started, was a primary or left a shard.
@@ -147,6 +152,8 @@ impl Member {
             state: State::Idle,
             term_end: None,
             backoff_until: Millis::ZERO,
+            catch_up: None,
+            pause: None,
             keeps_leading: false,
             has_linked: false,
             is_between_shards: false,
@@ -198,6 +205,7 @@ impl Member {
                 }
             }
         }
+        self.advance_catch_up(log.end(), out);
         self.update_mark(log.end());
         self.log_changes();
         let (report, departure) = (self.report(), self.environment.departure);

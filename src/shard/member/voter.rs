@@ -53,6 +53,17 @@ impl Member {
                 (self.backoff_until, self.has_pending_transfer) = (now, true);
                 out.start_failover = true;
             }
+            // The candidate for which this leader was holding off has given up.
+            MessageKind::TransferLeadership if self.leader_term().is_some() => {
+                self.backoff_until = now;
+            }
+            MessageKind::Pause { term } => {
+                if let Some(position) = self.pause(term, end, out) {
+                    let kind = MessageKind::Paused { term, position };
+                    out.messages.push((from, ShardMessage { group, kind }));
+                }
+            }
+            MessageKind::Paused { term, position } => self.on_paused(from, term, position),
             MessageKind::Leads { term } if term.leader == from => {
                 // Gossip may have sent this node back to a failed primary after it had reached the
                 // leader's term.
@@ -114,6 +125,9 @@ impl Member {
             }
             self.grant_vote(self.now, term, out);
             return MessageKind::VoteGranted { term };
+        }
+        if is_forced {
+            self.on_forced_candidate_rejected(term, position);
         }
         // A leader that asks for a reported vote needs the full rejection.
         let is_probe = position.term.is_none() && self.hard_state.voted_term < Some(term);

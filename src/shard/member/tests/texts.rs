@@ -48,6 +48,8 @@ fn entries_messages_and_hard_state_round_trip() {
         MessageKind::Leave { term, request: u64::MAX, is_forced: true },
         MessageKind::Released { request: 1 },
         MessageKind::Probe,
+        MessageKind::Pause { term },
+        MessageKind::Paused { term, position: position(7, 99) },
         MessageKind::Gone { exit: Exit::Ended, voted_term: Some(term) },
     ];
     for message in messages.map(plain) {
