@@ -21,7 +21,7 @@ const TRANSFER_AFTER_CATCH_UP: Millis = Millis(1000);
 /// A replica ends its campaign if the cluster has not repeated its request for this long.
 const CAMPAIGN_TIMEOUT: Millis = Millis(1000);
 /// Under sentinels, a candidate relies on an earlier term or on unused votes for at most this long.
-const SENTINEL_TIMEOUT: Millis = Millis(3000);
+pub(super) const SENTINEL_TIMEOUT: Millis = Millis(3000);
 
 /// The state of one campaign.
 #[derive(Clone, Debug)]
@@ -42,7 +42,7 @@ pub(super) struct Candidacy {
     pub rejections: BTreeMap<NodeId, Rejection>,
     /// The nodes that have replied that they have seen no entry of the guarantee, or its end.
     pub unbound: BTreeSet<NodeId>,
-    started_at: Millis,
+    pub started_at: Millis,
     /// When the cluster last asked this node to campaign.
     requested_at: Millis,
     asked_at: Option<Millis>,

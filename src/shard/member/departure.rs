@@ -3,6 +3,7 @@
 //! The step of leaving itself is always safe. To the old group it is a restart without data. The
 //! wait before it makes sure that the group does not depend on that data.
 
+use super::candidate::SENTINEL_TIMEOUT;
 use super::{Departure, Member, Output, Reason, State};
 use crate::base::{Millis, NodeId};
 use crate::shard::{Exit, FormerGroup, Group, HardState, Log, MessageKind, ShardMessage, Term};
@@ -227,7 +228,10 @@ impl Member {
                 || candidacy.rejections.get(id).is_some_and(|it| it.position <= mine)
         };
         let has_ended = self.ended_by.is_some_and(|id| candidacy.unbound.contains(&id));
-        if has_ended && self.missing_voters().iter().all(has_replied) {
+        if has_ended && self.now.since(candidacy.started_at) > SENTINEL_TIMEOUT {
+            // A member may have joined a later group since its reply, so all must reply again.
+            self.start_election(self.now, end, true, out);
+        } else if has_ended && self.missing_voters().iter().all(has_replied) {
             self.force_lead(self.now, out); // its term has only the entry that ends the guarantee
         }
     }

@@ -146,11 +146,13 @@ impl Member {
         }
     }
 
-    /// Appends the entry that ended the guarantee again, if a link was opened before it. A full
-    /// sync on that link may have skipped the entry, and the replica would stay in the ended term.
+    /// Appends the entry that ended the guarantee again, if a link that was opened before it has
+    /// not acknowledged it. A full sync on that link may have skipped the entry, and the replica
+    /// would stay in the ended term.
     pub(super) fn repeat_last_entry(&self, log: &mut dyn Log) {
         let has_ended_here = self.keeps_leading && !self.hard_state.requires_quorum;
-        let is_awaited = self.links.values().any(|link| link.term.is_some());
+        let is_awaited =
+            self.links.values().any(|link| link.term.is_some() && link.acknowledged < link.goal);
         if let Some(entry) = self.entry.as_ref().filter(|_| has_ended_here && is_awaited) {
             log.append(entry);
         }

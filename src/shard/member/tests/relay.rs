@@ -1,11 +1,13 @@
 //! Tests of a member under sentinels: the order in which the relay saves the hard state and
 //! releases messages, and how long the member reports that it may lead.
 
+use super::grouped::{A, ALL, B, P};
 use super::world::{Without, World, id, plain};
 use crate::base::Millis;
 use crate::resp::Value;
 use crate::shard::{
-    HardState, Input, LogPosition, MessageKind, Relay, ServerStatus, Storage, Term,
+    Exit, HardState, Input, LogPosition, MemberEvent, MessageKind, Relay, ServerStatus,
+    ShardMessage, Storage, Term,
 };
 
 const VOTER: usize = 1;
@@ -82,4 +84,41 @@ fn primary_whose_vote_requests_get_no_reply_stops_serving() {
     world.tick(0);
     assert!(!world.leads(0));
     assert_eligibility_expires(&mut world, 0);
+}
+
+#[test]
+fn primary_ends_its_guarantee_only_on_recent_reports_that_its_group_has_ended() {
+    let mut world = World::grouped(1, 3, 1);
+    let (group, term) = (world.group(P), Term::new(9, id(A)));
+    let report_end = |world: &mut World, from| {
+        let kind = MessageKind::Gone { exit: Exit::Ended, voted_term: Some(term) };
+        world.step(P, Input::Received { from: id(from), message: ShardMessage { group, kind } });
+        world.tick(P);
+        !world.nodes[P].member.requires_quorum()
+    };
+    world.nodes[P].member.on_higher_term(term);
+    world.wait();
+    world.tick(P);
+    assert!(!report_end(&mut world, A));
+    world.now = world.now + Millis(3001);
+    assert!(!report_end(&mut world, B), "A may be in a later group by now");
+    assert!(!report_end(&mut world, B));
+    world.now = world.now + Millis(3000);
+    assert!(report_end(&mut world, A));
+}
+
+#[test]
+fn entry_that_ended_the_guarantee_is_repeated_only_until_every_link_has_it() {
+    let mut world = World::grouped(1, 3, 1);
+    world.nodes[P].member.environment.wanted = 0;
+    world.tick(P);
+    world.pull(A, ALL);
+    world.tick(P);
+    assert!(!world.nodes[P].member.requires_quorum());
+    for appended in [1, 0] {
+        let end = world.end(P);
+        world.notify(P, MemberEvent::ReplicaConnected);
+        assert_eq!(world.end(P), end + appended);
+        [A, B].into_iter().for_each(|replica| world.pull(replica, ALL));
+    }
 }
