@@ -75,6 +75,8 @@ pub enum JobError {
     NotSaved,
     #[error("The durability guarantee of this shard is still starting: see shard_awaits in INFO")]
     GuaranteeStarting,
+    #[error("This node has min-replicas-to-ack but no replica that counts: add one first")]
+    NoMemberReplica,
     #[error("The ownership transfer of slot {0} awaits the decision of its target")]
     TransferOpen(Slot),
     #[error("The log of this shard owns slot {0}: name the owner with CLUSTER SETSLOT NODE first")]

@@ -174,7 +174,7 @@ impl Machine {
             Change::Import(node) | Change::Migrate(node) if self.is_twin(node) => {
                 return Err(JobError::SameShardId);
             }
-            Change::Import(source) if state.is_none() && !self.may_take_slots() => {
+            Change::Import(source) if state.is_none() && !self.may_import_from(source) => {
                 self.defer_reply(Wait::Guarantee { slot, source });
                 return Ok(true);
             }
@@ -227,14 +227,15 @@ impl Machine {
                     self.transfers.commands.reply(number, Ok(()));
                 }
                 _ if self.now.since(since) > timeout => {
-                    self.transfers.commands.reply(number, Err(timed_out(wait).into()));
+                    let error = timed_out(wait, self.may_take_slots());
+                    self.transfers.commands.reply(number, Err(error.into()));
                 }
                 (Wait::Guarantee { slot, source }, Some(_)) => {
                     let entry = SlotEntry::SetOpen(slot, Some(OpenSlot::Importing(source)));
                     self.append_for(&[number], entry, Vec::new());
                 }
                 (Wait::Guarantee { slot, source }, None)
-                    if self.slot_state().is_none() && self.may_take_slots() =>
+                    if self.slot_state().is_none() && self.may_import_from(source) =>
                 {
                     self.table.importing.insert(slot, source);
                     self.save();
@@ -350,10 +351,11 @@ impl Machine {
     }
 }
 
-fn timed_out(wait: Wait) -> JobError {
+fn timed_out(wait: Wait, may_take_slots: bool) -> JobError {
     match wait {
         Wait::Commit | Wait::Departure { .. } => JobError::NotCommitted,
         Wait::Claim => JobError::NotSaved,
+        Wait::Guarantee { .. } if may_take_slots => JobError::NoMemberReplica,
         Wait::Guarantee { .. } => JobError::GuaranteeStarting,
         Wait::Source { slot, .. } => JobError::NotReleased(slot),
     }

@@ -40,6 +40,16 @@ impl Machine {
             || !self.table.replicas_of(self.my_id()).any(|node| can_be_member(node.flags))
     }
 
+    /// Whether this node, which keeps no slots in its log, may import a slot key by key. It would
+    /// take the slot without asking the source, whose primary may be deposed and lack the latest
+    /// keys. So a node with the setting waits for its guarantee if the source could be asked.
+    pub(super) fn may_import_from(&self, source: NodeId) -> bool {
+        self.may_take_slots()
+            && (self.settings.replicas_to_ack == 0
+                || self.transfers.status.is_guaranteed
+                || self.has_slot_log(source) == Some(false))
+    }
+
     /// Records in the log that keys are about to arrive in these slots.
     pub(in crate::cluster::migration) fn log_import(&mut self, slots: &SlotSet) {
         if self.leading().is_some() && self.manual.replica.is_none() {

@@ -227,6 +227,17 @@ fn shards_with_one_id_exchange_no_slots_until_a_leader_has_taken_another() {
 }
 
 #[test]
+fn target_with_the_setting_and_no_replica_imports_only_from_a_shard_without_a_slot_log() {
+    let mut world = World::with_leaders(&[S]);
+    world.nodes[T2].is_isolated = true;
+    assert_eq!(world.admin(T, &Admin::Forget(id(T2).to_string())), Ok(()));
+    assert_eq!(set_slot(&mut world, T, SetSlot::Importing, S), None);
+    world.run(3100);
+    assert_eq!(world.reply(T), Some(Err(JobError::NoMemberReplica.into())));
+    assert_eq!(set_slot(&mut world, T, SetSlot::Importing, PLAIN), Some(Ok(())));
+}
+
+#[test]
 fn target_does_not_take_an_imported_slot_that_has_no_owner_in_its_slot_map() {
     let mut world = World::new();
     open(&mut world, S, T);
