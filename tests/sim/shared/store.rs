@@ -220,8 +220,16 @@ pub fn has_lost_quorum(shard: &[&Store]) -> bool {
     let is_start = |it: &MembershipEntry| {
         it.lists.starting().is_some() || it.group.is_some_and(|it| !it.is_active)
     };
+    // A GIVE-UP-DATA that promoted nobody leaves a replica's vote for itself, which hides that.
+    let has_given_up = |store: &&Store| {
+        let vote = store.member.final_hard_state().voted_term;
+        let is_later = vote > entry.map(|it| it.term);
+        let is_off = store.data.membership().is_some_and(|it| it.lists.is_off());
+        is_off && is_later && vote.is_some_and(|it| it.leader == store.me)
+    };
     if best.must_be_intact
         && entry.is_some_and(|it| it.term.leader == best.me && is_start(it))
+        && !shard.iter().any(has_given_up)
         && shard.len() > 1
     {
         return false;

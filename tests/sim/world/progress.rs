@@ -250,7 +250,7 @@ impl World {
         let [mine, other] = [primary, other].map(|node| self.stored(node).member.active_group());
         self.tally.losses_accepted > 0
             && (mine.is_none() || mine != other)
-            && self.slot_count(primary) > 0
+            && self.has_or_imports_slots(primary)
             && theirs.id != self.id(primary)
             && theirs.slot_count > 0
     }
@@ -276,8 +276,12 @@ impl World {
     fn has_ended_group(&self, primary: usize, other: usize) -> bool {
         let groups = |node| self.stored(node).member.final_hard_state().group;
         self.tally.losses_accepted > 0
-            && self.slot_count(primary) > 0
+            && self.has_or_imports_slots(primary)
             && groups(other).former(groups(primary).active()).is_some()
+    }
+
+    fn has_or_imports_slots(&self, node: usize) -> bool {
+        self.slot_count(node) > 0 || !self.machine(node).table().importing.is_empty()
     }
 
     fn has_slot(&self, node: usize, slot: Slot) -> bool {
