@@ -101,7 +101,8 @@ fn survive(seed: u64, tasks: &[Task]) -> Coverage {
     let chosen = draw_tasks(&mut rng, tasks);
     let mut world = settled(seed, if chosen.contains(&Task::Upgrade) { 1 } else { VERSION });
     if chosen.contains(&Task::Upgrade) && chosen.iter().any(|task| task.moves_slots()) {
-        world.accept_loss(); // version 1 does not keep the guarantee while slots move
+        // Version 1 does not keep the guarantee while slots move.
+        world.accept_loss(&world.running());
     }
     world.faults = Faults::around_shards(&mut rng);
     world.plan = format!("plan: {chosen:?}\n{:?}\n{:?}", world.plane.timing, world.faults);

@@ -68,8 +68,12 @@ impl Member {
                 // Gossip may have sent this node back to a failed primary after it had reached the
                 // leader's term.
                 let is_orphan = self.environment.is_replica && !self.environment.has_primary;
+                // A restart may have lost the save that made this primary a replica.
+                let is_unelected =
+                    self.environment.is_primary && !self.keeps_leading && !self.is_elected();
                 let order = Some(term).cmp(&self.log_position(end).term);
-                out.follow = (order.is_gt() || order.is_eq() && is_orphan).then_some(from);
+                let follows = order.is_gt() || order.is_eq() && (is_orphan || is_unelected);
+                out.follow = follows.then_some(from);
                 if group.is_some() && group == self.hard_state.group.active() {
                     self.on_higher_term(term);
                 }

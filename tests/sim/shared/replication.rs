@@ -4,8 +4,8 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use redpoll::base::{Millis, NodeId};
-use redpoll::shard::{HandshakeReply, Log, MemberEvent, StoredLog, Term};
+use redpoll::base::{GroupId, Millis, NodeId};
+use redpoll::shard::{HandshakeReply, Log, MemberEvent, MembershipEntry, StoredLog, Term};
 
 use super::files::replid;
 use super::log::{Dataset, Entry, Record};
@@ -191,6 +191,17 @@ fn connect<D: Deployment>(world: &mut D, node: usize, primary: usize) -> Option<
     Some(Link { primary, session, term: None, is_member, stage, due: now + delay, heard_at: now })
 }
 
+/// Whether this log has the entry that ends a group.
+fn ends_group(log: &Dataset, group: GroupId) -> bool {
+    let entries = log.after(0).iter().filter_map(|record| match &record.entry {
+        Entry::Membership(entry) => Some(entry),
+        _ => None,
+    });
+    let is_own = |entry: &&MembershipEntry| entry.group.is_some_and(|it| it.id == group);
+    let mut later = entries.skip_while(|entry| !is_own(entry)).skip_while(is_own);
+    later.next().is_some_and(|entry| entry.lists.is_off())
+}
+
 /// Ends the link's stage, if it can end. Returns whether the link stays open.
 fn advance<D: Deployment>(world: &mut D, node: usize, link: &mut Link) -> bool {
     let (now, timing) = (world.now(), world.timing());
@@ -198,12 +209,12 @@ fn advance<D: Deployment>(world: &mut D, node: usize, link: &mut Link) -> bool {
         Stage::Greeted(reply) => {
             link.term = reply.term();
             let primary = D::IS_CLUSTER.then_some(world.store(link.primary).me);
+            let group = world.store(node).member.final_hard_state().group.active();
+            let has_ended = group.is_some_and(|it| ends_group(&world.store(link.primary).data, it));
             let store = world.store(node);
-            let group = store.member.final_hard_state().group.active();
             let accepted = store.member.accept_primary(reply, primary);
             // The manual's promise ends with the group.
-            store.must_be_intact &=
-                group.is_none() || group == store.member.final_hard_state().group.active();
+            store.must_be_intact &= !has_ended || accepted.is_err();
             if accepted.is_err() {
                 return false;
             }

@@ -38,6 +38,8 @@ pub struct DataPlane {
     pub(super) is_checked: bool,
     /// The highest term that a node has led, for each lineage of logs.
     latest_terms: BTreeMap<Option<u64>, Term>,
+    /// The nodes of the shards in which the operator has given up the guarantee.
+    pub(super) unprotected: Vec<usize>,
     redirected: Vec<Redirected>,
     pub(super) exchanges: Vec<Exchange>,
     /// The slots that the operator has begun to move key by key.
@@ -64,6 +66,7 @@ impl DataPlane {
             timing: Timing::QUICK,
             is_checked: true,
             latest_terms: BTreeMap::new(),
+            unprotected: Vec::new(),
             redirected: Vec::new(),
             exchanges: Vec::new(),
             opened: SlotSet::empty(),

@@ -249,7 +249,7 @@ impl World {
     fn toggle_guarantee(&mut self, nodes: Vec<usize>) -> bool {
         let wanted = if self.stored(nodes[0]).wanted == 0 { self.keeps_data } else { 0 };
         if wanted == 0 {
-            self.accept_loss();
+            self.accept_loss(&nodes);
         }
         nodes.into_iter().for_each(|node| self.set_wanted(node, wanted));
         true
@@ -264,8 +264,10 @@ impl World {
         }
     }
 
-    /// Makes the checkers forget the past, because the operator has given up the guarantee.
-    pub fn accept_loss(&mut self) {
+    /// Makes the checkers forget the past, because the operator has given up the guarantee on these
+    /// nodes.
+    pub fn accept_loss(&mut self, nodes: &[usize]) {
+        self.plane.unprotected.extend(nodes);
         self.plane.clients.history.forget();
         self.plane.is_checked &= self.tally.migrations == 0 && self.plane.opened.is_empty();
         self.tally.losses_accepted += 1;

@@ -236,6 +236,7 @@ impl World {
             let problem = self.stored(node).member.report().and_then(|report| report.problem);
             if let (Some(Problem::ForeignPrimary), Some(primary)) =
                 (problem, self.machine(node).table().me().primary)
+                && self.shard_of(node).iter().any(|it| self.plane.unprotected.contains(it))
             {
                 self.order(node, &Admin::Replicate(primary.to_string()));
             }
@@ -272,12 +273,17 @@ impl World {
         }
     }
 
-    /// Whether `other` has ended the group in which `primary` still has slots.
-    fn has_ended_group(&self, primary: usize, other: usize) -> bool {
+    /// Whether `other` cannot vote for `primary`, which has slots: it has ended their group, or it
+    /// is a primary too and they speak version 1.
+    fn cannot_vote_for(&self, primary: usize, other: usize) -> bool {
         let groups = |node| self.stored(node).member.final_hard_state().group;
+        let is_rival = other != primary
+            && self.stored(other).upstream.is_none()
+            && groups(primary).current.is_none()
+            && self.stored(primary).member.leader_term().is_none();
         self.tally.losses_accepted > 0
             && self.has_or_imports_slots(primary)
-            && groups(other).former(groups(primary).active()).is_some()
+            && (is_rival || groups(other).former(groups(primary).active()).is_some())
     }
 
     fn has_or_imports_slots(&self, node: usize) -> bool {
@@ -320,7 +326,7 @@ impl World {
             let Some(&node) = owners.last() else { continue };
             let mut shard = self.shard_of(node);
             shard.retain(|other| self.is_up(*other) && !self.has_split_off(node, *other));
-            shard.retain(|other| !self.has_ended_group(node, *other));
+            shard.retain(|other| !self.cannot_vote_for(node, *other));
             let stores: Vec<_> = shard.iter().map(|node| self.stored(*node)).collect();
             let has_more = |other: &usize| self.slot_count(*other) > self.slot_count(node);
             if has_lost_quorum(&stores) && !shard.iter().any(has_more) {
@@ -352,7 +358,7 @@ impl World {
     pub fn give_up(&mut self, node: usize) -> bool {
         let is_accepted = self.order(node, &Admin::GiveUpData);
         if is_accepted {
-            self.accept_loss();
+            self.accept_loss(&self.shard_of(node));
             self.reach(node, "operator: GiveUpData");
         }
         is_accepted

@@ -258,3 +258,22 @@ fn replica_learns_of_the_end_of_the_group_although_a_full_sync_has_skipped_that_
     world.pull(B, ALL);
     assert!(!world.nodes[B].member.requires_quorum());
 }
+
+#[test]
+fn primary_follows_the_leader_of_its_last_term_unless_it_is_elected() {
+    let mut world = shard();
+    let term = world.nodes[P].member.leader_term().expect("P leads");
+    let message = ShardMessage { group: world.group(P), kind: MessageKind::Leads { term } };
+    for is_elected in [false, true] {
+        if is_elected {
+            world.step(A, Input::Campaign { is_forced: true });
+            world.exchange_messages(A, &[B]);
+        }
+        let mut node = world.nodes[A].member.clone();
+        assert_eq!(node.is_elected(), is_elected);
+        node.environment.is_primary = true;
+        let input = Input::Received { from: id(P), message: message.clone() };
+        let output = node.step(world.now, input, &mut world.nodes[A].log);
+        assert_eq!(output.follow, (!is_elected).then(|| id(P)));
+    }
+}
