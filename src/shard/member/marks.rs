@@ -223,6 +223,11 @@ impl Member {
         } else if !self.marks.is_loaded {
             return;
         }
+        // A member may become intact during its shutdown, before it saves its data.
+        let lacks_mark = |it: &ShuttingDown| it.mark.is_none() && !it.has_saved;
+        if self.is_intact && self.marks.shutdown.as_ref().is_some_and(lacks_mark) {
+            self.begin_shutdown(end);
+        }
         let marks = &mut self.marks;
         let wants_fsync_mark = marks.is_always && self.hard_state.requires_quorum;
         let can_start = wants_fsync_mark && self.is_intact && marks.synced.is_some();

@@ -183,3 +183,14 @@ fn recovering_node_takes_its_stored_state_only_at_a_partial_resync() {
     assert!(world.link(B, P));
     assert_eq!(world.group(B), group);
 }
+
+#[test]
+fn member_that_becomes_intact_during_its_shutdown_saves_a_mark() {
+    let mut world = World::grouped(1, 2, 1);
+    world.restart(A, 0);
+    world.notify(A, MemberEvent::ShutdownStarted);
+    world.settle(P, &[A]);
+    assert!(world.report(A).is_intact);
+    world.notify(A, MemberEvent::DataSaved);
+    assert!(world.nodes[A].member.final_hard_state().clean_shutdown.is_some());
+}
