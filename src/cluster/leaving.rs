@@ -229,8 +229,9 @@ impl Machine {
     }
 
     /// On a leader: tells the nodes of its shard that have another primary, without slots, that
-    /// this node leads. No claim of slots would tell them. A leader without slots also tells a
-    /// node of its shard that has some, which may still lead an earlier term or generation.
+    /// this node leads. No claim of slots would tell them. It also tells a member that has slots,
+    /// which may still lead an earlier term or generation. A leader without slots tells any such
+    /// node of its shard.
     pub(super) fn announce_leadership(&mut self) {
         let Some(leading) = self.bridge.output.leading else { return };
         let (me, output) = (self.table.me(), &self.bridge.output);

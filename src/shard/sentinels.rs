@@ -24,6 +24,13 @@ struct LastPoll {
     polls: u32,
 }
 
+impl LastPoll {
+    /// A poll from before a backward clock jump must not stay recent.
+    fn age(&self, now: Millis) -> Millis {
+        Millis(now.0.abs_diff(self.at.0))
+    }
+}
+
 /// The latest poll of each sentinel that monitors this server.
 #[derive(Clone, Debug, Default)]
 pub struct Sentinels {
@@ -77,7 +84,7 @@ impl Sentinels {
     }
 
     fn recent(&self, now: Millis) -> impl Iterator<Item = &LastPoll> {
-        self.seen.values().filter(move |seen| now.since(seen.at) < POLL_VALID_FOR)
+        self.seen.values().filter(move |seen| seen.age(now) < POLL_VALID_FOR)
     }
 
     /// Whether as many sentinels have polled recently as any of them knows of.
@@ -99,7 +106,7 @@ impl Sentinels {
     /// Whether a majority of the sentinels reach this server.
     #[must_use]
     pub fn have_majority(&self, now: Millis) -> bool {
-        let reachable = self.seen.values().filter(|seen| now.since(seen.at) < REACHABLE_FOR);
+        let reachable = self.seen.values().filter(|seen| seen.age(now) < REACHABLE_FOR);
         let known = self.recent(now).map(|seen| seen.poll.sentinels).max();
         known.is_some_and(|known| reachable.count() > known / 2)
     }
@@ -133,7 +140,7 @@ impl Sentinels {
     pub fn members(&self, now: Millis, me: NodeId) -> Vec<Peer> {
         let mut found = BTreeMap::new();
         let any = self.recent(now).next().is_some();
-        for seen in self.seen.values().filter(|seen| !any || now.since(seen.at) < POLL_VALID_FOR) {
+        for seen in self.seen.values().filter(|seen| !any || seen.age(now) < POLL_VALID_FOR) {
             for peer in seen.poll.members.iter().filter(|peer| peer.id != me) {
                 *found.entry(peer.id).or_insert(true) &= peer.has_failed;
             }

@@ -70,6 +70,13 @@ impl Candidacy {
         self.lists.as_ref().is_some_and(|lists| self.needs_no_votes || by_votes(lists))
     }
 
+    pub fn rewind(&mut self, now: Millis) {
+        let optional = self.asked_at.iter_mut().chain(&mut self.retry_at);
+        for time in optional.chain([&mut self.started_at, &mut self.requested_at]) {
+            *time = (*time).min(now);
+        }
+    }
+
     /// Whether only a later generation could get the vote of the member that has rejected this one.
     pub fn is_fenced_by(&self, rejection: &Rejection) -> bool {
         let generation = rejection.voted_term.map_or(0, |term| term.generation);

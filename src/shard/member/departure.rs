@@ -24,6 +24,12 @@ pub(super) struct Leaver {
     confirmed_at: u64,
 }
 
+impl Leaver {
+    pub(super) fn rewind(&mut self, now: Millis) {
+        self.repeated_at = self.repeated_at.min(now);
+    }
+}
+
 impl Member {
     /// Leaves the shard at once. `me` is the node's ID from now on.
     pub(super) fn leave_shard(&mut self, me: NodeId, out: &mut Output) {
@@ -118,7 +124,7 @@ impl Member {
 
     /// Asks these nodes whether they have left, unless this node has just asked.
     fn probe(&mut self, nodes: impl IntoIterator<Item = NodeId>, out: &mut Output) {
-        if self.now.since(self.probed_at) >= PROBE_INTERVAL || self.now < self.probed_at {
+        if self.now.since(self.probed_at) >= PROBE_INTERVAL {
             self.probed_at = self.now;
             nodes.into_iter().for_each(|to| self.send(to, MessageKind::Probe, out));
         }

@@ -183,6 +183,9 @@ impl Member {
     pub(super) fn step(&mut self, now: Millis, input: Input, log: &mut dyn Log) -> Output {
         let (end, mut output) = (log.end(), Output::default());
         let out = &mut output;
+        if now < self.now {
+            self.rewind(now);
+        }
         self.now = now;
         self.recover(end);
         match input {
@@ -279,6 +282,20 @@ impl Member {
         self.is_between_shards &= !is_primary;
         self.has_foreign_primary &= !is_primary;
         self.holds_commit &= !is_primary;
+    }
+
+    /// Handles a backward clock jump: clamps timestamps to `now`, and shortens deadlines to match.
+    fn rewind(&mut self, now: Millis) {
+        self.backoff_until = self.backoff_until.since(self.now.since(now));
+        self.probed_at = self.probed_at.min(now);
+        match &mut self.state {
+            State::Candidate(candidacy) => candidacy.rewind(now),
+            State::Leader(leadership) => {
+                leadership.stale_since = leadership.stale_since.map(|since| since.min(now));
+                leadership.leavers.values_mut().for_each(|leaver| leaver.rewind(now));
+            }
+            State::Idle | State::Follower { .. } => {}
+        }
     }
 
     /// Sends a request in the name of this node's group.

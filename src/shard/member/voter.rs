@@ -65,18 +65,7 @@ impl Member {
             }
             MessageKind::Paused { term, position } => self.on_paused(from, term, position),
             MessageKind::Leads { term } if term.leader == from => {
-                // Gossip may have sent this node back to a failed primary after it had reached the
-                // leader's term.
-                let is_orphan = self.environment.is_replica && !self.environment.has_primary;
-                // A restart may have lost the save that made this primary a replica.
-                let is_unelected =
-                    self.environment.is_primary && !self.keeps_leading && !self.is_elected();
-                let order = Some(term).cmp(&self.log_position(end).term);
-                let follows = order.is_gt() || order.is_eq() && (is_orphan || is_unelected);
-                out.follow = follows.then_some(from);
-                if group.is_some() && group == self.hard_state.group.active() {
-                    self.on_higher_term(term);
-                }
+                self.on_announcement(term, group, end, out);
             }
             MessageKind::Leave { term, request, is_forced } => {
                 self.on_leave_request(from, (term, request, is_forced), log);
@@ -87,6 +76,21 @@ impl Member {
             | MessageKind::TransferLeadership
             | MessageKind::Leads { .. }
             | MessageKind::Probe => {}
+        }
+    }
+
+    /// Handles another node's announcement that it leads `term`.
+    fn on_announcement(&mut self, term: Term, group: Option<GroupId>, end: u64, out: &mut Output) {
+        // Gossip may have sent this node back to a failed primary after it had reached the
+        // leader's term.
+        let is_orphan = self.environment.is_replica && !self.environment.has_primary;
+        // A restart may have lost the save that made this primary a replica.
+        let is_unelected = self.environment.is_primary && !self.keeps_leading && !self.is_elected();
+        let order = Some(term).cmp(&self.log_position(end).term);
+        let follows = order.is_gt() || order.is_eq() && (is_orphan || is_unelected);
+        out.follow = follows.then_some(term.leader);
+        if group.is_some() && group == self.hard_state.group.active() {
+            self.on_higher_term(term);
         }
     }
 

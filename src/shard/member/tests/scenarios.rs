@@ -3,6 +3,7 @@
 
 use super::super::{Environment, Input, LeaderEligibility, Peer};
 use super::world::{Without, World, id};
+use crate::base::Millis;
 use crate::shard::{Groups, HandshakeReply, HardState};
 
 const ALL: usize = usize::MAX;
@@ -356,4 +357,19 @@ fn failed_member_is_removed_unless_too_few_remain() {
     fail(&mut world, A);
     assert_eq!(members(&world), 2);
     assert!(world.elect(A, &[]), "A has every acknowledged write");
+}
+
+#[test]
+fn members_campaign_after_the_clock_is_set_back() {
+    let mut world = shard();
+    world.now = world.now + Millis::from_secs(7200);
+    // B backs off after its vote, and A waits to repeat its request to P.
+    request_vote(&mut world, A, B);
+    world.messages.clear();
+    world.now = world.now.since(Millis::from_secs(3600));
+    [A, B].into_iter().for_each(|node| world.tick(node));
+    world.now = world.now + Millis(300);
+    world.step(A, Input::Campaign { is_forced: true });
+    assert!(world.messages.iter().any(|(from, ..)| *from == A));
+    assert!(world.elect(B, &[P, A]));
 }
