@@ -178,6 +178,36 @@ fn restarted_replica_of_a_lost_primary_is_promoted_with_its_snapshot() {
 }
 
 #[test]
+fn recovering_replica_with_more_data_is_preferred_to_an_intact_one() {
+    let (mut cluster, mut spare) = guaranteed_cluster();
+    let mut stale = TestCluster::unjoined(&[Redpoll]);
+    let (entry, primary) = (address(&cluster.nodes[2]), &mut cluster.nodes[0]);
+    let (stale, recent) = (&mut stale.nodes[0], &mut spare.nodes[0]);
+    ok(stale, "CONFIG SET min-replicas-to-ack 1");
+    done(&["add-node", &address(stale), &address(primary), "--replica-of", &id(primary)]);
+    eventually("the shard has three members", || {
+        replication(stale, "shard_members").split(',').count() == 3
+            && replication(stale, "shard_problem") == "none"
+    });
+    // A wrong password keeps this replica intact but behind.
+    ok(stale, "CONFIG SET masteruser nobody masterauth wrong");
+    stale.client().run("CLIENT KILL TYPE master");
+    ok(primary, "SET {b} kept");
+    ok(recent, "SAVE");
+    recent.kill();
+    primary.kill();
+    recent.restart();
+    eventually("the tool asks before it forces a failover", || {
+        let run = run(&["fix", &entry, "--give-up-lost"]);
+        run.code == 4 && run.out.contains("WITHOUT a quorum") && run.out.contains(&address(recent))
+    });
+    done(&["fix", &entry, "--give-up-lost", "--yes"]);
+    eventually("the replica serves the key", || {
+        recent.client().run("GET {b}").to_string().contains("kept")
+    });
+}
+
+#[test]
 fn drained_primary_without_the_setting_does_not_weaken_its_target() {
     let (cluster, _spare) = guaranteed_cluster();
     let (target, source) = (&cluster.nodes[0], &cluster.nodes[2]);

@@ -252,12 +252,18 @@ pub(super) fn best_replica<'a>(
     topology: &'a Topology,
     primary: &Member,
 ) -> Result<(&'a Member, bool), ToolError> {
-    let ranked = topology.replicas(primary.id).map(|replica| {
-        let info = Info::fetch(&replica.address, &session.login);
-        let has_copy = |info: &Info| promotion::has_copy(topology, replica, info);
-        let rank = |info: Info| (has_copy(&info), info.is_intact(), info.offset());
-        (replica, info.map_or((false, false, 0), rank))
-    });
-    let best = ranked.max_by_key(|(_, rank)| *rank).map(|(replica, rank)| (replica, rank.0));
+    let rank = |replica: &'a Member| {
+        let Ok(info) = Info::fetch(&replica.address, &session.login) else {
+            return (replica, (false, false, 0));
+        };
+        let has_copy = promotion::has_copy(topology, replica, &info)
+            && !promotion::has_keys_of_another_shard(session, primary, (replica, &info));
+        // Without a quorum, a recovering replica may have more data than an intact one.
+        let is_electable =
+            info.is_intact() && promotion::check_quorum(session, topology, replica).is_ok();
+        (replica, (has_copy, is_electable, info.offset()))
+    };
+    let best = topology.replicas(primary.id).map(rank).max_by_key(|(_, rank)| *rank);
+    let best = best.map(|(replica, rank)| (replica, rank.0));
     best.ok_or_else(|| ToolError::Usage(format!("{} has no replica that answers", primary.name())))
 }

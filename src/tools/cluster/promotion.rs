@@ -3,10 +3,12 @@
 use super::Session;
 use super::discovery::ADDRESS_REUSED;
 use super::error::ToolError;
+use super::link::split_args;
 use super::member::{Health, Member};
 use super::status::Info;
 use super::topology::Topology;
-use crate::base::NodeId;
+use crate::base::{NodeId, Slot};
+use crate::resp::Value;
 
 /// The remedy for a shard that cannot elect a primary.
 pub(super) const NO_QUORUM_REMEDY: &str = "start the missing members with their data; if they are \
@@ -32,6 +34,24 @@ pub(super) fn has_copy(topology: &Topology, replica: &Member, info: &Info) -> bo
         && !info.is_loading()
         && (info.is_intact() || info.keys() > 0 && info.number("master_sync_in_progress") == 0);
     (info.has_copy() || is_restored) && !has_foreign_data(topology, replica, info)
+}
+
+/// Whether a recovering node has only keys from outside the slots of `primary`. A replica that has
+/// moved here keeps its old shard's keys and offset until its first full sync.
+pub(super) fn has_keys_of_another_shard(
+    session: &Session,
+    primary: &Member,
+    (node, info): (&Member, &Info),
+) -> bool {
+    const SAMPLES: usize = 16;
+    if info.text("shard_whole") != "0" || primary.slots.is_empty() {
+        return false;
+    }
+    let commands = vec![split_args("RANDOMKEY"); SAMPLES];
+    let is_foreign =
+        |key: &Value| key.text().is_some_and(|key| !primary.slots.contains(Slot::of(key)));
+    let keys = session.link(&node.address).and_then(|mut link| link.ask_all(&commands));
+    keys.is_ok_and(|keys| keys.iter().all(is_foreign))
 }
 
 /// Why the shard of the replica that reported `info` cannot elect a primary, as a sentence without

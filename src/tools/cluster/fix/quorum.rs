@@ -7,7 +7,7 @@ use crate::tools::cluster::member::Member;
 use crate::tools::cluster::operation::{Operation, RUN_AGAIN};
 use crate::tools::cluster::status::Info;
 use crate::tools::cluster::topology::Topology;
-use crate::tools::cluster::{Session, ranges};
+use crate::tools::cluster::{Session, promotion, ranges};
 
 fn lacks_quorum(primary: &Info) -> bool {
     primary.text("shard_promise") == "waiting" || primary.text("shard_problem") == "members-lost"
@@ -37,7 +37,11 @@ fn forced_leader<'a>(
     if nodes.iter().any(|(_, info)| info.is_loading() || has_quorum(info)) {
         return None;
     }
-    nodes.iter().max_by_key(|(_, info)| (info.is_intact(), info.offset())).map(|(node, _)| *node)
+    let rank = |(node, info): &&(&Member, Info)| {
+        let is_foreign = promotion::has_keys_of_another_shard(session, primary, (node, info));
+        (!is_foreign, info.offset(), info.is_intact())
+    };
+    nodes.iter().max_by_key(rank).map(|(node, _)| *node)
 }
 
 /// Forces a failover in each such shard, after asking. Returns the steps.
