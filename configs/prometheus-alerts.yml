@@ -79,7 +79,7 @@ groups:
       # Only the primary reports these problems, so every node must be scraped.
       - alert: RedpollShardRefusesWrites
         expr: >-
-          redis_shard_problem{problem=~"no-(election|write)-quorum|too-few-replicas|members-lost|replacing"}
+          redis_shard_problem{problem=~"no-(election|write)-quorum|too-few-replicas|members-lost|replac(ing|ed)"}
           == 1
         for: 1m
         labels: { severity: critical }
