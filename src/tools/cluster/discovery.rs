@@ -20,6 +20,8 @@ pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 const FAILING_TIMEOUT: Duration = Duration::from_secs(1);
 /// How the reason for a node's silence starts if another node has its address.
 pub(super) const ADDRESS_REUSED: &str = "another node answers there";
+/// The reason if a peer has dropped the address, which it does when another node answers there.
+pub(super) const NO_ADDRESS: &str = "no node knows its address";
 const MAX_THREADS: usize = 32;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -136,7 +138,7 @@ fn ask_known(seen: &Member, login: &Login) -> Result<Node, ToolError> {
         Health::Fine => REPLY_TIMEOUT,
         Health::Suspected | Health::Failed => FAILING_TIMEOUT,
         Health::Unknown | Health::Handshake => {
-            return Err(ToolError::Failed("no node knows its address".to_owned()));
+            return Err(ToolError::Failed(NO_ADDRESS.to_owned()));
         }
     };
     let node = ask(&mut Link::open(&seen.address, login, timeout)?)?;

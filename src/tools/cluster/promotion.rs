@@ -1,7 +1,7 @@
 //! Whether a replica can take over from a primary that does not answer.
 
 use super::Session;
-use super::discovery::ADDRESS_REUSED;
+use super::discovery::{ADDRESS_REUSED, NO_ADDRESS};
 use super::error::ToolError;
 use super::link::split_args;
 use super::member::{Health, Member};
@@ -18,7 +18,11 @@ pub(super) const NO_QUORUM_REMEDY: &str = "start the missing members with their 
 /// Whether another node has answered at the address of this silent one.
 pub(super) fn is_address_reused(topology: &Topology, id: NodeId) -> bool {
     let silent = topology.silent(id);
-    silent.is_some_and(|it| it.seen.health == Health::Unknown || it.why.starts_with(ADDRESS_REUSED))
+    silent.is_some_and(|it| {
+        // `seen` may come from a peer that has not noticed yet.
+        let is_dropped = it.seen.health == Health::Unknown || it.why == NO_ADDRESS;
+        is_dropped || it.why.starts_with(ADDRESS_REUSED)
+    })
 }
 
 /// Whether a replica has synced with another node that runs at the address of its primary.
