@@ -128,6 +128,12 @@ impl ClusterView {
         self.is_mine(slot) || self.owner(slot).is_some_and(|owner| Some(owner) == self.my_primary)
     }
 
+    /// Whether this node is new or reset: it knows no other node, and owns no slot.
+    #[must_use]
+    pub fn is_unjoined(&self) -> bool {
+        self.nodes.len() == 1 && self.held.is_empty() && !self.owners.contains(&self.me)
+    }
+
     /// Whether this node must not serve its dataset, because another node may be more up to date.
     #[must_use]
     pub fn must_not_serve_data(&self) -> bool {

@@ -131,3 +131,29 @@ fn stock_tool_reshards_between_shards_with_the_guarantee() {
     assert_eq!(increment(&new), (0, 2));
     assert!(has_no_keys(source) && !cluster_info(source).contains("cluster_slots_released"));
 }
+
+#[test]
+fn stock_tool_adds_a_primary_that_has_the_setting() {
+    let cluster = Cluster::start(&[]);
+    let library = "#!lua name=one\nredis.register_function('one', function() return 1 end)";
+    let primary = &cluster.shard[cluster.primary().expect("a primary")];
+    assert_eq!(primary.client().call(&["FUNCTION", "LOAD", library]).text(), "one");
+    let mut added = Vec::new();
+    for fsync in ["everysec", "always"] {
+        let directives = member_directives(&["--appendonly", "yes", "--appendfsync", fsync]);
+        let new = TestServer::start(&directives.iter().map(String::as_str).collect::<Vec<_>>());
+        let addresses = [&new, primary].map(|node| node.address().to_string());
+        eventually("the tool adds the node", || {
+            let mut tool = Command::new(Kind::Redis.program("cli"));
+            let output = tool.args(["--cluster", "add-node"]).args(&addresses).output();
+            output.expect("redis-cli runs").status.success()
+        });
+        assert!(new.client().run("FUNCTION LIST").to_string().contains("one"));
+        eventually("the node has joined", || !cluster_info(&new).contains("known_nodes:1\r"));
+        expect_ok(&new, "CONFIG SET min-replicas-ack-timeout 50");
+        eventually("writes wait for a replica again", || {
+            new.client().run("FUNCTION FLUSH").to_string().contains("NOACK")
+        });
+        added.push(new);
+    }
+}

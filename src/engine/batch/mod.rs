@@ -246,7 +246,8 @@ fn settle(
     session.muted = effects.muted;
     if ran.need.is_some() && ran.blocked.is_none() {
         let position = effects.logged_to.or(ran.barrier);
-        defer(session, DeferredReplies { position, tenure: ran.tenure, replies: ran.replies });
+        let (tenure, is_local) = (ran.tenure, ran.is_local);
+        defer(session, DeferredReplies { position, tenure, is_local, replies: ran.replies });
     }
     if let Some(wait) = ran.blocked {
         session.wait_for(Wait::Keys(wait));
@@ -265,6 +266,7 @@ fn defer(session: &mut Session, next: DeferredReplies) {
     match &mut session.deferred_replies {
         Some(earlier) => {
             earlier.position = next.position.or(earlier.position);
+            earlier.is_local &= next.is_local;
             earlier.replies.extend(next.replies);
         }
         None => session.deferred_replies = next.position.is_some().then_some(next),

@@ -47,6 +47,8 @@ pub(super) struct BatchOutcome {
     pub began: Instant,
     /// The cluster as the commands saw it.
     pub view: Option<*const ClusterView>,
+    /// See [`DeferredReplies::is_local`](crate::engine::wait::DeferredReplies::is_local).
+    pub is_local: bool,
 }
 
 impl BatchOutcome {
@@ -66,6 +68,7 @@ impl BatchOutcome {
             now: cx.now,
             began: cx.began,
             view: cx.view.map(std::sync::Arc::as_ptr),
+            is_local: false,
         }
     }
 
@@ -89,6 +92,8 @@ pub(super) fn run(
 ) -> BatchOutcome {
     let mut ran = BatchOutcome::new(cx);
     ran.need.take_if(|_| writes_only_sentinel_messages(steps));
+    // `redis-cli --cluster add-node` restores functions before the node can have a replica.
+    ran.is_local = ran.need.is_some() && cx.view.is_some_and(|view| view.is_unjoined());
     // Checked under the locks: no command of a killed client follows the kill.
     let steps = if cx.client.shared.is_killed() { &mut [] } else { steps };
     cx.out.set_limit(reply_limit::bytes_max(cx.server, cx.settings, cx.client.flags));

@@ -69,13 +69,15 @@ impl Session {
     /// Holds replies until the state that they report is durable, if the settings require that.
     fn defer_replies(&mut self, worker: &mut Worker, deferred: DeferredReplies) {
         debug_assert!(self.wait.is_none() && !self.placeholders.are_open(), "first things first");
-        let DeferredReplies { position, tenure, replies } = deferred;
+        let DeferredReplies { position, tenure, is_local, replies } = deferred;
         let now = worker.clock.time().0;
         let (_, refs) = worker.lend();
         let (server, settings) = (refs.server, refs.settings);
         let (replies, log) = (replies.up_to(&self.out), &server.log);
         let is_linearizable = replies.has(Reason::LinearizableRead);
         let need = need_of_writes(log.wants_propagation(), server, settings).unwrap_or_default();
+        let need =
+            if is_local { Requirement { replicas: 0, is_committed: false, ..need } } else { need };
         let was_demoted = settings.min_replicas_to_ack > 0 && tenure != server.durability.tenure();
         if was_demoted || (is_linearizable && need.replicas == 0) {
             return replies.refuse(&mut self.out);

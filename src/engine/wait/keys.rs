@@ -99,7 +99,8 @@ impl KeyWait {
         position: Option<WritePosition>,
         (out, at): (&Encoder, Mark),
     ) -> DeferredReplies {
-        DeferredReplies { position, tenure: self.tenure, replies: Replies::one(at, reason, out) }
+        let replies = Replies::one(at, reason, out);
+        DeferredReplies { position, tenure: self.tenure, is_local: false, replies }
     }
 
     /// The earlier of the deadline and the next retry.

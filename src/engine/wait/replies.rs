@@ -13,6 +13,8 @@ pub(in crate::engine) struct DeferredReplies {
     pub position: Option<WritePosition>,
     /// The tenure in which the commands ran.
     pub tenure: Tenure,
+    /// The commands ran on a cluster node without slots and peers, and wait for no replica.
+    pub is_local: bool,
     pub replies: Replies,
 }
 
