@@ -208,6 +208,31 @@ fn recovering_replica_with_more_data_is_preferred_to_an_intact_one() {
 }
 
 #[test]
+fn two_dead_members_of_three_are_replaced_in_turn() {
+    let (mut cluster, mut spare) = (TestCluster::start(3), TestCluster::unjoined(&[Redpoll; 4]));
+    let (nodes, new_nodes) = (cluster.addresses(), spare.addresses());
+    for node in spare.nodes.iter().chain(&cluster.nodes[..1]) {
+        ok(node, "CONFIG SET min-replicas-to-ack 2");
+    }
+    for replica in &new_nodes[..2] {
+        done(&["add-node", replica, &nodes[0], "--replica-of", &nodes[0]]);
+    }
+    eventually("the shard has the guarantee", || {
+        spare.nodes[..2].iter().all(|node| replication(node, "shard_problem") == "none")
+    });
+    ok(&cluster.nodes[0], "SET {b} kept");
+    spare.nodes[0].kill();
+    cluster.nodes[0].kill();
+    let survivor = &spare.nodes[1];
+    eventually("the survivor is promoted", || replication(survivor, "role") == "master");
+
+    let output = done(&["replace-node", &nodes[1], &nodes[0], &new_nodes[2], "--yes"]);
+    assert!(output.contains(&format!("no writes until {}", new_nodes[0])), "{output}");
+    done(&["replace-node", &nodes[1], &new_nodes[0], &new_nodes[3], "--yes"]);
+    assert_eq!(survivor.client().run("SET {b} new GET").text(), "kept");
+}
+
+#[test]
 fn drained_primary_without_the_setting_does_not_weaken_its_target() {
     let (cluster, _spare) = guaranteed_cluster();
     let (target, source) = (&cluster.nodes[0], &cluster.nodes[2]);

@@ -46,6 +46,29 @@ pub(super) fn wait_for_member(
     })
 }
 
+/// A silent member other than `old` without which the shard cannot change its member list.
+pub(super) fn other_lost_member(
+    session: &Session,
+    topology: &Topology,
+    primary: &Member,
+    old: &Member,
+) -> Option<String> {
+    let info = Info::fetch(&primary.address, &session.login).ok()?;
+    let lost = info.members().find(|id| *id != old.id && topology.silent(*id).is_some())?;
+    (info.replaces_lost_members() && info.lacks_members(topology)).then(|| topology.name(lost))
+}
+
+/// The primary whose member list names this node.
+pub(super) fn listing_primary<'a>(
+    session: &Session,
+    topology: &'a Topology,
+    node: &Member,
+) -> Option<&'a Member> {
+    topology.primaries().find(|primary| {
+        Info::fetch(&primary.address, &session.login).is_ok_and(|info| info.lists_member(node.id))
+    })
+}
+
 /// Refuses to remove a running member while another member of its shard does not answer. The shard
 /// could not commit the new member list, and the leaving node may have the only other copy of
 /// acknowledged writes.

@@ -30,8 +30,8 @@ pub(super) struct Options {
     /// If OLD does not answer, name a node that does before it, or with -h and -p.
     #[arg(required = true, num_args = 2..=3, value_names = ["OLD", "NEW"])]
     nodes: Vec<String>,
-    /// If OLD is a dead primary whose slots were taken over: the primary that NEW is to replicate
-    /// from. By default, the one that took them over.
+    /// If OLD is dead and its shard has had a failover since: the primary that NEW is to replicate
+    /// from. By default, the one that took over.
     #[arg(long, value_name = "PRIMARY")]
     replica_of: Option<String>,
     #[command(flatten)]
@@ -97,6 +97,15 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         let mut copied = new_node.copy_from(operation, model, has_functions, &options.copy)?;
         copied.compare(session, &Member { is_replica: has_functions, ..new.clone() }, model);
         let topology = replacement.give_role(operation, &mut new_node, &topology)?;
+        let is_dead = topology.node(old.id).is_none();
+        let lost = membership::other_lost_member(session, &topology, primary, old);
+        if let Some(lost) = lost.filter(|_| is_dead) {
+            leave::forget(operation, &topology, old)?;
+            session.show.say(show::warning(&format!(
+                "the shard takes no writes until {lost} is started or replaced too"
+            )));
+            return Ok((copied, topology));
+        }
         replacement.remove_old(operation, &topology, will_restart)?;
         if plan != Plan::Primary || !new.slots.is_empty() {
             operation.advise(format!("repair that; {} has been replaced", old.name()));
@@ -207,7 +216,7 @@ fn confirm_done(
     })
 }
 
-/// Finds out what the topology does not say about a dead primary.
+/// Finds out what the topology does not say about a dead node.
 fn gather<'a>(
     session: &Session,
     topology: &'a Topology,
@@ -216,10 +225,18 @@ fn gather<'a>(
     options: &Options,
 ) -> Result<PlanInputs<'a>, ToolError> {
     let mut inputs = PlanInputs::default();
-    if old.is_replica || topology.node(old.id).is_some() {
+    if topology.node(old.id).is_some() {
         return Ok(inputs);
     }
-    if !old.slots.is_empty() {
+    if old.is_replica {
+        // Its former primary may have been replaced already.
+        if old.primary.and_then(|id| topology.primary_of(id)).is_none() {
+            inputs.new_primary = match &options.replica_of {
+                Some(name) => Some(topology.find(name)?),
+                None => membership::listing_primary(session, topology, old),
+            };
+        }
+    } else if !old.slots.is_empty() {
         inputs.best_replica = failover::best_replica(session, topology, old).ok();
     } else if let Some(name) = &options.replica_of {
         inputs.new_primary = Some(topology.find(name)?);

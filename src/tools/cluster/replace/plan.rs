@@ -12,7 +12,8 @@ use crate::tools::cluster::{failover, join, leave, promotion};
 pub(super) struct PlanInputs<'a> {
     /// For a dead owner of slots: its best replica, and whether that has a copy of its data.
     pub best_replica: Option<(&'a Member, bool)>,
-    /// For a dead primary without slots: the primary that took them over, if one did.
+    /// For a dead primary without slots: the primary that took them over, if one did. For a dead
+    /// replica of a forgotten primary: its shard's primary.
     pub new_primary: Option<&'a Member>,
 }
 
@@ -44,7 +45,7 @@ pub(super) fn plan<'a>(
     };
     let is_alive = topology.node(old.id).is_some();
     let plan = match inputs.new_primary {
-        _ if old.is_replica => follow(primary_of(topology, old)?)?,
+        None if old.is_replica => follow(primary_of(topology, old)?)?,
         _ if !old.slots.is_empty() && is_alive => {
             failover::check_majority(topology)?;
             Plan::Failover
