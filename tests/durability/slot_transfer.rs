@@ -157,3 +157,18 @@ fn stock_tool_adds_a_primary_that_has_the_setting() {
         added.push(new);
     }
 }
+
+#[test]
+fn migration_to_a_shard_that_cannot_acknowledge_writes_fails() {
+    let timeout = ["--cluster-slot-migration-write-pause-timeout", "2000"];
+    let (cluster, mut new) = add_shard(Cluster::start(&[]), &timeout);
+    let source = &cluster.shard[cluster.primary().expect("a primary")];
+    new.drain(1..).for_each(|mut replica| replica.kill());
+    migrate(source, &new[0]);
+    let report = |node: &TestServer| node.client().run("CLUSTER GETSLOTMIGRATIONS").to_string();
+    eventually("both ends give up", || {
+        report(&new[0]).contains("cannot acknowledge writes") && report(source).contains("failed")
+    });
+    assert_eq!(increment(std::slice::from_ref(source)).1, 2);
+    eventually("the target has deleted the keys", || has_no_keys(&new[0]));
+}

@@ -9,6 +9,7 @@ use crate::base::{ConfigEpoch, Epoch, JobId, Millis, NodeId, Slot, SlotSet};
 use crate::cluster::admin::AdminError;
 use crate::cluster::machine::Machine;
 use crate::resp::Value;
+use crate::shard::Problem;
 
 /// The interval at which the target sends ACK to sources and repeats its imports to replicas, which
 /// may have connected since.
@@ -200,12 +201,30 @@ impl Machine {
         }
     }
 
+    /// What keeps this shard from acknowledging writes, and so from ending an import's snapshot.
+    fn write_problem(&self) -> Option<&Problem> {
+        let problem = self.bridge.output.report.as_ref()?.problem.as_ref()?;
+        let lacks_replicas =
+            matches!(problem, Problem::TooFewReplicas { .. } | Problem::Unassigned);
+        let applies = problem.blocks_writes() || lacks_replicas;
+        (applies && self.settings.replicas_to_ack > 0).then_some(problem)
+    }
+
     pub(super) fn tick_import(&mut self, id: JobId) {
         let (now, timeout) = (self.now, self.settings.job_timeout);
         let guarantee_timeout = self.grant_timeout();
+        let problem = self.write_problem().map(Problem::reason);
         let Some(job) = self.jobs.get_mut(id) else { return };
+        let is_copying = matches!(job.stage, Stage::WaitingForAck | Stage::ReceivingSnapshot);
+        if problem.is_none() {
+            job.last_writable = now;
+        }
+        let is_stalled = is_copying && now.since(job.last_writable) > guarantee_timeout;
         if !job.stage.is_granted() && now.since(job.last_received) > timeout {
             self.end_job(id, Stage::Failed, "Timed out after too long with no interaction");
+        } else if let Some(reason) = problem.filter(|_| is_stalled) {
+            let message = format!("The target's shard cannot acknowledge writes: {reason}");
+            self.end_job(id, Stage::Failed, &message);
         } else if let (Stage::WaitingForGuarantee, Side::Import { client }) = (job.stage, job.side)
         {
             match now.since(job.since) > guarantee_timeout {

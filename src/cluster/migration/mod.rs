@@ -152,6 +152,8 @@ pub struct Job {
     /// When the last message from the other node arrived. On a source after the grant: since when
     /// this node has been able to receive the target's claim.
     pub last_received: Millis,
+    /// On the target: when its shard could last acknowledge writes.
+    last_writable: Millis,
     pub message: String,
     /// An operator has paused the export.
     pub is_paused: bool,
@@ -190,6 +192,7 @@ impl Job {
             since: now,
             created: now,
             last_received: now,
+            last_writable: now,
             message: String::new(),
             is_paused: false,
             progress: Progress::default(),
@@ -251,7 +254,8 @@ impl Jobs {
         self.keepalive_sent = self.keepalive_sent.min(now);
         self.tasks.iter_mut().for_each(|task| task.rewind(now));
         for job in &mut self.list {
-            for time in [&mut job.since, &mut job.last_received, &mut job.created] {
+            let Job { since, last_received, last_writable, created, .. } = job;
+            for time in [since, last_received, last_writable, created] {
                 *time = (*time).min(now);
             }
         }
