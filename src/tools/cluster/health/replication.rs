@@ -47,6 +47,10 @@ pub(super) fn examine(
             found.push(Finding::error(what, "wait until it has finished"));
         } else if !me.slots.is_empty() {
             found.extend(cluster.shard(me, info, status));
+        } else {
+            // No client depends on this shard yet, but slots cannot move to it.
+            let finding = cluster.reported_problem(me, info).filter(|it| it.is_error);
+            found.extend(finding.map(|finding| Finding { is_error: false, ..finding }));
         }
         found.extend(cluster.transfers(me, info));
         found.extend(persistence(me, info));

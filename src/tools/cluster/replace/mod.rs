@@ -250,6 +250,8 @@ fn gather<'a>(
                 promoted.push(primary.id);
             }
         }
+        // A primary that still has its replicas has not been replaced by a failover.
+        promoted.retain(|_| topology.replicas(old.id).next().is_none());
         inputs.new_primary = plan::new_primary(topology, new, &shard, &promoted);
     }
     Ok(inputs)

@@ -155,5 +155,7 @@ pub(super) fn new_primary<'a>(
         let is_resumed = owner.id == new.id || new.primary == Some(owner.id);
         (!is_resumed, topology.replicas(owner.id).count())
     });
-    owners().find(|owner| shard.contains(&owner.id)).or(guess)
+    // The shard may have no slots.
+    let mut primaries = owners().chain(topology.primaries());
+    primaries.find(|primary| shard.contains(&primary.id)).or(guess)
 }

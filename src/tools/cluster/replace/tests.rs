@@ -97,4 +97,8 @@ fn new_primary_is_taken_from_the_shard_or_else_from_the_promoted_primaries() {
     assert_eq!(find(fresh, &[id('a')], &both), Some(id('f')), "it has the fewest replicas");
     assert_eq!(find(('d', 'e', ""), &[], &both), Some(id('e')), "an earlier run chose it");
     assert_eq!(find(fresh, &[], &[]), None);
+
+    let topology = cluster(&[('a', '-', ""), ('b', '-', "")], "a");
+    let found = new_primary(&topology, &node(fresh, false), &[id('a'), id('b')], &both);
+    assert_eq!(found.map(|primary| primary.id), Some(id('b')), "the shard has no slots");
 }
