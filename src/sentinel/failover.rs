@@ -14,6 +14,8 @@ const REPORT_TIMEOUT: Millis = Millis::from_secs(1);
 /// failover that got none is retried.
 const SHARD_VOTES_WARN_AFTER: Millis = Millis::from_secs(1);
 const SHARD_VOTES_RETRY_AFTER: Millis = Millis::from_secs(1);
+/// How long the promotion of a replica with `min-replicas-to-ack` may take.
+const MEMBER_PROMOTION_TIMEOUT: Millis = Millis::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
@@ -268,18 +270,23 @@ impl Group {
     fn send_promotion(&mut self, cx: &mut Context) {
         let chosen = self.chosen();
         if !self.send_replicaof(cx, chosen, None) {
-            if self.has_waited(cx, self.options.failover_timeout) {
-                self.abort(cx, "-failover-abort-slave-timeout");
-            }
-            return;
+            return self.wait_for_promotion(cx);
         }
         self.enter(cx, State::WaitPromotion);
         self.emit(cx, Level::Notice, "+failover-state-wait-promotion", chosen);
     }
 
+    /// Gives up a promotion that is not confirmed in time. A pending one keeps the guarantee from
+    /// starting, so a shard member gets less time. Shard votes make an early retry harmless.
     fn wait_for_promotion(&mut self, cx: &mut Context) {
-        if self.has_waited(cx, self.options.failover_timeout) {
+        let has_votes = self.failover().needed_shard_votes;
+        let is_member = has_votes || self.get(self.chosen()).member.is_some();
+        let is_late = is_member && self.has_waited(cx, MEMBER_PROMOTION_TIMEOUT);
+        if is_late || self.has_waited(cx, self.options.failover_timeout) {
             self.abort(cx, "-failover-abort-slave-timeout");
+            if has_votes {
+                self.try_after(cx, SHARD_VOTES_RETRY_AFTER);
+            }
         }
     }
 

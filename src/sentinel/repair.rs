@@ -17,6 +17,10 @@ const DEMOTION_DELAY_PERIODS: u64 = 4;
 /// The primary's INFO must be this recent before a server is made its replica.
 const REPORT_AGE_MAX: Millis = Millis(2 * FAST_INFO_PERIOD.0);
 
+fn demotion_delay(cx: &Context) -> Millis {
+    Millis(cx.timing.publish_period.0.saturating_mul(DEMOTION_DELAY_PERIODS))
+}
+
 impl Group {
     /// Acts on a replica's new INFO.
     pub fn on_replica_info(&mut self, cx: &mut Context, id: InstanceId) {
@@ -40,7 +44,7 @@ impl Group {
     /// Converts a server that wrongly reports the primary role, such as a former primary, to a
     /// replica.
     fn demote(&mut self, cx: &mut Context, id: InstanceId) {
-        let delay = Millis(cx.timing.publish_period.0.saturating_mul(DEMOTION_DELAY_PERIODS));
+        let delay = demotion_delay(cx);
         let replica = self.get(id);
         // The sentinel that replaced this server knows that no newer configuration exists.
         let is_settled = replica.is_replaced
@@ -52,10 +56,14 @@ impl Group {
     }
 
     /// Reconfigures a replica that has reported the wrong primary for longer than the failover
-    /// timeout.
+    /// timeout. Writes may need a replica with `min-replicas-to-ack`, so that waits no longer than
+    /// a server that reports the wrong role.
     fn redirect(&mut self, cx: &mut Context, id: InstanceId) {
         let replica = self.get(id);
-        let timeout = self.options.failover_timeout;
+        let timeout = match replica.member.is_some() {
+            true => self.options.failover_timeout.min(demotion_delay(cx)),
+            false => self.options.failover_timeout,
+        };
         let is_settled = self.was_up_for(cx, id, timeout)
             && cx.now.since(replica.report.primary_since) > timeout;
         if self.needs_repair(cx, replica) && is_settled && self.reconfigure(cx, id) {

@@ -83,7 +83,9 @@ fn sentinel_failover_under_writes_promotes_the_chosen_replica_in_one_term() {
 /// Runs some tasks under faults, then heals. No checker may fail.
 fn survive(seed: u64) -> Coverage {
     let mut rng = Rng::from_seed(seed ^ 0x5eed);
-    let shape = Shape { servers: pick(&mut rng, &[2, 3, 3, 4]), ..Shape::SMALL };
+    // The default failover-timeout is longer than the time within which a group must settle.
+    let failover_timeout = Millis::from_secs(if seed.is_multiple_of(2) { 180 } else { 10 });
+    let shape = Shape { servers: pick(&mut rng, &[2, 3, 3, 4]), failover_timeout, ..Shape::SMALL };
     let mut world = World::with_guarantee(seed, &shape);
     world.timing = Timing::draw(&mut rng);
     world.clients.rate = pick(&mut rng, &[0.05, 0.3]);
