@@ -170,13 +170,10 @@ impl Problem {
                 "add a replica with {}, or lower min-replicas-to-ack",
                 if is_cluster { "CLUSTER REPLICATE" } else { "REPLICAOF" }
             ),
-            Problem::MembersLost(_) if is_cluster => {
-                format!(
-                    "bring these members back and add each with CLUSTER MEET a minute after its \
-                     CLUSTER FORGET, or {give_up}"
-                )
-            }
-            Problem::MembersLost(_) => format!("bring these members back, or {give_up}"),
+            Problem::MembersLost(_) => format!(
+                "bring these members back{}, or {give_up}",
+                if is_cluster { " with CLUSTER MEET, a minute after their FORGET" } else { "" }
+            ),
             Problem::ForeignPrimary if is_cluster => "keep this node's data with CLUSTER FAILOVER \
                 FORCE, or drop it with CLUSTER REPLICATE <primary id>"
                 .to_owned(),

@@ -128,8 +128,13 @@ fn atomic_migration_is_paused_resumed_and_cancelled() {
     let mut tool = command(&reshard).stderr(Stdio::piped()).spawn().expect("the program");
     let list = || done(&["migrations", &nodes[2], "--json"]);
     eventually("it is under way", || list().contains("\"keys_total\":100"));
+    eventually("the target has keys", || {
+        cluster.nodes[1].client().run("CLUSTER COUNTKEYSINSLOT 3300").int() > 0
+    });
     let held = done(&["migrations", &nodes[2], "--do", "pause", "--json"]);
     assert!(held.contains("\"paused\":true"), "{held}");
+    let plan = done(&["fix", &nodes[2], "--dry-run"]);
+    assert!(!plan.contains("moves its keys"), "the target's keys are not misplaced: {plan}");
     let elsewhere = ["migrations", &nodes[2], "--do", "resume", "--name", "nobody"];
     assert_eq!(run(&elsewhere).code, 2);
     let on = done(&["migrations", &nodes[2], "--do", "resume", "--json"]);

@@ -83,7 +83,10 @@ pub enum JobError {
     OwnedInLog(Slot),
     #[error("The log of the target's shard still has slot {0}: an open transfer, or a conflict")]
     StillHeld(Slot),
-    #[error("The owner of slot {0} has not released it. If it is lost, use DELSLOTS and ADDSLOTS")]
+    #[error(
+        "The owner of slot {0} has not released it: repeat the command. Only if its whole shard is \
+         lost, use DELSLOTS and ADDSLOTS"
+    )]
     NotReleased(Slot),
     #[error("The owner of slot {0} still holds keys for it")]
     SourceHasKeys(Slot),

@@ -55,20 +55,22 @@ impl BatchOutcome {
     /// The state before the first step.
     #[inline]
     fn new(cx: &Ctx<'_>) -> BatchOutcome {
+        // Data imported by a slot migration is made durable once, at the end of the import.
+        let need = need_of_writes(cx.observers.contains(Observers::LOGGED), cx.server, cx.settings)
+            .filter(|_| !cx.client.flags.contains(ClientFlags::IMPORTS));
         BatchOutcome {
             taken: 0,
             paused: None,
             blocked: None,
-            // Data imported by a slot migration is made durable once, at the end of the import.
-            need: need_of_writes(cx.observers.contains(Observers::LOGGED), cx.server, cx.settings)
-                .filter(|_| !cx.client.flags.contains(ClientFlags::IMPORTS)),
+            need,
             replies: Replies::default(),
             barrier: None,
             tenure: Tenure::default(),
             now: cx.now,
             began: cx.began,
             view: cx.view.map(std::sync::Arc::as_ptr),
-            is_local: false,
+            // `redis-cli --cluster add-node` restores functions before the node can have a replica.
+            is_local: need.is_some() && cx.view.is_some_and(|view| view.is_unjoined()),
         }
     }
 
@@ -92,8 +94,6 @@ pub(super) fn run(
 ) -> BatchOutcome {
     let mut ran = BatchOutcome::new(cx);
     ran.need.take_if(|_| writes_only_sentinel_messages(steps));
-    // `redis-cli --cluster add-node` restores functions before the node can have a replica.
-    ran.is_local = ran.need.is_some() && cx.view.is_some_and(|view| view.is_unjoined());
     // Checked under the locks: no command of a killed client follows the kill.
     let steps = if cx.client.shared.is_killed() { &mut [] } else { steps };
     cx.out.set_limit(reply_limit::bytes_max(cx.server, cx.settings, cx.client.flags));

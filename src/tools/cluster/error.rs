@@ -111,7 +111,7 @@ impl ToolError {
     /// Whether the error is transient, as during a failover, so that a retry may succeed.
     pub(super) fn is_transient(&self) -> bool {
         /// Replies during a role change, or while a replica is slow.
-        const PASSING: [&str; 18] = [
+        const PASSING: [&str; 21] = [
             "LOADING",
             "CLUSTERDOWN",
             "NOREPLICAS",
@@ -120,6 +120,8 @@ impl ToolError {
             "has not committed the change",
             "guarantee of this shard is still starting",
             "awaits the decision of its target",
+            "has not released it",
+            "replied with error: MOVED",
             "still deleting its old keys",
             "have the same shard ID",
             "awaits a failover or votes",
@@ -130,6 +132,7 @@ impl ToolError {
             "Please use SETSLOT only with masters",
             "I'm not the owner of hash slot",
             "Target node is not a master",
+            "can only be used on primary nodes",
         ];
         match self {
             ToolError::Unreachable { .. } => true,
@@ -162,6 +165,7 @@ mod tests {
         let timeouts = [JobError::NotSaved, JobError::NotCommitted, JobError::GuaranteeStarting];
         assert_eq!(timeouts.map(is_retried), [true; 3]);
         assert!(is_retried(JobError::StillDeleting(Slot::of(b"key"))));
+        assert!(is_retried(JobError::NotReleased(Slot::of(b"key"))));
         assert!(is_retried(JobError::SameShardId));
         assert!(is_retried(JobError::NotLeader));
         assert!(!is_retried(JobError::SourceHasKeys(Slot::of(b"key"))));

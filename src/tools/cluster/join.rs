@@ -76,8 +76,12 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     })?;
     new.is_replica = primary.is_some();
     copied.compare(session, &new, model);
+    let needs_replicas = new_node.setting("min-replicas-to-ack").is_some_and(|value| value != "0");
     let role = match primary {
         Some(primary) => format!("as a replica of {}", primary.address),
+        None if needs_replicas => "without slots: add its replicas with `add-node --replica-of`, \
+            and then `redpoll cluster rebalance` gives it its share"
+            .to_owned(),
         None => "without slots: `redpoll cluster rebalance` gives it its share".to_owned(),
     };
     session.show.say(show::good(&format!("{} is in the cluster, {role}", options.new)));

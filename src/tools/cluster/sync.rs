@@ -88,7 +88,7 @@ pub(super) fn replicate(
 /// Waits until all nodes list `replica` as a replica of `primary`. Returns the new topology.
 ///
 /// # Errors
-/// If a node does not learn it.
+/// If a node does not learn it, or the primary is replaced meanwhile.
 pub(super) fn wait_for_role(
     operation: &Operation<'_>,
     topology: &Topology,
@@ -96,12 +96,21 @@ pub(super) fn wait_for_role(
     primary: &Member,
 ) -> Result<Topology, ToolError> {
     let role = format!("{} as a replica of {}", replica.address, primary.address);
-    operation.wait_for_views(topology, &format!("all nodes to list {role}"), |topology| {
+    let is_demoted =
+        |topology: &Topology| topology.node(primary.id).is_some_and(|node| node.me.is_replica);
+    let what = format!("all nodes to list {role}");
+    let topology = operation.wait_for_views(topology, &what, |topology| {
         let unaware = topology.nodes.iter().find(|node| {
             node.view_of(replica.id).is_none_or(|seen| seen.primary != Some(primary.id))
         });
-        Some(format!("{} does not list {role}", unaware?.me.address))
-    })
+        let unaware = unaware.filter(|_| !is_demoted(topology))?;
+        Some(format!("{} does not list {role}", unaware.me.address))
+    })?;
+    if is_demoted(&topology) {
+        let what = format!("{} has become a replica in a failover", primary.address);
+        return Err(ToolError::Failed(what));
+    }
+    Ok(topology)
 }
 
 /// Waits until a replica's link is up, and it has applied what its primary had at that moment.

@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use self::plan::{Kind, Repair, Strays, plan};
 use super::address::Address;
+use super::balance::Move;
 use super::discovery::settled;
 use super::error::ToolError;
 use super::failover::Mode;
@@ -71,8 +72,7 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         let has_quorum = promotion::check_quorum(session, &whole, replica).is_ok();
         promotions.push(Promotion { primary, replica, has_copy, has_quorum });
     }
-    let repairs = repairs(session, &topology)?;
-    let moves = reshard::unfinished_moves(session, &topology)?;
+    let (repairs, moves) = repairs_and_moves(session, &topology)?;
     let unacquainted_pairs = topology.unacquainted_pairs();
     let mut lines: Vec<Line> = promotions.iter().map(Promotion::line).collect();
     lines.extend(unacquainted_pairs.iter().map(|(node, other)| Line {
@@ -116,13 +116,23 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     finish(session, &entry, options.give_up_lost, &lines)
 }
 
-/// The repairs, except in slots that only the shards' logs may decide about.
-fn repairs(session: &Session, topology: &Topology) -> Result<Vec<Repair>, ToolError> {
+/// The repairs, except in slots that only the shards' logs may decide about, and the moves to
+/// finish.
+fn repairs_and_moves(
+    session: &Session,
+    topology: &Topology,
+) -> Result<(Vec<Repair>, Vec<Move>), ToolError> {
     let unsettled = released::unsettled_slots(session, topology);
-    let mut repairs = plan(topology, &strays(session, topology)?);
+    let mut strays = strays(session, topology)?;
+    let moves = reshard::unfinished_moves(session, topology)?;
+    // The target of a move has keys of slots that it does not own yet.
+    for one in &moves {
+        strays.entry(one.to).or_default().remove(&one.slot);
+    }
+    let mut repairs = plan(topology, &strays);
     repairs.iter_mut().for_each(|repair| repair.slots = repair.slots.without(&unsettled));
     repairs.retain(|repair| !repair.slots.is_empty());
-    Ok(repairs)
+    Ok((repairs, moves))
 }
 
 fn print_steps(session: &Session, lines: &[Line]) {

@@ -61,7 +61,9 @@ pub(super) fn plan(topology: &Topology, strays: &Strays) -> Vec<Repair> {
                 add(Kind::Learn(owner), id, slot);
             }
         }
-        let stale = node.me.open.iter().filter(|open| !unfinished.contains(open.slot));
+        // A replica keeps the state of a SETSLOT that its primary has replicated and then refused.
+        let open = topology.replicas(id).chain([&node.me]).flat_map(|member| &member.open);
+        let stale = open.filter(|open| !unfinished.contains(open.slot));
         stale.for_each(|open| add(Kind::Close, id, open.slot));
         for slot in strays.get(&id).into_iter().flat_map(BTreeMap::keys) {
             let owner = owners[slot.index()].filter(|owner| *owner != id);

@@ -42,6 +42,15 @@ fn healthy_cluster_needs_no_repair() {
 }
 
 #[test]
+fn slot_that_is_open_only_on_a_replica_is_closed_through_its_primary() {
+    let importing = format!("[7-<-{}]", id('a'));
+    let mut cluster = topology(&[('a', 1, "0-8000"), ('b', 2, "8001-16383"), ('c', 3, &importing)]);
+    let replica = &mut cluster.nodes[2].me;
+    (replica.is_replica, replica.primary) = (true, Some(id('b')));
+    assert_eq!(shown(&cluster, &Strays::new()), [(Kind::Close, id('b'), "7".to_owned())]);
+}
+
+#[test]
 fn slots_without_an_owner_go_to_their_keys() {
     let holes = topology(&[('a', 1, "0-8000"), ('b', 2, "8003-16383")]);
     let strays = Strays::from([stray('a', 8001, 3), stray('b', 8001, 9)]);
