@@ -157,7 +157,8 @@ impl Problem {
         };
         let give_up = format!("accept the loss with {failover} GIVE-UP-DATA");
         let restore_quorum = format!(
-            "start the missing members, or {give_up} on the most up-to-date node{}",
+            "start the missing members and let them load their data, or {give_up} on the most \
+             up-to-date node{}",
             if is_cluster { "" } else { " (on a replica, after REPLICAOF NO ONE)" }
         );
         match self {

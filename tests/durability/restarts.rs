@@ -88,6 +88,19 @@ fn killed_replica_continues_from_its_aof_with_a_partial_resync() {
 }
 
 #[test]
+fn replica_that_is_elected_after_a_power_cut_offers_a_partial_resync() {
+    let mut cluster = counted(&ALWAYS);
+    let primary = cluster.primary().expect("a primary");
+    cluster.shard.remove(primary).kill();
+    cluster.shard.iter().for_each(TestServer::pause);
+    cluster.shard.iter_mut().for_each(TestServer::kill);
+    cluster.shard.iter_mut().for_each(TestServer::restart);
+    count(&cluster, 21);
+    let log = cluster.shard[cluster.primary().expect("a primary")].log();
+    assert!(!log.contains("this node has no backlog"), "{log}");
+}
+
+#[test]
 fn shortened_or_foreign_aof_leaves_a_member_recovering_for_good() {
     let mut cluster = counted(&ALWAYS);
     cluster.shard.iter().for_each(TestServer::pause);

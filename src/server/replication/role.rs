@@ -82,6 +82,12 @@ pub(super) fn promote(server: &Server, name: ReplId, client: Option<&str>) {
         if let Some(from) = primary_address(server) {
             server.replication.promotions.record(Promotion { at: unix_millis(), from });
         }
+        // A member that has just restarted has no backlog, but its writes wait for other members
+        // that may be at the same offset.
+        let is_member = server.member().is_some_and(|member| member.requires_quorum());
+        if is_member && server.replication.lock().can_partial_resync {
+            change_within(server, &guard, Input::CreateBacklog { name, end });
+        }
         change_within(server, &guard, Input::Promote { name, end });
     }
     let Some(member) = server.member() else { return };
