@@ -1,7 +1,7 @@
 //! The tool does not report success, or advise a step, where data would be lost.
 
 use support::Kind::{Redis, Redpoll, Valkey91};
-use support::{TestCluster, TestServer, Value, eventually};
+use support::{TestCluster, TestServer, Value, eventually, set_node_timeout};
 
 use crate::members::{id, ok, replication};
 use crate::moves::cluster_with;
@@ -223,6 +223,7 @@ fn two_dead_members_of_three_are_replaced_in_turn() {
     ok(&cluster.nodes[0], "SET {b} kept");
     spare.nodes[0].kill();
     cluster.nodes[0].kill();
+    set_node_timeout(2000, cluster.nodes.iter().chain(&spare.nodes));
     let survivor = &spare.nodes[1];
     eventually("the survivor is promoted", || replication(survivor, "role") == "master");
 

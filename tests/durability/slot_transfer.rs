@@ -140,7 +140,9 @@ fn stock_tool_adds_a_primary_that_has_the_setting() {
     assert_eq!(primary.client().call(&["FUNCTION", "LOAD", library]).text(), "one");
     let mut added = Vec::new();
     for fsync in ["everysec", "always"] {
-        let directives = member_directives(&["--appendonly", "yes", "--appendfsync", fsync]);
+        let more = ["--appendonly", "yes", "--appendfsync", fsync];
+        let directives =
+            member_directives(&[&more[..], &["--min-replicas-ack-timeout", "50"]].concat());
         let new = TestServer::start(&directives.iter().map(String::as_str).collect::<Vec<_>>());
         let addresses = [&new, primary].map(|node| node.address().to_string());
         eventually("the tool adds the node", || {
@@ -150,7 +152,6 @@ fn stock_tool_adds_a_primary_that_has_the_setting() {
         });
         assert!(new.client().run("FUNCTION LIST").to_string().contains("one"));
         eventually("the node has joined", || !cluster_info(&new).contains("known_nodes:1\r"));
-        expect_ok(&new, "CONFIG SET min-replicas-ack-timeout 50");
         eventually("writes wait for a replica again", || {
             new.client().run("FUNCTION FLUSH").to_string().contains("NOACK")
         });
