@@ -243,8 +243,8 @@ impl World {
         }
     }
 
-    /// Whether a shard has split, so that `primary` and the primary of `other` each have slots of
-    /// their own. GIVE-UP-DATA can cause that, and so can a slot move in version 1.
+    /// Whether a shard has split, so that the primary of `other` has slots or an active group of
+    /// its own. GIVE-UP-DATA can cause that, and so can a slot move in version 1.
     fn has_split_off(&self, primary: usize, other: usize) -> bool {
         let table = self.machine(other).table();
         let theirs = table.primary_of(table.me());
@@ -253,7 +253,7 @@ impl World {
             && (mine.is_none() || mine != other)
             && self.has_or_imports_slots(primary)
             && theirs.id != self.id(primary)
-            && theirs.slot_count > 0
+            && (theirs.slot_count > 0 || other.is_some())
     }
 
     /// Follows `shard_remedy` on a primary of version 1 whose members have split off.
