@@ -53,12 +53,12 @@ impl Connection {
         }
         if count == out.len() {
             out.clear();
-            out.give_back(&mut self.context.buffers.borrow_mut());
         } else {
             let backlog = self.backlog.get_or_insert_default();
             backlog.take_from(out);
             backlog.advance(count);
         }
+        out.give_back(&mut self.context.buffers.borrow_mut());
         Ok(())
     }
 
