@@ -252,18 +252,21 @@ pub(super) fn best_replica<'a>(
     topology: &'a Topology,
     primary: &Member,
 ) -> Result<(&'a Member, bool), ToolError> {
-    let rank = |replica: &'a Member| {
-        let Ok(info) = Info::fetch(&replica.address, &session.login) else {
-            return (replica, (false, false, 0));
-        };
-        let has_copy = promotion::has_copy(topology, replica, &info)
-            && !promotion::has_keys_of_another_shard(session, primary, (replica, &info));
-        // Without a quorum, a recovering replica may have more data than an intact one.
-        let is_electable =
-            info.is_intact() && promotion::check_quorum(session, topology, replica).is_ok();
-        (replica, (has_copy, is_electable, info.offset()))
+    let fetch = |node: &'a Member| (node, Info::fetch(&node.address, &session.login));
+    let replicas = topology.replicas(primary.id).map(fetch);
+    let replicas: Vec<_> = replicas.map(|(node, info)| (node, info.unwrap_or_default())).collect();
+    let has_copy = |(replica, info): &(&Member, Info)| {
+        info.is_replica()
+            && promotion::has_copy(topology, replica, info)
+            && !promotion::has_keys_of_another_shard(session, primary, (replica, info))
     };
-    let best = topology.replicas(primary.id).map(rank).max_by_key(|(_, rank)| *rank);
-    let best = best.map(|(replica, rank)| (replica, rank.0));
+    let best = replicas.iter().max_by_key(|it| (has_copy(it), it.1.is_intact(), it.1.offset()));
+    let best = best.map(|best| match promotion::check_quorum(session, topology, best.0) {
+        Ok(()) => (best.0, has_copy(best)),
+        Err(_) => {
+            let furthest = promotion::furthest(&replicas, best);
+            (furthest, furthest.id != best.0.id || has_copy(best))
+        }
+    });
     best.ok_or_else(|| ToolError::Usage(format!("{} has no replica that answers", primary.name())))
 }

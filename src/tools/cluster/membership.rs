@@ -46,8 +46,9 @@ pub(super) fn wait_for_member(
     })
 }
 
-/// A silent member other than `old` without which the shard cannot change its member list.
-pub(super) fn other_lost_member(
+/// What the operator must do next, if the shard cannot change its member list without a silent
+/// member other than `old`.
+pub(super) fn advice_on_other_member(
     session: &Session,
     topology: &Topology,
     primary: &Member,
@@ -55,7 +56,15 @@ pub(super) fn other_lost_member(
 ) -> Option<String> {
     let info = Info::fetch(&primary.address, &session.login).ok()?;
     let lost = info.members().find(|id| *id != old.id && topology.silent(*id).is_some())?;
-    (info.replaces_lost_members() && info.lacks_members(topology)).then(|| topology.name(lost))
+    let silent = info.members().filter(|id| topology.node(*id).is_none()).count() as u64;
+    // A replacement needs n - W members.
+    let remedy = match silent <= info.number("shard_acks_needed") {
+        true => " or replaced too",
+        false => "; if it is lost too, remove it with `del-node` and run `fix --give-up-lost`",
+    };
+    let advice =
+        format!("the shard takes no writes until {} is started{remedy}", topology.name(lost));
+    (info.replaces_lost_members() && info.lacks_members(topology)).then_some(advice)
 }
 
 /// The primary whose member list names this node.

@@ -58,6 +58,27 @@ pub(super) fn has_keys_of_another_shard(
     keys.is_ok_and(|keys| keys.iter().all(is_foreign))
 }
 
+/// Whether a node has keys, and its log continues that of `other`. Offsets alone do not show that:
+/// a former primary may have a longer log that lacks the writes of its successor.
+fn continues_log_of(info: &Info, other: &Info) -> bool {
+    let shared = match other.text("master_replid") {
+        id if id == info.text("master_replid") => info.offset(),
+        id if id == info.text("master_replid2") => {
+            info.number("second_repl_offset").saturating_sub(1)
+        }
+        _ => return false,
+    };
+    let has_data = info.keys() > 0 && !info.is_loading();
+    has_data && shared >= other.offset() && info.offset() > other.offset()
+}
+
+/// The node that loses the least in a failover without a quorum: `best`, unless a recovering node
+/// has its log and more.
+pub(super) fn furthest<'a>(nodes: &[(&'a Member, Info)], best: &(&'a Member, Info)) -> &'a Member {
+    let ahead = nodes.iter().filter(|(_, info)| continues_log_of(info, &best.1));
+    ahead.max_by_key(|(_, info)| info.offset()).unwrap_or(best).0
+}
+
 /// Why the shard of the replica that reported `info` cannot elect a primary, as a sentence without
 /// its subject. `None` if it can, or has no `min-replicas-to-ack`. `info_of` is called for the
 /// members that answer.
@@ -106,5 +127,29 @@ pub(super) fn check_quorum(
             replica.address
         ))),
         None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn higher_offset_counts_only_in_a_log_that_continues_the_other() {
+        let info = |fields: &str| Info::parse(&format!("role:slave {fields}").replace(' ', "\r\n"));
+        let intact = info("master_replid:b master_replid2:a slave_repl_offset:300");
+        for (fields, expected) in [
+            ("master_replid:b slave_repl_offset:301 db0:keys=1", true),
+            ("master_replid:b slave_repl_offset:300 db0:keys=1", false),
+            ("master_replid:b slave_repl_offset:900", false),
+            ("master_replid:a slave_repl_offset:900 db0:keys=1", false),
+        ] {
+            assert_eq!(continues_log_of(&info(fields), &intact), expected, "{fields}");
+        }
+        for (next, expected) in [(301, true), (300, false)] {
+            let later = "master_replid:c master_replid2:b slave_repl_offset:900 db0:keys=1";
+            let later = info(&format!("{later} second_repl_offset:{next}"));
+            assert_eq!(continues_log_of(&later, &intact), expected, "{next}");
+        }
     }
 }

@@ -39,9 +39,10 @@ fn forced_leader<'a>(
     }
     let rank = |(node, info): &&(&Member, Info)| {
         let is_foreign = promotion::has_keys_of_another_shard(session, primary, (node, info));
-        (!is_foreign, info.offset(), info.is_intact())
+        let has_data = info.is_intact() || info.keys() > 0 && !is_foreign;
+        (info.is_intact(), has_data, info.offset())
     };
-    nodes.iter().max_by_key(rank).map(|(node, _)| *node)
+    nodes.iter().max_by_key(rank).map(|best| promotion::furthest(&nodes, best))
 }
 
 /// Forces a failover in each such shard, after asking. Returns the steps.

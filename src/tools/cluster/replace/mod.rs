@@ -98,12 +98,10 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         copied.compare(session, &Member { is_replica: has_functions, ..new.clone() }, model);
         let topology = replacement.give_role(operation, &mut new_node, &topology)?;
         let is_dead = topology.node(old.id).is_none();
-        let lost = membership::other_lost_member(session, &topology, primary, old);
-        if let Some(lost) = lost.filter(|_| is_dead) {
+        let advice = membership::advice_on_other_member(session, &topology, primary, old);
+        if let Some(advice) = advice.filter(|_| is_dead) {
             leave::forget(operation, &topology, old)?;
-            session.show.say(show::warning(&format!(
-                "the shard takes no writes until {lost} is started or replaced too"
-            )));
+            session.show.say(show::warning(&advice));
             return Ok((copied, topology));
         }
         replacement.remove_old(operation, &topology, will_restart)?;
@@ -250,8 +248,13 @@ fn gather<'a>(
                 promoted.push(primary.id);
             }
         }
-        // A primary that still has its replicas has not been replaced by a failover.
-        promoted.retain(|_| topology.replicas(old.id).next().is_none());
+        // A member that still names the old node shows that its shard has had no failover.
+        let is_member = |replica: &Member| {
+            Info::fetch(&replica.address, &session.login).is_ok_and(|it| it.lists_member(old.id))
+        };
+        if topology.replicas(old.id).any(is_member) {
+            promoted.clear();
+        }
         inputs.new_primary = plan::new_primary(topology, new, &shard, &promoted);
     }
     Ok(inputs)
