@@ -276,12 +276,14 @@ impl Group {
         self.emit(cx, Level::Notice, "+failover-state-wait-promotion", chosen);
     }
 
-    /// Gives up a promotion that is not confirmed in time. A pending one keeps the guarantee from
-    /// starting, so a shard member gets less time. Shard votes make an early retry harmless.
+    /// Gives up a promotion that is not confirmed in time. Shard votes make an early retry
+    /// harmless. Without them, a pending promotion keeps a live primary from starting the guarantee.
     fn wait_for_promotion(&mut self, cx: &mut Context) {
         let has_votes = self.failover().needed_shard_votes;
-        let is_member = has_votes || self.get(self.chosen()).member.is_some();
-        let is_late = is_member && self.has_waited(cx, MEMBER_PROMOTION_TIMEOUT);
+        let delays_guarantee =
+            self.primary().member.is_some() && !self.seems_down(cx, self.primary());
+        let is_late =
+            (has_votes || delays_guarantee) && self.has_waited(cx, MEMBER_PROMOTION_TIMEOUT);
         if is_late || self.has_waited(cx, self.options.failover_timeout) {
             self.abort(cx, "-failover-abort-slave-timeout");
             if has_votes {
