@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{FailoverAuthority, LeaderEligibility, Member, State};
+use super::{Environment, FailoverAuthority, LeaderEligibility, Member, State};
 use crate::base::{GroupId, NodeId};
 use crate::shard::{Group, JointMembership, MemberStatus, Problem, Term};
 
@@ -139,7 +139,10 @@ impl Member {
     /// Why the guarantee has not started on this node.
     fn starting_problem(&self) -> Problem {
         let is_linked = self.environment.has_primary && self.has_linked;
-        if self.hard_state.requires_quorum || !is_linked {
+        let Environment { is_cluster, is_replica, has_primary, .. } = self.environment;
+        if is_cluster && is_replica && !has_primary && !self.has_linked && !self.is_intact {
+            Problem::Recovering // only its primary could have told it whether the guarantee is on
+        } else if self.hard_state.requires_quorum || !is_linked {
             Problem::Starting(self.pending_replicas())
         } else if self.has_priority_zero {
             Problem::PriorityZero

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
 use redpoll::base::{Millis, NodeId, Rng};
-use redpoll::shard::{HardState, Host, Log, Member, MemberEvent, MembershipEntry, Term, VERSION};
+use redpoll::shard::{
+    HardState, Host, Log, Member, MemberEvent, MembershipEntry, Problem, Term, VERSION,
+};
 
 use super::files::{File, Persistence};
 use super::log::Dataset;
@@ -212,7 +214,11 @@ impl Store {
 pub fn has_lost_quorum(shard: &[&Store]) -> bool {
     let position = |store: &&&Store| (store.data.membership().map(|it| it.term), store.end());
     let bound = shard.iter().filter(|store| store.member.requires_quorum());
-    let Some(best) = bound.max_by_key(position) else { return false };
+    let Some(best) = bound.max_by_key(position) else {
+        // A restarted replica cannot know that its lost primary had the guarantee off.
+        let problem = |store: &Store| store.member.report().and_then(|report| report.problem);
+        return shard.iter().all(|store| problem(store) == Some(Problem::Recovering));
+    };
     let is_intact = |it: &&&Store| it.must_be_intact && it.data.lineage() == best.data.lineage();
     let intact: BTreeSet<NodeId> = shard.iter().filter(is_intact).map(|store| store.me).collect();
     let entry = best.data.membership().filter(|entry| !entry.lists.is_off());

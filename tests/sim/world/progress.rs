@@ -1,7 +1,7 @@
 //! The progress checker: after the faults have ended, every shard must serve again. The operator
 //! does only what the manual asks for, and gives up data only if a shard has lost its quorum.
 
-use redpoll::base::{Millis, Slot};
+use redpoll::base::{Millis, NodeId, Slot};
 use redpoll::cluster::Admin;
 use redpoll::cluster::admin::{Failover, SetSlot};
 use redpoll::cluster::flags::NodeFlags;
@@ -219,7 +219,7 @@ impl World {
                     {
                         continue;
                     }
-                    Some(owner) if machine.table().replicas_of(owner).next().is_some() => continue,
+                    Some(owner) if self.awaits_failover(node, owner) => continue,
                     Some(_) => Admin::DelSlots(vec![slot]),
                     None => Admin::AddSlots(vec![slot]),
                 };
@@ -227,6 +227,12 @@ impl World {
                 self.forget_if_unprotected();
             }
         }
+    }
+
+    /// Whether `owner` is no running primary, and `node` knows a replica that can take its slots.
+    fn awaits_failover(&self, node: usize, owner: NodeId) -> bool {
+        self.primaries().into_iter().all(|it| self.id(it) != owner)
+            && self.machine(node).table().replicas_of(owner).next().is_some()
     }
 
     /// Follows `shard_remedy` on each replica whose primary is outside its group. Only a promotion
@@ -287,7 +293,8 @@ impl World {
     }
 
     fn has_or_imports_slots(&self, node: usize) -> bool {
-        self.slot_count(node) > 0 || !self.machine(node).table().importing.is_empty()
+        let table = self.machine(node).table();
+        self.slot_count(node) > 0 || table.me().is_primary() && !table.importing.is_empty()
     }
 
     fn has_slot(&self, node: usize, slot: Slot) -> bool {
@@ -323,7 +330,10 @@ impl World {
         for primary in 0..self.nodes.len() {
             let mut owners = self.replicas_of(primary);
             owners.extend(self.primaries().contains(&primary).then_some(primary));
-            let Some(&node) = owners.last() else { continue };
+            // A replica that has just moved here still has the log of its old shard.
+            let lineage = |node: usize| self.stored(node).data.lineage();
+            let own = owners.iter().rfind(|node| lineage(**node) == lineage(primary));
+            let Some(&node) = own.or(owners.last()) else { continue };
             let mut shard = self.shard_of(node);
             shard.retain(|other| self.is_up(*other) && !self.has_split_off(node, *other));
             shard.retain(|other| !self.cannot_vote_for(node, *other));

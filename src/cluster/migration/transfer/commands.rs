@@ -227,7 +227,8 @@ impl Machine {
                     self.transfers.commands.reply(number, Ok(()));
                 }
                 _ if self.now.since(since) > timeout => {
-                    let error = timed_out(wait, self.may_take_slots());
+                    let error =
+                        timed_out(wait, self.slot_state().is_none() && self.may_take_slots());
                     self.transfers.commands.reply(number, Err(error.into()));
                 }
                 (Wait::Guarantee { slot, source }, Some(_)) => {
@@ -351,11 +352,11 @@ impl Machine {
     }
 }
 
-fn timed_out(wait: Wait, may_take_slots: bool) -> JobError {
+fn timed_out(wait: Wait, is_alone: bool) -> JobError {
     match wait {
         Wait::Commit | Wait::Departure { .. } => JobError::NotCommitted,
         Wait::Claim => JobError::NotSaved,
-        Wait::Guarantee { .. } if may_take_slots => JobError::NoMemberReplica,
+        Wait::Guarantee { .. } if is_alone => JobError::NoMemberReplica,
         Wait::Guarantee { .. } => JobError::GuaranteeStarting,
         Wait::Source { slot, .. } => JobError::NotReleased(slot),
     }
