@@ -277,7 +277,7 @@ impl Group {
     }
 
     /// Gives up a promotion that is not confirmed in time. Shard votes make an early retry
-    /// harmless. Without them, a pending promotion keeps a live primary from starting the guarantee.
+    /// harmless. Without them, a pending one keeps a live primary from starting the guarantee.
     fn wait_for_promotion(&mut self, cx: &mut Context) {
         let has_votes = self.failover().needed_shard_votes;
         let delays_guarantee =

@@ -35,6 +35,8 @@ pub(super) struct Candidacy {
     pub needs_no_votes: bool,
     /// The term starts a generation, so every node of `lists` must vote.
     pub needs_all_votes: bool,
+    /// The generation of this node's vote before the campaign.
+    previous_generation: u64,
     is_forced: bool,
     /// The candidate had reached the log positions of an election quorum when it started.
     pub has_caught_up: bool,
@@ -160,6 +162,7 @@ impl Member {
         out: &mut Output,
     ) {
         self.stop(out);
+        let previous_generation = self.hard_state.generation();
         let term = Term { generation, number: self.next_number(), leader: self.me };
         // A node that does not know the members only looks for a more up-to-date node. It cannot
         // win, and it must remain able to replicate from an existing leader, so it does not vote
@@ -173,6 +176,7 @@ impl Member {
             lists,
             needs_no_votes: false,
             needs_all_votes: false,
+            previous_generation,
             is_forced: true,
             has_caught_up: false,
             votes: self.is_intact.then_some(self.me).into_iter().collect(),
@@ -312,6 +316,12 @@ impl Member {
         let wait = if candidacy.has_caught_up { TRANSFER_AFTER_CATCH_UP } else { TRANSFER_AFTER };
         if !all_replied && now.since(candidacy.started_at) < wait {
             return false;
+        }
+        if candidacy.needs_all_votes {
+            // Only this node would have counted its vote in the new generation. That vote must not
+            // outbid the more up-to-date node, which as a replica cannot start a generation.
+            let generation = candidacy.previous_generation;
+            self.hard_state.voted_term = Some(Term { generation, ..candidacy.term });
         }
         self.give_way(to, out);
         true

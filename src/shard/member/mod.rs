@@ -348,9 +348,11 @@ impl Member {
         }
     }
 
-    /// Whether the persisted state has a vote in `term` or higher, and no clean-shutdown mark.
+    /// Whether the persisted state has a vote in `term` or higher, and no clean-shutdown mark. A
+    /// withdrawn vote does not count, since a save with a lower one is under way.
     fn has_persisted(&self, term: Term) -> bool {
-        self.persisted.voted_term >= Some(term) && self.is_mark_cleared()
+        (Some(term)..=self.hard_state.voted_term).contains(&self.persisted.voted_term)
+            && self.is_mark_cleared()
     }
 
     /// A term number above every one that this node has seen.

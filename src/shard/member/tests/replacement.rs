@@ -90,6 +90,22 @@ fn first_entry_of_a_replacement_needs_every_remaining_member() {
 }
 
 #[test]
+fn deposed_primary_withdraws_its_vote_for_a_replacement_that_cannot_start() {
+    let mut world = World::grouped(1, 3, 2);
+    assert!(world.elect(A, &[]) && world.link(B, A));
+    world.pull(B, usize::MAX);
+    world.failed = vec![A];
+    world.step(P, Input::Forget(id(A)));
+    world.tick(P);
+    let generation = |world: &World| world.nodes[P].member.hard_state.generation();
+    assert_eq!(generation(&world), 1);
+    world.exchange_messages(P, &[B]);
+    world.tick(P);
+    assert_eq!(generation(&world), 0, "B is more up to date");
+    assert!(!world.leads(P) && world.lost().is_none());
+}
+
+#[test]
 fn primary_that_lost_data_replaces_no_member() {
     let mut world = World::grouped(1, 2, 1);
     assert!(world.commits(P, &[A]));
