@@ -224,7 +224,11 @@ impl Member {
         // A proposal is acknowledged only once it is persisted, which the next handshake ensures.
         let group = self.hard_state.group.id();
         let has_saved_group = group.is_none() || self.persisted.group.id() == group;
-        is_of_term && has_saved_group && self.has_persisted(term)
+        // An old entry that ends a guarantee may have a higher term than the primary's. Only a new
+        // handshake then binds this node to the present guarantee.
+        let is_bound = self.hard_state.requires_quorum
+            || self.entry.as_ref().is_none_or(|entry| entry.lists.is_off());
+        is_of_term && is_bound && has_saved_group && self.has_persisted(term)
     }
 
     /// Marks a recovering member as intact once it has reached the offset that its primary named in
