@@ -139,9 +139,9 @@ impl Member {
     /// Why the guarantee has not started on this node.
     fn starting_problem(&self) -> Problem {
         let is_linked = self.environment.has_primary && self.has_linked;
-        let Environment { is_cluster, is_replica, has_primary, .. } = self.environment;
-        if is_cluster && is_replica && !has_primary && !self.has_linked && !self.is_intact {
-            Problem::Recovering // only its primary could have told it whether the guarantee is on
+        let Environment { is_cluster, is_replica, .. } = self.environment;
+        if is_cluster && is_replica && !self.has_linked && !self.is_intact {
+            Problem::Recovering // only its primary can tell it whether the guarantee is on
         } else if self.hard_state.requires_quorum || !is_linked {
             Problem::Starting(self.pending_replicas())
         } else if self.has_priority_zero {
