@@ -117,6 +117,13 @@ impl ClusterView {
         self.is_mine(slot) && !open(&self.migrating) && !open(&self.importing)
     }
 
+    /// Whether the slot is this node's and certainly not MIGRATING. After a restart, the slot map
+    /// may lack a state that the shard's log has, until that log is known.
+    #[must_use]
+    pub fn is_certainly_stable(&self, slot: Slot) -> bool {
+        self.is_simply_mine(slot) && (self.has_slot_log || !matches!(self.state, State::Down(_)))
+    }
+
     #[must_use]
     pub fn is_mine(&self, slot: Slot) -> bool {
         self.owners[slot.index()] == self.me

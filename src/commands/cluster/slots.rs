@@ -173,7 +173,7 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if is_arriving && !view.is_mine(slot) && empty_if_lost(cx, args.plan(), slot)? {
         keys = 0;
     }
-    if matches!(action, SetSlot::Migrating(_)) && view.is_simply_mine(slot) {
+    if matches!(action, SetSlot::Migrating(_)) && view.is_certainly_stable(slot) {
         cx.server.key_transfers.lock().begin(slot);
     }
     let notice = propagation(&view, slot, change);

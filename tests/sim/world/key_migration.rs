@@ -313,7 +313,7 @@ impl World {
         } else if view.importing_from(slot).is_none() {
             (target, SetSlot::Importing(from))
         } else if self.migrating_to(source, slot) != Some(target) {
-            if self.migrating_to(source, slot).is_none() {
+            if self.nodes[source].view.as_ref().is_some_and(|it| it.is_certainly_stable(slot)) {
                 self.key_transfers(source).begin(slot);
             }
             (source, SetSlot::Migrating(to))
