@@ -59,6 +59,8 @@ fn exec(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
                     }
                 }
                 Ok(_) => {}
+                // The primary's later commands depend on this one, such as a SELECT.
+                Err(_) if cx.effects.unsupported => break,
                 Err(error) => cx.write_error(&error),
             }
             // The transaction must run to its end, but its client will be closed without a reply.
