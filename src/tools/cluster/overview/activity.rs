@@ -207,10 +207,29 @@ pub(super) fn hot_key_sessions(subjects: &[Subject<'_>]) -> usize {
     hot_key_results(subjects).filter(|(_, it)| number(it, "tracking-active") == Some(1)).count()
 }
 
+/// A key's execution time and traffic.
+type Costs = [Option<u64>; 2];
+
+/// Places each key by the better of its two ranks. Equal costs get different ranks: many keys may
+/// have the highest time, and must not displace the key with the most traffic.
+fn sort_by_best_rank<T>(all: &mut [(Costs, &[u8], T)]) {
+    let rankings = [0, 1].map(|index| {
+        let costs = all.iter().filter_map(|(costs, key, _)| Some((Reverse(costs[index]?), *key)));
+        let mut ranking: Vec<_> = costs.collect();
+        ranking.sort_unstable();
+        ranking
+    });
+    all.sort_by_cached_key(|(costs, key, _)| {
+        let ranks = costs.iter().zip(&rankings).filter_map(|(cost, ranking)| {
+            cost.map(|cost| ranking.partition_point(|other| *other < (Reverse(cost), *key)))
+        });
+        (ranks.min().unwrap_or(usize::MAX), Reverse(*costs))
+    });
+}
+
 /// The keys with the most execution time and those with the most traffic, alternately. The costs of
 /// a key are summed over its shard, and it is listed with the node on which they are highest.
 pub(super) fn hot_keys(subjects: &[Subject<'_>]) -> Section<HotKey> {
-    type Costs = [Option<u64>; 2];
     let mut all: Vec<(Costs, &[u8], Subject<'_>)> = Vec::new();
     for (node, result) in hot_key_results(subjects) {
         let mut keys: BTreeMap<&[u8], Costs> = BTreeMap::new();
@@ -230,20 +249,22 @@ pub(super) fn hot_keys(subjects: &[Subject<'_>]) -> Section<HotKey> {
         }
         key == kept
     });
-    // Each key is placed by the better of its two ranks.
-    let rankings = [0, 1].map(|index| {
-        let mut ranking: Vec<u64> = all.iter().filter_map(|(costs, ..)| costs[index]).collect();
-        ranking.sort_unstable_by_key(|cost| Reverse(*cost));
-        ranking
-    });
-    all.sort_by_cached_key(|(costs, ..)| {
-        let ranks = costs.iter().zip(&rankings).filter_map(|(cost, ranking)| {
-            cost.map(|cost| ranking.partition_point(|other| *other > cost))
-        });
-        (ranks.min().unwrap_or(usize::MAX), Reverse(*costs))
-    });
+    sort_by_best_rank(&mut all);
     let items = all.into_iter().take(ITEMS_MAX).map(|([cpu_micros, net_bytes], key, node)| {
         HotKey { key: shortened(key), node: node.name(), cpu_micros, net_bytes }
     });
     Section { items: items.collect(), note: note(subjects, Query::HotKeys) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_with_equal_times_do_not_displace_the_key_with_the_most_traffic() {
+        let costs = [(9, 1, b"a"), (9, 1, b"b"), (9, 1, b"c"), (1, 500, b"z")];
+        let mut all = costs.map(|(time, bytes, key)| ([Some(time), Some(bytes)], &key[..], ()));
+        sort_by_best_rank(&mut all);
+        assert_eq!(all.map(|(_, key, ())| key), [b"a", b"z", b"b", b"c"]);
+    }
 }
