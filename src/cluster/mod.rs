@@ -19,7 +19,7 @@
 //! - [`report`]: the data plane's copy of what CLUSTER SLOTS and related subcommands show.
 //! - [`security`]: the links that TLS settings and `cluster-secret` allow, and the secret's proof.
 //!
-//! This module never reads a clock, opens a socket or uses unseeded randomness. `tests/sim` runs
+//! This module never reads a clock, opens a socket or uses unseeded randomness. The simulator runs
 //! clusters of these state machines under injected faults, and a seed reproduces a run.
 
 mod address_discovery;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use support::{TestServer, encode, eventually, free_port};
 
-use crate::expect_alive;
+use crate::bad_input::expect_alive;
 
 const ID: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
 /// The read timeout of the mock primary.
@@ -132,8 +132,10 @@ fn replica_survives_malformed_snapshots_and_streams() {
             let lie = [&answer[..], lie].concat();
             let mode = ["disabled", "swapdb"][number % 2];
             scope.spawn(move || {
-                let (replica, is_dropped) =
-                    start_replica_of_mock(&lie, &["--repl-diskless-load", mode]);
+                let (replica, is_dropped) = start_replica_of_mock(
+                    &lie,
+                    &["--repl-diskless-load", mode, "--repl-timeout", "10"],
+                );
                 let shown = lie.escape_ascii();
                 eventually(&format!("{shown}: dropped"), || is_dropped.load(Ordering::SeqCst));
                 expect_alive(&replica);

@@ -3,9 +3,11 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdout, Command};
 
-use support::{Kind, TestCluster, TestServer, eventually, forbid_elections, set_node_timeout};
+use support::{
+    Kind, TestCluster, TestServer, client_libraries, eventually, forbid_elections, set_node_timeout,
+};
 
-use crate::{script, start_script, tools};
+use crate::clients::{script, start_script};
 
 /// Three primaries and a replica of each.
 pub fn with_replicas() -> (TestCluster, TestCluster) {
@@ -97,7 +99,7 @@ fn cluster_clients_continue_after_a_failover_with_linearizable_reads() {
 
 /// Runs each library's script while the second primary is killed.
 fn run_through_a_failover(mut primaries: TestCluster, replicas: &TestCluster) {
-    let Some(tools) = tools() else { return };
+    let Some(tools) = client_libraries() else { return };
     let ports: Vec<String> =
         primaries.ports().iter().chain(&replicas.ports()).map(ToString::to_string).collect();
     let commands = [

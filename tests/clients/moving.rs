@@ -7,10 +7,12 @@ use std::time::{Duration, Instant};
 
 use redis::cluster::{ClusterClient, ClusterConnection};
 use redis::{Commands, ConnectionLike, ErrorKind, FromRedisValue, RedisResult, cmd};
-use support::{Kind, StopOnDrop, TestCluster, eventually, redis_cli, run_to_end, tls};
+use support::{
+    Kind, StopOnDrop, TestCluster, client_libraries, eventually, redis_cli, run_to_end, tls,
+};
 
-use crate::failover::{ClientScript, with_replicas};
-use crate::{cluster_client, script, tools};
+use crate::clients::failover::{ClientScript, with_replicas};
+use crate::clients::{cluster_client, script};
 
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 /// Slots that are moved at a time: `REDPOLL_MOVED_SLOTS`.
@@ -19,12 +21,15 @@ const COUNT: &str =
     "redis.call('HSET', KEYS[2], 'count', ARGV[1]) return redis.call('INCR', KEYS[1])";
 
 /// The workload of `moving_client.py`, on the `redis` crate.
-struct Application {
+struct Application<'a> {
+    client: &'a ClusterClient,
     link: ClusterConnection,
     retries: bool,
+    /// Whether nodes restart, and so close the application's idle connections.
+    reconnects: bool,
 }
 
-impl Application {
+impl Application<'_> {
     #[track_caller]
     fn ask<T>(&mut self, what: impl Fn(&mut ClusterConnection) -> RedisResult<T>) -> T {
         let deadline = Instant::now() + RETRY_TIMEOUT;
@@ -36,7 +41,13 @@ impl Application {
                     let is_refused = error.is_cluster_error() || is_aborted;
                     // A client that has missed a node's last redirects finds its port closed. This
                     // crate reports that, although it has not sent the request.
-                    let may_ask_again = self.retries && is_refused || error.is_connection_refusal();
+                    let mut may_ask_again =
+                        self.retries && is_refused || error.is_connection_refusal();
+                    // See `redis_crate_reports_a_closed_idle_connection_after_a_redirect`.
+                    if self.reconnects && error.is_connection_dropped() {
+                        self.link = self.client.get_connection().expect("a new connection");
+                        may_ask_again = true;
+                    }
                     assert!(may_ask_again && Instant::now() < deadline, "{error:?}");
                 }
             }
@@ -81,18 +92,19 @@ fn tags(name: &str, moved: usize) -> Vec<String> {
 
 /// Runs applications on three client libraries while `happens` executes.
 fn work_while(cluster: &TestCluster, mode: &str, moved: usize, happens: impl FnOnce()) {
-    work_against(&cluster.ports(), &cluster_client(cluster), mode, moved, happens);
+    work_against(&cluster.ports(), &cluster_client(cluster), mode, moved, false, happens);
 }
 
-/// As [`work_while`], without borrowing the nodes.
+/// As [`work_while`], without borrowing the nodes, so that `happens` may restart them.
 pub fn work_against(
     ports: &[u16],
     client: &ClusterClient,
     mode: &str,
     moved: usize,
+    restarts: bool,
     happens: impl FnOnce(),
 ) {
-    let Some(tools) = tools() else { return };
+    let Some(tools) = client_libraries() else { return };
     let start = |name: &str, program: &mut Command| {
         let program = program.env("NODE_PATH", tools.join("node_modules")).arg(script(name));
         program.envs(tls::is_enabled().then(|| ("CERTIFICATES", tls::directory())));
@@ -104,7 +116,7 @@ pub fn work_against(
         start("moving_ioredis.js", &mut Command::new("node")),
     ];
     let link = client.get_connection().expect("a connection to the cluster");
-    let mut own = Application { link, retries: mode == "patient" };
+    let mut own = Application { client, link, retries: mode == "patient", reconnects: restarts };
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let end = StopOnDrop(&stop);

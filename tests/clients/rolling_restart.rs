@@ -1,11 +1,12 @@
 //! Rolling restarts by SIGTERM alone, with `shutdown-on-sigterm failover`. The applications check
-//! every reply, so a lost write, a repeated write and an error all fail the test. Only a refused
-//! connection is retried, by the application on the `redis` crate.
+//! every reply, so a lost write, a repeated write and an error all fail the test. Only the
+//! application on the `redis` crate retries, after a refused or closed connection.
 
-use support::{TestCluster, TestServer, eventually};
+use redis::Commands;
+use support::{TestCluster, TestServer, client_libraries, eventually};
 
-use crate::moving::{manage, work_against};
-use crate::{cluster_client, tools};
+use crate::clients::cluster_client;
+use crate::clients::moving::{manage, work_against};
 
 const SHARDS: usize = 3;
 
@@ -31,7 +32,7 @@ fn first_shard(cluster: &TestCluster) -> Vec<usize> {
 
 /// Restarts every node of one shard, while the applications use all shards.
 fn restart_a_shard(replicas_to_ack: usize) {
-    if tools().is_none() {
+    if client_libraries().is_none() {
         return;
     }
     let directives = format!(
@@ -54,7 +55,7 @@ fn restart_a_shard(replicas_to_ack: usize) {
     let shard = first_shard(&cluster);
     assert_eq!(shard.len(), replicas_to_ack + 2);
     let mut handovers = 0;
-    work_against(&cluster.ports(), &cluster_client(&cluster), "strict", 8192, || {
+    work_against(&cluster.ports(), &cluster_client(&cluster), "strict", 8192, true, || {
         for at in shard {
             let node = &mut cluster.nodes[at];
             let was_primary = replication(node).contains("role:master");
@@ -77,4 +78,26 @@ fn applications_see_no_error_in_a_rolling_restart() {
 #[test]
 fn applications_see_no_error_in_a_rolling_restart_with_acknowledging_replicas() {
     restart_a_shard(1);
+}
+
+/// After MOVED, the crate's blocking client asks an arbitrary one of its connections for the slot
+/// map, and gives up if a restart has closed that one. `docs/operations.md` tells applications to
+/// reconnect; that advice can go when this test fails.
+#[test]
+fn redis_crate_reports_a_closed_idle_connection_after_a_redirect() {
+    let cluster = TestCluster::start(SHARDS);
+    let client = cluster_client(&cluster);
+    let connect = || client.get_connection().expect("a connection to the cluster");
+    let mut links: Vec<_> = (0..40).map(|_| connect()).collect();
+    let [source, target, idle] = &cluster.nodes[..] else { unreachable!("three nodes") };
+    let id = target.client().run("CLUSTER MYID").text();
+    for node in [target, source, idle] {
+        assert!(node.client().run(&format!("CLUSTER SETSLOT 3300 NODE {id}")).is_ok());
+    }
+    idle.client().run("CLIENT KILL TYPE normal");
+    let (done, failed): (Vec<_>, Vec<_>) =
+        links.iter_mut().map(|link| link.incr::<_, _, usize>("b", 1)).partition(Result::is_ok);
+    assert!(!failed.is_empty());
+    assert!(failed.iter().all(|it| it.as_ref().is_err_and(|it| it.is_connection_dropped())));
+    assert_eq!(connect().get("b"), Ok(done.len()), "a failed request has not run");
 }

@@ -10,10 +10,10 @@ use redis::AsyncCommands;
 use redis::aio::MultiplexedConnection;
 use redis::sentinel::{SentinelClient, SentinelServerType};
 use support::network::{HUB, Machine, rerun_in_namespaces};
-use support::{Client, Kind, TestSentinel, TestServer, eventually, until};
+use support::{Client, Kind, TestSentinel, TestServer, client_libraries, eventually, until};
 
-use crate::failover::ClientScript;
-use crate::{script, tools};
+use crate::clients::failover::ClientScript;
+use crate::clients::script;
 
 /// The timeout of one client attempt.
 const LIMIT: Duration = Duration::from_secs(2);
@@ -120,10 +120,8 @@ impl Crate {
 
 #[test]
 fn sentinel_clients_survive_a_killed_paused_or_partitioned_primary() {
-    let Some(tools) = tools() else { return };
-    if rerun_in_namespaces(
-        "sentinels::sentinel_clients_survive_a_killed_paused_or_partitioned_primary",
-    ) {
+    let Some(tools) = client_libraries() else { return };
+    if rerun_in_namespaces() {
         return;
     }
     let mut group = Group::start();

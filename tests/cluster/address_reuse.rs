@@ -3,9 +3,9 @@
 use support::Kind::{Redis, Redis88, Redpoll, Valkey91};
 use support::{Kind, TestCluster, TestServer, Value, eventually, set_node_timeout};
 
-use crate::SHORT_NODE_TIMEOUT;
-use crate::loading::{replica_of, shows};
-use crate::migration::expect_ok;
+use crate::cluster::SHORT_NODE_TIMEOUT;
+use crate::cluster::loading::{replica_of, shows};
+use crate::cluster::migration::expect_ok;
 
 const CLUSTER: &[&str] = &["--cluster-enabled", "yes"];
 const OTHER_NODE: &str = "is not this replica's primary";

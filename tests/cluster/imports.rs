@@ -5,7 +5,7 @@ use redpoll::persist::rdb::dump;
 use support::Kind::{Redpoll, Valkey91};
 use support::{TestCluster, TestServer, Value, eventually, wait_until_up};
 
-use crate::migration::{await_state, expect_ok, id, migrate};
+use crate::cluster::migration::{await_state, expect_ok, id, migrate};
 
 /// Changes to a stream with the entries 1 to 6, of which a group has read the first five.
 const STREAM_CHANGES: &[&[&str]] = &[
@@ -125,7 +125,8 @@ fn import_copies_function_libraries_and_migrateslots_does_not() {
 #[test]
 fn a_replica_that_is_named_as_the_target_keeps_its_keys() {
     let cluster = TestCluster::start(1);
-    let (primary, replica) = (&cluster.nodes[0], &crate::loading::replica_of(&cluster, 0, Redpoll));
+    let (primary, replica) =
+        (&cluster.nodes[0], &crate::cluster::loading::replica_of(&cluster, 0, Redpoll));
     expect_ok(primary, "SET b value");
     eventually("the replica has the key", || run(replica, "DBSIZE").int() == 1);
     expect_ok(primary, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {}", id(replica)));

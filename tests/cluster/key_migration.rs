@@ -5,7 +5,7 @@ use support::{
     TestCluster, TestServer, Value, eventually, redis_cli, set_node_timeout, wait_until_up,
 };
 
-use crate::SHORT_NODE_TIMEOUT;
+use crate::cluster::SHORT_NODE_TIMEOUT;
 
 /// In slot 3300.
 const KEY: &str = "{b}key";

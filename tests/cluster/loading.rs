@@ -3,7 +3,7 @@
 use support::Kind::Redpoll;
 use support::{Kind, TestCluster, TestServer, eventually, wait_until_up};
 
-use crate::migration::{expect_ok, id};
+use crate::cluster::migration::{expect_ok, id};
 
 /// Starts a replica of a primary of the cluster, and waits until it is in sync and known to all.
 pub fn replica_of(cluster: &TestCluster, primary: usize, kind: Kind) -> TestServer {

@@ -2,12 +2,12 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use support::Kind::{Redis, Redpoll};
+use support::Kind::{Redpoll, Valkey91};
 use support::{
     Client, TestCluster, TestServer, Value, eventually, set_node_timeout, wait_until_up,
 };
 
-use crate::SHORT_NODE_TIMEOUT;
+use crate::cluster::SHORT_NODE_TIMEOUT;
 
 #[track_caller]
 pub fn expect_ok(node: &TestServer, command: &str) {
@@ -318,14 +318,13 @@ fn target_imports_slots_with_cluster_migration_import() {
     assert_eq!(client.run("CLUSTER MIGRATION CANCEL ALL"), Value::Int(0));
 }
 
-/// Needs Valkey 9 as the reference; other references lack these commands.
 #[test]
 fn slots_move_to_valkey_and_back() {
-    let cluster = TestCluster::of(&[Redpoll, Redis]);
-    let (ours, theirs) = (&cluster.nodes[0], &cluster.nodes[1]);
-    if theirs.client().run("CLUSTER GETSLOTMIGRATIONS").is_error_of("ERR") {
-        return eprintln!("skipped: the reference cannot move whole slots");
+    if !Valkey91.is_installed() {
+        return;
     }
+    let cluster = TestCluster::of(&[Redpoll, Valkey91]);
+    let (ours, theirs) = (&cluster.nodes[0], &cluster.nodes[1]);
     let mut client = ours.client();
     (0..500).for_each(|at| drop(client.call(&["RPUSH", &format!("{{b}}{at}"), "a", "b", "c"])));
     for (from, to) in [(ours, theirs), (theirs, ours)] {

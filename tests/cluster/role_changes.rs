@@ -3,8 +3,8 @@
 use support::Kind::Redpoll;
 use support::{TestCluster, eventually};
 
-use crate::loading::{replica_of, shows};
-use crate::migration::expect_ok;
+use crate::cluster::loading::{replica_of, shows};
+use crate::cluster::migration::expect_ok;
 
 #[test]
 fn a_clean_failover_logs_one_promotion_and_no_warning() {

@@ -3,7 +3,7 @@
 use support::Kind::Redpoll;
 use support::{TestCluster, TestServer, eventually};
 
-use crate::migration::{expect_ok, id};
+use crate::cluster::migration::{expect_ok, id};
 
 /// The config epoch, slots and slot marks on a node's own line of CLUSTER NODES.
 fn own_claims(node: &TestServer) -> String {

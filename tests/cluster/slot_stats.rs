@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use support::{TestCluster, TestServer, Value, encode, eventually};
 
-use crate::KEYS;
+use crate::cluster::KEYS;
 
 #[track_caller]
 fn expect_ok(node: &TestServer, command: &str) {

@@ -3,9 +3,9 @@
 use support::Kind::{Redis, Redpoll};
 use support::{TestCluster, TestServer, eventually, set_node_timeout};
 
-use crate::SHORT_NODE_TIMEOUT;
-use crate::loading::{replica_of, shows};
-use crate::migration::id;
+use crate::cluster::SHORT_NODE_TIMEOUT;
+use crate::cluster::loading::{replica_of, shows};
+use crate::cluster::migration::id;
 
 /// The config epoch that `observer` shows for a node.
 fn epoch(observer: &TestServer, of: &str) -> String {

@@ -77,6 +77,7 @@ fn cluster(directory: &Path, still: &Path) -> TestCluster {
 
 #[test]
 fn stalled_disk_causes_no_failover_and_blocks_no_other_client() {
+    support::run_alone();
     let directory = tempfile::tempdir().expect("a directory");
     let still = directory.path().join("still");
     let cluster = cluster(directory.path(), &still);

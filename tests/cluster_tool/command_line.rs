@@ -7,8 +7,8 @@ use serde_json::{Value as Json, json};
 use support::Kind::Redpoll;
 use support::{TestCluster, TestServer};
 
-use crate::moves::cluster_with;
-use crate::{address, command, done, run};
+use crate::cluster_tool::moves::cluster_with;
+use crate::cluster_tool::{address, command, done, run};
 
 /// What the tool writes to a terminal. A shell splits `line` into arguments.
 pub fn on_terminal(line: &str) -> String {

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use support::Kind::{Redis, Redpoll};
 use support::{Kind, StopOnDrop, TestCluster, TestServer, Value, eventually};
 
-use crate::application::Application;
-use crate::{done, has_redis, run};
+use crate::cluster_tool::application::Application;
+use crate::cluster_tool::{done, run};
 
 #[test]
 fn a_backup_is_restored_into_a_cluster_of_another_shape() {
@@ -37,12 +37,12 @@ fn a_backup_is_restored_into_a_cluster_of_another_shape() {
 
 #[test]
 fn a_server_in_use_is_imported_with_all_that_changes() {
-    import_live(if has_redis() { Redis } else { Redpoll }, &[]);
+    import_live(if Redis.is_installed() { Redis } else { Redpoll }, &[]);
 }
 
 #[test]
 fn a_server_in_use_is_imported_through_replication() {
-    for kind in [Redpoll].into_iter().chain(has_redis().then_some(Redis)) {
+    for kind in [Redpoll].into_iter().chain(Redis.is_installed().then_some(Redis)) {
         let source = import_live(kind, &["--as-replica"]);
         assert!(source.client().run("INFO stats").text().contains("sync_full:1"));
     }
@@ -69,7 +69,8 @@ fn import_live(kind: Kind, options: &[&str]) -> TestServer {
             }
             application
         });
-        let mut import = crate::command(&["import", &node, "--from", &from, "--live"]);
+        let mut import =
+            crate::cluster_tool::command(&["import", &node, "--from", &from, "--live"]);
         let mut import = import.args(options).spawn().expect("the program");
         let mut application = Application::new("busy", cluster.nodes[0].port());
         eventually("changes arrive", || application.count() > 50);
@@ -92,7 +93,7 @@ fn import_live(kind: Kind, options: &[&str]) -> TestServer {
 
 #[test]
 fn another_cluster_is_imported_with_functions_while_it_is_written_to() {
-    let kind = if has_redis() { Redis } else { Redpoll };
+    let kind = if Redis.is_installed() { Redis } else { Redpoll };
     let source = TestCluster::of(&[kind; 3]);
     // Slot 3300 is the first node's.
     let mut client = source.nodes[0].client();

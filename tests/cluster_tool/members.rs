@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use support::Kind::{Redis, Redpoll, Valkey91};
 use support::{StopOnDrop, TestCluster, TestServer, Value, eventually};
 
-use crate::{address, done, has_redis, run};
+use crate::cluster_tool::{address, done, run};
 
 /// Runs a command that must answer OK.
 #[track_caller]
@@ -27,7 +27,7 @@ pub fn replication(node: &TestServer, field: &str) -> String {
 
 #[test]
 fn nodes_come_and_go() {
-    let other = if has_redis() { Redis } else { Redpoll };
+    let other = if Redis.is_installed() { Redis } else { Redpoll };
     let cluster = TestCluster::start(3);
     let new = TestCluster::unjoined(&[Redpoll, other]);
     let (nodes, new_nodes) = (cluster.addresses(), new.addresses());

@@ -6,9 +6,9 @@ use std::process::{Child, Command, Stdio};
 use support::Kind::{Redpoll, Valkey91};
 use support::{Kind, TestCluster, TestServer, eventually};
 
-use crate::command_line::on_terminal;
-use crate::moves::slots_of;
-use crate::{command, done, run};
+use crate::cluster_tool::command_line::on_terminal;
+use crate::cluster_tool::moves::slots_of;
+use crate::cluster_tool::{command, done, run};
 
 /// Puts values of 10 KB into slot 3300, which the first node owns.
 fn fill(cluster: &TestCluster, keys: usize) {

@@ -7,8 +7,8 @@ use std::sync::atomic::AtomicBool;
 use support::Kind::{Redis, Redpoll, Valkey91};
 use support::{Kind, StopOnDrop, TestCluster, TestServer, Value, eventually, set_node_timeout};
 
-use crate::application::Application;
-use crate::{address, command, done, has_redis, run};
+use crate::cluster_tool::application::Application;
+use crate::cluster_tool::{address, command, done, run};
 
 /// How many slots a node owns.
 pub fn slots_of(node: &TestServer) -> usize {
@@ -82,7 +82,7 @@ fn clients_see_no_error_during_a_reshard_of_redpoll() {
 
 #[test]
 fn clients_see_no_error_during_a_reshard_of_redis() {
-    if has_redis() {
+    if Redis.is_installed() {
         reshard_under_load(Redis);
     }
 }

@@ -4,9 +4,9 @@ use std::process::Stdio;
 
 use support::{TestCluster, eventually};
 
-use crate::application::Application;
-use crate::moves::{slot, slots_of};
-use crate::{address, command, done, run};
+use crate::cluster_tool::application::Application;
+use crate::cluster_tool::moves::{slot, slots_of};
+use crate::cluster_tool::{address, command, done, run};
 
 #[test]
 fn rebalance_follows_weights_and_resumes_its_plan() {

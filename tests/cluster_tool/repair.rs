@@ -3,8 +3,8 @@
 use support::Kind::{Redis, Redis88, Redpoll, Valkey91};
 use support::{TestCluster, Value, eventually, set_node_timeout};
 
-use crate::members::{id, ok};
-use crate::{done, run};
+use crate::cluster_tool::members::{id, ok};
+use crate::cluster_tool::{done, run};
 
 /// In slot 3300, which the first of three nodes owns.
 const TAG: &str = "b";

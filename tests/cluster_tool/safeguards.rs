@@ -3,9 +3,9 @@
 use support::Kind::{Redis, Redpoll, Valkey91};
 use support::{TestCluster, TestServer, Value, eventually, set_node_timeout};
 
-use crate::members::{id, ok, replication};
-use crate::moves::cluster_with;
-use crate::{address, done, has_redis, run};
+use crate::cluster_tool::members::{id, ok, replication};
+use crate::cluster_tool::moves::cluster_with;
+use crate::cluster_tool::{address, done, run};
 
 /// Runs the tool, which must exit with `code` and print `text`.
 #[track_caller]
@@ -44,7 +44,7 @@ fn replace_node_keeps_the_old_primary_until_the_new_one_is_fit() {
 
 #[test]
 fn replica_that_synced_with_another_node_is_not_promoted() {
-    if !has_redis() {
+    if !Redis.is_installed() {
         return;
     }
     let mut cluster = TestCluster::of(&[Redis, Redpoll, Redpoll]);
@@ -319,7 +319,7 @@ fn keys_do_not_move_if_the_databases_in_use_are_unknown() {
 
 #[test]
 fn reshard_closes_a_slot_whose_source_missed_the_ownership_change() {
-    if !has_redis() {
+    if !Redis.is_installed() {
         return;
     }
     let cluster = TestCluster::of(&[Redis; 3]);

@@ -250,7 +250,7 @@ impl Shards {
 
     /// The address of a node that no disturbance kills.
     pub fn entry(&self) -> String {
-        crate::address(self.primary(1))
+        crate::cluster_tool::address(self.primary(1))
     }
 
     pub fn primary(&self, shard: usize) -> &TestServer {

@@ -8,8 +8,8 @@ use std::time::UNIX_EPOCH;
 use fastrand::Rng;
 use support::grammar::{Grammar, Kind, Parameter};
 
-use crate::context::Context;
-use crate::nodes::{Mode, Nodes};
+use crate::combinations::context::Context;
+use crate::combinations::nodes::{Mode, Nodes};
 
 pub type Request = Vec<Vec<u8>>;
 

@@ -5,8 +5,8 @@ use std::io::ErrorKind;
 use support::grammar::Grammar;
 use support::{Value, call_pipelined, encode, eventually};
 
-use crate::case::{Case, Request, request};
-use crate::nodes::Nodes;
+use crate::combinations::case::{Case, Request, request};
+use crate::combinations::nodes::Nodes;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Context {

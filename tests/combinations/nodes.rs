@@ -5,8 +5,8 @@ use support::{
     differences, eventually, until,
 };
 
-use crate::case::Case;
-use crate::context::{LIBRARY, borrowed};
+use crate::combinations::case::Case;
+use crate::combinations::context::{LIBRARY, borrowed};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Mode {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use redpoll::resp::{Encoder, OutputQueue, Value};
 
-use crate::runner::{Runner, show};
+use crate::commands::runner::{Runner, show};
 
 /// A member's name. Every third member is not an integer.
 fn member(number: usize) -> String {
@@ -71,6 +71,7 @@ fn duration(server: &mut Runner, line: &str) -> Duration {
 
 #[test]
 fn set_operations_do_not_cost_members_times_keys() {
+    support::run_alone();
     const KEYS: usize = 500;
     let mut server = Runner::default();
     fill(&mut server, 0, 0..10_000);

@@ -3,7 +3,7 @@
 use redpoll::resp::Value;
 use support::start_oracle;
 
-use crate::runner::{Runner, show};
+use crate::commands::runner::{Runner, show};
 
 const BAD_FOOTER: &str = "-ERR DUMP payload version or checksum are wrong";
 /// Far enough away never to pass while a test runs.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use redpoll::resp::Value;
 
-use crate::runner::{Runner, show};
+use crate::commands::runner::{Runner, show};
 
 #[test]
 fn a_hash_lives_as_long_as_it_has_fields() {

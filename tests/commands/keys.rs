@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use redpoll::resp::Value;
 
-use crate::runner::{Runner, show};
+use crate::commands::runner::{Runner, show};
 
 /// Far enough away never to pass while a test runs.
 const FUTURE: u64 = 4_102_444_800_000;

@@ -1,9 +1,8 @@
 //! CONFIG SET of `port` and `bind`.
 
-use std::fs;
 use std::net::{TcpListener, TcpStream};
 
-use support::{TestServer, encode, eventually, free_port};
+use support::{Program, TestServer, binary, encode, free_port};
 
 fn listens(address: &str, port: u16) -> bool {
     TcpStream::connect((address, port)).is_ok()
@@ -60,18 +59,14 @@ fn unavailable_port_leaves_the_old_listeners() {
 /// `TestServer` relies on this message to retry when another process has taken its port.
 #[test]
 fn node_logs_an_error_and_exits_if_its_port_is_in_use() {
-    let mut server = TestServer::start(&[]);
-    server.kill();
-    let taken = TcpListener::bind(("127.0.0.1", server.port())).expect("it is free");
-    let log = server.directory().join("server.log");
-    std::thread::scope(|scope| {
-        scope.spawn(move || {
-            eventually("the error is logged", || {
-                fs::read_to_string(&log).expect("a log").contains("Address already in use")
-            });
-            drop(taken);
-        });
-        server.restart();
-    });
-    assert_eq!(server.client().run("PING").to_string(), "+PONG");
+    let (port, directory) = (free_port(), tempfile::tempdir().expect("a directory"));
+    let (program, number) = (binary(), port.to_string());
+    let start = || Program::start(directory.path(), &[&program, "server", "--port", &number]);
+    let taken = TcpListener::bind(("127.0.0.1", port)).expect("it is free");
+    let mut refused = start();
+    assert!(!refused.wait().success());
+    assert!(refused.output().contains("Address already in use"), "{}", refused.output());
+    drop(taken);
+    let mut started = start();
+    assert_eq!(started.connect(port).run("PING").to_string(), "+PONG");
 }

@@ -28,6 +28,7 @@ fn publish(node: &TestServer, publisher: usize, stop: &AtomicBool) -> usize {
 /// arrives at the other node, in order.
 #[test]
 fn publish_flood_stalls_no_client_and_loses_no_message() {
+    support::run_alone();
     let cluster = TestCluster::start(2);
     let [near, far] = &cluster.nodes[..] else { panic!("two nodes") };
     let mut listener = far.client();

@@ -1,9 +1,8 @@
 //! Connections that move between workers.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
-use support::{Client, StopOnDrop, TestServer, encode, eventually, eventually_within};
+use support::{Client, StopOnDrop, TestServer, encode, eventually};
 
 use super::workers::info_number;
 
@@ -37,6 +36,7 @@ fn worker_ticks(server: &TestServer) -> [u64; 2] {
 
 #[test]
 fn busy_connections_of_one_worker_are_spread_over_both() {
+    support::run_alone();
     let server = TestServer::start(&["--worker-threads", "2"]);
     let mut operator = server.client();
     eventually("the startup probe has left", || {
@@ -62,7 +62,7 @@ fn busy_connections_of_one_worker_are_spread_over_both() {
             });
         }
         let mut before = worker_ticks(&server);
-        eventually_within(Duration::from_secs(60), "both workers share the work", || {
+        eventually("both workers share the work", || {
             let now = worker_ticks(&server);
             let (first, second) = (now[0] - before[0], now[1] - before[1]);
             if first + second < 40 {

@@ -2,7 +2,7 @@
 
 use support::{TestServer, encode, eventually};
 
-use crate::{MIB, each, info, ok};
+use crate::defrag::{MIB, each, info, ok};
 
 const LIMIT: u64 = 48 * MIB;
 const WRITERS: usize = 3;
@@ -58,6 +58,7 @@ fn shift_sizes(server: &TestServer, sizes: &[usize]) {
 
 #[test]
 fn resident_memory_is_bounded_while_sizes_shift() {
+    support::run_alone();
     let server = start("allkeys-random", &[]);
     shift_sizes(&server, &[1500, 2400, 7000, 40_000, 300_000]);
     assert_bounded(&server);
@@ -65,6 +66,7 @@ fn resident_memory_is_bounded_while_sizes_shift() {
 
 #[test]
 fn writers_help_when_the_thread_is_too_slow() {
+    support::run_alone();
     let slow = ["--active-defrag-cycle-min", "1", "--active-defrag-cycle-max", "1"];
     let server = start("allkeys-random", &slow);
     shift_sizes(&server, &[1200, 1900, 100_000]);
@@ -73,6 +75,7 @@ fn writers_help_when_the_thread_is_too_slow() {
 
 #[test]
 fn resident_memory_is_bounded_without_eviction() {
+    support::run_alone();
     let server = start("noeviction", &["--active-defrag-ignore-bytes", "1gb"]);
     let mut client = server.client();
     for size in [1300usize, 1600, 1900] {
@@ -89,6 +92,7 @@ fn resident_memory_is_bounded_without_eviction() {
 
 #[test]
 fn pipeline_of_short_requests_that_allocate_much_is_bounded() {
+    support::run_alone();
     let script = "redis.call('SETRANGE', KEYS[1], 1000000, 'x')";
     let commands: [&[&str]; 4] = [
         &["SETRANGE", "KEY", "1000000", "x"],
@@ -118,6 +122,7 @@ fn pipeline_of_short_requests_that_allocate_much_is_bounded() {
 
 #[test]
 fn eviction_of_small_keys_keeps_up_with_large_values() {
+    support::run_alone();
     let server = start("allkeys-lru", &["--maxmemory-eviction-tenacity", "0"]);
     let mut client = server.client();
     each(&mut client, 40_000, "redis.call('SET', 'small'..i, ('x'):rep(1000))");
@@ -131,6 +136,7 @@ fn eviction_of_small_keys_keeps_up_with_large_values() {
 
 #[test]
 fn replica_helps_when_the_thread_is_too_slow() {
+    support::run_alone();
     let primary = start("allkeys-random", &["--repl-diskless-sync-delay", "0"]);
     let slow = ["--active-defrag-cycle-min", "1", "--active-defrag-cycle-max", "1"];
     let replica = start("allkeys-random", &slow);

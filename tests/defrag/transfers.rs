@@ -2,7 +2,7 @@
 
 use support::{Client, TestCluster, TestServer, digest, eventually};
 
-use crate::{EAGER, each, info, ok, thin_strings};
+use crate::defrag::{EAGER, each, info, ok, thin_strings};
 
 /// Fills slot 3300 with every type, small and large, and leaves the memory fragmented.
 fn fill(client: &mut Client) {

@@ -4,8 +4,8 @@ use std::io;
 
 use support::Value;
 
-use crate::compare::{equal, rule};
-use crate::run::{Both, Shown};
+use crate::differential::compare::{equal, rule};
+use crate::differential::run::{Both, Shown};
 use support::script::Step;
 
 /// The key under which a payload is restored for inspection.

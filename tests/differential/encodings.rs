@@ -1,7 +1,7 @@
 //! Encoding thresholds and names, compared with Redis.
 
-use crate::metadata;
-use crate::pair::{Mode, Pair};
+use crate::differential::metadata;
+use crate::differential::pair::{Mode, Pair};
 use support::script::Step;
 
 /// A script that grows a value by one over a limit and asks for its encoding at each size.

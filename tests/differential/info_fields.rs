@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use support::{TestServer, eventually};
 
-use crate::pair::Pair;
+use crate::differential::pair::Pair;
 
 /// The lines of INFO: section, name and value.
 fn info_fields(server: &TestServer) -> Vec<(String, String, String)> {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use fastrand::Rng;
 use support::{Client, Value, encode};
 
-use crate::pair::Pair;
+use crate::differential::pair::Pair;
 use support::grammar;
 use support::script::Step;
 

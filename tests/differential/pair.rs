@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use support::{Kind, TestCluster, TestServer, start_oracle};
 
-use crate::coverage::Coverage;
-use crate::known::Known;
-use crate::run::Run;
+use crate::differential::coverage::Coverage;
+use crate::differential::known::Known;
+use crate::differential::run::Run;
 use support::script::Step;
 
 pub struct Pair {

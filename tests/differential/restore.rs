@@ -7,12 +7,11 @@ use fastrand::Rng;
 use redpoll::persist::rdb::dump::checksum;
 use support::{TestServer, Value, start_oracle};
 
-use crate::{DEFAULT_SECONDS, number_of};
+use crate::differential::number_of;
 
 const SEED: u64 = 1;
-/// The minimum number of payloads, and the maximum unless `REDPOLL_DIFF_SECONDS` is set.
-const PAYLOADS_MIN: u64 = 100;
-const PAYLOADS_MAX: u64 = 2000;
+/// The number of payloads. `REDPOLL_DIFF_SECONDS` adds more.
+const PAYLOADS: u64 = 2000;
 /// Version and checksum.
 const FOOTER_BYTES: usize = 10;
 /// The limit on the server's resident memory after all corrupted payloads.
@@ -46,12 +45,10 @@ fn damaged_payloads_do_no_harm() {
     let mut subject = TestServer::start(&[]);
     let payloads = payloads(&subject);
     let asked = number_of("REDPOLL_DIFF_SECONDS");
-    let limit = Duration::from_secs(asked.unwrap_or(DEFAULT_SECONDS) / 2);
     let first = number_of("REDPOLL_DIFF_SEED").unwrap_or(SEED);
-    let last = if asked.is_some() { u64::MAX } else { first + PAYLOADS_MAX };
-    let deadline = Instant::now() + limit;
+    let deadline = Instant::now() + Duration::from_secs(asked.unwrap_or(0) / 2);
     let (mut seed, mut judged) = (first, [0u64; 4]);
-    while seed < last && Instant::now() < deadline || seed < first + PAYLOADS_MIN {
+    while seed < first + PAYLOADS || Instant::now() < deadline {
         let mut rng = Rng::with_seed(seed);
         let payload = damaged(&mut rng, &payloads);
         let shown = || format!("REDPOLL_DIFF_SEED={seed}: RESTORE k 0 {}", payload.escape_ascii());

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use support::{Client, Value, until};
 
-use crate::compare::{self, equal, rule};
-use crate::coverage::Coverage;
-use crate::data;
-use crate::known::Known;
-use crate::pair::{Mode, Pair};
+use crate::differential::compare::{self, equal, rule};
+use crate::differential::coverage::Coverage;
+use crate::differential::data;
+use crate::differential::known::Known;
+use crate::differential::pair::{Mode, Pair};
 use support::script::{How, Step};
 
 /// The replies of the reference and the subject.

@@ -2,7 +2,7 @@
 
 use support::{Client, TestServer, encode, eventually};
 
-use crate::pair::Pair;
+use crate::differential::pair::Pair;
 
 /// The blocking commands, and the commands that another connection runs meanwhile.
 type Scenario = (&'static [&'static str], &'static [&'static str]);

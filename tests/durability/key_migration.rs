@@ -6,8 +6,8 @@ use std::process::Command;
 
 use support::{Client, Kind, TestServer, Value, encode, eventually};
 
-use crate::cluster::{Cluster, ask, info, member_directives, voter_directives};
-use crate::slot_transfer::add_shard;
+use crate::durability::cluster::{Cluster, ask, info, member_directives, voter_directives};
+use crate::durability::slot_transfer::add_shard;
 
 /// Keeps the cluster up on a loaded machine.
 const LONG_NODE_TIMEOUT: &[&str] = &["--cluster-node-timeout", "3000"];

@@ -2,8 +2,8 @@
 
 use support::{encode, eventually};
 
-use crate::Pair;
-use crate::cluster::{Cluster, ask, info};
+use crate::durability::Pair;
+use crate::durability::cluster::{Cluster, ask, info};
 
 #[test]
 fn deposed_or_isolated_primary_reports_no_state() {

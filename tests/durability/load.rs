@@ -31,7 +31,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// A client gives up on a reply after this time while faults are injected.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(700);
 /// The same without faults, and the time for which a command is then retried.
-const QUIET_TIMEOUT: Duration = Duration::from_secs(60);
+const QUIET_TIMEOUT: Duration = support::DEFAULT_TIMEOUT;
 const REDIRECTS_MAX: usize = 4;
 
 pub fn tag(number: usize) -> String {

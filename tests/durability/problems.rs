@@ -4,8 +4,8 @@ use std::process::Command;
 
 use support::{Kind, TestCluster, TestSentinel, TestServer, eventually};
 
-use crate::cluster::{Cluster, info, member_directives, voter_directives};
-use crate::groups::{eventually_ok, id, start, wait_for};
+use crate::durability::cluster::{Cluster, info, member_directives, voter_directives};
+use crate::durability::groups::{eventually_ok, id, start, wait_for};
 
 /// Waits until `cluster check` exits with `code` and prints `text`.
 fn wait_for_check(node: &TestServer, code: i32, text: &str) {

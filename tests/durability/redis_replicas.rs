@@ -14,7 +14,7 @@ fn start(kind: Kind, directives: &[String]) -> TestServer {
 
 /// A shard of these kinds whose first node is the primary; `None` if `REDPOLL_ORACLE` is `none`.
 fn shard(kinds: [Kind; 3]) -> Option<Cluster> {
-    if std::env::var("REDPOLL_ORACLE").is_ok_and(|value| value == "none") {
+    if !Kind::Redis.is_installed() {
         return None;
     }
     assert!(program_exists(&reference("server")), "redis-server is missing: run scripts/test");

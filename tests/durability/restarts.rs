@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::path::PathBuf;
 
-use support::{Kind, TestServer, eventually, run_to_end, start_oracle};
+use support::{Kind, TestServer, eventually, run_to_end};
 
 use super::cluster::{Cluster, ask, has_fsync_mark, info};
 
@@ -161,9 +161,8 @@ fn other_servers_load_the_files_of_a_member() {
     member.kill();
     let snapshot = fs::read(member.directory().join("dump.rdb")).expect("a snapshot");
     assert!(snapshot.windows(11).any(|name| name == b"redpoll-log"));
-    let has_reference = start_oracle(&[]).is_some();
     let kinds = [Kind::Redis, Kind::Redis88, Kind::Valkey91];
-    for kind in kinds.into_iter().filter(|kind| has_reference && kind.is_installed()) {
+    for kind in kinds.into_iter().filter(|kind| kind.is_installed()) {
         for appendonly in ["yes", "no"] {
             let mut other = TestServer::stopped(kind, &["--appendonly", appendonly]);
             let path = |directory: &std::path::Path, name| directory.join(name).into_os_string();

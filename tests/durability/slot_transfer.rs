@@ -4,7 +4,7 @@ use std::process::Command;
 
 use support::{Kind, TestServer, Value, eventually};
 
-use crate::cluster::{Cluster, ask, info, member_directives};
+use crate::durability::cluster::{Cluster, ask, info, member_directives};
 
 /// The hash tag of slot 0.
 const TAG: &str = "{06S}";

@@ -1,7 +1,7 @@
 //! Rolling upgrades from release 52ac145, and rollbacks to it, under load with the guarantee on.
 //! These are the steps of `docs/shards.md`.
 //!
-//! `REDPOLL_OLD_BIN` names that release's binary. Without it the tests are skipped.
+//! `REDPOLL_OLD_BIN` names that release's binary. `scripts/check --deep upgrade` builds it.
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
@@ -25,7 +25,7 @@ const PERSISTENCE: [&str; 4] = [
 fn old_binary() -> Option<String> {
     let path = std::env::var("REDPOLL_OLD_BIN").ok();
     if path.is_none() {
-        eprintln!("skipped: REDPOLL_OLD_BIN is not set");
+        support::skip("needs an earlier release: scripts/check --deep upgrade");
     }
     path
 }

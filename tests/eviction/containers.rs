@@ -4,7 +4,7 @@ use std::fs;
 
 use support::{Client, Kind, TestServer, eventually};
 
-use crate::{MIB, info_field};
+use crate::eviction::{MIB, info_field};
 
 /// Starts a server whose cgroup directory has one file.
 fn start(file: &str, text: &str, directives: &[&str]) -> TestServer {

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use support::{Client, DEFAULT_TIMEOUT, TestServer, call_pipelined, eventually};
 
-use crate::{MIB, info_field, used};
+use crate::eviction::{MIB, info_field, used};
 
 fn start(directives: &[&str]) -> TestServer {
     let usual = ["--maxmemory-policy", "allkeys-lru", "--worker-threads", "2"];

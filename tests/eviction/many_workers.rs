@@ -2,7 +2,7 @@
 
 use support::{Client, TestServer, call_pipelined, eventually};
 
-use crate::{MIB, info_field};
+use crate::eviction::{MIB, info_field};
 
 const WORKERS: usize = 96;
 
@@ -58,9 +58,9 @@ fn many_workers_share_the_slot_statistics_of_a_small_cluster_node() {
     eventually("the cluster is up", || clients[0].run("GET key").is_null());
     let keys: Vec<String> = (0..300).map(|number| number.to_string()).collect();
     let reads: Vec<_> = keys.iter().map(|key| vec![b"GET", key.as_bytes()]).collect();
-    let before = crate::used(&mut clients[0]);
+    let before = crate::eviction::used(&mut clients[0]);
     clients.iter_mut().for_each(|client| drop(call_pipelined(client, &reads)));
-    let grown = crate::used(&mut clients[0]).saturating_sub(before);
+    let grown = crate::eviction::used(&mut clients[0]).saturating_sub(before);
     assert!(grown < 5 * MIB, "{grown}");
     let slot = clients[0].run("CLUSTER KEYSLOT 7").int();
     let stats = clients[0].run(&format!("CLUSTER SLOT-STATS SLOTSRANGE {slot} {slot}")).items();

@@ -1,7 +1,6 @@
 //! The console: logins, what a user sees, where a password goes, and the page in a browser.
 
 use std::net::TcpListener;
-use std::path::PathBuf;
 use std::process::Command;
 
 use redpoll::tools::cluster::overview::model::{Level, Mode, Node, Overview};
@@ -10,7 +9,7 @@ use support::{
     program_exists, tls, wait_until_up,
 };
 
-use crate::http::{self, Reply};
+use crate::monitoring::http::{self, Reply};
 
 /// A cluster of primaries, followed by one replica of the first.
 pub fn cluster_with_replica(kind: Kind, primaries: usize) -> TestCluster {
@@ -278,12 +277,7 @@ fn sentinel_shows_the_primaries_that_it_monitors() {
 /// Runs `browser.cjs`, which has the steps.
 #[test]
 fn page_shows_logins_migrations_failovers_and_hostile_keys_in_chromium() {
-    if std::env::var("REDPOLL_CLIENTS").is_ok_and(|value| value == "none") {
-        return;
-    }
-    let test = std::env::current_exe().expect("the path of this test");
-    let default = test.ancestors().nth(3).expect("cargo's directories").join("test-tools");
-    let tools = std::env::var_os("REDPOLL_TEST_TOOLS").map_or(default, PathBuf::from);
+    let Some(tools) = support::client_libraries() else { return };
     let modules = tools.join("node_modules");
     assert!(
         modules.join("playwright-core").is_dir() && program_exists("chromium"),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::http::get;
+use crate::monitoring::http::get;
 
 /// The samples and the types of one scrape.
 #[derive(Debug, Default)]

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use support::{Client, TestCluster, TestServer, encode, eventually, until};
 
-use crate::exposition::Metrics;
-use crate::http::{enable, get, start};
+use crate::monitoring::exposition::Metrics;
+use crate::monitoring::http::{enable, get, start};
 
 /// The number of requests that took longer than `seconds`.
 fn slower_than(port: u16, seconds: &str) -> f64 {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use support::network::{HUB, rerun_in_namespaces};
 use support::{Client, TestServer, binary, eventually, free_port, run_to_end, tls};
 
-use crate::http::{Reply, basic, connect, enable, exchange, get, get_with, start};
+use crate::monitoring::http::{Reply, basic, connect, enable, exchange, get, get_with, start};
 
 fn status_for_host(port: u16, host: &str) -> u16 {
     let request = format!("GET /metrics HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
@@ -142,7 +142,7 @@ fn metrics_need_a_user_that_may_run_info() {
 
 #[test]
 fn protected_mode_leaves_other_machines_only_the_probes() {
-    if rerun_in_namespaces("port::protected_mode_leaves_other_machines_only_the_probes") {
+    if rerun_in_namespaces() {
         return;
     }
     let (server, port) = start(&["--bind", "127.0.0.1", HUB, "--http-metrics-auth", "no"]);
@@ -189,7 +189,9 @@ fn local_up_prints_the_address_of_the_metrics() {
         let (is_up, output) = local(&["up", "--masters", "1", "--replicas", "0", "--port", &first]);
         let is_printed = output.contains(&format!("http://127.0.0.1:{}/metrics\n", port + 20_000));
         let request = b"GET /readyz HTTP/1.0\r\n\r\n";
-        let reply = is_printed.then(|| crate::http::try_exchange(port + 20_000, request)).flatten();
+        let reply = is_printed
+            .then(|| crate::monitoring::http::try_exchange(port + 20_000, request))
+            .flatten();
         assert!(local(&["down", "--wipe"]).0 && is_up, "{output}");
         assert!(reply.is_some_and(|it| it.status == 200) || output.contains("no HTTP"), "{output}");
         is_printed

@@ -4,8 +4,8 @@ use std::fs;
 
 use support::{Program, TestServer, binary, encode, eventually, free_port};
 
-use crate::exposition::Metrics;
-use crate::http::{get, start, try_exchange};
+use crate::monitoring::exposition::Metrics;
+use crate::monitoring::http::{get, start, try_exchange};
 
 #[track_caller]
 fn await_readiness(port: u16, status: u16, text: &str) {

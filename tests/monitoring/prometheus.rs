@@ -10,8 +10,8 @@ use support::{
     until,
 };
 
-use crate::exposition::Metrics;
-use crate::http::{enable, get, start, try_exchange};
+use crate::monitoring::exposition::Metrics;
+use crate::monitoring::http::{enable, get, start, try_exchange};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const DASHBOARD: &str = "configs/grafana-dashboard.json";

@@ -12,7 +12,7 @@ use redpoll::tools::cluster::overview::model::{Level, Mode, Node, Overview, Shar
 use redpoll::tools::top::Screen;
 use support::{DEFAULT_TIMEOUT, Kind, TestCluster, TestServer, binary, eventually, tls};
 
-use crate::console::{address, cluster_with_replica, is_in_state, node, run};
+use crate::monitoring::console::{address, cluster_with_replica, is_in_state, node, run};
 
 /// A running `redpoll top --json`.
 struct Top {

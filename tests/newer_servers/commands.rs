@@ -3,7 +3,7 @@
 use fastrand::Rng;
 use support::{Client, Kind, TestServer, Value};
 
-use crate::{check, servers};
+use crate::newer_servers::{check, servers};
 
 #[test]
 fn increx_keeps_to_bounds_and_sets_expiry() {

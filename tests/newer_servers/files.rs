@@ -5,7 +5,7 @@ use std::path::Path;
 
 use support::{Client, Kind, Program, TestSentinel, TestServer, binary, eventually, free_port};
 
-use crate::check;
+use crate::newer_servers::check;
 
 const PEERS: [&str; 2] = ["redis88", "valkey91"];
 

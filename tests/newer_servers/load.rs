@@ -2,7 +2,7 @@
 
 use support::{Client, Kind, TestServer, Value, eventually};
 
-use crate::{check, servers};
+use crate::newer_servers::{check, servers};
 
 /// The sizes and command names in a command log, oldest first.
 fn logged(client: &mut Client, log: &str) -> Vec<(i64, String)> {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use support::{Kind, TestServer, Value};
 
-use crate::{check, servers, shown};
+use crate::newer_servers::{check, servers, shown};
 
 const BOTH: &[Kind] = &[Kind::Redis88, Kind::Valkey91];
 

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use redpoll::config::file::{Origin, Part, load};
 use support::{Client, Kind, Program, TestServer, Value, binary, eventually, free_port};
 
-use crate::{check, servers};
+use crate::newer_servers::{check, servers};
 
 /// The words that a peer accepts for a setting, taken from its error for an invalid one.
 fn legal_values(peer: &mut Client, name: &str, default: &str) -> Vec<String> {

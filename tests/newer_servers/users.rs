@@ -2,7 +2,7 @@
 
 use support::{Kind, TestServer, start_oracle};
 
-use crate::{check, servers};
+use crate::newer_servers::{check, servers};
 
 const DENIED: &str = "-NOPERM No permissions to access database";
 

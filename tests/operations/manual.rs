@@ -7,6 +7,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::{env, fs};
 
+use support::{Kind, may_unshare};
+
 /// Shell setup for every recipe. Error replies fail the recipe, and `redis-cli` waits until a
 /// server that was just started has loaded its data.
 const PRELUDE: &str = r#"
@@ -65,8 +67,8 @@ fn run(recipe: &str) -> Result<(), String> {
 
 #[test]
 fn every_recipe_of_the_manual_works_as_printed() {
-    if env::var("REDPOLL_ORACLE").is_ok_and(|is| is == "none") {
-        return; // there is neither redis-cli nor redis-server
+    if !Kind::Redis.is_installed() || !may_unshare("-rnpf") {
+        return;
     }
     let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operations.md");
     let manual = fs::read_to_string(manual).expect("the manual");

@@ -84,7 +84,7 @@ fn missing_directory_is_named_in_the_error() {
 #[test]
 fn systemd_accepts_the_unit_files() {
     if !program_exists("systemd-analyze") {
-        return;
+        return support::skip("systemd-analyze is not installed");
     }
     let directory = tempfile::tempdir().expect("a directory");
     for unit in ["redpoll.service", "redpoll-sentinel.service"] {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use support::{Client, StopOnDrop, TestServer, eventually, free_port};
 
-use crate::aof_dataset::{add, digest, files, fill, info, rewrite};
+use crate::persistence::aof_dataset::{add, digest, files, fill, info, rewrite};
 
 pub const ALWAYS: [&str; 6] =
     ["--appendonly", "yes", "--appendfsync", "always", "--enable-debug-command", "yes"];

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use support::{Kind, TestServer, eventually};
 
-use crate::aof_dataset::{add, digest, files, fill};
-use crate::aof_files::{ALWAYS, refusal};
+use crate::persistence::aof_dataset::{add, digest, files, fill};
+use crate::persistence::aof_files::{ALWAYS, refusal};
 
 /// A stopped server with a snapshot, and the digest of that.
 fn with_snapshot() -> (TestServer, String) {

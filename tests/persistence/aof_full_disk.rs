@@ -11,7 +11,7 @@ use std::time::Duration;
 use support::{Client, TestServer, Value, eventually, run_to_end};
 use tempfile::TempDir;
 
-use crate::aof_dataset::{digest, files, info, rewrite};
+use crate::persistence::aof_dataset::{digest, files, info, rewrite};
 
 /// Blocks of 512 bytes that a file may have.
 const LIMIT: &str = "trap '' XFSZ; ulimit -S -f 400; exec \"$@\"";
@@ -188,16 +188,13 @@ fn rewrite_on_a_full_disk_keeps_the_old_files() {
 struct SmallDisk(TempDir);
 
 impl SmallDisk {
-    /// `None` where mounting is not allowed.
-    fn mount() -> Option<SmallDisk> {
+    fn mount() -> SmallDisk {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = directory.path().to_str().expect("a path");
         let (mounted, output) =
             run_to_end("mount", &["-t", "tmpfs", "-o", "size=2m", "tmpfs", path]);
-        if !mounted {
-            println!("skipped: {output}");
-        }
-        mounted.then_some(SmallDisk(directory))
+        assert!(mounted, "{output}");
+        SmallDisk(directory)
     }
 
     /// Uses up all free space.
@@ -225,7 +222,7 @@ impl Drop for SmallDisk {
 }
 
 fn survives_a_full_file_system(fsync: &str) {
-    let Some(disk) = SmallDisk::mount() else { return };
+    let disk = SmallDisk::mount();
     let path = disk.0.path().to_str().expect("a path");
     let directives = ["--dir", path, "--appendonly", "yes", "--appendfsync", fsync];
     let mut server = TestServer::start(&directives);
@@ -274,6 +271,9 @@ fn survives_a_full_file_system(fsync: &str) {
 
 #[test]
 fn full_file_system_loses_no_acknowledged_write() {
+    if support::network::rerun_in_namespaces() {
+        return;
+    }
     survives_a_full_file_system("always");
     survives_a_full_file_system("everysec");
 }

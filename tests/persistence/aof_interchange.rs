@@ -5,7 +5,7 @@ use std::path::Path;
 
 use support::{Client, Kind, TestServer, eventually, is_usual_reference, run_to_end, start_oracle};
 
-use crate::aof_dataset::{add, digest, files, fill, info, rewrite};
+use crate::persistence::aof_dataset::{add, digest, files, fill, info, rewrite};
 
 const DEBUG: [&str; 4] = ["--appendonly", "yes", "--enable-debug-command", "yes"];
 

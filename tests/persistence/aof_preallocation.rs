@@ -5,8 +5,8 @@ use std::path::Path;
 
 use support::{TestServer, Value, eventually, run_to_end, start_oracle};
 
-use crate::aof_dataset::{add, digest, files, fill, info, rewrite};
-use crate::aof_files::{ALWAYS, last_file, refusal};
+use crate::persistence::aof_dataset::{add, digest, files, fill, info, rewrite};
+use crate::persistence::aof_files::{ALWAYS, last_file, refusal};
 
 /// The total size of the files, and the written size that INFO reports.
 fn sizes(server: &TestServer) -> (u64, u64) {

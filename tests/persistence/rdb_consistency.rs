@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use support::{Client, StopOnDrop, TestServer, eventually};
 
-use crate::aof_dataset::info;
+use crate::persistence::aof_dataset::info;
 
 const PAIRS: u64 = 3000;
 const WRITERS: u64 = 4;

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use support::{Kind, TestServer, eventually, free_port, run_to_end};
 
-use crate::aof_dataset::info;
+use crate::persistence::aof_dataset::info;
 
 const BUSY: &str = "ERR Background save already in progress";
 

@@ -2,11 +2,9 @@
 
 use std::fs;
 
-use support::{
-    Client, Kind, TestServer, eventually, has_command, reference, run_to_end, start_oracle,
-};
+use support::{Client, Kind, TestServer, eventually, reference, run_to_end, start_oracle};
 
-use crate::aof_dataset::{digest, fill};
+use crate::persistence::aof_dataset::{digest, fill};
 
 const DEBUG: [&str; 2] = ["--enable-debug-command", "yes"];
 
@@ -33,11 +31,8 @@ fn add_large(client: &mut Client) {
     client.run("SELECT 0");
 }
 
-/// A small and a large hash of which some fields expire, where the server has such.
+/// A small and a large hash of which some fields expire.
 fn add_timed(client: &mut Client) {
-    if !has_command(client, "HPEXPIREAT") {
-        return;
-    }
     client.run("HSET timed a 1 b 2 c 3");
     client.run("HPEXPIREAT timed 4102444800000 FIELDS 2 a c");
     for number in 0..600 {
@@ -56,16 +51,12 @@ fn times(client: &mut Client) -> String {
     format!("{small} {large}")
 }
 
-/// As [`transfer_snapshot`], with fields that expire: to a server that has such.
+/// As [`transfer_snapshot`], with fields that expire.
 fn transfer_snapshot_with_field_expiry(from: Kind, to: Kind) {
     let (Some(mut one), Some(mut other)) = (start(from, &[]), start(to, &[])) else { return };
-    let both = [&one, &other].iter().all(|server| has_command(&mut server.client(), "HPEXPIREAT"));
-    if !both {
-        return;
-    }
     let mut client = one.client();
     add_timed(&mut client);
-    let before = (times(&mut client), digest(&mut client));
+    let before = (times(&mut client), support::portable_digest(&mut client));
     assert!(client.run("SAVE").is_ok());
     one.stop();
     other.stop();
@@ -73,12 +64,13 @@ fn transfer_snapshot_with_field_expiry(from: Kind, to: Kind) {
     fs::copy(from, to).expect("a copy");
     other.restart();
     let mut client = other.client();
-    assert_eq!((times(&mut client), digest(&mut client)), before);
+    assert_eq!((times(&mut client), support::portable_digest(&mut client)), before);
 }
 
 #[test]
 fn expiring_fields_are_loaded() {
-    transfer_snapshot_with_field_expiry(Kind::Redis, Kind::Redpoll);
+    transfer_snapshot_with_field_expiry(Kind::Redis88, Kind::Redpoll);
+    transfer_snapshot_with_field_expiry(Kind::Redpoll, Kind::Redis88);
     transfer_snapshot_with_field_expiry(Kind::Redpoll, Kind::Redpoll);
 }
 

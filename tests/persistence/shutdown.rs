@@ -4,7 +4,7 @@ use std::fs;
 
 use support::{Client, TestServer, encode, eventually, run_to_end};
 
-use crate::aof_dataset::info;
+use crate::persistence::aof_dataset::info;
 
 const KEYS: i64 = 200;
 const REFUSED: &str = "ERR Errors trying to SHUTDOWN";

@@ -3,7 +3,7 @@
 use support::Kind::Redpoll;
 use support::{TestServer, eventually};
 
-use crate::nodes::{expect_ok, info, replicate_from, start, wait_until_in_sync};
+use crate::replication::nodes::{expect_ok, info, replicate_from, start, wait_until_in_sync};
 
 const REFUSAL: &str = "NOACK The write was applied on the primary, but not \
      acknowledged by min-replicas-to-ack replicas within min-replicas-ack-timeout";

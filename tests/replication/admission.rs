@@ -6,8 +6,10 @@ use std::time::Duration;
 use support::Kind::{Redis, Redpoll};
 use support::{Client, Kind, eventually, is_usual_reference, until};
 
-use crate::nodes::{expect_ok, info, replicate_from, start, wait_until_in_sync, wait_until_linked};
-use crate::proxy::Proxy;
+use crate::replication::nodes::{
+    expect_ok, info, replicate_from, start, wait_until_in_sync, wait_until_linked,
+};
+use crate::replication::proxy::Proxy;
 
 /// The replies of a replica of this kind in each replication state.
 fn answers(kind: Kind) -> Vec<String> {

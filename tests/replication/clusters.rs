@@ -8,7 +8,7 @@ use support::{
     nodes_seen_by, set_node_timeout, wait_until_up,
 };
 
-use crate::nodes::{info, wait_until_in_sync};
+use crate::replication::nodes::{info, wait_until_in_sync};
 
 /// A key of the first third of the slots.
 const KEY: &str = "b";

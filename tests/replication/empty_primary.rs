@@ -3,7 +3,7 @@
 use support::Kind::{Redis, Redpoll};
 use support::{Kind, TestCluster, TestServer, eventually, nodes_seen_by};
 
-use crate::nodes::{info, wait_until_in_sync};
+use crate::replication::nodes::{info, wait_until_in_sync};
 
 /// A key of the first half of the slots.
 const KEY: &str = "b";

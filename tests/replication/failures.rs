@@ -3,7 +3,9 @@
 use support::Kind::{Redis, Redpoll};
 use support::eventually;
 
-use crate::nodes::{expect_ok, info, number, replicate_from, start, wait_until_in_sync};
+use crate::replication::nodes::{
+    expect_ok, info, number, replicate_from, start, wait_until_in_sync,
+};
 
 #[test]
 fn failed_command_from_the_primary_is_counted_or_stops_the_replica() {

@@ -1,17 +1,15 @@
 //! Replication of hash field expiry, between servers that support it.
 
 use support::Kind::{Redis, Redpoll};
-use support::{Client, Kind, TestServer, eventually, has_command, is_usual_reference};
+use support::{Client, Kind, TestServer, eventually, is_usual_reference, portable_digest};
 
-use crate::nodes::{expect_equal, replicate_from, start, wait_until_in_sync};
-use crate::{PAIRS, Proxy};
+use crate::replication::Proxy;
+use crate::replication::nodes::{expect_equal, replicate_from, start, wait_until_in_sync};
 
-/// Pairs of servers that both know HPEXPIREAT: with redis-server 7.0 only our own.
-fn pairs() -> Vec<(Kind, Kind)> {
-    let knows_it = |kind| has_command(&mut start(kind, &[]).client(), "HPEXPIREAT");
-    let redis = knows_it(Kind::Redis);
-    let is_known = |kind| kind == Kind::Redpoll || redis;
-    PAIRS.into_iter().filter(|pair| is_known(pair.0) && is_known(pair.1)).collect()
+/// Pairs of primary and replica that both know HPEXPIREAT, which Redis 7.0 does not.
+fn pairs() -> impl Iterator<Item = (Kind, Kind)> {
+    let pairs = [(Redpoll, Redpoll), (Kind::Redis88, Redpoll), (Redpoll, Kind::Redis88)];
+    pairs.into_iter().filter(|pair| pair.0.is_installed() && pair.1.is_installed())
 }
 
 /// A small and a large hash; two fields of three expire in another century.
@@ -42,6 +40,14 @@ fn times(node: &TestServer, prefix: &str) -> String {
     format!("{small} {}", ask("large", &["f20", "f21", "f22", "f698", "f699"]))
 }
 
+#[track_caller]
+fn expect_same_fields(primary: &TestServer, replica: &TestServer) {
+    eventually("the replica has its primary's fields", || {
+        wait_until_in_sync(primary, &[replica]);
+        portable_digest(&mut primary.client()) == portable_digest(&mut replica.client())
+    });
+}
+
 #[test]
 fn field_expiry_is_replicated_by_full_sync_and_stream() {
     for (primary, replica) in pairs() {
@@ -52,19 +58,22 @@ fn field_expiry_is_replicated_by_full_sync_and_stream() {
             let mut client = primary.client();
             fill(&mut client, "copied:");
             replicate_from(&replica, proxy.port);
-            expect_equal(&primary, &[&replica]);
+            expect_same_fields(&primary, &replica);
             assert_eq!(times(&replica, "copied:"), times(&primary, "copied:"));
             proxy.cut();
             fill(&mut client, "streamed:");
             client.run("HPERSIST copied:small FIELDS 1 f1");
             client.run("HSETEX copied:small PX 1 FIELDS 1 f2 short");
             client.run("HEXPIRE copied:large 0 FIELDS 1 f698");
-            expect_equal(&primary, &[&replica]);
+            expect_same_fields(&primary, &replica);
             eventually("an expired field goes everywhere", || {
                 wait_until_in_sync(&primary, &[&replica]);
                 let len = |node: &TestServer| node.client().run("HLEN copied:small").int();
                 len(&primary) == 19 && len(&replica) == 19
             });
+            if primary.kind() == replica.kind() {
+                expect_equal(&primary, &[&replica]);
+            }
             for prefix in ["copied:", "streamed:"] {
                 assert_eq!(times(&replica, prefix), times(&primary, prefix));
             }
@@ -99,7 +108,7 @@ fn full_sync_uses_the_rdb_version_that_its_values_need() {
 #[test]
 fn replica_that_cannot_read_the_rdb_version_retries() {
     if !is_usual_reference() {
-        return;
+        return support::skip("the reference is not Redis 7.0");
     }
     let (primary, replica) = (start(Redpoll, &[]), start(Redis, &[]));
     let mut client = primary.client();
@@ -110,5 +119,5 @@ fn replica_that_cannot_read_the_rdb_version_retries() {
         replica.log().contains("Can't handle RDB format version 12")
     });
     client.run("HPERSIST h FIELDS 1 f1");
-    expect_equal(&primary, &[&replica]);
+    expect_same_fields(&primary, &replica);
 }

@@ -6,7 +6,9 @@ use std::time::Duration;
 use support::Kind::{Redis, Redpoll, Valkey91};
 use support::{Kind, StopOnDrop, TestServer, encode, eventually, until};
 
-use crate::nodes::{expect_equal, info, number, replicate_from, start, wait_until_in_sync};
+use crate::replication::nodes::{
+    expect_equal, info, number, replicate_from, start, wait_until_in_sync,
+};
 
 /// A primary that slows its writers at a lag of 4 MB, and for as long as a test needs.
 fn start_primary(directives: &[&str]) -> TestServer {

@@ -4,10 +4,10 @@
 use support::Kind::{Redis, Redpoll};
 use support::{Kind, TestServer, eventually};
 
-use crate::nodes::{
+use crate::replication::nodes::{
     expect_equal, expect_ok, fill, info, number, replicate_from, start, wait_until_in_sync,
 };
-use crate::proxy::Proxy;
+use crate::replication::proxy::Proxy;
 
 /// The bytes that pass before the proxy stalls: the handshake and the start of the snapshot.
 const PART: i64 = 3_000;

@@ -3,12 +3,12 @@
 use support::Kind::{Redis, Redpoll};
 use support::{Kind, TestServer, eventually, is_usual_reference};
 
-use crate::PAIRS;
-use crate::nodes::{
+use crate::replication::PAIRS;
+use crate::replication::nodes::{
     expect_equal, expect_ok, fill, info, number, replicate_from, start, wait_until_in_sync,
     wait_until_linked,
 };
-use crate::proxy::Proxy;
+use crate::replication::proxy::Proxy;
 
 /// A primary and its replica, in sync.
 fn pair(kinds: (Kind, Kind), of_primary: &[&str], of_replica: &[&str]) -> (TestServer, TestServer) {

@@ -3,7 +3,7 @@
 use support::Kind::{Redis, Redpoll};
 use support::eventually;
 
-use crate::nodes::{expect_ok, info, replicate_from, start, wait_until_in_sync};
+use crate::replication::nodes::{expect_ok, info, replicate_from, start, wait_until_in_sync};
 
 #[test]
 fn writable_replica_expires_its_local_keys_itself() {

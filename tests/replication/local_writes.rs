@@ -7,7 +7,7 @@ use std::time::Duration;
 use support::Kind::{Redis, Redpoll};
 use support::{Client, StopOnDrop, TestServer, digest, encode, eventually};
 
-use crate::nodes::{
+use crate::replication::nodes::{
     expect_equal, expect_ok, info, number, replicate_from, start, wait_until_in_sync,
     wait_until_linked,
 };

@@ -3,7 +3,7 @@
 use support::Kind::{Redis, Redpoll};
 use support::{Kind, TestCluster, TestServer, encode, eventually};
 
-use crate::nodes::{
+use crate::replication::nodes::{
     expect_equal, expect_ok, info, number, replicate_from, start, wait_until_in_sync,
 };
 

@@ -3,8 +3,10 @@
 use support::Kind::{Redis, Redpoll};
 use support::{TestCluster, TestServer, eventually, nodes_seen_by};
 
-use crate::PAIRS;
-use crate::nodes::{expect_equal, fill, info, number, replicate_from, start, wait_until_in_sync};
+use crate::replication::PAIRS;
+use crate::replication::nodes::{
+    expect_equal, fill, info, number, replicate_from, start, wait_until_in_sync,
+};
 
 fn save_and_end(node: &mut TestServer) {
     let save = support::encode(&["SHUTDOWN", "SAVE"]);

@@ -3,7 +3,7 @@
 use support::Kind::{Redis, Redis88, Redpoll, Valkey91};
 use support::{Client, Kind, TestServer, Value};
 
-use crate::nodes::{expect_equal, fill, replicate_from, start, wait_until_in_sync};
+use crate::replication::nodes::{expect_equal, fill, replicate_from, start, wait_until_in_sync};
 
 /// A primary and its replicas of the installed `kinds`.
 fn shard(kinds: &[Kind]) -> (TestServer, Vec<TestServer>) {

@@ -3,11 +3,11 @@
 use support::Kind::{Redis, Redpoll};
 use support::{TestServer, eventually};
 
-use crate::nodes::{
+use crate::replication::nodes::{
     expect_equal, expect_ok, fill, info, number, replicate_from, start, wait_until_in_sync,
     wait_until_linked, wait_until_online,
 };
-use crate::proxy::Proxy;
+use crate::replication::proxy::Proxy;
 
 #[test]
 fn promoted_replica_accepts_partial_resyncs() {

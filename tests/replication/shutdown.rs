@@ -3,7 +3,9 @@
 use support::Kind::{Redis, Redpoll};
 use support::{Client, Kind, TestServer, encode, eventually};
 
-use crate::nodes::{info, replicate_from, start, wait_until_in_sync, wait_until_linked};
+use crate::replication::nodes::{
+    info, replicate_from, start, wait_until_in_sync, wait_until_linked,
+};
 
 /// A primary with a paused replica that has missed the last write.
 fn behind(kind: Kind, directives: &[&str]) -> (TestServer, TestServer) {

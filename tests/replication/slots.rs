@@ -3,7 +3,7 @@
 use support::Kind::{Redis, Redpoll};
 use support::{TestCluster, TestServer, Value, eventually};
 
-use crate::nodes::{info, wait_until_in_sync};
+use crate::replication::nodes::{info, wait_until_in_sync};
 
 /// The slot of `{b}`, in the first half.
 const SLOT: u16 = 3300;

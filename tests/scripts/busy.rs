@@ -1,6 +1,6 @@
 use support::{TestServer, encode, eventually};
 
-use crate::{BUSY, ENDLESS, begin, begin_script, reply, show, start};
+use crate::scripts::{BUSY, ENDLESS, begin, begin_script, reply, show, start};
 
 const KILLED: &str = "-ERR Script killed by user with SCRIPT KILL...";
 const UNKILLABLE: &str = "-UNKILLABLE Sorry the script already executed write commands";

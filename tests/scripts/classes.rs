@@ -2,8 +2,8 @@
 
 use support::{Client, TestCluster, TestServer};
 
-use crate::gate::{begin_gated, begin_postponed, gated, info, open, start_patient};
-use crate::{reply, show};
+use crate::scripts::gate::{begin_gated, begin_postponed, gated, info, open, start_patient};
+use crate::scripts::{reply, show};
 
 const DEADLOCK: &str = "-ERR Script deadlock";
 

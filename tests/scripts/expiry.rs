@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use support::{encode, eventually, until};
 
-use crate::gate::{begin_gated, gated, info, open, start_patient};
-use crate::reply;
+use crate::scripts::gate::{begin_gated, gated, info, open, start_patient};
+use crate::scripts::reply;
 
 #[test]
 fn active_expiry_spares_keys_that_an_open_script_may_still_lock() {
@@ -20,7 +20,7 @@ fn active_expiry_spares_keys_that_an_open_script_may_still_lock() {
     caller.call(&["EVAL", &script, "0"]);
     let mut client = server.client();
     caller.send(&encode(&["EXEC"])).expect("sent");
-    eventually("the script is at its gate", || crate::gate::arrivals(&server) == 1);
+    eventually("the script is at its gate", || crate::scripts::gate::arrivals(&server) == 1);
     client.run("SET y 1 PX 1");
     assert!(!until(Duration::from_millis(500), || info(&server, "expired_keys") != "0"));
     let _gate = open(&server);

@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use support::{StopOnDrop, eventually};
 
-use crate::gate::{begin_gated, begin_postponed, gated, info, open, start_patient};
-use crate::{BUSY, ENDLESS, begin_script, reply, show, start};
+use crate::scripts::gate::{begin_gated, begin_postponed, gated, info, open, start_patient};
+use crate::scripts::{BUSY, ENDLESS, begin_script, reply, show, start};
 
 #[test]
 fn sort_copy_move_and_select_do_not_wait_for_a_script_on_other_keys() {

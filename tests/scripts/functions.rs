@@ -3,7 +3,7 @@ use std::process::Command;
 
 use support::{Client, Kind, TestServer, Value, eventually, start_oracle};
 
-use crate::{begin, reply, show, start};
+use crate::scripts::{begin, reply, show, start};
 
 const LIBRARY: &str = "#!lua name=lib
     redis.register_function('endless', function() while true do end end)

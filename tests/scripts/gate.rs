@@ -2,7 +2,7 @@
 
 use support::{Client, TestServer, eventually};
 
-use crate::begin;
+use crate::scripts::begin;
 
 /// Replaces `GATE` in a script by a loop that lasts until [`open`] is called. It accesses no key.
 pub fn gated(script: &str) -> String {

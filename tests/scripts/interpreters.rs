@@ -3,7 +3,7 @@
 
 use support::Client;
 
-use crate::{show, start};
+use crate::scripts::{show, start};
 
 fn eval(client: &mut Client, script: &str) -> String {
     show(&client.call(&["EVAL", script, "0"]))

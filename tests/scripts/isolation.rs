@@ -2,8 +2,10 @@
 
 use support::{encode, eventually};
 
-use crate::gate::{arrivals, begin_gated, begin_postponed, gated, info, open, start_patient};
-use crate::{begin, reply, show};
+use crate::scripts::gate::{
+    arrivals, begin_gated, begin_postponed, gated, info, open, start_patient,
+};
+use crate::scripts::{begin, reply, show};
 
 #[test]
 fn script_keeps_declared_and_late_slots_until_it_ends() {

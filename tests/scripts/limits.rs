@@ -2,7 +2,7 @@
 
 use support::{Client, TestServer, Value, eventually};
 
-use crate::{peak_bytes, show};
+use crate::scripts::{peak_bytes, show};
 
 /// What the cases share: a string of 1 MB, a list of it, and a tree of shared subtables.
 const PRELUDE: &str = "

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use fastrand::Rng;
 use support::{Client, StopOnDrop, TestServer, Value};
 
-use crate::show;
+use crate::scripts::show;
 
 const ACCOUNTS: usize = 6;
 const BALANCE: i64 = 1_000;
@@ -104,6 +104,7 @@ fn run(workers: &str, seed: u64) {
 
 #[test]
 fn long_scripts_are_atomic_under_concurrent_load() {
+    support::run_alone();
     run("1", 1);
     run("3", 100);
 }

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use support::{TestCluster, TestServer, eventually, until};
 
-use crate::gate::{arrivals, begin_gated, begin_postponed, gated, info, open, start_patient};
-use crate::{reply, show};
+use crate::scripts::gate::{
+    arrivals, begin_gated, begin_postponed, gated, info, open, start_patient,
+};
+use crate::scripts::{reply, show};
 
 const FILL: &str = "for i = 1, 300 do redis.call('set', 'key:' .. i, 'old') end";
 /// A snapshot of the keys of [`FILL`] takes five minutes, unless the delay is removed.
@@ -107,7 +109,8 @@ fn demotion_kills_readers_and_awaits_writers() {
     let mut reader = begin_gated(&server, &["EVAL", &gated("GATE"), "1", "read"]);
     let script = gated("redis.call('incr', KEYS[1]) GATE return redis.call('incr', 'late')");
     let mut writer = begin_gated(&server, &["EVAL", &script, "1", "written"]);
-    let _operator = crate::begin(&server, &["REPLICAOF", "127.0.0.1", &other.port().to_string()]);
+    let _operator =
+        crate::scripts::begin(&server, &["REPLICAOF", "127.0.0.1", &other.port().to_string()]);
     assert!(reply(&mut reader).starts_with("-ERR Script killed"));
     assert_eq!(info(&server, "role"), "master");
     let _gate = open(&server);

@@ -2,7 +2,7 @@
 
 use support::{Client, TestServer, Value, eventually};
 
-use crate::show;
+use crate::scripts::show;
 
 /// A library that keeps 3 MB and counts its calls.
 const LARGE: &str = "#!lua name=large

@@ -2,8 +2,8 @@
 
 use support::{encode, eventually};
 
-use crate::gate::{begin_gated, begin_postponed, gated, info, open, start_patient};
-use crate::reply;
+use crate::scripts::gate::{begin_gated, begin_postponed, gated, info, open, start_patient};
+use crate::scripts::reply;
 
 const TRANSFER: &str = "redis.call('decrby', KEYS[1], 50) GATE redis.call('incrby', 'b', 50)";
 

@@ -4,8 +4,10 @@ use std::net::TcpListener;
 
 use support::{Client, TestServer, encode, eventually};
 
-use crate::gate::{arrivals, begin_gated, begin_postponed, gated, info, open, start_patient};
-use crate::{begin, reply, show, start};
+use crate::scripts::gate::{
+    arrivals, begin_gated, begin_postponed, gated, info, open, start_patient,
+};
+use crate::scripts::{begin, reply, show, start};
 
 #[test]
 fn long_script_with_undeclared_keys_runs_and_is_logged_once() {
@@ -229,7 +231,7 @@ fn script_that_resumes_coroutines_in_a_loop_can_be_killed() {
     let server = start("1", &[]);
     let script = "while true do
         coroutine.resume(coroutine.create(function() while true do end end)) end";
-    let mut caller = crate::begin_script(&server, &["EVAL", script, "1", "mine"], "mine");
+    let mut caller = crate::scripts::begin_script(&server, &["EVAL", script, "1", "mine"], "mine");
     assert_eq!(show(&server.client().run("SCRIPT KILL")), "+OK");
     assert!(reply(&mut caller).starts_with("-ERR Script killed"));
 }
@@ -238,10 +240,10 @@ fn script_that_resumes_coroutines_in_a_loop_can_be_killed() {
 fn operator_s_commands_are_answered_during_an_endless_script_that_has_written() {
     let mut server = start("1", &[]);
     let script = "redis.call('set', KEYS[1], 1) while true do end";
-    let _caller = crate::begin_script(&server, &["EVAL", script, "1", "mine"], "mine");
+    let _caller = crate::scripts::begin_script(&server, &["EVAL", script, "1", "mine"], "mine");
     let mut client = server.client();
     for line in ["SAVE", "REPLICAOF NO ONE", "WATCH mine", "CLIENT PAUSE 10 WRITE"] {
-        assert_eq!(show(&client.run(line)), crate::BUSY, "{line}");
+        assert_eq!(show(&client.run(line)), crate::scripts::BUSY, "{line}");
     }
     assert!(client.run("CLIENT KILL TYPE normal").int() >= 1);
     assert!(client.run("CONFIG SET appendonly yes").is_ok());

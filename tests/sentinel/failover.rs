@@ -2,7 +2,7 @@
 
 use support::{Client, Kind, TestSentinel, TestServer, eventually};
 
-use crate::group::{Group, has_reference, is_replica_of};
+use crate::sentinel::group::{Group, is_replica_of};
 
 #[test]
 fn killed_primary_is_replaced_and_returns_as_a_replica() {
@@ -29,7 +29,7 @@ fn killed_primary_is_replaced_and_returns_as_a_replica() {
 /// servers are of either kind.
 #[test]
 fn sentinels_of_both_kinds_lead_and_vote_in_one_quorum() {
-    if !has_reference() {
+    if !Kind::Redis.is_installed() {
         return;
     }
     let (ours, theirs) = (Kind::Redpoll, Kind::Redis);

@@ -1,8 +1,6 @@
 //! A group of servers and the sentinels that watch it, as processes.
 
-use support::{
-    Client, Kind, TestSentinel, TestServer, Value, eventually, program_exists, reference,
-};
+use support::{Client, Kind, TestSentinel, TestServer, Value, eventually};
 
 /// A primary with two replicas, and their sentinels.
 pub struct Group {
@@ -98,9 +96,4 @@ pub fn is_replica_of(port: u16, primary: u16) -> bool {
         let role = role.items();
         role[0].text() == "slave" && role[2].int() == i64::from(primary)
     })
-}
-
-pub fn has_reference() -> bool {
-    let is_wanted = std::env::var("REDPOLL_ORACLE").is_ok_and(|value| value == "none");
-    !is_wanted && program_exists(&reference("server"))
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use support::{Client, Kind, StopOnDrop, TestServer, eventually, until};
 
-use crate::group::{Group, takes_writes};
+use crate::sentinel::group::{Group, takes_writes};
 
 const WRITERS: usize = 3;
 const GUARANTEE: [&str; 6] = [
@@ -208,7 +208,7 @@ fn operator_forces_a_failover_after_data_loss() {
 /// redis-sentinel could promote any replica, so the guarantee is off and INFO shows that.
 #[test]
 fn redis_sentinel_in_the_quorum_suspends_the_guarantee() {
-    if !crate::group::has_reference() {
+    if !Kind::Redis.is_installed() {
         return;
     }
     let mut group =

@@ -2,14 +2,14 @@
 
 use support::{Kind, TestSentinel, TestServer, eventually};
 
-use crate::group::{has_reference, takes_writes};
+use crate::sentinel::group::takes_writes;
 
 const GROUPS: usize = 10;
 
 /// `failover-timeout` has its default, so a group that waits for it fails the test.
 #[test]
 fn primaries_that_die_together_are_replaced_in_a_mixed_quorum() {
-    let other = if has_reference() { Kind::Redis } else { Kind::Redpoll };
+    let other = if Kind::Redis.is_installed() { Kind::Redis } else { Kind::Redpoll };
     let start = |_| {
         let primary = TestServer::start(&["--repl-diskless-sync-delay", "0"]);
         let replica = TestServer::start(&["--replicaof", "127.0.0.1", &primary.port().to_string()]);

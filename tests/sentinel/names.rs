@@ -8,7 +8,7 @@ use support::{Kind, TestSentinel, TestServer, eventually};
 
 #[test]
 fn a_primary_that_moves_is_found_by_its_name() {
-    if rerun_in_namespaces("names::a_primary_that_moves_is_found_by_its_name") {
+    if rerun_in_namespaces() {
         return;
     }
     let mount = |args: &[&str]| {

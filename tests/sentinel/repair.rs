@@ -2,7 +2,7 @@
 
 use support::{Kind, TestSentinel, TestServer, eventually, free_port};
 
-use crate::group::{is_replica_of, takes_writes};
+use crate::sentinel::group::{is_replica_of, takes_writes};
 
 /// A primary, its replica, and a sentinel that knows both and repairs after a second.
 fn start(more: &str) -> (TestServer, TestServer, TestSentinel) {

@@ -5,8 +5,6 @@ use std::os::unix::fs::PermissionsExt;
 
 use support::{Client, Kind, TestSentinel, TestServer, eventually};
 
-use crate::group::has_reference;
-
 /// Commands in the order in which they are sent. Each reply depends on the earlier commands.
 const QUESTIONS: &[&str] = &[
     "SENTINEL",
@@ -65,7 +63,7 @@ const QUESTIONS: &[&str] = &[
 
 #[test]
 fn replies_match_redis_sentinel_in_both_protocols() {
-    if !has_reference() {
+    if !Kind::Redis.is_installed() {
         return;
     }
     // No server listens on port 0, so the two sentinels cannot discover each other.

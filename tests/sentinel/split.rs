@@ -120,7 +120,7 @@ fn split(number: u8, kind: Kind, settings: &[&str], apart: Duration) -> Outcome 
 
 #[test]
 fn partitioned_primary_loses_no_acknowledged_write() {
-    if rerun_in_namespaces("split::partitioned_primary_loses_no_acknowledged_write") {
+    if rerun_in_namespaces() {
         return;
     }
     let promise = ["--min-replicas-to-ack", "1", "--min-replicas-ack-timeout", "200"];

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use support::{Kind, TestServer, eventually};
 
-use crate::group::{Group, has_reference, takes_writes};
+use crate::sentinel::group::{Group, takes_writes};
 
 /// The time from the kill to the first acknowledged write, with redpoll servers.
 fn round(sentinels: Kind) -> Duration {
@@ -23,7 +23,11 @@ fn round(sentinels: Kind) -> Duration {
 fn replica_accepts_writes_soon_after_the_primary_is_killed() {
     let rounds =
         std::env::var("REDPOLL_TAKEOVER_ROUNDS").map_or(1, |text| text.parse().expect("a number"));
-    let kinds = if has_reference() { &[Kind::Redpoll, Kind::Redis][..] } else { &[Kind::Redpoll] };
+    let kinds = if Kind::Redis.is_installed() {
+        &[Kind::Redpoll, Kind::Redis][..]
+    } else {
+        &[Kind::Redpoll]
+    };
     let mut times = vec![Vec::new(); kinds.len()];
     for _ in 0..rounds {
         for (times, kind) in times.iter_mut().zip(kinds) {

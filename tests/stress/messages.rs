@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use support::Value;
 
-use crate::{Run, pipeline, run};
+use crate::stress::{Run, pipeline, run};
 
 const PUBLISHERS: u64 = 2;
 const LISTENERS: u64 = 3;
@@ -103,6 +103,7 @@ fn come_and_go(run: &Run, actor: u64) {
 
 #[test]
 fn messages_arrive_in_order_and_only_while_subscribed() {
+    support::run_alone();
     run(|run| {
         let ready = std::sync::Barrier::new(LISTENERS as usize + 1);
         std::thread::scope(|scope| {

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use support::{Client, StopOnDrop};
 
-use crate::{Run, pipeline, run};
+use crate::stress::{Run, pipeline, run};
 
 const PRODUCERS: u64 = 3;
 const CONSUMERS: u64 = 4;
@@ -112,6 +112,7 @@ fn assert_in_order(popped: &[String]) {
 
 #[test]
 fn every_element_is_popped_once_and_in_order() {
+    support::run_alone();
     run(|run| {
         let (mut pushed, mut popped) = (Vec::new(), Vec::new());
         std::thread::scope(|scope| {

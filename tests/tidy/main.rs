@@ -4,8 +4,8 @@
 //! Works on text: comments and literals are blanked first, so a rule never fires on prose. Every
 //! rule has a test below that feeds it a violation.
 
-mod bench;
 mod docs;
+mod scripts;
 mod source;
 mod stale_rules;
 mod terms;
@@ -382,7 +382,7 @@ fn files_under(directory: &Path) -> Vec<PathBuf> {
 }
 
 fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("tests/tidy")
 }
 
 /// The paths of the project's sources and pages, relative to the repository's root.
@@ -475,7 +475,7 @@ fn banned_calls_are_found_in_code_only() {
     assert_eq!(broken("unsafe { f() }"), ["unsafe"]);
     assert_eq!(rules_broken("src/keyspace/entry/mod.rs", "unsafe { f() }"), [""; 0]);
     assert_eq!(rules_broken("src/engine/clock.rs", "Instant::now()"), [""; 0]);
-    assert_eq!(rules_broken("tests/cluster/main.rs", "thread::sleep(x)"), ["sleep"]);
+    assert_eq!(rules_broken("tests/cluster/mod.rs", "thread::sleep(x)"), ["sleep"]);
     assert_eq!(rules_broken("tests/support/src/wait.rs", "thread::sleep(x)"), [""; 0]);
 }
 
@@ -484,7 +484,7 @@ fn sockets_outside_the_transport_are_found() {
     let broken = |path| rules_broken(path, "use tokio::net::{TcpSocket, UnixListener};");
     assert_eq!(broken("src/server/migrate_client.rs"), ["socket", "socket"]);
     assert_eq!(broken("src/server/net/dial.rs"), [""; 0]);
-    assert_eq!(broken("tests/config/main.rs"), [""; 0]);
+    assert_eq!(broken("tests/config/mod.rs"), [""; 0]);
     let in_test = "#[cfg(test)]\nmod tests {\n    use std::net::TcpListener;\n}";
     assert_eq!(rules_broken("src/server/migrate_client.rs", in_test), [""; 0]);
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use support::{Client, TestServer, eventually, tls};
 
-use crate::{expect_ok, info, start_with_both_ports};
+use crate::tls::{expect_ok, info, start_with_both_ports};
 
 fn plain_client(port: u16) -> Client {
     Client::try_connect_with(SocketAddr::from(([127, 0, 0, 1], port)), None).expect("connected")

@@ -9,7 +9,7 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use support::{Kind, eventually, is_usual_reference};
 
-use crate::pki::{CA, EXPIRED, FUTURE, LEAF, Pki, cli, connect, provider, tool};
+use crate::tls::pki::{CA, EXPIRED, FUTURE, LEAF, Pki, cli, connect, provider, tool};
 
 /// A leaf with these extensions is verified by the fallback verifier, as is one without any.
 const CA_LEAF: &str = "basicConstraints=CA:TRUE";

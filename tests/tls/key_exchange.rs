@@ -13,8 +13,8 @@ use rustls::{
 };
 use support::Kind;
 
-use crate::expect_ok;
-use crate::pki::{LEAF, Pki, provider};
+use crate::tls::expect_ok;
+use crate::tls::pki::{LEAF, Pki, provider};
 
 fn provider_with(groups: &[&'static dyn SupportedKxGroup]) -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider { kx_groups: groups.to_vec(), ..(*provider()).clone() })

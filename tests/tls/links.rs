@@ -2,7 +2,7 @@
 
 use support::{Client, Kind, TestCluster, TestServer, eventually, tls};
 
-use crate::{expect_ok, info, kinds, start_tls_only, start_with_both_ports};
+use crate::tls::{expect_ok, info, kinds, start_tls_only, start_with_both_ports};
 
 const AT_ONCE: [&str; 4] = ["--repl-diskless-sync-delay", "0", "--rdbcompression", "no"];
 

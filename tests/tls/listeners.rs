@@ -4,7 +4,7 @@ use std::net::TcpListener;
 
 use support::{Client, Kind, TestServer, eventually, tls};
 
-use crate::{expect_ok, info, start_tls_only, start_with_both_ports};
+use crate::tls::{expect_ok, info, start_tls_only, start_with_both_ports};
 
 #[test]
 fn tls_port_opens_moves_and_replaces_the_plain_port_at_run_time() {
@@ -61,7 +61,7 @@ fn maxclients_is_reported_inside_tls() {
 
 #[test]
 fn protected_mode_is_reported_inside_tls() {
-    if support::network::rerun_in_namespaces("listeners::protected_mode_is_reported_inside_tls") {
+    if support::network::rerun_in_namespaces() {
         return;
     }
     // This address of the test's own namespace is not a loopback address.

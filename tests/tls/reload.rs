@@ -8,8 +8,8 @@ use rustls::pki_types::pem::PemObject;
 use rustls::version::TLS13;
 use support::{Kind, TestSentinel, Value, encode, eventually, run_to_end, tls};
 
-use crate::info;
-use crate::pki::{CA, EXPIRED, LEAF, Pki, connect};
+use crate::tls::info;
+use crate::tls::pki::{CA, EXPIRED, LEAF, Pki, connect};
 
 const REFUSED: &str = "Unable to update TLS configuration. Check server logs.";
 

@@ -2,7 +2,7 @@
 
 use support::{Client, Kind, TestSentinel, TestServer, eventually, tls};
 
-use crate::{expect_ok, info, kinds, start_with_both_ports};
+use crate::tls::{expect_ok, info, kinds, start_with_both_ports};
 
 fn field(sentinel: &TestSentinel, group: &str, name: &str) -> String {
     let reply = sentinel.client().run(&format!("SENTINEL MASTER {group}"));

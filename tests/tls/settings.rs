@@ -6,8 +6,8 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, HandshakeKind, SupportedProtocolVersion};
 use support::{Kind, TestServer, binary, eventually, free_port, run_to_end};
 
-use crate::info;
-use crate::pki::{LEAF, Pki, connect, provider};
+use crate::tls::info;
+use crate::tls::pki::{LEAF, Pki, connect, provider};
 
 /// A server that asks for no certificate, and its TLS port.
 fn start() -> (Pki, TestServer, u16) {

@@ -7,8 +7,8 @@ use std::process::{Command, Stdio};
 
 use support::{Kind, TestServer, free_port, run_to_end};
 
-use crate::expect_ok;
-use crate::pki::{LEAF, Pki, cli, tool};
+use crate::tls::expect_ok;
+use crate::tls::pki::{LEAF, Pki, cli, tool};
 
 const CLUSTER: &str = "--cluster-enabled yes";
 

@@ -3,7 +3,7 @@
 use rustls::version::{TLS12, TLS13};
 use support::{Client, Kind, Value, encode, eventually, tls};
 
-use crate::{info, start_tls_only};
+use crate::tls::{info, start_tls_only};
 
 #[test]
 fn slow_reader_receives_100_mb_without_a_second_copy_on_the_server() {

@@ -4,8 +4,8 @@ use rustls::HandshakeKind;
 use rustls::version::TLS13;
 use support::{Kind, eventually};
 
-use crate::pki::{LEAF, Pki, connect};
-use crate::{expect_ok, info};
+use crate::tls::pki::{LEAF, Pki, connect};
+use crate::tls::{expect_ok, info};
 
 #[test]
 fn certificate_names_the_user() {

@@ -9,8 +9,8 @@ use support::{TestCluster, TestServer, redis_cli};
 use tempfile::TempDir;
 
 use super::{fill, keys, on_all, restored, text};
-use crate::workload::{ClusterClient, migrate_keys, ok, open_slot};
-use crate::{done, has_redis, run};
+use crate::cluster_tool::workload::{ClusterClient, migrate_keys, ok, open_slot};
+use crate::cluster_tool::{done, run};
 
 /// A cluster with 20 keys, its first node's address, and an empty directory.
 fn filled() -> (TestCluster, String, TempDir) {
@@ -97,7 +97,7 @@ fn one_database_of_a_snapshot_is_restored() {
 
 #[test]
 fn a_backup_of_redis_cli_is_restored() {
-    if !has_redis() {
+    if !support::Kind::Redis.is_installed() {
         return;
     }
     let (cluster, node, directory) = filled();

@@ -12,7 +12,7 @@ use std::process::{Child, Stdio};
 use support::{Kind, TestCluster, TestServer, call_pipelined};
 use tempfile::TempDir;
 
-use crate::{Run, address, command, done, has_redis};
+use crate::cluster_tool::{Run, address, command, done};
 
 /// Runs a command on every node; the owner of its key accepts it.
 fn on_all(cluster: &TestCluster, command: &[&str]) {
@@ -30,7 +30,7 @@ fn text(path: &Path) -> &str {
 
 /// Those of the kinds that can be started here.
 fn installed<const N: usize>(kinds: [Kind; N]) -> impl Iterator<Item = Kind> {
-    kinds.into_iter().filter(|kind| *kind == Kind::Redpoll || has_redis() && kind.is_installed())
+    kinds.into_iter().filter(|kind| kind.is_installed())
 }
 
 /// Sets the keys `{prefix}0`, `{prefix}1`, ... on a server that owns all of them.

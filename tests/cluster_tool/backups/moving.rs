@@ -4,8 +4,8 @@ use support::Kind::{Redis, Redis88, Redpoll, Valkey91};
 use support::{TestCluster, eventually};
 
 use super::{Background, backup_of, fill, installed, restored, text};
-use crate::workload::{ClusterClient, close_slot, id, migrate_keys, ok, open_slot};
-use crate::{address, run};
+use crate::cluster_tool::workload::{ClusterClient, close_slot, id, migrate_keys, ok, open_slot};
+use crate::cluster_tool::{address, run};
 
 /// The slot of the tag `{b}`, which the first of two nodes owns.
 const SLOT: u16 = 3300;

@@ -9,9 +9,9 @@ use support::Kind::{self, Redis, Redis88, Redpoll, Valkey91};
 use support::{TestCluster, until};
 
 use super::{Background, backup_of, fill, installed, text};
-use crate::workload::Disturbance::{self, AtomicMove, Crash, Failover, KeyByKeyMove};
-use crate::workload::{Shards, Writers, ok};
-use crate::{address, done, run};
+use crate::cluster_tool::workload::Disturbance::{self, AtomicMove, Crash, Failover, KeyByKeyMove};
+use crate::cluster_tool::workload::{Shards, Writers, ok};
+use crate::cluster_tool::{address, done, run};
 
 /// `None` kills the tool.
 const EVENTS: [Option<Disturbance>; 5] =

@@ -6,8 +6,8 @@ use support::{TestCluster, TestServer, eventually};
 use tempfile::TempDir;
 
 use super::{Background, backup_of, fill, installed, keys, text};
-use crate::workload::{ClusterClient, Shards, ok};
-use crate::{Run, address, done, run};
+use crate::cluster_tool::workload::{ClusterClient, Shards, ok};
+use crate::cluster_tool::{Run, address, done, run};
 
 /// More than one batch of the key writer.
 const KEYS: usize = 5000;

@@ -5,8 +5,8 @@ use support::Kind::{Redis, Redis88, Redpoll, Valkey91};
 use support::{Contents, TestCluster, TestServer, contents, differences, eventually};
 
 use super::{backup_of, fill, installed, text};
-use crate::workload::{ClusterClient, id, migrate_keys, ok, open_slot};
-use crate::{address, done, run};
+use crate::cluster_tool::workload::{ClusterClient, id, migrate_keys, ok, open_slot};
+use crate::cluster_tool::{address, done, run};
 
 const LIMITS: &str = "CONFIG SET proto-max-bulk-len 1mb client-query-buffer-limit 1mb";
 

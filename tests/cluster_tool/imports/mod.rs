@@ -12,11 +12,11 @@ use std::process::{Child, Command};
 use support::{Client, Kind, TestCluster, TestServer, Value, eventually};
 use tempfile::NamedTempFile;
 
-use crate::{address, command, has_redis};
+use crate::cluster_tool::{address, command};
 
 /// Redis where it is installed, as most sources are.
 fn source_kind() -> Kind {
-    if has_redis() { Kind::Redis } else { Kind::Redpoll }
+    if Kind::Redis.is_installed() { Kind::Redis } else { Kind::Redpoll }
 }
 
 /// A server that has run these commands, and a target of two primaries.

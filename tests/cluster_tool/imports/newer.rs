@@ -10,7 +10,7 @@ use support::{Contents, Kind, StopOnDrop, TestCluster, TestServer, Value};
 use support::{differences, eventually};
 
 use super::{Import, ask, call, run_all};
-use crate::address;
+use crate::cluster_tool::address;
 
 const LIBRARY: &str = "#!lua name=mine\nredis.register_function('f', function() return 7 end)";
 

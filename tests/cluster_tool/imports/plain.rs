@@ -5,7 +5,7 @@ use std::fs;
 use support::{TestCluster, Value, eventually};
 
 use super::{Import, ask, run_all, setup, source_kind};
-use crate::{address, done, run};
+use crate::cluster_tool::{address, done, run};
 
 #[test]
 fn replace_deletes_extra_keys_only_on_request() {
@@ -156,13 +156,14 @@ fn an_empty_database_empties_the_cluster_only_after_a_question() {
 
 #[test]
 fn keys_outside_the_slots_of_their_node_are_reported() {
-    if !crate::has_redis() {
+    if !support::Kind::Redis.is_installed() {
         return;
     }
     let (source, cluster) = (TestCluster::of(&[source_kind(); 2]), TestCluster::start(1));
     // The key "b" is in slot 3300, which the first node owns.
     let [owner, other] = &source.nodes[..] else { panic!("two nodes") };
-    let importing = format!("CLUSTER SETSLOT 3300 IMPORTING {}", crate::workload::id(owner));
+    let importing =
+        format!("CLUSTER SETSLOT 3300 IMPORTING {}", crate::cluster_tool::workload::id(owner));
     run_all(other, &[&importing, "ASKING", "SET b 1", "CLUSTER SETSLOT 3300 STABLE"]);
     let output = Import::start(&cluster.nodes[0], owner, &[]).ends_with(0);
     assert!(output.contains(r#"does not own their slot: "b""#), "{output}");

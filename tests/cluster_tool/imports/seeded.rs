@@ -9,8 +9,8 @@ use support::Kind::{self, Redis, Redis88, Redpoll, Valkey91};
 use support::{TestServer, eventually, until};
 
 use super::{Import, run_all, source_kind};
-use crate::workload::Disturbance::{self, AtomicMove, Crash, Failover, KeyByKeyMove};
-use crate::workload::{ClusterClient, Shards, Writers};
+use crate::cluster_tool::workload::Disturbance::{self, AtomicMove, Crash, Failover, KeyByKeyMove};
+use crate::cluster_tool::workload::{ClusterClient, Shards, Writers};
 
 const DISTURBANCES: [Disturbance; 4] = [AtomicMove, KeyByKeyMove, Failover, Crash];
 

@@ -9,9 +9,9 @@ use std::time::Instant;
 use support::script::{Generator, How};
 use support::{Value, grammar};
 
-use crate::compare::{equal, rule};
-use crate::metadata;
-use crate::pair::Pair;
+use crate::differential::compare::{equal, rule};
+use crate::differential::metadata;
+use crate::differential::pair::Pair;
 use redpoll::base::tokens;
 
 /// The lines of a file without blank lines and comments.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use support::{Client, TestServer, Value, encode, until};
 
-use crate::pair::Pair;
+use crate::differential::pair::Pair;
 
 const SCENARIOS: &[(&str, &str)] = &[
     ("transactions", include_str!("transactions.txt")),

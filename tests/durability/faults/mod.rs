@@ -31,7 +31,7 @@ use super::variable;
 /// The keys of this many rounds are kept, and verified after each round.
 const KEPT_ROUNDS: usize = 3;
 /// A shard that can recover does so within this time of the last fault, even on a busy machine.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = support::DEFAULT_TIMEOUT;
 /// The time to wait for a shard that may be unable to recover.
 const UNCERTAIN_RECOVERY_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -206,7 +206,8 @@ fn round(site: &mut Site, plan: &Plan, verifier: &Verifier, name: &str) -> Optio
 
 #[test]
 fn no_acknowledged_write_is_lost_under_random_faults() {
-    if rerun_in_namespaces("faults::no_acknowledged_write_is_lost_under_random_faults") {
+    support::run_alone();
+    if rerun_in_namespaces() {
         return;
     }
     let lasts = Duration::from_secs(variable("REDPOLL_FAULT_SECONDS", 30));

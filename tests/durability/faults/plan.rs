@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use fastrand::Rng;
 
-use crate::cluster::NODE_TIMEOUT;
-use crate::load::TAGS;
+use crate::durability::cluster::NODE_TIMEOUT;
+use crate::durability::load::TAGS;
 
 /// How the nodes keep their data in a round.
 #[derive(Clone, Copy, Debug, PartialEq)]

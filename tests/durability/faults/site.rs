@@ -9,7 +9,7 @@ use support::network::Machine;
 use support::{DEFAULT_TIMEOUT, Kind, TestServer, binary, eventually, run_to_end, until};
 
 use super::plan::Persistence;
-use crate::cluster::{NODE_TIMEOUT, has_fsync_mark, info};
+use crate::durability::cluster::{NODE_TIMEOUT, has_fsync_mark, info};
 
 /// The slots of each shard at the start. Two shards have three nodes, and one has two.
 const SLOTS: [&str; 3] = ["0 5460", "5461 10922", "10923 16383"];
@@ -209,7 +209,7 @@ impl Site {
             |node: &usize| self.nodes[*node].server.client().run("DEBUG DIGEST").to_string();
         let is_equal =
             |shard: &Vec<usize>| shard.iter().map(digest).collect::<BTreeSet<_>>().len() == 1;
-        if !until(Duration::from_secs(30), || self.shards().iter().all(is_equal)) {
+        if !until(support::DEFAULT_TIMEOUT, || self.shards().iter().all(is_equal)) {
             self.fail(&format!("{name}: a replica differs from its primary"));
         }
     }

@@ -133,8 +133,9 @@ fn replica_keeps_unsupported_writes_out_of_its_aof() {
         run_all(&mut primary.client(), &format!("SET k 1\n{lines}"));
         eventually("the write fails", || info(&replica, "unexpected_error_replies") != "0");
         primary.kill();
+        assert_eq!(replica.client().run("GET k").text(), "1", "{lines}");
         replica.stop();
         replica.restart();
-        assert_eq!(replica.client().run("GET k").text(), "1", "{lines}");
+        assert_eq!(replica.client().run("GET k").text(), "1", "after a restart: {lines}");
     }
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use support::{Kind, TestServer, encode, run_to_end};
 
 use super::{describe_stream, ids_of, redpoll, start};
-use crate::aof_files::refusal;
+use crate::persistence::aof_files::refusal;
 
 fn recorded(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/persistence/recorded").join(name)

@@ -11,7 +11,7 @@ use support::{
 };
 
 use super::world::{Node, World};
-use crate::nodes::{expect_equal, info, wait_until_in_sync};
+use crate::replication::nodes::{expect_equal, info, wait_until_in_sync};
 
 /// How long an expired key may remain on one side only.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(120);

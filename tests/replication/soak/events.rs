@@ -9,7 +9,7 @@ use support::{eventually, until};
 use super::load::Load;
 use super::settings::{change_of, eviction_of};
 use super::world::{World, ask, ask_with_args};
-use crate::nodes::info;
+use crate::replication::nodes::info;
 
 /// The time limit of a manual failover.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(120);

@@ -7,8 +7,8 @@ use support::Kind::{Redis, Redpoll};
 use support::{Client, Kind, TestServer, eventually, run_to_end, until};
 
 use super::settings::{directives, healthy};
-use crate::nodes::info;
-use crate::proxy::Proxy;
+use crate::replication::nodes::info;
+use crate::replication::proxy::Proxy;
 
 pub struct Node {
     pub server: TestServer,

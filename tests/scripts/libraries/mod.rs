@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use fastrand::Rng;
 use support::{Client, TestServer, Value};
 
-use crate::{peak_bytes, show};
+use crate::scripts::{peak_bytes, show};
 use cases::PRELUDE;
 
 /// Lists the functions that can be reached from `root`, as Lua expressions.

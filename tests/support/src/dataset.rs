@@ -19,6 +19,16 @@ pub fn digest(client: &mut Client) -> String {
     if is_usual_reference() {
         return client.run("DEBUG DIGEST").to_string();
     }
+    portable_digest(client)
+}
+
+/// A [`digest`] that is comparable among all kinds of server. It leaves out the times of fields.
+///
+/// # Panics
+/// If the server refuses.
+#[must_use]
+#[track_caller]
+pub fn portable_digest(client: &mut Client) -> String {
     let mut found = String::new();
     for db in 0..DATABASES {
         assert!(client.run(&format!("SELECT {db}")).is_ok(), "database {db}");
@@ -65,14 +75,4 @@ fn bytes(value: &Value) -> Vec<u8> {
         Value::Bulk(bytes) => bytes.clone(),
         other => panic!("expected a string: {other}"),
     }
-}
-
-/// Does the server know a command?
-///
-/// # Panics
-/// If it does not answer.
-#[must_use]
-#[track_caller]
-pub fn has_command(client: &mut Client, command: &str) -> bool {
-    !client.call(&["COMMAND", "INFO", command]).items()[0].is_null()
 }

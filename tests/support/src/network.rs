@@ -10,7 +10,7 @@ use std::thread;
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-use crate::{eventually, run_to_end};
+use crate::{eventually, may_unshare, outcome};
 
 /// The environment variable that marks the re-run inside the namespaces.
 const INSIDE: &str = "REDPOLL_TEST_INSIDE";
@@ -19,7 +19,7 @@ const LIMIT_SECONDS: &str = "4000";
 /// The address at which all hosts reach processes in the test's own namespace.
 pub const HUB: &str = "10.9.0.1";
 
-/// Re-runs the named test alone in new namespaces. Returns false in that re-run, where the caller
+/// Re-runs the running test alone in new namespaces. Returns false in that re-run, where the caller
 /// must execute the test body. Returns true in the outer process, after the re-run has passed or
 /// was skipped because namespaces are not permitted.
 ///
@@ -27,27 +27,28 @@ pub const HUB: &str = "10.9.0.1";
 /// If the re-run fails.
 #[must_use]
 #[track_caller]
-pub fn rerun_in_namespaces(test: &str) -> bool {
+pub fn rerun_in_namespaces() -> bool {
+    let test = outcome::test_name();
     if std::env::var(INSIDE).is_ok_and(|inside| inside == test) {
         shell("ip link set lo up && ip address add 10.9.0.1/32 dev lo");
         shell("echo 1 > /proc/sys/net/ipv4/ip_forward");
         return false;
     }
-    let (may, message) = run_to_end("unshare", &["--map-root-user", "--net", "ip", "link", "show"]);
-    if !may {
-        eprintln!("SKIPPED {test}: no network of its own: {message}");
+    if !may_unshare("-rnmpf") {
         return true;
     }
     let this = std::env::current_exe().expect("the path of this test");
     let mut command = Command::new("timeout");
     command.args([LIMIT_SECONDS, "unshare", "--map-root-user", "--net", "--mount", "--pid"]);
     command.args(["--fork", "--kill-child", "--mount-proc"]).arg(this);
-    command.args([test, "--exact", "--nocapture"]).env(INSIDE, test).stdin(Stdio::null());
+    command.args([&test, "--exact", "--nocapture"]).env(INSIDE, &test).stdin(Stdio::null());
     let output = command.output().expect("util-linux is installed");
     let printed = String::from_utf8_lossy(&output.stdout);
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{}\n{printed}\n{stderr}", output.status);
+    assert!(printed.contains(" 1 passed;"), "the re-run did not find {test}\n{printed}");
     print!("{printed}");
+    eprint!("{stderr}");
     true
 }
 

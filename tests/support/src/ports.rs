@@ -1,8 +1,10 @@
 //! Port allocation for test servers. No port is given out twice, even across processes, so tests of
 //! several checkouts can run on one machine at the same time.
 
-use std::net::{TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
 use std::sync::atomic::{AtomicU16, Ordering};
+
+use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 
 /// The first port. All of them, and the bus ports, lie below those that Linux gives to connections
 /// (32768 and up).
@@ -26,8 +28,7 @@ pub fn free_port() -> u16 {
         let step = NEXT.fetch_add(1, Ordering::Relaxed) % COUNT;
         let port = FIRST + (start + step) % COUNT;
         let Ok(hold) = UdpSocket::bind(("127.0.0.1", port)) else { continue };
-        let is_free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
-        if is_free(port) && is_free(port + BUS) {
+        if is_unused(port) {
             // An exclusive UDP socket with the same number reserves the port until this process
             // exits.
             Box::leak(Box::new(hold));
@@ -37,11 +38,45 @@ pub fn free_port() -> u16 {
     panic!("no free port");
 }
 
+/// Whether a server could listen on `port` and on its cluster bus port.
+///
+/// The probe binds without listening. A process that another thread starts meanwhile holds a copy
+/// of the socket until its `exec`. A listening copy would keep the server from binding, and would
+/// accept a client's connection and then reset it.
+pub(crate) fn is_unused(port: u16) -> bool {
+    [port, port + BUS].into_iter().all(|port| {
+        let (family, kind) = (AddressFamily::INET, SocketType::STREAM);
+        let socket = net::socket_with(family, kind, SocketFlags::CLOEXEC, None).expect("a socket");
+        net::sockopt::set_socket_reuseaddr(&socket, true).expect("a socket option");
+        net::bind(&socket, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, port)).is_ok()
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
+    use std::net::{TcpListener, TcpStream};
+    use std::sync::atomic::AtomicBool;
 
     use super::*;
+    use crate::{StopOnDrop, run_to_end};
+
+    #[test]
+    fn probe_accepts_no_connection_while_other_threads_start_processes() {
+        let (port, stop) = (free_port(), AtomicBool::new(false));
+        std::thread::scope(|scope| {
+            let _end = StopOnDrop(&stop);
+            scope.spawn(|| {
+                while !stop.load(Ordering::Relaxed) {
+                    assert!(run_to_end("true", &[]).0);
+                }
+            });
+            for round in 0..20_000 {
+                assert!(is_unused(port), "round {round}");
+                assert!(TcpStream::connect(("127.0.0.1", port)).is_err(), "round {round}");
+            }
+        });
+    }
 
     #[test]
     fn free_port_never_repeats_a_port_or_a_bus_port() {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 use crate::server::command_of;
-use crate::{Client, Kind, eventually};
+use crate::{Client, Kind, eventually, skip};
 
 /// The path of the binary under test.
 #[must_use]
@@ -13,14 +13,14 @@ pub fn binary() -> String {
     command_of(Kind::Redpoll).remove(0)
 }
 
-/// Whether `unshare` may create these namespaces here. Prints a note if not.
+/// Whether `unshare` may create these namespaces here. If not, the running test is skipped.
 #[must_use]
 pub fn may_unshare(flags: &str) -> bool {
     let mut command = Command::new("unshare");
     let status = command.args([flags, "true"]).stderr(Stdio::null()).status();
     let may = status.is_ok_and(|status| status.success());
     if !may {
-        eprintln!("skipped: `unshare {flags}` is not permitted here");
+        skip(format_args!("`unshare {flags}` is not permitted"));
     }
     may
 }

@@ -5,20 +5,18 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tempfile::TempDir;
 
 use crate::network::Machine;
-use crate::ports::free_port;
+use crate::ports::{self, free_port};
 use crate::process::{program_exists, signal};
-use crate::{Client, tls, until};
+use crate::{Client, eventually, outcome, skip, tls, tools, until};
 
 const START_LIMIT: Duration = Duration::from_secs(120);
 const STOP_LIMIT: Duration = Duration::from_secs(120);
 const PAUSE_LIMIT: Duration = Duration::from_secs(120);
-/// How many ports are tried if other processes take them first.
-const PORTS_TRIED: usize = 5;
 /// How much of a log is printed when a test fails.
 const LOG_TAIL_LINES: usize = 100;
 
@@ -35,18 +33,20 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Whether servers of this kind can be started. `scripts/test` installs Redis 8.8 and
-    /// Valkey 9.1 only where `micromamba` is available; elsewhere their tests are skipped.
+    /// Whether servers of this kind can be started. If not, this reports a [`skip`] of the running
+    /// test. `scripts/test` installs Redis 8.8 and Valkey 9.1 only where `micromamba` is available.
     #[must_use]
     pub fn is_installed(self) -> bool {
-        let is_installed = match self {
-            Kind::Redpoll => true,
-            _ if std::env::var("REDPOLL_ORACLE").is_ok_and(|value| value == "none") => false,
-            Kind::Redis => true,
-            Kind::Redis88 | Kind::Valkey91 => Path::new(&self.program("server")).exists(),
+        let name = match self {
+            Kind::Redpoll => return true,
+            _ if tools::is_turned_off("REDPOLL_ORACLE") => return false,
+            Kind::Redis => return true,
+            Kind::Redis88 => "Redis 8.8",
+            Kind::Valkey91 => "Valkey 9.1",
         };
+        let is_installed = Path::new(&self.program("server")).exists();
         if !is_installed {
-            eprintln!("skipped: {self:?} is not installed");
+            skip(format_args!("{name} is not installed"));
         }
         is_installed
     }
@@ -63,9 +63,7 @@ impl Kind {
             Kind::Redis88 => ("redis-server-8.8.0", "redis"),
             Kind::Valkey91 => ("valkey-server-9.1.0", "valkey"),
         };
-        let tools = std::env::var_os("REDPOLL_TEST_TOOLS")
-            .map_or_else(|| profile_directory().with_file_name("test-tools"), PathBuf::from);
-        format!("{}/{package}/bin/{product}-{suffix}", tools.display())
+        format!("{}/{package}/bin/{product}-{suffix}", tools::directory().display())
     }
 }
 
@@ -129,7 +127,7 @@ impl TestServer {
         let mut server = TestServer::make(kind, &[], directives);
         server.ip = machine.ip().parse().expect("an address");
         server.wrapper = machine.enter();
-        server.launch().unwrap_or_else(|failure| panic!("{failure:?}"));
+        server.restart();
         server
     }
 
@@ -146,15 +144,29 @@ impl TestServer {
 
     #[track_caller]
     fn start_wrapped(kind: Kind, wrapper: &[&str], directives: &[&str]) -> TestServer {
-        for _ in 0..PORTS_TRIED {
-            let mut server = TestServer::make(kind, wrapper, directives);
-            match server.launch() {
-                Ok(()) => return server,
-                Err(Failure::PortTaken) => eprintln!("another process took port {}", server.port),
-                Err(Failure::Other(what)) => panic!("{what}"),
-            }
+        let mut server = TestServer::make(kind, wrapper, directives);
+        server.launch_with_retry(TestServer::pick_port);
+        server
+    }
+
+    fn pick_port(&mut self) {
+        self.port = if self.is_tls { tls::free_port() } else { free_port() };
+    }
+
+    /// Starts the server. If it cannot bind a port, this calls `prepare` and tries once more.
+    #[track_caller]
+    fn launch_with_retry(&mut self, prepare: impl FnOnce(&mut TestServer)) {
+        let mut launched = self.launch();
+        if matches!(launched, Err(Failure::PortTaken)) {
+            outcome::retry(format_args!("a server could not bind port {}", self.port));
+            prepare(self);
+            launched = self.launch();
         }
-        panic!("every port that was tried is in use");
+        match launched {
+            Ok(()) => {}
+            Err(Failure::PortTaken) => panic!("a server could not bind port {}", self.port),
+            Err(Failure::Other(what)) => panic!("{what}"),
+        }
     }
 
     #[track_caller]
@@ -298,11 +310,9 @@ impl TestServer {
     #[track_caller]
     pub fn restart(&mut self) {
         assert!(self.child.is_none(), "stop() or kill() first");
-        let deadline = Instant::now() + START_LIMIT;
-        while let Err(failure) = self.launch() {
-            let may_be_free_soon = matches!(failure, Failure::PortTaken);
-            assert!(may_be_free_soon && Instant::now() < deadline, "{failure:?}");
-        }
+        self.launch_with_retry(|server| {
+            eventually("the server's ports are free", || ports::is_unused(server.port));
+        });
     }
 
     /// Replaces the port that it is started with from now on.
@@ -376,7 +386,6 @@ impl TestServer {
 }
 
 /// Why a server did not start.
-#[derive(Debug)]
 enum Failure {
     /// Its port or its cluster bus port is in use.
     PortTaken,
@@ -414,14 +423,14 @@ pub fn reference(suffix: &str) -> String {
 
 /// Starts the reference server, Debian's redis-server 7.0 unless `REDPOLL_REFERENCE` names another.
 ///
-/// `None` only if the variable `REDPOLL_ORACLE` is `none`.
+/// `None` only if the variable `REDPOLL_ORACLE` is `none`, which skips the running test.
 ///
 /// # Panics
 /// If it is not installed.
 #[must_use]
 #[track_caller]
 pub fn start_oracle(directives: &[&str]) -> Option<TestServer> {
-    if std::env::var("REDPOLL_ORACLE").is_ok_and(|value| value == "none") {
+    if !Kind::Redis.is_installed() {
         return None;
     }
     let hint = "redis-server is missing: run scripts/test, or set REDPOLL_ORACLE=none";

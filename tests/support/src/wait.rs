@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 /// The default timeout. It is long so that a stalled machine does not fail a test.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(10);
+/// A long wait polls less often. Every 10 ms, a poll with INFO would take a quarter of a core.
+const POLL_MAX: Duration = Duration::from_millis(50);
 
 /// Polls `condition` until it holds.
 ///
@@ -13,29 +15,25 @@ const POLL: Duration = Duration::from_millis(10);
 /// After two minutes, naming `what` was waited for.
 #[track_caller]
 pub fn eventually(what: &str, condition: impl FnMut() -> bool) {
-    eventually_within(DEFAULT_TIMEOUT, what, condition);
-}
-
-/// [`eventually`] with another limit.
-///
-/// # Panics
-/// When `limit` is over.
-#[track_caller]
-pub fn eventually_within(limit: Duration, what: &str, condition: impl FnMut() -> bool) {
-    assert!(until(limit, condition), "not within {limit:?}: {what}");
+    let holds = poll(DEFAULT_TIMEOUT, POLL_MAX, condition);
+    assert!(holds, "not within {DEFAULT_TIMEOUT:?}: {what}");
 }
 
 /// Polls `condition` until it holds or `limit` has passed. Returns whether it held.
-pub fn until(limit: Duration, mut condition: impl FnMut() -> bool) -> bool {
-    let deadline = Instant::now() + limit;
+pub fn until(limit: Duration, condition: impl FnMut() -> bool) -> bool {
+    poll(limit, POLL, condition)
+}
+
+fn poll(limit: Duration, interval_max: Duration, mut condition: impl FnMut() -> bool) -> bool {
+    let started = Instant::now();
     loop {
         if condition() {
             return true;
         }
-        if Instant::now() >= deadline {
+        if started.elapsed() >= limit {
             return false;
         }
-        std::thread::sleep(POLL);
+        std::thread::sleep((started.elapsed() / 8).clamp(POLL, interval_max));
     }
 }
 

@@ -151,7 +151,7 @@ fn connections_without_a_proof_are_bounded_in_number_and_time() {
 
 #[test]
 fn node_warns_of_a_reachable_bus_without_protection() {
-    if rerun_in_namespaces("bus::secret::node_warns_of_a_reachable_bus_without_protection") {
+    if rerun_in_namespaces() {
         return;
     }
     let machine = Machine::new(1);

@@ -5,7 +5,7 @@ use support::Kind::Redpoll;
 use support::{TestServer, eventually};
 
 use super::{count, field, join, meet, ok, wait_for_links};
-use crate::pki::{CA, LEAF, Pki};
+use crate::tls::pki::{CA, LEAF, Pki};
 
 const REJECTED: &str = "tls_connections_rejected";
 

@@ -1,0 +1,73 @@
+"""Test cases: cargo builds the test programs, and each program lists its tests."""
+
+import functools
+import json
+import os
+import subprocess
+import sys
+import tomllib
+from dataclasses import dataclass
+from pathlib import Path
+
+INTEGRATION = "integration"
+SIMULATORS = "simulators"
+UNIT = "unit"
+
+
+@dataclass(frozen=True)
+class Program:
+    """A program with Rust's test harness."""
+
+    name: str
+    path: Path
+    directory: Path
+
+
+@dataclass(frozen=True)
+class Case:
+    """One test. `function` is its name within its program."""
+
+    program: Program
+    function: str
+
+    @property
+    def name(self) -> str:
+        """The name that users see. It starts with the suite."""
+        if self.program.name == INTEGRATION:
+            return self.function
+        return f"{self.program.name}::{self.function}"
+
+    @property
+    def suite(self) -> str:
+        depth = 2 if self.program.name == SIMULATORS else 1
+        return "::".join(self.name.split("::")[:depth])
+
+
+def build(cargo_options: list[str]) -> list[Program]:
+    """Builds the test programs. Exits if the build fails."""
+    # Always the whole workspace: another set of packages has other features, and would rebuild.
+    command = ["cargo", "test", "--workspace", "--no-run", "--message-format=json-render-diagnostics"]
+    built = subprocess.run([*command, *cargo_options], stdout=subprocess.PIPE, check=False)
+    if built.returncode != 0:
+        sys.exit("TESTS FAILED: they could not be built")
+    programs = []
+    for message in map(json.loads, built.stdout.splitlines()):
+        if message.get("executable") and message["profile"]["test"]:
+            name = message["target"]["name"]
+            directory = Path(message["manifest_path"]).parent
+            path = Path(message["executable"])
+            programs.append(Program(UNIT if name == "redpoll" else name, path, directory))
+    return programs
+
+
+def list_cases(program: Program) -> list[Case]:
+    listed = subprocess.check_output([program.path, "--list", "--format=terse"], text=True)
+    functions = [line.removesuffix(": test") for line in listed.splitlines()]
+    return [Case(program, function) for function in functions]
+
+
+@functools.cache
+def cargo_environment() -> dict[str, str]:
+    """This process' environment, with the defaults that `cargo test` would add."""
+    defaults = tomllib.loads(Path(".cargo/config.toml").read_text())["env"]
+    return {**defaults, **os.environ}

@@ -1,0 +1,87 @@
+"""The queue of tests. Each test runs once, in a process of its own."""
+
+import contextlib
+import os
+import signal
+import subprocess
+import tempfile
+import time
+from collections import deque
+from collections.abc import Generator
+
+from testlib.cases import Case, cargo_environment
+from testlib.results import Result
+
+POLL_SECONDS = 0.005
+
+
+class Process:
+    """A running test. It leads a process group, which includes the servers that it starts."""
+
+    def __init__(self, case: Case, is_alone: bool) -> None:
+        self.case = case
+        # A file, because a process that outlives the test would keep a pipe open.
+        self.output = tempfile.TemporaryFile("ab+")
+        self.started = time.monotonic()
+        environment = dict(cargo_environment())
+        if not is_alone:
+            environment["REDPOLL_TEST_CONCURRENT"] = "1"
+        self.child = subprocess.Popen(
+            [case.program.path, "--exact", case.function, "--nocapture"],
+            cwd=case.program.directory,
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            stdout=self.output,
+            stderr=self.output,
+            process_group=0,
+        )
+
+    def has_exited(self) -> bool:
+        """Leaves the process unreaped, so that no other group can get its ID before `finish`."""
+        return os.waitid(os.P_PID, self.child.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None
+
+    def finish(self, note: str = "") -> Result:
+        """Kills what is left of the process group, and appends `note` to the output."""
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(self.child.pid, signal.SIGKILL)
+        _, status, usage = os.wait4(self.child.pid, 0)
+        self.child.returncode = os.waitstatus_to_exitcode(status)
+        with self.output:
+            self.output.seek(0)
+            output = self.output.read().decode(errors="replace") + note
+        seconds = time.monotonic() - self.started
+        cpu_seconds = usage.ru_utime + usage.ru_stime
+        return Result(self.case, self.child.returncode, output, seconds, cpu_seconds)
+
+
+def run_queue(cases: list[Case], jobs: int, limit_seconds: float) -> Generator[Result, None, None]:
+    """Runs `jobs` tests at a time, in order, and yields the results as the tests end."""
+    queue = deque(cases)
+    running: list[Process] = []
+    try:
+        while queue or running:
+            while queue and len(running) < jobs:
+                running.append(Process(queue.popleft(), is_alone=jobs == 1))
+            time.sleep(POLL_SECONDS)
+            for process in list(running):
+                if process.has_exited():
+                    running.remove(process)
+                    yield process.finish()
+                elif time.monotonic() - process.started > limit_seconds:
+                    running.remove(process)
+                    yield process.finish(f"\nkilled after {limit_seconds:g} s\n")
+    finally:
+        for process in running:
+            process.finish()
+
+
+def run_all(cases: list[Case], jobs: int, limit_seconds: float) -> Generator[Result, None, None]:
+    """Runs the tests concurrently, and then those that must run alone."""
+    alone = []
+    with contextlib.closing(run_queue(cases, jobs, limit_seconds)) as results:
+        for result in results:
+            if result.is_postponed:
+                alone.append(result.case)
+            else:
+                yield result
+    yield from run_queue(alone, 1, limit_seconds)

@@ -1,0 +1,56 @@
+"""The result of a test, read from its exit status and its output."""
+
+import re
+from dataclasses import dataclass
+
+from testlib.cases import Case
+
+# The reasons for a skip that do not fail a run: tests of the deep checks, and the user's choices.
+EXPECTED_SKIPS = {
+    "needs an earlier release: scripts/check --deep upgrade",
+    "REDPOLL_CLIENTS is none",
+    "REDPOLL_ORACLE is none",
+    "the reference is not Redis 7.0",
+}
+
+
+@dataclass(frozen=True)
+class Result:
+    case: Case
+    status: int
+    output: str
+    seconds: float
+    cpu_seconds: float
+
+    def reported(self, kind: str) -> list[str]:
+        """The distinct reasons in the lines that `tests/support/src/outcome.rs` prints."""
+        return sorted(set(re.findall(rf"^{kind} \S+: (.*)$", self.output, re.MULTILINE)))
+
+    def counted(self, kind: str) -> bool:
+        """Whether the harness' last summary counts the test as `passed` or as `ignored`."""
+        summaries = re.findall(r"^test result: .*$", self.output, re.MULTILINE)
+        return bool(summaries) and f" 1 {kind};" in summaries[-1]
+
+    @property
+    def is_postponed(self) -> bool:
+        return self.status == 0 and bool(self.reported("POSTPONED"))
+
+    @property
+    def has_failed(self) -> bool:
+        # A process that exits with 0 in the middle of its test has not passed.
+        return self.status != 0 or not (self.counted("passed") or self.counted("ignored"))
+
+    @property
+    def skips(self) -> list[str]:
+        if not self.counted("ignored"):
+            return self.reported("SKIPPED")
+        reason = re.search(r"\.\.\. ignored, (.*)", self.output)
+        return [reason[1] if reason else "marked as ignored"]
+
+    @property
+    def unexpected_skips(self) -> list[str]:
+        return [reason for reason in self.skips if reason not in EXPECTED_SKIPS]
+
+    @property
+    def verdict(self) -> str:
+        return "FAILED" if self.has_failed else "skipped" if self.skips else "passed"

@@ -1,0 +1,184 @@
+//! The differential test. Generated scripts run on redis-server and on redpoll; all replies, the
+//! stored data and the command metadata must be equal.
+//!
+//! By default every machine runs the same scripts, as many as fit in the time limit.
+//! `REDPOLL_DIFF_SECONDS` sets the duration and lifts the limit on their number.
+//! `REDPOLL_DIFF_SEED` sets the first seed (1). The grammar comes from the reference's COMMAND
+//! DOCS, restricted to the commands that the server under test lists.
+
+mod compare;
+mod coverage;
+mod data;
+mod encodings;
+mod info_fields;
+mod known;
+mod metadata;
+mod pair;
+mod restore;
+mod run;
+mod scripts;
+mod stories;
+mod waiting;
+
+use std::collections::{BTreeMap, HashSet};
+use std::time::{Duration, Instant};
+
+use pair::{Mismatch, Mode, Pair};
+use support::script::{self, Generator, Step};
+use support::{Kind, TestServer, grammar, start_oracle};
+
+/// The default run has a fixed length, so that a busy machine tests as much as an idle one.
+const DEFAULT_SCRIPTS: u64 = 60;
+/// In a run of at least this many scripts, every command must be accepted at least once.
+const SCRIPTS_ENOUGH: u64 = 300;
+
+/// The limits of one run.
+#[derive(Clone, Copy)]
+struct Limits {
+    /// New scripts start until this time or the script count is reached.
+    time: Duration,
+    scripts: u64,
+    /// The run ends after this many differences.
+    findings: usize,
+    /// The time spent shrinking a failing script.
+    shrink_time: Duration,
+    in_cluster: bool,
+}
+
+impl Limits {
+    /// Limits for a run of this duration. More than 15 findings would mostly be repeats.
+    fn seconds(seconds: u64) -> Limits {
+        let (time, time_limit) = (Duration::from_secs(seconds), Duration::from_secs(5));
+        Limits { time, scripts: u64::MAX, findings: 15, shrink_time: time_limit, in_cluster: false }
+    }
+
+    /// The duration from the environment, or the default limits.
+    fn wanted() -> Limits {
+        match number_of("REDPOLL_DIFF_SECONDS") {
+            Some(seconds) => Limits::seconds(seconds),
+            None => Limits { scripts: DEFAULT_SCRIPTS, ..Limits::seconds(u32::MAX.into()) },
+        }
+    }
+}
+
+struct Finding {
+    seed: u64,
+    mode: Mode,
+    mismatch: Mismatch,
+    shortest: Vec<Step>,
+}
+
+#[test]
+fn generated_scripts_have_equal_replies() {
+    let Some(mut pair) = Pair::start() else { return };
+    let first = number_of("REDPOLL_DIFF_SEED").unwrap_or(1);
+    let (scripts, findings) = explore(&mut pair, first, Limits::wanted());
+    println!("{scripts} scripts of {} steps, accepted:", script::STEPS);
+    println!("{}", pair.coverage.table());
+    assert!(findings.is_empty(), "{}", report(&findings));
+    let never = pair.coverage.never(&pair.names);
+    assert!(scripts < SCRIPTS_ENOUGH || never.is_empty(), "never accepted: {never:?}");
+}
+
+#[test]
+fn generated_scripts_have_equal_replies_in_clusters() {
+    let Some(mut pair) = Pair::start_clusters() else { return };
+    let first = number_of("REDPOLL_DIFF_SEED").unwrap_or(1);
+    let wanted = Limits::wanted();
+    let limits =
+        Limits { in_cluster: true, time: wanted.time / 2, scripts: wanted.scripts / 2, ..wanted };
+    let (scripts, findings) = explore(&mut pair, first, limits);
+    println!("{scripts} scripts of {} steps", script::STEPS);
+    assert!(findings.is_empty(), "{}", report(&findings));
+}
+
+#[test]
+fn the_reference_agrees_with_itself() {
+    const DEBUG: [&str; 2] = ["--enable-debug-command", "yes"];
+    let pair = (start_oracle(&DEBUG), start_oracle(&DEBUG));
+    let (Some(reference), Some(subject)) = pair else { return };
+    let mut pair = Pair::of(reference, subject);
+    let limits = Limits { scripts: DEFAULT_SCRIPTS, ..Limits::seconds(3) };
+    let (_, findings) = explore(&mut pair, 1, limits);
+    assert!(findings.is_empty(), "{}", report(&findings));
+}
+
+#[test]
+fn a_server_that_behaves_differently_is_noticed() {
+    // The same program, with one threshold and one policy changed.
+    let Some(reference) = start_oracle(&["--enable-debug-command", "yes"]) else { return };
+    let changed = ["--hash-max-listpack-entries", "100"];
+    let subject = TestServer::start_kind(Kind::Redis, &changed);
+    let mut pair = Pair::of(reference, subject);
+    // As long as a slow machine takes to find one and to shorten it.
+    let long = Duration::from_secs(120);
+    let limits = Limits { findings: 1, shrink_time: long, ..Limits::seconds(long.as_secs()) };
+    let (_, findings) = explore(&mut pair, 1, limits);
+    let first = findings.first().expect("a finding");
+    assert!(first.shortest.len() < script::STEPS / 10, "{}", report(&findings));
+}
+
+#[test]
+fn known_differences_still_differ() {
+    let Some(mut pair) = Pair::start() else { return };
+    let entries = std::mem::take(&mut pair.known.entries);
+    for entry in &entries {
+        let args = |line: &String| -> Vec<Vec<u8>> {
+            line.split_whitespace().map(|arg| arg.as_bytes().to_vec()).collect()
+        };
+        let as_step = |line: &String| Step { args: args(line), how: script::How::Once };
+        let steps: Vec<Step> = entry.shown_by.iter().map(as_step).collect();
+        let found = pair.run(&steps, Mode::plain(2));
+        let (what, because) = (&entry.differs, &entry.because);
+        assert!(found.is_err(), "differs no longer, take it out of known.txt: {what} ({because})");
+    }
+}
+
+/// Runs scripts of ascending seeds, at least one.
+fn explore(pair: &mut Pair, first: u64, limits: Limits) -> (u64, Vec<Finding>) {
+    let grammars = grammar::all(&mut pair.reference.client());
+    let known: HashSet<String> = metadata::command_list(&mut pair.subject.client()).collect();
+    let mut generator = Generator::new(&grammars, |name| known.contains(name));
+    generator.in_cluster = limits.in_cluster;
+    pair.names = generator.names();
+    assert!(!pair.names.is_empty(), "COMMAND LIST names no command that scripts can use");
+    let deadline = Instant::now() + limits.time;
+    let mut findings: BTreeMap<String, Finding> = BTreeMap::new();
+    let mut seed = first;
+    let continues = |seed| seed - first < limits.scripts && Instant::now() < deadline;
+    while (continues(seed) || seed == first) && findings.len() < limits.findings {
+        let mut mode = Mode::of(seed);
+        // DEBUG is enabled only on the standalone reference.
+        mode.crosses &= !limits.in_cluster;
+        let steps = generator.script(seed);
+        if let Err(mismatch) = pair.run(&steps, mode) {
+            let kind = mismatch.what.split(' ').next().unwrap_or_default().to_ascii_uppercase();
+            findings.entry(kind).or_insert_with(|| {
+                let shortest = pair.shrink(&steps, &mismatch, mode, limits.shrink_time);
+                Finding { seed, mode, mismatch, shortest }
+            });
+        }
+        seed += 1;
+    }
+    (seed - first, findings.into_values().collect())
+}
+
+fn number_of(variable: &str) -> Option<u64> {
+    let text = std::env::var(variable).ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{variable} is no number: {text}")))
+}
+
+fn report(findings: &[Finding]) -> String {
+    let mut out = format!("{} differences from the reference\n", findings.len());
+    for Finding { seed, mode, mismatch, shortest } in findings {
+        let Mismatch { what, reference, subject, .. } = mismatch;
+        let cut = |text: &str| text.chars().take(300).collect::<String>();
+        out += &format!("\nREDPOLL_DIFF_SEED={seed} ({mode:?}): {}\n", cut(what));
+        out += &format!("  reference: {}\n  redpoll:   {}\n", cut(reference), cut(subject));
+        out += "  shortest script:\n";
+        for step in shortest.iter().take(60) {
+            out += &format!("    {}\n", cut(&step.show()));
+        }
+    }
+    out
+}

@@ -1,0 +1,122 @@
+//! The simulated driver: it performs the nodes' actions and reports replication progress to them.
+
+use protocols::base::{Millis, NodeId};
+use protocols::cluster::{Action, Input};
+
+use super::saving::Save;
+use super::{Event, World};
+use crate::shared::Deployment;
+use crate::shared::store::RoleOrder;
+
+impl World {
+    /// Performs actions in order. The process may crash between any two.
+    pub(super) fn perform(&mut self, node: usize, actions: Vec<Action>) {
+        for action in actions {
+            if self.rng.chance(self.faults.crash_between_actions) {
+                self.note(format!("node {node} crashes before {:.40}", format!("{action:?}")));
+                let downtime = self.rng.below(self.faults.downtime_max.0 + 1);
+                self.crash_for(node, Millis(downtime));
+                return;
+            }
+            match action {
+                Action::Persist { number, sync } => {
+                    let text = self.machine(node).saved_text();
+                    self.begin_save(node, Save { number, text, sync });
+                }
+                Action::ViewChanged(view) => self.nodes[node].view = Some(view),
+                Action::Connect { node: target, ip, bus_port }
+                | Action::Reconnect { node: target, ip, bus_port } => {
+                    let incarnation = self.nodes[node].incarnation;
+                    let after = Millis(1 + self.rng.below(self.faults.delay_max.0 + 1));
+                    self.schedule(
+                        after,
+                        Event::Connect { from: node, incarnation, target, ip, bus_port },
+                    );
+                }
+                Action::CloseLink(link) | Action::ReplaceLink { old: link, .. } => self.close(link),
+                Action::Send { link, frame } => self.send(node, link, frame),
+                Action::ReplicateFrom { node: primary, .. } => self.follow(node, primary),
+                Action::StopReplicating => self.stop_following(node),
+                Action::Member(input) => self.nodes[node].for_member.push_back(input),
+                Action::PauseWrites { .. } => {
+                    self.nodes[node].writes_paused = true;
+                    let incarnation = self.nodes[node].incarnation;
+                    self.schedule(Millis(1), Event::Paused { node, incarnation });
+                }
+                Action::Migration(order) => self.perform_migration(node, order),
+                Action::DropSlotKeys(slots) => self.drop_keys(node, &slots),
+                Action::ResumeWrites => self.nodes[node].writes_paused = false,
+                Action::DropAllKeys => self.drop_all_keys(node),
+                Action::Deliver { .. } | Action::PrimaryConfirmed => {}
+            }
+        }
+    }
+
+    fn drop_all_keys(&mut self, node: usize) {
+        let rng = self.rng.fork();
+        self.store(node).drop_data(rng);
+        self.store(node).link = None;
+    }
+
+    fn follow(&mut self, node: usize, primary: NodeId) {
+        self.nodes[node].following = Some(primary);
+        self.nodes[node].primary_seen = self.now;
+        if let Some(primary) = self.find(primary).filter(|_| self.keeps_data > 0) {
+            self.order_role(node, RoleOrder::ReplicateFrom(primary));
+            let lineages = [node, primary].map(|node| self.stored(node).data.lineage());
+            let is_same = lineages[0] == lineages[1];
+            self.reach(node, if is_same { "new primary" } else { "new primary in another shard" });
+        }
+    }
+
+    fn stop_following(&mut self, node: usize) {
+        self.tally.takeovers += 1;
+        self.nodes[node].inherited = Some(self.nodes[node].offset);
+        self.nodes[node].following = None;
+        if self.keeps_data > 0 {
+            self.order_role(node, RoleOrder::Promote { is_awaited: true });
+            return self.reach(node, "promotion");
+        }
+        let incarnation = self.nodes[node].incarnation;
+        self.schedule(Millis(1), Event::Promoted { node, incarnation });
+    }
+
+    /// Reports replication progress. In runs without a log, a primary's offset grows with each
+    /// tick, and a replica that reaches its primary has the same offset.
+    pub(super) fn report_replication(&mut self, node: usize) {
+        if self.keeps_data > 0 {
+            let offset = self.stored(node).end();
+            self.nodes[node].offset = offset;
+            self.step(node, Input::Replication { offset, data_age: Millis::ZERO });
+            return;
+        }
+        let serves = |other: usize| {
+            let view = self.nodes[other].view.as_ref();
+            let is_awake = self.pause_left(other) == Millis::ZERO;
+            is_awake && view.is_some_and(|view| !view.must_not_serve_data())
+        };
+        let reached = self.nodes[node].following.and_then(|primary| {
+            self.running().into_iter().find(|other| {
+                let link =
+                    self.network.can_pass(node, *other) && self.network.can_pass(*other, node);
+                link && self.id(*other) == primary && serves(*other)
+            })
+        });
+        match (self.nodes[node].following, reached) {
+            (None, _) => {
+                self.nodes[node].offset += 1;
+                if self.takes_writes(node) {
+                    self.nodes[node].answered = self.nodes[node].offset;
+                }
+            }
+            (Some(_), Some(primary)) => {
+                self.nodes[node].offset = self.nodes[primary].offset;
+                self.nodes[node].primary_seen = self.now;
+            }
+            (Some(_), None) => {}
+        }
+        let data_age = self.now.since(self.nodes[node].primary_seen);
+        let offset = self.nodes[node].offset;
+        self.step(node, Input::Replication { offset, data_age });
+    }
+}

@@ -1,0 +1,175 @@
+//! Tests of the durability guarantee with sentinels.
+
+use protocols::base::{Millis, Rng};
+use protocols::shard::Log;
+
+use crate::sentinel::faults::Faults;
+use crate::sentinel::for_each_seed;
+use crate::sentinel::world::{Shape, Task, World};
+use crate::shared::aim::{Coverage, Fault};
+use crate::shared::files::Persistence;
+use crate::shared::log::Entry;
+use crate::shared::{Deployment, Timing, pick, up_to};
+
+/// How long faults and maintenance last.
+const TROUBLE: Millis = Millis::from_secs(30);
+const TASKS: &[Task] = &[
+    Task::ReplaceMachine,
+    Task::ToggleGuarantee,
+    Task::ChangeAcks,
+    Task::ChangeFsync,
+    Task::Upgrade,
+];
+
+pub fn settle(world: &mut World) {
+    world.await_discovery();
+    world.run_until("the group is settled", Millis::from_secs(30), |it| it.unsettled().is_none());
+}
+
+fn with_guarantee(seed: u64) -> World {
+    let mut world = World::with_guarantee(seed, &Shape::SMALL);
+    settle(&mut world);
+    world
+}
+
+fn await_service(world: &mut World, limit: Millis) {
+    let since = world.now;
+    world.run_until("all keys are served", limit, |it| it.clients.unserved(since).is_empty());
+}
+
+#[test]
+fn the_replica_that_takes_over_has_every_acknowledged_write() {
+    for_each_seed(|seed| {
+        let mut world = with_guarantee(seed);
+        world.run(Millis::from_secs(12));
+        assert!(world.clients.history.checked > 50, "writes are acknowledged");
+        world.crash(0);
+        await_service(&mut world, Millis::from_secs(7));
+    });
+}
+
+/// A server that lost data in a restart does not resume as primary with what it has left.
+#[test]
+fn a_primary_that_was_restarted_empty_is_replaced() {
+    for_each_seed(|seed| {
+        let mut world = with_guarantee(seed);
+        world.run(Millis::from_secs(12));
+        world.crash(0);
+        world.restart(0);
+        await_service(&mut world, Millis::from_secs(10));
+    });
+}
+
+/// The replica that a sentinel chooses lags behind the other one when it is asked to campaign.
+#[test]
+fn sentinel_failover_under_writes_promotes_the_chosen_replica_in_one_term() {
+    for seed in 0..8 {
+        let mut world = with_guarantee(seed);
+        world.clients.rate = 1.0;
+        world.server_mut(2).priority += 1;
+        world.run(Millis::from_secs(12));
+        let term = world.stored(0).member.leader_term().expect("it leads");
+        let sentinel = world.sentinels()[0];
+        world.separate(&[1], &[0, 1], Millis(400));
+        world.run_until("it lags", Millis(200), |it| it.stored(1).end() < it.stored(2).end());
+        world.ask(sentinel, &["failover", "m"]);
+        world.run_until("it is promoted", Millis(1200), |it| it.stored(1).is_guaranteed());
+        settle(&mut world);
+        let latest = world.stored(1).member.leader_term();
+        assert_eq!(latest.map(|it| it.number), Some(term.number + 1));
+    }
+}
+
+/// Runs some tasks under faults, then heals. No checker may fail.
+fn survive(seed: u64) -> Coverage {
+    let mut rng = Rng::from_seed(seed ^ 0x5eed);
+    // The default failover-timeout is longer than the time within which a group must settle.
+    let failover_timeout = Millis::from_secs(if seed.is_multiple_of(2) { 180 } else { 10 });
+    let shape = Shape { servers: pick(&mut rng, &[2, 3, 3, 4]), failover_timeout, ..Shape::SMALL };
+    let mut world = World::with_guarantee(seed, &shape);
+    world.timing = Timing::draw(&mut rng);
+    world.clients.rate = pick(&mut rng, &[0.05, 0.3]);
+    let (common, is_mixed) = (pick(&mut rng, &Persistence::ALL), rng.chance(0.2));
+    for place in world.servers() {
+        world.store(place).configure(if is_mixed {
+            pick(&mut rng, &Persistence::ALL)
+        } else {
+            common
+        });
+        world.data(place).role_change = world.timing.role_change;
+    }
+    let mut tasks: Vec<Task> = (0..rng.index(3)).map(|_| pick(&mut rng, TASKS)).collect();
+    if tasks.contains(&Task::Upgrade) {
+        tasks.extend([Task::Upgrade; 3]);
+        world.servers().into_iter().for_each(|place| world.store(place).run_version(1));
+        world.old_sentinels = world.sentinels().into_iter().filter(|_| rng.chance(0.5)).collect();
+    }
+    settle(&mut world);
+    world.faults = Faults::around_shards(&mut rng);
+    world.plan = format!("plan: {tasks:?}\n{:?}\n{:?}", world.timing, world.faults);
+    world.aim.budget = 1 + rng.below(6) as u32;
+    let (end, strikes) = (world.now + TROUBLE, pick(&mut rng, &[0.1, 0.3, 0.6]));
+    while world.now < end {
+        if !tasks.is_empty() && rng.chance(0.3) {
+            world.maintain(pick(&mut rng, &tasks));
+        }
+        if rng.chance(strikes) {
+            world.strike(rng.index(world.nodes.len()), pick(&mut rng, &Fault::ALL));
+        }
+        if rng.chance(0.4) {
+            world.repair();
+        }
+        world.run(up_to(&mut rng, Millis(2500)));
+    }
+    world.heal_and_check_progress();
+    std::mem::take(&mut world.aim.coverage)
+}
+
+/// Run with `--nocapture` to see the coverage.
+#[test]
+fn no_fault_or_change_loses_a_write_or_stops_the_group() {
+    let runs = for_each_seed(survive);
+    let (count, coverage) = (runs.len() as u64, Coverage::sum(runs));
+    println!("{count} seeds\n{coverage}");
+    if count >= crate::sentinel::COVERAGE_SEEDS {
+        assert!(coverage.faults() > count && coverage.reached("term started") > 2 * count);
+    }
+}
+
+#[test]
+#[should_panic(expected = "found None in key")]
+fn keys_that_vanish_from_the_primary_are_noticed() {
+    let mut world = with_guarantee(1);
+    world.run(Millis::from_secs(1));
+    world.store(0).data.keys.clear();
+    world.run(Millis::from_secs(1));
+}
+
+#[test]
+#[should_panic(expected = "has lost an acknowledged operation")]
+fn log_that_loses_records_is_noticed_although_the_values_fit() {
+    let mut world = with_guarantee(1);
+    world.run(Millis::from_secs(1));
+    let rng = world.rng.fork();
+    let data = &mut world.store(0).data;
+    let mut forged = data.until(1, rng);
+    (1..data.end()).for_each(|_| _ = forged.push(Entry::Ping));
+    forged.keys.clone_from(&data.keys);
+    *data = forged;
+    world.run(Millis::from_secs(1));
+}
+
+#[test]
+#[should_panic(expected = "no progress")]
+fn group_that_waits_although_its_servers_should_be_intact_is_noticed() {
+    let mut world = with_guarantee(1);
+    for place in world.servers() {
+        world.store(place).configure(Persistence::Everysec);
+    }
+    world.run(Millis::from_secs(5));
+    for place in world.servers() {
+        world.crash(place);
+        world.store(place).must_be_intact = true;
+    }
+    world.heal_and_check_progress();
+}

@@ -1,0 +1,40 @@
+//! The programs and libraries that `scripts/test` installs outside the system's directories.
+
+use std::path::PathBuf;
+
+use crate::server::profile_directory;
+use crate::skip;
+
+/// The directory of the client libraries and the newer servers.
+pub(crate) fn directory() -> PathBuf {
+    let default = || profile_directory().with_file_name("test-tools");
+    std::env::var_os("REDPOLL_TEST_TOOLS").map_or_else(default, PathBuf::from)
+}
+
+/// Whether the user has set `variable` to `none`. That skips the running test.
+pub(crate) fn is_turned_off(variable: &str) -> bool {
+    let is_off = std::env::var(variable).is_ok_and(|value| value == "none");
+    if is_off {
+        skip(format_args!("{variable} is none"));
+    }
+    is_off
+}
+
+/// The directory with the Python environment (`venv`) and the Node libraries (`node_modules`).
+/// If `REDPOLL_CLIENTS` is `none`, the running test is skipped instead.
+///
+/// # Panics
+/// If the libraries are not installed.
+#[must_use]
+#[track_caller]
+pub fn client_libraries() -> Option<PathBuf> {
+    if is_turned_off("REDPOLL_CLIENTS") {
+        return None;
+    }
+    let directory = directory();
+    assert!(
+        directory.join("node_modules").is_dir() && directory.join("venv/bin/python").exists(),
+        "no client libraries: run scripts/test --setup, or set REDPOLL_CLIENTS=none"
+    );
+    Some(directory)
+}

@@ -1,0 +1,98 @@
+"""Tests of the runner of scripts/test. Shell scripts stand in for cargo and for a test program."""
+
+import json
+import os
+import subprocess
+import sys
+import tempfile
+import unittest
+from pathlib import Path
+
+PASS = 'echo "test result: ok. 1 passed; 0 failed; 0 ignored;"'
+
+
+def run(tests, *arguments):
+    """Runs tests, given as the shell commands of each name, in a common directory."""
+    with tempfile.TemporaryDirectory() as name:
+        directory = Path(name)
+        listing = "".join(f"echo '{test}: test';" for test in tests)
+        bodies = "".join(f"{test}) {body};;\n" for test, body in tests.items())
+        artifact = {
+            "executable": f"{name}/program",
+            "profile": {"test": True},
+            "target": {"name": "integration"},
+            "manifest_path": f"{name}/Cargo.toml",
+        }
+        scripts = {
+            "program": f'if [ "$1" = --list ]; then {listing} exit; fi\ncase $2 in {bodies} esac',
+            "cargo": f"echo '{json.dumps(artifact)}'",
+        }
+        for script, text in scripts.items():
+            (directory / script).write_text(f"#!/bin/sh\n{text}\n")
+            (directory / script).chmod(0o755)
+        environment = {**os.environ, "PATH": f"{name}:{os.environ['PATH']}", "CARGO_TARGET_DIR": name}
+        environment.pop("REDPOLL_TEST_CONCURRENT", None)
+        command = [sys.executable, "-B", "-m", "testlib", *arguments]
+        ended = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=120)
+        return ended.returncode, ended.stdout + ended.stderr
+
+
+class Runner(unittest.TestCase):
+    def expect(self, outcome, status, *texts):
+        self.assertEqual(outcome[0], status, outcome[1])
+        for text in texts:
+            self.assertIn(text, outcome[1])
+
+    def test_failure_is_not_forgiven_by_a_second_run(self):
+        flaky = f"if [ -e ran ]; then {PASS}; else touch ran; echo lost write; exit 101; fi"
+        outcome = run({"a::flaky": flaky, "a::good": PASS})
+        self.expect(outcome, 1, "lost write", "failed:\n  a::flaky\n", "1 passed, 1 failed, 0 skipped")
+
+    def test_exit_without_a_result_and_signal_are_failures(self):
+        tests = {"a::exits": "true", "a::dies": f"{PASS}; kill -KILL $$"}
+        self.expect(run(tests), 1, "0 passed, 2 failed")
+
+    def test_skip_is_listed_and_fails_unless_it_is_expected_or_allowed(self):
+        tests = {"a::skips": f"echo 'SKIPPED a::skips: no peer'; {PASS}"}
+        self.expect(run(tests), 1, "a::skips: unexpected skip")
+        self.expect(run(tests, "--allow-skips"), 0, "  a::skips: no peer\n", "0 failed, 1 skipped")
+        chosen = {"a::skips": f"echo 'SKIPPED a::skips: REDPOLL_ORACLE is none'; {PASS}"}
+        self.expect(run(chosen), 0, "  a::skips: REDPOLL_ORACLE is none\n")
+
+    def test_ignored_test_is_a_skip(self):
+        lines = "test a::b ... ignored, too slow\ntest result: ok. 0 passed; 0 failed; 1 ignored;"
+        self.expect(run({"a::b": f"echo '{lines}'"}), 1, "  a::b: too slow\n", "unexpected skip")
+
+    def test_retry_is_named(self):
+        tests = {"a::b": f"echo 'RETRIED a::b: port in use'; {PASS}"}
+        self.expect(run(tests), 0, "retried:\n  a::b: port in use\n")
+
+    def test_suites_run_concurrently_and_a_postponed_test_alone(self):
+        def meet(own, other):
+            return f"touch {own}; until [ -e {other} ]; do sleep 0.01; done; touch {own}.done; {PASS}"
+
+        alone = f"""[ -z "$REDPOLL_TEST_CONCURRENT" ] || {{ echo 'POSTPONED x: alone'; exit; }}
+            [ -e one.done ] && [ -e two.done ] && {PASS}"""
+        tests = {"a::alone": alone, "a::one": meet("one", "two"), "b::two": meet("two", "one")}
+        self.expect(run(tests), 0, "3 passed", "CPU  a (2)\n", "CPU  b (1)\n", "slowest tests:")
+
+    def test_hanging_test_is_killed_with_its_processes(self):
+        # The second test passes only when no process holds the first one's lock.
+        tests = {"a::hangs": "flock held sleep 600 & wait", "a::next": f"flock held true; {PASS}"}
+        outcome = run(tests, "--time-limit", "5", "--test-threads", "1")
+        self.expect(outcome, 1, "killed after 5 s", "1 passed, 1 failed")
+
+    def test_selection(self):
+        tests = {name: PASS for name in ["a::x", "a::xy", "ab::x"]}
+        for arguments, names in [
+            (["xy"], ["a::xy"]),
+            (["--test", "a"], ["a::x", "a::xy"]),
+            (["--test", "a", "--", "--exact", "x"], ["a::x"]),
+            (["x", "--skip", "ab::"], ["a::x", "a::xy"]),
+        ]:
+            self.assertEqual(run(tests, "--list", *arguments)[1].split(), names)
+        self.expect(run(tests, "misspelt"), 1, "no test is selected")
+
+
+if __name__ == "__main__":
+    unittest.main()

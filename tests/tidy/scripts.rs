@@ -1,0 +1,27 @@
+//! Tests of `scripts/bench` and `scripts/test` that start no server. They are written in Python,
+//! like the scripts.
+
+use std::process::Command;
+
+use crate::root;
+
+#[track_caller]
+fn run_python(file: &str) {
+    let output = Command::new("python3")
+        .args(["-B", file])
+        .current_dir(root())
+        .env("PYTHONPATH", "scripts")
+        .output()
+        .expect("python3 is installed");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+#[test]
+fn benchmark_covers_the_command_table_and_keeps_results_apart() {
+    run_python("tests/tidy/bench_test.py");
+}
+
+#[test]
+fn test_runner_reports_every_failure_skip_and_retry() {
+    run_python("tests/tidy/runner_test.py");
+}
