@@ -4,6 +4,7 @@ import contextlib
 import os
 import signal
 import sys
+import tempfile
 import time
 from pathlib import Path
 
@@ -25,7 +26,7 @@ def run(selected: list[Case], chosen: Options, log_path: Path) -> list[Result]:
         for number, result in enumerate(running, 1):
             results.append(result)
             times = summary.times_line(result.case.name, [result])
-            line = f"{number:4}/{len(selected)} {result.verdict:7} {times}"
+            line = f"{number:4}/{len(selected)} {result.verdict(chosen.allows_skips):7} {times}"
             record = f"{line}\n{result.output}"
             print(record, file=log, flush=True)
             print(record if result.has_failed or chosen.shows_output else line, flush=True)
@@ -38,25 +39,40 @@ def main() -> int:
     programs = cases.build(chosen.cargo_options)
     listed = (case for program in programs for case in cases.list_cases(program))
     selected = sorted(filter(chosen.selects, listed), key=queue_position)
-    if not selected:
-        sys.exit("TESTS FAILED: no test is selected; --list prints their names")
+    if not selected or chosen.unmatched(selected):
+        culprits = ", ".join(chosen.unmatched(selected)) or "these options"
+        sys.exit(f"TESTS FAILED: no test is selected by {culprits}; --list prints all names")
     if chosen.only_lists:
         print(*(case.name for case in selected), sep="\n")
         return 0
     built = time.monotonic()
     log_path = Path(os.environ.get("CARGO_TARGET_DIR") or "target", "test.log")
-    results = run(selected, chosen, log_path)
+    # A test that is killed cannot remove its own files.
+    with tempfile.TemporaryDirectory(prefix="redpoll-run-", ignore_cleanup_errors=True) as files:
+        os.environ["TMPDIR"] = files
+        results = run(selected, chosen, log_path)
     print(summary.summary(results, chosen.allows_skips))
     print(f"built in {built - started:.0f} s, ran in {time.monotonic() - built:.0f} s")
     if summary.failures(results, chosen.allows_skips):
         print(f"TESTS FAILED (whole output: {log_path})")
         return 1
-    print("all tests passed")
+    has_skips = any(result.skips for result in results)
+    print("all tests passed, apart from the skipped ones" if has_skips else "all tests passed")
     return 0
 
 
+def interrupt(received: int, _frame: object) -> None:
+    """Exits by an exception. That ends the tests, which are outside the terminal's process group."""
+    with contextlib.suppress(OSError):
+        print("TESTS INTERRUPTED", file=sys.stderr)
+    sys.exit(128 + received)
+
+
 if __name__ == "__main__":
-    # An exception ends the running tests, which are outside the terminal's process group.
     for ending in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM):
-        signal.signal(ending, lambda received, _: sys.exit(128 + received))
-    sys.exit(main())
+        signal.signal(ending, interrupt)
+    try:
+        sys.exit(main())
+    except BrokenPipeError:
+        # The reader, such as `head`, has gone. A normal exit would flush the output again.
+        os._exit(128 + signal.SIGPIPE)

@@ -1,6 +1,5 @@
 """Test cases: cargo builds the test programs, and each program lists its tests."""
 
-import functools
 import json
 import os
 import subprocess
@@ -49,7 +48,7 @@ def build(cargo_options: list[str]) -> list[Program]:
     command = ["cargo", "test", "--workspace", "--no-run", "--message-format=json-render-diagnostics"]
     built = subprocess.run([*command, *cargo_options], stdout=subprocess.PIPE, check=False)
     if built.returncode != 0:
-        sys.exit("TESTS FAILED: they could not be built")
+        sys.exit("TESTS FAILED: cargo could not build them")
     programs = []
     for message in map(json.loads, built.stdout.splitlines()):
         if message.get("executable") and message["profile"]["test"]:
@@ -66,7 +65,6 @@ def list_cases(program: Program) -> list[Case]:
     return [Case(program, function) for function in functions]
 
 
-@functools.cache
 def cargo_environment() -> dict[str, str]:
     """This process' environment, with the defaults that `cargo test` would add."""
     defaults = tomllib.loads(Path(".cargo/config.toml").read_text())["env"]

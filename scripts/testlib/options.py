@@ -33,6 +33,12 @@ class Options:
             return name in (case.name, case.name.removeprefix(f"{case.suite}::"))
         return name in case.name
 
+    def unmatched(self, cases: list[Case]) -> list[str]:
+        """The suites and names that select none of `cases`, as a misspelt one does."""
+        suites = {name for case in cases for name in (case.suite, case.program.name)}
+        names = [name for name in self.names if not any(self.matches(name, it) for it in cases)]
+        return [suite for suite in self.suites if suite not in suites] + names
+
     def selects(self, case: Case) -> bool:
         is_in_suite = not self.suites or case.suite in self.suites or case.program.name in self.suites
         is_named = not self.names or any(self.matches(name, case) for name in self.names)

@@ -23,7 +23,7 @@ class Process:
         # A file, because a process that outlives the test would keep a pipe open.
         self.output = tempfile.TemporaryFile("ab+")
         self.started = time.monotonic()
-        environment = dict(cargo_environment())
+        environment = cargo_environment()
         if not is_alone:
             environment["REDPOLL_TEST_CONCURRENT"] = "1"
         self.child = subprocess.Popen(

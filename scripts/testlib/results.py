@@ -51,6 +51,7 @@ class Result:
     def unexpected_skips(self) -> list[str]:
         return [reason for reason in self.skips if reason not in EXPECTED_SKIPS]
 
-    @property
-    def verdict(self) -> str:
-        return "FAILED" if self.has_failed else "skipped" if self.skips else "passed"
+    def verdict(self, allows_skips: bool) -> str:
+        if self.has_failed or (self.unexpected_skips and not allows_skips):
+            return "FAILED"
+        return "skipped" if self.skips else "passed"

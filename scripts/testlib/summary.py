@@ -47,6 +47,6 @@ def summary(results: list[Result], allows_skips: bool) -> str:
     for title, entries in sections.items():
         if entries:
             lines += ["", f"{title}:", *(f"  {entry}" for entry in entries)]
-    count = Counter(result.verdict for result in results)
+    count = Counter(result.verdict(allows_skips) for result in results)
     totals = f"{count['passed']} passed, {count['FAILED']} failed, {count['skipped']} skipped"
     return "\n".join([*lines, "", totals])

@@ -54,7 +54,7 @@ class Runner(unittest.TestCase):
 
     def test_skip_is_listed_and_fails_unless_it_is_expected_or_allowed(self):
         tests = {"a::skips": f"echo 'SKIPPED a::skips: no peer'; {PASS}"}
-        self.expect(run(tests), 1, "a::skips: unexpected skip")
+        self.expect(run(tests), 1, "a::skips: unexpected skip", "0 passed, 1 failed, 0 skipped")
         self.expect(run(tests, "--allow-skips"), 0, "  a::skips: no peer\n", "0 failed, 1 skipped")
         chosen = {"a::skips": f"echo 'SKIPPED a::skips: REDPOLL_ORACLE is none'; {PASS}"}
         self.expect(run(chosen), 0, "  a::skips: REDPOLL_ORACLE is none\n")
@@ -91,7 +91,14 @@ class Runner(unittest.TestCase):
             (["x", "--skip", "ab::"], ["a::x", "a::xy"]),
         ]:
             self.assertEqual(run(tests, "--list", *arguments)[1].split(), names)
-        self.expect(run(tests, "misspelt"), 1, "no test is selected")
+        for arguments in [["misspelt"], ["x", "misspelt"], ["--test", "a", "--test", "misspelt"]]:
+            self.expect(run(tests, *arguments), 1, "no test is selected by misspelt")
+
+    def test_interrupted_run_leaves_no_files(self):
+        with tempfile.TemporaryDirectory() as name:
+            tests = {"a::b": f"mktemp >{name}/made; kill -TERM $PPID; sleep 600"}
+            self.expect(run(tests), 143, "TESTS INTERRUPTED")
+            self.assertFalse(Path(Path(name, "made").read_text().strip()).exists())
 
 
 if __name__ == "__main__":

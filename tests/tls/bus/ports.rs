@@ -77,6 +77,9 @@ fn shares_a_tls_cluster_with(peer: Kind) {
     assert_eq!(count(&cluster.nodes[0], "cluster_links_plain"), 0);
     expect_redirects(&tls_ports, [0, 1, 2]);
     expect_redirects(&cluster.ports(), [0, 1, 2]);
+    // If a stall lets an election expire, Redis 7.0 waits for four node timeouts. That must be well
+    // below the limit of `eventually`.
+    support::set_node_timeout(10_000, &cluster.nodes);
     for replica in [3, 4] {
         let mut client = cluster.nodes[replica].client();
         let port = field(&mut client, "INFO replication", "master_port");
