@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from testlib.cases import INTEGRATION, SIMULATORS, UNIT, Case
 
 # Most tests wait for timers, so several of them fit on a core.
-JOBS_PER_CORE = 5
+JOBS_PER_CORE = 4
 JOBS_MAX = 32
 # Short names of suites.
 ALIASES = {"sim": f"{SIMULATORS}::cluster", "sentinel_sim": f"{SIMULATORS}::sentinel"}

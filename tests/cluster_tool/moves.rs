@@ -122,15 +122,16 @@ fn atomic_migration_is_paused_resumed_and_cancelled() {
     for key in 0..100 {
         assert!(client.run(&format!("SET {{b}}{key} {value}")).is_ok());
     }
-    // Ten seconds, unless it is cancelled.
     assert!(client.run("CONFIG SET cluster-migration-max-rate 100kb").is_ok());
     let reshard = ["reshard", &nodes[0], "--to", &nodes[1], "--range", "3300", "--yes"];
     let mut tool = command(&reshard).stderr(Stdio::piped()).spawn().expect("the program");
     let list = || done(&["migrations", &nodes[2], "--json"]);
-    eventually("it is under way", || list().contains("\"keys_total\":100"));
     eventually("the target has keys", || {
         cluster.nodes[1].client().run("CLUSTER COUNTKEYSINSLOT 3300").int() > 0
     });
+    // From now on it takes hours, unless it is cancelled.
+    assert!(client.run("CONFIG SET cluster-migration-max-rate 10").is_ok());
+    eventually("it is under way", || list().contains("\"keys_total\":100"));
     let held = done(&["migrations", &nodes[2], "--do", "pause", "--json"]);
     assert!(held.contains("\"paused\":true"), "{held}");
     let plan = done(&["fix", &nodes[2], "--dry-run"]);
