@@ -11,6 +11,8 @@ use crate::durability::slot_transfer::add_shard;
 
 /// Keeps the cluster up on a loaded machine.
 const LONG_NODE_TIMEOUT: &[&str] = &["--cluster-node-timeout", "3000"];
+/// For tests in which no node fails.
+const NO_FAILOVER: &[&str] = &["--cluster-node-timeout", "30000"];
 
 fn id(node: &TestServer) -> String {
     node.client().run("CLUSTER MYID").text()
@@ -224,7 +226,7 @@ fn successor_keeps_the_value_written_after_an_expired_key_was_redirected() {
 
 #[test]
 fn key_named_twice_is_sent_once() {
-    let (cluster, target) = with_target(LONG_NODE_TIMEOUT);
+    let (cluster, target) = with_target(NO_FAILOVER);
     let source = &cluster.shard[open_slot(&cluster, &target, "tag")];
     let mut held = HeldRestore::start(source, &target, "{tag}:a {tag}:a", "5000");
     let reply = held.deliver();
@@ -237,7 +239,7 @@ fn key_named_twice_is_sent_once() {
 
 #[test]
 fn migrate_to_another_server_leaves_keys_unresolved() {
-    let ((cluster, target), other) = (with_target(LONG_NODE_TIMEOUT), TestServer::start(&[]));
+    let ((cluster, target), other) = (with_target(NO_FAILOVER), TestServer::start(&[]));
     let source = &cluster.shard[open_slot(&cluster, &target, "tag")];
     leave_unresolved(source, &target, "{tag}:a");
     let migrate = |key: &str, db: u8| {
@@ -254,7 +256,7 @@ fn migrate_to_another_server_leaves_keys_unresolved() {
 
 #[test]
 fn queued_migrate_does_not_exempt_its_transaction() {
-    let (cluster, target) = with_target(LONG_NODE_TIMEOUT);
+    let (cluster, target) = with_target(NO_FAILOVER);
     let source = &cluster.shard[open_slot(&cluster, &target, "tag")];
     let migrate = |key: &str| format!("MIGRATE 127.0.0.1 {} {key} 0 10000", target.port());
     let queue = |command: &str| {
@@ -274,7 +276,7 @@ fn queued_migrate_does_not_exempt_its_transaction() {
 
 #[test]
 fn transaction_or_script_does_not_write_a_key_that_it_has_migrated() {
-    let (cluster, target) = with_target(LONG_NODE_TIMEOUT);
+    let (cluster, target) = with_target(NO_FAILOVER);
     let source = &cluster.shard[open_slot(&cluster, &target, "tag")];
     let migrate = |key: &str| format!("MIGRATE 127.0.0.1 {} {key} 0 10000", target.port());
     let script = format!("redis.call('MIGRATE','127.0.0.1',{},KEYS[1],0,10000)", target.port());

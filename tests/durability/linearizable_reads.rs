@@ -119,7 +119,9 @@ fn aborted_manual_failover_confirms_the_replies_that_waited() {
 /// A barrier at the end of the pause would make the old primary's log diverge.
 #[test]
 fn completed_manual_failover_needs_no_full_sync() {
-    let cluster = Cluster::start(&["--cluster-node-timeout", "3000"]);
+    let timeouts =
+        ["--cluster-node-timeout", "30000", "--cluster-manual-failover-timeout", "60000"];
+    let cluster = Cluster::start(&timeouts);
     cluster.wait_until_guaranteed();
     ask(&cluster, &["SET", "k", "v"]);
     let (old, new) = (&cluster.shard[0], &cluster.shard[1]);

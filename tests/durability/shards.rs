@@ -151,7 +151,9 @@ fn replicas_in_a_full_sync_fall_back_to_their_old_dataset() {
     set(&cluster, "b");
     let primary = cluster.primary().expect("it has just answered");
     let mut client = cluster.shard[primary].client();
-    let slowly = "CONFIG SET rdb-key-save-delay 1000000000 repl-diskless-sync-delay 2";
+    // The snapshot never ends, so it must not start before both replicas have asked for it.
+    let slowly = "CONFIG SET rdb-key-save-delay 1000000000 repl-diskless-sync-delay 600 \
+                  repl-diskless-sync-max-replicas 2";
     for command in [slowly, "DEBUG CHANGE-REPL-ID", "CLIENT KILL TYPE replica"] {
         assert!(!client.run(command).is_error(), "{command}");
     }
