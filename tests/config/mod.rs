@@ -241,7 +241,7 @@ fn every_value_is_accepted_rejected_and_shown_as_on_redis() {
 fn config_set_of_several_settings_fails_as_on_redis() {
     let Some(mut pair) = Pair::start() else { return };
     let cases: [&[(&str, &str)]; 9] = [
-        &[("hz", "20"), ("timeout", "5")],
+        &[("hz", "20"), ("timeout", "5000")],
         &[("hz", "30"), ("timeout", "x")],
         &[("timeout", "x"), ("hz", "y")],
         &[("hz", "1"), ("HZ", "2")],

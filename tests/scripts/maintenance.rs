@@ -79,6 +79,8 @@ fn full_sync_waits_for_a_script_and_has_all_its_changes() {
 
 #[test]
 fn expiry_and_eviction_skip_reserved_slots() {
+    // The script must begin before `{brief}older` expires.
+    support::run_alone();
     for policy in ["allkeys-lru", "allkeys-random", "allkeys-s3fifo"] {
         let server = start_patient("1", &["--maxmemory-policy", policy, "--maxmemory", "32mb"]);
         let mut client = server.client();
@@ -89,9 +91,9 @@ fn expiry_and_eviction_skip_reserved_slots() {
         );
         client.run("SET {brief}older 1 PX 500");
         let mut caller = begin_gated(&server, &["EVAL", &script, "2", "brief", "kept"]);
-        client.run("SET other 1 PX 600");
         let expired = || info(&server, "expired_keys").parse::<u32>().expect("a number");
         let before = expired();
+        client.run("SET other 1 PX 600");
         eventually("another key expires", || expired() > before);
         (0..100).for_each(|number| drop(client.run(&format!("SETRANGE large:{number} 1000000 x"))));
         assert!(info(&server, "evicted_keys").parse::<u32>().expect("a number") > 50, "{policy}");
