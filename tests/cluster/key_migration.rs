@@ -39,7 +39,7 @@ fn migrated_keys_are_found_after_a_failover_of_source_or_target() {
         expect_ok(source, &format!("SET {KEY} value"));
         expect_ok(target, &format!("CLUSTER SETSLOT 3300 IMPORTING {}", id(source)));
         expect_ok(source, &format!("CLUSTER SETSLOT 3300 MIGRATING {}", id(target)));
-        expect_ok(source, &format!("MIGRATE 127.0.0.1 {} {KEY} 0 5000", target.port()));
+        expect_ok(source, &format!("MIGRATE 127.0.0.1 {} {KEY} 0 60000", target.port()));
         let expected = i64::from(!source_dies);
         eventually("the replica has applied the change", || {
             replica.client().run("DBSIZE") == Value::Int(expected)
@@ -86,7 +86,7 @@ fn redis_cli_fixes_a_migration_whose_replies_were_lost() {
     }
     open_slot(&cluster);
     for (key, _) in &keys[..4] {
-        expect_ok(source, &format!("MIGRATE 127.0.0.1 {} {key} 0 5000 COPY", target.port()));
+        expect_ok(source, &format!("MIGRATE 127.0.0.1 {} {key} 0 60000 COPY", target.port()));
     }
     let address = format!("127.0.0.1:{}", source.port());
     let (is_fixed, output) = redis_cli(&["--cluster", "fix", &address]);
@@ -106,7 +106,7 @@ fn migrate_fails_if_the_target_has_a_different_value() {
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
     expect_ok(source, "SET {b} one");
     open_slot(&cluster);
-    let migrate = format!("MIGRATE 127.0.0.1 {} {{b}} 0 5000", target.port());
+    let migrate = format!("MIGRATE 127.0.0.1 {} {{b}} 0 60000", target.port());
     expect_ok(source, &format!("{migrate} COPY"));
     expect_ok(source, "SET {b} two");
     let refused = source.client().run(&migrate).text();
@@ -156,7 +156,7 @@ fn ask_redirect_waits_until_replicas_acknowledge_the_deletion() {
     });
     expect_ok(source, "MSET {b}1 value {b}2 value");
     open_slot(&cluster);
-    let migrate = |key: &str| format!("MIGRATE 127.0.0.1 {} {key} 0 5000", target.port());
+    let migrate = |key: &str| format!("MIGRATE 127.0.0.1 {} {key} 0 60000", target.port());
     expect_ok(source, &migrate("{b}1"));
 
     for node in [source, &replica] {

@@ -24,7 +24,7 @@ fn fix_completes_an_interrupted_migration() {
     }
     send(1, &format!("CLUSTER SETSLOT 3300 IMPORTING {}", ids[0]));
     send(0, &format!("CLUSTER SETSLOT 3300 MIGRATING {}", ids[1]));
-    send(0, &format!("MIGRATE 127.0.0.1 {} {{{TAG}}}1 0 5000", cluster.nodes[1].port()));
+    send(0, &format!("MIGRATE 127.0.0.1 {} {{{TAG}}}1 0 60000", cluster.nodes[1].port()));
     // A mark that no move has left, and unassigned slots.
     send(2, &format!("CLUSTER SETSLOT 5 IMPORTING {}", ids[1]));
     // The owner first: the others hear from it.

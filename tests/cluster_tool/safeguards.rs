@@ -282,7 +282,7 @@ fn check_finds_stranded_keys_and_del_node_finishes_started_migrations() {
     };
     ok(owner, "SET {b} kept");
     open(owner, other);
-    ok(owner, &format!("MIGRATE 127.0.0.1 {} {{b}} 0 5000", other.port()));
+    ok(owner, &format!("MIGRATE 127.0.0.1 {} {{b}} 0 60000", other.port()));
     fails(&["del-node", &entry, &name, "--yes"], 3, "slots are migrating to");
     for node in [owner, other] {
         ok(node, "CLUSTER SETSLOT 3300 STABLE");

@@ -84,6 +84,7 @@ fn a_source_that_cannot_be_paused_is_followed_until_it_is_quiet() {
 
 #[test]
 fn without_a_cut_over_a_busy_source_gets_a_warning_and_no_ok() {
+    support::run_alone(); // if the writer stalls for a second, the source counts as quiet
     let ((source, cluster), stop) = (setup(&[]), AtomicBool::new(false));
     std::thread::scope(|scope| {
         let _end = StopOnDrop(&stop);
