@@ -22,18 +22,12 @@ const SCENARIOS: &[(&str, &str)] = &[
     ("clients", include_str!("clients.txt")),
 ];
 
-/// The time allowed for a non-blocking command, for each successive attempt.
-const REPLY_TIMEOUTS: [Duration; 6] = [
-    Duration::from_millis(25),
-    Duration::from_millis(150),
-    Duration::from_millis(500),
-    Duration::from_secs(1),
-    Duration::from_secs(2),
-    Duration::from_secs(5),
-];
+/// A command that has no reply after this time counts as blocked.
+const REPLY_TIMEOUT: Duration = Duration::from_millis(300);
 
 #[test]
 fn scenarios_have_equal_replies() {
+    support::run_alone();
     // Scenarios mostly wait, so they run concurrently, each on its own servers.
     let failures: Vec<String> = thread::scope(|scope| {
         let all: Vec<_> = SCENARIOS.iter().map(|story| scope.spawn(|| failure(*story))).collect();
@@ -42,22 +36,15 @@ fn scenarios_have_equal_replies() {
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
-/// The first difference in a scenario, if it differs on every attempt.
+/// The first difference in a scenario.
 fn failure((name, story): (&str, &str)) -> Option<String> {
     let pair = Pair::start()?;
-    let mut found = None;
-    for moment in REPLY_TIMEOUTS {
-        let (reference, subject) = thread::scope(|scope| {
-            let reference = scope.spawn(|| Stage::play(&pair.reference, story, moment));
-            let subject = Stage::play(&pair.subject, story, moment);
-            (reference.join().expect("a story ends"), subject)
-        });
-        found = difference(&reference, &subject);
-        if found.is_none() {
-            break;
-        }
-    }
-    found.map(|found| format!("{name}: {found}"))
+    let (reference, subject) = thread::scope(|scope| {
+        let reference = scope.spawn(|| Stage::play(&pair.reference, story));
+        let subject = Stage::play(&pair.subject, story);
+        (reference.join().expect("a story ends"), subject)
+    });
+    difference(&reference, &subject).map(|found| format!("{name}: {found}"))
 }
 
 /// The replies that each connection received, each with the current scenario line.
@@ -79,18 +66,14 @@ fn difference(reference: &Transcript, subject: &Transcript) -> Option<String> {
 
 struct Stage<'a> {
     server: &'a TestServer,
-    moment: Duration,
     clients: BTreeMap<String, (Client, i64)>,
     transcript: Transcript,
 }
 
 impl Stage<'_> {
-    fn play(server: &TestServer, story: &str, moment: Duration) -> Transcript {
-        let mut director = server.client();
-        director.run("FLUSHALL");
-        director.call(&["CONFIG", "SET", "notify-keyspace-events", ""]);
+    fn play(server: &TestServer, story: &str) -> Transcript {
         let (clients, reported) = (BTreeMap::new(), Transcript::new());
-        let mut stage = Stage { server, moment, clients, transcript: reported };
+        let mut stage = Stage { server, clients, transcript: reported };
         let lines = story.lines().map(str::trim);
         for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
             match (line.strip_prefix("sleep "), line.split_once(':')) {
@@ -103,7 +86,7 @@ impl Stage<'_> {
             }
             stage.listen(line, Duration::from_millis(1));
         }
-        stage.listen("the end", moment);
+        stage.listen("the end", REPLY_TIMEOUT);
         stage.transcript
     }
 
@@ -123,7 +106,7 @@ impl Stage<'_> {
         if !args.is_empty() && client.send(&encode(&args)).is_err() {
             return;
         }
-        client.set_read_limit(self.moment);
+        client.set_read_limit(REPLY_TIMEOUT);
         if let Some(what) = read(client) {
             self.transcript.entry(name.to_string()).or_default().push((line.to_string(), what));
         }
