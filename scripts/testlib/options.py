@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from testlib.cases import INTEGRATION, SIMULATORS, UNIT, Case
 
 # Most tests wait for timers, so several of them fit on a core.
-JOBS_PER_CORE = 4
+JOBS_PER_CORE = 6
 JOBS_MAX = 32
 # Short names of suites.
 ALIASES = {"sim": f"{SIMULATORS}::cluster", "sentinel_sim": f"{SIMULATORS}::sentinel"}
@@ -80,7 +80,7 @@ def parse(arguments: list[str]) -> Options:
     add("--setup", action="store_true", help="only install")
     add("--allow-skips", action="store_true", help="do not fail if a test cannot run here")
     add("--nocapture", "--show-output", action="store_true", help="print every test's output")
-    add("--test-threads", type=positive, default=jobs, metavar="N", help=f"tests at a time ({jobs})")
+    add("--test-threads", type=positive, default=jobs, metavar="N", help=f"at most N at a time ({jobs})")
     add("--time-limit", type=positive, default=1800, metavar="SECONDS", help="per test (1800)")
     for option in CARGO_OPTIONS:
         add(option, help=argparse.SUPPRESS)

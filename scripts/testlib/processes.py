@@ -8,11 +8,33 @@ import tempfile
 import time
 from collections import deque
 from collections.abc import Generator
+from pathlib import Path
 
 from testlib.cases import Case, cargo_environment
 from testlib.results import Result
 
 POLL_SECONDS = 0.005
+# The weight of the latest poll in the average number of runnable threads.
+LOAD_WEIGHT = 0.05
+
+
+class Load:
+    """The machine's runnable threads, averaged over about a tenth of a second."""
+
+    def __init__(self) -> None:
+        self.cores = os.cpu_count() or 1
+        self.runnable = 0.0
+
+    def sample(self) -> None:
+        # The fourth field is RUNNABLE/ALL. This thread is one of the runnable ones.
+        others = int(Path("/proc/loadavg").read_text().split()[3].split("/")[0]) - 1
+        self.runnable += LOAD_WEIGHT * (others - self.runnable)
+
+    def admit(self) -> bool:
+        """Whether a further test may start. It counts as runnable until later samples show it."""
+        has_room = self.runnable < self.cores + 0.5
+        self.runnable += has_room
+        return has_room
 
 
 class Process:
@@ -55,14 +77,19 @@ class Process:
 
 
 def run_queue(cases: list[Case], jobs: int, limit_seconds: float) -> Generator[Result, None, None]:
-    """Runs `jobs` tests at a time, in order, and yields the results as the tests end."""
-    queue = deque(cases)
+    """Runs up to `jobs` tests at a time, in order, and yields the results as the tests end.
+
+    Beyond one test per core, a test starts only while the others mostly wait. More tests would
+    only delay each other's servers.
+    """
+    queue, load, cores = deque(cases), Load(), len(os.sched_getaffinity(0))
     running: list[Process] = []
     try:
         while queue or running:
-            while queue and len(running) < jobs:
+            while queue and len(running) < jobs and (len(running) < max(cores, 2) or load.admit()):
                 running.append(Process(queue.popleft(), is_alone=jobs == 1))
             time.sleep(POLL_SECONDS)
+            load.sample()
             for process in list(running):
                 if process.has_exited():
                     running.remove(process)

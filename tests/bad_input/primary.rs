@@ -139,7 +139,12 @@ fn replica_survives_malformed_snapshots_and_streams() {
                 let shown = lie.escape_ascii();
                 eventually(&format!("{shown}: dropped"), || is_dropped.load(Ordering::SeqCst));
                 expect_alive(&replica);
-                assert!(replica.client().run("REPLICAOF NO ONE").is_ok());
+                // The replica syncs again and again, and refuses this while it loads.
+                eventually("it is promoted", || {
+                    let reply = replica.client().run("REPLICAOF NO ONE");
+                    assert!(reply.is_ok() || reply.is_error_of("LOADING"), "{reply}");
+                    reply.is_ok()
+                });
                 assert!(replica.client().run("SET key value").is_ok(), "{shown}");
             });
         }

@@ -65,6 +65,11 @@ fn fix_gives_up_only_nodes_that_are_lost() {
     cluster.nodes[0].kill();
     cluster.nodes[1].kill();
     set_node_timeout(1000, cluster.nodes[2..].iter().chain(&replica.nodes));
+    for survivor in cluster.nodes[2..].iter().chain(&replica.nodes) {
+        eventually("the node suspects both killed nodes", || {
+            survivor.client().run("CLUSTER NODES").text().matches(",fail").count() >= 2
+        });
+    }
     let plan = done(&[&give_up[..3], &["--dry-run"]].concat());
     assert!(plan.contains("takes the place of") && plan.contains("unassigned slots"), "{plan}");
     done(&give_up);

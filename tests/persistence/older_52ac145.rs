@@ -97,10 +97,12 @@ fn old_shard_member_is_intact_after_a_clean_shutdown() {
         copy("member/member-21312.conf", server.directory().join(name));
     });
     let mut client = server.client();
-    eventually("the member is intact", || {
-        client.run("INFO replication").text().contains("shard_whole:1")
+    // The recorded term is 2. One vote of two members is a quorum, so the node elects itself.
+    eventually("the member is intact, and has started a term", || {
+        let info = client.run("INFO replication").text();
+        info.contains("shard_whole:1") && !info.contains("shard_term:2-")
     });
-    let term = "shard_term:2-f75270e361fe88b4be8ebbb88143986dff5b63af";
+    let term = "shard_term:3-f75270e361fe88b4be8ebbb88143986dff5b63af";
     let voter = "26b27977813139f400273157b8c64ea39b237276";
     let replies =
         [("DEBUG DIGEST", MEMBER), ("INFO replication", term), ("INFO replication", voter)];
