@@ -155,11 +155,13 @@ fn expired_message_is_added_again_on_replicas_too() {
 fn limits_from_the_settings_survive_a_reload_and_records_count_as_memory() {
     let server = redpoll(&["--stream-idmp-maxsize", "500"]);
     let mut client = server.client();
-    run_all(&mut client, "XADD s 1-0 a 1\nXGROUP CREATE s g 0\nXNACK s g FAIL IDS 1 1-0 FORCE");
-    run_all(&mut client, "DEBUG RELOAD\nDEBUG RELOAD");
+    // A record expires by the time in its ID.
+    let id = "4102444800000-0";
+    run_all(&mut client, &format!("XADD s {id} a 1\nXGROUP CREATE s g 0"));
+    run_all(&mut client, &format!("XNACK s g FAIL IDS 1 {id} FORCE\nDEBUG RELOAD\nDEBUG RELOAD"));
     assert_eq!(describe_stream(&mut client, "s").field("idmp-maxsize"), Some(Value::Int(500)));
     let before = client.run("MEMORY USAGE s").int();
-    run_all(&mut client, &format!("XIDMPRECORD s p {} 1-0", "i".repeat(10_000)));
+    run_all(&mut client, &format!("XIDMPRECORD s p {} {id}", "i".repeat(10_000)));
     assert!(client.run("MEMORY USAGE s").int() >= before + 10_000);
     run_all(&mut client, "XCFGSET s IDMP-MAXSIZE 1");
     assert_eq!(client.run("MEMORY USAGE s").int(), before);
