@@ -268,7 +268,7 @@ impl Machine {
     }
 
     /// Handles an UPDATE: the current claims of `subject`, sent by a node that saw stale ones.
-    fn on_update(
+    pub(super) fn on_update(
         &mut self,
         subject: NodeId,
         config_epoch: crate::base::ConfigEpoch,

@@ -29,6 +29,7 @@ impl Machine {
             return;
         }
         if !node.is_replica() {
+            self.learn_of_successor(sender, primary, header);
             let addr = self.table.addr(sender);
             info!(node = %sender, %addr, primary = %primary, "node changed role to replica");
             self.table.unassign_all(sender);
@@ -54,6 +55,19 @@ impl Machine {
         }
         if self.table.me().primary == Some(sender) {
             self.avoid_chained_replication(sender);
+        }
+    }
+
+    /// Passes the slots of a demoted primary to the replica that has replaced it. A replica's header
+    /// has its primary's slots and config epoch, and may arrive before that primary's own claim.
+    /// The slots would have no owner until then, and clients would get CLUSTERDOWN.
+    fn learn_of_successor(&mut self, old: NodeId, new: NodeId, header: &Header) {
+        let Some(node) = self.table.get(old).filter(|node| node.is_voter()) else { return };
+        let was_its_replica = self.table.get(new).is_some_and(|it| it.primary == Some(old));
+        if was_its_replica && header.config_epoch > node.config_epoch {
+            let left_behind = node.slots.without(&header.slots);
+            let slots = node.slots.without(&left_behind).without(&self.table.not_claimed);
+            self.on_update(new, header.config_epoch, &slots);
         }
     }
 
