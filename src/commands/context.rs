@@ -127,6 +127,8 @@ pub enum Retry {
     After(Reservation),
     /// Retry when an older request has had its turn.
     Behind(Precedence),
+    /// Retry with the user's current permissions.
+    UserChanged,
 }
 
 /// A placeholder for a deferred reply inside a reply that has already been written.
@@ -141,7 +143,7 @@ pub struct DeferredPosition {
 pub struct Ctx<'a> {
     /// The thread's index, which selects its shard of the keyspace lock and its counters.
     pub lane: usize,
-    /// The Unix time, read once per batch.
+    /// The Unix time, read once the batch holds its locks.
     pub now: Millis,
     /// The same reading in microseconds.
     pub unix_micros: u64,
@@ -189,6 +191,24 @@ pub struct Ctx<'a> {
 }
 
 impl Ctx<'_> {
+    /// Sets the time of the following commands, and applies a lease that has expired by then.
+    #[inline]
+    pub fn set_time(&mut self, unix_micros: u64) {
+        (self.now, self.unix_micros) = (Millis(unix_micros / 1000), unix_micros);
+        self.db.set_time(self.now);
+        self.conditions |= self.server.conditions.due(self.now);
+    }
+
+    /// Whether the command must run again under the exclusive lock, because its reply describes
+    /// several slots at one moment. Call this before the command has any effect.
+    pub fn retries_exclusively(&mut self) -> bool {
+        let is_shared = !self.db.is_exclusive();
+        if is_shared {
+            self.effects.retry = Some(Retry::Exclusive);
+        }
+        is_shared
+    }
+
     /// Whether the command must wait for a slot reservation that covers data other than its keys.
     /// `find` looks for that reservation. Call this before the command has any effect.
     pub fn waits_for_reservation(

@@ -3,6 +3,7 @@
 //! A subscriber could react to a message by reading a key that the script has yet to lock and
 //! write. It would then see only a part of the script's effects. Pub/sub messages, keyspace events
 //! and MONITOR lines are therefore deferred until the script, or the transaction around it, ends.
+//! They are then sent together, with no other client's message in between.
 
 use bytes::Bytes;
 
@@ -106,6 +107,8 @@ impl Ctx<'_> {
     /// Sends all deferred messages and stops deferring.
     pub fn send_deferred(&mut self) {
         let kept = self.effects.deferred_messages.take().unwrap_or_default();
+        let pubsub = &self.server.pubsub;
+        let _order = (kept.messages.len() > 1 && !pubsub.is_unused()).then(|| pubsub.hold_order());
         for message in kept.messages {
             match message {
                 Message::Event(name, event) => notify(self.server, self.settings, &name, event),

@@ -76,9 +76,7 @@ impl Ctx<'_> {
         let reservations = self.server.keyspace.keyspace_lock().reservations();
         let Some(holder) = reservations.on_keyspace() else { return Ok(()) };
         let threshold = self.settings.busy_reply_threshold;
-        let is_busy = holder.work != Work::Transfer
-            && threshold > Millis::ZERO
-            && self.now.since(holder.since) >= threshold;
+        let is_busy = holder.work != Work::Transfer && self.server.scripts.is_any_busy(threshold);
         let is_exempt = self.client.is_trusted() || self.within != CallContext::TopLevel;
         if is_busy && !is_exempt { Err(busy_error(holder.work)) } else { Ok(()) }
     }

@@ -41,6 +41,13 @@ impl Clock {
         now()
     }
 
+    /// An earlier reading, which costs nothing.
+    #[inline]
+    #[must_use]
+    pub(super) fn base(&self) -> Instant {
+        self.base
+    }
+
     /// Unix time now, in milliseconds and in microseconds.
     #[must_use]
     pub fn time(&self) -> (Millis, u64) {

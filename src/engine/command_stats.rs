@@ -174,7 +174,8 @@ pub(super) fn record_batch(
     if let Some(command) = steps.last().and_then(|step| step.command) {
         account.client.record_command(command.index);
     }
-    account.client.last_active.store(account.now.0, Ordering::Relaxed);
+    let ended = account.now.0 + elapsed.as_millis() as u64;
+    account.client.last_active.store(ended, Ordering::Relaxed);
     if is_answered && account.is_slow(nanos) {
         let called = steps.iter().filter(|step| step.called);
         for (command, request) in called.filter_map(|it| Some((it.command?, it.request))) {

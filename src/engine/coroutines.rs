@@ -6,6 +6,7 @@
 
 use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Sender, channel};
 use std::time::{Duration, Instant};
 
@@ -130,6 +131,7 @@ impl Coroutines {
         worker: &mut Worker,
     ) -> Option<Progress> {
         suspended.limit_pushes(worker);
+        suspended.client.last_active.store(worker.clock.time().0.0, Ordering::Relaxed);
         if suspended.client.is_killed() {
             worker.server.clients.confirm_kill(&suspended.client);
         }

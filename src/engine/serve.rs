@@ -3,7 +3,8 @@
 //! The thread whose command made a key ready serves the clients blocked on it, in arrival order,
 //! before it runs that connection's next command. It does so under the locks that it holds if they
 //! suffice, and otherwise right afterwards under separate locks. The blocked client's own thread
-//! only receives the reply.
+//! only receives the reply. The command passes the admission checks again, because the node's state
+//! and the user's permissions may have changed while it was blocked.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,21 +15,23 @@ use super::clock::Clock;
 use super::stage::{self, Caller, Locks, Needs};
 use super::worker::Worker;
 use crate::base::Slot;
-use crate::commands::admission::routing;
-use crate::commands::{Ctx, Effects, NestedCommand, ReadyKeys, Retry, keys, reply_limit};
+use crate::commands::admission::{self, AdmissionRequest, Refusal, routing};
+use crate::commands::{
+    Ctx, Effects, NestedCommand, ReadyKeys, Retry, keys, permission, reply_limit,
+};
 use crate::keyspace::{Key, Reservation};
 use crate::resp::{Encoder, Proto, Value};
 use crate::spec::CmdError;
 use crate::state::clients::waiters::{Call, QueuePosition, Served, Waiter};
 use crate::state::clients::watches::Name;
-use crate::state::{Client, Mail, Server};
+use crate::state::{Client, ClientFlags, Mail, Server};
 
 /// The outcome of an attempt to serve a blocked client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Attempt {
     /// The client got its reply, or was no longer blocked.
     Over,
-    /// The key has nothing for this client.
+    /// The key has nothing for this client, or its command waits for the end of a pause.
     Nothing,
     /// The client's command needs slots that are not locked.
     NeedsLocks,
@@ -49,8 +52,7 @@ impl Attempt {
 pub(super) fn under_locks(cx: &mut Ctx<'_>, clock: &Clock) -> bool {
     // Refresh the time, so that a key that expired during a long batch or transaction is not
     // served.
-    (cx.now, cx.unix_micros) = clock.time();
-    cx.db.now = cx.now;
+    cx.set_time(clock.time().1);
     while let Some(name) = cx.effects.ready.first().cloned() {
         let mut last = None;
         while let Some(waiter) = cx.server.waiters.next(&name, last.as_ref()) {
@@ -210,6 +212,59 @@ fn run_again(
     // The handler must see the blocked client, so swap it in for the duration of the call.
     let mut guest = Client::guest(Arc::clone(&waiter.client), call.db, call.proto);
     std::mem::swap(cx.client, &mut guest);
+    let attempt = match admit(cx, waiter, call, name, inner) {
+        Ok(()) => run_admitted(cx, waiter, call, name, inner),
+        Err(Refusal::Paused) => Attempt::Nothing,
+        Err(Refusal::Condition(error) | Refusal::Redirect(error)) => {
+            cx.stats.by_command[call.command].rejected.add(1);
+            cx.count_error(&error);
+            answer_error(cx, waiter, call.proto, &error);
+            Attempt::Over
+        }
+    };
+    std::mem::swap(cx.client, &mut guest);
+    attempt
+}
+
+/// Runs the admission checks for a blocked client, which is the current client of `cx`.
+fn admit(
+    cx: &mut Ctx<'_>,
+    waiter: &Waiter,
+    call: &Call,
+    name: &Name,
+    inner: &NestedCommand<'_>,
+) -> Result<(), Refusal> {
+    let (acl, command) = (&cx.server.acl, inner.command);
+    if let Some((own, _)) = call.user.as_ref().filter(|(_, version)| *version != acl.version()) {
+        cx.client.user = Some(acl.current(&acl.users(), own));
+        cx.client.flags.insert(ClientFlags::LIMITED);
+        let allowed = permission::check(command, inner.request, cx.client);
+        allowed
+            .inspect_err(|_| cx.log_denial(command, inner.request, command))
+            .map_err(Refusal::Condition)?;
+    }
+    // A client can only have blocked on an importing slot after ASKING.
+    cx.client.flags.insert(ClientFlags::ASKING);
+    // The other awaited keys are not used, so a migration may have taken them.
+    let has_destination = inner.keys.len() == 2 && waiter.names.len() == 1;
+    let is_used = |key: &&Key<'_>| has_destination || *name.key == *key.bytes;
+    let used: SmallVec<[Key<'_>; 2]> = match cx.view {
+        Some(_) => inner.keys.iter().filter(is_used).copied().collect(),
+        None => SmallVec::new(),
+    };
+    let asked = AdmissionRequest { command, request: &inner.request, flags: command.flags };
+    let admitted = admission::under_locks(cx, asked, &used);
+    cx.effects.redirected = false; // the blocked client's own thread defers its reply
+    admitted
+}
+
+fn run_admitted(
+    cx: &mut Ctx<'_>,
+    waiter: &Arc<Waiter>,
+    call: &Call,
+    name: &Name,
+    inner: &NestedCommand<'_>,
+) -> Attempt {
     let before = cx.woken_by.replace(name.clone());
     let outer_pushes = std::mem::take(&mut cx.effects.pushes);
     let (is_ok, out) = cx.capture_replies(call.proto, |cx| {
@@ -222,7 +277,6 @@ fn run_again(
     });
     cx.end_unit();
     cx.woken_by = before;
-    std::mem::swap(cx.client, &mut guest);
     let pushes = std::mem::replace(&mut cx.effects.pushes, outer_pushes);
     if let Some(wanted) = cx.effects.block_request.take() {
         if waiter.retry.as_ref().zip(wanted.retry_at).is_some_and(|(retry, at)| retry.advance(at)) {

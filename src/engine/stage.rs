@@ -1,5 +1,8 @@
 //! Locking for a batch: takes the keyspace lock and the slot locks, builds the command context, and
 //! afterwards applies the side effects and unlocks.
+//!
+//! Every request enters here, also after a wait. Taking a lock is a wait too, so the time and the
+//! user's permissions count only as they are once all locks are held.
 
 use std::sync::Arc;
 
@@ -191,26 +194,24 @@ pub(super) fn enter<'a, 'b, R>(
     let conditions = server.conditions.load() | conditions;
     // The same holds for the cluster view. See `routing` for why it must not predate the lock.
     let view = view.filter(|_| !is_trusted).map(|view| view.load() as &Arc<ClusterView>);
-    let began = clock.read();
-    let unix_micros = clock.unix_micros(began);
-    let now = Millis(unix_micros / 1000);
     let mut cx = Ctx {
         lane,
-        now,
-        unix_micros,
-        began,
+        // The times are set under the slot locks.
+        now: Millis::ZERO,
+        unix_micros: 0,
+        began: clock.base(),
         read_clock: clock::now,
         read_unix_clock: clock::unix_time,
-        db: LockedSlots::new(&server.keyspace, client.db, now),
+        db: LockedSlots::new(&server.keyspace, client.db, Millis::ZERO),
         lock,
         suspender,
-        slice: (Some(began), TIME_SLICE),
+        slice: (None, TIME_SLICE),
         out,
         client,
         server,
         table,
         settings,
-        conditions: conditions | server.conditions.due(now),
+        conditions,
         view,
         stats: server.stats.worker(lane),
         rng,
@@ -222,7 +223,7 @@ pub(super) fn enter<'a, 'b, R>(
         woken_by: None,
         tickets,
     };
-    lock_slots(&mut cx, &mut locks)?;
+    lock_slots(&mut cx, &mut locks, clock)?;
     let result = work(&mut cx, locks.keys);
     close(&mut cx);
     Ok(result)
@@ -230,7 +231,7 @@ pub(super) fn enter<'a, 'b, R>(
 
 /// Locks the slots, and reads the state that must not predate their locks.
 #[inline(always)]
-fn lock_slots(cx: &mut Ctx<'_>, locks: &mut Locks<'_, '_>) -> Result<(), Retry> {
+fn lock_slots(cx: &mut Ctx<'_>, locks: &mut Locks<'_, '_>, clock: &Clock) -> Result<(), Retry> {
     if locks.needs.exclusive {
         cx.db.take_all(locks.keys);
     } else if locks.needs.places.is_empty() {
@@ -240,6 +241,12 @@ fn lock_slots(cx: &mut Ctx<'_>, locks: &mut Locks<'_, '_>) -> Result<(), Retry> 
     }
     // A script may have reserved a slot or the token while this thread waited for its lock.
     locks.check(cx.server.keyspace.keyspace_lock().reservations(), cx.client.db)?;
+    if cx.client.user.is_some() && cx.client.user_version != cx.server.acl.version() {
+        return Err(Retry::UserChanged);
+    }
+    cx.began = clock.read();
+    cx.slice.0 = Some(cx.began);
+    cx.set_time(clock.unix_micros(cx.began));
     let is_trusted = cx.client.is_trusted();
     let shows_all = is_trusted || cx.client.flags.contains(ClientFlags::IMPORTS);
     cx.db.expiry = expiry(cx.db.expiry, shows_all, cx.conditions);

@@ -68,6 +68,13 @@ impl Clock {
         }
     }
 
+    /// The same clock at another time.
+    #[inline]
+    #[must_use]
+    pub fn at(self, now: Millis) -> Clock {
+        Clock::new(now, self.recording)
+    }
+
     /// The metadata of a new entry.
     #[inline]
     #[must_use]

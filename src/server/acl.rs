@@ -1,5 +1,6 @@
 //! ACL management on the control plane: changes to the user table, and the ACL file.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -16,8 +17,8 @@ use crate::config::Settings;
 use crate::config::kind::Lines;
 use crate::resp::Value;
 use crate::spec::CmdError;
-use crate::state::Server;
 use crate::state::control::{AclRequest, ReplyHandle};
+use crate::state::{ClientFlags, Server};
 
 /// Why the users could not be loaded at the start.
 #[derive(Debug, thiserror::Error)]
@@ -124,6 +125,9 @@ pub(super) fn serve(
             let new = server.acl.new_users(&settings);
             match server.acl.users().with_rules(&name, &rules.0, new) {
                 Ok(users) => {
+                    if server.acl.users().get(&name).is_some() {
+                        return replace_users(server, users, waiting, Value::ok());
+                    }
                     server.put_changed_users(users, &[&name]);
                     Ok(Value::ok())
                 }
@@ -158,14 +162,31 @@ pub(super) fn serve(
     answer_to(waiting, answer);
 }
 
-/// Puts `users` in force, and sends `reply` when the connections of removed users are closed. The
-/// requesting connection closes by itself after its reply.
+/// Puts `users` in force. Sends `reply` when the connections are closed whose user was removed or
+/// has lost a subscribed channel. The requesting connection closes by itself after its reply.
 fn replace_users(server: &Server, users: Users, waiting: Option<ReplyHandle>, reply: Value) {
+    let before = server.acl.users();
     server.put_users(users);
     let (users, own) = (server.acl.users(), waiting.as_ref().map(|waiting| waiting.client.id));
-    let victims = server.clients.filter(|client| {
-        Some(client.id) != own && users.get(&client.details.lock().user).is_none()
-    });
+    let (mut victims, mut restricted) = (Vec::new(), BTreeMap::new());
+    for client in server.clients.filter(|client| Some(client.id) != own) {
+        let name = client.details.lock().user.clone();
+        let Some(user) = users.get(&name) else {
+            victims.push(client);
+            continue;
+        };
+        let is_changed = before.get(&name).is_none_or(|old| !Arc::ptr_eq(old, user));
+        if is_changed && !user.is_unrestricted() && client.flags().contains(ClientFlags::SUBSCRIBED)
+        {
+            restricted.insert(client.id, (client, user));
+        }
+    }
+    if !restricted.is_empty() {
+        let revoked = server.pubsub.revoked(|id, name, is_pattern| {
+            restricted.get(&id).is_some_and(|(_, user)| !user.allows_channel(name, is_pattern))
+        });
+        victims.extend(revoked.iter().filter_map(|id| restricted.remove(id)).map(|(it, _)| it));
+    }
     server.kill(&victims, waiting, reply);
 }
 

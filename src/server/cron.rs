@@ -100,7 +100,9 @@ fn close_idle(server: &Server, now: Millis) {
         return;
     }
     for client in server.clients.all() {
-        let silent_for = now.since(Millis(client.last_active.load(Ordering::Relaxed)));
+        // A worker that is busy has not yet seen what its clients have sent since its last tick.
+        let seen = Millis(server.stats.worker(client.worker()).ticked_at.load(Ordering::Relaxed));
+        let silent_for = now.min(seen).since(Millis(client.last_active.load(Ordering::Relaxed)));
         if is_to_close(client.flags(), silent_for, timeout) {
             tracing::debug!(client = client.id, "closing idle client");
             client.post(Mail::Kill);

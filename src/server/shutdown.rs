@@ -23,7 +23,6 @@ use crate::spec::{CmdError, CmdResult};
 use crate::state::conditions::Condition;
 use crate::state::control::{ReplyHandle, Shutdown};
 use crate::state::persistence::aof::{Flush, Phase};
-use crate::state::scripting::scripts::{Form, Unkillable};
 use crate::state::{Mail, Server};
 
 /// The error for SHUTDOWN callers when the shutdown fails or is aborted.
@@ -347,11 +346,13 @@ fn replica_timeout(server: &Server, options: Shutdown) -> Millis {
     Millis::from_secs(u64::from(seconds))
 }
 
-/// Kills the busy scripts that have only read; false if a busy one has written.
+/// Ends the long scripts that have only read; false if a busy one may not be ended.
 fn kill_busy_scripts(server: &Server, now: Millis) -> bool {
     let threshold = server.settings.load().busy_reply_threshold;
-    let outcomes = [Form::Script, Form::Function].map(|it| server.scripts.kill(now, threshold, it));
-    !outcomes.contains(&Err(Unkillable::Wrote))
+    if threshold > Millis::ZERO {
+        server.scripts.interrupt(threshold, now);
+    }
+    server.scripts.busy_and_uninterruptible(threshold).is_none()
 }
 
 fn is_loading(server: &Server) -> bool {

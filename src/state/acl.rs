@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
-use crate::acl::{Catalog, NewUsers, Users};
+use crate::acl::{Catalog, NewUsers, User, Users};
 use crate::base::Millis;
 use crate::config::Settings;
 use crate::config::table::PubsubDefault;
@@ -50,6 +50,13 @@ impl Acl {
     #[must_use]
     pub fn users(&self) -> Arc<Users> {
         self.users.load_full()
+    }
+
+    /// What `own` has become in `users`. A deleted user has no permissions.
+    #[must_use]
+    pub fn current(&self, users: &Users, own: &User) -> Arc<User> {
+        let user = users.get(&own.name).filter(|user| user.id == own.id);
+        user.map_or_else(|| Arc::new(User::new(self.catalog, own.id, &own.name, false)), Arc::clone)
     }
 
     /// The defaults for users created under these settings.

@@ -113,7 +113,7 @@ fn demotion_kills_readers_and_awaits_writers() {
     let mut writer = begin_gated(&server, &["EVAL", &script, "1", "written"]);
     let _operator =
         crate::scripts::begin(&server, &["REPLICAOF", "127.0.0.1", &other.port().to_string()]);
-    assert!(reply(&mut reader).starts_with("-ERR Script killed"));
+    assert_eq!(reader.read_to_close().expect("it is closed"), b"");
     assert_eq!(info(&server, "role"), "master");
     let _gate = open(&server);
     assert_eq!(reply(&mut writer), ":1");
@@ -215,7 +215,7 @@ fn replication_thread_kills_the_readers_in_its_way() {
         let mut reader = begin_gated(reading, &["EVAL_RO", &gated("GATE"), "1", "key"]);
         let mut operator = operated.client();
         lines.iter().for_each(|line| assert!(!operator.run(line).is_error(), "{line}"));
-        assert!(reply(&mut reader).starts_with("-ERR Script killed"), "{lines:?}");
+        assert_eq!(reader.read_to_close().expect("it is closed"), b"", "{lines:?}");
     };
     kills(&primary, &primary, &["FAILOVER"]);
     eventually("the roles are swapped", || is_linked(&primary));

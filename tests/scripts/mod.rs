@@ -13,6 +13,7 @@ mod libraries;
 mod limits;
 mod load;
 mod maintenance;
+mod ordering;
 mod restore;
 mod stopping;
 mod suspension;

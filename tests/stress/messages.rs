@@ -1,6 +1,7 @@
 //! Pub/sub under stress, with permanent subscribers and subscribers that come and go.
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::Ordering;
 
 use support::Value;
@@ -50,8 +51,9 @@ impl Order {
     }
 }
 
-/// Stays subscribed for the whole run, and returns the number of messages.
-fn listen(run: &Run, actor: u64, ready: &std::sync::Barrier) -> u64 {
+/// Stays subscribed for the whole run, and returns the number of messages and a hash of their order.
+fn listen(run: &Run, actor: u64, ready: &std::sync::Barrier) -> (u64, u64) {
+    let mut hasher = DefaultHasher::new();
     let (mut client, mut order, mut count) = (run.client(), Order::default(), 0);
     let pattern = actor.is_multiple_of(2);
     let subscriptions = if pattern { 2 } else { CHANNELS + 1 };
@@ -64,9 +66,10 @@ fn listen(run: &Run, actor: u64, ready: &std::sync::Barrier) -> u64 {
         let items = client.read().expect("a message").items();
         let [.., channel, message] = items.as_slice() else { panic!("{items:?}") };
         if channel.text() == "end" {
-            return count;
+            return (count, hasher.finish());
         }
         order.add(channel.text(), &message.text(), true);
+        (channel.text(), message.text()).hash(&mut hasher);
         count += 1;
     }
 }
@@ -101,30 +104,37 @@ fn come_and_go(run: &Run, actor: u64) {
     }
 }
 
+/// Publishes until the run is over. All permanent subscribers must get all messages in one order.
+pub fn exchange(run: &Run) {
+    let ready = std::sync::Barrier::new(LISTENERS as usize + 1);
+    std::thread::scope(|scope| {
+        let ready = &ready;
+        let spawn = |actor| scope.spawn(move || listen(run, actor, ready));
+        let listeners: Vec<_> = (10..10 + LISTENERS).map(spawn).collect();
+        ready.wait();
+        let spawn = |actor| scope.spawn(move || publish(run, actor));
+        let publishers: Vec<_> = (0..PUBLISHERS).map(spawn).collect();
+        let published = publishers.into_iter().map(|one| one.join().expect("no failure"));
+        let published: u64 = published.sum();
+        run.done.store(true, Ordering::SeqCst);
+        assert_eq!(run.client().run("PUBLISH end now").int(), LISTENERS as i64);
+        let seen: Vec<_> =
+            listeners.into_iter().map(|one| one.join().expect("no failure")).collect();
+        assert_eq!(seen, [(published, seen[0].1); LISTENERS as usize]);
+        println!("{published} messages");
+        assert!(published > 0, "nothing was tested");
+    });
+}
+
 #[test]
-fn messages_arrive_in_order_and_only_while_subscribed() {
+fn messages_arrive_in_one_order_and_only_while_subscribed() {
     support::run_alone();
     run(|run| {
-        let ready = std::sync::Barrier::new(LISTENERS as usize + 1);
         std::thread::scope(|scope| {
-            let ready = &ready;
-            let spawn = |actor| scope.spawn(move || listen(run, actor, ready));
-            let listeners: Vec<_> = (10..10 + LISTENERS).map(spawn).collect();
-            ready.wait();
             for actor in 20..20 + GUESTS {
                 scope.spawn(move || come_and_go(run, actor));
             }
-            let spawn = |actor| scope.spawn(move || publish(run, actor));
-            let publishers: Vec<_> = (0..PUBLISHERS).map(spawn).collect();
-            let published = publishers.into_iter().map(|one| one.join().expect("no failure"));
-            let published: u64 = published.sum();
-            run.done.store(true, Ordering::SeqCst);
-            assert_eq!(run.client().run("PUBLISH end now").int(), LISTENERS as i64);
-            for listener in listeners {
-                assert_eq!(listener.join().expect("no failure"), published);
-            }
-            println!("{published} messages");
-            assert!(published > 0, "nothing was tested");
+            exchange(run);
         });
     });
 }

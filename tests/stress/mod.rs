@@ -2,7 +2,9 @@
 //! change, every element is popped once and in order, and messages arrive in order and only during
 //! a subscription.
 
+mod changes;
 mod messages;
+mod moments;
 mod queues;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,14 +22,25 @@ const COUNTERS: u64 = 3;
 struct Run {
     port: u16,
     seed: u64,
-    until: Instant,
+    until: Option<Instant>,
     /// Set when the producers have finished.
     done: AtomicBool,
 }
 
 impl Run {
+    fn new(port: u16) -> Run {
+        let until = Instant::now() + Duration::from_secs(variable("REDPOLL_STRESS_SECONDS", 4));
+        let seed = variable("REDPOLL_STRESS_SEED", 1);
+        Run { port, seed, until: Some(until), done: AtomicBool::new(false) }
+    }
+
+    /// A run that lasts until `done` is set.
+    fn without_deadline(self) -> Run {
+        Run { until: None, ..self }
+    }
+
     fn is_running(&self) -> bool {
-        Instant::now() < self.until && !self.done.load(Ordering::SeqCst)
+        self.until.is_none_or(|until| Instant::now() < until) && !self.done.load(Ordering::SeqCst)
     }
 
     fn rng(&self, actor: u64) -> Rng {
@@ -50,17 +63,20 @@ fn run(act: impl Fn(&Run)) {
     run_with("always", &act);
 }
 
-/// Runs a stress test on its own server, and prints the seed.
-fn run_with(moves: &str, act: impl FnOnce(&Run)) {
+/// Starts a server with several workers.
+fn start(directives: &[&str]) -> TestServer {
     // Subscribers may read slowly.
     let unlimited = ["--client-output-buffer-limit", "pubsub 0 0 0"];
-    let workers = ["--worker-threads", "3", "--move-connections", moves];
-    let server = TestServer::start(&[&workers[..], &unlimited[..]].concat());
-    let seed = variable("REDPOLL_STRESS_SEED", 1);
-    let length = Duration::from_secs(variable("REDPOLL_STRESS_SECONDS", 4));
-    println!("REDPOLL_STRESS_SEED={seed}, move-connections {moves}");
-    let until = Instant::now() + length;
-    act(&Run { port: server.port(), seed, until, done: AtomicBool::new(false) });
+    let workers = variable("REDPOLL_STRESS_WORKERS", 3).to_string();
+    TestServer::start(&[&["--worker-threads", &workers], &unlimited[..], directives].concat())
+}
+
+/// Runs a stress test on its own server, and prints the seed.
+fn run_with(moves: &str, act: impl FnOnce(&Run)) {
+    let server = start(&["--move-connections", moves]);
+    let run = Run::new(server.port());
+    println!("REDPOLL_STRESS_SEED={}, move-connections {moves}", run.seed);
+    act(&run);
     assert_eq!(server.client().run("PING").to_string(), "+PONG");
 }
 

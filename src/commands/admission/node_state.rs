@@ -51,7 +51,11 @@ pub(super) fn can_skip_checks(cx: &Ctx<'_>, flags: Flags) -> bool {
 pub(super) fn check(cx: &Ctx<'_>, command: &Registered, flags: Flags) -> Result<(), Refusal> {
     if cx.client.is_trusted() {
         exit_if_replica_cannot_persist(cx, flags);
-        return Ok(());
+        // Only CLIENT PAUSE, of either mode, holds the stream. Loading does not wait.
+        let is_held = cx.conditions.contains(Condition::REPLICA.union(Condition::PAUSE_WRITES))
+            && !cx.conditions.contains(Condition::LOADING)
+            && is_paused(flags, Condition::PAUSE_WRITES);
+        return if is_held { Err(Refusal::Paused) } else { Ok(()) };
     }
     debug_is_enabled(cx, command).map_err(Refusal::Condition)?;
     for check in CHECKS.iter().filter(|check| cx.conditions.intersects(check.on)) {

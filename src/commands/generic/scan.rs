@@ -34,6 +34,10 @@ fn keys(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Ok(Reply::Written);
     }
     let pattern = args.bytes()?;
+    let only_slot = Slot::of_pattern(pattern);
+    if only_slot.is_none() && cx.retries_exclusively() {
+        return Ok(Reply::Written);
+    }
     let mark = cx.out.begin_deferred();
     let mut found = 0;
     let out = &mut *cx.out;
@@ -44,7 +48,7 @@ fn keys(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         }
     };
     let slots = cx.db.all_slots(args.plan())?;
-    match Slot::of_pattern(pattern) {
+    match only_slot {
         Some(slot) => slots.scan_slot(slot, usize::MAX, show),
         None => slots.each_key(show),
     }
@@ -123,7 +127,8 @@ fn randomkey(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let server = cx.server;
     let expired = |place, key: &[u8]| observers::removed(server, place, key, Event::EXPIRED);
     let Some(key) = cx.db.all_slots(args.plan())?.random_key(cx.rng, expired) else {
-        return Ok(Reply::Nil);
+        // The only key may have been renamed into a slot that the search had passed.
+        return Ok(if cx.retries_exclusively() { Reply::Written } else { Reply::Nil });
     };
     cx.out.bulk(&key);
     Ok(Reply::Written)

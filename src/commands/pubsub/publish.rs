@@ -63,23 +63,13 @@ fn publish(cx: &mut Ctx<'_>, args: &mut Args<'_>, shard: bool) -> CmdResult<Repl
         let is_logged = is_propagated && cx.observers.contains(Observers::LOGGED);
         let (name, payload) = (Bytes::copy_from_slice(channel), Bytes::copy_from_slice(message));
         if cx.defer_publish((&name, &payload), shard, is_logged.then(|| args.request())) {
-            return Ok(Reply::Int(count(cx, channel, shard) as i64));
+            return Ok(Reply::Int(cx.server.pubsub.receivers(shard, channel) as i64));
         }
     }
     if is_propagated {
         cx.propagate_always();
     }
     Ok(Reply::Int(deliver(cx, channel, message, shard) as i64))
-}
-
-/// The number of connections that would receive a message.
-fn count(cx: &Ctx<'_>, channel: &[u8], shard: bool) -> usize {
-    let pubsub = &cx.server.pubsub;
-    let nothing = |_: &Arc<ClientShared>, _| {};
-    match shard {
-        true => pubsub.publish_to_shard(channel, b"", nothing),
-        false => pubsub.publish(channel, b"", nothing),
-    }
 }
 
 /// Delivers a message to all subscribers. Returns the number of receivers on this node.
@@ -95,8 +85,12 @@ pub(in crate::commands) fn deliver(
     let before_reply = cx.may_block && !cx.client.is_muted();
     let (me, out) = (cx.client.shared.id, &mut *cx.out);
     let deliver = |client: &Arc<ClientShared>, message: Arc<Value>| {
-        let is_own = before_reply && client.id == me;
-        if is_own { out.value(&message) } else { pubsub::post(client, message) }
+        if before_reply && client.id == me {
+            // Earlier messages may still be in its mailbox.
+            client.take_pushes().iter().chain([&message]).for_each(|push| out.value(push));
+        } else {
+            pubsub::post(client, message);
+        }
     };
     let count = if shard {
         cx.server.pubsub.publish_to_shard(channel, message, deliver)

@@ -44,8 +44,9 @@ fn replicaof(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Err(CmdError::text("ERR REPLICAOF not allowed in cluster mode."));
     }
     let (host, port) = (args.bytes()?, args.bytes()?);
-    // A role change kills the scripts that only read, but would wait for this one.
-    if let Some(form) = cx.server.scripts.busy_writer(cx.now, cx.settings.busy_reply_threshold) {
+    // A role change ends the scripts that only read, but would wait for this one.
+    if let Some(form) = cx.server.scripts.busy_and_uninterruptible(cx.settings.busy_reply_threshold)
+    {
         return Err(busy_error(form.into()));
     }
     let role = cx.server.replication.lock();

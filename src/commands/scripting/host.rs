@@ -43,8 +43,15 @@ pub struct Run<'r, 'a> {
     is_timed: bool,
     /// When the latest command ended, or the host was last polled.
     lap: Instant,
+    /// The time for which the script has made way for other connections, and has waited for locks.
+    yielded: Duration,
+    waited: Duration,
+    /// The script has run a command.
+    has_called: bool,
     /// The slow script has been logged.
     is_reported: bool,
+    /// `script-time-max` has ended the script.
+    pub is_timed_out: bool,
 }
 
 /// The error texts for commands that a script may not run.
@@ -120,7 +127,11 @@ impl<'r, 'a> Run<'r, 'a> {
             began,
             is_timed,
             lap,
+            yielded: Duration::ZERO,
+            waited: Duration::ZERO,
+            has_called: false,
             is_reported: false,
+            is_timed_out: false,
         }
     }
 
@@ -153,21 +164,35 @@ impl<'r, 'a> Run<'r, 'a> {
         self.began.map_or(Duration::ZERO, |began| self.lap.saturating_duration_since(began))
     }
 
+    /// The same without the time for which it was suspended.
+    fn run_time(&self) -> Millis {
+        Millis(self.took().saturating_sub(self.yielded + self.waited).as_millis() as u64)
+    }
+
+    /// Reads the clock, and returns the time since the previous reading.
+    fn next_lap(&mut self) -> Duration {
+        let before = self.lap;
+        self.read_clock();
+        self.lap.saturating_duration_since(before)
+    }
+
     /// Suspends the script if it had used up its time slice at the latest clock reading.
     #[inline]
     fn yield_if_due(&mut self) {
         if self.cx.is_slice_over(self.lap) {
             self.running.describe(self.request.args());
+            self.running.record_run_time(self.run_time());
             self.cx.yield_turn(self.running.form().into());
-            self.read_clock();
+            let suspended = self.next_lap();
+            self.yielded += suspended;
         }
     }
 
     /// When `script-time-max` ends the script, if it applies.
     fn deadline(&self) -> Option<Instant> {
         let limit = self.cx.settings.script_time_max;
-        let applies = limit > Millis::ZERO && !self.wrote && !self.cx.client.is_trusted();
-        self.began.filter(|_| applies)?.checked_add(limit.to_duration())
+        let applies = limit > Millis::ZERO && self.running.is_interruptible();
+        self.began.filter(|_| applies)?.checked_add(limit.to_duration().checked_add(self.yielded)?)
     }
 
     /// Locks what the batch lacks, and waits if another script has it.
@@ -183,9 +208,18 @@ impl<'r, 'a> Run<'r, 'a> {
         };
         let result = self.cx.lock_late(needed, running.form().into(), &may_wait);
         if self.cx.lock.has_reserved() {
-            self.read_clock();
+            let suspended = self.next_lap();
+            self.waited += suspended;
+            // So far the batch has not shown its time, so the script can begin after the wait.
+            if !self.has_called && self.cx.execution.is_none() {
+                self.cx.set_time(self.cx.unix_micros + suspended.as_micros() as u64);
+            }
         }
         result.map_err(|error| match error {
+            LateLockError::Killed if !self.running.is_killed() => {
+                self.is_timed_out = true;
+                TIMED_OUT
+            }
             LateLockError::Killed => killed(),
             LateLockError::Deadlock => {
                 self.cx.server.stats.script_deadlock_errors.fetch_add(1, Ordering::Relaxed);
@@ -341,10 +375,14 @@ impl<'r, 'a> Run<'r, 'a> {
             self.wrote = true;
             self.running.record_write();
         }
+        if inner.command.flags.contains(Flags::PUBSUB.union(Flags::MAY_REPLICATE)) {
+            self.running.record_indivisible();
+        }
         // A killed script runs until its next poll, but must not start to write.
-        if self.running.is_killed() {
+        if self.running.is_killed() || self.is_timed_out {
             return Err(killed());
         }
+        self.has_called = true;
         let is_logged = self.cx.observers.contains(Observers::LOGGED);
         // A slot export reads the writes to its slots from the replication log. While one runs,
         // writes are logged even if the script has turned propagation off.
@@ -360,6 +398,9 @@ impl<'r, 'a> Run<'r, 'a> {
         result.map(drop)
     }
 }
+
+pub(super) const TIMED_OUT: CmdError =
+    CmdError::text("ERR Script killed because it has run for script-time-max");
 
 #[cold]
 fn killed() -> CmdError {
@@ -417,15 +458,13 @@ impl Host for Run<'_, '_> {
         let threshold = self.cx.settings.busy_reply_threshold;
         self.read_clock();
         self.yield_if_due();
-        let took = self.took();
-        if !self.is_reported
-            && threshold > Millis::ZERO
-            && took.as_millis() >= u128::from(threshold.0)
-        {
+        let ran = self.run_time();
+        if !self.is_reported && threshold > Millis::ZERO && ran >= threshold {
             self.is_reported = true;
-            let millis = took.as_millis() as u64;
+            let millis = ran.0;
             tracing::warn!(millis, "slow script: SCRIPT KILL ends it if it has not written");
         }
-        !self.running.is_killed() && self.deadline().is_none_or(|deadline| self.lap < deadline)
+        self.is_timed_out |= self.deadline().is_some_and(|deadline| self.lap >= deadline);
+        !self.running.is_killed() && !self.is_timed_out
     }
 }

@@ -1,7 +1,7 @@
 //! Execution of a script or function for a client: admission, replies and error handling.
 
 use super::flags::apply;
-use super::host::Run;
+use super::host::{Run, TIMED_OUT};
 use crate::commands::admission::node_state;
 use crate::commands::{Args, CallContext, Ctx, Observers, Reply};
 use crate::replication::Journal;
@@ -86,6 +86,9 @@ pub(super) fn run(
     cx.show_first(args.command(), args.request());
     let (server, stats, lane) = (cx.server, cx.stats, cx.lane);
     let running = server.scripts.begin(lane, cx.now, program.form, cx.client.is_trusted());
+    if cx.execution.is_some_and(|execution| execution.transaction.queued.len() > 1) {
+        running.record_indivisible();
+    }
     let db = cx.client.db;
     let mut flags = program.flags;
     flags.set(ScriptFlags::NO_WRITES, program.only_reads || flags.contains(ScriptFlags::NO_WRITES));
@@ -96,23 +99,30 @@ pub(super) fn run(
     // Keep the client's replies separate from the replies to the script's commands.
     let mut out = std::mem::take(cx.out);
     let mark = out.mark();
-    let result = cx.run_nested(CallContext::Script, |cx| {
+    let (result, is_timed_out) = cx.run_nested(CallContext::Script, |cx| {
         let mut host = Run::new(cx, args, running, (flags, program.profile), argv.keys);
         let result = work(&mut host, &mut out, on_error);
         host.finish();
+        let is_timed_out = host.is_timed_out;
         if defers {
             cx.send_deferred();
         }
-        result
+        (result, is_timed_out)
     });
-    let is_killed = running.is_killed();
+    let is_interrupted = running.is_interrupted();
     running.end();
-    if is_killed && server.scripts.are_ending() {
+    if is_interrupted && server.scripts.are_ending() {
         abandon_batch(cx);
     }
     *cx.out = out;
     cx.client.db = db;
+    if is_interrupted {
+        cx.out.rewind(mark);
+        cx.client.set(ClientFlags::CLOSE_AFTER_REPLY, true);
+        return Ok(Reply::Written);
+    }
     match result {
+        _ if is_timed_out => Err(TIMED_OUT),
         Ok(()) => Ok(Reply::Written),
         Err(error) if error.is_counted => {
             stats.by_command[args.command().index].failed.add(1);
@@ -134,5 +144,4 @@ fn abandon_batch(cx: &mut Ctx<'_>) {
     let mut clients = cx.server.clients.all();
     clients.retain(|client| !client.flags().contains(ClientFlags::REPLICA));
     cx.server.kill(&clients, None, Value::ok());
-    cx.client.set(ClientFlags::CLOSE_AFTER_REPLY, true);
 }

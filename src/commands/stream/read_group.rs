@@ -11,7 +11,6 @@ use crate::commands::{Args, Command, Ctx, Observers, Reply};
 use crate::keyspace::Key;
 use crate::resp::Encoder;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
-use crate::state::conditions::Condition;
 use crate::types::stream::{Delivery, Pending};
 use crate::types::{Stream, StreamId};
 
@@ -31,20 +30,6 @@ const STREAM_GONE: CmdError = CmdError::text("UNBLOCKED the stream key no longer
 const GROUP_GONE: CmdError =
     CmdError::text("NOGROUP the consumer group this client was blocked on no longer exists");
 
-/// A blocked CLAIM runs without admission checks when its timer fires. It claims nothing while one
-/// of these conditions refuses or delays writes, and tries again after [`POSTPONEMENT`].
-const WRITES_RESTRICTED: Condition = Condition::FROZEN
-    .union(Condition::SLOTS_PAUSED)
-    .union(Condition::LEASE_EXPIRED)
-    .union(Condition::LEADERLESS)
-    .union(Condition::CLUSTER_DOWN)
-    .union(Condition::LOADING)
-    .union(Condition::READ_ONLY)
-    .union(Condition::FEW_REPLICAS)
-    .union(Condition::AOF_FAILS)
-    .union(Condition::AOF_BEHIND)
-    .union(Condition::SAVE_FAILED);
-const POSTPONEMENT: u64 = 100;
 /// A blocked CLAIM looks for deliveries that did not wake it once per minimum idle time, but not
 /// more often than this.
 const RESCAN_INTERVAL_MIN: u64 = 1000;
@@ -156,9 +141,6 @@ fn find_idle(
     let (name, consumer) = reading.reader.expect("reading by group names one");
     let (now, has_waited) = (cx.now, cx.woken_by.is_some());
     let after = |at: Millis, millis: u64| Millis(at.0.saturating_add(millis));
-    if has_waited && cx.server.conditions.load().intersects(WRITES_RESTRICTED) {
-        return Ok(after(now, POSTPONEMENT));
-    }
     let mut stream = cx.db.get_mut::<Stream>(key)?.expect("the stream was looked up");
     let created = !has_waited && group::see(&mut stream, name, consumer, now);
     stream.change_group(name, |group| group.index_deliveries());

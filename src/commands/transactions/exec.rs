@@ -46,8 +46,7 @@ fn exec(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     cx.out.array(execution.transaction.queued.len());
     cx.run_nested(CallContext::Transaction, |cx| {
         let mut lap = (cx.read_clock)();
-        // A script may lock more slots after an earlier command has sent a message.
-        let defers = has_script(cx, execution) && cx.defer_messages();
+        let defers = must_defer_messages(cx, execution) && cx.defer_messages();
         for queued in &execution.transaction.queued {
             let (mark, was_over_limit) = (cx.out.mark(), cx.out.is_over_limit());
             match run(cx, queued, args.command(), &mut lap) {
@@ -78,9 +77,23 @@ fn exec(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Written)
 }
 
-fn has_script(cx: &Ctx<'_>, execution: &Execution) -> bool {
-    let mut commands = execution.transaction.queued.iter().map(|it| cx.table.by_index(it.command));
-    commands.any(|command| command.is_some_and(|command| command.spec.plan == Plan::Script))
+/// Whether the transaction's messages wait for its end. A script may lock more slots after an
+/// earlier command has sent one, and no other client's message may come between two.
+fn must_defer_messages(cx: &Ctx<'_>, execution: &Execution) -> bool {
+    let (mut published, mut subscribes) = (0, false);
+    for command in
+        execution.transaction.queued.iter().filter_map(|it| cx.table.by_index(it.command))
+    {
+        if command.spec.plan == Plan::Script {
+            return true;
+        }
+        if command.flags.contains(Flags::PUBSUB) {
+            published += usize::from(command.flags.contains(Flags::MAY_REPLICATE));
+            subscribes |= command.flags.contains(Flags::WHILE_SUBSCRIBED);
+        }
+    }
+    // A deferred message would reach the subscriptions as they are at the end.
+    published > 1 && !subscribes
 }
 
 /// Whether a watched key has changed or expired.

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::acl::{User, Users};
+use crate::acl::Users;
 use crate::commands::Ctx;
 use crate::state::control::AclRequest;
 
@@ -37,10 +37,7 @@ impl Ctx<'_> {
             return;
         }
         let Some(own) = self.client.user.clone() else { return };
-        let users = self.users();
-        let user = users.get(&own.name).filter(|user| user.id == own.id);
-        let nobody = || Arc::new(User::new(acl.catalog, own.id, &own.name, false));
-        self.client.become_user(user.map_or_else(nobody, Arc::clone));
+        self.client.become_user(acl.current(&self.users(), &own));
     }
 }
 

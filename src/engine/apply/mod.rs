@@ -179,14 +179,17 @@ impl ParallelApply {
         Some(round)
     }
 
-    /// Takes every lane except those of the threads that apply. Returns `None` if a slot is
-    /// reserved or a long command runs. The session waits for those only if it needs their slots.
+    /// Takes every lane except those of the threads that apply. Returns `None` during a pause, or
+    /// if a slot is reserved or a long command runs. The session then waits only if it has to.
     fn lock<'a>(&self, server: &'a Server) -> Option<Vec<MutexGuard<'a, ()>>> {
         if let Some(until) = self.yields_until {
             std::thread::sleep(until.saturating_duration_since(Instant::now()));
         }
         let guard = server.keyspace.keyspace_lock().try_exclusive(LOCK_TIMEOUT)?;
         let KeyspaceGuard::Exclusive(lanes) = guard else { return None };
+        if server.conditions.load().contains(Condition::PAUSE_WRITES) {
+            return None;
+        }
         let own = server.lane(Lane::Replication);
         let helpers = server.lane(Lane::Apply(0))..=server.lane(Lane::Apply(APPLY_THREADS_MAX - 1));
         let is_kept = |(lane, _): &(usize, _)| *lane != own && !helpers.contains(lane);
@@ -226,8 +229,10 @@ fn threads(worker: &mut Worker) -> usize {
 /// Whether writes may be reordered, and need none of the session's checks. MONITOR and keyspace
 /// events would show the order of execution.
 fn is_allowed(worker: &mut Worker) -> bool {
-    const CHECKED: Condition =
-        Condition::AOF_FAILS.union(Condition::SAVE_FAILED).union(Condition::LOADING);
+    const CHECKED: Condition = Condition::AOF_FAILS
+        .union(Condition::SAVE_FAILED)
+        .union(Condition::LOADING)
+        .union(Condition::PAUSE_WRITES);
     let has_events = !worker.settings().notify_keyspace_events.is_empty();
     let server = &worker.server;
     !server.conditions.load().intersects(CHECKED)

@@ -46,6 +46,12 @@ pub(super) fn run(session: &mut Session, worker: &mut Worker, stack: Stack<'_>) 
                 return Some(taken);
             }
             Err(Retry::OnCoroutine) => return None,
+            Err(Retry::UserChanged) => {
+                session.look_up_user(worker, worker.server.acl.version());
+                if session.client.flags.contains(ClientFlags::CLOSE_AFTER_REPLY) {
+                    return Some(0);
+                }
+            }
             Err(Retry::Alone) => options.one_by_one = true,
             Err(Retry::Exclusive) => options.exclusive = true,
             // Retry with the first request only: perhaps only a later one needs the reserved slots.

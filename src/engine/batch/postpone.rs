@@ -13,6 +13,9 @@ use crate::keyspace::{Precedence, Reservation, Work};
 use crate::spec::{CmdError, Flags};
 use crate::state::{ClientFlags, Mail, Server};
 
+/// The longest interval at which a request checks whether a script has become busy.
+const INTERVAL_MAX: Millis = Millis(200);
+
 /// Handles a next request that needs reserved slots. Returns the BUSY error to reply with, or
 /// `None` if the connection now waits or may retry.
 #[cold]
@@ -29,11 +32,12 @@ pub(super) fn wait(
         && threshold > Millis::ZERO
         && !session.client.is_trusted();
     let waits_on = command.flags.contains(Flags::ALLOW_BUSY) && !command.has_keys;
-    if is_told && now >= until && !waits_on {
+    // The holder may wait for another script, so any busy one counts.
+    if is_told && now >= until && !waits_on && worker.server.scripts.is_any_busy(threshold) {
         return Some(busy_error(reservation.work));
     }
-    // After the threshold, the intervals between attempts double.
-    let until = is_told.then(|| until.max(now + now.since(until).max(Millis(1))));
+    // After the threshold, the intervals between attempts double, up to a limit.
+    let until = is_told.then(|| until.max(now + now.since(until).clamp(Millis(1), INTERVAL_MAX)));
     let reservations = worker.server.keyspace.keyspace_lock().reservations();
     park(session, until, |wake| reservations.notify_on_end(reservation, wake));
     None

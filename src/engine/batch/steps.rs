@@ -132,7 +132,7 @@ pub(super) fn run(
         let is_trusted = cx.client.is_trusted();
         if (is_trusted && cx.effects.unsupported)
             || (!cx.effects.ready.is_empty() && (is_trusted || !serve::under_locks(cx, clock)))
-            || withholds_a_reply(cx)
+            || runs_no_further_script(cx)
             || cx.lock.has_reserved()
             || allowance.is_some_and(Allowance::is_used_up)
             || cx.effects.journal.size() >= PROPAGATED_MAX
@@ -186,11 +186,13 @@ fn writes_only_sentinel_messages(steps: &[Step<'_>]) -> bool {
     steps.iter().all(|step| is_message(step) || is_harmless(step)) && steps.iter().any(is_message)
 }
 
-/// Whether the batch has served a blocked client and may have more scripts to run. That client's
-/// reply is sent when the batch ends, and must not wait for a long script.
+/// Whether a batch that may have more scripts must end. The reply of a blocked client that it has
+/// served must not wait for a long script, and no request follows an interrupted script.
 #[inline]
-fn withholds_a_reply(cx: &Ctx<'_>) -> bool {
-    cx.suspender.is_some() && !cx.effects.served.is_empty()
+fn runs_no_further_script(cx: &Ctx<'_>) -> bool {
+    cx.suspender.is_some()
+        && (!cx.effects.served.is_empty()
+            || cx.client.flags.contains(ClientFlags::CLOSE_AFTER_REPLY))
 }
 
 /// Ends the batch before a request that must be retried. Unless it is the first, it just starts the

@@ -41,17 +41,20 @@ impl Session {
             | Mail::Unblock { ticket, .. } => {
                 tracing::debug!(ticket, "dropping a reply that the client no longer waits for");
             }
+            // The connection may be closing because it has lost access to the channel.
+            Mail::Push(_) if self.client.flags.contains(ClientFlags::CLOSE_AFTER_REPLY) => {}
             Mail::Push(value) => self.placeholders.end(&mut self.out).value(&value),
             Mail::ReservationEnded => {
                 if matches!(self.wait, Some(Wait::Reservation(_))) {
                     self.stop_waiting();
                 }
             }
-            Mail::Wake => {
-                if matches!(self.wait, Some(Wait::Pause)) {
-                    self.stop_waiting();
-                }
-            }
+            Mail::Wake => match self.wait {
+                Some(Wait::Pause) => self.stop_waiting(),
+                // The pause may have kept this client from being served.
+                Some(Wait::Keys(_)) => self.wake(Wakeup::Recheck),
+                _ => {}
+            },
             // `Session::run` checks the user's version.
             Mail::UserChanged => {}
             Mail::ShardChannelGone(channel) => self.lose_shard_channel(&channel),

@@ -8,6 +8,7 @@ use crate::engine::testing::{Local, show};
 use crate::engine::unix_millis;
 use crate::keyspace::{BatchLock, LockedSlots, Place, Work};
 use crate::state::Mail;
+use crate::state::conditions::Condition;
 
 /// Runs `work` while the slot of `key` is reserved as by MIGRATE, so that waits have no deadline.
 pub(in crate::engine) fn while_reserved(local: &Local, key: &[u8], work: impl FnOnce()) {
@@ -41,4 +42,51 @@ fn blocked_client_is_rechecked_once_however_often_its_other_key_changes() {
         consumer.client().shared.collect(Waker::noop(), &mut mail);
         assert!(matches!(mail.make_contiguous(), [Mail::Recheck]), "{mail:?}");
     }
+}
+
+#[test]
+fn time_and_permissions_are_those_after_the_wait_for_a_lock() {
+    let local = Local::default();
+    let server = &local.server;
+    let (mut locker, mut reader) = (local.another(1), local.another(2));
+    let set_rules = |rules: &[&str]| {
+        let new = server.acl.new_users(&server.settings());
+        server.put_users(server.acl.users().with_rules(b"u", rules, new).expect("valid rules"));
+    };
+    set_rules(&["on", "nopass", "~*", "+@all"]);
+    reader.check("AUTH u x => +OK");
+    locker.use_real_clock();
+    let mut db = LockedSlots::new(&server.keyspace, 0, Millis::ZERO);
+    db.take_keys_and(&mut [], &[Place { db: 0, slot: Slot::of(b"k") }]);
+    std::thread::scope(|scope| {
+        let set = scope.spawn(|| locker.check("SET k v PX 3600000 => +OK"));
+        let get = scope.spawn(|| show(&reader.run(&["GET", "k"])));
+        let began = unix_millis();
+        while unix_millis().since(began) < Millis(100) {
+            std::thread::yield_now();
+        }
+        set_rules(&["-get"]);
+        let earliest = unix_millis();
+        drop(db);
+        set.join().expect("it is set");
+        assert!(get.join().expect("a reply").starts_with("-NOPERM"));
+        let expires = local.another(0).run(&["PEXPIRETIME", "k"]);
+        let is_late = |at| at >= (earliest.0 + 3_600_000 - 1) as i64;
+        assert!(matches!(expires, crate::resp::Value::Int(at) if is_late(at)), "{expires:?}");
+    });
+}
+
+#[test]
+fn blocked_client_whose_slot_was_reserved_is_not_served_during_a_pause() {
+    let local = Local::default();
+    let (mut mover, mut producer) = (local.another(1), local.another(2));
+    assert!(mover.feed(b"BLMOVE a b LEFT LEFT 0\r\n").is_empty());
+    while_reserved(&local, b"b", || producer.check("RPUSH a x => :1"));
+    local.server.conditions.set(Condition::PAUSE_WRITES, true);
+    assert!(mover.collect().is_empty());
+    producer.check("LLEN a => :1");
+    local.server.conditions.set(Condition::PAUSE_WRITES, false);
+    let mut replies = mover.deliver(Mail::Wake);
+    replies.extend(mover.collect());
+    assert_eq!(replies.iter().map(show).collect::<Vec<_>>(), ["\"x\""]);
 }

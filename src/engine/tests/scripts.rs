@@ -194,7 +194,7 @@ fn scripts_end_when_their_time_is_over() {
     local.use_real_clock();
     let endless = "while true do pcall(function() while true do end end) end";
     let error = eval(&mut local, endless, &[], &[]);
-    assert!(error.starts_with("-ERR Script killed by user with SCRIPT KILL..."), "{error}");
+    assert!(error.starts_with("-ERR Script killed because it has run"), "{error}");
     // A script that has written runs to completion.
     let script = "redis.call('set', KEYS[1], 1) local n = 0 for i = 1, 2e7 do n = i end return n";
     assert_eq!(eval(&mut local, script, &["a"], &[]), ":20000000");

@@ -99,7 +99,7 @@ impl Session {
     /// Reloads the connection's user after an ACL change. Disconnects the client if its user was
     /// deleted or lost access to a subscribed channel, but only after any pending reply.
     #[cold]
-    fn look_up_user(&mut self, worker: &Worker, version: u64) {
+    pub(super) fn look_up_user(&mut self, worker: &Worker, version: u64) {
         if matches!(self.wait, Some(Wait::Reply(_))) {
             return;
         }

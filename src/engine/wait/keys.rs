@@ -51,6 +51,7 @@ impl KeyWait {
             proto: cx.client.proto,
             kind: wanted.kind,
             if_gone: wanted.if_gone,
+            user: cx.client.user.clone().map(|user| (user, cx.client.user_version)),
         };
         let waiter = Arc::new(Waiter {
             client: Arc::clone(&cx.client.shared),

@@ -216,6 +216,12 @@ impl<'k> LockedSlots<'k> {
         }
     }
 
+    /// Sets the time by which lookups judge expiry and record accesses.
+    #[inline]
+    pub fn set_time(&mut self, now: Millis) {
+        (self.now, self.clock, self.draws) = (now, self.clock.at(now), now.0);
+    }
+
     /// Selects the database that [`LockedSlots::key`] refers to.
     #[inline]
     pub fn select(&mut self, db: u8) {

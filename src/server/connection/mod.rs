@@ -30,7 +30,7 @@ use super::thread_caches::WorkerCaches;
 use crate::base::Millis;
 use crate::engine::{Coroutines, Progress, Session, Suspended, Worker};
 use crate::resp::{BufferPool, OutputQueue};
-use crate::state::Mail;
+use crate::state::{ClientFlags, Mail};
 
 /// Bytes read ahead of a request that is waiting.
 const READ_AHEAD_MAX: usize = 1024 * 1024;
@@ -279,6 +279,9 @@ impl Connection {
         self.session.client.shared.collect(cx.waker(), mail);
         if mail.is_empty() {
             return;
+        }
+        if self.session.client.flags.contains(ClientFlags::POSTPONED) {
+            self.record_activity(); // the wait must not count toward `timeout`
         }
         self.session.borrow_buffers(&mut self.context.buffers.borrow_mut());
         let before = self.session.out().len();

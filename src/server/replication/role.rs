@@ -11,10 +11,16 @@ use crate::state::replication::ReplPosition;
 use crate::state::replication::promotions::Promotion;
 use crate::state::{ControlRequest, Mail, Request, Server};
 
-/// Takes the exclusive lock for the replication thread, and kills the read-only scripts in its way.
-/// While that thread waits, it can neither ping replicas nor perform a failover.
+/// How long a script that only reads may keep the replication thread waiting.
+const SCRIPT_WAIT_MAX: Millis = Millis(1_000);
+
+/// Takes the exclusive lock for the replication thread, and ends the long read-only scripts in its
+/// way. While that thread waits, it can neither ping replicas nor perform a failover.
 pub(super) fn lock_exclusively(server: &Server) -> KeyspaceGuard<'_> {
-    server.keyspace.keyspace_lock().exclusive_with(|| server.scripts.kill_read_only(unix_millis()))
+    server
+        .keyspace
+        .keyspace_lock()
+        .exclusive_with(|| server.scripts.interrupt(SCRIPT_WAIT_MAX, unix_millis()))
 }
 
 /// Changes the role under the exclusive lock. `input` gets the replication offset at that time.

@@ -41,9 +41,9 @@ impl Monitors {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Sends a line to all monitors.
+    /// Sends a line to all monitors. The write lock gives them all one order.
     pub fn show(&self, line: Vec<u8>) {
         let line = Arc::new(Value::Simple(line.into()));
-        self.clients.read().iter().for_each(|client| client.post(Mail::Push(Arc::clone(&line))));
+        self.clients.write().iter().for_each(|client| client.post(Mail::Push(Arc::clone(&line))));
     }
 }

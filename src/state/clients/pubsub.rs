@@ -3,6 +3,10 @@
 //! Any thread may read these tables. A publisher posts a message to each subscriber's mailbox, and
 //! the subscriber's own thread sends it. Shard channels are a separate namespace with their own
 //! table.
+//!
+//! Messages are posted one at a time, under one lock for all channels. So all subscribers see the
+//! same order, and no reaction to a message overtakes it. A message without subscribers takes no
+//! such lock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,7 +14,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use dashmap::DashMap;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, ReentrantMutex, ReentrantMutexGuard, RwLock};
+use smallvec::SmallVec;
 
 use crate::base::{CachePadded, Slot, glob};
 use crate::cluster::ClusterView;
@@ -123,9 +128,48 @@ pub struct PubSub {
     names: [AtomicUsize; 3],
     /// The version of the cluster's view that all shard channels were compared with.
     dropped_for: Mutex<Option<u64>>,
+    /// Held while a message is posted. It is taken before the tables' locks.
+    order: CachePadded<ReentrantMutex<()>>,
 }
 
 impl PubSub {
+    /// Keeps other threads from posting messages, so that those of this thread follow one another.
+    /// The caller must not wait for anything meanwhile.
+    pub fn hold_order(&self) -> ReentrantMutexGuard<'_, ()> {
+        self.order.lock()
+    }
+
+    /// The subscribers of `channel` that a message would reach, with patterns unless it is a shard
+    /// channel.
+    #[must_use]
+    pub fn receivers(&self, shard: bool, channel: &[u8]) -> usize {
+        let kind = if shard { SubscriptionKind::ShardChannel } else { SubscriptionKind::Channel };
+        // Taking a read lock writes to shared memory, so an empty table is not locked.
+        let named = if self.count(kind) > 0 { self.subscribers(shard, channel) } else { 0 };
+        if shard || self.patterns() == 0 {
+            return named;
+        }
+        let patterns = self.patterns.read();
+        let matching = patterns.iter().filter(|(it, _)| glob::matches(it, channel, false));
+        named + matching.map(|(_, subscribers)| subscribers.0.len()).sum::<usize>()
+    }
+
+    /// The IDs of the connections with a subscription for which `is_revoked` holds. It gets the
+    /// connection's ID, the name, and whether that is a pattern. Visits all subscriptions.
+    #[must_use]
+    pub fn revoked(&self, is_revoked: impl Fn(u64, &[u8], bool) -> bool) -> BTreeSet<u64> {
+        let mut found = BTreeSet::new();
+        let mut visit = |name: &[u8], subscribers: &Subscribers, is_pattern| {
+            let ids = subscribers.0.iter().map(|client| client.id);
+            found.extend(ids.filter(|&id| is_revoked(id, name, is_pattern)));
+        };
+        for entry in self.channels.iter().chain(self.shard_channels.iter()) {
+            visit(entry.key(), entry.value(), false);
+        }
+        self.patterns.read().iter().for_each(|(name, subscribers)| visit(name, subscribers, true));
+        found
+    }
+
     /// Subscribes a connection; false if it was already.
     pub fn subscribe(
         &self,
@@ -235,6 +279,12 @@ impl PubSub {
         self.count(SubscriptionKind::Channel) == 0 && self.patterns() == 0
     }
 
+    /// Whether there are no subscriptions at all.
+    #[must_use]
+    pub fn is_unused(&self) -> bool {
+        self.is_quiet() && self.count(SubscriptionKind::ShardChannel) == 0
+    }
+
     /// Calls `deliver` for each subscriber of the channel or of a matching pattern. Returns the
     /// number of deliveries.
     pub fn publish(
@@ -243,22 +293,30 @@ impl PubSub {
         payload: &[u8],
         mut deliver: impl FnMut(&Arc<ClientShared>, Arc<Value>),
     ) -> usize {
-        let mut count = 0;
-        // Taking a read lock writes to shared memory, so an empty table is not locked.
-        if self.count(SubscriptionKind::Channel) > 0
-            && let Some(subscribers) = self.channels.get(channel)
+        let is_named =
+            self.count(SubscriptionKind::Channel) > 0 && self.channels.contains_key(channel);
+        // Patterns are matched outside the lock, because there may be many.
+        let mut matching: SmallVec<[(Bytes, Arc<Value>); 2]> = SmallVec::new();
+        if self.patterns() > 0 {
+            let patterns = self.patterns.read();
+            let names = patterns.keys().filter(|pattern| glob::matches(pattern, channel, false));
+            matching.extend(
+                names.map(|it| (it.clone(), message(b"pmessage", &[it, channel, payload]))),
+            );
+        }
+        if !is_named && matching.is_empty() {
+            return 0;
+        }
+        let named = is_named.then(|| message(b"message", &[channel, payload]));
+        let (_order, mut count) = (self.hold_order(), 0);
+        if let Some((message, subscribers)) =
+            named.and_then(|it| Some((it, self.channels.get(channel)?)))
         {
-            let message = message(b"message", &[channel, payload]);
             count += subscribers.deliver(&message, &mut deliver);
         }
-        if self.patterns() == 0 {
-            return count;
-        }
-        for (pattern, subscribers) in self.patterns.read().iter() {
-            if glob::matches(pattern, channel, false) {
-                let message = message(b"pmessage", &[&pattern[..], channel, payload]);
-                count += subscribers.deliver(&message, &mut deliver);
-            }
+        for (pattern, message) in &matching {
+            let patterns = self.patterns.read();
+            count += patterns.get(pattern).map_or(0, |it| it.deliver(message, &mut deliver));
         }
         count
     }
@@ -270,14 +328,11 @@ impl PubSub {
         payload: &[u8],
         mut deliver: impl FnMut(&Arc<ClientShared>, Arc<Value>),
     ) -> usize {
-        if self.count(SubscriptionKind::ShardChannel) == 0 {
+        if self.receivers(true, channel) == 0 {
             return 0;
         }
-        let Some(subscribers) = self.shard_channels.get(channel) else {
-            return 0;
-        };
-        let message = message(b"smessage", &[channel, payload]);
-        subscribers.deliver(&message, &mut deliver)
+        let (message, _order) = (message(b"smessage", &[channel, payload]), self.hold_order());
+        self.shard_channels.get(channel).map_or(0, |it| it.deliver(&message, &mut deliver))
     }
 
     /// Ends the subscriptions to shard channels whose slots this node does not serve. A connection

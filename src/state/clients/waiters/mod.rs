@@ -21,6 +21,7 @@ use dashmap::DashMap;
 use parking_lot::Mutex;
 
 use super::watches::Name;
+use crate::acl::User;
 use crate::base::Millis;
 use crate::replication::WritePosition;
 use crate::resp::{OwnedRequest, Proto, Value};
@@ -144,6 +145,8 @@ pub struct Call {
     pub kind: Kind,
     /// What to answer when a key it waits for is deleted or becomes something else.
     pub if_gone: Option<CmdError>,
+    /// The client's user, and the version of the table of users that allowed the command.
+    pub user: Option<(Arc<User>, u64)>,
 }
 
 /// The clients blocked on one key, in the order in which they are served.

@@ -10,6 +10,7 @@ fn enter(waiters: &Waiters, id: u64, line: WaitQueue, names: &[Name]) -> Arc<Wai
         proto: Proto::Resp2,
         kind: Kind::List,
         if_gone: None,
+        user: None,
     };
     let waiter = Arc::new(Waiter {
         retry: None,

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use parking_lot::{Mutex, RwLock};
 
 pub use self::known::CachedScript;
-use self::running::{BY_PRIMARY, FUNCTION, KILLED};
+use self::running::{BY_PRIMARY, FUNCTION, INTERRUPTED, KILLED};
 pub use self::running::{Form, Running};
 use crate::base::Millis;
 use crate::script::header::ScriptFlags;
@@ -245,18 +245,21 @@ impl Scripts {
     /// Whether a script or function has been running for at least `duration`.
     #[must_use]
     pub fn any_has_run_for(&self, duration: Millis, now: Millis) -> bool {
-        let mut starts = self.all_running().map(|running| running.since.load(Ordering::Relaxed));
-        starts.any(|since| since > 0 && now.since(Millis(since)) >= duration)
+        self.all_running().any(|running| running.is_older(duration, now))
     }
 
-    /// The form of a script that has written and has run for `threshold`, unless that is zero.
+    /// Whether a script has itself run for `threshold`. The time for which it has made way for
+    /// others does not count, or many short scripts side by side would all become busy.
     #[must_use]
-    pub fn busy_writer(&self, now: Millis, threshold: Millis) -> Option<Form> {
-        let is_busy = |running: &&Running| {
-            let since = running.since.load(Ordering::Relaxed);
-            since > 0 && threshold > Millis::ZERO && now.since(Millis(since)) >= threshold
-        };
-        self.all_running().filter(is_busy).find(|running| running.has_written()).map(Running::form)
+    pub fn is_any_busy(&self, threshold: Millis) -> bool {
+        self.all_running().any(|running| running.is_busy(threshold))
+    }
+
+    /// The form of a busy script that the server may not end.
+    #[must_use]
+    pub fn busy_and_uninterruptible(&self, threshold: Millis) -> Option<Form> {
+        let mut busy = self.all_running().filter(|running| running.is_busy(threshold));
+        busy.find(|running| !running.is_interruptible()).map(Running::form)
     }
 
     /// The random numbers that scripts get.
@@ -274,7 +277,7 @@ impl Scripts {
         let form = if form == Form::Function { FUNCTION } else { 0 };
         running.state.store(state | form, Ordering::SeqCst);
         if self.is_ending.load(Ordering::SeqCst) {
-            running.state.fetch_or(KILLED, Ordering::Relaxed);
+            running.state.fetch_or(KILLED | INTERRUPTED, Ordering::Relaxed);
         }
         running.since.store(now.0.max(1), Ordering::Relaxed);
         running
@@ -291,11 +294,12 @@ impl Scripts {
         })
     }
 
-    /// Kills the running scripts and functions that have not written, before a role change.
-    pub fn kill_read_only(&self, now: Millis) {
-        for form in [Form::Script, Form::Function] {
-            if self.kill(now, Millis(1), form).is_ok() {
-                tracing::info!("killed read-only scripts for a role change");
+    /// Ends the interruptible scripts and functions that began at least `age` before `now`. Their
+    /// connections close without a reply.
+    pub fn interrupt(&self, age: Millis, now: Millis) {
+        for running in self.all_running().filter(|it| it.is_older(age, now) && !it.is_killed()) {
+            if running.interrupt() {
+                tracing::info!("ended a script that had only read, and closed its connection");
             }
         }
     }
@@ -305,7 +309,7 @@ impl Scripts {
     pub fn kill_all(&self) {
         self.is_ending.store(true, Ordering::SeqCst);
         for running in self.all_running() {
-            running.state.fetch_or(KILLED, Ordering::SeqCst);
+            running.state.fetch_or(KILLED | INTERRUPTED, Ordering::SeqCst);
         }
     }
 

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
+use crate::base::Millis;
 use crate::keyspace::Work;
 
 /// The state of a running script that other threads can see.
@@ -11,6 +12,8 @@ use crate::keyspace::Work;
 pub struct Running {
     /// The start time in Unix milliseconds, or 0 if no script is running.
     pub(super) since: AtomicU64,
+    /// The milliseconds that the script has run, without the time for which it was suspended.
+    pub(super) ran: AtomicU64,
     pub(super) state: AtomicU8,
     /// The request's arguments. Recorded only if the script runs for long.
     pub(super) call: Mutex<Vec<Box<[u8]>>>,
@@ -22,6 +25,11 @@ pub(super) const BY_PRIMARY: u8 = 1 << 2;
 pub(super) const FUNCTION: u8 = 1 << 3;
 /// The request has been recorded in `Running::call`.
 const DESCRIBED: u8 = 1 << 4;
+/// Ending the script would show: it has published, or is a part of a transaction.
+const INDIVISIBLE: u8 = 1 << 5;
+/// The server has killed the script on its own initiative. Set together with `KILLED`.
+pub(super) const INTERRUPTED: u8 = 1 << 6;
+const UNINTERRUPTIBLE: u8 = WROTE | INDIVISIBLE | BY_PRIMARY;
 
 /// Whether a script or a function is running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,8 +54,46 @@ impl Running {
         self.state.fetch_or(WROTE, Ordering::Relaxed);
     }
 
-    pub(super) fn has_written(&self) -> bool {
-        self.state.load(Ordering::Relaxed) & WROTE != 0
+    /// Records that only a user may end the script from now on. The caller must check
+    /// [`Running::is_killed`] afterwards, as for a write.
+    pub fn record_indivisible(&self) {
+        self.state.fetch_or(INDIVISIBLE, Ordering::Relaxed);
+    }
+
+    /// Whether the server may end the script, because no other client could tell that it ran.
+    #[must_use]
+    pub fn is_interruptible(&self) -> bool {
+        self.state.load(Ordering::Relaxed) & UNINTERRUPTIBLE == 0
+    }
+
+    /// Kills the script if it is interruptible, and returns whether it did.
+    pub(super) fn interrupt(&self) -> bool {
+        let kill = |state| (state & UNINTERRUPTIBLE == 0).then_some(state | KILLED | INTERRUPTED);
+        self.state.fetch_update(Ordering::Relaxed, Ordering::Relaxed, kill).is_ok()
+    }
+
+    /// Whether the server, not a user, has killed the script.
+    #[must_use]
+    pub fn is_interrupted(&self) -> bool {
+        self.state.load(Ordering::Relaxed) & INTERRUPTED != 0
+    }
+
+    /// Records how long the script has run, without the time for which it was suspended.
+    pub fn record_run_time(&self, time: Millis) {
+        self.ran.store(time.0, Ordering::Relaxed);
+    }
+
+    /// Whether the script has run for `threshold`, unless that is zero.
+    pub(super) fn is_busy(&self, threshold: Millis) -> bool {
+        threshold > Millis::ZERO
+            && self.since.load(Ordering::Relaxed) > 0
+            && self.ran.load(Ordering::Relaxed) >= threshold.0
+    }
+
+    /// Whether the script began at least `age` before `now`.
+    pub(super) fn is_older(&self, age: Millis, now: Millis) -> bool {
+        let since = self.since.load(Ordering::Relaxed);
+        since > 0 && now.since(Millis(since)) >= age
     }
 
     /// Kills the script unless it has written, and returns whether it did.
@@ -67,6 +113,7 @@ impl Running {
     /// Notes that the script has ended.
     pub fn end(&self) {
         self.since.store(0, Ordering::Relaxed);
+        self.ran.store(0, Ordering::Relaxed);
         if self.state.load(Ordering::Relaxed) & DESCRIBED != 0 {
             self.call.lock().clear();
         }

@@ -1,0 +1,71 @@
+//! A cluster client for one slot. It follows redirects, and accepts no other error.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use fastrand::Rng;
+use support::{Client, Value, eventually};
+
+use crate::stress::{Run, pipeline};
+
+pub struct Router<'r> {
+    pub rng: Rng,
+    connections: BTreeMap<u16, Client>,
+    /// The node that gets the next attempt.
+    pub owner: u16,
+    /// The node that an ASK has named for the next attempt.
+    asked: Option<u16>,
+    commands: &'r AtomicU64,
+}
+
+impl<'r> Router<'r> {
+    pub fn new(run: &Run, actor: u64, commands: &'r AtomicU64) -> Router<'r> {
+        let (rng, connections) = (run.rng(actor), BTreeMap::new());
+        Router { rng, connections, owner: run.port, asked: None, commands }
+    }
+
+    /// Sends a pipeline once. Returns its last reply, unless a request was redirected.
+    pub fn attempt(&mut self, lines: &[String]) -> Option<Value> {
+        // Only a single command or transaction follows ASK, because ASKING covers no more.
+        let is_single = lines.len() == 1 || lines.iter().rposition(|it| it == "MULTI") == Some(0);
+        let asked = self.asked.take().filter(|_| is_single);
+        let port = asked.unwrap_or(self.owner);
+        let client = self.connections.entry(port).or_insert_with(|| Client::connect(port));
+        if asked.is_some() {
+            assert!(client.run("ASKING").is_ok());
+        }
+        let mut replies = pipeline(client, lines);
+        let mut refused = 0;
+        for (line, reply) in lines.iter().zip(&replies) {
+            if let Value::Array(items) = reply {
+                assert!(!items.iter().any(Value::is_error), "{line} on {port}: {reply}");
+            }
+            if reply.is_error() {
+                refused += 1;
+                self.follow(&reply.text(), line, port);
+            }
+        }
+        self.commands.fetch_add(lines.len() as u64 - refused, Ordering::Relaxed);
+        replies.pop().filter(|_| refused == 0)
+    }
+
+    /// Repeats a command or a transaction until it has run.
+    pub fn run(&mut self, lines: &[String]) -> Value {
+        let mut reply = None;
+        eventually("a node serves the request", || {
+            reply = self.attempt(lines).or_else(|| self.attempt(lines));
+            reply.is_some()
+        });
+        reply.expect("just seen")
+    }
+
+    fn follow(&mut self, error: &str, line: &str, port: u16) {
+        let named = || error.rsplit(':').next().and_then(|it| it.parse().ok()).expect("a port");
+        match error.split(' ').next() {
+            Some("MOVED") => self.owner = named(),
+            Some("ASK") => self.asked = Some(named()),
+            Some("TRYAGAIN" | "EXECABORT") => {}
+            _ => panic!("{line} on {port}: {error}"),
+        }
+    }
+}
