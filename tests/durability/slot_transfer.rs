@@ -135,6 +135,7 @@ fn stock_tool_reshards_between_shards_with_the_guarantee() {
 #[test]
 fn stock_tool_adds_a_primary_that_has_the_setting() {
     let cluster = Cluster::start(&[]);
+    cluster.wait_until_guaranteed();
     let library = "#!lua name=one\nredis.register_function('one', function() return 1 end)";
     let primary = &cluster.shard[cluster.primary().expect("a primary")];
     assert_eq!(primary.client().call(&["FUNCTION", "LOAD", library]).text(), "one");
