@@ -11,7 +11,7 @@ use support::{Kind, eventually, is_usual_reference};
 
 use crate::tls::pki::{CA, EXPIRED, FUTURE, LEAF, Pki, cli, connect, provider, tool};
 
-/// A leaf with these extensions is verified by the fallback verifier, as is one without any.
+/// Each row is tried with an ordinary leaf, and with a leaf that is a CA or has version 1.
 const CA_LEAF: &str = "basicConstraints=CA:TRUE";
 const V3: &str = "basicConstraints=CA:FALSE";
 const POLICY: &str = "certificatePolicies=critical,1.2.3.4";
@@ -106,11 +106,12 @@ static CASES: LazyLock<(Pki, Vec<Case>)> = LazyLock::new(|| {
     for (name, issuer, extensions, options) in AUTHORITIES {
         pki.issue(name, issuer, extensions, options);
     }
-    pki.openssl("req -x509 -key other.key -subj /CN=ca -out forged.crt");
+    pki.write("forged.key", pki.read("other.key"));
+    pki.issue("forged", "forged", &format!("{CA};subjectKeyIdentifier=none"), "-subj /CN=ca");
     let mut cases = Vec::new();
     for (index, (issuer, more, options, sent, trusted, refusal)) in ROWS.iter().enumerate() {
-        let fallback = if more.is_empty() { "" } else { CA_LEAF };
-        for (kind, base) in [("webpki", V3), ("fallback", fallback)] {
+        let unusual = if more.is_empty() { "" } else { CA_LEAF };
+        for (kind, base) in [("usual", V3), ("unusual", unusual)] {
             let (name, extensions) = (format!("{kind}{index}"), format!("{base};{more}"));
             pki.write(&format!("{name}.key"), pki.read("node.key"));
             pki.issue(&name, issuer, extensions.trim_matches(';'), options);
@@ -223,19 +224,17 @@ fn client_names_the_reason_for_each_refused_server_certificate() {
 }
 
 #[test]
-fn fallback_verifier_limits_the_length_of_a_chain() {
+fn search_for_a_chain_is_bounded() {
     let pki = Pki::new();
-    let (mut issuer, mut chain) = ("ca".to_owned(), String::new());
-    for length in 1..=9 {
-        let name = format!("ca{length}");
-        pki.issue(&name, &issuer, CA_LEAF, "");
-        chain = format!("{name} {chain}").trim().to_owned();
-        if length >= 8 {
-            let output = dial(pki.identity(&chain, &name), false, &pki.client_options(&name));
-            assert!(output.contains(if length == 8 { "reached" } else { "too long" }), "{output}");
-        }
-        issuer = name;
-    }
+    // Two CAs have issued each other, and ten copies of both form countless chains.
+    pki.issue("twin", "ca", CA, "");
+    pki.issue("other", "twin", CA, "");
+    pki.write("back.key", pki.read("twin.key"));
+    pki.issue("back", "other", CA, "-subj /CN=twin");
+    pki.issue("leaf", "twin", LEAF, "");
+    let chain = format!("leaf{}", " back other".repeat(10));
+    let output = dial(pki.identity(&chain, "leaf"), false, &pki.client_options("leaf"));
+    assert!(output.contains("too long"), "{output}");
 }
 
 #[test]

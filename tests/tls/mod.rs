@@ -3,6 +3,7 @@
 mod bounds;
 mod bus;
 mod certificates;
+mod chains;
 mod key_exchange;
 mod links;
 mod listeners;

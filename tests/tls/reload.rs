@@ -30,11 +30,17 @@ fn presents(pki: &Pki, port: u16, name: &str) -> bool {
 
 /// Lays out `mount/tls.crt` and `mount/tls.key` as Kubernetes does, and replaces them in one step.
 fn mount(pki: &Pki, certificate: &str, key: &str) {
-    let version = format!("..{certificate}-{key}");
+    mount_secret(pki, certificate, key, "ca");
+}
+
+/// Like [`mount`], with the certificates `trusted` in `mount/ca.crt`.
+pub fn mount_secret(pki: &Pki, certificate: &str, key: &str, trusted: &str) {
+    let version = format!("..{certificate}-{key}-{trusted}");
     fs::create_dir_all(pki.path(&format!("mount/{version}"))).expect("a directory");
-    for (name, extension) in [(certificate, "crt"), (key, "key")] {
-        let file = format!("tls.{extension}");
-        pki.write(&format!("mount/{version}/{file}"), pki.read(&format!("{name}.{extension}")));
+    pki.bundle(&format!("mount/{version}/ca.crt"), trusted);
+    pki.bundle(&format!("mount/{version}/tls.crt"), certificate);
+    pki.write(&format!("mount/{version}/tls.key"), pki.read(&format!("{key}.key")));
+    for file in ["ca.crt", "tls.crt", "tls.key"] {
         drop(symlink(format!("..data/{file}"), pki.path(&format!("mount/{file}"))));
     }
     symlink(version, pki.path("mount/..new")).expect("a link");
@@ -161,6 +167,79 @@ fn automatic_reload_refuses_a_certificate_that_breaks_outgoing_links() {
     }
     pki.bundle("ca.crt", "ca other");
     eventually("the new CA permits the reload", || uses(dialing.port(), "foreign"));
+}
+
+#[test]
+fn automatic_reload_refuses_cas_and_usages_that_break_the_own_certificate() {
+    let pki = two_pairs();
+    pki.issue("other", "other", CA, "");
+    pki.issue("foreign", "other", LEAF, "");
+    pki.issue("client", "ca", "extendedKeyUsage=clientAuth", "");
+    mount(&pki, "first", "first");
+    let more =
+        format!("--tls-auto-reload-interval 1 --tls-ca-cert-file {}", pki.path("mount/ca.crt"));
+    let (server, port) = pki.serve(Kind::Redpoll, "mount/tls", &more);
+    for (name, trusted, reason) in
+        [("first", "other", "own certificate"), ("client", "ca", "incoming connections")]
+    {
+        mount_secret(&pki, name, name, trusted);
+        eventually(reason, || server.log().contains(reason));
+        assert!(presents(&pki, port, "first"));
+    }
+    mount_secret(&pki, "foreign", "foreign", "other");
+    eventually("both change", || info(server.port(), "tls_ca_cert_serial") == pki.serial("other"));
+}
+
+#[test]
+fn certificate_for_servers_only_is_installed_unless_a_peer_asks_for_one() {
+    let pki = two_pairs();
+    pki.issue("server", "ca", &format!("{LEAF};extendedKeyUsage=serverAuth"), "");
+    mount(&pki, "first", "first");
+    let more = "--tls-auto-reload-interval 1 --tls-replication yes --tls-auth-clients no";
+    let (free, _) = pki.serve(Kind::Redpoll, "mount/tls", more);
+    let (strict, port) = pki.serve(Kind::Redpoll, "first", "");
+    let (asked, _) = pki.serve(Kind::Redpoll, "mount/tls", more);
+    assert!(asked.client().run(&format!("REPLICAOF 127.0.0.1 {port}")).is_ok());
+    eventually("the replica connects", || info(strict.port(), "connected_slaves") == "1");
+    mount(&pki, "server", "server");
+    eventually("the reload", || {
+        info(free.port(), "tls_server_cert_serial") == pki.serial("server")
+    });
+    eventually("the refusal", || asked.log().contains("on outgoing links"));
+}
+
+#[test]
+fn damaged_ca_stays_trusted_until_its_file_is_removed() {
+    let pki = two_pairs();
+    pki.issue("other", "other", CA, "");
+    pki.issue("guest", "other", LEAF, "");
+    fs::create_dir(pki.path("cas")).expect("a directory");
+    let (own, other) = (pki.read("ca.crt"), pki.read("other.crt"));
+    let replace = |contents: &str| {
+        pki.write("next", contents);
+        fs::rename(pki.path("next"), pki.path("cas/other.pem")).expect("a swap");
+    };
+    replace(&other);
+    pki.write("cas/always-damaged.pem", &other[..200]);
+    let more = format!("--tls-auto-reload-interval 1 --tls-ca-cert-dir {}", pki.path("cas"));
+    let (server, port) = pki.serve(Kind::Redpoll, "first", &more);
+    let guest = || pki.client_config(Some(pki.identity("guest", "guest")), &TLS13);
+    for (contents, reason) in [
+        (&other[..200], "not valid PEM"),
+        (&format!("{own}{}", &other[..8]), "incomplete"),
+        ("", "no certificate"),
+        (&format!("{own}{}", &other[1..]), "incomplete"),
+    ] {
+        let logged = server.log().len();
+        replace(contents);
+        eventually(reason, || {
+            let log = server.log();
+            log[logged..].lines().any(|it| it.contains("reload failed") && it.contains(reason))
+        });
+        assert!(connect(port, &guest()).is_ok(), "{reason}");
+    }
+    fs::remove_file(pki.path("cas/other.pem")).expect("a file");
+    eventually("the CA is gone", || connect(port, &guest()).is_err());
 }
 
 /// Changes each digit of the base64 text in turn, and so every field of the encoding.

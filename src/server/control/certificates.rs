@@ -58,7 +58,7 @@ pub(in crate::server) struct Reloader {
 /// Loads the context before the listeners open.
 pub(in crate::server) fn load_at_start(settings: &Settings) -> Result<(), ConfigError> {
     if tls::is_wanted(settings) {
-        activate(Context::load(settings, None)?);
+        activate(Context::load(settings, None, true)?);
     }
     Ok(())
 }
@@ -108,7 +108,10 @@ impl Reloader {
 
     /// Starts to load the context for the settings `after` a CONFIG SET.
     pub(super) fn load(&mut self, request: ConfigSet, after: Settings) {
-        let result = spawn(move || Context::load(&after, tls::current().ok().as_deref()));
+        let mut names = request.pairs.iter().map(|(name, _)| name.to_ascii_lowercase());
+        let sets_authorities = names.any(|name| name.starts_with(b"tls-ca-cert-"));
+        let result =
+            spawn(move || Context::load(&after, tls::current().ok().as_deref(), sets_authorities));
         self.pending =
             Some(PendingSet { request, result, deadline: Instant::now() + LOAD_TIMEOUT });
     }
@@ -137,6 +140,10 @@ impl Reloader {
 
     /// Collects the result of a check for changed files, and starts the next one when it is due.
     pub(super) fn tick(&mut self, server: &Server) {
+        // The pending context is derived from the current one.
+        if self.is_loading() {
+            return;
+        }
         if let Some(check) = &mut self.check {
             match check.try_recv() {
                 Err(oneshot::error::TryRecvError::Empty) => return,

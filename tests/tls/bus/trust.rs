@@ -6,6 +6,7 @@ use support::{TestServer, eventually};
 
 use super::{count, field, join, meet, ok, wait_for_links};
 use crate::tls::pki::{CA, LEAF, Pki};
+use crate::tls::reload::mount_secret;
 
 const REJECTED: &str = "tls_connections_rejected";
 
@@ -46,6 +47,41 @@ fn only_links_with_a_certificate_that_is_now_refused_are_closed() {
 
     ok(&node, "CONFIG SET tls-expected-peer-name ''");
     eventually("the links are open again", || links(&node, &app).len() == 2);
+}
+
+#[test]
+fn links_stay_when_the_ca_and_the_certificate_change_together() {
+    let pki = Pki::new();
+    pki.issue("node", "ca", LEAF, "");
+    pki.issue("new-ca", "new-ca", CA, "");
+    pki.issue("moved", "new-ca", LEAF, "");
+    pki.issue("renewed", "new-ca", LEAF, "");
+    mount_secret(&pki, "node", "node", "ca");
+    let more = "--cluster-enabled yes --tls-cluster yes --cluster-node-timeout 300000";
+    let trusted = format!("tls-ca-cert-file {}", pki.path("mount/ca.crt"));
+    let own = format!("{more} --tls-auto-reload-interval 1 --{trusted}");
+    let node = pki.serve(Redpoll, "mount/tls", &own).0;
+    let peer = pki.serve(Redpoll, "node", more).0;
+    meet(&node, &peer);
+    eventually("the nodes are linked", || {
+        links(&node, &peer).len() == 2 && links(&peer, &node).len() == 2
+    });
+    let before = links(&node, &peer);
+    for name in ["moved", "renewed"] {
+        mount_secret(&pki, name, name, "new-ca");
+        eventually("the reload", || {
+            field(&mut node.client(), "INFO tls", "tls_server_cert_serial") == pki.serial(name)
+        });
+        let received = || count(&node, "cluster_stats_messages_publish_received");
+        let earlier = received();
+        peer.client().run("PUBLISH channel message");
+        eventually("a message arrives", || {
+            assert_eq!(links(&node, &peer), before);
+            received() > earlier
+        });
+    }
+    ok(&node, &format!("CONFIG SET {trusted}"));
+    eventually("the links of the old CA are closed", || links(&node, &peer).is_empty());
 }
 
 #[test]

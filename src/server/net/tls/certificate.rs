@@ -4,13 +4,19 @@ use std::net::IpAddr;
 
 use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
+use x509_parser::asn1_rs::Any;
 use x509_parser::certificate::X509Certificate;
-use x509_parser::extensions::{GeneralName, GeneralSubtree, ParsedExtension};
+use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::prelude::FromDer;
 use x509_parser::x509::X509Version;
 
 use super::explain::refusal;
 use crate::config::table::CertificateUser;
+
+/// The encoded identifiers of Microsoft's and Netscape's Server Gated Cryptography. OpenSSL accepts
+/// these extended key usages instead of `serverAuth`.
+const SERVER_GATED: [&[u8]; 2] =
+    [&[0x2b, 6, 1, 4, 1, 0x82, 0x37, 10, 3, 3], &[0x60, 0x86, 0x48, 1, 0x86, 0xf8, 0x42, 4, 1]];
 
 /// The side of a handshake that presents a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +36,17 @@ pub(super) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, CertificateError>
         && parsed.extended_key_usage().is_ok()
         && parsed.subject_alternative_name().is_ok();
     is_readable.then_some(parsed).ok_or(CertificateError::BadEncoding)
+}
+
+/// Splits concatenated DER values.
+pub(super) fn elements(mut der: &[u8]) -> Option<Vec<Any<'_>>> {
+    let mut found = Vec::new();
+    while !der.is_empty() {
+        let (rest, element) = Any::from_der(der).ok()?;
+        found.push(element);
+        der = rest;
+    }
+    Some(found)
 }
 
 /// A validity period in Unix seconds, both ends included.
@@ -57,25 +74,23 @@ impl Period {
     }
 }
 
-pub(super) fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
-    certificate.subject().as_raw() == certificate.issuer().as_raw()
-}
-
 /// Checks a certificate that has signed another, with `depth` intermediates below it.
 ///
-/// As in OpenSSL, a root needs no basic constraints if it has version 1, or a key usage that
-/// permits signing.
+/// As in OpenSSL, a root needs no basic constraints if it has version 1, or a key usage or an
+/// `nsCertType` that permits signing.
 pub(super) fn check_issuer(
     issuer: &X509Certificate<'_>,
     is_root: bool,
     depth: usize,
     role: Role,
-    now: UnixTime,
 ) -> Result<(), CertificateError> {
-    Period::of(issuer).check(now)?;
     let may_sign = issuer.key_usage().ok().flatten().map(|usage| usage.value.key_cert_sign());
     let constraints = issuer.basic_constraints().ok().flatten().map(|found| found.value);
-    let is_old_root = is_root && (issuer.version() == X509Version::V1 || may_sign.is_some());
+    let is_netscape_ca = issuer.iter_extensions().any(
+        |it| matches!(it.parsed_extension(), ParsedExtension::NSCertType(kind) if kind.ssl_ca()),
+    );
+    let is_old_root =
+        is_root && (issuer.version() == X509Version::V1 || may_sign.is_some() || is_netscape_ca);
     if !constraints.map_or(is_old_root, |it| it.ca) || may_sign == Some(false) {
         return Err(refusal("its issuer is not a CA"));
     }
@@ -89,7 +104,10 @@ pub(super) fn check_issuer(
 fn has_purpose(certificate: &X509Certificate<'_>, role: Role) -> bool {
     certificate.extended_key_usage().ok().flatten().is_none_or(|usage| match role {
         Role::Client => usage.value.client_auth,
-        Role::Server => usage.value.server_auth,
+        Role::Server => {
+            let mut others = usage.value.other.iter();
+            usage.value.server_auth || others.any(|id| SERVER_GATED.contains(&id.as_bytes()))
+        }
     })
 }
 
@@ -150,55 +168,15 @@ pub(super) fn hosts(leaf: &X509Certificate<'_>) -> Vec<String> {
     alternative_names(leaf).iter().filter_map(host).collect()
 }
 
-/// The common name, if it counts as a host: no subject alternative name is a DNS name.
-fn common_host<'a>(leaf: &'a X509Certificate<'_>) -> Option<&'a str> {
-    let has_dns_name =
-        alternative_names(leaf).iter().any(|name| matches!(name, GeneralName::DNSName(_)));
-    common_name(leaf).filter(|_| !has_dns_name)
+/// Whether a subject alternative name is a DNS name. Only otherwise is the common name a host.
+pub(super) fn has_dns_name(leaf: &X509Certificate<'_>) -> bool {
+    alternative_names(leaf).iter().any(|name| matches!(name, GeneralName::DNSName(_)))
 }
 
 /// Whether the certificate is for `wanted`, a host name or an IP address.
 pub(super) fn is_for(leaf: &X509Certificate<'_>, wanted: &str) -> bool {
-    let common = common_host(leaf);
+    let common = common_name(leaf).filter(|_| !has_dns_name(leaf));
     hosts(leaf).iter().map(String::as_str).chain(common).any(|name| name_matches(name, wanted))
-}
-
-/// Applies an issuer's DNS name constraints to a common name that counts as a host. As in OpenSSL,
-/// the name is exempt unless it has the form of a host name with at least two labels.
-pub(super) fn check_common_name(
-    leaf: &X509Certificate<'_>,
-    issuer: &X509Certificate<'_>,
-) -> Result<(), CertificateError> {
-    let is_host = |name: &&str| {
-        name.contains('.')
-            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._*".contains(&byte))
-    };
-    let Some(host) = common_host(leaf).filter(is_host) else { return Ok(()) };
-    let constraints = issuer.name_constraints().map_err(|_| CertificateError::BadEncoding)?;
-    let Some(constraints) = constraints.map(|found| found.value) else { return Ok(()) };
-    let is_permitted = is_in_subtrees(host, constraints.permitted_subtrees.as_deref());
-    let is_excluded = is_in_subtrees(host, constraints.excluded_subtrees.as_deref());
-    if is_permitted == Some(false) || is_excluded == Some(true) {
-        return Err(refusal("its common name violates the name constraints of a CA"));
-    }
-    Ok(())
-}
-
-/// Whether a DNS name among the subtrees covers the host. `None` if there is no DNS name.
-fn is_in_subtrees(host: &str, subtrees: Option<&[GeneralSubtree<'_>]>) -> Option<bool> {
-    let covers = |subtree: &GeneralSubtree<'_>| match subtree.base {
-        GeneralName::DNSName(domain) => Some(is_in_domain(host, domain)),
-        _ => None,
-    };
-    subtrees?.iter().filter_map(covers).reduce(|one, other| one || other)
-}
-
-/// Whether the host is the domain or below it. A domain that starts with a dot excludes itself.
-fn is_in_domain(host: &str, domain: &str) -> bool {
-    let (host, domain) = (host.to_ascii_lowercase(), domain.to_ascii_lowercase());
-    let is_whole_labels = domain.is_empty() || domain.starts_with('.');
-    host.strip_suffix(domain.as_str())
-        .is_some_and(|rest| is_whole_labels || rest.is_empty() || rest.ends_with('.'))
 }
 
 /// Compares a certificate's name with a host. A leading `*` stands for exactly one label.

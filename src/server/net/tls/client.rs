@@ -80,7 +80,8 @@ impl Client {
             (Some(cert), key) => {
                 let chain = PemFile::read("cert", cert)?;
                 let pair = Pair { chain, key: PemFile::read("key", key.as_ref().unwrap_or(cert))? };
-                let own = identity::load(&pair, options.key_pass.as_deref().map(str::as_bytes))?;
+                let passphrase = options.key_pass.as_deref().map(str::as_bytes);
+                let own = identity::load(&pair, passphrase, &trust.clone().unwrap_or_default())?;
                 builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)))
             }
         };
@@ -140,7 +141,7 @@ fn load_trust(options: &ClientOptions) -> Result<Arc<Trust>, ConfigError> {
     let read = |path: &Path| PemFile::read("cacert", path);
     let mut files = Vec::from_iter(options.cacert.as_deref().map(read).transpose()?);
     if let Some(directory) = &options.cacertdir {
-        files.extend(PemFile::read_directory("cacertdir", directory)?);
+        files.extend(PemFile::read_directory("cacertdir", directory)?.0);
     }
     let certificates = match (files.is_empty(), &options.cacertdir) {
         (false, _) => context::authorities(&files)?,

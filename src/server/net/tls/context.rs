@@ -6,16 +6,16 @@ use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{CertificateError, ClientConfig, ServerConfig};
+use rustls::{ClientConfig, ServerConfig};
 
 use super::certificate::{self, Period, Role};
-use super::explain::explain_refusal;
 use super::files::{Files, PemFile};
 use super::groups::{self, Groups, ServerConfigs};
+use super::identity::{self, ClientIdentity};
 use super::sessions::{SessionCache, Tickets};
 use super::trust::Trust;
 use super::verifier::{Names, Verifier};
-use super::{ConfigError, ciphers, identity};
+use super::{ConfigError, ciphers, reload};
 use crate::config::Settings;
 use crate::config::table::AuthClients;
 use crate::state::tls::{CertificateStatus, Certificates};
@@ -32,88 +32,33 @@ pub(crate) struct Context {
     pub certificates: Certificates,
     /// The parts of the settings that are ignored, and other likely mistakes, for the server log.
     pub warnings: Vec<String>,
-    /// The setting of an own certificate that is outside its validity period.
-    untimely: Option<&'static str>,
-    /// The pair for outgoing links, and the verifier that this node applies to other nodes.
-    dials_as: Arc<CertifiedKey>,
+    pub(super) serves_as: Arc<CertifiedKey>,
+    pub(super) dials_as: Arc<ClientIdentity>,
+    pub(super) trust: Arc<Trust>,
+    /// The verifier that this node applies to other nodes.
     pub(super) for_nodes: Arc<Verifier>,
-    files: Files,
+    /// A token that successive contexts share until a CA is withdrawn. The chain of an open link is
+    /// verified once per token.
+    pub(super) trust_period: Arc<()>,
+    pub(super) files: Files,
 }
 
 impl Context {
-    /// Reads the files and builds a context. This blocks.
-    ///
-    /// # Errors
-    /// If a file or a setting is unusable, or if a certificate that is not valid now would replace
-    /// a valid one of the `previous` context.
-    pub(crate) fn load(
-        settings: &Settings,
-        previous: Option<&Context>,
-    ) -> Result<Context, ConfigError> {
-        Context::build(settings, Files::read(settings)?)?.replacing(previous)
-    }
-
-    /// Like [`Context::load`] with the settings that this context was built from. Returns `None` if
-    /// no file has changed. It also refuses a certificate that would break outgoing links.
-    pub(crate) fn reload(&self, settings: &Settings) -> Result<Option<Context>, ConfigError> {
-        let files = Files::read(settings)?;
-        if files == self.files {
-            return Ok(None);
-        }
-        let next = Context::build(settings, files)?.replacing(Some(self))?;
-        if dials_with_tls(settings) && next.dials_as.cert != self.dials_as.cert {
-            next.check_dialing(self)?;
-        }
-        Ok(Some(next))
-    }
-
-    /// Refuses a certificate for outgoing links that fails a check which the previous one passes.
-    /// Peers may trust other CAs than this node, so a check that both fail proves nothing.
-    fn check_dialing(&self, previous: &Context) -> Result<(), ConfigError> {
-        let Err(error) = self.verify_as_peer() else { return Ok(()) };
-        let loses_usage = may_dial(&previous.dials_as) && !may_dial(&self.dials_as);
-        if !loses_usage && previous.verify_as_peer().is_err() {
-            return Ok(());
-        }
-        let has_own_pair = self.files.client.is_some();
-        let setting = if has_own_pair { "tls-client-cert-file" } else { "tls-cert-file" };
-        let reason = explain_refusal(&error);
-        let reason = format!("peers would refuse the certificate on outgoing links: {reason}");
-        Err(ConfigError::new(setting, reason))
-    }
-
-    /// Verifies the certificate for outgoing links, as a peer with the same settings would.
-    fn verify_as_peer(&self) -> Result<(), CertificateError> {
-        let (leaf, sent) = self.dials_as.cert.split_first().ok_or(CertificateError::BadEncoding)?;
-        self.for_nodes.verify(leaf, sent, Role::Client, UnixTime::now())
-    }
-
-    fn replacing(self, previous: Option<&Context>) -> Result<Context, ConfigError> {
-        let Some((setting, previous)) = self.untimely.zip(previous) else { return Ok(self) };
-        let now = i64::try_from(UnixTime::now().as_secs()).unwrap_or(i64::MAX);
-        let own = [&previous.certificates.server, &previous.certificates.client];
-        let has_expired = own.into_iter().flatten().any(|status| status.not_after < now);
-        if has_expired || previous.untimely.is_some() {
-            return Ok(self);
-        }
-        Err(ConfigError::new(setting, UNTIMELY))
-    }
-
-    fn build(settings: &Settings, files: Files) -> Result<Context, ConfigError> {
-        let mut warnings = Vec::new();
-        let server = identity::load(&files.server, settings.tls_key_file_pass.as_deref())?;
-        let passphrase = settings.tls_client_key_file_pass.as_deref();
-        let client =
-            files.client.as_ref().map(|pair| identity::load(pair, passphrase)).transpose()?;
+    pub(super) fn build(settings: &Settings, files: Files) -> Result<Context, ConfigError> {
+        let mut warnings: Vec<String> = files.warnings().collect();
         let authorities = authorities(&files.authorities)?;
         let trust = Arc::new(Trust::new(&authorities));
+        let server = identity::load(&files.server, settings.tls_key_file_pass.as_deref(), &trust)?;
+        let passphrase = settings.tls_client_key_file_pass.as_deref();
+        let client = files.client.as_ref().map(|pair| identity::load(pair, passphrase, &trust));
+        let client = client.transpose()?;
         check_authorities(settings, &authorities, &trust, &mut warnings)?;
         let own = [("tls-cert-file", Some(&server)), ("tls-client-cert-file", client.as_ref())];
         let untimely = own.into_iter().find(|(_, pair)| pair.is_some_and(|pair| is_untimely(pair)));
-        let untimely = untimely.map(|(setting, _)| setting);
-        warnings.extend(untimely.map(|setting| format!("{setting}: {UNTIMELY}")));
-        let dials_as = client.as_ref().unwrap_or(&server);
-        warnings.extend(likely_mistakes(settings, dials_as).map(str::to_owned));
+        warnings.extend(untimely.map(|(setting, _)| format!("{setting}: {UNTIMELY}")));
+        let pair = Arc::clone(client.as_ref().unwrap_or(&server));
+        warnings.extend(likely_mistakes(settings, &pair).map(str::to_owned));
+        let dials_as = Arc::new(ClientIdentity { pair, was_asked: false.into() });
         let lists = [&settings.tls_protocols, &settings.tls_ciphers, &settings.tls_ciphersuites];
         let lists = lists.map(|list| list.as_deref().map(String::from_utf8_lossy));
         let [versions, ciphers, suites] = lists.each_ref().map(Option::as_deref);
@@ -123,22 +68,24 @@ impl Context {
         Ok(Context {
             clients: Arc::new(builder.clients(&server).map_err(failed)?),
             bus: Arc::new(builder.bus(&server).map_err(failed)?),
-            outgoing: Arc::new(builder.outgoing(dials_as).map_err(failed)?),
+            outgoing: Arc::new(builder.outgoing(&dials_as).map_err(failed)?),
             certificates: Certificates {
                 server: server.cert.first().and_then(status),
                 client: client.as_ref().and_then(|pair| status(pair.cert.first()?)),
                 ca: authorities.iter().filter_map(status).min_by_key(|status| status.not_after),
             },
             warnings,
-            untimely,
-            dials_as: Arc::clone(dials_as),
+            serves_as: server,
+            dials_as,
             for_nodes: builder.for_nodes(),
+            trust: builder.trust,
+            trust_period: Arc::default(),
             files,
         })
     }
 }
 
-const UNTIMELY: &str = "the certificate has expired or is not valid yet";
+pub(super) const UNTIMELY: &str = "the certificate has expired or is not valid yet";
 
 /// The certificates in all CA files.
 pub(super) fn authorities(files: &[PemFile]) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
@@ -152,9 +99,7 @@ fn check_authorities(
     trust: &Trust,
     warnings: &mut Vec<String>,
 ) -> Result<(), ConfigError> {
-    let verifies_peers = settings.tls_auth_clients != AuthClients::No
-        || settings.tls_cluster
-        || settings.tls_replication;
+    let verifies_peers = verifies_peers(settings);
     if verifies_peers && authorities.is_empty() {
         return Err(match settings.tls_ca_cert_dir {
             Some(_) => ConfigError::new("tls-ca-cert-dir", "the directory has no certificate"),
@@ -178,7 +123,7 @@ fn likely_mistakes(
 ) -> impl Iterator<Item = &'static str> + use<> {
     let mistakes = [
         (
-            dials_with_tls(settings) && !may_dial(dials_as),
+            needs_client_certificate(settings) && !reload::permits(dials_as, Role::Client),
             "the certificate for outgoing links is not for clients: set tls-client-cert-file",
         ),
         (
@@ -193,17 +138,17 @@ fn likely_mistakes(
     mistakes.into_iter().filter_map(|(applies, warning)| applies.then_some(warning))
 }
 
-fn dials_with_tls(settings: &Settings) -> bool {
-    settings.tls_cluster || settings.tls_replication
+pub(super) fn verifies_peers(settings: &Settings) -> bool {
+    settings.tls_auth_clients != AuthClients::No || settings.tls_cluster || settings.tls_replication
 }
 
-/// Whether the certificate's usage extensions permit outgoing links.
-fn may_dial(pair: &CertifiedKey) -> bool {
-    let leaf = pair.cert.first().and_then(|der| certificate::parse(der).ok());
-    leaf.is_some_and(|leaf| certificate::permits(&leaf, Role::Client))
+/// Whether a peer with the same settings requests a certificate on this node's outgoing links.
+pub(super) fn needs_client_certificate(settings: &Settings) -> bool {
+    settings.tls_cluster
+        || (settings.tls_replication && settings.tls_auth_clients != AuthClients::No)
 }
 
-fn is_untimely(pair: &CertifiedKey) -> bool {
+pub(super) fn is_untimely(pair: &CertifiedKey) -> bool {
     let leaf = pair.cert.first().and_then(|der| certificate::parse(der).ok());
     leaf.is_some_and(|leaf| Period::of(&leaf).check(UnixTime::now()).is_err())
 }
@@ -281,12 +226,12 @@ impl Builder<'_> {
         Ok(ServerConfigs { fast: Arc::new(fast), all: Arc::new(all) })
     }
 
-    fn outgoing(&self, own: &Arc<CertifiedKey>) -> Result<ClientConfig, rustls::Error> {
+    fn outgoing(&self, own: &Arc<ClientIdentity>) -> Result<ClientConfig, rustls::Error> {
         let mut config = ClientConfig::builder_with_provider(self.selection.provider(groups::ALL))
             .with_protocol_versions(&self.selection.versions)?
             .dangerous()
             .with_custom_certificate_verifier(self.for_nodes())
-            .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(own))));
+            .with_client_cert_resolver(Arc::<ClientIdentity>::clone(own));
         config.resumption = Resumption::disabled();
         Ok(config)
     }

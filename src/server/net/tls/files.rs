@@ -18,6 +18,17 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 /// The most files in a CA directory.
 const DIRECTORY_FILES_MAX: usize = 4096;
 
+const BEGIN: &str = "-----BEGIN ";
+
+/// A file in a CA directory that cannot be read, or that has no usable certificate.
+#[derive(PartialEq, Eq)]
+pub(super) struct Skipped {
+    path: PathBuf,
+    error: ConfigError,
+    /// Whether its name or its contents show that it is meant to have a certificate.
+    is_certificate: bool,
+}
+
 /// A file's contents, and the setting that named it. It has no `Debug`, since it may hold a key.
 #[derive(PartialEq, Eq)]
 pub(super) struct PemFile {
@@ -36,16 +47,17 @@ impl PemFile {
     /// Reads the certificate files of a CA directory, in the order of their names.
     ///
     /// If the directory has the links of `openssl rehash`, only these count, as in Redis.
-    /// Otherwise every file counts that contains certificates.
+    /// Otherwise every file counts that contains certificates. The second list has the other files.
     pub(super) fn read_directory(
         setting: &'static str,
         directory: &Path,
-    ) -> Result<Vec<PemFile>, ConfigError> {
+    ) -> Result<(Vec<PemFile>, Vec<Skipped>), ConfigError> {
         let failed =
             |why: String| ConfigError::new(setting, format!("{}: {why}", directory.display()));
         let entries = fs::read_dir(directory).map_err(|error| failed(error.to_string()))?;
-        let mut paths: Vec<PathBuf> =
-            entries.flatten().take(DIRECTORY_FILES_MAX + 1).map(|entry| entry.path()).collect();
+        let paths = entries.take(DIRECTORY_FILES_MAX + 1).map(|entry| Ok(entry?.path()));
+        let paths: io::Result<Vec<PathBuf>> = paths.collect();
+        let mut paths = paths.map_err(|error| failed(error.to_string()))?;
         if paths.len() > DIRECTORY_FILES_MAX {
             return Err(failed(format!("more than {DIRECTORY_FILES_MAX} files")));
         }
@@ -53,27 +65,45 @@ impl PemFile {
             paths.retain(|path| has_hashed_name(path));
         }
         paths.sort();
-        let files = paths.iter().filter_map(|path| PemFile::read(setting, path).ok());
-        Ok(files.filter(|file| file.certificates().is_ok()).collect())
+        // A link whose target has been deleted is a removed CA.
+        paths.retain(|path| match fs::metadata(path) {
+            Ok(metadata) => metadata.is_file(),
+            Err(error) => error.kind() != io::ErrorKind::NotFound,
+        });
+        let (mut files, mut skipped) = (Vec::new(), Vec::new());
+        for path in paths {
+            let mut is_certificate = has_hashed_name(&path);
+            let file = PemFile::read(setting, &path).and_then(|file| {
+                is_certificate |= file.text().contains("CERTIFICATE-----");
+                Ok((!file.trusted_certificates()?.is_empty()).then_some(file))
+            });
+            match file {
+                Ok(file) => files.extend(file),
+                Err(error) => skipped.push(Skipped { path, error, is_certificate }),
+            }
+        }
+        Ok((files, skipped))
     }
 
-    /// The contents without byte order marks. Concatenated files may have several.
+    /// The contents, without the traces of concatenation: byte order marks, and sections that begin
+    /// on the last line of the previous one.
     pub(super) fn text(&self) -> String {
-        String::from_utf8_lossy(&self.bytes).replace('\u{feff}', "")
+        let text = String::from_utf8_lossy(&self.bytes).replace('\u{feff}', "");
+        text.replace(&format!("-----{BEGIN}"), &format!("-----\n{BEGIN}"))
     }
 
     /// The certificates in the file, at least one. It omits those whose trust settings exclude TLS.
     pub(super) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
-        // The PEM parser skips sections whose label it does not know.
-        let text = self.text().replace(" TRUSTED CERTIFICATE-----", " CERTIFICATE-----");
-        let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-        // The parser's error may quote a line, and the file may also hold a key.
-        let found = found.map_err(|_| self.error("the file is not valid PEM"))?;
-        if found.is_empty() {
-            return Err(self.error("the file contains no certificate in PEM format"));
+        let trusted = self.trusted_certificates()?;
+        if trusted.is_empty() {
+            return Err(self.error("no certificate is trusted for both serverAuth and clientAuth"));
         }
+        Ok(trusted)
+    }
+
+    fn trusted_certificates(&self) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
         let mut trusted = Vec::new();
-        for (index, section) in found.iter().enumerate() {
+        for (index, section) in self.sections()?.iter().enumerate() {
             match trust_settings::split(section) {
                 Some((_, false)) => {}
                 Some((der, true)) if certificate::parse(der).is_ok() => {
@@ -82,10 +112,35 @@ impl PemFile {
                 _ => return Err(self.error(&format!("certificate {} is malformed", index + 1))),
             }
         }
-        if trusted.is_empty() {
-            return Err(self.error("no certificate is trusted for both serverAuth and clientAuth"));
-        }
         Ok(trusted)
+    }
+
+    /// The decoded certificate sections, at least one.
+    fn sections(&self) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
+        // The PEM parser skips sections whose label it does not know.
+        let text = self.text().replace(" TRUSTED CERTIFICATE-----", " CERTIFICATE-----");
+        let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
+        // The parser's error may quote a line, and the file may also hold a key.
+        let found = found.map_err(|_| self.error("the file is not valid PEM"))?;
+        if found.is_empty() {
+            return Err(self.error("the file contains no certificate in PEM format"));
+        }
+        Ok(found)
+    }
+
+    /// Reports the remains of a certificate that the PEM parser skips as text between sections.
+    fn damage(&self) -> Option<ConfigError> {
+        let text = self.text();
+        let lines = || text.lines().map(str::trim).filter(|it| !it.starts_with('#'));
+        let count = |marker: &str| {
+            let markers = ["", "TRUSTED "].map(|kind| format!("-{marker} {kind}CERTIFICATE-"));
+            lines().filter(|line| markers.iter().any(|it| line.contains(it))).count()
+        };
+        let last = text.rsplit('\n').next().unwrap_or_default();
+        let is_damaged = count("BEGIN").max(count("END")) > self.sections().ok()?.len()
+            || (!last.is_empty() && BEGIN.starts_with(last))
+            || text.contains("\0\0");
+        is_damaged.then(|| self.error("the file has an incomplete certificate"))
     }
 
     pub(super) fn error(&self, why: &str) -> ConfigError {
@@ -130,6 +185,7 @@ pub(super) struct Files {
     /// The pair for outgoing links, if both of its files are set.
     pub client: Option<Pair>,
     pub authorities: Vec<PemFile>,
+    skipped: Vec<Skipped>,
 }
 
 impl Files {
@@ -151,13 +207,44 @@ impl Files {
             }),
             _ => None,
         };
-        let mut authorities = Vec::new();
+        let (mut authorities, mut skipped) = (Vec::new(), Vec::new());
         if settings.tls_ca_cert_file.is_some() {
             authorities.push(read("tls-ca-cert-file", &settings.tls_ca_cert_file)?);
         }
         if let Some(directory) = &settings.tls_ca_cert_dir {
-            authorities.extend(PemFile::read_directory("tls-ca-cert-dir", &resolve(directory))?);
+            let files;
+            (files, skipped) = PemFile::read_directory("tls-ca-cert-dir", &resolve(directory))?;
+            authorities.extend(files);
         }
-        Ok(Files { server, client, authorities })
+        Ok(Files { server, client, authorities, skipped })
+    }
+
+    /// The files with certificates that are in use.
+    fn in_use(&self) -> impl Iterator<Item = &PemFile> {
+        let pairs = [&self.server].into_iter().chain(&self.client);
+        pairs.map(|pair| &pair.chain).chain(&self.authorities)
+    }
+
+    /// The certificates that are ignored because they are damaged, for the server log.
+    pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
+        let skipped = self.skipped.iter().filter(|it| it.is_certificate).map(|it| it.error.clone());
+        let errors = self.in_use().filter_map(PemFile::damage).chain(skipped);
+        errors.map(|error| format!("ignoring a damaged certificate: {error}"))
+    }
+
+    /// Refuses a file that has been damaged since the `previous` files were read.
+    pub(super) fn check_for_damage(&self, previous: &Files) -> Result<(), ConfigError> {
+        let known: Vec<ConfigError> = previous.in_use().filter_map(PemFile::damage).collect();
+        let mut errors = self.in_use().filter_map(PemFile::damage);
+        errors.find(|error| !known.contains(error)).map_or(Ok(()), Err)
+    }
+
+    /// Refuses a newly skipped file of the CA directory that may have held a `previous` CA.
+    pub(super) fn check_skipped(&self, previous: &Files) -> Result<(), ConfigError> {
+        let found = self.skipped.iter().find(|it| {
+            previous.authorities.iter().any(|file| file.path == it.path)
+                || (it.is_certificate && !previous.skipped.contains(it))
+        });
+        found.map_or(Ok(()), |it| Err(it.error.clone()))
     }
 }

@@ -1,15 +1,19 @@
 //! This process's own certificate chain and private key.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use pkcs8::EncryptedPrivateKeyInfo;
 use pkcs8::pkcs5::pbes2::{Kdf, Pbkdf2Prf};
+use rustls::SignatureScheme;
+use rustls::client::ResolvesClientCert;
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer, UnixTime};
 use rustls::sign::CertifiedKey;
 
 use super::files::Pair;
+use super::trust::Trust;
 use super::{ConfigError, certificate};
 
 /// Limits on the cost of deriving a key from a passphrase. The key file states that cost.
@@ -21,12 +25,33 @@ const UNSUPPORTED_ENCRYPTION: &str = "the key's encryption is not supported: con
 const UNSUPPORTED_KEY: &str = "the key is malformed or not supported: use RSA with 2048 to 8192 \
     bits, ECDSA with P-256, P-384 or P-521, or Ed25519";
 
-/// Loads a pair, and checks that the key belongs to the first certificate.
+/// The pair for a node's outgoing links.
+#[derive(Debug)]
+pub(super) struct ClientIdentity {
+    pub pair: Arc<CertifiedKey>,
+    /// Whether a peer has requested it in a handshake.
+    pub was_asked: AtomicBool,
+}
+
+impl ResolvesClientCert for ClientIdentity {
+    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        self.was_asked.store(true, Ordering::Relaxed);
+        Some(Arc::clone(&self.pair))
+    }
+
+    fn has_certs(&self) -> bool {
+        true
+    }
+}
+
+/// Loads a pair, and checks that the key belongs to the first certificate. As in OpenSSL, the
+/// trusted certificates supply the intermediates that the file lacks.
 pub(super) fn load(
     pair: &Pair,
     passphrase: Option<&[u8]>,
+    trust: &Trust,
 ) -> Result<Arc<CertifiedKey>, ConfigError> {
-    let chain = pair.chain.certificates()?;
+    let mut chain = pair.chain.certificates()?;
     let key = private_key(&pair.key.text(), passphrase).map_err(|why| pair.key.error(why))?;
     let key = any_supported_type(&key).map_err(|_| pair.key.error(UNSUPPORTED_KEY))?;
     // rustls' own comparison cannot parse a version 1 certificate.
@@ -37,6 +62,7 @@ pub(super) fn load(
     if !is_match {
         return Err(pair.key.error("the key does not match the certificate"));
     }
+    trust.complete(&mut chain, UnixTime::now());
     Ok(Arc::new(CertifiedKey::new(chain, key)))
 }
 

@@ -5,15 +5,18 @@
 //! and the control loop replaces it on a reload. Open connections keep the one they began with.
 
 mod certificate;
+mod chain;
 mod ciphers;
 mod client;
+mod constraints;
 mod context;
 mod explain;
-mod fallback;
 mod files;
 mod groups;
 mod identity;
+mod name;
 mod peer;
+mod reload;
 mod sessions;
 mod trust;
 mod trust_settings;

@@ -4,11 +4,11 @@
 use std::io;
 use std::sync::{Arc, Weak};
 
-use rustls::client::danger::ServerCertVerifier;
+use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::danger::ClientCertVerifier;
 
-use super::{Context, explain, server_name};
+use super::certificate::{self, Role};
+use super::{Context, explain};
 use crate::server::net::Stream;
 
 /// The chain that a node presented in a link's handshake.
@@ -23,6 +23,8 @@ pub(in crate::server) struct PeerChain {
     /// The latest context that accepted the chain. A new link has none, because a reload may have
     /// happened during its handshake.
     accepted_by: Weak<Context>,
+    /// The `trust_period` of that context.
+    trusted_in: Weak<()>,
 }
 
 impl PeerChain {
@@ -36,6 +38,7 @@ impl PeerChain {
             is_server,
             opened_at: UnixTime::now(),
             accepted_by: Weak::new(),
+            trusted_in: Weak::new(),
         })
     }
 
@@ -43,7 +46,7 @@ impl PeerChain {
         std::ptr::eq(self.accepted_by.as_ptr(), Arc::as_ptr(context))
     }
 
-    /// Verifies the chain against the CAs and the expected names of `context`, once per context.
+    /// Checks the expected names once per context, and the chain whenever a CA has been withdrawn.
     ///
     /// # Errors
     /// The reason why a handshake would refuse the chain.
@@ -51,15 +54,23 @@ impl PeerChain {
         if self.is_accepted_by(context) {
             return Ok(());
         }
-        let (leaf, sent, time) = (&self.leaf, self.intermediates.as_slice(), self.opened_at);
-        let verified = if self.is_server {
-            // The verifier ignores the name that was dialled.
-            context.for_nodes.verify_server_cert(leaf, sent, &server_name(""), &[], time).map(drop)
-        } else {
-            context.for_nodes.verify_client_cert(leaf, sent, time).map(drop)
-        };
-        verified.map_err(|error| explain(&io::Error::other(error)))?;
+        let as_text = |error| explain(&io::Error::other(rustls::Error::InvalidCertificate(error)));
+        self.check(context).map_err(as_text)?;
         self.accepted_by = Arc::downgrade(context);
+        self.trusted_in = Arc::downgrade(&context.trust_period);
         Ok(())
+    }
+
+    fn check(&self, context: &Context) -> Result<(), CertificateError> {
+        if std::ptr::eq(self.trusted_in.as_ptr(), Arc::as_ptr(&context.trust_period)) {
+            return context.for_nodes.check_name(&certificate::parse(&self.leaf)?);
+        }
+        let role = if self.is_server { Role::Server } else { Role::Client };
+        let verify = |time| context.for_nodes.verify(&self.leaf, &self.intermediates, role, time);
+        match verify(self.opened_at) {
+            // A CA's certificate has been renewed since.
+            Err(CertificateError::NotValidYet) => verify(UnixTime::now()),
+            result => result,
+        }
     }
 }

@@ -1,152 +1,182 @@
-//! The trusted CA certificates, and the verification of a peer's chain against them.
+//! The trusted CA certificates, and the search for a chain that leads to them.
 //!
-//! As in OpenSSL, a chain must end in a self-signed certificate that is configured and has not
-//! expired. Other configured certificates only serve as intermediates.
+//! As in OpenSSL, a chain must end in a self-signed certificate that is configured. Other
+//! configured certificates only serve as intermediates.
 
-use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rustls::CertificateError;
-use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
-use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
-use x509_parser::certificate::X509Certificate;
-use x509_parser::public_key::PublicKey;
-use x509_parser::x509::X509Version;
+use rustls::pki_types::{CertificateDer, UnixTime};
 
-use super::certificate::{self, Period, Role};
+use super::certificate::{Period, Role};
+use super::chain::{self, Certificate};
 use super::explain::refusal;
-use super::fallback;
+use super::name::Name;
 
-const RSA_BITS_MIN: usize = 2048;
+/// The most issuers that one search tries, plus the signatures that it verifies. That suffices for
+/// OpenSSL's limit of 100 intermediates.
+const STEPS_MAX: usize = 202;
 
-/// The configured CA certificates.
+/// The configured CA certificates, by subject.
 #[derive(Debug, Default)]
-pub(super) struct Trust {
-    /// The self-signed certificates, and the same as webpki's anchors in the same order.
-    roots: Vec<CertificateDer<'static>>,
-    anchors: Vec<TrustAnchor<'static>>,
-    intermediates: Vec<CertificateDer<'static>>,
-}
+pub(super) struct Trust(BTreeMap<Name, Vec<CertificateDer<'static>>>);
 
 impl Trust {
     pub(super) fn new(certificates: &[CertificateDer<'static>]) -> Trust {
         let mut trust = Trust::default();
         for der in certificates {
-            let Ok(parsed) = certificate::parse(der) else { continue };
-            if !certificate::is_self_issued(&parsed) {
-                trust.intermediates.push(der.clone());
-            } else if let Ok(anchor) = webpki::anchor_from_trusted_cert(der) {
-                trust.roots.push(der.clone());
-                trust.anchors.push(anchor.to_owned());
+            let Ok(certificate) = Certificate::parse(der) else { continue };
+            if !trust.contains(&certificate) {
+                trust.0.entry(certificate.subject).or_default().push(der.clone());
             }
         }
         trust
     }
 
     pub(super) fn has_root(&self) -> bool {
-        !self.roots.is_empty()
+        parse_all(self.0.values().flatten()).any(|it| it.is_self_signed())
+    }
+
+    /// Whether this has every certificate of `other`, and so accepts every chain that `other` does.
+    pub(super) fn includes(&self, other: &Trust) -> bool {
+        let mut subjects = other.0.iter();
+        subjects.all(|(name, list)| list.iter().all(|der| self.named(name).contains(der)))
+    }
+
+    fn named(&self, subject: &Name) -> &[CertificateDer<'static>] {
+        self.0.get(subject).map_or(&[], Vec::as_slice)
+    }
+
+    fn contains(&self, certificate: &Certificate<'_>) -> bool {
+        let der = certificate.parsed.as_raw();
+        self.named(&certificate.subject).iter().any(|it| it.as_ref() == der)
     }
 
     /// Verifies a peer's certificate, given the intermediates that the peer `sent`.
     pub(super) fn verify(
         &self,
-        leaf: &X509Certificate<'_>,
+        leaf: &Certificate<'_>,
         sent: &[CertificateDer<'_>],
         role: Role,
         now: UnixTime,
     ) -> Result<(), CertificateError> {
-        Period::of(leaf).check(now)?;
-        if !certificate::permits(leaf, role) {
-            return Err(CertificateError::InvalidPurpose);
-        }
-        if let Ok(PublicKey::RSA(key)) = leaf.public_key().parsed()
-            && key.modulus.iter().skip_while(|byte| **byte == 0).count() * 8 < RSA_BITS_MIN
-        {
-            return Err(refusal("it has an RSA key of less than 2048 bits"));
-        }
-        if self.roots.iter().any(|root| root.as_ref() == leaf.as_raw()) {
-            return Ok(());
-        }
-        let configured = self.intermediates.iter().map(|der| der.as_ref());
-        let pool: Vec<CertificateDer<'_>> =
-            configured.chain(sent.iter().map(|der| der.as_ref())).map(Into::into).collect();
-        if leaf.version() == X509Version::V1 || leaf.is_ca() {
-            return fallback::verify(leaf, &pool, &self.roots, role, now);
-        }
-        match self.verify_with_webpki(leaf, &pool, role, now) {
-            Err(CertificateError::UnhandledCriticalExtension) => {
-                fallback::verify(leaf, &pool, &self.roots, role, now)
+        self.find_chain(leaf, sent, &|found| chain::check_contents(found, role, now))
+    }
+
+    /// Whether signatures lead from a presented chain to a root, whatever its dates and usages.
+    pub(super) fn has_root_of(&self, presented: &[CertificateDer<'_>]) -> bool {
+        let Some((leaf, sent)) = presented.split_first() else { return false };
+        Certificate::parse(leaf).and_then(|leaf| self.find_chain(&leaf, sent, &|_| Ok(()))).is_ok()
+    }
+
+    /// Appends to this process's own chain the configured intermediates that it lacks.
+    pub(super) fn complete(&self, own: &mut Vec<CertificateDer<'static>>, now: UnixTime) {
+        let given = own.clone();
+        let Some(mut last) = parse_all(given.first()).next() else { return };
+        for _ in 0..STEPS_MAX {
+            let candidates = parse_all(given.iter().chain(self.named(&last.issuer)));
+            let issuers = candidates.filter(|it| {
+                it.is_named_by(&last)
+                    && Period::of(&it.parsed).check(now).is_ok()
+                    && !matches!(last.check_signed_by(it), Err(CertificateError::BadSignature))
+            });
+            let issuer = issuers.min_by_key(|it| !it.is_self_signed());
+            let Some(issuer) = issuer.filter(|it| !it.is_self_signed()) else { return };
+            let der = CertificateDer::from(issuer.parsed.as_raw().to_vec());
+            if !own.contains(&der) {
+                own.push(der);
             }
-            result => result,
+            last = issuer;
         }
     }
 
-    fn verify_with_webpki(
+    /// Finds a chain from `leaf` to a root whose signatures are valid and that passes `check`.
+    fn find_chain(
         &self,
-        leaf: &X509Certificate<'_>,
-        pool: &[CertificateDer<'_>],
-        role: Role,
-        now: UnixTime,
+        leaf: &Certificate<'_>,
+        sent: &[CertificateDer<'_>],
+        check: Check<'_>,
     ) -> Result<(), CertificateError> {
-        let usage = match role {
-            Role::Client => KeyUsage::client_auth(),
-            Role::Server => KeyUsage::server_auth(),
-        };
-        let objection = Cell::new(None);
-        let check = |path: &VerifiedPath<'_>| {
-            self.check_issuers(leaf, path, role, now).map_err(|error| {
-                objection.set(Some(error));
-                // webpki then tries the other paths.
-                webpki::Error::UnknownIssuer
-            })
-        };
-        let der = CertificateDer::from(leaf.as_raw());
-        let entity = EndEntityCert::try_from(&der).map_err(from_webpki)?;
-        let algorithms = webpki::ALL_VERIFICATION_ALGS;
-        entity
-            .verify_for_usage(algorithms, &self.anchors, pool, now, usage, None, Some(&check))
-            .map(drop)
-            .map_err(|error| objection.take().unwrap_or_else(|| from_webpki(error)))
+        if !leaf.is_self_signed() {
+            let candidates = &self.candidates(leaf, sent);
+            Search { candidates, check, chain: vec![leaf], steps_left: STEPS_MAX }.extend(leaf)
+        } else if self.contains(leaf) {
+            check(&[leaf])
+        } else {
+            Err(CertificateError::UnknownIssuer)
+        }
     }
 
-    /// Checks what webpki ignores: the key usage of intermediates, a root's dates and limits, and
-    /// name constraints on the leaf's common name.
-    fn check_issuers(
-        &self,
-        leaf: &X509Certificate<'_>,
-        path: &VerifiedPath<'_>,
-        role: Role,
-        now: UnixTime,
-    ) -> Result<(), CertificateError> {
-        let check = |der: &[u8], is_root, depth| {
-            let issuer = certificate::parse(der)?;
-            certificate::check_common_name(leaf, &issuer)?;
-            certificate::check_issuer(&issuer, is_root, depth, role, now)
-        };
-        let mut depth = 0;
-        for intermediate in path.intermediate_certificates() {
-            check(&intermediate.der(), false, depth)?;
-            depth += 1;
+    /// The possible issuers in a chain of `leaf`, roots first. Only configured ones are roots.
+    fn candidates<'a>(
+        &'a self,
+        leaf: &Certificate<'_>,
+        sent: &'a [CertificateDer<'_>],
+    ) -> Vec<Certificate<'a>> {
+        let sent = parse_all(sent).filter(|it| !it.is_self_signed() && !self.contains(it));
+        let mut found: Vec<Certificate<'a>> = sent.collect();
+        let mut wanted: Vec<Name> = found.iter().map(|it| it.issuer.clone()).collect();
+        wanted.push(leaf.issuer.clone());
+        let mut seen = BTreeSet::new();
+        while let Some(name) = wanted.pop() {
+            let configured = self.named(&name);
+            if seen.insert(name) {
+                for certificate in parse_all(configured) {
+                    wanted.push(certificate.issuer.clone());
+                    found.push(certificate);
+                }
+            }
         }
-        // A renewed root has the same anchor as the expired one.
-        let roots = self.roots.iter().zip(&self.anchors).filter(|(_, it)| *it == path.anchor());
-        let results = roots.map(|(root, _)| check(root, true, depth));
-        results.reduce(Result::or).unwrap_or(Err(CertificateError::UnknownIssuer))
+        found.sort_by_cached_key(|it| !it.is_self_signed());
+        found
     }
 }
 
-fn from_webpki(error: webpki::Error) -> CertificateError {
-    use webpki::Error;
-    match error {
-        Error::UnknownIssuer => CertificateError::UnknownIssuer,
-        Error::CertExpired { .. } | Error::InvalidCertValidity => CertificateError::Expired,
-        Error::CertNotValidYet { .. } => CertificateError::NotValidYet,
-        Error::InvalidSignatureForPublicKey => CertificateError::BadSignature,
-        Error::RequiredEkuNotFoundContext(_) => CertificateError::InvalidPurpose,
-        Error::UnsupportedCriticalExtension => CertificateError::UnhandledCriticalExtension,
-        Error::UnsupportedSignatureAlgorithmContext(_)
-        | Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
-            refusal(fallback::WEAK_SIGNATURE)
+fn parse_all<'a, 'der: 'a>(
+    list: impl IntoIterator<Item = &'a CertificateDer<'der>>,
+) -> impl Iterator<Item = Certificate<'a>> {
+    list.into_iter().filter_map(|der| Certificate::parse(der).ok())
+}
+
+type Check<'a> = &'a dyn Fn(&[&Certificate<'_>]) -> Result<(), CertificateError>;
+
+/// A depth-first search for a chain. It verifies no signature before it has reached a root.
+struct Search<'a> {
+    candidates: &'a [Certificate<'a>],
+    check: Check<'a>,
+    chain: Vec<&'a Certificate<'a>>,
+    steps_left: usize,
+}
+
+impl Search<'_> {
+    /// Tries each issuer of the chain's `last` certificate. The first specific error is returned.
+    fn extend(&mut self, last: &Certificate<'_>) -> Result<(), CertificateError> {
+        let mut failure = CertificateError::UnknownIssuer;
+        for issuer in self.candidates {
+            if !issuer.is_named_by(last) || self.chain.iter().any(|it| std::ptr::eq(*it, issuer)) {
+                continue;
+            }
+            self.spend(1)?;
+            self.chain.push(issuer);
+            let result = if issuer.is_self_signed() { self.finish() } else { self.extend(issuer) };
+            self.chain.pop();
+            let Err(error) = result else { return Ok(()) };
+            if matches!(failure, CertificateError::UnknownIssuer) {
+                failure = error;
+            }
         }
-        other => refusal(format!("its chain is invalid ({other})")),
+        Err(failure)
+    }
+
+    fn finish(&mut self) -> Result<(), CertificateError> {
+        self.spend(self.chain.len() - 1)?;
+        chain::check_signatures(&self.chain)?;
+        (self.check)(&self.chain)
+    }
+
+    fn spend(&mut self, steps: usize) -> Result<(), CertificateError> {
+        let left = self.steps_left.checked_sub(steps);
+        self.steps_left = left.ok_or_else(|| refusal("its chain is too long"))?;
+        Ok(())
     }
 }

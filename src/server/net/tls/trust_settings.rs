@@ -2,6 +2,8 @@
 
 use x509_parser::asn1_rs::{Any, Class, FromDer, Tag};
 
+use super::certificate::elements;
+
 /// The encoded object identifiers of extended key usages.
 const SERVER_AUTH: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 1];
 const CLIENT_AUTH: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 2];
@@ -29,15 +31,4 @@ pub(super) fn split(section: &[u8]) -> Option<(&[u8], bool)> {
         is_trusted &= [SERVER_AUTH, CLIENT_AUTH].map(lists) == [!is_reject_list; 2];
     }
     Some((certificate, is_trusted))
-}
-
-/// Splits concatenated DER values.
-fn elements(mut der: &[u8]) -> Option<Vec<Any<'_>>> {
-    let mut found = Vec::new();
-    while !der.is_empty() {
-        let (rest, element) = Any::from_der(der).ok()?;
-        found.push(element);
-        der = rest;
-    }
-    Some(found)
 }

@@ -8,8 +8,10 @@ use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, Uni
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use webpki::RawPublicKeyEntity;
+use x509_parser::certificate::X509Certificate;
 
 use super::certificate::{self, Role};
+use super::chain::Certificate;
 use super::explain::refusal;
 use super::trust::Trust;
 
@@ -52,19 +54,23 @@ impl Verifier {
         now: UnixTime,
     ) -> Result<(), CertificateError> {
         let Some(trust) = &self.trust else { return Ok(()) };
-        let leaf = certificate::parse(leaf)?;
+        let leaf = Certificate::parse(leaf)?;
         trust.verify(&leaf, sent, role, now)?;
+        self.check_name(&leaf.parsed)
+    }
+
+    pub(super) fn check_name(&self, leaf: &X509Certificate<'_>) -> Result<(), CertificateError> {
         let wanted = match &self.names {
             Names::Unchecked => return Ok(()),
-            Names::IfPresent(_) if certificate::hosts(&leaf).is_empty() => return Ok(()),
+            Names::IfPresent(_) if certificate::hosts(leaf).is_empty() => return Ok(()),
             Names::OneOf(wanted) | Names::IfPresent(wanted) => wanted,
         };
-        if wanted.iter().any(|name| certificate::is_for(&leaf, name)) {
+        if wanted.iter().any(|name| certificate::is_for(leaf, name)) {
             return Ok(());
         }
-        let mut presented = certificate::hosts(&leaf);
+        let mut presented = certificate::hosts(leaf);
         if presented.is_empty() {
-            presented.extend(certificate::common_name(&leaf).map(str::to_owned));
+            presented.extend(certificate::common_name(leaf).map(str::to_owned));
         }
         presented.truncate(8);
         Err(refusal(format!("it is for {presented:?}, not for the name {}", wanted.join(" or "))))
