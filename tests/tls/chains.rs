@@ -24,7 +24,7 @@ const CONSTRAINTS: &[(&str, &str, &str)] = &[
     (
         "permitted|email:shop.example,permitted|email:.b.example,permitted|email:me@c.example",
         "email:a@shop.example email:a@x.b.example email:me@C.example",
-        "email:a@x.shop.example email:a@b.example email:ME@c.example /CN=a/emailAddress=a@d.example",
+        "email:a@x.shop.example email:a@b.example email:ME@c.example /CN=a/emailAddress=a@d.test",
     ),
     (
         "permitted|IP:10.0.0.0/255.0.0.0,excluded|IP:10.1.0.0/255.255.0.0",
