@@ -13,8 +13,8 @@ case "${1##*/} ${2-}" in
     ;;
 esac
 case ${1##*/} in
-redpoll-server | redis-server | valkey-server) is_node=yes ;;
-redpoll-sentinel | redis-sentinel | valkey-sentinel) is_node=no ;;
+redpoll-server | redis-server | valkey-server) ;;
+redpoll-sentinel | redis-sentinel | valkey-sentinel) ;;
 *) exec "$@" ;;
 esac
 
@@ -27,23 +27,4 @@ if [ "$(id -u)" = 0 ] && [ -z "${SKIP_DROP_PRIVS-}" ]; then
     exec setpriv --reuid redpoll --regid redpoll --clear-groups --no-new-privs "$0" "$@"
 fi
 [ "$(umask)" != 0022 ] || umask 0077
-
-# Every client of a container is on another machine, so protected mode is off by default. A later
-# argument overrides that, and so does a configuration file that may set it.
-if [ "$is_node" = yes ]; then
-    program=$1
-    shift
-    case " $* " in
-    " -v "* | " --version "* | " -h "* | " --help "* | *" - "*) ;;
-    "  " | " --"*) set -- --protected-mode no "$@" ;;
-    *)
-        file=$1
-        if [ -f "$file" ] && ! grep -Eqi '^[[:space:]]*(protected-mode|include)[[:space:]]' "$file"; then
-            shift
-            set -- "$file" --protected-mode no "$@"
-        fi
-        ;;
-    esac
-    set -- "$program" "$@"
-fi
 exec "$@"

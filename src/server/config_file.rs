@@ -18,6 +18,10 @@ use crate::spec::CmdError;
 /// The defaults in which a sentinel differs from a server.
 const SENTINEL_DEFAULTS: &[u8] = b"port 26379\nprotected-mode no\nworker-threads 1";
 
+/// An optional file with an installation's defaults for servers, below the parent of the program's
+/// directory. The container image has one, which applies however the program is started.
+const INSTALLED_DEFAULTS: &str = "share/redpoll/server-defaults.conf";
+
 /// The configuration from the command line and the files that it names.
 pub(super) struct Loaded {
     pub settings: Settings,
@@ -46,7 +50,8 @@ pub(super) enum ConfigError {
     Load(#[from] LoadError),
 }
 
-/// Reads the file, the standard input and the command line's directives, in this order.
+/// Reads the installation's defaults, the file, the standard input and the command line's
+/// directives, in this order.
 ///
 /// # Errors
 /// If an input cannot be read or a line is invalid. `Display` gives the message for the user.
@@ -56,13 +61,21 @@ pub(super) fn load(arguments: &[OsString], is_sentinel: bool) -> Result<Loaded, 
     if let Err(error) = argv::hide(&args, &arguments.secrets) {
         eprintln!("redpoll: the process list shows the passwords on the command line: {error}");
     }
-    let (parts, path) = read(&arguments)?;
+    let (mut parts, path) = read(&arguments)?;
     if is_sentinel || arguments.sentinel {
         return load_sentinel(parts, path);
     }
+    parts.splice(..0, installed_defaults()?);
     let loaded = file::load(&parts, &mut disk::open_included)?;
     let file = path.map(|path| ConfigFile { path, included: loaded.included });
     Ok(Loaded { settings: loaded.settings, file, watched: None })
+}
+
+fn installed_defaults() -> Result<Option<Part>, ConfigError> {
+    let program = std::env::current_exe().unwrap_or_default();
+    let path = program.ancestors().nth(2).map(|prefix| prefix.join(INSTALLED_DEFAULTS));
+    let open = |path: PathBuf| disk::open(&path).map_err(|cause| cannot_open(&path, cause));
+    path.filter(|path| path.exists()).map(open).transpose()
 }
 
 /// Parses a sentinel's configuration, which mixes `sentinel` directives with ordinary settings.

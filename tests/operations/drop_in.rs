@@ -17,6 +17,27 @@ fn link(directory: &Path, name: &str) -> String {
     path.display().to_string()
 }
 
+/// The container image sets its default in this way.
+#[test]
+fn defaults_of_the_installation_apply_unless_the_configuration_differs() {
+    let prefix = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let prefix = prefix.path();
+    let [bin, share] = ["bin", "share/redpoll"].map(|name| prefix.join(name));
+    [&bin, &share].iter().for_each(|it| fs::create_dir_all(it).expect("a directory"));
+    let program = bin.join("redis-server");
+    let linked = fs::hard_link(binary(), &program);
+    linked.or_else(|_| fs::copy(binary(), &program).map(drop)).expect("a copy");
+    fs::write(share.join("server-defaults.conf"), "protected-mode no\n").expect("a file");
+    for (line, expected) in [("", "no"), ("protected-mode yes", "yes")] {
+        let port = free_port();
+        let text = format!("port {port}\nbind 127.0.0.1\n{line}\n");
+        fs::write(prefix.join("node.conf"), text).expect("a file");
+        let mut running = Program::start(prefix, &[&program.display().to_string(), "node.conf"]);
+        let reply = running.connect(port).run("CONFIG GET protected-mode");
+        assert_eq!(reply.items()[1].text(), expected);
+    }
+}
+
 #[test]
 fn every_program_name_runs_its_tool_and_prints_its_version() {
     for product in ["redpoll", "redis", "valkey", "redis7"] {
