@@ -48,7 +48,7 @@ pub(super) struct PendingShutdown {
     goal: Arc<AtomicU64>,
     /// The clients that get an error if the process stays up.
     waiting: Vec<ReplyHandle>,
-    by_signal: bool,
+    pub by_signal: bool,
     began: Millis,
     /// The log says that the shutdown waits for a script that cannot be killed.
     has_reported_script: bool,

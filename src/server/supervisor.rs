@@ -10,6 +10,7 @@ use std::ffi::OsString;
 
 use super::net::Datagrams;
 use super::process;
+use super::shutdown::PendingShutdown;
 use crate::base::Millis;
 use crate::config::Settings;
 use crate::config::table::{LogFormat, Supervised};
@@ -25,7 +26,11 @@ const ASKED_FOR: &str = "EXTEND_TIMEOUT_USEC=60000000";
 enum Phase {
     Starting,
     Serving,
+    /// A shutdown has begun, and may still be cancelled.
     Ending,
+    /// The same after `STOPPING=1`. systemd then kills a process that does not end, so a shutdown
+    /// by command sends it only when it can no longer fail.
+    Stopping,
 }
 
 /// The connection to this process's supervisor, if it has one.
@@ -55,7 +60,8 @@ impl Supervisor {
     }
 
     /// Reports changes of phase. Called several times a second.
-    pub(super) fn tick(&mut self, server: &Server, is_ending: bool, now: Millis) {
+    pub(super) fn tick(&mut self, server: &Server, ending: Option<&PendingShutdown>, now: Millis) {
+        let is_ending = ending.is_some();
         let is_loading = server.conditions.load().contains(Condition::LOADING);
         if !self.has_logged_ready && !is_loading && !is_ending {
             self.has_logged_ready = true;
@@ -65,13 +71,21 @@ impl Supervisor {
         if process::is_init() && !server.identity.is_sentinel {
             process::reap_children().for_each(drop);
         }
+        if ending.is_some_and(|ending| ending.by_signal) {
+            self.notify_stopping();
+        }
         match self.phase {
-            Phase::Starting | Phase::Serving if is_ending => self.notify_stopping(),
+            Phase::Starting | Phase::Serving if is_ending => {
+                (self.phase, self.asked) = (Phase::Ending, Millis::ZERO);
+                self.notify("STATUS=Shutting down");
+            }
+            // The shutdown was cancelled.
+            Phase::Ending | Phase::Stopping if !is_ending => self.phase = Phase::Starting,
             Phase::Starting if !is_loading => {
                 self.phase = Phase::Serving;
                 self.notify("READY=1\nSTATUS=Ready to accept connections");
             }
-            Phase::Starting | Phase::Ending if self.asked + ASK_EVERY <= now => {
+            Phase::Starting | Phase::Ending | Phase::Stopping if self.asked + ASK_EVERY <= now => {
                 self.asked = now;
                 self.notify(ASKED_FOR);
             }
@@ -81,8 +95,8 @@ impl Supervisor {
 
     /// Reports that the process is shutting down.
     pub(super) fn notify_stopping(&mut self) {
-        if self.phase != Phase::Ending {
-            self.phase = Phase::Ending;
+        if self.phase != Phase::Stopping {
+            self.phase = Phase::Stopping;
             self.notify("STOPPING=1\nSTATUS=Shutting down");
         }
     }

@@ -52,6 +52,37 @@ fn systemd_is_notified_of_readiness_and_shutdown() {
 }
 
 #[test]
+fn systemd_is_told_that_the_node_serves_after_an_aborted_shutdown() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("notify");
+    let socket = UnixDatagram::bind(&path).expect("a socket");
+    socket.set_read_timeout(Some(support::DEFAULT_TIMEOUT)).expect("a timeout");
+    let wait_for = |wanted: &str| loop {
+        let mut buffer = [0; 1000];
+        let size = socket.recv(&mut buffer).expect("a datagram");
+        let text = String::from_utf8_lossy(&buffer[..size]);
+        assert!(!text.contains("STOPPING=1"), "systemd would kill the node");
+        if text.contains(wanted) {
+            return;
+        }
+    };
+    let wrapper = ["env", &format!("NOTIFY_SOCKET={}", path.display())];
+    let directives = "--supervised systemd --shutdown-timeout 3600 --repl-timeout 3600 --repl-diskless-sync-delay 0";
+    let server = TestServer::start_under(&wrapper, &directives.split(' ').collect::<Vec<_>>());
+    wait_for("READY=1");
+    let mut replica = TestServer::start(&["--replicaof", "127.0.0.1", &server.port().to_string()]);
+    let mut client = server.client();
+    eventually("a replica", || client.run("INFO replication").text().contains("state=online"));
+    replica.pause();
+    assert!(client.run("SET key value").is_ok());
+    client.send(b"SHUTDOWN\r\n").expect("sent");
+    wait_for("EXTEND_TIMEOUT_USEC");
+    assert!(server.client().run("SHUTDOWN ABORT").is_ok());
+    wait_for("READY=1");
+    replica.kill();
+}
+
+#[test]
 fn renamed_log_file_is_reopened() {
     let mut server = TestServer::start(&["--logfile", "node.log"]);
     let [log, old] = ["node.log", "node.log.1"].map(|name| server.directory().join(name));
@@ -92,6 +123,7 @@ fn systemd_accepts_the_unit_files() {
         // The program has to be there.
         let text =
             text.expect("a unit").replace("/usr/local/bin/redpoll", env!("CARGO_BIN_EXE_redpoll"));
+        assert!(text.contains("\nRuntimeDirectoryPreserve=yes\n"), "the units share the directory");
         let path = directory.path().join(unit);
         fs::write(&path, text).expect("a file");
         let (is_fine, output) =

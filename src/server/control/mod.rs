@@ -158,7 +158,7 @@ impl ControlLoop {
         self.cron.tick(&self.server, now);
         self.clients_cron.tick(&self.server, now);
         self.reloader.tick(&self.server);
-        self.supervisor.tick(&self.server, self.ending.is_some(), now);
+        self.supervisor.tick(&self.server, self.ending.as_ref(), now);
         let is_loading = self.server.conditions.load().contains(Condition::LOADING);
         if let Some(bus) = self.bus.as_mut().filter(|_| !is_loading) {
             bus.report_loaded();
