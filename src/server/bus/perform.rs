@@ -95,7 +95,9 @@ impl Bus {
                 }
                 Action::StopReplicating => {
                     let (done, leads) = oneshot::channel();
-                    self.order(Order::Promote { done: Some(done), waiting: None });
+                    // After CLUSTER RESET, the node knows only itself.
+                    let is_failover = self.machine.table().ids().len() > 1;
+                    self.order(Order::Promote { is_failover, done: Some(done), waiting: None });
                     tokio::task::spawn_local(report_promoted(leads, self.sender.clone()));
                 }
                 Action::PauseWrites { .. } => {

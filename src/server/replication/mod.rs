@@ -47,6 +47,8 @@ pub(super) enum Order {
     Reconnect,
     /// Become a primary, and start a shard term if the member has won one.
     Promote {
+        /// False if the node only leaves its cluster, and replaces no primary.
+        is_failover: bool,
         done: Option<oneshot::Sender<()>>,
         waiting: Option<ReplyHandle>,
     },
@@ -91,7 +93,7 @@ impl Replicator {
     /// Becomes a primary; returns when it is one.
     pub(super) async fn promote(&self) {
         let (done, ended) = oneshot::channel();
-        self.order(Order::Promote { done: Some(done), waiting: None });
+        self.order(Order::Promote { is_failover: true, done: Some(done), waiting: None });
         drop(ended.await);
     }
 }

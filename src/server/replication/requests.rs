@@ -20,7 +20,7 @@ pub(in crate::server) fn serve(
             record_primary(server, primary.as_ref());
             replicator.order(match primary {
                 Some((host, port)) => Order::ReplicateFrom { host, port, waiting },
-                None => Order::Promote { done: None, waiting },
+                None => Order::Promote { is_failover: true, done: None, waiting },
             });
         }
         // In a cluster, the cluster state records the primary.

@@ -69,8 +69,8 @@ fn perform(server: &Server, action: Action) {
 
 /// Promotes this node to primary. If it has won a shard election, the first entry under the new
 /// replication ID is the membership entry of its term. `client` is the address of the client that
-/// asked for the promotion, if one did.
-pub(super) fn promote(server: &Server, name: ReplId, client: Option<&str>) {
+/// asked for the promotion, if one did. INFO lists the promotion if it `is_failover`.
+pub(super) fn promote(server: &Server, name: ReplId, client: Option<&str>, is_failover: bool) {
     let guard = lock_exclusively(server);
     let was_replica = server.replication.is_replica();
     let end = server.log.end();
@@ -85,7 +85,7 @@ pub(super) fn promote(server: &Server, name: ReplId, client: Option<&str>) {
                 "MASTER MODE enabled: promoted to primary"
             );
         }
-        if let Some(from) = primary_address(server) {
+        if let Some(from) = primary_address(server).filter(|_| is_failover) {
             server.replication.promotions.record(Promotion { at: unix_millis(), from });
         }
         // A member that has just restarted has no backlog, but its writes wait for other members

@@ -155,16 +155,16 @@ impl ReplicationLoop {
                 replicate_from(&self.server, host, port);
                 None
             }
-            Order::Promote { done, waiting } => {
+            Order::Promote { is_failover, done, waiting } => {
                 let client = waiting.as_ref().map(|handle| handle.client.peer.as_str());
-                promote(&self.server, ReplId::random(self.link.rng()), client);
+                promote(&self.server, ReplId::random(self.link.rng()), client, is_failover);
                 if done.is_some_and(|done| done.send(()).is_err()) {
                     tracing::debug!("the requester of the promotion no longer waits");
                 }
                 waiting
             }
             Order::StartTerm => {
-                promote(&self.server, ReplId::random(self.link.rng()), None);
+                promote(&self.server, ReplId::random(self.link.rng()), None, true);
                 None
             }
             Order::Failover { command, waiting } => {

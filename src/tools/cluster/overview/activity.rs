@@ -150,7 +150,10 @@ impl FailoverLog {
             if info.is_replica() {
                 let primary = address(info.text("master_host"), info.text("master_port"));
                 self.primaries.insert(subject.listed.id.clone(), primary);
-            } else if let Some(from) = self.primaries.remove(&subject.listed.id) {
+            } else if let Some(from) = self.primaries.remove(&subject.listed.id)
+                // CLUSTER RESET also makes a replica a primary, which then knows only itself.
+                && info.number("cluster_known_nodes") != 1
+            {
                 self.known.insert(Failover { time: now, from, to: subject.name() });
             }
         }
