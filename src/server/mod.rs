@@ -44,3 +44,4 @@ mod workers;
 pub use boot::{Mode, run};
 pub use crash::ReportingAllocator;
 pub use http::{ConsoleAccess, set_console_collector};
+pub(crate) use process::send_signal;

@@ -177,7 +177,35 @@ fn port_uses_tls_if_the_node_does() {
 }
 
 #[test]
+fn port_accepts_plain_text_while_the_node_does() {
+    let _tls = tls::enable();
+    let (server, port) = start(&[]);
+    let mut client = server.client();
+    let both = format!("port {}", free_port());
+    for (settings, status) in [
+        (&*both, 200),
+        ("tls-http yes", 403),
+        ("port 0 tls-http optional", 200),
+        ("tls-http auto", 403),
+    ] {
+        assert!(client.run(&format!("CONFIG SET {settings}")).is_ok());
+        assert_eq!(get(port, "/metrics").status, status, "{settings}");
+        let config = tls::client_config(rustls::ALL_VERSIONS);
+        assert!(Client::try_connect_with(([127, 0, 0, 1], port).into(), Some(config)).is_ok());
+    }
+}
+
+#[test]
 fn local_up_prints_the_address_of_the_metrics() {
+    check_address_of_local_up(&[]);
+}
+
+#[test]
+fn address_of_a_local_tls_cluster_needs_no_certificate() {
+    check_address_of_local_up(&["--tls"]);
+}
+
+fn check_address_of_local_up(options: &[&str]) {
     let directory = tempfile::tempdir().expect("a directory");
     let dir = directory.path().to_str().expect("a plain name");
     let local =
@@ -186,9 +214,11 @@ fn local_up_prints_the_address_of_the_metrics() {
     eventually("the HTTP port is free", || {
         let port = free_port();
         let first = port.to_string();
-        let (is_up, output) = local(&["up", "--masters", "1", "--replicas", "0", "--port", &first]);
+        let (is_up, output) = local(
+            &[&["up", "--masters", "1", "--replicas", "0", "--port", &first], options].concat(),
+        );
         let is_printed = output.contains(&format!("http://127.0.0.1:{}/metrics\n", port + 20_000));
-        let request = b"GET /readyz HTTP/1.0\r\n\r\n";
+        let request = b"GET /metrics HTTP/1.0\r\n\r\n";
         let reply = is_printed
             .then(|| crate::monitoring::http::try_exchange(port + 20_000, request))
             .flatten();

@@ -70,6 +70,23 @@ fn a_local_cluster_keeps_its_data_until_it_is_wiped() {
 }
 
 #[test]
+fn down_stops_nodes_whose_password_it_does_not_have() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let local = Local { dir: directory.path(), port: two_ports() };
+    let up = || {
+        local.run(&["up", "--masters", "1", "--replicas", "0", "--port", &local.port.to_string()])
+    };
+    for down in [&["down"][..], &["down", "--wipe"]] {
+        assert!(up().0);
+        let mut client = Client::connect(local.port);
+        assert_eq!(client.run("INCR starts").int(), down.len() as i64);
+        assert!(client.run("CONFIG SET requirepass sesame").is_ok());
+        let (ok, output) = local.run(down);
+        assert!(ok && output.contains("stopped"), "{output}");
+    }
+}
+
+#[test]
 fn up_reports_a_port_in_use_and_starts_nothing() {
     let directory = tempfile::tempdir().expect("a directory");
     let local = Local { dir: directory.path(), port: two_ports() };

@@ -9,6 +9,7 @@ choices! {
         Auto = "auto",
         Yes = "yes",
         No = "no",
+        Optional = "optional",
     }
 }
 
@@ -34,7 +35,9 @@ macro_rules! http {
             http_timeout: u32 = 10_000, Int(1..=INT_MAX), AtRuntime + OURS;
 
             /// Use TLS on the HTTP port, with the certificates and the `tls-auth-clients` of
-            /// `tls-port`. `auto` does so if `tls-port` is set. The probes also answer without TLS.
+            /// `tls-port`. `optional` also accepts plain text. `auto` follows the client ports: it
+            /// is `no` without `tls-port`, `yes` with `port 0`, and `optional` with both ports. The
+            /// probes always answer without TLS too.
             tls_http: HttpTls = HttpTls::Auto, Choice, AtRuntime + OURS;
         } }
     };
@@ -43,10 +46,25 @@ macro_rules! http {
 pub(super) use http;
 
 impl Settings {
-    /// Whether there is an HTTP port, and it uses TLS.
+    /// Whether there is an HTTP port, and it accepts TLS.
     #[must_use]
     pub fn http_uses_tls(&self) -> bool {
-        let is_automatic = self.tls_http == HttpTls::Auto && self.tls_port != 0;
-        self.http_port != 0 && (self.tls_http == HttpTls::Yes || is_automatic)
+        self.http_port != 0 && self.http_tls() != HttpTls::No
+    }
+
+    /// Whether the HTTP port serves only the probes in plain text.
+    #[must_use]
+    pub fn http_requires_tls(&self) -> bool {
+        self.http_tls() == HttpTls::Yes
+    }
+
+    /// `tls-http`, with `auto` resolved.
+    fn http_tls(&self) -> HttpTls {
+        match (self.tls_http, self.port, self.tls_port) {
+            (HttpTls::Auto, _, 0) => HttpTls::No,
+            (HttpTls::Auto, 0, _) => HttpTls::Yes,
+            (HttpTls::Auto, ..) => HttpTls::Optional,
+            (chosen, ..) => chosen,
+        }
     }
 }

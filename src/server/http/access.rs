@@ -32,7 +32,7 @@ pub(super) fn refuse_peer(server: &Server, request: &Request) -> Option<Response
     let is_protected = settings.protected_mode && server.acl.users().default_user().no_password;
     let refusal = if is_protected && !request.peer.is_local() {
         "protected mode: set a password for the default user, or `protected-mode no`"
-    } else if settings.http_uses_tls() && !request.is_tls {
+    } else if settings.http_requires_tls() && !request.is_tls {
         "use https: only /healthz and /readyz are served without TLS (tls-http)"
     } else {
         return None;

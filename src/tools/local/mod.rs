@@ -47,6 +47,8 @@ pub enum Action {
         dir: PathBuf,
     },
     /// Stop the nodes that `up` started; they save their data, and the next `up` loads it.
+    ///
+    /// A node with a password gets the one in REDISCLI_AUTH, or else a signal.
     Down {
         /// The directory for the nodes' files.
         #[arg(long, default_value = DIR)]

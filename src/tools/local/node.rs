@@ -14,6 +14,7 @@ use super::certificates::Certificates;
 use crate::resp::Value;
 use crate::resp::client::{ReplyDecoder, encode_command};
 use crate::server::net::{Socket, check_port_is_free};
+use crate::server::send_signal;
 
 /// The timeout of [`Node::wait`].
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -71,15 +72,19 @@ impl Node {
             eprintln!("port {}: no HTTP port, because of port {wanted}: {error}", self.port());
             0
         });
-        vec!["--http-port".to_owned(), port.to_string()]
+        let mut options = vec!["--http-port".to_owned(), port.to_string()];
+        if self.certificates.exist() {
+            // A browser has no client certificate, and does not trust the deployment's CA.
+            options.extend(["--tls-http", "optional"].map(String::from));
+        }
+        options
     }
 
     /// The URL of the running node's HTTP port, if it has one.
     pub(super) fn http_url(&self) -> Option<String> {
         let reply = self.call(&["CONFIG", "GET", "http-port"]).ok()?;
         let port = reply.items()?.get(1)?.as_int().filter(|&port| port != 0)?;
-        let scheme = if self.certificates.exist() { "https" } else { "http" };
-        Some(format!("{scheme}://{}:{port}", self.address.ip()))
+        Some(format!("http://{}:{port}", self.address.ip()))
     }
 
     /// Whether the process in the pid file exists and has this node's directory as its working
@@ -138,6 +143,9 @@ impl Node {
         while self.is_running() {
             // A successful SHUTDOWN has no reply.
             match self.call_within(None, how) {
+                Ok(answer) if has_code(&answer, "NOAUTH") || has_code(&answer, "NOPERM") => {
+                    self.stop_by_signal(data)?;
+                }
                 Ok(answer) => return Err(self.refused("SHUTDOWN", &answer)),
                 Err(error) if error.kind() == ErrorKind::ConnectionRefused => {}
                 Err(cause) if failures == SHUTDOWN_FAILURES_MAX => {
@@ -150,6 +158,21 @@ impl Node {
         }
         drop(fs::remove_file(self.pid_path()));
         Ok(())
+    }
+
+    /// Stops a node that does not let this tool send SHUTDOWN. After SIGTERM, it saves as its
+    /// settings say.
+    fn stop_by_signal(&self, data: Data) -> Result<(), LocalError> {
+        let pid = fs::read_to_string(self.pid_path()).ok().and_then(|it| it.trim().parse().ok());
+        let signal = if data == Data::Save { libc::SIGTERM } else { libc::SIGKILL };
+        if let Some(pid) = pid.filter(|_| self.is_running()) {
+            let what = || format!("could not send a signal to the node on port {}", self.port());
+            send_signal(pid, signal).map_err(|cause| failed(what(), cause))?;
+        }
+        match self.wait("the node to exit after a signal", |_| Ok(false)) {
+            Err(LocalError::Exited { .. }) => Ok(()),
+            other => other,
+        }
     }
 
     fn pid_path(&self) -> PathBuf {
@@ -256,19 +279,34 @@ impl Node {
             stream = stream.start_tls(config, name, HANDSHAKE_TIMEOUT)?;
         }
         stream.set_timeout(limit)?;
-        stream.write_all(&encode_command(command))?;
-        let (mut decoder, mut received) = (ReplyDecoder::new(), BytesMut::new());
-        let mut chunk = [0; 4096];
-        loop {
-            if let Some(reply) = decoder.decode(&mut received).map_err(io::Error::other)? {
-                return Ok(reply);
+        let reply = exchange(&mut stream, command)?;
+        match std::env::var("REDISCLI_AUTH") {
+            Ok(password) if has_code(&reply, "NOAUTH") => {
+                exchange(&mut stream, &["AUTH", &password])?;
+                exchange(&mut stream, command)
             }
-            match stream.read(&mut chunk)? {
-                0 => return Err(ErrorKind::UnexpectedEof.into()),
-                count => received.extend_from_slice(&chunk[..count]),
-            }
+            _ => Ok(reply),
         }
     }
+}
+
+fn exchange(stream: &mut Socket, command: &[&str]) -> io::Result<Value> {
+    stream.write_all(&encode_command(command))?;
+    let (mut decoder, mut received) = (ReplyDecoder::new(), BytesMut::new());
+    let mut chunk = [0; 4096];
+    loop {
+        if let Some(reply) = decoder.decode(&mut received).map_err(io::Error::other)? {
+            return Ok(reply);
+        }
+        match stream.read(&mut chunk)? {
+            0 => return Err(ErrorKind::UnexpectedEof.into()),
+            count => received.extend_from_slice(&chunk[..count]),
+        }
+    }
+}
+
+fn has_code(reply: &Value, code: &str) -> bool {
+    reply.error().is_some_and(|error| error.starts_with(code.as_bytes()))
 }
 
 pub(super) fn failed(what: String, cause: io::Error) -> LocalError {
