@@ -15,6 +15,13 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} sees the cluster as down; run `redpoll cluster check`"
+      # The other reasons have their own alerts, or pass by themselves.
+      - alert: RedpollNodeRefusesCommands
+        expr: redis_refusal{reason!~"loading|cluster-down|save-failed|no-election-quorum|max-clients"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} refuses or delays commands ({{ $labels.reason }})"
       - alert: RedpollSlotsFailing
         expr: redis_cluster_slots_fail > 0
         for: 1m

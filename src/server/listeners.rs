@@ -109,7 +109,7 @@ impl Listeners {
         group.closers.extend(listener.closer());
         let (admitter, stop) = (self.admitter.clone(), group.stop.subscribe());
         if listener.service() == Some(Service::Http) {
-            return self.http.serve(&admitter.server, listener, stop);
+            return self.http.serve(admitter, listener, stop);
         }
         let acceptor = Acceptor { listener, admitter, stop };
         self.admitter.workers[ACCEPTING_WORKER].order(Order::Accept(acceptor));

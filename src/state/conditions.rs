@@ -67,6 +67,48 @@ bitflags! {
     }
 }
 
+/// A reason why a node refuses or delays commands that its role should serve. INFO lists the names
+/// in `refusal_reasons`, and the tools turn each into a finding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    OutOfMemory,
+    SaveFailed,
+    AofFailed,
+    FewReplicas,
+    Stale,
+    Leaderless,
+    Loading,
+    ClusterDown,
+    ReadsNotGuaranteed,
+    Busy,
+    MaxClients,
+    ClientPause,
+    Failover,
+    Shutdown,
+    LeaseExpired,
+}
+
+impl Obstacle {
+    /// Every obstacle, with its name.
+    pub const NAMES: [(Obstacle, &str); 15] = [
+        (Obstacle::OutOfMemory, "out-of-memory"),
+        (Obstacle::SaveFailed, "save-failed"),
+        (Obstacle::AofFailed, "aof-failed"),
+        (Obstacle::FewReplicas, "few-replicas"),
+        (Obstacle::Stale, "stale"),
+        (Obstacle::Leaderless, "no-election-quorum"),
+        (Obstacle::Loading, "loading"),
+        (Obstacle::ClusterDown, "cluster-down"),
+        (Obstacle::ReadsNotGuaranteed, "reads-not-guaranteed"),
+        (Obstacle::Busy, "busy"),
+        (Obstacle::MaxClients, "max-clients"),
+        (Obstacle::ClientPause, "client-pause"),
+        (Obstacle::Failover, "failover"),
+        (Obstacle::Shutdown, "shutdown"),
+        (Obstacle::LeaseExpired, "lease-expired"),
+    ];
+}
+
 /// The conditions in force; any thread may set or read them.
 #[derive(Debug)]
 pub struct Conditions {

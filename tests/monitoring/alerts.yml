@@ -351,3 +351,16 @@ tests:
           - exp_labels: { job: "redpoll", instance: "a:1", certificate: "server", severity: "warning" }
             exp_annotations:
               summary: "The server certificate of a:1 expires within 14 days"
+  - interval: 1m
+    input_series:
+      - series: 'redis_refusal{job="redpoll",instance="a:1",reason="out-of-memory"}'
+        values: 1+0x70
+      - series: 'redis_refusal{job="redpoll",instance="b:1",reason="loading"}'
+        values: 1+0x70
+    alert_rule_test:
+      - alertname: RedpollNodeRefusesCommands
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", reason: "out-of-memory", severity: "critical" }
+            exp_annotations:
+              summary: "a:1 refuses or delays commands (out-of-memory)"

@@ -259,6 +259,23 @@ fn collector_uses_tls_and_not_the_user_of_the_node_certificate() {
 }
 
 #[test]
+fn console_works_on_a_node_that_trusts_no_certificate() {
+    let _tls = tls::enable();
+    let (primary, port) = http::start(&["--tls-http", "no", "--repl-diskless-sync-delay", "0"]);
+    let replica = TestServer::start(&["--replicaof", "127.0.0.1", &primary.port().to_string()]);
+    eventually("the replica is online", || info(&primary).contains("state=online"));
+    let settings = "CONFIG SET tls-auth-clients no tls-cluster no tls-replication no";
+    run(&primary, settings);
+    assert!(primary.client().call(&["CONFIG", "SET", "tls-ca-cert-file", ""]).is_ok());
+    let overview = Viewer::anonymous(port).sees("the node, and its replica", |overview| {
+        node(overview, primary.port()).is_some_and(|node| node.memory.is_some())
+            && overview.notices.iter().any(|notice| notice.contains("TLS"))
+            && overview.health == Level::Ok
+    });
+    assert!(is_in_state(&overview, replica.port(), "up"), "{overview:?}");
+}
+
+#[test]
 fn sentinel_shows_the_primaries_that_it_monitors() {
     let _plain = tls::disable();
     let (primary, port) = (TestServer::start(&[]), free_port());

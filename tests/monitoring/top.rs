@@ -270,3 +270,99 @@ fn denied_slot_statistics_count_once_in_the_acl_log() {
     let counts: Vec<i64> = log.items().iter().map(|entry| entry.items()[1].int()).collect();
     assert_eq!(counts, [1], "{log}");
 }
+
+#[test]
+fn refused_commands_are_findings_of_top_and_check() {
+    let cluster = TestCluster::start(1);
+    let standalone = TestServer::start(&[]);
+    let cases = [
+        ("CONFIG SET maxmemory 1", "CONFIG SET maxmemory 0", "maxmemory", Level::Error),
+        (
+            "CONFIG SET maxmemory 1 maxmemory-policy volatile-lru",
+            "CONFIG SET maxmemory 0",
+            "(OOM)",
+            Level::Error,
+        ),
+        (
+            "CONFIG SET min-replicas-to-write 1",
+            "CONFIG SET min-replicas-to-write 0",
+            "min-replicas-to-write",
+            Level::Error,
+        ),
+        ("CLIENT PAUSE 3600000 WRITE", "CLIENT UNPAUSE", "CLIENT PAUSE", Level::Warning),
+    ];
+    for (server, is_cluster) in [(&cluster.nodes[0], true), (&standalone, false)] {
+        run(server, "SET key value");
+        let mut top = Top::start(server, &[]);
+        for (begin, end, text, level) in cases {
+            run(server, begin);
+            top.sees(begin, |overview| {
+                let mut findings = overview.findings.items.iter();
+                node(overview, server.port()).is_some_and(|node| node.health == level)
+                    && findings.any(|it| it.level == level && it.what.contains(text))
+            });
+            if is_cluster {
+                let mut check = Command::new(binary());
+                check.args(["cluster", "check", &address(server)]);
+                let output =
+                    check.args(tls::client_options_if_enabled()).output().expect("it runs");
+                let report = String::from_utf8_lossy(&output.stdout);
+                assert!(report.contains(text), "{report}");
+                assert_eq!(output.status.success(), level == Level::Warning, "{report}");
+            }
+            run(server, end);
+            top.sees(end, |overview| is_in_state(overview, server.port(), "up"));
+        }
+    }
+}
+
+#[test]
+fn failed_save_and_long_script_are_reasons_to_refuse_commands() {
+    let server = TestServer::start(&["--save", "3600 1", "--busy-reply-threshold", "10"]);
+    let reports = |reasons: &str| {
+        let line = format!("refusal_reasons:{reasons}\r\n");
+        eventually(&line, || server.client().run("INFO clients").text().contains(&line));
+    };
+    reports("none");
+    let mut busy = server.client();
+    busy.send(&support::encode(&["EVAL", "while true do end", "1", "key"])).expect("sent");
+    reports("busy");
+    run(&server, "SCRIPT KILL");
+    reports("none");
+    std::fs::create_dir(server.directory().join("dump.rdb")).expect("a directory");
+    run(&server, "BGSAVE");
+    reports("save-failed");
+    run(&server, "CONFIG SET stop-writes-on-bgsave-error no");
+    reports("none");
+    std::fs::remove_dir(server.directory().join("dump.rdb")).expect("it is empty");
+}
+
+#[test]
+fn error_replies_and_evictions_are_shown() {
+    let server = TestServer::start(&["--maxmemory-policy", "allkeys-lru"]);
+    let mut top = Top::start(&server, &[]);
+    let overview = top.sees("errors, evictions and the refusal", |overview| {
+        let finds = |text| overview.findings.items.iter().any(|it| it.what.contains(text));
+        let node = node(overview, server.port()).expect("the node");
+        // All of this happens between two rounds.
+        let mut client = server.client();
+        client.run("SET key value");
+        client.run("CONFIG SET maxmemory 1");
+        client.run("SET key value");
+        client.run("CONFIG SET maxmemory 0");
+        node.errors > Some(0) && node.evictions > Some(0) && finds("refused commands with OOM")
+    });
+    let point = overview.history.last().expect("a point");
+    assert!(point.errors > 0 && point.evictions > 0, "{point:?}");
+    let titles = [format!("err/s {}", point.errors), format!("evict/s {}", point.evictions)];
+    assert_tab_shows(&overview, '1', &[&titles[0], &titles[1]]);
+}
+
+#[test]
+fn reset_of_a_replica_is_no_promotion() {
+    let cluster = cluster_with_replica(Kind::Redpoll, 1);
+    run(&cluster.nodes[1], "CLUSTER RESET");
+    let info = || cluster.nodes[1].client().run("INFO replication").text();
+    eventually("it is a primary", || info().contains("role:master"));
+    assert!(info().contains("total_promotions:0\r"), "{}", info());
+}

@@ -3,26 +3,48 @@
 use super::Refusal;
 use crate::commands::{Ctx, Registered};
 use crate::spec::{CmdError, CmdResult, Flags};
-use crate::state::conditions::Condition;
+use crate::state::conditions::{Condition, Obstacle};
 
 /// An admission check, with the node conditions that activate it.
 struct Check {
     /// The check is skipped unless one of these conditions is set.
     on: Condition,
     run: fn(&Ctx<'_>, Flags) -> CmdResult<()>,
+    /// What monitoring reports. `None` if the check refuses nothing that the role should serve.
+    obstacle: Option<Obstacle>,
 }
 
 /// The checks, in order of precedence of their errors.
 const CHECKS: &[Check] = &[
-    Check { on: Condition::OUT_OF_MEMORY, run: check_memory },
-    Check { on: Condition::SAVE_FAILED, run: check_last_save },
-    Check { on: Condition::AOF_FAILS.union(Condition::AOF_BEHIND), run: check_aof },
-    Check { on: Condition::FEW_REPLICAS, run: check_min_replicas },
-    Check { on: Condition::READ_ONLY, run: check_read_only },
-    Check { on: Condition::STALE, run: check_stale },
-    Check { on: Condition::LEADERLESS, run: check_shard_quorum },
-    Check { on: Condition::LOADING, run: check_loading },
-    Check { on: Condition::ASYNC_LOADING, run: check_async_loading },
+    Check {
+        on: Condition::OUT_OF_MEMORY,
+        run: check_memory,
+        obstacle: Some(Obstacle::OutOfMemory),
+    },
+    Check {
+        on: Condition::SAVE_FAILED,
+        run: check_last_save,
+        obstacle: Some(Obstacle::SaveFailed),
+    },
+    Check {
+        on: Condition::AOF_FAILS.union(Condition::AOF_BEHIND),
+        run: check_aof,
+        obstacle: Some(Obstacle::AofFailed),
+    },
+    Check {
+        on: Condition::FEW_REPLICAS,
+        run: check_min_replicas,
+        obstacle: Some(Obstacle::FewReplicas),
+    },
+    Check { on: Condition::READ_ONLY, run: check_read_only, obstacle: None },
+    Check { on: Condition::STALE, run: check_stale, obstacle: Some(Obstacle::Stale) },
+    Check {
+        on: Condition::LEADERLESS,
+        run: check_shard_quorum,
+        obstacle: Some(Obstacle::Leaderless),
+    },
+    Check { on: Condition::LOADING, run: check_loading, obstacle: Some(Obstacle::Loading) },
+    Check { on: Condition::ASYNC_LOADING, run: check_async_loading, obstacle: None },
 ];
 
 /// Conditions under which some commands wait.
@@ -38,6 +60,12 @@ const CHECKED_CONDITIONS: Condition = {
     }
     any
 };
+
+/// The obstacles of the checks that these conditions activate.
+pub(in crate::commands) fn obstacles(conditions: Condition) -> impl Iterator<Item = Obstacle> {
+    let active = CHECKS.iter().filter(move |check| conditions.intersects(check.on));
+    active.filter_map(|check| check.obstacle)
+}
 
 /// Whether a command with these flags can skip all checks and pauses.
 #[inline]

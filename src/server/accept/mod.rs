@@ -68,6 +68,15 @@ pub(super) struct Admitter {
 }
 
 impl Admitter {
+    /// Connects the console's collector to this node, without a port or a handshake. The client
+    /// must log in like any other. With `tls` it is told the TLS ports of other nodes.
+    pub(super) fn connect(&self, tls: bool) -> io::Result<Socket> {
+        let (dialled, accepted, fd) = Socket::pair()?;
+        let (peer, local) = ("console:0".to_owned(), "console:0".to_owned());
+        self.place(accepted, Origin { peer, local, fd, unix_socket: true, tls, ..Origin::here() });
+        Ok(dialled)
+    }
+
     async fn accept_all(&self, listener: Listener) -> io::Result<()> {
         let is_tls = listener.is_tls();
         let mut handshakes = Handshakes::new(listener.attach()?, Port::Clients);

@@ -15,7 +15,6 @@ mod scrape;
 
 use std::io;
 use std::rc::Rc;
-use std::sync::Arc;
 
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -23,8 +22,8 @@ use tokio::sync::watch;
 
 pub use self::console::{ConsoleAccess, set_console_collector};
 use self::routes::Routes;
+use super::accept::Admitter;
 use super::net::Listener;
-use crate::state::Server;
 
 /// A listening socket, and the flag that closes it together with its connections.
 type Listen = (Listener, watch::Receiver<bool>);
@@ -37,12 +36,12 @@ impl HttpThread {
     /// Serves HTTP on `listener` until `stop` becomes true.
     pub(super) fn serve(
         &mut self,
-        server: &Arc<Server>,
+        admitter: Admitter,
         listener: Listener,
         stop: watch::Receiver<bool>,
     ) {
         if self.0.as_ref().is_none_or(UnboundedSender::is_closed) {
-            self.0 = spawn(Arc::clone(server)).inspect_err(log_start_failure).ok();
+            self.0 = spawn(admitter).inspect_err(log_start_failure).ok();
         }
         if let Some(listeners) = &self.0 {
             drop(listeners.send((listener, stop)));
@@ -50,11 +49,11 @@ impl HttpThread {
     }
 }
 
-fn spawn(server: Arc<Server>) -> io::Result<UnboundedSender<Listen>> {
+fn spawn(admitter: Admitter) -> io::Result<UnboundedSender<Listen>> {
     let (sender, listeners) = unbounded_channel();
     std::thread::Builder::new().name("http".to_owned()).spawn(move || {
         match Builder::new_current_thread().enable_all().build_local(LocalOptions::default()) {
-            Ok(runtime) => runtime.block_on(run(server, listeners)),
+            Ok(runtime) => runtime.block_on(run(admitter, listeners)),
             Err(error) => log_start_failure(&error),
         }
     })?;
@@ -65,8 +64,8 @@ fn log_start_failure(error: &io::Error) {
     tracing::error!(%error, "could not start the HTTP thread");
 }
 
-async fn run(server: Arc<Server>, mut listeners: UnboundedReceiver<Listen>) {
-    let routes = Rc::new(Routes::new(server));
+async fn run(admitter: Admitter, mut listeners: UnboundedReceiver<Listen>) {
+    let routes = Rc::new(Routes::new(admitter));
     while let Some((listener, mut stop)) = listeners.recv().await {
         let routes = Rc::clone(&routes);
         tokio::task::spawn_local(async move {

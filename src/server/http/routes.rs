@@ -10,6 +10,7 @@ use super::login::{Credentials, log_in, may_run};
 use super::message::{Request, Response, read_only, response, text};
 use super::scrape::scrape;
 use super::{access, readiness};
+use crate::server::accept::Admitter;
 use crate::state::Server;
 
 /// The state that the routes share. It lives on the `http` thread.
@@ -19,8 +20,8 @@ pub(super) struct Routes {
 }
 
 impl Routes {
-    pub(super) fn new(server: Arc<Server>) -> Routes {
-        Routes { server, console: Console::default() }
+    pub(super) fn new(admitter: Admitter) -> Routes {
+        Routes { server: Arc::clone(&admitter.server), console: Console::new(admitter) }
     }
 
     /// Answers a request. The probes are open to every peer.

@@ -2,6 +2,7 @@
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
+use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,6 +36,18 @@ impl Socket {
         let stream = TcpStream::connect_timeout(&to, limit)?;
         stream.set_nodelay(true)?;
         Ok(Socket::Tcp(stream))
+    }
+
+    /// A connection within this process: a blocking end, and a non-blocking end with its
+    /// descriptor.
+    ///
+    /// # Errors
+    /// If the process has no descriptors left.
+    pub(in crate::server) fn pair() -> io::Result<(Socket, Socket, RawFd)> {
+        let (dialled, accepted) = UnixStream::pair()?;
+        accepted.set_nonblocking(true)?;
+        let descriptor = accepted.as_raw_fd();
+        Ok((Socket::Unix(dialled), Socket::Unix(accepted), descriptor))
     }
 
     /// [`Socket::dial`], followed by a handshake if `tls` is given. `limit` applies to each.

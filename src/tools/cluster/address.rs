@@ -114,7 +114,7 @@ fn parse_credentials(text: &str) -> Result<Login, String> {
     let user = Some(percent_decode(user)?).filter(|user| !user.is_empty());
     // A user with `nopass` logs in with any password, so an empty one is sent.
     let password = Some(percent_decode(password)?).filter(|it| user.is_some() || !it.is_empty());
-    Ok(Login { user, password, tls: None })
+    Ok(Login { user, password, ..Login::default() })
 }
 
 fn percent_decode(text: &str) -> Result<String, &'static str> {

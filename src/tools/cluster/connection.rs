@@ -80,7 +80,7 @@ impl ConnectionOptions {
             return Err(ToolError::Usage(what));
         }
         let tls = self.tls.load(self.url.iter().chain(&self.node_url).any(|url| url.is_tls))?;
-        Ok(Login { user, password, tls })
+        Ok(Login { user, password, tls, own_node: None })
     }
 
     fn url_login(&self) -> Result<Login, ToolError> {

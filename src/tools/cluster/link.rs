@@ -1,6 +1,7 @@
 //! Connections to nodes: single commands, pipelines and replication streams.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::io::{self, ErrorKind, Read, Write};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -37,6 +38,20 @@ pub(super) struct Login {
     pub password: Option<String>,
     /// `None` connects without TLS.
     pub tls: Option<Arc<Client>>,
+    pub own_node: Option<OwnNode>,
+}
+
+/// The node in whose process the console's collector runs. It is not dialled.
+#[derive(Clone)]
+pub(super) struct OwnNode {
+    pub address: Address,
+    pub connect: Arc<dyn Fn() -> io::Result<Socket> + Send + Sync>,
+}
+
+impl fmt::Debug for OwnNode {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.address, formatter)
+    }
 }
 
 impl Login {
@@ -75,13 +90,17 @@ impl Link {
         limit: Duration,
     ) -> Result<Link, ToolError> {
         let unreachable = |cause| ToolError::Unreachable { node: address.clone(), cause };
-        let stream = Socket::dial(&address.host, address.port, DIAL_LIMIT);
+        let own_node = login.own_node.as_ref().filter(|own| own.address == *address);
+        let stream = match own_node {
+            Some(own) => (own.connect)(),
+            None => Socket::dial(&address.host, address.port, DIAL_LIMIT),
+        };
         let stream = stream.map_err(|error| match error.kind() {
             ErrorKind::TimedOut => timed_out("it to accept the connection", DIAL_LIMIT),
             _ => error,
         });
         let mut stream = stream.map_err(unreachable)?;
-        if let Some(client) = &login.tls {
+        if let Some(client) = login.tls.as_ref().filter(|_| own_node.is_none()) {
             let limit = limit.min(DIAL_LIMIT);
             stream = tls::handshake(stream, address, client, limit).map_err(unreachable)?;
         }

@@ -23,7 +23,8 @@ pub(super) fn credentials_problem(
     let setting = |name: &str| settings.get(name).filter(|value| !value.is_empty()).cloned();
     // Without the setting, nothing is known about the credentials.
     settings.get("masterauth")?;
-    let login = Login { user: setting("masteruser"), password: setting("masterauth"), tls };
+    let login =
+        Login { user: setting("masteruser"), password: setting("masterauth"), tls, own_node: None };
     let link = Link::open(&primary.address, &login, discovery::REPLY_TIMEOUT);
     let Err(ToolError::Refused { answer, command, .. }) =
         link.and_then(|mut link| status::query(&mut link, "PING"))

@@ -175,7 +175,7 @@ fn headline(overview: &Overview) -> Line<'static> {
 
 fn draw_plots(frame: &mut Frame<'_>, area: Rect, history: &[Point]) {
     type Plot = (&'static str, Color, fn(&Point) -> u64, fn(&Point) -> String);
-    let plots: [Plot; 4] = [
+    let plots: [Plot; 6] = [
         ("ops/s", Color::Cyan, |it| it.commands, |it| format::count(it.commands)),
         (
             "net/s",
@@ -190,8 +190,12 @@ fn draw_plots(frame: &mut Frame<'_>, area: Rect, history: &[Point]) {
             |it| known(it.p99_micros.map(|micros| micros as f64), format::micros),
         ),
         ("memory", Color::Green, |it| it.memory, |it| format::bytes(it.memory)),
+        ("err/s", Color::Red, |it| it.errors, |it| format::count(it.errors)),
+        ("evict/s", Color::Yellow, |it| it.evictions, |it| format::count(it.evictions)),
     ];
-    let columns = Layout::horizontal([Fill(1); 4]).spacing(2).split(area);
+    // At 80 columns, each plot is as wide as its longest title.
+    let widths = [11, 14, 11, 15, 11, 13].map(Fill);
+    let columns = Layout::horizontal(widths).spacing(1).split(area);
     for (column, (name, color, value, label)) in columns.iter().zip(plots) {
         let [title, plot, _] = Layout::vertical([Length(1), Fill(1), Length(1)]).areas(*column);
         let latest = known(history.last(), label);

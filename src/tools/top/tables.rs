@@ -84,8 +84,10 @@ pub(super) fn nodes(overview: &Overview, width: usize) -> Lines {
         ">keys",
         ">memory",
         ">slots/lag",
+        ">err/s",
         ">cpu",
         ">clients",
+        ">evict/s",
         "version",
     ];
     let all = || overview.shards.iter().flat_map(|it| it.nodes.iter().map(move |node| (it, node)));
@@ -121,8 +123,10 @@ fn node(shard: &Shard, node: &Node) -> Row {
         known(node.keys, format::count).into(),
         known(node.memory, format::bytes).into(),
         place.into(),
+        known(node.errors, format::count).into(),
         known(node.cpu_percent, |percent| format!("{percent:.0}%")).into(),
         known(node.clients, format::count).into(),
+        known(node.evictions, format::count).into(),
         node.version.clone().unwrap_or_default().dim(),
     ]
 }

@@ -60,6 +60,12 @@ pub(super) const FIELDS: &[Field] = &[
     gauge("paused_timeout_milliseconds", "The remaining time of CLIENT PAUSE.", |it| {
         it.server.stats.paused_until.load(Ordering::Relaxed).saturating_sub(it.now.0).into()
     }),
+    text(
+        "refusal_reasons",
+        "Why the node refuses or delays commands that its role should serve: a list of \
+         [reasons](monitoring.md#refused-commands), or `none`.",
+        |it| super::refusals::text(it).into(),
+    ),
     gauge("plain_clients", "TCP clients without TLS, not counting replication links.", |it| {
         it.clients().plain.clients.into()
     }),

@@ -13,6 +13,7 @@ pub mod metrics;
 pub mod page;
 mod persistence;
 mod reading;
+mod refusals;
 mod replication;
 mod server;
 mod stats;

@@ -1,6 +1,7 @@
 //! Feeds of overviews. All viewers with the same login share one feed, whose collector runs on its
 //! own thread while any of them asks.
 
+use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -9,6 +10,8 @@ use parking_lot::Mutex;
 
 use crate::acl::User;
 use crate::config::Settings;
+use crate::server::accept::Admitter;
+use crate::server::net::Socket;
 use crate::server::net::tls::Client;
 use crate::state::Server;
 
@@ -16,8 +19,11 @@ const FEEDS_MAX: usize = 8;
 /// How long a feed outlives its last request, so that a reload of the page keeps the plots.
 const LINGER: Duration = Duration::from_secs(30);
 
-/// The address of this node's client port, and the viewer's login.
+/// The way to this node and to the others, and the viewer's login.
 pub struct ConsoleAccess {
+    /// Opens a connection to this node, which works whatever its TLS settings demand of clients.
+    pub(crate) connect: Arc<dyn Fn() -> io::Result<Socket> + Send + Sync>,
+    /// The address under which this node is shown.
     pub(crate) host: String,
     pub(crate) port: u16,
     pub(crate) user: String,
@@ -26,6 +32,8 @@ pub struct ConsoleAccess {
     pub(crate) tls: Option<Arc<Client>>,
     /// False if links between nodes use TLS but the collector cannot: it would expose the password.
     pub(crate) may_dial_peers: bool,
+    /// Whether the other nodes must accept this node's certificate for their own work.
+    pub(crate) has_tls_bus: bool,
 }
 
 /// Publishes overviews as JSON, until the callback returns `false`.
@@ -38,8 +46,10 @@ pub fn set_console_collector(collect: Collect) {
     COLLECTOR.get_or_init(|| collect);
 }
 
-#[derive(Default)]
-pub(super) struct Feeds(Vec<Arc<Feed>>);
+pub(super) struct Feeds {
+    all: Vec<Arc<Feed>>,
+    admitter: Admitter,
+}
 
 struct Feed {
     user: Arc<User>,
@@ -54,34 +64,44 @@ struct State {
     has_ended: bool,
 }
 
-/// Where this node accepts the collector's connection.
+/// This node's address, and how the collector reaches the other nodes.
 #[derive(Clone, PartialEq, Eq)]
 struct Endpoint {
     host: String,
     port: u16,
     is_tls: bool,
     may_dial_peers: bool,
+    has_tls_bus: bool,
 }
 
 impl Endpoint {
     /// The collector uses TLS if links between nodes do, or if there is no plain port.
-    fn of(settings: &Settings) -> Option<Endpoint> {
+    fn of(settings: &Settings) -> Endpoint {
         let prefers_tls = settings.tls_cluster || settings.tls_replication || settings.port == 0;
         let is_tls = settings.tls_port != 0 && prefers_tls;
         let port = if is_tls { settings.tls_port } else { settings.port };
         // An address that starts with a dash may not exist on this machine.
-        let bind = settings.bind.iter().min_by_key(|address| address.starts_with(b"-"))?;
-        let host = match String::from_utf8_lossy(bind).trim_start_matches('-') {
+        let bind = settings.bind.iter().min_by_key(|address| address.starts_with(b"-"));
+        let bind = String::from_utf8_lossy(bind.map_or(b"*", Vec::as_slice));
+        let host = match bind.trim_start_matches('-') {
             "*" | "0.0.0.0" => "127.0.0.1".to_owned(),
             "::*" | "::" => "::1".to_owned(),
             other => other.to_owned(),
         };
-        let may_dial_peers = is_tls || !prefers_tls;
-        (port != 0).then_some(Endpoint { host, port, is_tls, may_dial_peers })
+        // Such a replica knows only its primary's plain port.
+        let has_plain_primary =
+            !settings.cluster_enabled && settings.replicaof.is_some() && !settings.tls_replication;
+        let may_dial_peers = !prefers_tls || (is_tls && !has_plain_primary);
+        let has_tls_bus = settings.cluster_enabled && settings.tls_cluster;
+        Endpoint { host, port, is_tls, may_dial_peers, has_tls_bus }
     }
 }
 
 impl Feeds {
+    pub(super) fn new(admitter: Admitter) -> Feeds {
+        Feeds { all: Vec::new(), admitter }
+    }
+
     /// The latest overview for a login; `None` until a new feed has its first.
     ///
     /// # Errors
@@ -93,41 +113,43 @@ impl Feeds {
         password: &[u8],
         now: Instant,
     ) -> Result<Option<Bytes>, String> {
-        self.0.retain(|feed| feed.is_needed(server, now));
+        self.all.retain(|feed| feed.is_needed(server, now));
         let password = if user.no_password { &[][..] } else { password };
         let is_theirs =
             |feed: &&Arc<Feed>| feed.user.name == user.name && feed.password == password;
-        if let Some(feed) = self.0.iter().find(is_theirs) {
+        if let Some(feed) = self.all.iter().find(is_theirs) {
             let mut state = feed.state.lock();
             state.asked_at = now;
             return Ok(state.latest.clone());
         }
-        if self.0.len() >= FEEDS_MAX {
+        if self.all.len() >= FEEDS_MAX {
             return Err(format!(
                 "the console serves at most {FEEDS_MAX} different users at a time"
             ));
         }
         let endpoint = Endpoint::of(&server.settings.load());
-        let endpoint = endpoint.ok_or("the console needs `port` or `tls-port`")?;
         let state = Mutex::new(State { latest: None, asked_at: now, has_ended: false });
         let feed = Arc::new(Feed { user, password: password.to_vec(), endpoint, state });
-        Arc::clone(&feed).start(Arc::clone(server))?;
-        self.0.push(feed);
+        Arc::clone(&feed).start(self.admitter.clone())?;
+        self.all.push(feed);
         Ok(None)
     }
 }
 
 impl Feed {
-    fn start(self: Arc<Feed>, server: Arc<Server>) -> Result<(), String> {
+    fn start(self: Arc<Feed>, admitter: Admitter) -> Result<(), String> {
         let collect = *COLLECTOR.get().ok_or("this program has no console")?;
         let utf8 = |bytes: &[u8]| {
             String::from_utf8(bytes.to_vec()).map_err(|_| "the login is not valid UTF-8")
         };
-        let Endpoint { host, port, is_tls, may_dial_peers } = self.endpoint.clone();
+        let Endpoint { host, port, is_tls, may_dial_peers, has_tls_bus } = self.endpoint.clone();
         let tls = is_tls.then(Client::of_node).transpose().map_err(|error| error.to_string())?;
         let (user, password) = (utf8(&self.user.name)?, utf8(&self.password)?);
         let tls = tls.map(Arc::new);
-        let access = ConsoleAccess { host, port, user, password, tls, may_dial_peers };
+        let server = Arc::clone(&admitter.server);
+        let connect = Arc::new(move || admitter.connect(is_tls));
+        let access =
+            ConsoleAccess { connect, host, port, user, password, tls, may_dial_peers, has_tls_bus };
         let thread = std::thread::Builder::new().name("console".to_owned()).spawn(move || {
             collect(access, &mut |overview: Vec<u8>| {
                 self.state.lock().latest = Some(overview.into());
@@ -144,7 +166,7 @@ impl Feed {
     fn is_needed(&self, server: &Server, now: Instant) -> bool {
         let users = server.acl.users();
         let is_current = users.get(&self.user.name).is_some_and(|it| Arc::ptr_eq(it, &self.user))
-            && Endpoint::of(&server.settings.load()).as_ref() == Some(&self.endpoint);
+            && Endpoint::of(&server.settings.load()) == self.endpoint;
         let mut state = self.state.lock();
         state.has_ended |= !is_current || now.duration_since(state.asked_at) > LINGER;
         !state.has_ended

@@ -18,6 +18,7 @@ pub use self::feed::{ConsoleAccess, set_console_collector};
 use self::sessions::Sessions;
 use super::login::{Credentials, log_in};
 use super::message::{Request, Response, read_only, response, text};
+use crate::server::accept::Admitter;
 use crate::state::Server;
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
@@ -44,13 +45,16 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
     require-trusted-types-for 'script'; trusted-types 'none'";
 
 /// The console's state, on the `http` thread.
-#[derive(Default)]
 pub(super) struct Console {
     sessions: RefCell<Sessions>,
     feeds: RefCell<Feeds>,
 }
 
 impl Console {
+    pub(super) fn new(admitter: Admitter) -> Console {
+        Console { sessions: RefCell::default(), feeds: RefCell::new(Feeds::new(admitter)) }
+    }
+
     pub(super) fn route(&self, server: &Arc<Server>, request: &Request) -> Response {
         let asset = ASSETS.iter().find(|(path, ..)| *path == request.path());
         let mut response = match (request.path(), asset) {

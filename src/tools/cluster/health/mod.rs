@@ -2,6 +2,7 @@
 //! functions of what the nodes reported.
 
 pub(super) mod drift;
+pub(super) mod refusals;
 mod replication;
 pub(super) mod stranded;
 #[cfg(test)]
@@ -30,11 +31,11 @@ pub(super) struct Finding {
 }
 
 impl Finding {
-    fn warning(what: String, remedy: impl Into<String>) -> Finding {
+    pub(super) fn warning(what: String, remedy: impl Into<String>) -> Finding {
         Finding { is_error: false, blocks_moves: false, what, remedy: remedy.into() }
     }
 
-    fn error(what: String, remedy: impl Into<String>) -> Finding {
+    pub(super) fn error(what: String, remedy: impl Into<String>) -> Finding {
         Finding { is_error: true, ..Finding::warning(what, remedy) }
     }
 

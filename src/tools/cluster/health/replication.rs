@@ -1,8 +1,9 @@
-//! Problems that INFO shows: replication links, lag, shards that cannot take writes, persistence
-//! errors and running slot migrations.
+//! Problems that INFO shows: replication links, lag, shards that cannot take writes, refused
+//! commands and running slot migrations.
 
-use super::{Finding, list};
+use super::{Finding, list, refusals};
 use crate::base::{NodeId, SlotSet};
+use crate::state::conditions::Obstacle;
 use crate::tools::cluster::member::Member;
 use crate::tools::cluster::status::{GRACE, Info, Status, Statuses};
 use crate::tools::cluster::topology::Topology;
@@ -39,6 +40,7 @@ pub(super) fn examine(
                 continue;
             }
         };
+        let earlier = found.len();
         if me.is_replica {
             let finding = cluster.replica(me, info, status);
             found.extend(finding.or_else(|| cluster.unprotected_primary(me, info)));
@@ -52,8 +54,9 @@ pub(super) fn examine(
             let finding = cluster.reported_problem(me, info).filter(|it| it.is_error);
             found.extend(finding.map(|finding| Finding { is_error: false, ..finding }));
         }
+        let has_error = found[earlier..].iter().any(|finding| finding.is_error);
+        found.extend(own_refusals(me, info, status, has_error));
         found.extend(cluster.transfers(me, info));
-        found.extend(persistence(me, info));
         down.extend((info.text("cluster_state") == "fail").then_some(&me.address));
     }
     if !down.is_empty() && !is_down_explained {
@@ -163,7 +166,7 @@ impl Cluster<'_> {
                 format!("the shard of {name} waits for votes and serves no keys: {reason}"),
                 format!("{remedy}; `fix --give-up-lost` chooses that node"),
             ),
-            "no-write-quorum" | "too-few-replicas" | "members-lost" | "replacing" => {
+            _ if refusals::lacks_write_quorum(info) => {
                 Finding::error(format!("{name} cannot take writes: {reason}"), remedy)
             }
             "foreign-primary" => {
@@ -337,9 +340,23 @@ fn divergence(me: &Member, own: &Info, primary: &Info) -> Option<Finding> {
     }
 }
 
-fn persistence(me: &Member, info: &Info) -> Option<Finding> {
-    let fields = ["aof_last_write_status", "rdb_last_bgsave_status"];
-    let field = fields.into_iter().find(|field| info.text(field) == "err")?;
-    let what = format!("{} cannot save its data ({field}:err) and may refuse writes", me.address);
-    Some(Finding::warning(what, "check its disk and its log"))
+/// The node's refusals. `has_error`: the rules of this module have found an error on the node,
+/// which describes its link or its shard in more detail.
+fn own_refusals(me: &Member, info: &Info, status: &Status, has_error: bool) -> Vec<Finding> {
+    let is_unused = me.is_primary() && me.slots.is_empty();
+    let is_known = |obstacle| match obstacle {
+        Obstacle::ClusterDown => true,
+        Obstacle::FewReplicas
+        | Obstacle::Stale
+        | Obstacle::Leaderless
+        | Obstacle::Loading
+        | Obstacle::ReadsNotGuaranteed => has_error || is_unused,
+        _ => false,
+    };
+    let named = |finding: Finding| Finding {
+        what: format!("{} {}", me.address, finding.what),
+        is_error: finding.is_error && !is_unused,
+        ..finding
+    };
+    refusals::examine(info, Some(status), is_known).into_iter().map(named).collect()
 }

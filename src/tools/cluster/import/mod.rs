@@ -127,6 +127,7 @@ fn open_source(options: &Options) -> Result<Endpoint, ToolError> {
         user: options.from_user.clone().or(url.login.user),
         password: options.from_pass.clone().or(url.login.password),
         tls: options.tls.load(url.is_tls)?,
+        own_node: None,
     };
     if login.user.is_some() && login.password.is_none() {
         return Err(ToolError::Usage("the source's user needs a password: --from-pass".to_owned()));

@@ -31,6 +31,9 @@ pub struct Collector {
     trusts_replicas: bool,
     /// If false, the collector connects only to the entry node.
     pub(super) may_dial_peers: bool,
+    /// If true, a node whose TLS handshake fails is shown as the entry node reports it. Nodes that
+    /// have no TLS bus work without accepting each other's certificates.
+    pub(super) tolerates_tls_refusals: bool,
     mode: Mode,
     entry: Probe,
     /// The entry node's ID in a cluster, once it is known.
@@ -78,6 +81,7 @@ impl Collector {
             login,
             trusts_replicas,
             may_dial_peers: true,
+            tolerates_tls_refusals: false,
             mode: Mode::default(),
             listed: vec![Listed::entry(&entry, Instant::now())],
             entry: Probe::new(entry),
@@ -185,8 +189,22 @@ impl Collector {
 
     fn assemble(&mut self) -> Overview {
         let time = unix_millis().0;
-        let probe =
-            |it: &Listed| if it.is_entry { Some(&self.entry) } else { self.peers.get(&it.id) };
+        let is_excused = |probe: &Probe| {
+            self.tolerates_tls_refusals
+                && probe.failure.as_ref().is_some_and(|it| it.is_tls_refusal)
+        };
+        let excused = self.peers.values().find(|probe| is_excused(probe));
+        let mut notices = self.notices();
+        notices.extend(excused.and_then(|probe| {
+            let (node, why) = (&probe.address, &probe.failure.as_ref()?.why);
+            Some(printable(&format!(
+                "Nodes without a TLS connection have no numbers ({node}: {why})"
+            )))
+        }));
+        let probe = |it: &Listed| match it.is_entry {
+            true => Some(&self.entry),
+            false => self.peers.get(&it.id).filter(|probe| !is_excused(probe)),
+        };
         let subjects: Vec<Subject<'_>> =
             self.listed.iter().map(|listed| Subject { listed, probe: probe(listed) }).collect();
         self.history.extend(usage::point(&subjects, time));
@@ -195,8 +213,9 @@ impl Collector {
         }
         let failovers = self.failovers.update(&subjects, time);
         let shards = shards::group(&subjects, self.mode, &failovers);
-        let findings = match self.mode != Mode::Cluster || self.view.is_empty() {
-            true => super::findings::of_nodes(&shards),
+        let is_partial = excused.is_some() || !self.may_dial_peers;
+        let findings = match self.mode != Mode::Cluster || self.view.is_empty() || is_partial {
+            true => super::findings::of_nodes(&subjects, &shards),
             false => self.inspector.update(&subjects, &self.view, &self.login),
         };
         let nodes = shards.iter().flat_map(|shard| &shard.nodes).map(|node| node.health);
@@ -207,7 +226,7 @@ impl Collector {
             mode: self.mode,
             entry: entry.map_or_else(|| self.entry.address.to_string(), |entry| entry.name()),
             health: health.unwrap_or(Level::Ok),
-            notices: self.notices(),
+            notices,
             totals: usage::totals(&subjects, &shards),
             history: self.history.iter().cloned().collect(),
             slots: usage::slots(&subjects),

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use super::collector::{NODES_MAX, Subject};
 use super::model::{Finding, Level, Section, Shard};
-use super::printable;
 use super::query::Query;
+use super::{printable, shards};
 use crate::base::NodeId;
 use crate::tools::cluster::address::Address;
 use crate::tools::cluster::discovery::ADDRESS_REUSED;
@@ -64,6 +64,7 @@ impl Inspector {
             let note = Some("the first check is running".to_owned());
             return Section { items: Vec::new(), note };
         };
+        items.extend(unexplained_refusals(subjects));
         // A user's lack of permissions says nothing about the cluster's health.
         let count = items.len();
         items.retain(|it| !(it.what.contains(" not checked on ") && it.what.contains("NOPERM")));
@@ -202,13 +203,32 @@ fn topology(subjects: &[Subject<'_>], view: &[Member]) -> Option<Topology> {
     Some(topology)
 }
 
-/// The findings without a cluster: the nodes that are not healthy.
-pub(super) fn of_nodes(shards: &[Shard]) -> Section<Finding> {
-    let nodes = shards.iter().flat_map(|shard| &shard.nodes);
-    let findings = nodes.filter(|node| node.health != Level::Ok).map(|node| Finding {
-        level: node.health,
-        what: format!("{}: {}", node.address, node.detail.as_ref().unwrap_or(&node.state)),
-        remedy: "if this lasts, see its log".to_owned(),
-    });
-    Section { items: findings.collect(), note: None }
+/// The findings without a cluster, or without access to its other nodes: the nodes that are not
+/// healthy, and all their refusals.
+pub(super) fn of_nodes(subjects: &[Subject<'_>], shards: &[Shard]) -> Section<Finding> {
+    let mut items = Vec::new();
+    for node in shards.iter().flat_map(|shard| &shard.nodes).filter(|it| it.health != Level::Ok) {
+        let subject = subjects.iter().find(|subject| printable(&subject.listed.id) == node.id);
+        let refusals = subject.map(|subject| shards::refusals(*subject)).unwrap_or_default();
+        let refusals = refusals.into_iter().map(|it| about(&node.address, it));
+        let refusals: Vec<Finding> = refusals.collect();
+        let what = format!("{}: {}", node.address, node.detail.as_ref().unwrap_or(&node.state));
+        if refusals.iter().all(|finding| finding.what != what) {
+            let remedy = "if this lasts, see its log".to_owned();
+            items.push(Finding { level: node.health, what, remedy });
+        }
+        items.extend(refusals);
+    }
+    Section { items, note: None }
+}
+
+/// The recent refusals of the nodes that report no error to explain them.
+fn unexplained_refusals(subjects: &[Subject<'_>]) -> Vec<Finding> {
+    let is_unexplained = |it: &&Subject<'_>| shards::refusals(**it).iter().all(|it| !it.is_error);
+    let finding = |it: &Subject<'_>| Some(about(&it.name(), shards::recent_refusals(*it)?));
+    subjects.iter().filter(is_unexplained).filter_map(finding).collect()
+}
+
+fn about(node: &str, finding: health::Finding) -> Finding {
+    convert(&health::Finding { what: format!("{node}: it {}", finding.what), ..finding })
 }

@@ -94,6 +94,12 @@ pub struct Point {
     /// `used_memory` of the primaries.
     pub memory: u64,
     pub replica_memory: u64,
+    /// Error replies, without the redirects MOVED and ASK.
+    #[serde(default)]
+    pub errors: u64,
+    /// Keys evicted because of `maxmemory`.
+    #[serde(default)]
+    pub evictions: u64,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -126,6 +132,9 @@ pub struct Node {
     pub max_memory: Option<u64>,
     pub clients: Option<u64>,
     pub commands: Option<u64>,
+    /// Per second, as in [`Point`].
+    pub errors: Option<u64>,
+    pub evictions: Option<u64>,
     /// 100 is one core.
     pub cpu_percent: Option<f64>,
     pub lag_bytes: Option<u64>,

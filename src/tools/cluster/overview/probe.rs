@@ -22,6 +22,8 @@ use crate::tools::cluster::status::{self, lossy};
 /// Each refused command or login is an entry in the node's ACL log, so they are repeated rarely.
 const DENIED_RETRY: Duration = Duration::from_secs(300);
 const LOGIN_RETRY: Duration = Duration::from_secs(60);
+/// Each failed handshake counts as a rejected connection on the node.
+const HANDSHAKE_RETRY: Duration = Duration::from_secs(10);
 /// A node whose replies take longer is shown as slow.
 const SLOW_AFTER: Duration = Duration::from_secs(1);
 /// How long a read waits for bytes that should be there already.
@@ -44,11 +46,13 @@ pub(super) struct Failure {
     pub why: String,
     /// Whether the node runs, and has replied with an error.
     pub is_refusal: bool,
+    /// Whether the node accepted the connection, but the TLS handshake failed.
+    pub is_tls_refusal: bool,
 }
 
 enum State {
     Closed { retry_at: Option<Instant> },
-    Dialing { since: Instant, result: Receiver<Result<(Link, Value), ToolError>> },
+    Dialing { since: Instant, is_tls: bool, result: Receiver<Result<(Link, Value), ToolError>> },
     Open(Box<Connection>),
 }
 
@@ -99,10 +103,11 @@ impl Probe {
             return false;
         }
         let (address, login) = (self.address.clone(), login.clone());
+        let is_tls = login.tls.is_some();
         let (done, result) = mpsc::channel();
         let thread = std::thread::Builder::new().name("overview-dial".to_owned());
         match thread.spawn(move || drop(done.send(connect(&address, &login)))) {
-            Ok(_) => self.state = State::Dialing { since, result },
+            Ok(_) => self.state = State::Dialing { since, is_tls, result },
             Err(cause) => self.close(&ToolError::File { what: "start a thread".into(), cause }),
         }
         self.is_dialing()
@@ -111,7 +116,7 @@ impl Probe {
     /// Takes the result of [`Probe::dial`], and returns whether the probe has just been connected.
     /// Waits until `deadline` only for an attempt of this round.
     pub(super) fn finish_dial(&mut self, round: Instant, deadline: Instant) -> bool {
-        let State::Dialing { since, result } = &self.state else { return false };
+        let State::Dialing { since, result, .. } = &self.state else { return false };
         let (sent_at, until) = (*since, if *since < round { round } else { deadline });
         match result.recv_timeout(until.saturating_duration_since(Instant::now())) {
             Ok(Ok((link, hello))) => {
@@ -149,11 +154,17 @@ impl Probe {
     }
 
     fn close(&mut self, error: &ToolError) {
+        // In TLS 1.3, the alert about a refused certificate may be lost in a reset.
+        use ErrorKind::{BrokenPipe, ConnectionReset, InvalidData, UnexpectedEof};
+        let is_tls_refusal = matches!(self.state, State::Dialing { is_tls: true, .. })
+            && matches!(error, ToolError::Unreachable { cause, .. }
+                if [BrokenPipe, ConnectionReset, InvalidData, UnexpectedEof].contains(&cause.kind()));
         let (is_refusal, delay) = match error {
+            _ if is_tls_refusal => (false, HANDSHAKE_RETRY),
             ToolError::Refused { command, .. } if command == "AUTH" => (true, LOGIN_RETRY),
             other => (matches!(other, ToolError::Refused { .. }), SLOW_AFTER),
         };
-        self.failure = Some(Failure { why: discovery::reason(error), is_refusal });
+        self.failure = Some(Failure { why: discovery::reason(error), is_refusal, is_tls_refusal });
         self.readings = Readings::default();
         self.state = State::Closed { retry_at: Some(Instant::now() + delay) };
     }

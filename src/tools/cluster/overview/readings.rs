@@ -42,7 +42,16 @@ pub(super) struct Counters {
     pub cpu_seconds: f64,
     pub hits: f64,
     pub misses: f64,
+    /// Error replies other than redirects.
+    pub errors: f64,
+    /// The error replies with each of the [`REFUSAL_CODES`].
+    pub refusals: [f64; REFUSAL_CODES.len()],
+    pub evictions: f64,
 }
+
+/// The error codes that the state of a node causes, and no mistake of a client.
+pub(super) const REFUSAL_CODES: [&str; 7] =
+    ["OOM", "MISCONF", "NOREPLICAS", "NOACK", "MASTERDOWN", "CLUSTERDOWN", "BUSY"];
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SlotReading {
@@ -195,7 +204,14 @@ impl Counters {
     fn read(text: &str, info: &Info, exchange: Exchange) -> Counters {
         let number = |name| info.text(name).parse::<f64>().ok().filter(|it| it.is_finite());
         let number = |name| number(name).unwrap_or(0.0);
+        let errors = |code: &str| {
+            let count = property(info.text(&format!("errorstat_{code}")), "count");
+            count.and_then(|count| count.parse::<u64>().ok()).unwrap_or(0) as f64
+        };
         let mut counters = Counters {
+            errors: number("total_error_replies") - errors("MOVED") - errors("ASK"),
+            refusals: REFUSAL_CODES.map(errors),
+            evictions: number("evicted_keys"),
             bytes_in: number("total_net_input_bytes") - exchange.own_bytes_in as f64,
             bytes_out: number("total_net_output_bytes") - exchange.own_bytes_out as f64,
             cpu_seconds: number("used_cpu_user") + number("used_cpu_sys"),
@@ -223,6 +239,11 @@ impl Counters {
             cpu_seconds: rate(|it| it.cpu_seconds),
             hits: rate(|it| it.hits),
             misses: rate(|it| it.misses),
+            errors: rate(|it| it.errors),
+            refusals: std::array::from_fn(|at| {
+                (self.refusals[at] - before.refusals[at]).max(0.0) / seconds
+            }),
+            evictions: rate(|it| it.evictions),
         }
     }
 }

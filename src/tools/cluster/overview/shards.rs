@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use super::collector::Subject;
 use super::model::{Failover, Level, Mode, Node, Shard};
 use super::query::{Query, Refusal};
-use super::readings::property;
+use super::readings::{REFUSAL_CODES, property};
 use super::{printable, ranges_of, rounded};
+use crate::state::conditions::Obstacle;
 use crate::tools::cluster::check::guarantee;
 use crate::tools::cluster::discovery::ADDRESS_REUSED;
+use crate::tools::cluster::health::{Finding, refusals};
 use crate::tools::cluster::status::Info;
 
 pub(super) const DOWN: &str = "down";
@@ -95,6 +97,8 @@ fn describe(subject: Subject<'_>, primary: Option<Subject<'_>>) -> Node {
         max_memory: number("maxmemory").filter(|limit| *limit > 0),
         clients: number("connected_clients"),
         commands: rates.map(|rates| rates.commands.round() as u64),
+        errors: rates.map(|rates| rates.errors.ceil() as u64),
+        evictions: rates.map(|rates| rates.evictions.ceil() as u64),
         cpu_percent: rates.map(|rates| rounded(rates.cpu_seconds * 100.0)),
         lag_bytes: end.zip(offset).map(|(end, offset)| end.offset().saturating_sub(offset)),
     }
@@ -118,19 +122,59 @@ fn condition(subject: Subject<'_>, primary: Option<Subject<'_>>) -> Condition {
     let primary = primary.map_or("its primary".to_owned(), Subject::name);
     let link_problem = info.link_problem(&primary).filter(|_| info.is_replica());
     let is_syncing = info.is_loading() || info.number("master_sync_in_progress") == 1;
-    let has_failed = |field: &&str| info.text(field) == "err";
-    let failed_save =
-        ["aof_last_write_status", "rdb_last_bgsave_status"].into_iter().find(has_failed);
-    match (link_problem.map(|problem| format!("it {problem}")), failed_save) {
+    let refusal = refusals(subject).into_iter().next();
+    match (link_problem.map(|problem| format!("it {problem}")), refusal) {
         (Some(problem), _) if is_syncing => (Level::Warning, "syncing", Some(problem)),
         (Some(problem), _) => (Level::Error, "link down", Some(problem)),
         _ if info.is_loading() => (Level::Warning, "loading", None),
         _ if info.text("cluster_state") == "fail" => {
             (Level::Error, "not serving", Some("its cluster_state is fail".to_owned()))
         }
-        (_, Some(field)) => (Level::Warning, "save failed", Some(format!("{field} is err"))),
+        (_, Some(finding)) => {
+            let is_unsaved = ["aof_last_write_status", "rdb_last_bgsave_status"]
+                .iter()
+                .any(|field| info.text(field) == "err");
+            let (level, state) = match finding.is_error {
+                true => (Level::Error, "refusing"),
+                false => (Level::Warning, "limited"),
+            };
+            let state = if is_unsaved { "save failed" } else { state };
+            (level, state, Some(format!("it {}", finding.what)))
+        }
         _ => (Level::Ok, "up", None),
     }
+}
+
+/// Why a node refuses or delays commands, errors first. Each `what` follows the node's name.
+pub(super) fn refusals(subject: Subject<'_>) -> Vec<Finding> {
+    let Some(info) = info(subject) else { return Vec::new() };
+    let is_in_cluster = info.number("cluster_enabled") == 1;
+    let is_unused = is_in_cluster && !subject.listed.is_replica && subject.listed.slots.is_empty();
+    // These have states of their own.
+    let is_known = |obstacle| match obstacle {
+        Obstacle::Loading | Obstacle::ClusterDown => true,
+        Obstacle::FewReplicas | Obstacle::ReadsNotGuaranteed => is_unused,
+        _ => false,
+    };
+    let mut found = refusals::examine(info, None, is_known);
+    if !info.is_replica() && !is_unused && refusals::lacks_write_quorum(info) {
+        let what = format!("cannot take writes: {}", info.text("shard_reason"));
+        found.insert(0, Finding::error(what, info.text("shard_remedy")));
+    }
+    if !found.iter().any(|finding| finding.is_error) {
+        found.extend(recent_refusals(subject));
+    }
+    found.iter_mut().for_each(|finding| finding.is_error &= !is_unused);
+    found
+}
+
+/// The refusals that the node has counted since the previous round. They also show an obstacle that
+/// comes and goes between two readings, or that the server does not report.
+pub(super) fn recent_refusals(subject: Subject<'_>) -> Option<Finding> {
+    let rates = REFUSAL_CODES.iter().zip(subject.readings()?.rates?.refusals);
+    let codes: Vec<&str> = rates.filter(|(_, rate)| *rate > 0.0).map(|(code, _)| *code).collect();
+    let what = format!("has just refused commands with {}", codes.join(", "));
+    (!codes.is_empty()).then(|| Finding::warning(what, "if this lasts, see its INFO and its log"))
 }
 
 fn without_connection(subject: Subject<'_>) -> Condition {

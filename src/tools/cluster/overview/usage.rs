@@ -54,6 +54,8 @@ pub(super) fn point(subjects: &[Subject<'_>], time: u64) -> Option<Point> {
         p99_micros: p99(all.iter().map(|(_, readings)| &readings.recent_latencies)),
         memory: memory(&primaries),
         replica_memory: memory(&replicas),
+        errors: rate(&all, |it| it.errors).ceil() as u64,
+        evictions: rate(&all, |it| it.evictions).ceil() as u64,
     })
 }
 

@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::exposition::{Exposition, Kind};
 use crate::base::Millis;
 use crate::commands::server::info::reading::Reading;
+use crate::commands::server::info::refusals;
 use crate::config::kind::Choices;
+use crate::state::conditions::Obstacle;
 use crate::state::metrics::requests::BOUNDS_MICROS;
 use crate::state::{Server, WorkerStats};
 
@@ -26,6 +28,7 @@ pub(super) fn write(out: &mut Exposition, reading: &Reading<'_>, is_replica: boo
         out.gauge("config_repl_backlog_size", help, settings.repl_backlog_size);
         write_databases(out, server);
     }
+    write_refusals(out, reading);
     write_certificates(out, server);
     write_workers(out, server, reading.now);
     write_requests(out, server);
@@ -53,6 +56,15 @@ fn write_identity(out: &mut Exposition, reading: &Reading<'_>, is_replica: bool)
         ("process_id", &pid),
     ];
     out.family("instance_info", Kind::Gauge, "The node's role and version.").sample(&labels, true);
+}
+
+fn write_refusals(out: &mut Exposition, reading: &Reading<'_>) {
+    let current = refusals::current(reading);
+    let help = "1 for each reason why the node refuses or delays commands that it should serve.";
+    let mut family = out.family("refusal", Kind::Gauge, help);
+    for (obstacle, name) in Obstacle::NAMES {
+        family.sample(&[("reason", name)], current.contains(&obstacle));
+    }
 }
 
 fn write_databases(out: &mut Exposition, server: &Server) {

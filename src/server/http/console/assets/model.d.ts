@@ -46,6 +46,8 @@ export interface Point {
   p99_micros: number | null;
   memory: number;
   replica_memory: number;
+  errors: number;
+  evictions: number;
 }
 
 export interface Shard {
@@ -70,6 +72,8 @@ export interface Member {
   max_memory: number | null;
   clients: number | null;
   commands: number | null;
+  errors: number | null;
+  evictions: number | null;
   cpu_percent: number | null;
   lag_bytes: number | null;
 }

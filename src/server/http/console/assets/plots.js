@@ -1,4 +1,4 @@
-// The plots of traffic, latency and memory.
+// The plots of traffic, latency, memory, error replies and evictions.
 
 /** @import { Point } from "./model.js" */
 import { html, svg } from "./dom.js";
@@ -43,6 +43,12 @@ const PLOTS = [
     show: format.bytes,
     base: 1024,
     series: [["primaries", "memory"], ["replicas", "replica_memory"]],
+  },
+  {
+    title: "Errors and evictions per second",
+    show: format.count,
+    base: 1000,
+    series: [["errors", "errors"], ["evictions", "evictions"]],
   },
 ];
 

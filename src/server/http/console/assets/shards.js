@@ -4,7 +4,9 @@
 import { html, table } from "./dom.js";
 import * as format from "./format.js";
 
-const COLUMNS = ["Node", "Role", "State", ">Lag", ">Keys", ">Memory", ">Ops/s", ">CPU", ">Clients"];
+const COLUMNS = [
+  "Node", "Role", "State", ">Lag", ">Keys", ">Memory", ">Ops/s", ">Err/s", ">Evict/s", ">CPU", ">Clients",
+];
 
 /**
  * @param {Shard} shard
@@ -38,6 +40,8 @@ function nodeCells(node) {
       format.bytes(node.memory),
       used !== null && html("progress", { max: 100, value: Math.round(used), "aria-label": limit })),
     number(format.count(node.commands)),
+    number(format.count(node.errors)),
+    number(format.count(node.evictions)),
     number(format.percent(node.cpu_percent)),
     number(format.count(node.clients)),
   ];

@@ -1,0 +1,73 @@
+//! The reasons why this node refuses or delays commands that its role should serve.
+
+use super::reading::Reading;
+use crate::base::Millis;
+use crate::commands::admission::node_state;
+use crate::config::table::MaxmemoryPolicy;
+use crate::keyspace::Work;
+use crate::state::conditions::{Condition, Obstacle};
+
+/// The value of `refusal_reasons`.
+pub(super) fn text(reading: &Reading<'_>) -> String {
+    let current = current(reading);
+    let named = Obstacle::NAMES.iter().filter(|(obstacle, _)| current.contains(obstacle));
+    let names: Vec<&str> = named.map(|(_, name)| *name).collect();
+    if names.is_empty() { "none".to_owned() } else { names.join(",") }
+}
+
+/// The obstacles of the admission table, of the pauses, and of the checks outside that table.
+pub(super) fn current(reading: &Reading<'_>) -> Vec<Obstacle> {
+    let Reading { server, settings, .. } = *reading;
+    let mut found = Vec::new();
+    if server.clients.count() >= settings.maxclients as usize {
+        found.push(Obstacle::MaxClients);
+    }
+    if server.identity.is_sentinel {
+        return found;
+    }
+    let mut conditions = server.conditions.load();
+    // Each batch derives this condition for itself.
+    conditions.set(Condition::OUT_OF_MEMORY, is_out_of_memory(reading, conditions));
+    found.extend(node_state::obstacles(conditions));
+    let has = |condition| conditions.contains(condition);
+    let can_confirm = settings.min_replicas_to_ack > 0 && server.durability.can_confirm_reads();
+    let others = [
+        (Obstacle::ClusterDown, has(Condition::CLUSTER_DOWN)),
+        (
+            Obstacle::ReadsNotGuaranteed,
+            settings.linearizable_reads && !has(Condition::REPLICA) && !can_confirm,
+        ),
+        (Obstacle::Busy, is_busy(reading)),
+        (Obstacle::ClientPause, has(Condition::PAUSE_WRITES)),
+        (Obstacle::Failover, has(Condition::MANUAL_FAILOVER)),
+        (Obstacle::Shutdown, has(Condition::SHUTTING_DOWN)),
+        (Obstacle::LeaseExpired, has(Condition::LEASE_EXPIRED) && !has(Condition::CLUSTER_DOWN)),
+    ];
+    found.extend(others.into_iter().filter_map(|(obstacle, applies)| applies.then_some(obstacle)));
+    found
+}
+
+/// Whether the next write would find `maxmemory` exceeded, and no key to evict.
+fn is_out_of_memory(reading: &Reading<'_>, conditions: Condition) -> bool {
+    let (settings, keyspace) = (reading.settings, &reading.server.keyspace);
+    let is_exempt = conditions.intersects(Condition::READ_ONLY.union(Condition::LOADING))
+        || (conditions.contains(Condition::REPLICA) && settings.replica_ignore_maxmemory);
+    if is_exempt || settings.maxmemory == 0 || keyspace.accounting().used() <= settings.maxmemory {
+        return false;
+    }
+    let policy = settings.maxmemory_policy;
+    let has_victim = |db| {
+        let (keys, expiring) = keyspace.visible_counts(db);
+        0 < if policy.is_volatile() { expiring } else { keys }
+    };
+    policy == MaxmemoryPolicy::NoEviction
+        || !keyspace.database_numbers().filter(|&db| keyspace.is_allocated(db)).any(has_victim)
+}
+
+/// Whether a script has reserved slots for longer than `busy-reply-threshold`.
+fn is_busy(reading: &Reading<'_>) -> bool {
+    let threshold = reading.settings.busy_reply_threshold;
+    let oldest = reading.server.keyspace.keyspace_lock().reservations().first();
+    threshold > Millis::ZERO
+        && oldest.is_some_and(|it| it.work != Work::Transfer && it.since + threshold <= reading.now)
+}

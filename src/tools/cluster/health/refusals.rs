@@ -1,0 +1,167 @@
+//! Findings about a node that refuses or delays commands that its role should serve.
+//!
+//! A redpoll node lists its obstacles in INFO. For other servers they are inferred.
+
+use super::Finding;
+use crate::state::conditions::Obstacle;
+use crate::tools::cluster::status::{Info, Status};
+
+/// The share of `maxmemory` from which a node that cannot evict gets a warning.
+const NEARLY_FULL_PERCENT: u64 = 90;
+
+/// The findings of one node. Each `what` is text that follows the node's name. `is_known` selects
+/// the obstacles that the caller reports in another way.
+pub(in crate::tools::cluster) fn examine(
+    info: &Info,
+    status: Option<&Status>,
+    is_known: impl Fn(Obstacle) -> bool,
+) -> Vec<Finding> {
+    let reported = info.text("refusal_reasons");
+    let applies = |(obstacle, name): &(Obstacle, &str)| match reported {
+        "" => is_inferred(*obstacle, info, status),
+        list => list.split(',').any(|it| it == *name),
+    };
+    let obstacles: Vec<Obstacle> =
+        Obstacle::NAMES.into_iter().filter(applies).map(|(obstacle, _)| obstacle).collect();
+    let mut found: Vec<Finding> =
+        obstacles.iter().filter(|it| !is_known(**it)).map(|it| describe(*it)).collect();
+    let is_new = |name: &&str| {
+        !matches!(*name, "" | "none") && Obstacle::NAMES.iter().all(|(_, known)| known != name)
+    };
+    found.extend(reported.split(',').filter(is_new).map(|name| {
+        Finding::warning(format!("refuses or delays commands ({name})"), "see its log")
+    }));
+    let percent = memory_percent(info).filter(|percent| *percent >= NEARLY_FULL_PERCENT);
+    if let Some(percent) = percent.filter(|_| !obstacles.contains(&Obstacle::OutOfMemory)) {
+        let what = format!("uses {percent}% of maxmemory and cannot evict: writes may get OOM");
+        found.push(Finding::warning(what, MEMORY_REMEDY));
+    }
+    let fields = [
+        ("aof_last_write_status", Obstacle::AofFailed),
+        ("rdb_last_bgsave_status", Obstacle::SaveFailed),
+    ];
+    for (field, obstacle) in fields {
+        if info.text(field) == "err" && !obstacles.contains(&obstacle) {
+            found
+                .push(Finding::warning(format!("cannot save its data ({field}:err)"), DISK_REMEDY));
+        }
+    }
+    found.sort_by_key(|finding| !finding.is_error);
+    found
+}
+
+/// Whether a primary with `min-replicas-to-ack` reports that its writes cannot be acknowledged.
+pub(in crate::tools::cluster) fn lacks_write_quorum(info: &Info) -> bool {
+    let problem = info.text("shard_problem");
+    matches!(problem, "no-write-quorum" | "too-few-replicas" | "members-lost" | "replacing")
+}
+
+const MEMORY_REMEDY: &str =
+    "raise maxmemory, delete keys, add a shard, or choose a maxmemory-policy that evicts them";
+const DISK_REMEDY: &str = "check its disk and its log";
+
+/// An obstacle that only delays commands, or that the tool's own connection may cause, is a
+/// warning.
+fn describe(obstacle: Obstacle) -> Finding {
+    let error = |what: &str, remedy: &str| Finding::error(what.to_owned(), remedy);
+    let warning = |what: &str, remedy: &str| Finding::warning(what.to_owned(), remedy);
+    match obstacle {
+        Obstacle::OutOfMemory => error(
+            "refuses writes (OOM): it has reached maxmemory, and cannot evict a key",
+            MEMORY_REMEDY,
+        ),
+        Obstacle::SaveFailed => {
+            error("refuses writes and PING (MISCONF): it cannot save a snapshot", DISK_REMEDY)
+        }
+        Obstacle::AofFailed => error(
+            "refuses writes and PING (MISCONF): its AOF cannot be written, or is too far behind",
+            DISK_REMEDY,
+        ),
+        Obstacle::FewReplicas => error(
+            "refuses writes (NOREPLICAS): too few replicas are in sync for min-replicas-to-write",
+            "start or add replicas, or lower the setting",
+        ),
+        Obstacle::Stale => error(
+            "refuses reads (MASTERDOWN): its link is down, and it has replica-serve-stale-data no",
+            "restore the link to its primary",
+        ),
+        Obstacle::Leaderless => error(
+            "serves no keys (LOADING): it waits for the votes of its shard",
+            "start the missing members; see shard_remedy in INFO",
+        ),
+        Obstacle::Loading => error("is loading its dataset", "wait until it has finished"),
+        Obstacle::ClusterDown => error(
+            "serves no keys (CLUSTERDOWN): its cluster_state is fail",
+            "if this lasts, its log gives the reason",
+        ),
+        Obstacle::ReadsNotGuaranteed => error(
+            "refuses reads (TRYAGAIN): linearizable-reads needs the guarantee of \
+             min-replicas-to-ack",
+            "see shard_remedy in INFO, or run CONFIG SET linearizable-reads no",
+        ),
+        Obstacle::Busy => error(
+            "refuses commands (BUSY): a script has run for longer than busy-reply-threshold",
+            "wait for the script, or send SCRIPT KILL or FUNCTION KILL",
+        ),
+        Obstacle::MaxClients => warning(
+            "refuses further connections: it has reached maxclients",
+            "raise maxclients, or close idle connections",
+        ),
+        Obstacle::ClientPause => warning(
+            "delays commands: CLIENT PAUSE is in force",
+            "wait until it ends, or send CLIENT UNPAUSE",
+        ),
+        Obstacle::Failover => {
+            warning("delays writes: a manual failover is running", "if this lasts, see its log")
+        }
+        Obstacle::Shutdown => warning(
+            "delays writes: it is shutting down",
+            "wait until it has ended, or send SHUTDOWN ABORT",
+        ),
+        Obstacle::LeaseExpired => warning(
+            "delays writes: it has no contact with a majority of the primaries",
+            "check the other primaries and the network",
+        ),
+    }
+}
+
+/// Whether the INFO of a server without `refusal_reasons` shows an obstacle.
+fn is_inferred(obstacle: Obstacle, info: &Info, status: Option<&Status>) -> bool {
+    let setting = |name| status.and_then(|status| status.setting(name));
+    match obstacle {
+        Obstacle::OutOfMemory => memory_percent(info).is_some_and(|percent| percent >= 100),
+        Obstacle::SaveFailed => {
+            info.text("rdb_last_bgsave_status") == "err"
+                && setting("stop-writes-on-bgsave-error") == Some("yes")
+                && setting("save") != Some("")
+        }
+        Obstacle::AofFailed => info.text("aof_last_write_status") == "err",
+        Obstacle::FewReplicas => !info.is_replica() && info.text("min_slaves_good_slaves") == "0",
+        Obstacle::MaxClients => {
+            (1..=info.number("connected_clients")).contains(&info.number("maxclients"))
+        }
+        Obstacle::ClientPause => info.text("paused_reason") == "client_pause",
+        Obstacle::Failover => info.text("paused_reason") == "failover_in_progress",
+        Obstacle::Shutdown => info.text("paused_reason") == "shutdown_in_progress",
+        // The rules about links and shards read these from other fields.
+        Obstacle::Stale
+        | Obstacle::Leaderless
+        | Obstacle::Loading
+        | Obstacle::ClusterDown
+        | Obstacle::ReadsNotGuaranteed => false,
+        // Such a server refuses INFO while it is busy, and has no lease.
+        Obstacle::Busy | Obstacle::LeaseExpired => false,
+    }
+}
+
+/// The used share of `maxmemory`, on a primary that has no key to evict.
+fn memory_percent(info: &Info) -> Option<u64> {
+    let evicts = match info.text("maxmemory_policy") {
+        "noeviction" => false,
+        policy if policy.starts_with("volatile") => info.volatile_keys() > 0,
+        _ => info.keys() > 0,
+    };
+    let used = info.number("used_memory").saturating_sub(info.number("mem_not_counted_for_evict"));
+    let percent = used.saturating_mul(100).checked_div(info.number("maxmemory"));
+    percent.filter(|_| !evicts && !info.is_replica())
+}
