@@ -67,7 +67,8 @@ fn systemd_is_told_that_the_node_serves_after_an_aborted_shutdown() {
         }
     };
     let wrapper = ["env", &format!("NOTIFY_SOCKET={}", path.display())];
-    let directives = "--supervised systemd --shutdown-timeout 3600 --repl-timeout 3600 --repl-diskless-sync-delay 0";
+    let directives = "--supervised systemd --shutdown-timeout 3600 --repl-timeout 3600 \
+                      --repl-diskless-sync-delay 0";
     let server = TestServer::start_under(&wrapper, &directives.split(' ').collect::<Vec<_>>());
     wait_for("READY=1");
     let mut replica = TestServer::start(&["--replicaof", "127.0.0.1", &server.port().to_string()]);
