@@ -158,7 +158,8 @@ impl Probe {
         use ErrorKind::{BrokenPipe, ConnectionReset, InvalidData, UnexpectedEof};
         let kinds = [BrokenPipe, ConnectionReset, InvalidData, UnexpectedEof];
         let is_tls_refusal = matches!(self.state, State::Dialing { is_tls: true, .. })
-            && matches!(error, ToolError::Unreachable { cause, .. } if kinds.contains(&cause.kind()));
+            && matches!(error, ToolError::Unreachable { cause, .. }
+                if kinds.contains(&cause.kind()));
         let (is_refusal, delay) = match error {
             _ if is_tls_refusal => (false, HANDSHAKE_RETRY),
             ToolError::Refused { command, .. } if command == "AUTH" => (true, LOGIN_RETRY),
