@@ -184,7 +184,8 @@ fn port_accepts_plain_text_while_the_node_does() {
     let both = format!("port {}", free_port());
     for (settings, status) in [
         (&*both, 200),
-        ("tls-http yes", 403),
+        ("http-metrics-auth no", 403),
+        ("http-metrics-auth yes tls-http yes", 403),
         ("port 0 tls-http optional", 200),
         ("tls-http auto", 403),
     ] {

@@ -36,8 +36,8 @@ macro_rules! http {
 
             /// Use TLS on the HTTP port, with the certificates and the `tls-auth-clients` of
             /// `tls-port`. `optional` also accepts plain text. `auto` follows the client ports: it
-            /// is `no` without `tls-port`, `yes` with `port 0`, and `optional` with both ports. The
-            /// probes always answer without TLS too.
+            /// is `no` without `tls-port`, `yes` with `port 0` or `http-metrics-auth no`, and
+            /// otherwise `optional`. The probes always answer without TLS too.
             tls_http: HttpTls = HttpTls::Auto, Choice, AtRuntime + OURS;
         } }
     };
@@ -63,6 +63,8 @@ impl Settings {
         match (self.tls_http, self.port, self.tls_port) {
             (HttpTls::Auto, _, 0) => HttpTls::No,
             (HttpTls::Auto, 0, _) => HttpTls::Yes,
+            // Client certificates may be all that protects the metrics.
+            (HttpTls::Auto, ..) if !self.http_metrics_auth => HttpTls::Yes,
             (HttpTls::Auto, ..) => HttpTls::Optional,
             (chosen, ..) => chosen,
         }

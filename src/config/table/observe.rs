@@ -76,8 +76,8 @@ macro_rules! observe {
             busy_reply_threshold also "lua-time-limit": Millis
                 = Millis(5_000), Int(0..=i64::MAX), AtRuntime;
 
-            /// How long a script that has not written may run. After that it fails with an error,
-            /// as if it had been killed.
+            /// How long a script may run before it fails with an error. It does not apply to one
+            /// that has written or published, or is in a transaction with other commands.
             ///
             /// Unit: milliseconds. Zero means no limit.
             script_time_max: Millis = Millis::ZERO, Int(0..=i64::MAX), AtRuntime + OURS;

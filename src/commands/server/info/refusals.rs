@@ -1,10 +1,8 @@
 //! The reasons why this node refuses or delays commands that its role should serve.
 
 use super::reading::Reading;
-use crate::base::Millis;
 use crate::commands::admission::node_state;
 use crate::config::table::MaxmemoryPolicy;
-use crate::keyspace::Work;
 use crate::state::conditions::{Condition, Obstacle};
 
 /// The value of `refusal_reasons`.
@@ -37,7 +35,7 @@ pub(super) fn current(reading: &Reading<'_>) -> Vec<Obstacle> {
             Obstacle::ReadsNotGuaranteed,
             settings.linearizable_reads && !has(Condition::REPLICA) && !can_confirm,
         ),
-        (Obstacle::Busy, is_busy(reading)),
+        (Obstacle::Busy, server.scripts.is_any_busy(settings.busy_reply_threshold)),
         (Obstacle::ClientPause, has(Condition::PAUSE_WRITES)),
         (Obstacle::Failover, has(Condition::MANUAL_FAILOVER)),
         (Obstacle::Shutdown, has(Condition::SHUTTING_DOWN)),
@@ -62,12 +60,4 @@ fn is_out_of_memory(reading: &Reading<'_>, conditions: Condition) -> bool {
     };
     policy == MaxmemoryPolicy::NoEviction
         || !keyspace.database_numbers().filter(|&db| keyspace.is_allocated(db)).any(has_victim)
-}
-
-/// Whether a script has reserved slots for longer than `busy-reply-threshold`.
-fn is_busy(reading: &Reading<'_>) -> bool {
-    let threshold = reading.settings.busy_reply_threshold;
-    let oldest = reading.server.keyspace.keyspace_lock().reservations().first();
-    threshold > Millis::ZERO
-        && oldest.is_some_and(|it| it.work != Work::Transfer && it.since + threshold <= reading.now)
 }
