@@ -27,7 +27,7 @@ impl Users {
     }
 
     /// Parses an ACL file. If it does not declare the default user, that user is reset and requires
-    /// `password`, if given. All other users get new IDs, even if their names existed before.
+    /// `password`, if given. A user whose name existed before keeps its ID, and so its connections.
     ///
     /// # Errors
     /// All errors in the text, on one line.
@@ -64,7 +64,10 @@ impl Users {
                 errors += &format!("WARNING: Duplicate user '{name}' found on line {line}. ");
             } else {
                 match users.declared(name, rules, new) {
-                    Ok(user) => users.put(user),
+                    Ok(mut user) => {
+                        user.id = self.get(name).map_or(user.id, |old| old.id);
+                        users.put(user);
+                    }
                     Err(what) => errors += &format!("{place}: {what}"),
                 }
             }

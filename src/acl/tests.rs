@@ -170,7 +170,7 @@ fn acl_files_load_atomically() {
     assert_eq!(String::from_utf8_lossy(&read.to_text(&catalog)), expected);
     let again = read.from_text(expected.as_bytes(), "u.acl", None, new).expect("users");
     let id = |users: &Users, name: &[u8]| users.get(name).map(|user| user.id);
-    assert_ne!(id(&read, b"a"), id(&again, b"a"), "their connections are to end");
+    assert_eq!(id(&read, b"a"), id(&again, b"a"), "their connections stay");
     assert_eq!(id(&read, b"default"), id(&again, b"default"));
     let text = b"user q on\nuser q off\nuser r foo\nuser\nbogus\nuser s +nosuch ~a\nuser t (+get\n\
         user u (foo)\n";

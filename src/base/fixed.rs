@@ -1,6 +1,6 @@
 //! Exact rounding of a double to a fixed number of decimals, in 128-bit integer arithmetic.
 //!
-//! The standard library falls back to big integers for the 17 digits of a score or a coordinate,
+//! The standard library falls back to big integers for the 17 digits of a stored score,
 //! which takes ten times as long.
 
 /// The most decimals: 10^20 times a 53-bit mantissa is below 2^120.

@@ -89,7 +89,32 @@ impl Deref for DoubleText {
     }
 }
 
-/// Prints a double as C's `%.17g` does: a score, a distance, a timestamp.
+/// Prints a double for a reply, as Redis does since 7.2: with the fewest digits that parse back to
+/// the same value.
+#[must_use]
+pub fn format_shortest(value: f64) -> DoubleText {
+    let integer = value as i64;
+    if (integer as f64).to_bits() == value.to_bits() && integer.unsigned_abs() <= 1 << 62 {
+        return DoubleText::of_int(integer);
+    }
+    if !value.is_finite() {
+        return format_double(value);
+    }
+    let mut scientific = [0; 32];
+    let mut unused = &mut scientific[..];
+    write!(unused, "{value:e}").expect("24 bytes at most");
+    let len = 32 - unused.len();
+    let decimal = Decimal::of(&scientific[..len]);
+    // The power of ten of the last digit.
+    let scale = decimal.exponent + 1 - decimal.len as i64;
+    if (-6..8).contains(&scale) || scale < 0 && decimal.exponent.abs() < 4 {
+        decimal.plain()
+    } else {
+        decimal.with_exponent(1)
+    }
+}
+
+/// Prints a double as C's `%.17g` does, and Redis 7.0: for files, digests and scripts' arguments.
 #[must_use]
 pub fn format_double(value: f64) -> DoubleText {
     if value.is_nan() {
@@ -124,7 +149,12 @@ fn format_by_exponent(value: f64, digits: usize) -> DoubleText {
     let mut unused = &mut scientific[..];
     write!(unused, "{value:.*e}", digits - 1).expect("24 bytes at most");
     let len = 32 - unused.len();
-    general(&scientific[..len], digits)
+    let decimal = Decimal::of(&scientific[..len]);
+    if (-4..digits as i64).contains(&decimal.exponent) {
+        decimal.plain()
+    } else {
+        decimal.with_exponent(2)
+    }
 }
 
 /// The number of decimals that give `digits` significant digits, if `%g` is sure to print the value
@@ -156,72 +186,67 @@ pub fn format_fixed(value: f64, decimals: usize) -> Option<DoubleText> {
     Some(text)
 }
 
-/// Prints a double with up to 17 decimals and never an exponent (a coordinate), and passes the text
-/// to `show`.
-pub fn with_plain_double<R>(value: f64, show: impl FnOnce(&[u8]) -> R) -> R {
-    match format_fixed(value, DOUBLE_DIGITS).map(DoubleText::trimmed) {
-        Some(text) if *text == *b"-0" => show(b"0"),
-        Some(text) => show(&text),
-        None => show(format_plain_double(value).as_bytes()),
-    }
+/// A finite number as its significant digits and the power of ten of the first one.
+struct Decimal {
+    sign: &'static [u8],
+    digits: [u8; DOUBLE_DIGITS],
+    /// The number of digits without trailing zeros, at least 1.
+    len: usize,
+    exponent: i64,
 }
 
-/// The general case of [`with_plain_double`].
-fn format_plain_double(value: f64) -> String {
-    let mut text = format!("{value:.17}");
-    if value.is_finite() {
-        let len = text.trim_end_matches('0').trim_end_matches('.').len();
-        text.truncate(len);
-    }
-    if text == "-0" { "0".to_owned() } else { text }
-}
-
-/// Turns `d.ddd…e±x` into what `%g` makes of it: plain when the exponent is small, no trailing
-/// zeros.
-fn general(scientific: &[u8], precision: usize) -> DoubleText {
-    let (sign, rest) = match scientific {
-        [b'-', rest @ ..] => (&b"-"[..], rest),
-        _ => (&b""[..], scientific),
-    };
-    let e = rest.iter().position(|&byte| byte == b'e').expect("scientific notation has an e");
-    let exponent = parse_i64(&rest[e + 1..]).expect("an integer follows the e");
-    let mut digits = [b'0'; DOUBLE_DIGITS];
-    digits[0] = rest[0];
-    if e > 1 {
-        digits[1..e - 1].copy_from_slice(&rest[2..e]);
-    }
-    let kept = digits.iter().rposition(|&digit| digit != b'0').map_or(1, |last| last + 1);
-    let digits = &digits[..kept];
-
-    let mut text = DoubleText::of(sign);
-    match exponent {
-        0.. if (exponent as usize) < precision => {
-            let whole = exponent as usize + 1;
-            text.push(&digits[..whole.min(kept)]);
-            text.push(&[b'0'; DOUBLE_DIGITS][..whole.saturating_sub(kept)]);
-            if whole < kept {
-                text.push(b".");
-                text.push(&digits[whole..]);
-            }
+impl Decimal {
+    /// Parses the standard library's `d.ddd…e-x`.
+    fn of(scientific: &[u8]) -> Decimal {
+        let (sign, rest) = match scientific {
+            [b'-', rest @ ..] => (&b"-"[..], rest),
+            _ => (&b""[..], scientific),
+        };
+        let e = rest.iter().position(|&byte| byte == b'e').expect("scientific notation has an e");
+        let exponent = parse_i64(&rest[e + 1..]).expect("an integer follows the e");
+        let mut digits = [b'0'; DOUBLE_DIGITS];
+        digits[0] = rest[0];
+        if e > 1 {
+            digits[1..e - 1].copy_from_slice(&rest[2..e]);
         }
-        -4..0 => {
+        let len = digits.iter().rposition(|&digit| digit != b'0').map_or(1, |last| last + 1);
+        Decimal { sign, digits, len, exponent }
+    }
+
+    /// The text without an exponent. It must need at most 17 zeros.
+    fn plain(&self) -> DoubleText {
+        const ZEROS: [u8; DOUBLE_DIGITS] = [b'0'; DOUBLE_DIGITS];
+        let (mut text, digits) = (DoubleText::of(self.sign), &self.digits[..self.len]);
+        if self.exponent < 0 {
             text.push(b"0.");
-            text.push(&b"000"[..(-exponent - 1) as usize]);
+            text.push(&ZEROS[..(-self.exponent - 1) as usize]);
             text.push(digits);
+            return text;
         }
-        _ => {
-            text.push(&digits[..1]);
-            if kept > 1 {
-                text.push(b".");
-                text.push(&digits[1..]);
-            }
-            text.push(if exponent < 0 { b"e-" } else { b"e+" });
-            let magnitude = exponent.unsigned_abs();
-            text.push(if magnitude < 10 { b"0" } else { b"" });
-            text.push(itoa::Buffer::new().format(magnitude).as_bytes());
+        let whole = self.exponent as usize + 1;
+        text.push(&digits[..whole.min(self.len)]);
+        text.push(&ZEROS[..whole.saturating_sub(self.len)]);
+        if whole < self.len {
+            text.push(b".");
+            text.push(&digits[whole..]);
         }
+        text
     }
-    text
+
+    /// The text with an exponent of at least `width` digits, which is 1 or 2.
+    fn with_exponent(&self, width: usize) -> DoubleText {
+        let mut text = DoubleText::of(self.sign);
+        text.push(&self.digits[..1]);
+        if self.len > 1 {
+            text.push(b".");
+            text.push(&self.digits[1..self.len]);
+        }
+        text.push(if self.exponent < 0 { b"e-" } else { b"e+" });
+        let magnitude = self.exponent.unsigned_abs();
+        text.push(if magnitude < 10 && width > 1 { b"0" } else { b"" });
+        text.push(itoa::Buffer::new().format(magnitude).as_bytes());
+        text
+    }
 }
 
 #[cfg(test)]
@@ -251,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn doubles_are_printed_as_a_redis_server_prints_scores() {
+    fn doubles_are_printed_as_c_prints_them() {
         let cases = [
             (0.0, "0"),
             (-0.0, "-0"),
@@ -295,21 +320,13 @@ mod tests {
     }
 
     #[test]
-    fn coordinates_are_printed_as_a_redis_server_prints_them() {
-        let cases = [
-            (0.0, "0"),
-            (-0.0, "0"),
-            (-1e-20, "0"),
-            (100.0, "100"),
-            (13.361_389_338_970_184, "13.36138933897018433"),
-            (37.499_999_361_950_834, "37.4999993619508345"),
-            (0.000_002_682_209_014_892_578, "0.00000268220901489"),
-            (-0.5, "-0.5"),
-            (1e20, "100000000000000000000"),
-            (f64::INFINITY, "inf"),
-        ];
-        for (value, text) in cases {
-            assert_eq!(with_plain_double(value, <[u8]>::to_vec), text.as_bytes());
+    fn replies_have_the_shortest_form_of_a_double() {
+        for text in "0 -0 0.1 -2.25 1e-7 0.000001 1.234e-5 0.0012345678 1234567.125 5e-324 1e+19 \
+            4611686018427387904 4611686018427389000 123456789012345670000000 1.23456789e+28 \
+            1.23456789012e+4 13.361389338970184 1.7976931348623157e+308 inf -inf nan"
+            .split(' ')
+        {
+            assert_eq!(&*format_shortest(text.parse().expect("a number")), text.as_bytes());
         }
     }
 
@@ -334,17 +351,16 @@ mod tests {
             let expected = format!("{value:.n$}").into_bytes();
             prop_assert_eq!(fixed, Some(expected).filter(|_| value.abs() <= f64::from(u32::MAX)));
             prop_assert_eq!(&*format_significant(value, n), &*format_by_exponent(value, n));
-            let plain = with_plain_double(value, <[u8]>::to_vec);
-            prop_assert_eq!(plain, format_plain_double(value).into_bytes());
         }
     }
 
     proptest! {
         #[test]
         fn every_double_round_trips(value in any::<f64>()) {
-            let text = format_double(value);
-            let text = std::str::from_utf8(&text).expect("ASCII");
-            prop_assert_eq!(text.parse::<f64>().expect("a number"), value);
+            for text in [format_double(value), format_shortest(value)] {
+                let text = std::str::from_utf8(&text).expect("ASCII");
+                prop_assert_eq!(text.parse::<f64>().expect("a number"), value);
+            }
         }
 
         #[test]

@@ -106,6 +106,18 @@ impl<'a> Args<'a> {
         i32::try_from(self.int()?).map_err(|_| OUT_OF_RANGE)
     }
 
+    /// The next argument as an integer whose sign selects a direction.
+    ///
+    /// # Errors
+    /// If it is not an integer, or cannot be negated.
+    pub fn negatable_int(&mut self) -> CmdResult<i64> {
+        const OUT_OF_RANGE: CmdError = CmdError::text(
+            "ERR value is out of range, value must between -9223372036854775807 and \
+             9223372036854775807",
+        );
+        Some(self.int()?).filter(|&value| value != i64::MIN).ok_or(OUT_OF_RANGE)
+    }
+
     /// The next argument as an option token, if there is one.
     #[inline]
     pub fn token(&mut self) -> Option<Token<'a>> {

@@ -30,11 +30,9 @@ pub struct Blocking<'a> {
     /// The request to run on wake-up instead of the original one, if the original's meaning depends
     /// on when it was received (`$`).
     pub request: Option<OwnedRequest>,
-    /// The consumer group whose members share new stream entries.
+    /// The consumer group whose members share new stream entries. Its readers also run again when
+    /// one of the keys is deleted or changes its type.
     pub group: Option<&'a [u8]>,
-    /// The error to send when one of the keys is deleted or changes its type. Only clients blocked
-    /// on a consumer group are notified of all such changes.
-    pub if_gone: Option<CmdError>,
     /// When to run the command again even if no key has changed (XREADGROUP CLAIM).
     pub retry_at: Option<Millis>,
 }
@@ -55,7 +53,6 @@ impl<'a> Blocking<'a> {
             timeout_reply: otherwise,
             request: None,
             group: None,
-            if_gone: None,
             retry_at: None,
         }
     }
@@ -70,7 +67,6 @@ pub struct BlockRequest {
     pub timeout_reply: Reply,
     pub request: Option<OwnedRequest>,
     pub group: Option<Box<[u8]>>,
-    pub if_gone: Option<CmdError>,
     pub retry_at: Option<Millis>,
 }
 
@@ -120,16 +116,8 @@ impl Ctx<'_> {
         let mut seen = BTreeSet::new();
         let new = what.keys.iter().filter(|key| seen.insert(key.bytes));
         let names = new.map(|key| self.name_of(key)).collect();
-        let Blocking {
-            kind,
-            deadline,
-            timeout_reply: otherwise,
-            request,
-            group,
-            if_gone,
-            retry_at,
-            ..
-        } = what;
+        let Blocking { kind, deadline, timeout_reply: otherwise, request, group, retry_at, .. } =
+            what;
         let group = group.map(Box::from);
         self.effects.block_request = Some(BlockRequest {
             kind,
@@ -138,16 +126,9 @@ impl Ctx<'_> {
             timeout_reply: otherwise,
             request,
             group,
-            if_gone,
             retry_at,
         });
         Ok(Reply::Deferred)
-    }
-
-    /// Whether a woken command must ignore this key because another key woke it.
-    #[must_use]
-    pub fn skips(&self, key: &Key<'_>) -> bool {
-        self.woken_by.as_ref().is_some_and(|name| *name.key != *key.bytes)
     }
 }
 
@@ -159,15 +140,16 @@ impl Args<'_> {
     /// If the timeout is not a number, is negative or is too large.
     pub fn deadline(&mut self, now: Millis) -> CmdResult<Option<Millis>> {
         const NO_NUMBER: CmdError = CmdError::text("ERR timeout is not a float or out of range");
-        // Redis also reports a timeout that overflows as negative.
+        const OUT_OF_RANGE: CmdError = CmdError::text("ERR timeout is out of range");
         const NEGATIVE: CmdError = CmdError::text("ERR timeout is negative");
         let text = self.bytes()?;
         let Some(seconds) = parse_double(text) else {
-            return Err(if LongDouble::parse(text).is_some() { NEGATIVE } else { NO_NUMBER });
+            let overflow = if text.starts_with(b"-") { NEGATIVE } else { OUT_OF_RANGE };
+            return Err(if LongDouble::parse(text).is_some() { overflow } else { NO_NUMBER });
         };
         let millis = (seconds * 1000.0).ceil();
         if !(0.0..i64::MAX as f64).contains(&millis) {
-            return Err(NEGATIVE);
+            return Err(if millis > 0.0 { OUT_OF_RANGE } else { NEGATIVE });
         }
         Ok((millis > 0.0).then(|| Millis(now.0.saturating_add(millis as u64))))
     }

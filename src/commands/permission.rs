@@ -146,7 +146,7 @@ pub fn check(
         Some(user) if client.flags.contains(ClientFlags::LIMITED) => {
             AccessRequest::of(command, request, client)
                 .check(user)
-                .map_err(|denied| refusal(command, denied))
+                .map_err(|denied| refusal(command, user, denied))
         }
         _ => Ok(()),
     }
@@ -173,9 +173,14 @@ fn allows_one_of(names: &[&str], user: &User) -> bool {
     })
 }
 
-fn refusal(command: &'static Registered, denied: Denied) -> CmdError {
+#[cold]
+fn refusal(command: &'static Registered, user: &User, denied: Denied) -> CmdError {
     match denied {
-        Denied::Command => CmdError::NoPermCommand { command: command.spec.name },
+        Denied::Command => {
+            let (user, name) = (String::from_utf8_lossy(&user.name), command.spec.name);
+            let text = format!("NOPERM User {user} has no permissions to run the '{name}' command");
+            CmdError::NoPermCommand(text.into())
+        }
         Denied::Key(_) => CmdError::NoPermKey,
         Denied::Channel(_) => CmdError::NoPermChannel,
         Denied::Database(_) => CmdError::NoPermDatabase,

@@ -182,11 +182,7 @@ fn attempt(cx: &mut Ctx<'_>, waiter: &Arc<Waiter>, name: &Name) -> Attempt {
     let mut slot = waiter.call.lock();
     let Some(call) = slot.take() else { return Attempt::Over };
     let ready = cx.db.key_in(name.db, &name.key);
-    if cx.db.kind(&ready) != Some(call.kind) {
-        if let Some(error) = &call.if_gone {
-            answer_error(cx, waiter, call.proto, error);
-            return Attempt::Over;
-        }
+    if cx.db.kind(&ready) != Some(call.kind) && !call.needs_key {
         *slot = Some(call);
         return Attempt::Nothing;
     }

@@ -44,11 +44,12 @@ pub enum CmdError {
     NoAuth,
     #[error("WRONGPASS invalid username-password pair or user is disabled.")]
     WrongPass,
-    #[error("NOPERM this user has no permissions to run the '{command}' command")]
-    NoPermCommand { command: &'static str },
-    #[error("NOPERM this user has no permissions to access one of the keys used as arguments")]
+    /// The whole text, which names the user and the command.
+    #[error("{0}")]
+    NoPermCommand(Box<str>),
+    #[error("NOPERM No permissions to access a key")]
     NoPermKey,
-    #[error("NOPERM this user has no permissions to access one of the channels used as arguments")]
+    #[error("NOPERM No permissions to access a channel")]
     NoPermChannel,
     #[error("NOPERM No permissions to access database")]
     NoPermDatabase,
@@ -86,7 +87,7 @@ impl CmdError {
     pub fn is_noperm(&self) -> bool {
         matches!(
             self,
-            CmdError::NoPermCommand { .. }
+            CmdError::NoPermCommand(_)
                 | CmdError::NoPermKey
                 | CmdError::NoPermChannel
                 | CmdError::NoPermDatabase

@@ -140,9 +140,21 @@ impl AclEntry {
     }
 }
 
+/// An entry of the ACL log, with the fields that identify it while its count grows.
+#[derive(Clone, Debug)]
+pub struct LoggedDenial {
+    pub id: u64,
+    /// The time of the first denial.
+    pub created: Millis,
+    pub entry: AclEntry,
+}
+
 /// The latest denials, newest first, bounded by `acllog-max-len`.
 #[derive(Debug, Default)]
-pub struct AclLog(Mutex<VecDeque<AclEntry>>);
+pub struct AclLog {
+    entries: Mutex<VecDeque<LoggedDenial>>,
+    next_id: AtomicU64,
+}
 
 impl AclLog {
     /// The number of recent entries that are searched for a similar denial.
@@ -150,23 +162,27 @@ impl AclLog {
 
     /// Adds a denial and drops the oldest entries beyond `max_len`.
     pub fn add(&self, mut entry: AclEntry, max_len: usize) {
-        let mut entries = self.0.lock();
-        let known = entries.iter().take(AclLog::LOOKED_AT).position(|known| known.is_like(&entry));
-        if let Some(known) = known.and_then(|index| entries.remove(index)) {
-            entry.count += known.count;
-        }
-        entries.push_front(entry);
+        let mut entries = self.entries.lock();
+        let known = entries.iter().take(AclLog::LOOKED_AT).position(|it| it.entry.is_like(&entry));
+        let (id, created) = match known.and_then(|index| entries.remove(index)) {
+            Some(known) => {
+                entry.count += known.entry.count;
+                (known.id, known.created)
+            }
+            None => (self.next_id.fetch_add(1, Ordering::Relaxed), entry.at),
+        };
+        entries.push_front(LoggedDenial { id, created, entry });
         entries.truncate(max_len);
     }
 
     /// The newest `count` entries, newest first.
     #[must_use]
-    pub fn newest(&self, count: usize) -> Vec<AclEntry> {
-        self.0.lock().iter().take(count).cloned().collect()
+    pub fn newest(&self, count: usize) -> Vec<LoggedDenial> {
+        self.entries.lock().iter().take(count).cloned().collect()
     }
 
     pub fn reset(&self) {
-        self.0.lock().clear();
+        self.entries.lock().clear();
     }
 }
 
@@ -192,7 +208,7 @@ mod tests {
         let shown = || {
             let entries = log.newest(9);
             let show = |e: &AclEntry| format!("{} {}", String::from_utf8_lossy(&e.object), e.count);
-            entries.iter().map(show).collect::<Vec<_>>().join(", ")
+            entries.iter().map(|it| show(&it.entry)).collect::<Vec<_>>().join(", ")
         };
         refuse("a", 0);
         refuse("b", 1);

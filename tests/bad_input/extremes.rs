@@ -58,7 +58,8 @@ fn restored_stream_with_extreme_counters_serves_every_command() {
 fn stream_whose_last_id_was_lowered_below_a_deleted_entry_is_read_and_reloaded() {
     let server = TestServer::start(&DEBUG);
     let mut client = server.client();
-    exercise(&mut client, "XADD s 1 f v, XADD s 5 f v, XDEL s 5, XSETID s 2 MAXDELETEDID 1");
+    exercise(&mut client, "XADD s 1 f v, XADD s 5 f v, XDEL s 5, XSETID s 5 MAXDELETEDID 1");
+    exercise(&mut client, "XSETID s 2");
     exercise(&mut client, "XADD s 3 f v, XADD s 5 f v");
     assert_eq!(client.run("XRANGE s - 4").items().len(), 2);
     assert_eq!(client.run("XREVRANGE s 4 -").items().len(), 2);

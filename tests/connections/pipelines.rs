@@ -1,6 +1,6 @@
 //! Pipelines in which commands that change the connection's state share a batch with others.
 
-use support::{TestServer, start_oracle};
+use support::{Oracle, TestServer};
 
 /// Each pipeline runs on a new connection, as a user that may not run MULTI if it begins with AUTH.
 const PIPELINES: &[&str] = &[
@@ -32,9 +32,13 @@ fn transactions_in_a_pipeline_behave_as_on_redis() {
     let ours = replies(&TestServer::start(&[]));
     assert_eq!(ours[0][4], support::Value::NullArray.to_string(), "the watched key has changed");
     assert_eq!(ours[9][3], "(integer) 2", "a refused MULTI queues nothing");
-    if let Some(reference) = start_oracle(&[]) {
+    let oracle = Oracle::newest();
+    if let Some(reference) = oracle.start(&[]) {
         for ((ours, theirs), pipeline) in ours.iter().zip(replies(&reference)).zip(PIPELINES) {
-            assert_eq!(*ours, theirs, "{pipeline}");
+            let [ours, theirs] = [ours.clone(), theirs].map(|replies| {
+                replies.into_iter().map(|reply| oracle.comparable(reply)).collect::<Vec<_>>()
+            });
+            assert_eq!(ours, theirs, "{pipeline}");
         }
     }
 }

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use support::Value;
-
 use support::script::{Step, has_unspecified_order};
+use support::{Oracle, Value};
+
+use crate::differential::known::{Known, Part};
 
 /// The part of a command's reply that is unspecified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,8 +41,10 @@ pub fn rule(step: &Step, passed: Duration) -> Rule {
         "SMEMBERS" | "HKEYS" | "HVALS" => Rule::UnorderedTable,
         "HGETALL" => Rule::UnorderedTableOfPairs,
         "SPOP" | "SRANDMEMBER" | "HRANDFIELD" | "ZRANDMEMBER" | "RANDOMKEY" => Rule::Shape,
-        "TTL" | "EXPIRETIME" => seconds,
-        "PTTL" | "PEXPIRETIME" => Rule::Near(2000 + passed.as_millis() as i64),
+        "TTL" | "EXPIRETIME" | "HTTL" | "HEXPIRETIME" => seconds,
+        "PTTL" | "PEXPIRETIME" | "HPTTL" | "HPEXPIRETIME" => {
+            Rule::Near(2000 + passed.as_millis() as i64)
+        }
         // Redis shares small integer objects, and with them their access time.
         "OBJECT" if has("IDLETIME") => Rule::Shape,
         "SORT" | "SORT_RO" if !has_unspecified_order(&step.args) => Rule::Exact,
@@ -84,10 +87,10 @@ pub fn equal(rule: Rule, a: &Value, b: &Value, packed: impl FnOnce() -> bool) ->
     match rule {
         Rule::Exact => false,
         Rule::Near(distance) => match (a, b) {
-            (Value::Int(a), Value::Int(b)) => {
-                *a >= 0 && *b >= 0 && a.abs_diff(*b) <= distance as u64
+            (Value::Array(a), Value::Array(b)) => {
+                a.len() == b.len() && a.iter().zip(b).all(|(a, b)| is_near(a, b, distance))
             }
-            _ => false,
+            _ => is_near(a, b, distance),
         },
         Rule::Shape => same_shape(a, b),
         Rule::Length => match (a, b) {
@@ -100,6 +103,46 @@ pub fn equal(rule: Rule, a: &Value, b: &Value, packed: impl FnOnce() -> bool) ->
         Rule::Unordered => sorted(a, 1) == sorted(b, 1),
         Rule::UnorderedTable => sorted(a, 1) == sorted(b, 1) && !packed(),
         Rule::UnorderedTableOfPairs => sorted(a, 2) == sorted(b, 2) && !packed(),
+    }
+}
+
+fn is_near(a: &Value, b: &Value, distance: i64) -> bool {
+    match (a, b) {
+        (Value::Int(a @ 0..), Value::Int(b @ 0..)) => a.abs_diff(*b) <= distance as u64,
+        _ => a == b,
+    }
+}
+
+/// A step's reply from either server, without the accepted differences in its form.
+pub fn comparable(oracle: Oracle, known: &Known, step: &Step, reply: &Value) -> Value {
+    if reply.is_error() {
+        let is_open = known.covers_part(step, Part::ErrorText);
+        let text = if is_open { String::new() } else { oracle.comparable(reply.to_string()) };
+        return Value::Error(text.into());
+    }
+    let name = step.args[0].to_ascii_uppercase();
+    let has_doubles = [&b"Z"[..], b"BZ", b"GEO"].iter().any(|start| name.starts_with(start));
+    if has_doubles { with_plain_doubles(oracle, reply) } else { reply.clone() }
+}
+
+/// Replaces the texts of doubles by their values where servers may choose different digits. Redis
+/// 7.0 prints 17 digits, and the algorithm of later versions sometimes prints one more than needed.
+fn with_plain_doubles(oracle: Oracle, value: &Value) -> Value {
+    let plain = |text: &[u8]| match String::from_utf8_lossy(text).parse::<f64>() {
+        // Coordinates have 17 decimals in Redis 7.0, and so fewer digits if they are small.
+        Ok(number) if oracle == Oracle::Redis70 && number.abs() < 1.0 => {
+            format!("{number:.12}").into()
+        }
+        Ok(number) if oracle == Oracle::Redis70 || text.len() > 16 => format!("~{number:e}").into(),
+        _ => text.to_vec(),
+    };
+    match value {
+        Value::Bulk(text) => Value::Bulk(plain(text)),
+        Value::Double(text) => Value::Double(plain(text)),
+        Value::Array(items) => {
+            Value::Array(items.iter().map(|item| with_plain_doubles(oracle, item)).collect())
+        }
+        other => other.clone(),
     }
 }
 

@@ -2,9 +2,10 @@
 
 use std::io;
 
-use support::Value;
+use support::{Oracle, Value};
 
-use crate::differential::compare::{equal, rule};
+use crate::differential::compare::{comparable, equal, rule};
+use crate::differential::known::Known;
 use crate::differential::run::{Both, Shown};
 use support::script::Step;
 
@@ -33,7 +34,11 @@ pub fn questions(kind: &str, key: &[u8]) -> Vec<Step> {
 
 /// Restores each server's DUMP payload on the other. The reference then compares the digests of its
 /// own value and the restored one.
-pub fn cross(both: &mut Both, key: &[u8]) -> io::Result<Option<(String, Shown)>> {
+pub fn cross(
+    both: &mut Both,
+    (oracle, known): (Oracle, &Known),
+    key: &[u8],
+) -> io::Result<Option<(String, Shown)>> {
     let (a, b) = both.ask(&[b"DUMP", key])?;
     let (Value::Bulk(a), Value::Bulk(b)) = (&a, &b) else { return Ok(None) };
     let (ttl, _) = both.ask(&[b"PTTL", key])?;
@@ -61,7 +66,8 @@ pub fn cross(both: &mut Both, key: &[u8]) -> io::Result<Option<(String, Shown)>>
     let (kind, _) = both.ask(&[b"TYPE", COPY.as_bytes()])?;
     for step in questions(&kind.text(), COPY.as_bytes()) {
         let (a, b) = both.ask(&step.args)?;
-        if !equal(rule(&step, both.since.elapsed()), &a, &b, || false) {
+        let [a, b] = [a, b].map(|reply| comparable(oracle, known, &step, &reply));
+        if !known.covers(&step) && !equal(rule(&step, both.since.elapsed()), &a, &b, || false) {
             let what = format!("{} read from {}", step.show(), shown());
             return Ok(Some((what, (a.to_string(), b.to_string()))));
         }

@@ -1,7 +1,8 @@
-//! Encoding thresholds and names, compared with Redis.
+//! Encoding thresholds and names, compared with Redis 7.0.
 
 use crate::differential::metadata;
 use crate::differential::pair::{Mode, Pair};
+use support::Oracle;
 use support::script::Step;
 
 /// A script that grows a value by one over a limit and asks for its encoding at each size.
@@ -39,7 +40,7 @@ fn check(pair: &mut Pair, steps: &[Step]) {
 
 #[test]
 fn hashes_leave_listpack_where_the_reference_does() {
-    let Some(mut pair) = Pair::start() else { return };
+    let Some(mut pair) = Pair::start_with(Oracle::Redis70) else { return };
     check(&mut pair, &growth("h", |n| split_args(format!("HSET h f{n} v")), &[1, 127, 128, 129]));
     for length in [63, 64, 65] {
         let long = "v".repeat(length);
@@ -55,7 +56,7 @@ fn hashes_leave_listpack_where_the_reference_does() {
 
 #[test]
 fn strings_name_their_encoding_as_the_reference_does() {
-    let Some(mut pair) = Pair::start() else { return };
+    let Some(mut pair) = Pair::start_with(Oracle::Redis70) else { return };
     let mut steps = Vec::new();
     let long44 = "x".repeat(44);
     let long45 = "x".repeat(45);
@@ -99,7 +100,7 @@ fn strings_name_their_encoding_as_the_reference_does() {
 
 #[test]
 fn sets_sorted_sets_and_lists_change_encoding_where_the_reference_does() {
-    let Some(mut pair) = Pair::start() else { return };
+    let Some(mut pair) = Pair::start_with(Oracle::Redis70) else { return };
     check(&mut pair, &growth("t", |n| split_args(format!("SADD t {n}")), &[1, 511, 512, 513]));
     check(&mut pair, &growth("t", |n| split_args(format!("SADD t m{n}")), &[1, 127, 128, 129]));
     check(&mut pair, &growth("z", |n| split_args(format!("ZADD z {n} m{n}")), &[1, 127, 128, 129]));

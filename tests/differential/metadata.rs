@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use fastrand::Rng;
-use support::{Client, Value, encode};
+use support::{Client, Oracle, Value, encode};
 
 use crate::differential::pair::Pair;
 use support::grammar;
@@ -150,7 +150,7 @@ fn expect_none(what: &str, found: &[String]) {
 
 #[test]
 fn command_info_is_equal() {
-    let Some(pair) = Pair::start() else { return };
+    let Some(pair) = Pair::start_newer() else { return };
     let mut found = differences(&pair, &["COMMAND", "INFO"], "2");
     found.extend(differences(&pair, &["COMMAND", "INFO"], "3"));
     expect_none("COMMAND INFO", &found);
@@ -158,7 +158,8 @@ fn command_info_is_equal() {
 
 #[test]
 fn command_docs_are_equal() {
-    let Some(pair) = Pair::start() else { return };
+    // The texts are those of Redis 7.0.
+    let Some(pair) = Pair::start_with(Oracle::Redis70) else { return };
     expect_none("COMMAND DOCS", &differences(&pair, &["COMMAND", "DOCS"], "3"));
     let (mut reference, mut subject) = (pair.reference.client(), pair.subject.client());
     let flat = ["COMMAND", "DOCS", "get"];
@@ -167,7 +168,7 @@ fn command_docs_are_equal() {
 
 #[test]
 fn keys_are_found_in_the_same_places() {
-    let Some(pair) = Pair::start() else { return };
+    let Some(pair) = Pair::start_newer() else { return };
     let (mut reference, mut subject) = (pair.reference.client(), pair.subject.client());
     let names: BTreeSet<String> = command_list(&mut subject).collect();
     let mut rng = Rng::with_seed(1);
@@ -222,6 +223,8 @@ fn filtered_command_lists_are_equal() {
             let Value::Array(names) = reply else { return reply.clone() };
             let mut names = names.clone();
             names.retain(|name| both.contains(&name.text()));
+            // WAIT and WAITAOF are not in that category, see `known.txt`.
+            names.retain(|name| !filter.ends_with("blocking") || !name.text().starts_with("wait"));
             names.sort();
             Value::Array(names)
         };

@@ -1,5 +1,5 @@
-//! The differential test. Generated scripts run on redis-server and on redpoll; all replies, the
-//! stored data and the command metadata must be equal.
+//! The differential test. Generated scripts run on the oracle and on redpoll; all replies, the
+//! stored data and the command metadata must be equal. The oracle is Redis 8.8 if it is installed.
 //!
 //! By default every machine runs the same scripts, as many as fit in the time limit.
 //! `REDPOLL_DIFF_SECONDS` sets the duration and lifts the limit on their number.
@@ -7,6 +7,7 @@
 //! DOCS, restricted to the commands that the server under test lists.
 
 mod compare;
+mod corrected;
 mod coverage;
 mod data;
 mod encodings;
@@ -25,7 +26,7 @@ use std::time::{Duration, Instant};
 
 use pair::{Mismatch, Mode, Pair};
 use support::script::{self, Generator, Step};
-use support::{Kind, TestServer, grammar, start_oracle};
+use support::{Oracle, grammar};
 
 /// The default run has a fixed length, so that a busy machine tests as much as an idle one.
 const DEFAULT_SCRIPTS: u64 = 60;
@@ -80,6 +81,17 @@ fn generated_scripts_have_equal_replies() {
     assert!(scripts < SCRIPTS_ENOUGH || never.is_empty(), "never accepted: {never:?}");
 }
 
+/// Redis 7.0 checks the encodings and the digests, and restores redpoll's payloads.
+#[test]
+fn generated_scripts_have_equal_replies_on_redis_7_0() {
+    let Some(mut pair) = Pair::start_with(Oracle::Redis70) else { return };
+    let first = number_of("REDPOLL_DIFF_SEED").unwrap_or(1);
+    let wanted = Limits::wanted();
+    let limits = Limits { time: wanted.time / 2, scripts: wanted.scripts / 2, ..wanted };
+    let (_, findings) = explore(&mut pair, first, limits);
+    assert!(findings.is_empty(), "{}", report(&findings));
+}
+
 #[test]
 fn generated_scripts_have_equal_replies_in_clusters() {
     let Some(mut pair) = Pair::start_clusters() else { return };
@@ -95,9 +107,10 @@ fn generated_scripts_have_equal_replies_in_clusters() {
 #[test]
 fn the_reference_agrees_with_itself() {
     const DEBUG: [&str; 2] = ["--enable-debug-command", "yes"];
-    let pair = (start_oracle(&DEBUG), start_oracle(&DEBUG));
+    let oracle = Oracle::newest();
+    let pair = (oracle.start(&DEBUG), oracle.start(&DEBUG));
     let (Some(reference), Some(subject)) = pair else { return };
-    let mut pair = Pair::of(reference, subject);
+    let mut pair = Pair::of(oracle, reference, subject);
     let limits = Limits { scripts: DEFAULT_SCRIPTS, ..Limits::seconds(3) };
     let (_, findings) = explore(&mut pair, 1, limits);
     assert!(findings.is_empty(), "{}", report(&findings));
@@ -106,10 +119,11 @@ fn the_reference_agrees_with_itself() {
 #[test]
 fn a_server_that_behaves_differently_is_noticed() {
     // The same program, with one threshold and one policy changed.
-    let Some(reference) = start_oracle(&["--enable-debug-command", "yes"]) else { return };
+    let oracle = Oracle::Redis70;
+    let Some(reference) = oracle.start(&["--enable-debug-command", "yes"]) else { return };
     let changed = ["--hash-max-listpack-entries", "100"];
-    let subject = TestServer::start_kind(Kind::Redis, &changed);
-    let mut pair = Pair::of(reference, subject);
+    let Some(subject) = oracle.start(&changed) else { return };
+    let mut pair = Pair::of(oracle, reference, subject);
     // As long as a slow machine takes to find one and to shorten it.
     let long = Duration::from_secs(120);
     let limits = Limits { findings: 1, shrink_time: long, ..Limits::seconds(long.as_secs()) };
@@ -120,7 +134,11 @@ fn a_server_that_behaves_differently_is_noticed() {
 
 #[test]
 fn known_differences_still_differ() {
-    let Some(mut pair) = Pair::start() else { return };
+    [Oracle::Redis70, Oracle::newest()].into_iter().for_each(check_known_differences);
+}
+
+fn check_known_differences(oracle: Oracle) {
+    let Some(mut pair) = Pair::start_with(oracle) else { return };
     let entries = std::mem::take(&mut pair.known.entries);
     for entry in &entries {
         let args = |line: &String| -> Vec<Vec<u8>> {
@@ -128,17 +146,29 @@ fn known_differences_still_differ() {
         };
         let as_step = |line: &String| Step { args: args(line), how: script::How::Once };
         let steps: Vec<Step> = entry.shown_by.iter().map(as_step).collect();
-        let found = pair.run(&steps, Mode::plain(2));
+        let found = pair.run(&steps, Mode { listens: true, ..Mode::plain(2) });
         let (what, because) = (&entry.differs, &entry.because);
-        assert!(found.is_err(), "differs no longer, take it out of known.txt: {what} ({because})");
+        assert!(
+            found.is_err(),
+            "differs no longer, take it out of known.txt: {what:?} ({because})"
+        );
     }
+}
+
+/// A generator of the commands that both servers have.
+fn generator(pair: &Pair) -> Generator {
+    let grammars = grammar::all(&mut pair.reference.client());
+    let mut known: HashSet<String> = metadata::command_list(&mut pair.subject.client()).collect();
+    if pair.oracle == Oracle::Redis70 {
+        // It accepts arguments that later versions refuse, and then has other data.
+        known.retain(|name| !["xsetid", "lrem"].contains(&name.as_str()));
+    }
+    Generator::new(&grammars, |name| known.contains(name))
 }
 
 /// Runs scripts of ascending seeds, at least one.
 fn explore(pair: &mut Pair, first: u64, limits: Limits) -> (u64, Vec<Finding>) {
-    let grammars = grammar::all(&mut pair.reference.client());
-    let known: HashSet<String> = metadata::command_list(&mut pair.subject.client()).collect();
-    let mut generator = Generator::new(&grammars, |name| known.contains(name));
+    let mut generator = generator(pair);
     generator.in_cluster = limits.in_cluster;
     pair.names = generator.names();
     assert!(!pair.names.is_empty(), "COMMAND LIST names no command that scripts can use");

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::{Duration, Instant};
 
-use support::{Kind, TestCluster, TestServer, start_oracle};
+use support::{Kind, Oracle, TestCluster, TestServer};
 
 use crate::differential::coverage::Coverage;
 use crate::differential::known::Known;
@@ -12,6 +12,7 @@ use crate::differential::run::Run;
 use support::script::Step;
 
 pub struct Pair {
+    pub oracle: Oracle,
     pub reference: TestServer,
     pub subject: TestServer,
     pub known: Known,
@@ -69,24 +70,37 @@ impl Pair {
     /// `None` if tests are to run without the reference.
     #[must_use]
     pub fn start() -> Option<Pair> {
-        let reference = start_oracle(&["--enable-debug-command", "yes"])?;
-        Some(Pair::of(reference, TestServer::start(&["--enable-debug-command", "yes"])))
+        Pair::start_with(Oracle::newest())
+    }
+
+    /// For behavior that has changed since Redis 7.0; `None` without a newer oracle.
+    #[must_use]
+    pub fn start_newer() -> Option<Pair> {
+        Pair::start_with(Some(Oracle::newest()).filter(|&oracle| oracle != Oracle::Redis70)?)
+    }
+
+    #[must_use]
+    pub fn start_with(oracle: Oracle) -> Option<Pair> {
+        const DEBUG: [&str; 2] = ["--enable-debug-command", "yes"];
+        Some(Pair::of(oracle, oracle.start(&DEBUG)?, TestServer::start(&DEBUG)))
     }
 
     /// Two clusters of one node each, which has all slots.
     #[must_use]
     pub fn start_clusters() -> Option<Pair> {
-        drop(start_oracle(&[])?);
+        let oracle = Oracle::newest();
+        drop(oracle.start(&[])?);
         let one = |kind| TestCluster::of(&[kind]).nodes.remove(0);
-        Some(Pair::of(one(Kind::Redis), one(Kind::Redpoll)))
+        Some(Pair::of(oracle, one(oracle.kind()), one(Kind::Redpoll)))
     }
 
     #[must_use]
-    pub fn of(reference: TestServer, subject: TestServer) -> Pair {
+    pub fn of(oracle: Oracle, reference: TestServer, subject: TestServer) -> Pair {
         Pair {
+            oracle,
             reference,
             subject,
-            known: Known::read(include_str!("known.txt")),
+            known: Known::read(include_str!("known.txt"), oracle),
             coverage: Coverage::default(),
             silent: false,
             names: BTreeSet::new(),

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::{Duration, Instant};
 
-use support::{Client, Value, until};
+use support::{Client, Oracle, Value, until};
 
-use crate::differential::compare::{self, equal, rule};
+use crate::differential::compare::{self, comparable, equal, rule};
 use crate::differential::coverage::Coverage;
 use crate::differential::data;
-use crate::differential::known::Known;
+use crate::differential::known::{Known, Part, is_left_out, sets_past_expiry};
 use crate::differential::pair::{Mode, Pair};
 use support::script::{How, Step};
 
@@ -34,6 +34,7 @@ pub struct Both {
 
 /// A script's connections and what a transaction has queued on them.
 pub struct Run<'a> {
+    oracle: Oracle,
     known: &'a Known,
     names: &'a BTreeSet<String>,
     coverage: &'a mut Coverage,
@@ -85,16 +86,31 @@ impl<'a> Run<'a> {
             other.ask(&["CONFIG", "SET", "notify-keyspace-events", ""])?;
         }
         let changes = changes(&mut other)?;
-        let Pair { known, names, coverage, .. } = pair;
+        let Pair { oracle, known, names, coverage, .. } = pair;
+        let oracle = *oracle;
         let (queued, expired) = (Vec::new(), BTreeSet::new());
-        Ok(Run { known, names, coverage, mode, main, other, listeners, changes, queued, expired })
+        Ok(Run {
+            oracle,
+            known,
+            names,
+            coverage,
+            mode,
+            main,
+            other,
+            listeners,
+            changes,
+            queued,
+            expired,
+        })
     }
 
     /// Runs a step on both servers. Returns `Some` if the replies or notifications differ for no
     /// known reason.
     pub fn compared(&mut self, step: &Step) -> io::Result<Option<Shown>> {
+        let is_exec = step.args[0].eq_ignore_ascii_case(b"EXEC");
+        let executed = if is_exec { self.queued.clone() } else { vec![step.clone()] };
         let replies = self.step(step)?;
-        let events = self.events(step)?;
+        let events = self.events(step, &executed)?;
         if self.known.covers(step) {
             return Ok(None);
         }
@@ -102,7 +118,7 @@ impl<'a> Run<'a> {
     }
 
     fn step(&mut self, step: &Step) -> io::Result<Option<Replies>> {
-        if self.is_unspecified_lex_range(step)? {
+        if is_left_out(self.oracle, step) || self.is_unspecified_lex_range(step)? {
             return Ok(None);
         }
         if step.how == How::ByOther {
@@ -164,7 +180,12 @@ impl<'a> Run<'a> {
         Ok(false)
     }
 
+    fn comparable(&self, step: &Step, replies: [&Value; 2]) -> [Value; 2] {
+        replies.map(|reply| comparable(self.oracle, self.known, step, reply))
+    }
+
     fn same(&mut self, step: &Step, reference: &Value, subject: &Value) -> bool {
+        let [reference, subject] = &self.comparable(step, [reference, subject]);
         let asked = if step.how == How::ByOther { &mut self.other } else { &mut self.main };
         let passed = asked.since.elapsed();
         let packed = || {
@@ -195,7 +216,10 @@ impl<'a> Run<'a> {
         let each = |(step, (a, b)): (&Step, (&Value, &Value))| match step.how {
             // One page of a scan may be any page.
             How::WholeScan => a.is_error() == b.is_error(),
-            _ => self.known.covers(step) || equal(rule(step, passed), a, b, || false),
+            _ => {
+                let [a, b] = &self.comparable(step, [a, b]);
+                self.known.covers(step) || equal(rule(step, passed), a, b, || false)
+            }
         };
         a.len() == b.len()
             && queued.len() == a.len()
@@ -204,12 +228,14 @@ impl<'a> Run<'a> {
 
     fn whole_scan(&mut self, step: &Step, a: Value, b: Value) -> io::Result<Option<Replies>> {
         let size = match step.args[0].to_ascii_uppercase().as_slice() {
+            _ if step.args.iter().any(|arg| arg.eq_ignore_ascii_case(b"NOVALUES")) => 1,
             b"HSCAN" | b"ZSCAN" => 2,
             _ => 1,
         };
         let a = scan_on(&mut self.main.reference, step, a, size)?;
         let b = scan_on(&mut self.main.subject, step, b, size)?;
-        Ok((a != b).then_some((a, b)))
+        let [ours, theirs] = self.comparable(step, [&b, &a]);
+        Ok((compare::sorted(&ours, size) != compare::sorted(&theirs, size)).then_some((a, b)))
     }
 
     fn wait_for_expiry(&mut self, key: &[u8]) {
@@ -221,8 +247,8 @@ impl<'a> Run<'a> {
         until(EXPIRY_LIMIT, || gone(reference) && gone(subject));
     }
 
-    /// Reads all events up to now; `Some` if they differ.
-    fn events(&mut self, step: &Step) -> io::Result<Option<Shown>> {
+    /// Reads all events up to now; `Some` if they differ. `executed` are the step's commands.
+    fn events(&mut self, step: &Step, executed: &[Step]) -> io::Result<Option<Shown>> {
         let Some(listeners) = &mut self.listeners else { return Ok(None) };
         self.other.run("PUBLISH __key__:end x")?;
         let mut reported =
@@ -232,7 +258,19 @@ impl<'a> Run<'a> {
             return self.changes();
         }
         let command = step.args[0].to_ascii_uppercase();
-        if command.starts_with(b"SORT") || command == b"EXEC" {
+        let is_known = |part| executed.iter().any(|step| self.known.covers_part(step, part));
+        // Redis 8.8 reports a SET whose expiry time has passed as a deletion, if at all.
+        let may_be_deletion =
+            self.oracle == Oracle::Redis88 && executed.iter().any(sets_past_expiry);
+        if is_known(Part::Everything) || may_be_deletion {
+            return self.changes().map(|_| None);
+        }
+        if is_known(Part::EventOrder) {
+            reported.0.sort();
+            reported.1.sort();
+        }
+        let counts_differ = is_known(Part::Statistics);
+        if command.starts_with(b"SORT") || command == b"EXEC" || counts_differ {
             // The order in which SORT looks up its weights may be unspecified.
             let missed = |event: &String| event.contains("keymiss");
             reported.0.retain(|event| !missed(event));
@@ -252,7 +290,7 @@ impl<'a> Run<'a> {
         }
         let grown = self.changes()?;
         // A deletion counts as a change, but an expiry does not.
-        Ok(grown.filter(|_| !ends_differ))
+        Ok(grown.filter(|_| !ends_differ && !counts_differ))
     }
 
     /// Compares the growth of `rdb_changes_since_last_save` since the last call; `Some` if it
@@ -292,13 +330,16 @@ impl<'a> Run<'a> {
             if self.mode.crosses {
                 for key in keys.items() {
                     let Value::Bulk(key) = key else { continue };
-                    if let Some(found) = data::cross(&mut self.other, &key)? {
+                    if let Some(found) =
+                        data::cross(&mut self.other, (self.oracle, self.known), &key)?
+                    {
                         return Ok(Some(found));
                     }
                 }
             }
         }
-        if self.mode.crosses {
+        // Digests are made of scores as Redis 7.0 prints them.
+        if self.mode.crosses && self.oracle == Oracle::Redis70 {
             let (a, b) = self.other.run("DEBUG DIGEST")?;
             return Ok((a != b).then(|| ("DEBUG DIGEST".into(), (a.to_string(), b.to_string()))));
         }

@@ -1,4 +1,4 @@
-//! Blocking list commands: the same multi-connection scenario on both servers.
+//! Blocking commands: the same multi-connection scenario on both servers.
 
 use support::{Client, TestServer, encode, eventually};
 
@@ -13,8 +13,6 @@ const LISTS: &[Scenario] = &[
     (&["BLPOP l 0", "BLPOP l 0", "BRPOP l 0"], &["RPUSH l a b", "RPUSH l c d"]),
     (&["BLPOP l 0", "BRPOP l 0"], &["RPUSH l a b c"]),
     (&["BLPOP k l m 0"], &["RPUSH m x", "RPUSH l y"]),
-    (&["BLPOP k l m 0"], &["MULTI", "RPUSH m x", "RPUSH l y", "EXEC"]),
-    (&["BLPOP k l 0"], &["MULTI", "RPUSH l 1", "RPUSH k 2", "EXEC"]),
     (&["BLPOP l l 0"], &["RPUSH l a"]),
     (&["BLPOP l 0"], &["MULTI", "RPUSH l x", "DEL l", "EXEC", "RPUSH l y"]),
     (&["BLPOP l 0"], &["MULTI", "RPUSH l x", "DEL l", "SADD l y", "EXEC", "DEL l", "RPUSH l z"]),
@@ -41,11 +39,43 @@ const LISTS: &[Scenario] = &[
     (&["BLPOP k 0.01", "BLMOVE k l LEFT LEFT 0.01", "BLMPOP 0.01 1 k LEFT"], &["PING"]),
 ];
 
+const GROUP: &str = "XREADGROUP GROUP g c BLOCK 0 STREAMS x >";
+
+/// Since Redis 7.2, a woken command runs again as a whole. The stream `x` has the group `g`.
+const RUN_AGAIN: &[Scenario] = &[
+    (&["BLPOP k l m 0"], &["MULTI", "RPUSH m x", "RPUSH l y", "EXEC"]),
+    (&["BLPOP k l 0", "BLPOP l 0"], &["MULTI", "RPUSH l 1", "RPUSH k 2", "EXEC"]),
+    (&["BLPOP k l 0"], &["SET k v", "RPUSH l a"]),
+    (&["BLMPOP 0 2 k l LEFT"], &["MULTI", "RPUSH l 1", "RPUSH k 2", "EXEC"]),
+    (&["BZPOPMIN k l 0"], &["MULTI", "ZADD l 0.1 a", "ZADD k 0.2 b", "EXEC"]),
+    (&["BZMPOP 0 2 k l MIN"], &["MULTI", "ZADD l 1 a", "ZADD k 2 b", "EXEC"]),
+    (&["XREAD BLOCK 0 STREAMS k l $ $"], &["MULTI", "XADD l 1 f v", "XADD k 2 f v", "EXEC"]),
+    (&["XREAD BLOCK 0 STREAMS x $"], &["MULTI", "XADD x 1 f v", "XDEL x 1", "EXEC"]),
+    (&["XREAD BLOCK 0 STREAMS x $"], &["DEL x", "SET x v", "DEL x", "XADD x 1 f v"]),
+    (&[GROUP], &["MULTI", "XADD x 1 f v", "XDEL x 1", "EXEC"]),
+    (&[GROUP], &["XGROUP CREATECONSUMER x g c"]),
+    (&[GROUP], &["XGROUP DELCONSUMER x g c", "XADD x 1 f v"]),
+    (&[GROUP, GROUP], &["DEL x"]),
+    (&[GROUP], &["SET x v"]),
+    (&[GROUP], &["RENAME x k"]),
+    (&[GROUP], &["FLUSHDB"]),
+    (&[GROUP], &["SWAPDB 0 1"]),
+    (&[GROUP], &["XGROUP DESTROY x g"]),
+];
+
 #[test]
 fn clients_blocked_on_lists_are_served_as_on_redis() {
-    let Some(pair) = Pair::start() else { return };
+    Pair::start().inspect(|pair| compare(pair, LISTS));
+}
+
+#[test]
+fn woken_commands_run_again_as_on_redis() {
+    Pair::start_newer().inspect(|pair| compare(pair, RUN_AGAIN));
+}
+
+fn compare(pair: &Pair, scenarios: &[Scenario]) {
     for protocol in [2, 3] {
-        for scenario in LISTS {
+        for scenario in scenarios {
             let reference = play(&pair.reference, protocol, scenario);
             let subject = play(&pair.subject, protocol, scenario);
             assert_eq!(subject, reference, "{scenario:?} in RESP{protocol}");
@@ -57,6 +87,7 @@ fn clients_blocked_on_lists_are_served_as_on_redis() {
 fn play(server: &TestServer, protocol: u8, (waits, acts): &Scenario) -> Vec<String> {
     let mut actor = server.client();
     actor.run("FLUSHALL");
+    actor.run("XGROUP CREATE x g 0 MKSTREAM");
     actor.run("CONFIG SET notify-keyspace-events EA");
     let mut listener = server.client();
     listener.run("PSUBSCRIBE __keyevent@*");

@@ -44,7 +44,7 @@ const READERS: &[&str] = &[
             ann: GET k
             bob: FLUSHALL
             ann?
-            ann: FLUSHDB
+            [7.0] ann: FLUSHDB
             ann?
             bob: SWAPDB 0 1
             ann?

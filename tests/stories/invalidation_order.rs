@@ -1,6 +1,6 @@
 //! The order of invalidations and replies, which decides whether a cache keeps a stale value.
 
-use support::{Client, TestServer, Value, encode, eventually, start_oracle};
+use support::{Client, Oracle, TestServer, Value, encode, eventually};
 
 fn tracking_client(server: &TestServer) -> Client {
     let mut client = server.client();
@@ -16,7 +16,7 @@ fn next_two_are_pushes(client: &mut Client) -> [bool; 2] {
 
 #[test]
 fn blocked_command_is_answered_before_the_invalidations_that_follow_it() {
-    let reference = start_oracle(&[]);
+    let reference = Oracle::newest().start(&[]);
     for server in reference.iter().chain([&TestServer::start(&[])]) {
         // The blocked command changes the tracked key itself, or the writer's next command does.
         for (blocking, writes) in [
@@ -40,7 +40,7 @@ fn blocked_command_is_answered_before_the_invalidations_that_follow_it() {
 #[test]
 fn evicted_key_is_invalidated_before_the_reply_that_needed_the_memory() {
     let directives = ["--maxmemory-policy", "volatile-random"];
-    let reference = start_oracle(&directives);
+    let reference = Oracle::newest().start(&directives);
     for server in reference.iter().chain([&TestServer::start(&directives)]) {
         let mut client = tracking_client(server);
         for command in ["SETEX volatile 10000 x", "GET volatile"] {

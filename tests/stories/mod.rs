@@ -2,7 +2,8 @@
 //!
 //! A line is a connection's name and its command: `ann: GET k`. `ann?` reads the messages that have
 //! arrived since, `ann!` checks whether the connection was closed, and `$ann` stands for its id. A
-//! connection opens at its first line and speaks RESP2 unless it sends HELLO 3.
+//! connection opens at its first line and speaks RESP2 unless it sends HELLO 3. The prefix `[7.0]`
+//! or `[8.8]` limits a line to one oracle.
 
 mod caching;
 mod invalidation_order;
@@ -10,14 +11,19 @@ mod users;
 
 use std::collections::BTreeMap;
 
-use support::{Client, TestServer, Value, start_oracle};
+use support::{Client, Oracle, TestServer, Value};
 
 /// Runs the scenarios on a new pair of servers with these directives, and compares the replies.
 fn compare(directives: &[&str], stories: &[&str]) {
-    let Some(reference) = start_oracle(directives) else { return };
+    compare_with(Oracle::newest(), directives, stories);
+}
+
+fn compare_with(oracle: Oracle, directives: &[&str], stories: &[&str]) {
+    let Some(reference) = oracle.start(directives) else { return };
     let subject = TestServer::start(directives);
     for story in stories {
-        let (ours, theirs) = (run_scenario(&subject, story), run_scenario(&reference, story));
+        let [ours, theirs] =
+            [&subject, &reference].map(|server| run_scenario(oracle, server, story));
         assert_eq!(ours.len(), theirs.len());
         let differ: Vec<String> = ours
             .iter()
@@ -30,10 +36,11 @@ fn compare(directives: &[&str], stories: &[&str]) {
 }
 
 /// Runs a scenario and returns what the connections read, line by line.
-fn run_scenario(server: &TestServer, story: &str) -> Vec<String> {
+fn run_scenario(oracle: Oracle, server: &TestServer, story: &str) -> Vec<String> {
     let mut people: BTreeMap<&str, (i64, Client)> = BTreeMap::new();
     let mut reported = Vec::new();
-    for line in story.lines().map(str::trim).filter(|line| !line.is_empty()) {
+    let lines = story.lines().map(str::trim).filter(|line| !line.is_empty());
+    for line in lines.filter_map(|line| oracle.select(line)) {
         let end = line.find([':', '?', '!']).expect("a name and what happens");
         let (name, what) = (&line[..end], &line[end..]);
         if !people.contains_key(name) {
@@ -53,7 +60,7 @@ fn run_scenario(server: &TestServer, story: &str) -> Vec<String> {
             "?" => pending(client),
             _ => format!("closed {}", client.is_closed_after_draining()),
         };
-        reported.push(format!("{line} => {}", without_ids(read, &people)));
+        reported.push(format!("{line} => {}", oracle.comparable(without_ids(read, &people))));
     }
     reported
 }

@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use support::{TestServer, start_oracle};
+use support::{Oracle, TestServer};
 
-use super::{compare, run_scenario};
+use super::{compare, compare_with, run_scenario};
 
 const REFUSALS: &[&str] = &[
     "
@@ -80,7 +80,8 @@ fn permissions_are_enforced_as_on_redis() {
     compare(&[], REFUSALS);
 }
 
-/// Permissions that change while connections use them, also by the user's own commands.
+/// Permissions that change while connections use them, also by the user's own commands. Redis 8.8
+/// lets a queued command use a key that its own transaction has forbidden since.
 const CHANGES: &[&str] = &[
     "
     root: ACL SETUSER u reset on nopass ~* &* +@all
@@ -111,11 +112,11 @@ const CHANGES: &[&str] = &[
     u: ACL SETUSER u nonsense
     u: SET k 1
     u: ACL SETUSER u +get resetkeys ~a
-    u: GET k
+    [7.0] u: GET k
     u: GET a
     u: ACL SETUSER v on nopass ~b +@all
     u: AUTH v x
-    u: GET a
+    [7.0] u: GET a
     u: GET b
     u: EXEC
     u: GET a
@@ -167,6 +168,7 @@ const CHANGES: &[&str] = &[
 #[test]
 fn acl_changes_apply_to_open_connections_at_once() {
     compare(&[], CHANGES);
+    compare_with(Oracle::Redis70, &[], CHANGES);
 }
 
 #[test]
@@ -255,7 +257,9 @@ fn acl_rules_are_parsed_as_on_redis() {
         story += "root: ACL DELUSER t\n";
         story += &format!("root: ACL SETUSER t {rules}\nroot: ACL GETUSER t\nroot: ACL LIST\n");
     }
-    compare(
+    // Rules are listed as in Redis 7.0, so that it can read them.
+    compare_with(
+        Oracle::Redis70,
         &[],
         &[
             &story,
@@ -293,6 +297,8 @@ fn users_are_kept_in_a_file() {
     const BEFORE: &str = "\n  user b on nopass ~* +@all\r\nuser a on >p ~k*   +get (+set ~a)\n";
     const BAD: &str = "user q on\nuser q off\nuser r foo\nuser\nbogus\nuser s +nosuch ~a ~*\n\
         user t (+get\nuser u (foo)\n";
+    let oracle = Oracle::newest();
+    let run_scenario = |server: &TestServer, story: &str| run_scenario(oracle, server, story);
     let directory = tempfile::tempdir().expect("a directory");
     let reported = |name: &str, start: &dyn Fn(&[&str]) -> Option<TestServer>| {
         let path = directory.path().join(name);
@@ -308,12 +314,12 @@ fn users_are_kept_in_a_file() {
             a: AUTH a p
             b: AUTH b x
             root: ACL LOAD
-            a!
-            b!
+            [8.8] a: GET k
+            [8.8] b: ACL WHOAMI
             root: ACL LIST
             ",
         );
-        reported.push(fs::read_to_string(&path).expect("the saved users"));
+        reported.push(oracle.comparable(fs::read_to_string(&path).expect("the saved users")));
         for text in [BAD, "user x\ty on\nfoo bar\n"] {
             fs::write(&path, text).expect("a file");
             reported.extend(run_scenario(&server, "root: ACL LOAD\nroot: ACL LIST"));
@@ -327,9 +333,34 @@ fn users_are_kept_in_a_file() {
         ));
         Some(reported.iter().map(|line| line.replace(&shown, "FILE")).collect::<Vec<_>>())
     };
-    let Some(theirs) = reported("theirs", &|directives| start_oracle(directives)) else { return };
+    let Some(theirs) = reported("theirs", &|directives| oracle.start(directives)) else { return };
     let ours = reported("ours", &|directives| Some(TestServer::start(directives)));
     for (ours, theirs) in ours.expect("the scenario ran").iter().zip(&theirs) {
         assert_eq!(ours, theirs);
     }
+}
+
+#[test]
+fn acl_load_closes_only_connections_that_lose_their_user_or_a_channel() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("users.acl");
+    let write = |users: &[(&str, &str)]| {
+        let line = |(name, rules): &(&str, &str)| format!("user {name} on nopass +@all {rules}\n");
+        fs::write(&path, users.iter().map(line).collect::<String>()).expect("a file");
+    };
+    let before = ["same", "changed", "muted", "removed"].map(|name| (name, "~* &*"));
+    write(&before);
+    let server = TestServer::start(&["--aclfile", &path.display().to_string()]);
+    let [mut same, mut changed, mut muted, mut removed] = before.map(|(name, _)| {
+        let mut client = server.client();
+        assert!(client.run(&format!("AUTH {name} x")).is_ok());
+        client
+    });
+    same.run("SUBSCRIBE c");
+    muted.run("SUBSCRIBE c");
+    write(&[("new", ""), ("same", "~* &*"), ("changed", "~other"), ("muted", "~*")]);
+    assert!(server.client().run("ACL LOAD").is_ok());
+    assert_eq!(same.run("PING").items()[0].text(), "pong");
+    assert!(changed.run("GET k").is_error_of("NOPERM"));
+    assert!(muted.is_closed_after_draining() && removed.is_closed_after_draining());
 }

@@ -24,6 +24,7 @@ pub const ACL_SETUSER: Command = Command::new(
             ("6.2.0", "Added Pub/Sub channel patterns."),
             ("7.0.0", "Added selectors and key based permissions."),
         ],
+        tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         ..CommandSpec::BASE
     },
     acl_setuser,
@@ -45,6 +46,7 @@ pub const ACL_DELUSER: Command = Command::new(
         arity: Arity::AtLeast(3),
         flags: FLAGS,
         args: &[Arg::string("username").multiple()],
+        tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         ..CommandSpec::BASE
     },
     acl_deluser,
@@ -86,6 +88,7 @@ pub const ACL_SAVE: Command = Command::new(
         group: Group::Server,
         arity: Arity::Exact(2),
         flags: FLAGS,
+        tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         ..CommandSpec::BASE
     },
     acl_save,

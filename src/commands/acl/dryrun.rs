@@ -50,6 +50,6 @@ fn acl_dryrun(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         Denied::Database(Some(_)) => format!("access database {object}"),
         Denied::Database(None) => format!("access the database of the '{object}' command"),
     };
-    cx.out.bulk(format!("This user has no permissions to {what}").as_bytes());
+    cx.out.bulk(format!("User {} has no permissions to {what}", text(&user.name)).as_bytes());
     Ok(Reply::Written)
 }

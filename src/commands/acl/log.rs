@@ -3,6 +3,7 @@
 use super::change::FLAGS;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{Arg, Arity, CmdResult, CommandSpec, Group, Plan};
+use crate::state::acl::LoggedDenial;
 
 /// The default number of entries shown.
 const SHOWN: usize = 10;
@@ -38,9 +39,9 @@ fn acl_log(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     };
     let entries = cx.server.acl.log.newest(count);
     cx.out.array(entries.len());
-    for entry in entries {
+    for LoggedDenial { id, created, entry } in entries {
         let out = &mut *cx.out;
-        out.map(7);
+        out.map(10);
         out.bulk(b"count");
         out.int(entry.count as i64);
         let texts = [
@@ -57,6 +58,15 @@ fn acl_log(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         out.double(cx.now.since(entry.at).0 as f64 / 1000.0);
         out.bulk(b"client-info");
         out.bulk(&entry.client);
+        let numbers = [
+            ("entry-id", id),
+            ("timestamp-created", created.0),
+            ("timestamp-last-updated", entry.at.0),
+        ];
+        for (name, number) in numbers {
+            out.bulk(name.as_bytes());
+            out.int(number as i64);
+        }
     }
     Ok(Reply::Written)
 }

@@ -29,20 +29,20 @@ fn a_user_is_refused_commands_keys_and_channels() {
         "
         ACL WHOAMI => \"u\"
         GET k => nil
-        GET w => -NOPERM this user has no permissions to access one of the keys used as arguments
+        GET w => -NOPERM No permissions to access a key
         SET w 1 => +OK
-        SET w 1 GET => -NOPERM this user has no permissions to access one of the keys used as arguments
-        SET w 1 IFEQ 2 => -NOPERM this user has no permissions to access one of the keys used as arguments
-        SET r 1 => -NOPERM this user has no permissions to access one of the keys used as arguments
+        SET w 1 GET => -NOPERM No permissions to access a key
+        SET w 1 IFEQ 2 => -NOPERM No permissions to access a key
+        SET r 1 => -NOPERM No permissions to access a key
         BITFIELD r GET u8 0 => [:0]
-        BITFIELD r SET u8 0 1 => -NOPERM this user has no permissions to access one of the keys used as arguments
-        HSET k a b => -NOPERM this user has no permissions to run the 'hset' command
-        CONFIG GET port => -NOPERM this user has no permissions to run the 'config|get' command
-        SELECT 0 => -NOPERM this user has no permissions to run the 'select' command
+        BITFIELD r SET u8 0 1 => -NOPERM No permissions to access a key
+        HSET k a b => -NOPERM User u has no permissions to run the 'hset' command
+        CONFIG GET port => -NOPERM User u has no permissions to run the 'config|get' command
+        SELECT 0 => -NOPERM User u has no permissions to run the 'select' command
         SELECT 1 => +OK
         PUBLISH c1 x => :0
-        PUBLISH d x => -NOPERM this user has no permissions to access one of the channels used as arguments
-        PSUBSCRIBE c => -NOPERM this user has no permissions to access one of the channels used as arguments
+        PUBLISH d x => -NOPERM No permissions to access a channel
+        PSUBSCRIBE c => -NOPERM No permissions to access a channel
         UNSUBSCRIBE d => [\"unsubscribe\" \"d\" :0]
         SORT k BY w* => -ERR BY option of SORT denied due to insufficient ACL permissions.
         SORT k BY nosort => []
@@ -79,17 +79,18 @@ fn a_transaction_is_checked_when_it_is_queued_and_when_it_runs() {
     local.check(
         "
         MULTI => +OK
-        GET k => -NOPERM this user has no permissions to run the 'get' command
+        GET k => -NOPERM User u has no permissions to run the 'get' command
         EXEC => -EXECABORT Transaction discarded because of previous errors.
         MULTI => +OK
         ",
     );
     set_user(&local, "-exec");
     local.check(
-        "EXEC => -EXECABORT Transaction discarded because of: NOPERM this user has no permissions \
+        "EXEC => -EXECABORT Transaction discarded because of: NOPERM User u has no permissions \
          to run the 'exec' command",
     );
-    let log = local.server.acl.log.newest(9);
+    let log = local.server.acl.log.newest(9).into_iter().map(|it| it.entry);
+    let log: Vec<_> = log.collect();
     let show = |object: &[u8]| String::from_utf8_lossy(object).into_owned();
     let log: Vec<_> = log.iter().map(|e| (show(&e.object), e.context, e.count)).collect();
     let expected = [("exec", 1), ("get", 2), ("c", 1)];
@@ -99,8 +100,7 @@ fn a_transaction_is_checked_when_it_is_queued_and_when_it_runs() {
 /// Permissions are checked before IDs are counted or options are parsed.
 #[test]
 fn streams_without_ids_need_permission() {
-    let refused =
-        "-NOPERM this user has no permissions to access one of the keys used as arguments";
+    let refused = "-NOPERM No permissions to access a key";
     let mut local = with_user("on nopass ~k* +@all");
     for request in [
         "XREAD STREAMS s 0 1",
@@ -114,8 +114,8 @@ fn streams_without_ids_need_permission() {
     }
     local.check(
         "
-        XREAD STREAMS k1 0 1 => -ERR Unbalanced XREAD list of streams: for each stream key an ID \
-            or '$' must be specified.
+        XREAD STREAMS k1 0 1 => -ERR Unbalanced 'xread' list of streams: for each stream key an \
+            ID, '+', or '$' must be specified.
         XREAD FOO x STREAMS k1 0 => -ERR syntax error
         XREAD FOO => -ERR wrong number of arguments for 'xread' command
         ",
@@ -152,7 +152,7 @@ fn failed_logins_are_logged() {
         HELLO 3 AUTH nosuch x => -WRONGPASS invalid username-password pair or user is disabled.
         AUTH x => -ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?
         AUTH default x => +OK
-        ACL DRYRUN u get x => \"This user has no permissions to run the \\'get\\' command\"
+        ACL DRYRUN u get x => \"User u has no permissions to run the \\'get\\' command\"
         ACL DRYRUN default get => -ERR wrong number of arguments for 'get' command
         ACL DRYRUN nosuch get x => -ERR User 'nosuch' not found
         ACL USERS => [\"default\" \"u\"]
@@ -162,7 +162,8 @@ fn failed_logins_are_logged() {
         ACL DELUSER u default => -ERR The 'default' user cannot be removed
         ",
     );
-    let log = local.server.acl.log.newest(9);
+    let log = local.server.acl.log.newest(9).into_iter().map(|it| it.entry);
+    let log: Vec<_> = log.collect();
     let log: Vec<_> = log.iter().map(|e| (e.object.as_slice(), e.user.as_slice())).collect();
     assert_eq!(log, [(&b"HELLO"[..], &b"nosuch"[..]), (b"AUTH", b"u")]);
 }

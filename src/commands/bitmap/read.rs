@@ -82,21 +82,22 @@ pub const BITCOUNT: Command = Command::new(
 
 fn bitcount(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
+    let range = match args.left() {
+        0 => None,
+        2 | 3 => Some((args.int()?, args.int()?, unit(args)?)),
+        _ => return Err(CmdError::Syntax),
+    };
     let Some(value) = cx.db.string(&key)? else {
         return Ok(Reply::Int(0));
     };
     let mut digits = itoa::Buffer::new();
     let bytes = value.text(&mut digits);
-    match args.left() {
-        0 => return Ok(Reply::Int(bits::count(bytes) as i64)),
-        2 | 3 => {}
-        _ => return Err(CmdError::Syntax),
-    }
-    let (start, end) = (args.int()?, args.int()?);
+    let Some((start, end, unit)) = range else {
+        return Ok(Reply::Int(bits::count(bytes) as i64));
+    };
     if runs_backwards(start, end) {
-        return Ok(Reply::Int(0)); // Redis does not look at the unit then.
+        return Ok(Reply::Int(0));
     }
-    let unit = unit(args)?;
     let count = clamp(start, end, bytes.len() * 8 / unit)
         .map_or(0, |range| bits::count_in(bytes, range.start * unit..range.end * unit));
     Ok(Reply::Int(count as i64))
@@ -150,12 +151,6 @@ fn bitpos(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         1 => true,
         _ => return Err(CmdError::text("ERR The bit argument must be 1 or 0.")),
     };
-    let Some(value) = cx.db.string(&key)? else {
-        // A missing key is treated as an infinite run of zeros.
-        return Ok(Reply::Int(if bit { -1 } else { 0 }));
-    };
-    let mut digits = itoa::Buffer::new();
-    let bytes = value.text(&mut digits);
     if args.left() > 3 {
         return Err(CmdError::Syntax);
     }
@@ -163,6 +158,12 @@ fn bitpos(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let end = if args.left() > 0 { Some(args.bytes()?) } else { None };
     let unit = unit(args)?;
     let end = end.map(|end| parse_i64(end).ok_or(CmdError::NotInteger)).transpose()?;
+    let Some(value) = cx.db.string(&key)? else {
+        // A missing key is treated as an infinite run of zeros.
+        return Ok(Reply::Int(if bit { -1 } else { 0 }));
+    };
+    let mut digits = itoa::Buffer::new();
+    let bytes = value.text(&mut digits);
     let Some(range) = clamp(start, end.unwrap_or(-1), bytes.len() * 8 / unit) else {
         return Ok(Reply::Int(-1));
     };

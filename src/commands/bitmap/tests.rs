@@ -10,13 +10,13 @@ use crate::resp::Value;
 fn errors_are_reported_in_the_order_of_redis() {
     Local::default().check(
         "
-        BITCOUNT none 0 x bogus => :0
+        BITCOUNT none 0 x bogus => -ERR value is not an integer or out of range
         BITPOS none 2 => -ERR The bit argument must be 1 or 0.
-        BITPOS none 1 x y => :-1
+        BITPOS none 1 x y => -ERR value is not an integer or out of range
         SET k abc => +OK
         BITCOUNT k 0 => -ERR syntax error
         BITCOUNT k x 1 bogus => -ERR value is not an integer or out of range
-        BITCOUNT k -1 -2 bogus => :0
+        BITCOUNT k -1 -2 bogus => -ERR syntax error
         BITCOUNT k 0 1 bogus => -ERR syntax error
         BITCOUNT k x 1 BIT y => -ERR syntax error
         BITPOS k 1 0 x bogus => -ERR syntax error

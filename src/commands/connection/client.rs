@@ -102,6 +102,7 @@ pub const CLIENT_SETNAME: Command = Command::new(
         flags: Flags::NO_SCRIPT.union(Flags::LOADING).union(Flags::STALE),
         args: &[Arg::string("connection-name")],
         plan: Plan::BySize,
+        tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         ..CommandSpec::BASE
     },
     client_setname,
@@ -126,6 +127,7 @@ pub const CLIENT_SETINFO: Command = Command::new(
             &[Arg::string("libname").token("LIB-NAME"), Arg::string("libver").token("LIB-VER")],
         )],
         plan: Plan::BySize,
+        tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         ..CommandSpec::BASE
     },
     client_setinfo,

@@ -73,7 +73,7 @@ pub const SCAN: Command = Command::new(
             Arg::int("count").token("COUNT").optional(),
             Arg::string("type").token("TYPE").since("6.0.0").optional(),
         ],
-        tips: &["nondeterministic_output", "request_policy:special"],
+        tips: &["nondeterministic_output", "request_policy:special", "response_policy:special"],
         history: &[("6.0.0", "Added the `TYPE` subcommand.")],
         plan: Plan::AllSlots,
         ..CommandSpec::BASE
@@ -113,7 +113,7 @@ pub const RANDOMKEY: Command = Command::new(
         group: Group::Generic,
         arity: Arity::Exact(1),
         flags: Flags::READONLY,
-        tips: &["request_policy:all_shards", "nondeterministic_output"],
+        tips: &["request_policy:all_shards", "response_policy:special", "nondeterministic_output"],
         plan: Plan::AllSlots,
         ..CommandSpec::BASE
     },

@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use super::pattern::Pattern;
 use super::sort_order::{Elements, Order};
+use crate::base::Slot;
 use crate::base::float::parse_double;
 use crate::commands::keys::Found;
 use crate::commands::{Args, Command, Ctx, Reply};
@@ -20,8 +21,14 @@ use crate::types::{Collection, End, Kind, List, Set, Zset};
 
 const NOT_A_SCORE: CmdError =
     CmdError::text("ERR One or more scores can't be converted into double");
-const BY_DENIED: CmdError = CmdError::text("ERR BY option of SORT denied in Cluster mode.");
-const GET_DENIED: CmdError = CmdError::text("ERR GET option of SORT denied in Cluster mode.");
+const BY_DENIED: CmdError = CmdError::text(
+    "ERR BY option of SORT denied in Cluster mode when keys formed by the pattern may be in \
+     different slots.",
+);
+const GET_DENIED: CmdError = CmdError::text(
+    "ERR GET option of SORT denied in Cluster mode when keys formed by the pattern may be in \
+     different slots.",
+);
 
 const BY_NOT_PERMITTED: CmdError =
     CmdError::text("ERR BY option of SORT denied due to insufficient ACL permissions.");
@@ -159,6 +166,8 @@ fn find_keys(request: RawRequest<'_>, found: &mut Found) -> CmdResult<()> {
 
 /// The options.
 struct Query<'a> {
+    /// Whether the request has GET, or a BY pattern that names keys.
+    has_pattern: bool,
     by: Option<Pattern<'a>>,
     get: Vec<Pattern<'a>>,
     /// If false, the elements keep their stored order.
@@ -174,6 +183,7 @@ struct Query<'a> {
 impl<'a> Query<'a> {
     fn read(cx: &Ctx<'_>, args: &mut Args<'a>, may_store: bool) -> CmdResult<Query<'a>> {
         let mut query = Query {
+            has_pattern: false,
             by: None,
             get: Vec::new(),
             sorted: true,
@@ -193,20 +203,24 @@ impl<'a> Query<'a> {
                 }
                 b"STORE" if may_store => query.store = Some(args.bytes()?),
                 b"BY" => {
-                    let pattern = Pattern::new(args.bytes()?);
+                    let text = args.bytes()?;
+                    let pattern = Pattern::new(text);
                     // Clients disable sorting with a BY pattern that has no `*`.
                     query.sorted &= pattern.varies();
-                    if pattern.varies() && cx.view.is_some() {
+                    if pattern.varies() && may_leave_slot(cx, args, text) {
                         return Err(BY_DENIED);
                     }
                     if pattern.varies() && !cx.may_read_all(args) {
                         return Err(BY_NOT_PERMITTED);
                     }
+                    query.has_pattern |= pattern.varies();
                     query.by = Some(pattern);
                 }
                 b"GET" => {
-                    query.get.push(Pattern::new(args.bytes()?));
-                    if cx.view.is_some() {
+                    let text = args.bytes()?;
+                    query.get.push(Pattern::new(text));
+                    query.has_pattern = true;
+                    if text != b"#" && may_leave_slot(cx, args, text) {
                         return Err(GET_DENIED);
                     }
                     if !cx.may_read_all(args) {
@@ -230,6 +244,11 @@ impl<'a> Query<'a> {
     }
 }
 
+/// Whether, in a cluster, a pattern can name a key in another slot than the sorted key's.
+fn may_leave_slot(cx: &Ctx<'_>, args: &Args<'_>, pattern: &[u8]) -> bool {
+    cx.view.is_some() && Slot::of_pattern(pattern) != Some(Slot::of(args.request().arg(1)))
+}
+
 fn run(cx: &mut Ctx<'_>, key: &Key<'_>, mut query: Query<'_>) -> CmdResult<Reply> {
     if cx.db.kind(key) == Some(Kind::Zset)
         && let Some(mut zset) = cx.db.get_mut::<Zset>(key)?
@@ -251,7 +270,7 @@ fn run(cx: &mut Ctx<'_>, key: &Key<'_>, mut query: Query<'_>) -> CmdResult<Reply
     }
     match query.store {
         None => Ok(reply(cx, &elements, &query.get)),
-        Some(destination) => store(cx, destination, &elements, &query.get),
+        Some(destination) => store(cx, destination, &elements, &query),
     }
 }
 
@@ -343,13 +362,22 @@ fn store(
     cx: &mut Ctx<'_>,
     destination: &[u8],
     elements: &Elements,
-    get: &[Pattern<'_>],
+    query: &Query<'_>,
 ) -> CmdResult<Reply> {
     let limits = cx.limits();
+    // In a cluster, Redis 7.0 and earlier releases refuse patterns, so replicas get the result.
+    let is_rewritten = query.has_pattern && cx.view.is_some();
+    if is_rewritten {
+        cx.propagate(&[b"DEL", destination]);
+    }
     let mut list = List::default();
     for element in elements.iter() {
-        columns(cx, element, get, |_, value| {
-            list.push(End::Back, value.unwrap_or_default(), &limits);
+        columns(cx, element, &query.get, |cx, value| {
+            let value = value.unwrap_or_default();
+            list.push(End::Back, value, &limits);
+            if is_rewritten {
+                cx.propagate(&[b"RPUSH", destination, value]);
+            }
         });
     }
     let key = cx.db.key(destination);

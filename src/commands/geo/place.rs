@@ -52,8 +52,8 @@ pub fn put_distance(out: &mut Encoder, distance: f64) {
 /// Writes a longitude and a latitude.
 pub fn put_point(out: &mut Encoder, point: Point) {
     out.array(2);
-    out.plain_double(point.longitude);
-    out.plain_double(point.latitude);
+    out.double(point.longitude);
+    out.double(point.latitude);
 }
 
 pub const GEOHASH: Command = Command::new(

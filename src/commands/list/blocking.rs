@@ -60,9 +60,6 @@ fn pop(cx: &mut Ctx<'_>, args: &mut Args<'_>, end: End) -> CmdResult<Reply> {
     let keys = (1..args.left()).map(|_| args.key()).collect::<CmdResult<SmallVec<[Key<'_>; 4]>>>();
     let (keys, deadline) = (keys?, args.deadline(cx.now)?);
     for key in &keys {
-        if cx.skips(key) {
-            continue;
-        }
         // The reply is rewound to this mark if the key has no element.
         let mark = cx.out.mark();
         cx.out.array(2);

@@ -55,7 +55,10 @@ pub const LREM: Command = Command::new(
 );
 
 fn lrem(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, count, element) = (args.key()?, args.int()?, args.bytes()?);
+    let key = args.key()?;
+    // Redis 7.0 and earlier releases have accepted and logged the lowest count.
+    let count = if cx.client.carries_dataset() { args.int()? } else { args.negatable_int()? };
+    let element = args.bytes()?;
     let limits = cx.limits();
     let Some(mut list) = cx.db.get_mut::<List>(&key)? else {
         return Ok(Reply::Int(0));

@@ -174,9 +174,6 @@ impl<'a> Wanted<'a> {
     pub fn pop(&self, cx: &mut Ctx<'_>) -> CmdResult<bool> {
         let limits = cx.limits();
         for key in &self.keys {
-            if cx.skips(key) {
-                continue;
-            }
             let Some(list) = cx.db.get_mut::<List>(key)? else { continue };
             cx.out.array(2);
             cx.out.bulk(key.bytes);

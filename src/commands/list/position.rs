@@ -78,14 +78,9 @@ impl<'a> Search<'a> {
         while let Some(token) = args.token() {
             match token.upper() {
                 b"RANK" if args.left() > 0 => {
-                    let rank = args.int()?;
+                    let rank = args.negatable_int()?;
                     search.backwards = rank < 0;
-                    search.skipped = match rank {
-                        // Redis negates the rank, which overflows for this value and leaves it
-                        // unchanged.
-                        i64::MIN => 0,
-                        _ => rank.unsigned_abs().checked_sub(1).ok_or(NO_RANK)? as usize,
-                    };
+                    search.skipped = rank.unsigned_abs().checked_sub(1).ok_or(NO_RANK)? as usize;
                 }
                 b"COUNT" if args.left() > 0 => {
                     search.count = Some(not_negative(args).ok_or(NEGATIVE_COUNT)?);

@@ -63,7 +63,7 @@ fn elements_are_found_from_either_end() {
         RPUSH l a b 1 a b 1 => :6
         LPOS l 1 => :2
         LPOS l a RANK -1 => :3
-        LPOS l a RANK -9223372036854775808 => :3
+        LPOS l a RANK -9223372036854775807 => nil
         LPOS l a RANK 3 => nil
         LPOS l b COUNT 0 RANK -1 => [:4 :1]
         LPOS l b COUNT 0 RANK 2 => [:4]
@@ -79,7 +79,7 @@ fn elements_are_found_from_either_end() {
         LREM l -1 b => :1
         LREM l 0 1 => :2
         LRANGE l 0 -1 => [\"a\" \"b\" \"x\" \"a\"]
-        LREM l -9223372036854775808 a => :2
+        LREM l -9223372036854775807 a => :2
         LREM l 1 b => :1
         LREM l 1 x => :1
         EXISTS l => :0

@@ -80,14 +80,12 @@ pub(in crate::commands) fn deliver(
     shard: bool,
 ) -> usize {
     let (channel, message) = (channel.as_ref(), message.as_ref());
-    // A client that publishes to its own subscription expects the message before the reply. That
-    // does not apply inside a transaction's reply, or when replies are off.
-    let before_reply = cx.may_block && !cx.client.is_muted();
-    let (me, out) = (cx.client.shared.id, &mut *cx.out);
+    // A client that publishes to its own subscription gets the message right after the reply.
+    let (me, is_top_level, own) = (cx.client.shared.id, cx.may_block, &mut cx.effects.pushes);
     let deliver = |client: &Arc<ClientShared>, message: Arc<Value>| {
-        if before_reply && client.id == me {
+        if is_top_level && client.id == me {
             // Earlier messages may still be in its mailbox.
-            client.take_pushes().iter().chain([&message]).for_each(|push| out.value(push));
+            own.extend(client.take_pushes().into_iter().chain([message]));
         } else {
             pubsub::post(client, message);
         }

@@ -78,17 +78,6 @@ mod refusal {
         "ERR Script deadlock: an undeclared key is locked by a script that waits for this one. \
          Declare all keys, or set script-locking to strict",
     );
-    pub const NO_COMMAND: CmdError =
-        CmdError::text("ERR The user executing the script can't run this command or subcommand");
-    pub const NO_KEY: CmdError = CmdError::text(
-        "ERR The user executing the script can't access at least one of the keys mentioned in the \
-         command arguments",
-    );
-    pub const NO_DATABASE: CmdError =
-        CmdError::text("ERR ACL failure in script: No permissions to access database");
-    pub const NO_CHANNEL: CmdError = CmdError::text(
-        "ERR The user executing the script can't publish to the channel mentioned in the command",
-    );
 }
 
 /// One of so many runs of a quick script is timed.
@@ -275,12 +264,7 @@ impl<'r, 'a> Run<'r, 'a> {
     ) -> CmdResult<()> {
         permission::check(command, request, self.cx.client).map_err(|denied| {
             self.cx.log_denial(command, request, self.command);
-            match denied {
-                CmdError::NoPermKey => refusal::NO_KEY,
-                CmdError::NoPermChannel => refusal::NO_CHANNEL,
-                CmdError::NoPermDatabase => refusal::NO_DATABASE,
-                _ => refusal::NO_COMMAND,
-            }
+            CmdError::owned(denied.to_string().replacen("NOPERM", "ERR ACL failure in script:", 1))
         })
     }
 

@@ -91,6 +91,7 @@ pub const CONFIG_RESETSTAT: Command = Command::new(
         group: Group::Server,
         arity: Arity::Exact(2),
         flags: Flags::ADMIN.union(Flags::NO_SCRIPT).union(Flags::LOADING).union(Flags::STALE),
+        tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         ..CommandSpec::BASE
     },
     config_resetstat,
@@ -110,6 +111,7 @@ pub const CONFIG_REWRITE: Command = Command::new(
         group: Group::Server,
         arity: Arity::Exact(2),
         flags: Flags::ADMIN.union(Flags::NO_SCRIPT).union(Flags::LOADING).union(Flags::STALE),
+        tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         ..CommandSpec::BASE
     },
     config_rewrite,

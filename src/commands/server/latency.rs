@@ -92,7 +92,7 @@ pub const LATENCY_RESET: Command = Command::new(
         arity: Arity::AtLeast(2),
         flags: Flags::ADMIN.union(Flags::NO_SCRIPT).union(Flags::LOADING).union(Flags::STALE),
         args: &[Arg::string("event").optional().multiple()],
-        tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
+        tips: &["request_policy:all_nodes", "response_policy:agg_sum"],
         ..CommandSpec::BASE
     },
     latency_reset,

@@ -90,10 +90,6 @@ pub const SINTERSTORE: Command = Command::new(
         name: "sinterstore",
         summary: "Intersect multiple sets and store the resulting set in a key",
         complexity: INTER_COMPLEXITY,
-        keys: &[
-            KeySpec::one(1, KeyFlags::RW.union(KeyFlags::UPDATE)),
-            KeySpec::range(2, -1, 1, READ),
-        ],
         ..STORE
     },
     sinterstore,

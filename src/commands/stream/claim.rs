@@ -1,9 +1,9 @@
 //! XCLAIM and XAUTOCLAIM: transferring pending entries to another consumer.
 
 use super::group::{self, CREATE_CONSUMER_EVENT};
-use super::ids;
 use super::propagate::{Position, Reader, is_logged, position};
 use super::reply::{write_entry, write_id};
+use super::{ids, is_replayed};
 use crate::base::Millis;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::Key;
@@ -128,6 +128,11 @@ impl<'a> Claim<'a> {
         Ok(())
     }
 
+    /// Creates the consumer, or updates its seen time.
+    fn see_consumer(&mut self, stream: &mut Stream) {
+        self.created |= group::see(stream, self.group, self.consumer, self.now);
+    }
+
     /// Claims one entry, if it may be claimed, and writes it.
     fn take(&mut self, stream: &mut Stream, id: StreamId, out: &mut Encoder) {
         let group = stream.group(self.group).expect("the group was looked up");
@@ -157,7 +162,9 @@ impl<'a> Claim<'a> {
             write_entry(out, &entry)
         }
         let is_first = self.claimed.is_empty();
-        self.created |= is_first && group::see(stream, self.group, self.consumer, self.now);
+        if is_first {
+            self.see_consumer(stream);
+        }
         let delivery = Delivery { at: self.delivered, count };
         stream.change_group(self.group, |group| {
             group.assign(id, self.consumer, delivery);
@@ -222,7 +229,12 @@ fn xclaim(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     let mut claim = Claim::new(name, consumer, min_idle, cx.now);
     claim.read_options(args)?;
+    // Redis 7.0 propagates the removal of a deleted entry as an XCLAIM that creates no consumer.
+    let is_from_client = !is_replayed(cx);
     let mut stream = cx.db.get_mut::<Stream>(&key)?.expect("it was looked up");
+    if is_from_client {
+        claim.see_consumer(&mut stream);
+    }
     let last = stream.group(name).expect("it was looked up").last_delivered;
     let further = claim.last_id.filter(|&id| id > last);
     if let Some(id) = further {
@@ -294,6 +306,7 @@ fn xautoclaim(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if stream.group(name).is_none() {
         return Err(group::missing(&key, name, ""));
     }
+    claim.see_consumer(&mut stream);
     cx.out.array(3);
     let mut claimed = Encoder::new(cx.out.proto());
     let mut looked_at = 0;

@@ -2,7 +2,7 @@
 
 use smallvec::SmallVec;
 
-use super::{ids, read_counter};
+use super::{ids, is_replayed, read_counter};
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{
     Arg, Arity, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec, Plan,
@@ -13,6 +13,8 @@ const NEGATIVE_ADDED: CmdError = CmdError::text("ERR entries_added must be posit
 const BELOW_DELETED: CmdError = CmdError::text(
     "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id",
 );
+const BELOW_CURRENT_DELETED: CmdError =
+    CmdError::text("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id");
 const BELOW_TOP: CmdError =
     CmdError::text("ERR The ID specified in XSETID is smaller than the target stream top item");
 const BELOW_LENGTH: CmdError = CmdError::text(
@@ -102,7 +104,12 @@ fn xsetid(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             return Err(CmdError::Syntax);
         }
     }
+    // Redis 7.0 and earlier releases have accepted and logged such an ID.
+    let may_reuse_ids = is_replayed(cx);
     let mut stream = cx.db.get_mut::<Stream>(&key)?.ok_or(CmdError::NoSuchKey)?;
+    if last < stream.ids().max_deleted && !may_reuse_ids {
+        return Err(BELOW_CURRENT_DELETED);
+    }
     if stream.last().is_some_and(|entry| last < entry.id) {
         return Err(BELOW_TOP);
     }

@@ -1,6 +1,6 @@
 //! XGROUP: creating, changing and removing consumer groups and their consumers.
 
-use super::{ids, read_counter};
+use super::{ids, is_replayed, read_counter};
 use crate::base::Millis;
 use crate::commands::{Args, Command, Ctx, Reply, help};
 use crate::keyspace::Key;
@@ -23,6 +23,8 @@ const BELOW_UNKNOWN: CmdError = CmdError::text("ERR value for ENTRIESREAD must b
 /// The most arguments that CREATE and SETID take, whatever their options.
 const CREATE_ARGS_MAX: usize = 8;
 const SETID_ARGS_MAX: usize = 7;
+/// The index of their first option.
+const OPTIONS_FROM: usize = 5;
 
 const ID_ARG: Arg = Arg::one_of("id", &[Arg::string("id"), Arg::pure_token("new_id", "$")]);
 const ENTRIES_READ_ARG: Arg = Arg::int("entries_read").token("ENTRIESREAD").optional();
@@ -101,6 +103,20 @@ impl Options {
         }
         Ok(options)
     }
+
+    /// Lowers a client's ENTRIESREAD to the number of entries added, and then propagates the
+    /// request with that count.
+    fn limit_entries_read(&mut self, cx: &mut Ctx<'_>, args: &Args<'_>, added: u64) {
+        if self.entries_read.is_none_or(|read| read <= added) || is_replayed(cx) {
+            return;
+        }
+        self.entries_read = Some(added);
+        let count = added.to_string();
+        let mut request: Vec<&[u8]> = args.request().args().take(OPTIONS_FROM).collect();
+        request.extend(self.make_stream.then_some(&b"MKSTREAM"[..]));
+        request.extend([b"ENTRIESREAD", count.as_bytes()]);
+        cx.propagate(&request);
+    }
 }
 
 pub const XGROUP_CREATE: Command = Command::new(
@@ -129,10 +145,10 @@ pub const XGROUP_CREATE: Command = Command::new(
 
 fn xgroup_create(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let (key, name, position) = (args.key()?, args.bytes()?, args.bytes()?);
-    let Options { make_stream, entries_read } = Options::read(cx, args, true)?;
+    let mut options = Options::read(cx, args, true)?;
     let stream = cx.db.view::<Stream>(&key)?;
     let is_new = stream.is_none();
-    if is_new && !make_stream {
+    if is_new && !options.make_stream {
         return Err(NO_STREAM);
     }
     if args.request().len() > CREATE_ARGS_MAX {
@@ -142,11 +158,13 @@ fn xgroup_create(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         b"$" => stream.map_or(StreamId::MIN, |stream| stream.ids().last),
         id => ids::read(id)?,
     };
-    let mut stream = cx.db.get_or_create::<Stream>(&key)?;
-    if !stream.add_group(name, stream::Group::new(position, entries_read)) {
+    if stream.is_some_and(|stream| stream.group(name).is_some()) {
         return Err(BUSY);
     }
-    drop(stream);
+    let added = stream.map_or(0, |stream| stream.ids().entries_added);
+    options.limit_entries_read(cx, args, added);
+    let group = stream::Group::new(position, options.entries_read);
+    cx.db.get_or_create::<Stream>(&key)?.add_group(name, group);
     let event = Event::stream("xgroup-create");
     if is_new {
         cx.changed(&key, event);
@@ -176,8 +194,8 @@ pub const XGROUP_SETID: Command = Command::new(
 
 fn xgroup_setid(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let (key, name, position) = (args.key()?, args.bytes()?, args.bytes()?);
-    let options = Options::read(cx, args, false)?;
-    let mut stream = cx.db.get_mut::<Stream>(&key)?.ok_or(NO_STREAM)?;
+    let mut options = Options::read(cx, args, false)?;
+    let stream = cx.db.view::<Stream>(&key)?.ok_or(NO_STREAM)?;
     if stream.group(name).is_none() {
         return Err(unknown(&key, name));
     }
@@ -188,6 +206,9 @@ fn xgroup_setid(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         b"$" => stream.ids().last,
         id => ids::read_any(id)?,
     };
+    let added = stream.ids().entries_added;
+    options.limit_entries_read(cx, args, added);
+    let mut stream = cx.db.get_mut::<Stream>(&key)?.ok_or(NO_STREAM)?;
     stream.change_group(name, |group| {
         (group.last_delivered, group.entries_read) = (position, options.entries_read);
     });

@@ -14,7 +14,12 @@ use crate::spec::{
 use crate::types::{Kind, Stream, StreamId};
 
 const UNBALANCED: CmdError = CmdError::text(
-    "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.",
+    "ERR Unbalanced 'xread' list of streams: for each stream key an ID, '+', or '$' must be \
+    specified.",
+);
+const UNBALANCED_FOR_GROUP: CmdError = CmdError::text(
+    "ERR Unbalanced 'xreadgroup' list of streams: for each stream key an ID or '>' must be \
+    specified.",
 );
 const NO_GROUP_OPTION: CmdError = CmdError::text("ERR Missing GROUP option for XREADGROUP");
 const NOT_FOR_GROUP: CmdError = CmdError::text(
@@ -94,7 +99,7 @@ impl<'a> Reading<'a> {
             }
         }
         if !args.left().is_multiple_of(2) {
-            return Err(UNBALANCED);
+            return Err(if by_group { UNBALANCED_FOR_GROUP } else { UNBALANCED });
         }
         if by_group && reader.is_none() {
             return Err(NO_GROUP_OPTION);
@@ -119,7 +124,6 @@ impl Reading<'_> {
         &self,
         cx: &mut Ctx<'_>,
         request: Option<OwnedRequest>,
-        if_gone: Option<CmdError>,
         retry_at: Option<Millis>,
     ) -> CmdResult<Reply> {
         let Some(deadline) = self.wait else { return Ok(Reply::NilArray) };
@@ -132,7 +136,6 @@ impl Reading<'_> {
             timeout_reply: otherwise,
             request,
             group: self.reader.map(|(group, _)| group),
-            if_gone,
             retry_at,
         })
     }
@@ -201,10 +204,6 @@ fn xread(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let reading = Reading::read(args, cx.now, false)?;
     let mut positions: SmallVec<[StreamId; 4]> = SmallVec::new();
     for (key, id) in &reading.streams {
-        if cx.skips(key) {
-            positions.push(StreamId::MAX);
-            continue;
-        }
         let stream = cx.db.get::<Stream>(key)?;
         positions.push(match *id {
             b"$" => stream.map_or(StreamId::MIN, |stream| stream.ids().last),
@@ -215,12 +214,9 @@ fn xread(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     let mut reply = ByStream::begin(cx.out);
     for ((key, _), &position) in reading.streams.iter().zip(&positions) {
-        if cx.skips(key) {
-            continue;
-        }
         // This lookup is counted in the statistics a second time, as in Redis.
         let Some(stream) = cx.db.get::<Stream>(key)? else { continue };
-        let has_entries = has_new_entries(stream, position, cx.woken_by.is_some());
+        let has_entries = has_new_entries(stream, position);
         let Some(start) = position.next().filter(|_| has_entries) else { continue };
         reply.push(cx.out, key.bytes);
         write_entries(cx.out, stream.range(start, StreamId::MAX).take(reading.count));
@@ -228,7 +224,7 @@ fn xread(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if reply.count == 0 {
         let request = reading.streams.iter().any(|(_, id)| *id == b"$");
         let request = request.then(|| resolve(args.request(), &positions));
-        return reading.wait(cx, request, None, None);
+        return reading.wait(cx, request, None);
     }
     reply.end(cx.out);
     Ok(Reply::Written)
@@ -253,11 +249,7 @@ fn resolve(request: RawRequest<'_>, positions: &[StreamId]) -> OwnedRequest {
     resolved
 }
 
-/// Whether a stream has entries after `position`. For a client that was blocked, entries count even
-/// if they have been deleted since.
-pub fn has_new_entries(stream: &Stream, position: StreamId, has_waited: bool) -> bool {
-    match has_waited {
-        true => stream.ids().last > position,
-        false => stream.last().is_some_and(|entry| entry.id > position),
-    }
+/// Whether a stream has entries after `position`.
+pub fn has_new_entries(stream: &Stream, position: StreamId) -> bool {
+    stream.last().is_some_and(|entry| entry.id > position)
 }

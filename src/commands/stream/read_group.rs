@@ -26,10 +26,6 @@ const NO_NEWEST: CmdError = CmdError::text(
     just return an empty result set.",
 );
 
-const STREAM_GONE: CmdError = CmdError::text("UNBLOCKED the stream key no longer exists");
-const GROUP_GONE: CmdError =
-    CmdError::text("NOGROUP the consumer group this client was blocked on no longer exists");
-
 /// A blocked CLAIM looks for deliveries that did not wake it once per minimum idle time, but not
 /// more often than this.
 const RESCAN_INTERVAL_MIN: u64 = 1000;
@@ -79,15 +75,8 @@ fn xreadgroup(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let mut wanted = Vec::with_capacity(reading.streams.len());
     cx.propagate_nothing();
     for (key, id) in &reading.streams {
-        if cx.skips(key) {
-            wanted.push(From::New);
-            continue;
-        }
         let stream = cx.db.get::<Stream>(key)?;
         if stream.and_then(|stream| stream.group(name)).is_none() {
-            if cx.woken_by.is_some() {
-                return Err(GROUP_GONE);
-            }
             return Err(group::missing(key, name, " in XREADGROUP with GROUP option"));
         }
         wanted.push(match *id {
@@ -103,27 +92,25 @@ fn xreadgroup(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let mut reply = ByStream::begin(cx.out);
     let mut retry_at = None;
     for ((key, _), &from) in reading.streams.iter().zip(&wanted) {
-        if cx.skips(key) {
-            continue;
-        }
         let mut idle = Vec::new();
         if let Some(min_idle) = reading.min_idle.filter(|_| from == From::New) {
             let next = find_idle(cx, &reading, key, min_idle, &mut idle)?;
             retry_at = Some(next.min(retry_at.unwrap_or(next)));
         }
-        let has_waited = cx.woken_by.is_some();
         let stream = cx.db.get::<Stream>(key)?;
         let position = stream.and_then(|stream| stream.group(name));
         let position = position.map_or(StreamId::MAX, |group| group.last_delivered);
-        let has_news = |stream| has_new_entries(stream, position, has_waited);
+        let has_news = |stream| has_new_entries(stream, position);
         let has_entries = from != From::New || !idle.is_empty() || stream.is_some_and(has_news);
         if has_entries {
             reply.push(cx.out, key.bytes);
             serve(cx, &reading, key, from, idle)?;
+        } else if cx.woken_by.is_none() {
+            see_consumer(cx, &reading, key)?;
         }
     }
     if reply.count == 0 {
-        return reading.wait(cx, None, Some(STREAM_GONE), retry_at);
+        return reading.wait(cx, None, retry_at);
     }
     reply.end(cx.out);
     Ok(Reply::Written)
@@ -138,11 +125,10 @@ fn find_idle(
     min_idle: u64,
     idle: &mut Vec<(StreamId, Delivery)>,
 ) -> CmdResult<Millis> {
-    let (name, consumer) = reading.reader.expect("reading by group names one");
+    let (name, _) = reading.reader.expect("reading by group names one");
     let (now, has_waited) = (cx.now, cx.woken_by.is_some());
     let after = |at: Millis, millis: u64| Millis(at.0.saturating_add(millis));
     let mut stream = cx.db.get_mut::<Stream>(key)?.expect("the stream was looked up");
-    let created = !has_waited && group::see(&mut stream, name, consumer, now);
     stream.change_group(name, |group| group.index_deliveries());
     let mut next = after(now, min_idle.max(RESCAN_INTERVAL_MIN));
     let pending = stream.group(name).expect("the group was looked up").longest_idle();
@@ -157,12 +143,21 @@ fn find_idle(
         }
         idle.push((id, delivery));
     }
+    Ok(next)
+}
+
+/// Records a read that found no entries: creates the consumer, or updates its seen time.
+fn see_consumer(cx: &mut Ctx<'_>, reading: &Reading<'_>, key: &Key<'_>) -> CmdResult<()> {
+    let (name, consumer) = reading.reader.expect("reading by group names one");
+    let now = cx.now;
+    let mut stream = cx.db.get_mut::<Stream>(key)?.expect("the stream was looked up");
+    let created = group::see(&mut stream, name, consumer, now);
     drop(stream);
     if created {
         cx.metadata_changed(key, Some(CREATE_CONSUMER_EVENT));
         Reader { key: key.bytes, group: name, consumer }.created(cx);
     }
-    Ok(next)
+    Ok(())
 }
 
 /// Gives the consumer entries of one stream. `idle` are those that it claims before new ones.

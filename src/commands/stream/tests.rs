@@ -134,8 +134,8 @@ fn reading_looks_at_each_stream_in_turn() {
         XREAD STREAMS x s 0 0 => -WRONGTYPE Operation against a key holding the wrong kind of \
             value
         XREAD STREAMS s abc => -WRONGTYPE Operation against a key holding the wrong kind of value
-        XREAD STREAMS x y 0 => -ERR Unbalanced XREAD list of streams: for each stream key an ID \
-            or '$' must be specified.
+        XREAD STREAMS x y 0 => -ERR Unbalanced 'xread' list of streams: for each stream key an \
+            ID, '+', or '$' must be specified.
         XREAD STREAMS x > => -ERR The > ID can be specified only when calling XREADGROUP using \
             the GROUP <group> <consumer> option.
         XREAD GROUP g c STREAMS x 0 => -ERR The GROUP option is only supported by XREADGROUP. \
@@ -210,7 +210,7 @@ fn groups_are_made_and_removed() {
         XGROUP CREATE x => -ERR wrong number of arguments for 'xgroup|create' command
         XINFO GROUPS x => [[\"name\" \"g\" \"consumers\" :0 \"pending\" :0 \"last-delivered-id\" \
             \"0-0\" \"entries-read\" nil \"lag\" :0] [\"name\" \"h\" \"consumers\" :0 \
-            \"pending\" :0 \"last-delivered-id\" \"5-2\" \"entries-read\" :7 \"lag\" :0]]
+            \"pending\" :0 \"last-delivered-id\" \"5-2\" \"entries-read\" :0 \"lag\" :0]]
         XINFO CONSUMERS x nog => -NOGROUP No such consumer group 'nog' for key name 'x'
         XGROUP DESTROY x h => :1
         XGROUP DESTROY x h => :0

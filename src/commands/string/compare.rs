@@ -8,8 +8,11 @@ use crate::spec::{
 };
 
 const BAD_CONDITION: CmdError =
-    CmdError::text("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ or IFDNE");
-const NO_STRING: CmdError = CmdError::text("ERR A key with a condition must hold a string");
+    CmdError::text("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
+const NO_STRING: CmdError =
+    CmdError::text("ERR Key should be of string type if conditions are specified");
+const BAD_DIGEST: CmdError = CmdError::text("ERR must be exactly 16 hexadecimal characters");
+const DIGEST_LEN: usize = 16;
 
 /// A condition on the value of a string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +34,13 @@ impl<'a> Expected<'a> {
             _ => return Ok(None),
         };
         Ok(Some(Expected { text: args.bytes()?, is_digest, equal }))
+    }
+
+    /// Rejects a client's digest of the wrong length, which would differ from that of any value.
+    /// As in Redis, callers do that only if the key exists.
+    pub fn validate(self, cx: &Ctx<'_>) -> CmdResult<()> {
+        let is_malformed = self.is_digest && self.text.len() != DIGEST_LEN;
+        if is_malformed && !cx.client.carries_dataset() { Err(BAD_DIGEST) } else { Ok(()) }
     }
 
     /// Whether an existing string meets the condition.
@@ -118,8 +128,12 @@ fn delex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         0 => cx.db.exists(&key),
         2 => {
             let arg = args.token().ok_or(CmdError::Syntax)?;
-            let expected = Expected::take(arg.upper(), args)?.ok_or(BAD_CONDITION)?;
-            cx.db.string(&key).map_err(|_| NO_STRING)?.is_some_and(|value| expected.meets(value))
+            let expected = Expected::take(arg.upper(), args)?.ok_or(BAD_CONDITION);
+            let validity = expected.clone().and_then(|expected| expected.validate(cx));
+            match cx.db.string(&key).map_err(|_| NO_STRING)? {
+                Some(value) => validity.and(expected)?.meets(value),
+                None => false,
+            }
         }
         _ => return Err(args.wrong_arity()),
     };

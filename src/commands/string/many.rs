@@ -47,7 +47,6 @@ pub const MSETNX: Command = Command::new(
         flags: Flags::WRITE.union(Flags::DENY_OOM),
         keys: &[KeySpec::range(1, -1, 2, KeyFlags::OW.union(KeyFlags::INSERT))],
         args: &[Arg::block("key_value", &[Arg::key("key"), Arg::string("value")]).multiple()],
-        tips: &["request_policy:multi_shard", "response_policy:agg_min"],
         plan: Plan::Batch,
         ..CommandSpec::BASE
     },
@@ -80,7 +79,7 @@ fn store_pairs(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<()> {
     Ok(())
 }
 
-const BAD_COUNT: CmdError = CmdError::text("ERR invalid numkeys value or out of range");
+const BAD_COUNT: CmdError = CmdError::text("ERR invalid numkeys value");
 
 pub const MSETEX: Command = Command::new(
     CommandSpec {
@@ -126,7 +125,7 @@ fn msetex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let count = usize::try_from(count.unwrap_or(0)).ok().filter(|&count| count > 0);
     let count = count.ok_or(BAD_COUNT)?;
     if count > args.left() / 2 {
-        return Err(CmdError::Syntax);
+        return Err(CmdError::text("ERR wrong number of key-value pairs"));
     }
     let pairs = *args;
     for _ in 0..2 * count {

@@ -135,7 +135,14 @@ fn set_with_options(
     };
     let mut meets = true;
     if get || matches!(condition, Some(Condition::Value(_))) {
+        let validity = match condition {
+            Some(Condition::Value(expected)) => expected.validate(cx),
+            _ => Ok(()),
+        };
         let old = cx.db.string(key)?;
+        if old.is_some() {
+            validity?;
+        }
         if get {
             write_or_null(cx.out, old);
         }

@@ -241,10 +241,10 @@ fn several_keys_are_set_with_one_lifetime() {
     Local::default().check(
         "
         MSETEX 1 a 1 => :1
-        MSETEX 2 a 1 => -ERR syntax error
-        MSETEX 0 a 1 => -ERR invalid numkeys value or out of range
-        MSETEX x a 1 => -ERR invalid numkeys value or out of range
-        MSETEX 4611686018427387905 a 1 => -ERR invalid numkeys value or out of range
+        MSETEX 2 a 1 => -ERR wrong number of key-value pairs
+        MSETEX 0 a 1 => -ERR invalid numkeys value
+        MSETEX x a 1 => -ERR invalid numkeys value
+        MSETEX 4611686018427387905 a 1 => -ERR invalid numkeys value
         MSETEX 1 a 1 b 2 => -ERR syntax error
         MSETEX 2 b 2 a 2 NX => :0
         EXISTS b => :0
@@ -293,19 +293,21 @@ fn strings_are_compared_by_themselves_or_by_their_digests() {
         SET none v IFEQ v => nil
         SET none v IFDEQ 1 => nil
         SET none v IFNE v GET => nil
-        DELEX none IFDNE 1 => :1
+        DELEX none IFDNE 0000000000000001 => :1
         SET none v IFDNE 1 => +OK
         SET k v IFEQ => -ERR syntax error
         SET k v IFEQ world IFNE v => -ERR syntax error
         DELEX k IFEQ hello => :0
         DELEX k IFNE world => :0
-        DELEX k IFDEQ 1 => :0
+        DELEX k IFDEQ 0000000000000001 => :0
+        DELEX k IFDNE 1 => -ERR must be exactly 16 hexadecimal characters
+        SET k v IFDNE 1 GET => -ERR must be exactly 16 hexadecimal characters
+        DELEX k IF x => -ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE
         DELEX k ifeq world => :1
         DELEX k IFNE world => :0
         DELEX k IFEQ => -ERR wrong number of arguments for 'delex' command
-        DELEX k IF x => -ERR Invalid condition. Use IFEQ, IFNE, IFDEQ or IFDNE
         RPUSH l x => :1
-        DELEX l IFEQ x => -ERR A key with a condition must hold a string
+        DELEX l IFEQ x => -ERR Key should be of string type if conditions are specified
         SET l v IFNE x => -WRONGTYPE Operation against a key holding the wrong kind of value
         DELEX l => :1
         DELEX l => :0

@@ -74,7 +74,7 @@ fn pop(cx: &mut Ctx<'_>, args: &mut Args<'_>, side: Side) -> CmdResult<Reply> {
             out.array(3);
             out.bulk(key.bytes);
         };
-        if !cx.skips(key) && take(cx, key, side, 1, false, begin)?.is_some() {
+        if take(cx, key, side, 1, false, begin)?.is_some() {
             cx.propagate(&[side.command(), key.bytes]);
             return Ok(Reply::Written);
         }

@@ -225,9 +225,6 @@ pub fn take_many(cx: &mut Ctx<'_>, keys: &[Key<'_>], many: Many) -> CmdResult<bo
             out.bulk(key.bytes);
             out.array(count);
         };
-        if cx.skips(key) {
-            continue;
-        }
         if let Some(count) = take(cx, key, many.side, many.count, true, begin)? {
             let mut digits = itoa::Buffer::new();
             let count = digits.format(count).as_bytes();

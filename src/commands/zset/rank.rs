@@ -3,7 +3,7 @@
 use super::{READ, bounds};
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::resp::Encoder;
-use crate::spec::{Arg, ArgKind, Arity, CmdResult, CommandSpec, Flags, Group, Plan};
+use crate::spec::{Arg, ArgKind, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::types::{Collection, Zset};
 
 const RANK_ARGS: &[Arg] = &[
@@ -61,9 +61,12 @@ fn zrevrank(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 /// Replies a member's rank, with its score if that is asked for.
 fn rank(cx: &mut Ctx<'_>, args: &mut Args<'_>, reverse: bool) -> CmdResult<Reply> {
     let (key, member) = (args.key()?, args.bytes()?);
+    if args.left() > 1 {
+        return Err(args.wrong_arity());
+    }
     let with_score = args.take_word("WITHSCORE");
     if args.left() > 0 {
-        return Err(args.wrong_arity());
+        return Err(CmdError::Syntax);
     }
     let zset = cx.db.get::<Zset>(&key)?;
     let found = zset.and_then(|zset| {

@@ -1,6 +1,7 @@
 //! ZSCAN.
 
 use super::READ;
+use crate::base::number::format_shortest;
 use crate::commands::scan::{self, Extra};
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{Arg, CmdResult, CommandSpec, Group};
@@ -26,7 +27,7 @@ fn zscan(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             if options.matches(member) {
                 page.push(member);
                 if options.values {
-                    page.push(&zset.score_text(score));
+                    page.push(&format_shortest(score));
                 }
             }
         })

@@ -54,7 +54,7 @@ fn zadd_sets_adds_to_and_keeps_scores() {
         ZADD z LT CH 4 n 7 q => :1
         ZADD z NX CH 0 n 1 newer => :1
         ZRANGE z 0 -1 WITHSCORES => ["new" "1" "newer" "1" "n" "4" "q" "6" "a" "inf"]
-        ZINCRBY z 0.1 n => "4.0999999999999996"
+        ZINCRBY z 0.1 n => "4.1"
         ZINCRBY z inf i => "inf"
         ZINCRBY z -inf i => -ERR resulting score is not a number (NaN)
         ZADD zero INCR -0 a => "-0"

@@ -145,8 +145,8 @@ fn permissions_apply_to_nested_commands() {
     local.check(
         r#"
         AUTH u x => +OK
-        RUN k GET k ; SET k v => ["_\r\n" -NOPERM this user has no permissions to run the 'set' command]
-        RUNALONE k GET a => [-NOPERM this user has no permissions to access one of the keys used as arguments]
+        RUN k GET k ; SET k v => ["_\r\n" -NOPERM User u has no permissions to run the 'set' command]
+        RUNALONE k GET a => [-NOPERM No permissions to access a key]
         "#,
     );
 }

@@ -28,7 +28,7 @@ fn process_without_a_keyspace_serves_clients() {
     let mut other = local.another(1);
     assert_eq!(show(&other.feed(b"AUTH u x\r\nSUBSCRIBE c\r\n")[1]), "[\"subscribe\" \"c\" :1]");
     local.check("PUBLISH c m => :1\nAUTH u x => +OK");
-    local.check("PING => -NOPERM this user has no permissions to run the 'ping' command");
+    local.check("PING => -NOPERM User u has no permissions to run the 'ping' command");
     let received: Vec<String> = other.collect().iter().map(show).collect();
     assert_eq!(received, ["[\"message\" \"c\" \"m\"]"]);
     assert!(!local.server.keyspace.is_allocated(0), "nobody has looked for a key");

@@ -50,7 +50,7 @@ impl KeyWait {
             db: cx.client.db,
             proto: cx.client.proto,
             kind: wanted.kind,
-            if_gone: wanted.if_gone,
+            needs_key: matches!(line, WaitQueue::Group(_)),
             user: cx.client.user.clone().map(|user| (user, cx.client.user_version)),
         };
         let waiter = Arc::new(Waiter {

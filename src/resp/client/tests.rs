@@ -35,7 +35,7 @@ fn flattened(value: &Value) -> Value {
         Value::Array(items) | Value::Set(items) | Value::Push(items) => {
             Value::Array(items.iter().map(flattened).collect())
         }
-        Value::Double(value) => bulk(&crate::base::number::format_double(*value)),
+        Value::Double(value) => bulk(&crate::base::number::format_shortest(*value)),
         Value::Bool(value) => Value::Int(i64::from(*value)),
         Value::Verbatim { text, .. } => bulk(text),
         Value::BigNumber(digits) => bulk(digits),

@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::buffer_pool::BufferPool;
 use crate::base::copy_bytes;
-use crate::base::number::{format_double, with_plain_double};
+use crate::base::number::format_shortest;
 
 /// From this length on, a shared value is sent by reference. For shorter ones, a copy is cheaper
 /// than another I/O slice.
@@ -292,18 +292,9 @@ impl Encoder {
         self.length(self.pick(b'*', b'>'), len);
     }
 
-    /// Writes a double, such as a score, with 17 significant digits.
+    /// Writes a double, such as a score, in its shortest form.
     pub fn double(&mut self, value: f64) {
-        let text = format_double(value);
-        match self.proto {
-            Proto::Resp2 => self.bulk(&text),
-            Proto::Resp3 => self.line(b',', &text),
-        }
-    }
-
-    /// A coordinate: up to 17 decimals, never an exponent.
-    pub fn plain_double(&mut self, value: f64) {
-        with_plain_double(value, |text| self.double_text(text));
+        self.double_text(&format_shortest(value));
     }
 
     /// A floating-point number that is already formatted.

@@ -121,7 +121,7 @@ impl Writer<'_, '_> {
                 text => self.out.raw(&[b"+", &one_line(text)[..], b"\r\n"].concat()),
             }
         } else if self.has(table, b"double", Kind::Number)? {
-            write_double(self.out, self.frame.number(field).unwrap_or_default());
+            self.out.double(self.frame.number(field).unwrap_or_default());
         } else if self.has(table, b"map", Kind::Table)? {
             self.map()?;
         } else if self.has(table, b"set", Kind::Table)? {
@@ -189,14 +189,5 @@ impl Writer<'_, '_> {
         }
         self.out.end_array(mark, len);
         Ok(())
-    }
-}
-
-/// Writes a double. Unlike in other replies, NaN keeps its sign.
-fn write_double(out: &mut Encoder, value: f64) {
-    match (value.is_nan() && value.is_sign_negative(), out.proto()) {
-        (false, _) => out.double(value),
-        (true, Proto::Resp2) => out.bulk(b"-nan"),
-        (true, Proto::Resp3) => out.raw(b",-nan\r\n"),
     }
 }

@@ -221,7 +221,7 @@ fn log(frame: &mut Frame<'_>) -> Outcome {
         1 => ScriptLogLevel::Verbose,
         2 => ScriptLogLevel::Notice,
         3 => ScriptLogLevel::Warning,
-        _ => return Err(raise(frame, "Invalid debug level.")),
+        _ => return Err(raise(frame, "Invalid log level.")),
     };
     let mut text = frame.buffer();
     for (count, index) in (2..=arguments).filter(|&index| frame.make_string(index)).enumerate() {
@@ -249,7 +249,7 @@ fn set_resp(frame: &mut Frame<'_>) -> Outcome {
 
 fn set_repl(frame: &mut Frame<'_>) -> Outcome {
     if frame.top() != 1 {
-        return Err(raise(frame, "redis.set_repl() requires two arguments."));
+        return Err(raise(frame, "redis.set_repl() requires one argument."));
     }
     let flags = frame.number(1).unwrap_or_default() as i64;
     if flags & !3 != 0 {

@@ -150,8 +150,10 @@ impl Group {
         if id <= self.last_delivered {
             return;
         }
+        // Entries that were trimmed or deleted before the group read them count as read.
+        let is_next = self.last_delivered >= ids.first && !ids.has_gap_from(self.last_delivered);
         self.entries_read = match self.entries_read {
-            Some(read) if !ids.has_gap_from(id, len) => Some((read + 1).min(Ids::COUNTER_MAX)),
+            Some(read) if is_next => Some((read + 1).min(Ids::COUNTER_MAX)),
             read if ids.entries_added == 0 => read,
             _ => ids.entries_up_to(id, len),
         };

@@ -123,7 +123,13 @@ impl Ids {
         if entries_added == 0 {
             return Some(0);
         }
-        if id == last || len == 0 && id < last {
+        if len == 0 && id <= last {
+            return Some(entries_added);
+        }
+        if id != StreamId::MIN && id < max_deleted {
+            return None;
+        }
+        if id == last {
             return Some(entries_added);
         }
         if id > last || max_deleted != StreamId::MIN && max_deleted >= first {
@@ -136,11 +142,9 @@ impl Ids {
         }
     }
 
-    /// Whether an entry at or after `start` was deleted individually and not trimmed since. If so,
-    /// entry counts cannot be derived from the counters.
-    pub(super) fn has_gap_from(&self, start: StreamId, len: usize) -> bool {
-        let max_deleted = self.max_deleted;
-        let matters = max_deleted != StreamId::MIN && max_deleted >= self.first;
-        len > 0 && matters && start <= max_deleted
+    /// Whether an entry at or after `start` was deleted individually. If so, entry counts cannot be
+    /// derived from the counters.
+    pub(super) fn has_gap_from(&self, start: StreamId) -> bool {
+        self.max_deleted != StreamId::MIN && start <= self.max_deleted
     }
 }

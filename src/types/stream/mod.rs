@@ -222,13 +222,14 @@ impl Stream {
     }
 
     /// The number of entries not yet delivered to a group; `None` if deletions make it unknown.
-    /// Negative if ENTRIESREAD was set above the number of entries added.
+    /// Negative if ENTRIESREAD or XSETID left the group with more entries read than were added.
     #[must_use]
     pub fn lag(&self, group: &Group) -> Option<i64> {
         let (ids, len) = (self.0.ids, self.0.len);
         let read = match group.entries_read {
-            _ if ids.entries_added == 0 => return Some(0),
-            Some(read) if !ids.has_gap_from(group.last_delivered, len) => Some(read),
+            _ if ids.entries_added == 0 || len == 0 => return Some(0),
+            _ if group.last_delivered.max(ids.max_deleted) < ids.first => return Some(len as i64),
+            Some(read) if !ids.has_gap_from(group.last_delivered) => Some(read),
             _ => ids.entries_up_to(group.last_delivered, len),
         };
         read.map(|read| ids.entries_added.wrapping_sub(read) as i64)

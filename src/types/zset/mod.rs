@@ -29,7 +29,6 @@ use super::table::Table;
 use super::value::has_duplicates;
 use super::{Collection, Defrag, Kind, Limits, ValueRef};
 use crate::base::Rng;
-use crate::base::number::{DoubleText, format_double};
 use big::{Big, SHORT_MAX, stored};
 pub use bulk::Elements;
 pub use lex::LexBound;
@@ -297,17 +296,6 @@ impl Zset {
             Shape::Big(big) => big.members.scan(cursor, count, |member, score| {
                 emit(ValueRef::Bytes(member), stored(score));
             }),
-        }
-    }
-
-    /// Formats a score as ZSCAN does. In a listpack, large integers are printed in full.
-    #[must_use]
-    pub fn score_text(&self, score: f64) -> DoubleText {
-        match self.0.shape() {
-            Shape::Pack(pack) if pack.form() == Form::Listpack => {
-                packed::whole(score).map_or_else(|| format_double(score), DoubleText::of_int)
-            }
-            Shape::Pack(_) | Shape::Big(_) => format_double(score),
         }
     }
 

@@ -3,20 +3,21 @@
 
 mod random;
 
-use std::collections::HashSet;
 use std::time::Instant;
 
-use support::script::{Generator, How};
-use support::{Value, grammar};
+use support::script::How;
+use support::{Oracle, Value};
 
-use crate::differential::compare::{equal, rule};
-use crate::differential::metadata;
+use crate::differential::compare::{comparable, equal, rule};
+use crate::differential::generator;
+use crate::differential::known::is_left_out;
 use crate::differential::pair::Pair;
 use redpoll::base::tokens;
 
-/// The lines of a file without blank lines and comments.
-fn lines(text: &str) -> impl Iterator<Item = &str> {
-    text.lines().filter(|line| !line.is_empty() && !line.starts_with("# "))
+/// The lines of a file without blank lines and comments, and without those for the other oracle.
+fn lines(text: &str, oracle: Oracle) -> impl Iterator<Item = &str> {
+    let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with("# "));
+    lines.filter_map(move |line| oracle.select(line))
 }
 
 /// A reply with memory addresses masked, because they differ between any two servers.
@@ -33,17 +34,17 @@ fn show(value: &Value) -> String {
 }
 
 /// Sends the same commands to both servers and lists the differing replies.
-fn compare(commands: &[Vec<Vec<u8>>]) -> Vec<String> {
+fn compare(oracle: Oracle, commands: &[Vec<Vec<u8>>]) -> Vec<String> {
     let mut found = Vec::new();
     for protocol in ["2", "3"] {
         // Random state and library settings persist, so each protocol gets new servers.
-        let Some(pair) = Pair::start() else { return found };
+        let Some(pair) = Pair::start_with(oracle) else { return found };
         let (mut reference, mut subject) = (pair.reference.client(), pair.subject.client());
         reference.call(&["HELLO", protocol]);
         subject.call(&["HELLO", protocol]);
         for args in commands {
             let (theirs, ours) = (show(&reference.call(args)), show(&subject.call(args)));
-            if theirs != ours {
+            if oracle.comparable(theirs.clone()) != oracle.comparable(ours.clone()) {
                 let line = args.join(&b' ').escape_ascii().to_string();
                 found.push(format!("{line}\n  reference {theirs}\n  redpoll   {ours}"));
             }
@@ -56,17 +57,21 @@ fn compare(commands: &[Vec<Vec<u8>>]) -> Vec<String> {
 fn listed_scripts_have_equal_replies() {
     let script = |line: &str| line.replace('¶', "\n").into_bytes();
     let command = |line| vec![b"EVAL".to_vec(), script(line), b"0".to_vec()];
-    let commands: Vec<_> = lines(include_str!("lines.txt")).map(command).collect();
-    let found = compare(&commands);
-    assert!(found.is_empty(), "{}", found.join("\n"));
+    for oracle in [Oracle::newest(), Oracle::Redis70] {
+        let commands: Vec<_> = lines(include_str!("lines.txt"), oracle).map(command).collect();
+        let found = compare(oracle, &commands);
+        assert!(found.is_empty(), "{oracle:?}: {}", found.join("\n"));
+    }
 }
 
 #[test]
 fn scripting_commands_have_equal_replies() {
     let args = |line: &str| tokens::split(line.as_bytes()).expect("balanced quotes");
-    let commands: Vec<_> = lines(include_str!("commands.txt")).map(args).collect();
-    let found = compare(&commands);
-    assert!(found.is_empty(), "{}", found.join("\n"));
+    for oracle in [Oracle::newest(), Oracle::Redis70] {
+        let commands: Vec<_> = lines(include_str!("commands.txt"), oracle).map(args).collect();
+        let found = compare(oracle, &commands);
+        assert!(found.is_empty(), "{oracle:?}: {}", found.join("\n"));
+    }
 }
 
 /// Scripts that return a command's reply, in either protocol, or inspect it.
@@ -87,9 +92,7 @@ fn needs_newer_scripts(args: &[Vec<u8>]) -> bool {
 fn commands_called_from_scripts_have_equal_replies() {
     const SCRIPTS: u64 = 12;
     let Some(pair) = Pair::start() else { return };
-    let grammars = grammar::all(&mut pair.reference.client());
-    let known: HashSet<String> = metadata::command_list(&mut pair.subject.client()).collect();
-    let generator = Generator::new(&grammars, |name| known.contains(name));
+    let generator = generator(&pair);
     let mut found = Vec::new();
     for seed in 1..=SCRIPTS {
         let (mut reference, mut subject) = (pair.reference.client(), pair.subject.client());
@@ -98,13 +101,21 @@ fn commands_called_from_scripts_have_equal_replies() {
         let began = Instant::now();
         for (index, step) in generator.script(seed).into_iter().enumerate() {
             let is_random = step.how != How::Once || step.is_lex_range();
-            if is_random || pair.known.covers(&step) || needs_newer_scripts(&step.args) {
+            let is_refused = pair.oracle == Oracle::Redis70 && needs_newer_scripts(&step.args);
+            if is_random
+                || pair.known.covers(&step)
+                || is_refused
+                || is_left_out(pair.oracle, &step)
+            {
                 continue;
             }
-            let relay = RELAYS[index % RELAYS.len()].as_bytes().to_vec();
+            // Lua's tables do not keep the order of a map, and XINFO has fields that vary.
+            let is_info = step.args[0].eq_ignore_ascii_case(b"XINFO");
+            let relay = RELAYS[if is_info { 0 } else { index % RELAYS.len() }].as_bytes().to_vec();
             let mut args = vec![b"EVAL".to_vec(), relay, b"0".to_vec()];
             args.extend(step.args.iter().cloned());
-            let (theirs, ours) = (reference.call(&args), subject.call(&args));
+            let [theirs, ours] = [&mut reference, &mut subject]
+                .map(|client| comparable(pair.oracle, &pair.known, &step, &client.call(&args)));
             if !equal(rule(&step, began.elapsed()), &theirs, &ours, || false) {
                 let line = step.show();
                 found.push(format!("{seed}: {line}\n  reference {theirs}\n  redpoll   {ours}"));

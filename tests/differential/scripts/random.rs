@@ -1,6 +1,7 @@
 //! Random Lua scripts: nested values, calls, errors and conversions.
 
 use redpoll::base::Rng;
+use support::Oracle;
 
 use super::compare;
 
@@ -55,6 +56,7 @@ fn random_scripts_have_equal_replies() {
         let args = ["EVAL", &script, "2", "string", "hash"].into_iter();
         args.chain(std::iter::repeat_n("5", rng.index(20))).map(Vec::from).collect()
     };
-    let found = compare(&(0..SCRIPTS).map(command).collect::<Vec<_>>());
+    // Fractions become arguments as in Redis 7.0.
+    let found = compare(Oracle::Redis70, &(0..SCRIPTS).map(command).collect::<Vec<_>>());
     assert!(found.is_empty(), "{} differ\n{}", found.len(), found.join("\n"));
 }

@@ -3,13 +3,14 @@
 //!
 //! A line is `name: COMMAND` to send on the named connection, `name:` to read from it,
 //! `name: close`, or `sleep SECONDS`. `$name` is the id of a connection. The scenario continues
-//! after a short time if a command blocks.
+//! after a short time if a command blocks. The prefix `[7.0]` or `[8.8]` limits a line to one
+//! oracle.
 
 use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
 
-use support::{Client, TestServer, Value, encode, until};
+use support::{Client, Oracle, TestServer, Value, encode, until};
 
 use crate::differential::pair::Pair;
 
@@ -39,24 +40,28 @@ fn scenarios_have_equal_replies() {
 /// The first difference in a scenario.
 fn failure((name, story): (&str, &str)) -> Option<String> {
     let pair = Pair::start()?;
+    let lines: Vec<&str> = story.lines().filter_map(|line| pair.oracle.select(line)).collect();
+    let story = &lines.join("\n");
     let (reference, subject) = thread::scope(|scope| {
         let reference = scope.spawn(|| Stage::play(&pair.reference, story));
         let subject = Stage::play(&pair.subject, story);
         (reference.join().expect("a story ends"), subject)
     });
-    difference(&reference, &subject).map(|found| format!("{name}: {found}"))
+    difference(pair.oracle, &reference, &subject).map(|found| format!("{name}: {found}"))
 }
 
 /// The replies that each connection received, each with the current scenario line.
 type Transcript = BTreeMap<String, Vec<(String, String)>>;
 
-fn difference(reference: &Transcript, subject: &Transcript) -> Option<String> {
+fn difference(oracle: Oracle, reference: &Transcript, subject: &Transcript) -> Option<String> {
     let none = Vec::new();
     for (name, theirs) in reference {
         let mine = subject.get(name).unwrap_or(&none);
         for at in 0..theirs.len().max(mine.len()) {
             let (a, b) = (theirs.get(at), mine.get(at));
-            if a.map(|(_, what)| what) != b.map(|(_, what)| what) {
+            let [expected, found] =
+                [a, b].map(|it| it.map(|(_, what)| oracle.comparable(what.clone())));
+            if expected != found {
                 return Some(format!("{name} was told\n  reference {a:?}\n  redpoll   {b:?}"));
             }
         }

@@ -128,6 +128,11 @@ fn arg(doc: &Value) -> Arg {
 }
 
 impl Grammar {
+    /// Removes the option that starts with `token`.
+    pub fn remove_option(&mut self, token: &str) {
+        self.args.retain(|arg| arg.token.as_deref() != Some(token));
+    }
+
     /// A command that follows the grammar; `serial` grows from step to step.
     pub fn generate(&self, rng: &mut Rng, now_seconds: u64, serial: usize) -> Vec<Vec<u8>> {
         self.generate_with_parameters(rng, now_seconds, serial).0
@@ -186,6 +191,7 @@ impl Choice<'_> {
         }
         let rng = &mut *self.rng;
         match arg.kind {
+            _ if arg.name.ends_with("-digest") => out.push(pools::digest(rng)),
             Kind::Key => out.push(pools::key(rng, self.group)),
             Kind::String => out.push(pools::string(rng, self.command, &arg.name, self.serial)),
             Kind::Double if arg.name == "timeout" => out.push(timeout(rng)),
@@ -216,7 +222,7 @@ impl Choice<'_> {
     fn emit_integer(&mut self, arg: &Arg, out: &mut Vec<Vec<u8>>) {
         let rng = &mut *self.rng;
         match arg.name.as_str() {
-            "numkeys" if pools::chance(rng, 92) => {
+            "numkeys" | "numfields" | "numids" if pools::chance(rng, 92) => {
                 let count = rng.usize(1..=3);
                 self.announced = Some(count);
                 out.push(count.to_string().into());

@@ -12,6 +12,7 @@ mod contents;
 mod dataset;
 pub mod grammar;
 pub mod network;
+mod oracle;
 mod outcome;
 mod pools;
 mod ports;
@@ -32,6 +33,7 @@ pub use cluster::{
 };
 pub use contents::{Contents, call_pipelined, contents, contents_without, differences};
 pub use dataset::{digest, portable_digest};
+pub use oracle::Oracle;
 pub use outcome::{run_alone, skip};
 pub use ports::free_port;
 pub use process::{program_exists, redis_cli, run_to_end};

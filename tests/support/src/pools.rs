@@ -165,11 +165,16 @@ pub fn pattern(rng: &mut Rng) -> Vec<u8> {
     pick(rng, PATTERNS).to_vec()
 }
 
+/// The digest of `a`, that of no value, or a malformed one.
+pub fn digest(rng: &mut Rng) -> Vec<u8> {
+    pick(rng, &["e6c632b61e964e1f", "E6C632B61E964E1F", "0000000000000000", "e6c632b6"]).into()
+}
+
 /// A BY or GET pattern for SORT.
 pub fn sort_pattern(rng: &mut Rng, name: &str) -> Vec<u8> {
     let by: &[&[u8]] = &[b"s*", b"s*", b"h*->a", b"h*->1", b"*", b"nosort", b"x*->f", b"h*->"];
     let get: &[&[u8]] = &[b"#", b"s*", b"h*->a", b"h*->b", b"*", b"l*", b"none", b"h*->"];
-    let pool = if name == "pattern" && chance(rng, 50) { by } else { get };
+    let pool = if matches!(name, "pattern" | "by-pattern") && chance(rng, 50) { by } else { get };
     pick(rng, pool).to_vec()
 }
 
@@ -236,7 +241,7 @@ pub fn string(rng: &mut Rng, command: &str, name: &str, serial: usize) -> Vec<u8
             one_of(rng, &[b"u8", b"i8", b"u1", b"i16", b"u63", b"i64", b"u64", b"u0", b"i65", b"f"])
         }
         "operation" => one_of(rng, &[b"AND", b"OR", b"XOR", b"NOT", b"and", b"NAND"]),
-        "id" | "last-id" | "max_deleted_entry_id" => match rng.u32(..8) {
+        "id" | "last-id" | "max_deleted_entry_id" | "max-deleted-id" => match rng.u32(..8) {
             0 => {
                 let ids = [&b"0"[..], b"0-0", b"-", b"+", b"$", b">", b"abc", b"1-abc", b"5-*"];
                 match one_of(rng, &ids).as_slice() {

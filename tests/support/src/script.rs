@@ -59,7 +59,9 @@ impl Step {
 
 /// Commands whose replies cannot be compared.
 const LEFT_OUT: &[&str] = &[
+    "xcfgset", // makes replies depend on the clock
     "migrate",
+    "waitaof",
     "wait", // need other servers
     "dump",
     "restore", // see data.rs and restore.rs
@@ -115,6 +117,8 @@ impl Generator {
             .collect();
         groups.push((select(&|grammar| EXTRAS.contains(&grammar.name.as_str())), 1));
         groups.retain(|(grammars, _)| !grammars.is_empty());
+        // The entries that XREADGROUP claims, and its reply, depend on the clock.
+        groups.iter_mut().flat_map(|(all, _)| all).for_each(|it| it.remove_option("CLAIM"));
         Generator { in_cluster: false, groups }
     }
 
@@ -245,6 +249,9 @@ impl Generator {
         if pools::chance(rng, 6) {
             corrupt(rng, grammar, &mut command);
         }
+        if grammar.name == "set" && has_arg(&command, b"GET") && has_short_digest(&command) {
+            return; // Redis 8.8 sends both the value and an error.
+        }
         if grammar.name == "sort" && has_arg(&command, b"STORE") && has_unspecified_order(&command)
         {
             return; // A list in an order that is up to the server.
@@ -265,6 +272,12 @@ impl Generator {
 
 fn has_arg(command: &[Vec<u8>], arg: &[u8]) -> bool {
     command.iter().any(|own| own.eq_ignore_ascii_case(arg))
+}
+
+fn has_short_digest(command: &[Vec<u8>]) -> bool {
+    let is_short =
+        |pair: &[Vec<u8>]| pair[0].to_ascii_uppercase().starts_with(b"IFD") && pair[1].len() != 16;
+    command.windows(2).any(is_short)
 }
 
 /// Whether the order of a SORT is unspecified: it does not sort, or sorts by strings that may be

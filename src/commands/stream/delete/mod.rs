@@ -45,7 +45,8 @@ pub const XDELEX: Command = Command::new(
 
 fn xdelex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
-    let (references, ids) = read_wanted(args)?;
+    let exists = cx.db.view::<Stream>(&key)?.is_some();
+    let (references, ids) = read_wanted(args, exists)?;
     let mut losses = Removals::default();
     let mut results = SmallVec::new();
     if let Some(mut stream) = cx.db.get_mut::<Stream>(&key)? {
@@ -82,7 +83,8 @@ pub const XACKDEL: Command = Command::new(
 
 fn xackdel(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let (key, name) = (args.key()?, args.bytes()?);
-    let (references, ids) = read_wanted(args)?;
+    let exists = cx.db.get::<Stream>(&key)?.is_some_and(|stream| stream.group(name).is_some());
+    let (references, ids) = read_wanted(args, exists)?;
     let mut losses = Removals::default();
     let mut results = SmallVec::new();
     if let Some(mut stream) = cx.db.get_mut::<Stream>(&key)? {
@@ -104,9 +106,13 @@ fn xackdel(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(answer(cx, &key, (ids.len(), &results), &losses))
 }
 
-/// Reads the IDS block and the reference policy, in either order.
-fn read_wanted(args: &mut Args<'_>) -> CmdResult<(References, SmallVec<[StreamId; 8]>)> {
-    let (mut references, mut ids) = (None, SmallVec::new());
+/// Reads the IDS block and the reference policy, in either order. An invalid ID is an error only if
+/// the stream, and for XACKDEL the group, `exists`.
+fn read_wanted(
+    args: &mut Args<'_>,
+    exists: bool,
+) -> CmdResult<(References, SmallVec<[StreamId; 8]>)> {
+    let (mut references, mut ids) = (None, SmallVec::<[&[u8]; 8]>::new());
     while let Some(token) = args.token() {
         match token.upper() {
             b"IDS" if ids.is_empty() => {
@@ -116,7 +122,7 @@ fn read_wanted(args: &mut Args<'_>) -> CmdResult<(References, SmallVec<[StreamId
                     return Err(TOO_FEW);
                 }
                 for _ in 0..count {
-                    ids.push(ids::read(args.bytes()?)?);
+                    ids.push(args.bytes()?);
                 }
             }
             arg => {
@@ -128,7 +134,8 @@ fn read_wanted(args: &mut Args<'_>) -> CmdResult<(References, SmallVec<[StreamId
     if ids.is_empty() {
         return Err(CmdError::Syntax);
     }
-    Ok((references.unwrap_or_default(), ids))
+    let read = |id| if exists { ids::read(id) } else { Ok(StreamId::MIN) };
+    Ok((references.unwrap_or_default(), ids.into_iter().map(read).collect::<CmdResult<_>>()?))
 }
 
 fn delete(stream: &mut Stream, id: StreamId, references: References, losses: &mut Removals) {

@@ -25,7 +25,6 @@ use crate::acl::User;
 use crate::base::Millis;
 use crate::replication::WritePosition;
 use crate::resp::{OwnedRequest, Proto, Value};
-use crate::spec::CmdError;
 use crate::state::{ClientShared, Mail};
 use crate::types::Kind;
 
@@ -143,8 +142,8 @@ pub struct Call {
     pub proto: Proto,
     /// The type that a key must have to serve this command.
     pub kind: Kind,
-    /// What to answer when a key it waits for is deleted or becomes something else.
-    pub if_gone: Option<CmdError>,
+    /// Whether the command also runs again, to fail, when a key is deleted or changes its type.
+    pub needs_key: bool,
     /// The client's user, and the version of the table of users that allowed the command.
     pub user: Option<(Arc<User>, u64)>,
 }

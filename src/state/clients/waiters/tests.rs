@@ -9,7 +9,7 @@ fn enter(waiters: &Waiters, id: u64, line: WaitQueue, names: &[Name]) -> Arc<Wai
         db: 0,
         proto: Proto::Resp2,
         kind: Kind::List,
-        if_gone: None,
+        needs_key: false,
         user: None,
     };
     let waiter = Arc::new(Waiter {
