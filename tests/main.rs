@@ -18,6 +18,7 @@ mod newer_servers;
 mod operations;
 mod persistence;
 mod replication;
+mod resources;
 mod scripts;
 mod sentinel;
 mod stories;

@@ -92,11 +92,17 @@ impl Worker {
     }
 
     /// Updates a connection's memory usage, and evicts clients if `maxmemory-clients` is exceeded.
-    /// Its output buffers have `retained` bytes, some of which may have been sent.
-    pub fn update_client_memory(&mut self, client: &ClientShared, retained: usize) {
+    /// Its output buffers have `retained` bytes, some of which may have been sent. With
+    /// `is_exempt`, the change is one of unsent output, which does not count toward `maxmemory`.
+    pub fn update_client_memory(
+        &mut self,
+        client: &ClientShared,
+        retained: usize,
+        is_exempt: bool,
+    ) {
         let grown = self.server.clients.update_memory(client);
         // Eviction notices are exempt. The next sample accounts for the rest of such output.
-        if !self.server.clients.eviction_notices.settle(client, retained as u64) {
+        if !self.server.clients.eviction_notices.settle(client, retained as u64) && !is_exempt {
             self.server.keyspace.accounting().add_external(grown);
         }
         evict_clients(&self.server, self.settings.load());

@@ -33,7 +33,7 @@ use super::snapshot::{self, Saver};
 use super::supervisor::Supervisor;
 use super::unsupported::{self, Unsupported};
 use super::workers::{self, Order, WorkerHandle};
-use super::{crash, dir, logging, process, thread_caches};
+use super::{crash, dir, leftovers, logging, process, thread_caches};
 use crate::base::error::with_causes;
 use crate::base::{KeyHasher, ReplId, Rng};
 use crate::cluster::state::State;
@@ -136,6 +136,7 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     let watch =
         watched.map(|lines| SentinelDriver::open(&settings, file.as_ref(), &lines)).transpose()?;
     detach(&settings, mode)?;
+    leftovers::remove_all(&settings, file.as_ref().map(|file| file.path.as_path()));
     let bus = settings.cluster_enabled.then(|| Bus::open(&settings)).transpose()?;
     let hard_state = open_hard_state(&settings, is_sentinel)?;
     let server =
@@ -143,8 +144,7 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     crash::attach(&server);
     hard_state.iter().for_each(|file| drop(server.shard.set(file.member())));
     acl::load_at_start(&server, &server.settings())?;
-    let loads_aof = server.settings.load().appendonly;
-    set_initial_role(&server, loads_aof);
+    let loads_aof = set_initial_role(&server);
     let replication = ReplicationThread::start(Arc::clone(&server)).map_err(StartError::Thread)?;
     let membership =
         hard_state.map(|file| StandaloneMember::new(&server, replication.replicator(), file));
@@ -220,8 +220,9 @@ fn run_control(control: ControlLoop) -> Result<(), StartError> {
 }
 
 /// Sets the initial role and the loading flag. This precedes serving, so no client sees an empty
-/// dataset or mistakes a replica for a primary.
-fn set_initial_role(server: &Server, loads_aof: bool) {
+/// dataset or mistakes a replica for a primary. Returns whether the AOF is to be loaded.
+fn set_initial_role(server: &Server) -> bool {
+    let loads_aof = server.settings.load().appendonly;
     server.refresh_role(server.identity.started);
     let follows = replicate_at_start(server);
     let has_data = !server.identity.is_sentinel && snapshot::exists(server);
@@ -230,6 +231,7 @@ fn set_initial_role(server: &Server, loads_aof: bool) {
     if !is_loading {
         server.log_if_wanted();
     }
+    loads_aof
 }
 
 /// Makes the node a replica if its settings or `nodes.conf` name a primary, and returns whether

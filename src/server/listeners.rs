@@ -38,8 +38,7 @@ impl Listeners {
     ) -> Listeners {
         let descriptors = Descriptors::count(&server);
         let settings = server.settings.load_full();
-        let (wanted, possible) =
-            (settings.maxclients, descriptors.clients_max(settings.maxclients));
+        let (wanted, possible) = (settings.maxclients, descriptors.clients_max(&settings));
         if possible < wanted {
             let maxclients = possible.max(1);
             tracing::warn!(
@@ -58,6 +57,11 @@ impl Listeners {
         };
         listeners.into_iter().for_each(|listener| started.accept_on(listener));
         started
+    }
+
+    /// Keeps descriptors reserved for the node's peers; see [`Descriptors::tick`].
+    pub(super) fn tick(&mut self, sentinel_links: usize) {
+        self.descriptors.tick(&self.admitter.server, sentinel_links);
     }
 
     /// Applies a change of `maxclients`, a port or `bind`. The old sockets are closed first,

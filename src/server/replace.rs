@@ -83,14 +83,25 @@ fn overwrite(path: &Path, content: &[u8], sync: bool) -> io::Result<()> {
     file.set_len(content.len() as u64)
 }
 
+/// The directory that holds a file.
+pub(super) fn parent_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// The process ID in `name`, if that is the name of a temporary file for `path`.
+pub(super) fn writer_of(name: &str, path: &Path) -> Option<u32> {
+    name.strip_prefix(path.file_name()?.to_str()?)?.strip_prefix(".tmp-")?.parse().ok()
+}
+
 fn rename_over(path: &Path, content: &[u8], new: New, sync: bool) -> io::Result<()> {
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    let parent = parent.unwrap_or(Path::new("."));
+    let parent = parent_of(path);
     let name = path.file_name().unwrap_or(OsStr::new("file")).to_string_lossy();
     let temporary = parent.join(format!("{name}.tmp-{}", std::process::id()));
     let old = regular_file(path)?;
     let written = (|| {
         let mut file = create(&temporary, old.is_none() && new == New::Shared)?;
+        // The lock shows that the file is not abandoned. Not all file systems have locks.
+        drop(file.try_lock());
         file.write_all(content)?;
         if let Some(old) = old {
             copy_ownership(&file, &old)?;
@@ -99,6 +110,7 @@ fn rename_over(path: &Path, content: &[u8], new: New, sync: bool) -> io::Result<
             file.sync_all()?;
         }
         fs::rename(&temporary, path)?;
+        drop(file);
         if sync { File::open(parent)?.sync_all() } else { Ok(()) }
     })();
     if written.is_err() {
@@ -108,7 +120,7 @@ fn rename_over(path: &Path, content: &[u8], new: New, sync: bool) -> io::Result<
 }
 
 /// Resolves symbolic links to the final path, which need not exist.
-fn target(path: &Path) -> io::Result<PathBuf> {
+pub(super) fn target(path: &Path) -> io::Result<PathBuf> {
     /// As many as the system follows.
     const LINKS_MAX: usize = 40;
     let mut path = path.to_owned();

@@ -1,13 +1,14 @@
 //! Resource usage from jemalloc and `/proc`, and control of the allocator.
 
 use std::ffi::CStr;
+use std::fs;
 use std::sync::LazyLock;
-use std::{fs, io};
 
 use tikv_jemalloc_ctl::{background_thread, epoch, stats, stats_print, thread};
 
 use super::control::answer_to;
 use super::process::page_bytes;
+use super::side_thread;
 use crate::resp::Value;
 use crate::state::control::{MemoryRequest, ReplyHandle};
 use crate::state::metrics::memory::Resources;
@@ -67,17 +68,17 @@ fn numbers(text: &str) -> Vec<u64> {
 }
 
 /// Serves MEMORY MALLOC-STATS and MEMORY PURGE.
-///
-/// # Errors
-/// If a thread cannot be created.
-pub(super) fn serve(request: MemoryRequest, waiting: Option<ReplyHandle>) -> io::Result<()> {
+pub(super) fn serve(request: MemoryRequest, waiting: Option<ReplyHandle>) {
     match request {
         MemoryRequest::Report => {
             let text = report().into();
             answer_to(waiting, Ok(Value::Verbatim { format: *b"txt", text }));
-            Ok(())
         }
-        MemoryRequest::Purge => purge_for(waiting),
+        // Many gigabytes take longer than a heartbeat may wait.
+        MemoryRequest::Purge => side_thread::serve("purge", waiting, || {
+            purge();
+            Ok(Value::ok())
+        }),
     }
 }
 
@@ -88,18 +89,6 @@ fn report() -> Vec<u8> {
         Ok(()) => report,
         Err(error) => format!("no statistics: {error}\n").into_bytes(),
     }
-}
-
-/// MEMORY PURGE, on a thread of its own: many gigabytes take longer than a heartbeat may wait.
-///
-/// # Errors
-/// If the thread cannot be created.
-fn purge_for(waiting: Option<ReplyHandle>) -> io::Result<()> {
-    let work = move || {
-        purge();
-        answer_to(waiting, Ok(Value::ok()));
-    };
-    std::thread::Builder::new().name("purge".to_owned()).spawn(work).map(drop)
 }
 
 /// Returns the allocator's free pages to the system.

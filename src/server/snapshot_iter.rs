@@ -90,7 +90,7 @@ pub(super) fn begin(
     let clock = Clock::new(unix_millis(), server.keyspace.lru_mode());
     let encoder = || -> Box<dyn Encode> {
         match wanted.form {
-            Form::Commands => Box::<CommandEncoder>::default(),
+            Form::Commands => Box::new(CommandEncoder::in_pieces()),
             Form::Records(dialect) => {
                 let encoder = RecordEncoder::new(settings.rdbcompression, hints(&settings), clock);
                 Box::new(encoder.with_required_version(&needs).with_dialect(dialect))

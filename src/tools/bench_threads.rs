@@ -149,7 +149,15 @@ fn measure(
     };
     std::thread::scope(|scope| {
         let work = &work;
-        let running: Vec<_> = (0..threads).map(|index| scope.spawn(move || work(index))).collect();
+        let spawn = |index| {
+            let started = std::thread::Builder::new().spawn_scoped(scope, move || work(index));
+            started.unwrap_or_else(|error| {
+                // The threads that have started wait at the barrier, so the scope cannot end.
+                eprintln!("redpoll: could not start a thread: {error}");
+                std::process::exit(1)
+            })
+        };
+        let running: Vec<_> = (0..threads).map(spawn).collect();
         running.into_iter().map(|thread| thread.join().expect("no worker panics")).sum()
     })
 }

@@ -6,4 +6,5 @@ pub mod check_rdb;
 pub mod cluster;
 pub mod local;
 pub mod manual;
+mod threads;
 pub mod top;

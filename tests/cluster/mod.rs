@@ -7,7 +7,7 @@ mod announcements;
 mod imports;
 mod key_migration;
 mod loading;
-mod migration;
+pub mod migration;
 mod pubsub;
 mod reports;
 mod role_changes;

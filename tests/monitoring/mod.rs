@@ -3,7 +3,7 @@
 
 mod console;
 mod exposition;
-mod http;
+pub mod http;
 mod metrics;
 mod port;
 mod probes;

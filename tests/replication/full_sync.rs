@@ -278,3 +278,31 @@ fn rdb_filter_only_omits_the_keys() {
         }
     }
 }
+
+#[test]
+fn flushdb_drops_the_old_dataset_before_the_transfer() {
+    let _plain = support::tls::disable(); // the proxy would stall inside a record
+    let primary = start(Redpoll, &[]);
+    fill(&primary, "theirs:");
+    for (mode, completes) in [("flushdb", true), ("flush-before-load", false)] {
+        let mut replica = start(Redpoll, &["--repl-diskless-load", mode, "--appendonly", "yes"]);
+        fill(&replica, "ours:");
+        let proxy = Proxy::to(primary.port());
+        proxy.hold_after(PART);
+        replicate_from(&replica, proxy.port);
+        eventually("the old keys are gone", || info(&replica, "db0").is_empty());
+        assert_eq!(info(&replica, "loading"), "1");
+        if completes {
+            proxy.release();
+            expect_equal(&primary, &[&replica]);
+            continue;
+        }
+        // After a promotion, the AOF must not bring the old keys back.
+        proxy.close();
+        eventually("the replica is promoted", || replica.client().run("REPLICAOF NO ONE").is_ok());
+        eventually("it takes writes", || replica.client().run("SET new 1").is_ok());
+        replica.stop();
+        replica.restart();
+        assert_eq!(replica.client().run("DBSIZE").int(), 1);
+    }
+}

@@ -13,7 +13,7 @@ mod full_sync;
 mod limits;
 mod local_keys;
 mod local_writes;
-mod nodes;
+pub mod nodes;
 mod parallel_apply;
 mod proxy;
 mod restarts;

@@ -9,6 +9,7 @@ mod scripts;
 mod source;
 mod stale_rules;
 mod terms;
+mod threads;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -48,7 +49,7 @@ const DRIVERS: &[&str] = &["src/engine", "src/server", "src/tools", "src/main.rs
 const DRIVERS_ONLY: &[(&str, &str)] = &[
     ("Instant::now", "take the time as an argument"),
     ("SystemTime", "take the time as an argument"),
-    ("thread::spawn", "return an action and let the server perform it"),
+    ("thread::Builder", "return an action and let the server perform it"),
     ("tokio::spawn", "return an action and let the server perform it"),
     ("RandomState", "use base::KeyHasher"),
     ("HashMap::new", "its order is random: use base::KeyHasher, or a BTreeMap"),
@@ -360,6 +361,7 @@ fn check(source: &Source) -> Vec<Breach> {
     breaches.extend(check_sizes(source));
     breaches.extend(check_calls(source));
     breaches.extend(check_sockets(source));
+    breaches.extend(threads::check(source));
     breaches
 }
 

@@ -9,7 +9,11 @@ choices! {
         /// Only when it has no data to lose.
         OnEmptyDb = "on-empty-db",
         /// Into a temporary keyspace, so that the old data is kept until the sync is complete.
-        SwapDb = "swapdb" | "flush-before-load" | "flushdb",
+        SwapDb = "swapdb",
+        /// After the old data is dropped, so that memory holds only one dataset.
+        FlushDb = "flushdb",
+        /// Valkey's name for `flushdb`.
+        FlushBeforeLoad = "flush-before-load",
     }
 }
 

@@ -19,6 +19,8 @@ use crate::state::ClientFlags;
 const PARSED_MAX: usize = 256;
 /// Requests run before other connections of the worker get their turn.
 const TURN_MAX: usize = 1024;
+/// A turn also ends with this many bytes of replies, so that a slow reader gets backpressure.
+const TURN_OUTPUT_MAX: usize = 1024 * 1024;
 
 /// The reason why a session's turn ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +85,8 @@ impl Session {
             let imports = self.client.flags.contains(ClientFlags::IMPORTS);
             // After a suspension, the mail that has arrived comes first.
             let was_suspended = stack.suspender().is_some_and(|it| it.has_suspended());
-            if turn >= TURN_MAX || (imports && turn > 0) || was_suspended {
+            let ends_early = turn > 0 && (imports || self.out.len() >= TURN_OUTPUT_MAX);
+            if turn >= TURN_MAX || ends_early || was_suspended {
                 return Some(Progress::Yielded);
             }
             if self.is_throttled(worker) {

@@ -26,9 +26,17 @@ pub struct CommandEncoder {
     /// The encoded arguments of the current command, without its array header.
     args: Vec<u8>,
     count: usize,
+    /// The output may be flushed inside a long command. Otherwise only whole commands are flushed.
+    splits_commands: bool,
 }
 
 impl CommandEncoder {
+    /// An encoder that also flushes inside a command, so that it holds no copy of a long string.
+    #[must_use]
+    pub fn in_pieces() -> CommandEncoder {
+        CommandEncoder { splits_commands: true, ..CommandEncoder::default() }
+    }
+
     fn arg(&mut self, arg: &[u8]) -> &mut CommandEncoder {
         let mut number = itoa::Buffer::new();
         self.args.push(b'$');
@@ -60,11 +68,45 @@ impl CommandEncoder {
     }
 
     fn end(&mut self, pause: &mut dyn FnMut(&mut Vec<u8>)) {
-        self.out.push(b'*');
-        self.out.extend_from_slice(itoa::Buffer::new().format(self.count).as_bytes());
+        self.put_args(pause);
+        self.flush_if_long(pause);
+    }
+
+    /// Ends the command with an argument that goes to the output directly.
+    fn end_with(&mut self, last: &[u8], pause: &mut dyn FnMut(&mut Vec<u8>)) {
+        self.count += 1;
+        self.put_args(pause);
+        self.put_header(b'$', last.len());
+        self.put(last, pause);
         self.out.extend_from_slice(b"\r\n");
-        self.out.append(&mut self.args);
-        self.count = 0;
+        self.flush_if_long(pause);
+    }
+
+    fn put_args(&mut self, pause: &mut dyn FnMut(&mut Vec<u8>)) {
+        let (count, mut args) = (std::mem::take(&mut self.count), std::mem::take(&mut self.args));
+        self.put_header(b'*', count);
+        self.put(&args, pause);
+        args.clear();
+        args.shrink_to(4 * PIECE_BYTES);
+        self.args = args;
+    }
+
+    fn put_header(&mut self, kind: u8, length: usize) {
+        self.out.push(kind);
+        self.out.extend_from_slice(itoa::Buffer::new().format(length).as_bytes());
+        self.out.extend_from_slice(b"\r\n");
+    }
+
+    fn put(&mut self, bytes: &[u8], pause: &mut dyn FnMut(&mut Vec<u8>)) {
+        for (index, piece) in bytes.chunks(PIECE_BYTES).enumerate() {
+            if self.splits_commands && index > 0 {
+                self.flush_if_long(pause);
+            }
+            self.out.extend_from_slice(piece);
+        }
+    }
+
+    fn flush_if_long(&mut self, pause: &mut dyn FnMut(&mut Vec<u8>)) {
         if self.out.len() >= PIECE_BYTES {
             pause(&mut self.out);
         }
@@ -85,7 +127,7 @@ impl CommandEncoder {
             }
             add(self, item);
             in_command += 1;
-            if in_command == ITEMS_MAX {
+            if in_command == ITEMS_MAX || self.args.len() >= PIECE_BYTES {
                 self.end(pause);
                 in_command = 0;
             }
@@ -234,7 +276,9 @@ impl Encode for CommandEncoder {
     fn encode(&mut self, entry: EntryRef<'_>, pause: &mut dyn FnMut(&mut Vec<u8>)) {
         let key = entry.key();
         match Object::of(entry) {
-            Object::String(text) => self.args(&[b"SET", key]).value(text).end(pause),
+            Object::String(text) => {
+                self.args(&[b"SET", key]).end_with(text.text(&mut itoa::Buffer::new()), pause);
+            }
             Object::List(list) => self.chunked([b"RPUSH", key], list.iter(), pause, |out, item| {
                 out.value(item);
             }),

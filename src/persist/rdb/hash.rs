@@ -32,8 +32,8 @@ pub(super) fn write(writer: &mut Writer, hash: &Hash, pause: &mut Pause<'_>) {
     }
     writer.length(hash.len() as u64);
     for (field, value) in hash.iter() {
-        writer.value(field);
-        writer.value(value);
+        writer.value_in_pieces(field, pause);
+        writer.value_in_pieces(value, pause);
         writer.flush_if_long(pause);
     }
 }
@@ -55,8 +55,8 @@ fn write_timed(writer: &mut Writer, hash: &Hash, first: Millis, pause: &mut Paus
     writer.length(hash.len() as u64);
     for (field, value, at) in hash.fields() {
         writer.length(at.map_or(0, |at| at.0.saturating_sub(first) + 1));
-        writer.value(field);
-        writer.value(value);
+        writer.value_in_pieces(field, pause);
+        writer.value_in_pieces(value, pause);
         writer.flush_if_long(pause);
     }
 }
@@ -64,8 +64,8 @@ fn write_timed(writer: &mut Writer, hash: &Hash, first: Millis, pause: &mut Paus
 fn write_timed_valkey(writer: &mut Writer, hash: &Hash, pause: &mut Pause<'_>) {
     writer.length(hash.len() as u64);
     for (field, value, at) in hash.fields() {
-        writer.value(field);
-        writer.value(value);
+        writer.value_in_pieces(field, pause);
+        writer.value_in_pieces(value, pause);
         writer.out.extend(at.map_or(NEVER, |at| at.0 as i64).to_le_bytes());
         writer.flush_if_long(pause);
     }

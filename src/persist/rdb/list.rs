@@ -18,7 +18,7 @@ pub(super) fn write(writer: &mut Writer, list: &List, pause: &mut Pause<'_>) {
     writer.length(list.listpacks().len() as u64);
     for listpack in list.listpacks() {
         writer.length(container::PACKED);
-        writer.string(&listpack);
+        writer.string_in_pieces(&listpack, pause);
         writer.flush_if_long(pause);
     }
 }

@@ -196,7 +196,7 @@ pub fn write_object(
         writer.string(key);
     }
     match object {
-        Object::String(text) => string::write(writer, text),
+        Object::String(text) => string::write(writer, text, pause),
         Object::List(list) => list::write(writer, list, pause),
         Object::Set(set) => set::write(writer, set, pause),
         Object::Zset(zset) => zset::write(writer, zset, pause),

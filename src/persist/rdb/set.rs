@@ -17,7 +17,7 @@ pub(super) fn write(writer: &mut Writer, set: &Set, pause: &mut Pause<'_>) {
     }
     writer.length(set.len() as u64);
     for member in set.iter() {
-        writer.value(member);
+        writer.value_in_pieces(member, pause);
         writer.flush_if_long(pause);
     }
 }

@@ -44,7 +44,7 @@ pub(super) fn write(writer: &mut Writer, stream: &Stream, pause: &mut Pause<'_>)
     writer.length(stream.nodes().len() as u64);
     for (id, node) in stream.nodes() {
         writer.string(&id.to_bytes());
-        writer.string(node);
+        writer.string_in_pieces(node, pause);
         writer.flush_if_long(pause);
     }
     let ids = stream.ids();

@@ -1,6 +1,7 @@
 //! The primitives of the format, written into memory.
 
 use super::lzf::Compressor;
+use super::object::Pause;
 use super::{Dialect, special};
 use crate::base::number::parse_i64;
 use crate::types::ValueRef;
@@ -10,6 +11,11 @@ const COMPRESS_ABOVE_BYTES: usize = 20;
 
 /// Output of this length may be flushed before a value is complete.
 pub const PIECE_BYTES: usize = 64 * 1024;
+/// A longer string is compressed in blocks of this length. Matches stay within their block, so the
+/// blocks' outputs together are one LZF stream.
+const BLOCK_BYTES: usize = 4 * PIECE_BYTES;
+/// The compressed blocks of a string are kept up to this length, or 1/32 of the string's.
+const KEPT_BYTES: usize = 4 * BLOCK_BYTES;
 
 /// Appends primitives to a buffer that its owner empties as often as it likes.
 #[derive(Debug)]
@@ -79,6 +85,65 @@ impl Writer {
             ValueRef::Int(number) => self.int(number),
             ValueRef::Bytes(bytes) => self.string(bytes),
         }
+    }
+
+    /// As [`Writer::string`], and hands the output to `pause` in pieces if the string is long.
+    #[inline]
+    pub fn string_in_pieces(&mut self, text: &[u8], pause: &mut Pause<'_>) {
+        if text.len() <= BLOCK_BYTES {
+            self.string(text);
+        } else if !self.compressed_in_pieces(text, pause) {
+            self.length(text.len() as u64);
+            self.put_in_pieces(text, pause);
+        }
+    }
+
+    /// As [`Writer::value`], and hands the output to `pause` in pieces if the value is long.
+    #[inline]
+    pub fn value_in_pieces(&mut self, value: ValueRef<'_>, pause: &mut Pause<'_>) {
+        match value {
+            ValueRef::Int(number) => self.int(number),
+            ValueRef::Bytes(bytes) => self.string_in_pieces(bytes, pause),
+        }
+    }
+
+    fn put_in_pieces(&mut self, bytes: &[u8], pause: &mut Pause<'_>) {
+        for piece in bytes.chunks(PIECE_BYTES) {
+            self.out.extend_from_slice(piece);
+            self.flush_if_long(pause);
+        }
+    }
+
+    /// As [`Writer::compressed`]. The compressed length precedes the data, so a first pass measures
+    /// it. The blocks that this pass cannot keep are compressed a second time.
+    fn compressed_in_pieces(&mut self, text: &[u8], pause: &mut Pause<'_>) -> bool {
+        // The LZF of older servers counts in 32 bits.
+        let fits = u32::try_from(text.len()).is_ok();
+        let Some(mut compressor) = self.compressor.take_if(|_| fits) else { return false };
+        let mut pack = |block: &[u8]| {
+            let packed = compressor.compress(block, block.len() + block.len() / 16 + 1);
+            packed.expect("literals grow by one byte in 32, and a match saves as much as it costs")
+        };
+        let (mut kept, mut kept_blocks, mut total) = (Vec::new(), 0, 0);
+        for packed in text.chunks(BLOCK_BYTES).map(&mut pack) {
+            total += packed.len();
+            if total <= KEPT_BYTES.max(text.len() / 32) {
+                kept.extend_from_slice(&packed);
+                kept_blocks += 1;
+            }
+        }
+        let saves = total <= text.len() - 4;
+        if saves {
+            self.byte(0xc0 | special::LZF);
+            self.length(total as u64);
+            self.length(text.len() as u64);
+            self.put_in_pieces(&kept, pause);
+            for packed in text.chunks(BLOCK_BYTES).skip(kept_blocks).map(pack) {
+                self.put_in_pieces(&packed, pause);
+            }
+        }
+        self.compressor = Some(compressor);
+        saves
     }
 
     /// The decimal text of an integer, as a string.

@@ -23,7 +23,7 @@ pub(super) fn write(writer: &mut Writer, zset: &Zset, pause: &mut Pause<'_>) {
     }
     writer.length(zset.len() as u64);
     for (member, score) in zset.iter().rev() {
-        writer.value(member);
+        writer.value_in_pieces(member, pause);
         writer.out.extend(score.to_le_bytes());
         writer.flush_if_long(pause);
     }

@@ -4,40 +4,82 @@
 //! could not write `nodes.conf` or a snapshot, or connect to a peer.
 
 use std::fs;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rlimit::Resource;
 
 use crate::config::Settings;
 use crate::config::kind::ValueError;
-use crate::state::Server;
+use crate::state::{ClientFlags, Mail, Server};
 
 /// Descriptors reserved for files that the node opens later, not counting its links to peers.
 const KEPT: u64 = 32;
+/// Descriptors reserved for the HTTP thread and for probes, if the HTTP port is open.
+const KEPT_FOR_HTTP: u64 = 12;
+/// Descriptors reserved for the handshake threads, if the node uses TLS.
+const KEPT_FOR_TLS: u64 = 16;
+/// If the hard limit allows it, the limit is raised by this much more. That leaves room for pending
+/// handshakes, MIGRATE, the console, and peers that join at once.
+const SPARE: u64 = 1024;
 /// Clients are refused when fewer descriptors than this are free, whatever uses the others.
 const LAST: u64 = 16;
 /// A peer has one link to this node, and this node one to it.
 const LINKS_PER_PEER: u64 = 2;
+/// The clients that peers cannot displace, so that an operator can still connect.
+const CLIENTS_MIN: usize = 16;
 
-/// The number of descriptors that the node itself needs when it starts listening.
+/// The number of clients that fit beside the present peers. Like the limit, it is process-wide.
+static CAPACITY: AtomicUsize = AtomicUsize::new(usize::MAX);
+
+/// The number of descriptors that the node itself needs.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::server) struct Descriptors {
+    /// Those that were open when the node started listening.
     own: u64,
+    /// The links to other nodes of the cluster, or a sentinel's connections.
+    links: u64,
 }
 
 impl Descriptors {
     /// Counts what is open by now.
     pub(in crate::server) fn count(server: &Server) -> Descriptors {
-        let open = fs::read_dir("/proc/self/fd").map_or(0, Iterator::count) as u64;
-        let peers = server.cluster.as_ref().map_or(0, |view| view.load().nodes.len() as u64 - 1);
-        Descriptors { own: open + peers * LINKS_PER_PEER }
+        let own = fs::read_dir("/proc/self/fd").map_or(0, Iterator::count) as u64;
+        Descriptors { own, links: bus_links(server) }
     }
 
-    /// The number of clients that fit, up to `wanted`. Raises the process's limit if the system
+    /// The descriptors that clients must leave to the node.
+    fn reserved(self, settings: &Settings) -> u64 {
+        let http = if settings.http_port == 0 { 0 } else { KEPT_FOR_HTTP };
+        let uses_tls = settings.tls_port != 0 || settings.tls_cluster || settings.tls_replication;
+        let tls = if uses_tls { KEPT_FOR_TLS } else { 0 };
+        self.own + self.links + KEPT + http + tls
+    }
+
+    /// The number of clients that fit, up to `maxclients`. Raises the process's limit if the system
     /// allows it.
-    pub(in crate::server) fn clients_max(self, wanted: u32) -> u32 {
-        let others = self.own + KEPT;
+    pub(in crate::server) fn clients_max(self, settings: &Settings) -> u32 {
+        let (wanted, others) = (settings.maxclients, self.reserved(settings));
         let limit = raise_limit(u64::from(wanted) + others);
         u32::try_from(limit.saturating_sub(others)).unwrap_or(u32::MAX).min(wanted)
+    }
+
+    /// Adapts the reserve to the present peers and settings. If the limit cannot grow with it,
+    /// fewer clients are admitted, and the newest ones beyond that number are disconnected.
+    pub(in crate::server) fn tick(&mut self, server: &Server, sentinel_links: usize) {
+        let settings = server.settings.load();
+        let links = bus_links(server) + sentinel_links as u64;
+        if std::mem::replace(&mut self.links, links) < links {
+            self.clients_max(&settings);
+        }
+        let free = soft_limit().saturating_sub(self.reserved(&settings));
+        let capacity = usize::try_from(free).unwrap_or(usize::MAX).max(CLIENTS_MIN);
+        let before = CAPACITY.swap(capacity, Ordering::Relaxed);
+        if capacity < before.min(settings.maxclients as usize) {
+            tracing::warn!(capacity, "fewer clients than maxclients fit: increase 'ulimit -n'");
+        }
+        if server.clients.count() > capacity {
+            close_newest(server, capacity);
+        }
     }
 
     /// Validates a change of `maxclients`, raising the limit if necessary.
@@ -49,11 +91,8 @@ impl Descriptors {
         before: &Settings,
         after: &Settings,
     ) -> Result<(), ValueError> {
-        if after.maxclients <= before.maxclients {
-            return Ok(());
-        }
-        match self.clients_max(after.maxclients) {
-            possible if possible < after.maxclients => {
+        match self.clients_max(after) {
+            possible if possible < after.maxclients && after.maxclients > before.maxclients => {
                 Err(ValueError::OutOfRange { low: "1".to_owned(), high: possible.to_string() })
             }
             _ => Ok(()),
@@ -61,21 +100,48 @@ impl Descriptors {
     }
 }
 
+fn bus_links(server: &Server) -> u64 {
+    let nodes = server.cluster.as_ref().map_or(0, |view| view.load().nodes.len() as u64);
+    nodes.saturating_sub(1) * LINKS_PER_PEER
+}
+
+/// Disconnects the newest clients until `capacity` are left. Replication links and clients with
+/// `CLIENT NO-EVICT` stay.
+fn close_newest(server: &Server, capacity: usize) {
+    let clients = server.clients.filter(|client| !client.flags().contains(ClientFlags::PRIMARY));
+    let exempt = ClientFlags::REPLICA.union(ClientFlags::IMPORTS).union(ClientFlags::NO_EVICT);
+    let newest = clients.iter().rev().filter(|client| !client.flags().intersects(exempt));
+    for client in newest.take(clients.len().saturating_sub(capacity)) {
+        tracing::warn!(client = client.id, "client closed: the node needs its file descriptor");
+        client.post(Mail::Kill);
+    }
+}
+
+/// The number of clients that the descriptor limit allows now.
+pub(super) fn capacity() -> usize {
+    CAPACITY.load(Ordering::Relaxed)
+}
+
+fn soft_limit() -> u64 {
+    Resource::NOFILE.get_soft().unwrap_or(u64::MAX)
+}
+
 /// Whether a client may keep this descriptor. The system always assigns the lowest free one, so at
 /// most those above it are free.
 pub(in crate::server) fn may_keep(descriptor: i32) -> bool {
-    let limit = Resource::NOFILE.get_soft().unwrap_or(u64::MAX);
-    u64::try_from(descriptor).is_ok_and(|descriptor| descriptor + LAST < limit)
+    u64::try_from(descriptor).is_ok_and(|descriptor| descriptor + LAST < soft_limit())
 }
 
-/// Raises the open file limit to `wanted`, or as far as possible. Returns the resulting limit.
+/// Raises the open file limit to `wanted` plus [`SPARE`], or as far as possible. Returns the
+/// resulting limit.
 fn raise_limit(wanted: u64) -> u64 {
     let Ok((soft, hard)) = Resource::NOFILE.get() else { return wanted };
-    if soft >= wanted {
+    let generous = (wanted + SPARE).min(hard);
+    if soft >= wanted.max(generous) {
         return soft;
     }
     // A privileged process may exceed the hard limit.
-    for (new, hard) in [(wanted, wanted.max(hard)), (wanted.min(hard), hard)] {
+    for (new, hard) in [(wanted.max(generous), wanted.max(hard)), (generous, hard)] {
         match Resource::NOFILE.set(new, hard) {
             Ok(()) => return new,
             Err(error) => tracing::debug!(%error, new, "could not raise the open file limit"),
@@ -90,14 +156,14 @@ mod tests {
 
     #[test]
     fn clients_get_the_descriptors_that_the_node_does_not_need() {
-        let descriptors = Descriptors { own: 20 };
+        let descriptors = Descriptors { own: 12, links: 8 };
+        let settings = |maxclients| Settings { maxclients, ..Settings::default() };
         let (soft, hard) = Resource::NOFILE.get().expect("there is a limit");
-        assert_eq!(descriptors.clients_max(10), 10);
-        let most = descriptors.clients_max(u32::MAX);
+        assert_eq!(descriptors.clients_max(&settings(10)), 10);
+        let most = descriptors.clients_max(&settings(u32::MAX));
         let (soft_now, hard_now) = Resource::NOFILE.get().expect("there is a limit");
         assert!(soft_now >= soft && hard_now >= hard);
         assert!(most == u32::MAX || u64::from(most) + 20 + KEPT == soft_now, "{most}, {soft_now}");
-        let settings = |maxclients| Settings { maxclients, ..Settings::default() };
         if most < u32::MAX {
             let refused = descriptors.allow(&settings(1), &settings(most + 1));
             let refused = refused.expect_err("one more than there can be").to_string();

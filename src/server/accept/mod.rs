@@ -102,7 +102,7 @@ impl Admitter {
     /// connection has completed its handshake, so the client can read the error.
     fn place(&self, socket: Socket, mut origin: Origin) {
         let settings = self.server.settings.load();
-        let max = settings.maxclients as usize;
+        let max = (settings.maxclients as usize).min(descriptors::capacity());
         if !descriptors::may_keep(origin.fd) || !self.server.clients.admit(max) {
             self.server.stats.connections_rejected.fetch_add(1, Ordering::Relaxed);
             return refuse(socket, FULL);

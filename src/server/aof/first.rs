@@ -54,17 +54,18 @@ pub(super) fn begin(
         let model = if loaded.is_some() { snapshot::path(server) } else { directory.model() };
         let file = data_file::create(&temporary, &model)?;
         match &loaded {
-            Some(snapshot) => copy(snapshot, &file, quit),
-            None => base::write_empty(server, &settings, file).map(drop),
+            Some(snapshot) => copy(snapshot, &file, quit)?,
+            None => base::write_empty(server, &settings, file.try_clone()?).map(drop)?,
         }
+        io::Result::Ok(file)
     };
-    if let Err(cause) = write() {
+    let _locked = write().map_err(|cause| {
         super::dir::remove(&temporary);
         if quit.load(Ordering::Acquire) {
-            return Err(LoadError::Stopped);
+            return LoadError::Stopped;
         }
-        return Err(AofDirError::io("write", &temporary)(cause).into());
-    }
+        AofDirError::io("write", &temporary)(cause).into()
+    })?;
     let path = directory.file(&part.name);
     let kept = manifest.history.len();
     manifest.rebase(part, u64::MAX);

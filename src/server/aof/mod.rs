@@ -98,6 +98,16 @@ pub(super) fn prepare(before: &Settings, after: &Settings) -> Result<(), SetErro
     })
 }
 
+/// Removes the temporary data files of a killed rewrite, unless another process appends to the AOF.
+/// A temporary manifest stays, because [`first::interrupted`] needs it.
+pub(super) fn remove_leftovers(settings: &Settings) {
+    let Ok(directory) = AofDir::of(settings) else { return };
+    let paths = ["base", "incr"].map(|kind| directory.temporary(kind));
+    if paths.iter().any(|path| path.exists()) && directory.lock().is_ok() {
+        paths.iter().for_each(|path| super::leftovers::remove_unless_locked(path));
+    }
+}
+
 /// Loads the dataset and continues appending to the files that it came from.
 fn begin(server: &Arc<Server>, writer: &mut Writer, quit: &AtomicBool) -> Result<(), LoadError> {
     let lock = writer.dir.lock()?;

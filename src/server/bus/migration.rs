@@ -13,12 +13,17 @@ use crate::keyspace::LockedSlots;
 use crate::replication::journal::encode;
 use crate::resp::Value;
 use crate::server::migration::{ExportContext, request_export};
+use crate::server::side_thread;
 use crate::state::conditions::Condition;
 use crate::state::control::LocalKeyStats;
 use crate::state::{ControlRequest, Mail, Request, Server};
 
 /// The delay before a connection is closed, which lets its last messages be sent.
 const CLOSE_DELAY: Duration = Duration::from_millis(100);
+/// The attempts to start a thread that counts keys, and the pause between them. The threads for
+/// other slots may end meanwhile.
+const COUNT_ATTEMPTS: usize = 10;
+const COUNT_RETRY: Duration = Duration::from_millis(100);
 
 impl Bus {
     pub(super) fn perform_migration(&mut self, order: Order) {
@@ -44,7 +49,7 @@ impl Bus {
             }
             Order::Propagate(args) => propagate(&server, &args),
             Order::CountKeys(slot) => {
-                tokio::task::spawn_blocking(move || count_keys(&server, slot));
+                tokio::task::spawn_local(start_counting(server, slot));
             }
         }
     }
@@ -65,12 +70,30 @@ impl Bus {
     }
 }
 
+/// Runs [`count_keys`] on a thread. Without one, it reports that the slot may have keys. The slot
+/// then keeps its owner, and its pause ends.
+async fn start_counting(server: Arc<Server>, slot: Slot) {
+    for _ in 0..COUNT_ATTEMPTS {
+        let shared = Arc::clone(&server);
+        if side_thread::spawn("slot-count", move || count_keys(&shared, slot)).is_ok() {
+            return;
+        }
+        tokio::time::sleep(COUNT_RETRY).await;
+    }
+    tracing::error!(slot = slot.number(), "could not start a thread to count a slot's keys");
+    report_count(&server, slot, false);
+}
+
 /// Reports to the state machine whether a paused slot is empty. The exclusive lock waits for the
 /// commands that began before the pause.
 fn count_keys(server: &Server, slot: Slot) {
     let alone = server.keyspace.keyspace_lock().exclusive();
     let is_empty = LockedSlots::in_background(&server.keyspace, 0, |all| all.slot_len(slot) == 0);
     drop(alone);
+    report_count(server, slot, is_empty);
+}
+
+fn report_count(server: &Server, slot: Slot, is_empty: bool) {
     let command = Admin::Migration(Command::KeysCounted { slot, is_empty });
     let key_stats = LocalKeyStats { keys_in_slot: 0, is_empty: false };
     let request = Request::Cluster { command, key_stats };

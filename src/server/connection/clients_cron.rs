@@ -1,8 +1,9 @@
 //! The clients cron: periodic checks of connections. The control plane only wakes a connection,
-//! which then applies its soft output limit or shrinks its buffer.
+//! which then applies its soft output limit, rechecks its backpressure or shrinks its buffer.
 
 use std::sync::atomic::Ordering;
 
+use super::LARGE_OUTPUT;
 use crate::base::Millis;
 use crate::state::{ClientFlags, ClientShared, Mail, Server};
 
@@ -40,7 +41,8 @@ impl ClientsCron {
             let listens = flags.contains(ClientFlags::SUBSCRIBED);
             let soft = if listens { limits.pubsub.soft } else { limits.normal.soft };
             // Only the connection knows how long the limit has been exceeded.
-            let is_over = soft > 0 && client.output_bytes.load(Ordering::Relaxed) >= soft;
+            let output = client.output_bytes.load(Ordering::Relaxed);
+            let is_over = (soft > 0 && output >= soft) || output >= LARGE_OUTPUT as u64;
             let reserved = client.query_capacity.load(Ordering::Relaxed);
             let slack = reserved.saturating_sub(client.query_bytes.load(Ordering::Relaxed));
             if is_over || (slack >= SLACK_MIN && is_idle(&client, now)) {

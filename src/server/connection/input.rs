@@ -39,6 +39,23 @@ impl Connection {
         }
     }
 
+    /// As [`Connection::receive`], for a connection that has requests to run but must not.
+    /// Also returns `None` if it may run again.
+    #[cold]
+    pub(super) fn receive_under_backpressure(&mut self, cx: &mut Context<'_>) -> Option<Poll<()>> {
+        if !self.has_backpressure() {
+            return None;
+        }
+        match self.read(cx) {
+            Poll::Pending => return Some(Poll::Pending),
+            Poll::Ready(Err(_)) => return Some(Poll::Ready(())),
+            // The requests that have arrived still run.
+            Poll::Ready(Ok(0)) => self.ended = true,
+            Poll::Ready(Ok(read)) => self.note_input(read),
+        }
+        None
+    }
+
     /// Whether the client has begun a TLS handshake, for whose answer it would wait in vain.
     #[cold]
     fn rejects_first_bytes(&mut self) -> bool {

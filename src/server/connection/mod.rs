@@ -5,6 +5,7 @@ mod input;
 mod limit;
 pub(super) mod moving;
 mod output;
+mod slow_reader;
 mod suspension;
 mod timing;
 
@@ -22,6 +23,7 @@ use tokio::time::Sleep;
 
 use self::input::LARGE_READS_MAX;
 use self::limit::SoftLimitTimer;
+use self::slow_reader::Unsent;
 use self::timing::{Sampler, Timing};
 use super::balance::{Balancer, Usage};
 use super::net::Stream;
@@ -84,6 +86,8 @@ pub(super) struct Connection {
     context: Rc<WorkerContext>,
     /// Output that the socket did not take at once; never empty.
     backlog: Option<Box<OutputQueue>>,
+    /// The exemption of the unsent output from `maxmemory`.
+    unsent: Option<Box<Unsent>>,
     /// Bytes or messages have come since the session last ran.
     runnable: bool,
     /// Bytes have arrived since the connection was last idle.
@@ -125,6 +129,7 @@ impl Connection {
             suspended: None,
             context,
             backlog: None,
+            unsent: None,
             runnable: false,
             has_read: false,
             is_new: true,
@@ -173,7 +178,8 @@ impl Connection {
         loop {
             self.released = false;
             self.read_mail(cx);
-            if self.runnable && !self.is_held_up() {
+            let is_paused = self.runnable && self.has_backpressure();
+            if self.runnable && !is_paused && !self.is_held_up() {
                 // Yield, or a client that gets no replies, such as a migration's source, would
                 // monopolize the worker.
                 if std::mem::replace(&mut has_run, true) {
@@ -198,10 +204,16 @@ impl Connection {
                 self.runnable = true;
                 continue;
             }
-            if self.pending() >= LARGE_OUTPUT {
+            if self.pending() >= LARGE_OUTPUT || self.unsent.is_some() {
                 self.publish_sizes();
+                if self.outgrows_allowance() {
+                    return Poll::Ready(());
+                }
             }
-            let outcome = self.outcome(cx).or_else(|| self.receive(cx));
+            let outcome = match is_paused {
+                true => self.receive_under_backpressure(cx),
+                false => self.outcome(cx).or_else(|| self.receive(cx)),
+            };
             if let Some(outcome) = outcome {
                 return outcome;
             }
@@ -333,6 +345,9 @@ impl Connection {
         let waits = self.released || self.session.holds_output();
         self.is_write_postponed =
             has_output && !waits && self.progress != Progress::Closing && !self.is_write_postponed;
+        if self.session.out().len() >= LARGE_OUTPUT {
+            self.exempt_output();
+        }
         if self.is_write_postponed {
             cx.waker().wake_by_ref();
         }
@@ -359,13 +374,11 @@ impl Connection {
     }
 
     /// Publishes the connection's memory usage and enforces `maxmemory-clients`.
-    fn publish_sizes(&self) {
-        let (chunks, retained) =
-            self.backlog.as_ref().map_or((0, 0), |backlog| (backlog.chunks(), backlog.retained()));
+    fn publish_sizes(&mut self) {
+        let chunks = self.backlog.as_ref().map_or(0, |backlog| backlog.chunks());
         self.session.publish_sizes(self.pending(), chunks);
-        self.context
-            .worker
-            .borrow_mut()
-            .update_client_memory(&self.session.client.shared, retained);
+        let is_exempt = self.exempt_output();
+        let mut worker = self.context.worker.borrow_mut();
+        worker.update_client_memory(&self.session.client.shared, self.retained(), is_exempt);
     }
 }

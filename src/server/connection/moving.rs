@@ -12,6 +12,7 @@ use std::task::{Context, Poll};
 use std::time::Instant;
 
 use super::limit::SoftLimitTimer;
+use super::slow_reader::Unsent;
 use super::timing::Timing;
 use super::{Connection, WorkerContext};
 use crate::engine::{Progress, Session};
@@ -24,6 +25,7 @@ pub(in crate::server) struct Moving {
     socket: Socket,
     session: Session,
     backlog: Option<Box<OutputQueue>>,
+    unsent: Option<Box<Unsent>>,
     runnable: bool,
     has_read: bool,
     is_new: bool,
@@ -74,6 +76,7 @@ impl Connection {
             session,
             context,
             backlog,
+            unsent,
             runnable,
             has_read,
             is_new,
@@ -99,6 +102,7 @@ impl Connection {
             socket,
             session,
             backlog,
+            unsent,
             runnable,
             has_read,
             is_new,
@@ -118,6 +122,7 @@ impl Moving {
         match self.socket.attach() {
             Ok(stream) => Some(Connection {
                 backlog: self.backlog,
+                unsent: self.unsent,
                 runnable: self.runnable,
                 has_read: self.has_read,
                 is_new: self.is_new,

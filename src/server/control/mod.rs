@@ -156,6 +156,7 @@ impl ControlLoop {
         }
         self.membership.iter_mut().for_each(StandaloneMember::tick);
         self.cron.tick(&self.server, now);
+        self.listeners.tick(self.watch.as_ref().map_or(0, SentinelDriver::connection_count));
         self.clients_cron.tick(&self.server, now);
         self.reloader.tick(&self.server);
         self.supervisor.tick(&self.server, self.ending.as_ref(), now);
@@ -210,10 +211,8 @@ impl ControlLoop {
                 self.membership.iter_mut().for_each(StandaloneMember::give_up_data);
                 answer_to(waiting, Ok(Value::ok()));
             }
-            Request::Snapshot(request) => self.serve_snapshots(request, waiting)?,
-            Request::Memory(request) => {
-                resources::serve(request, waiting).map_err(ControlError::Thread)?;
-            }
+            Request::Snapshot(request) => self.serve_snapshots(request, waiting),
+            Request::Memory(request) => resources::serve(request, waiting),
             Request::LoadAof => self.server.aof.request_reload(waiting),
             Request::Pause(Some(pause)) => {
                 self.pauses.extend(&self.server, pause, unix_millis());

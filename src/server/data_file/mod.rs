@@ -24,12 +24,17 @@ const ACCESS: u32 = 0o666;
 const SYNC_BYTES: u64 = 4 << 20;
 
 /// Creates or truncates a file, with the mode of `model`, the file that it replaces, if that
-/// exists.
+/// exists. The file is locked while it is open; see [`super::leftovers`].
 ///
 /// # Errors
 /// On an I/O error.
 pub(super) fn create(path: &Path, model: &Path) -> io::Result<File> {
-    let file = options().create(true).truncate(true).open(path)?;
+    create_with(options().create(true).truncate(true), path, model)
+}
+
+fn create_with(options: &OpenOptions, path: &Path, model: &Path) -> io::Result<File> {
+    let file = options.open(path)?;
+    drop(file.try_lock()); // not all file systems have locks
     #[cfg(test)]
     tests::disk::created(&file);
     copy_mode(&file, model);

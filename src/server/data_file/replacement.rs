@@ -21,11 +21,22 @@ impl Replacement {
     pub(in crate::server) fn of(name: &Path) -> io::Result<Replacement> {
         // Use a unique name, so that a rejected save cannot clobber the file of a running one.
         static COUNT: AtomicU64 = AtomicU64::new(0);
-        let number = COUNT.fetch_add(1, Ordering::Relaxed);
         let name = std::env::current_dir().unwrap_or_default().join(name);
-        let path = name.with_file_name(format!("temp-{}.{number}.rdb", std::process::id()));
-        let file = super::create(&path, &name)?;
-        Ok(Replacement { file, path })
+        loop {
+            let number = COUNT.fetch_add(1, Ordering::Relaxed);
+            let path = name.with_file_name(format!("temp-{}.{number}.rdb", std::process::id()));
+            match super::create_with(super::options().create_new(true), &path, &name) {
+                // A node in another container may have the same process ID.
+                Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+                created => return Ok(Replacement { file: created?, path }),
+            }
+        }
+    }
+
+    /// The process ID in `name`, if that is the name of such a temporary file.
+    pub(in crate::server) fn writer_of(name: &str) -> Option<u32> {
+        let (pid, number) = name.strip_prefix("temp-")?.strip_suffix(".rdb")?.split_once('.')?;
+        number.parse::<u64>().ok().and(pid.parse().ok())
     }
 
     /// Renames the file to `name` in the same directory. Fsync it first.

@@ -25,6 +25,8 @@ use crate::server::net::{AcceptPolicy, Address, Handshakes, Listener, Port, Stre
 /// The connections of one listening socket. A further one replaces the least recently active, so
 /// that idle peers cannot lock out a probe.
 const CONNECTIONS_MAX: usize = 64;
+/// The same bound while only the reserved descriptors are free.
+const CONNECTIONS_RESERVED: usize = 4;
 /// The request line and the headers. A browser sends the cookies of all ports of a host.
 const HEAD_BYTES_MAX: usize = 32 * 1024;
 const BODY_BYTES_MAX: usize = 4 * 1024;
@@ -73,7 +75,7 @@ impl Drop for Open {
 /// # Errors
 /// If the socket cannot be registered with the runtime.
 pub(super) async fn accept_all(listener: Listener, routes: Rc<Routes>) -> io::Result<()> {
-    let mut handshakes = Handshakes::new(listener.attach()?, Port::Clients);
+    let mut handshakes = Handshakes::new(listener.attach()?, Port::Http);
     let policy = || {
         let settings = routes.server.settings.load();
         let context = settings.http_uses_tls().then(tls::current).and_then(Result::ok);
@@ -90,11 +92,9 @@ pub(super) async fn accept_all(listener: Listener, routes: Rc<Routes>) -> io::Re
                 continue;
             }
         };
-        if !may_keep(stream.origin(&peer).fd) {
-            continue;
-        }
+        let is_short = !may_keep(stream.origin(&peer).fd);
         open.retain(|it| !it.task.is_finished());
-        if open.len() >= CONNECTIONS_MAX {
+        if open.len() >= if is_short { CONNECTIONS_RESERVED } else { CONNECTIONS_MAX } {
             open.sort_by_key(|it| it.activity.at.get());
             open.remove(0);
         }

@@ -130,7 +130,8 @@ impl Storage for HardStateFile {
     }
 }
 
-fn path_for(settings: &Settings) -> PathBuf {
+/// The path of the file, relative to the working directory.
+pub(in crate::server) fn path_for(settings: &Settings) -> PathBuf {
     PathBuf::from(format!("member-{}.conf", settings.identifying_port()))
 }
 

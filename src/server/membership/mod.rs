@@ -7,7 +7,7 @@ mod standalone;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-pub(super) use self::file::{HardStateError, HardStateFile};
+pub(super) use self::file::{HardStateError, HardStateFile, path_for};
 pub(super) use self::standalone::StandaloneMember;
 use super::replication::Order;
 use crate::shard::{HardState, MemberEvent, RoleChanges};

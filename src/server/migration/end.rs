@@ -26,6 +26,8 @@ pub(super) enum End {
     Broken(#[from] io::Error),
     #[error("Failed to perform snapshot")]
     SnapshotFailed,
+    #[error("Failed to start a thread: {0}")]
+    NoThread(io::Error),
     #[error("The target cannot keep up with the writes to the slots")]
     Behind,
     #[error(transparent)]

@@ -28,6 +28,7 @@ use crate::base::{ConfigEpoch, JobId};
 use crate::cluster::migration::{ExportCommand, ExportEvent, Progress, Route, Stage};
 use crate::replication::LogReader;
 use crate::server::bus::Event;
+use crate::server::side_thread;
 use crate::server::snapshot_iter::yield_core;
 use crate::shard::slots::TransferId;
 
@@ -88,16 +89,20 @@ impl Link {
     pub(super) fn run(self, mut commands: UnboundedReceiver<ExportCommand>) {
         let runtime = match Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => runtime,
-            Err(error) => return tracing::error!(%error, "slot export could not start"),
+            Err(error) => {
+                let event = ExportEvent::Lost(End::NoThread(error).to_string());
+                let event = Event::Migration { job: self.job, event };
+                return drop(self.context.events.blocking_send(event));
+            }
         };
         runtime.block_on(async {
-            self.log_wanted(true).await;
+            self.log_wanted(true);
             let end = tokio::select! {
                 biased;
                 end = self.receive_commands(&mut commands) => end,
                 end = self.export() => end,
             };
-            self.log_wanted(false).await;
+            self.log_wanted(false);
             tracing::debug!(job = %self.job, reason = %end, "slot export connection ended");
             if let Some(event) = end.into_event() {
                 self.send_event(event).await;
@@ -115,19 +120,15 @@ impl Link {
     }
 
     /// Registers or unregisters this export as a user of the replication log, which records writes
-    /// only while it has users.
-    async fn log_wanted(&self, on: bool) {
-        let server = std::sync::Arc::clone(&self.context.server);
-        let change = move || {
-            let alone = server.keyspace.keyspace_lock().exclusive();
-            match on {
-                true => server.exports.fetch_add(1, Ordering::AcqRel),
-                false => server.exports.fetch_sub(1, Ordering::AcqRel),
-            };
-            server.log_if_wanted();
-            drop(alone);
+    /// only while it has users. Blocks, so it is called only while the connection is closed.
+    fn log_wanted(&self, on: bool) {
+        let server = &self.context.server;
+        let _alone = server.keyspace.keyspace_lock().exclusive();
+        match on {
+            true => server.exports.fetch_add(1, Ordering::AcqRel),
+            false => server.exports.fetch_sub(1, Ordering::AcqRel),
         };
-        drop(tokio::task::spawn_blocking(change).await);
+        server.log_if_wanted();
     }
 
     async fn receive_commands(&self, commands: &mut UnboundedReceiver<ExportCommand>) -> End {
@@ -182,7 +183,7 @@ impl Link {
                 self.wait_a_little(write).await?;
             }
             let before = progress;
-            let mut pieces = spawn_snapshot(server, batch.slots.clone());
+            let mut pieces = spawn_snapshot(server, batch.slots.clone())?;
             loop {
                 match pieces.recv().await.ok_or(End::SnapshotFailed)? {
                     Piece::Begin(reader) => {
@@ -298,7 +299,7 @@ impl Link {
                 self.wait_a_little(write).await?;
             }
         }
-        let end = self.end_of_writes().await;
+        let end = self.end_of_writes().await?;
         self.send_log(write, cursor, end).await?;
         self.functions.send_changes(&self.context.server, write).await?;
         send_control(write, "PAUSED").await?;
@@ -320,13 +321,14 @@ impl Link {
 
     /// With writes to the slots paused, waits for running commands and returns the log's end
     /// offset.
-    async fn end_of_writes(&self) -> u64 {
+    async fn end_of_writes(&self) -> Result<u64, End> {
         let server = std::sync::Arc::clone(&self.context.server);
         let look = move || {
             let _alone = server.keyspace.keyspace_lock().exclusive();
             server.log.end()
         };
-        tokio::task::spawn_blocking(look).await.expect("reading the log offset does not panic")
+        let end = side_thread::spawn("slot-export", look).map_err(End::NoThread)?;
+        end.await.map_err(|_| End::SnapshotFailed)
     }
 
     /// Waits for a command, a message, new log data or the next tick, and sends a keepalive if due.

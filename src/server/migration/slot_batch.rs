@@ -7,9 +7,11 @@ use std::sync::atomic::AtomicBool;
 use bytes::Bytes;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
+use super::end::End;
 use crate::base::{Slot, SlotSet};
 use crate::keyspace::LockedSlots;
 use crate::replication::LogReader;
+use crate::server::side_thread;
 use crate::server::snapshot_iter::{Form, SnapshotOptions, Urgency, begin_when_possible};
 use crate::state::{Lane, Server};
 
@@ -56,11 +58,11 @@ fn size_of(server: &Server, slot: Slot) -> (u64, u64) {
 }
 
 /// Takes a snapshot of the slots on another thread. On failure the channel closes without `End`.
-pub(super) fn spawn_snapshot(server: &Arc<Server>, slots: SlotSet) -> Receiver<Piece> {
+pub(super) fn spawn_snapshot(server: &Arc<Server>, slots: SlotSet) -> Result<Receiver<Piece>, End> {
     let (pieces, received) = channel(PIECES_MAX);
     let server = Arc::clone(server);
-    tokio::task::spawn_blocking(move || emit_snapshot(&server, slots, &pieces));
-    received
+    let started = side_thread::spawn("slot-export", move || emit_snapshot(&server, slots, &pieces));
+    started.map(|_| received).map_err(End::NoThread)
 }
 
 fn emit_snapshot(server: &Arc<Server>, slots: SlotSet, pieces: &Sender<Piece>) {

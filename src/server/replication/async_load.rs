@@ -1,6 +1,6 @@
 //! Diskless loading (`repl-diskless-load`): a full sync is loaded into a temporary keyspace while
 //! it arrives. That replaces the current keyspace atomically once it is complete. A failed sync
-//! leaves the current data untouched.
+//! leaves the current data untouched, unless `flushdb` has dropped it beforehand.
 //!
 //! A loader thread decodes. The link passes it the received bytes, and the replication thread stays
 //! responsive to orders. If the link ends, the loader sees a truncated input and drops its
@@ -35,6 +35,8 @@ pub(super) enum WhileLoading {
     Data,
     /// Nothing. Any old data has another replication ID, and is kept only in case the sync fails.
     Nothing,
+    /// Nothing, and the old data is dropped first.
+    Flushed,
 }
 
 /// Whether a full sync with replication ID `id` is loaded without a file, and if so, what clients
@@ -45,9 +47,21 @@ pub(super) fn is_wanted(server: &Server, id: Option<ReplId>) -> Option<WhileLoad
     match mode {
         DisklessLoad::SwapDb if is_own => Some(WhileLoading::Data),
         DisklessLoad::SwapDb => Some(WhileLoading::Nothing),
-        DisklessLoad::OnEmptyDb if is_empty(server) => Some(WhileLoading::Nothing),
-        DisklessLoad::OnEmptyDb | DisklessLoad::Disabled => None,
+        DisklessLoad::Disabled => None,
+        _ if is_empty(server) => Some(WhileLoading::Nothing),
+        DisklessLoad::OnEmptyDb => None,
+        DisklessLoad::FlushDb | DisklessLoad::FlushBeforeLoad => {
+            may_flush_early(server).then_some(WhileLoading::Flushed)
+        }
     }
+}
+
+/// Whether the old data may be dropped before the new data has arrived. A shard member may hold the
+/// last copy of an acknowledged write, and an empty primary shows only at the end of the transfer.
+/// Such a replica loads through a file, which also needs memory for only one dataset.
+fn may_flush_early(server: &Server) -> bool {
+    let is_member = server.member().is_some_and(|member| member.requires_quorum());
+    !is_member && !server.settings.load().replica_refuse_empty_primary
 }
 
 /// Whether there is no key.
@@ -167,7 +181,7 @@ impl LoadingGuard {
     ) -> LoadingGuard {
         let condition = match while_loading {
             WhileLoading::Data => Condition::ASYNC_LOADING,
-            WhileLoading::Nothing => Condition::LOADING,
+            WhileLoading::Nothing | WhileLoading::Flushed => Condition::LOADING,
         };
         let serves_old_data = condition == Condition::ASYNC_LOADING;
         tracing::info!(serves_old_data, "MASTER <-> REPLICA sync: Loading DB in memory");

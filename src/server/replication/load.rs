@@ -157,9 +157,8 @@ fn announce(server: &Server) {
     }
 }
 
-/// Empties every database.
-pub(super) fn flush(server: &Server) {
-    let lazily = server.settings.load().replica_lazy_flush;
+/// Empties every database. With `lazily`, the background thread frees the memory.
+pub(super) fn flush(server: &Server, lazily: bool) {
     let _alone = server.keyspace.keyspace_lock().exclusive();
     let keyspace = &server.keyspace;
     announce(server);

@@ -1,5 +1,7 @@
 //! The driver of role changes: steps `replication/role/machine.rs` and performs its actions.
 
+use std::sync::atomic::Ordering;
+
 use super::requests::primary_address;
 use crate::base::{Millis, ReplId};
 use crate::engine::unix_millis;
@@ -87,6 +89,11 @@ pub(super) fn promote(server: &Server, name: ReplId, client: Option<&str>, is_fa
         }
         if let Some(from) = primary_address(server).filter(|_| is_failover) {
             server.replication.promotions.record(Promotion { at: unix_millis(), from });
+        }
+        if server.aof.has_dropped_data.swap(false, Ordering::AcqRel) {
+            // This starts a new AOF, which a restart needs in order not to load the dropped keys.
+            server.log.restart(end);
+            server.durability.reset_disk_offset();
         }
         // A member that has just restarted has no backlog, but its writes wait for other members
         // that may be at the same offset.

@@ -58,6 +58,11 @@ pub(super) struct SentinelDriver {
 }
 
 impl SentinelDriver {
+    /// The number of connections to monitored nodes and other sentinels.
+    pub(super) fn connection_count(&self) -> usize {
+        self.connections.len()
+    }
+
     /// Builds the state machine from the configuration, and saves its ID there.
     ///
     /// # Errors

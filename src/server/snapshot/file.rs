@@ -23,7 +23,7 @@ use crate::state::replication::ReplPosition;
 use crate::state::{Lane, Server};
 
 const BUFFER_BYTES: usize = 256 * 1024;
-/// The chunks queued for the writer thread: a megabyte, unless strings are larger than a chunk.
+/// The chunks queued for the writer thread: a megabyte, unless values are larger than a chunk.
 const QUEUE: usize = 16;
 
 /// The error of a save.
@@ -33,6 +33,8 @@ pub(in crate::server) enum SaveError {
     Busy,
     #[error("it was given up")]
     Stopped,
+    #[error("could not start a thread")]
+    Thread(#[source] io::Error),
     #[error("could not write {path}")]
     Write {
         path: String,
@@ -156,13 +158,16 @@ fn write(
         Ok(file)
     };
     let (emitted, written) = std::thread::scope(|scope| {
-        let writer = scope.spawn(write);
+        let thread = std::thread::Builder::new().name("saver".to_owned());
+        let writer = thread.spawn_scoped(scope, write).map_err(|error| {
+            io::Error::new(error.kind(), format!("could not start a thread: {error}"))
+        })?;
         let emitted = dataset.emit(lane, stop, |chunk| {
             sender.send(chunk).map_err(|_| io::Error::other("the file cannot be written"))
         });
         drop(sender);
-        (emitted, writer.join().expect("the writer thread does not panic"))
-    });
+        io::Result::Ok((emitted, writer.join().expect("the writer thread does not panic")))
+    })?;
     // Report the file error first, because the other error may only be its consequence.
     let file = written?;
     emitted?;

@@ -8,6 +8,7 @@ use super::load::{LoadError, load_at_start, reload};
 use crate::base::error::with_causes;
 use crate::resp::Value;
 use crate::server::control::{ControlError, ControlLoop, answer_to};
+use crate::server::side_thread;
 use crate::spec::CmdError;
 use crate::state::conditions::Condition;
 use crate::state::control::{Reload, ReplyHandle, SnapshotRequest};
@@ -24,11 +25,9 @@ impl ControlLoop {
         if self.server.settings.load().appendonly || !is_loading {
             return Ok(None);
         }
-        let (sender, receiver) = oneshot::channel();
         let server = Arc::clone(&self.server);
-        let work = move || drop(sender.send(load_at_start(&server)));
-        let thread = std::thread::Builder::new().name("loader".to_owned()).spawn(work);
-        thread.map(|_| Some(receiver)).map_err(ControlError::Thread)
+        let loading = side_thread::spawn("loader", move || load_at_start(&server));
+        loading.map(Some).map_err(ControlError::Thread)
     }
 
     /// Handles the end of loading. After a failure the process exits.
@@ -45,39 +44,29 @@ impl ControlLoop {
     }
 
     /// Serves a snapshot request.
-    ///
-    /// # Errors
-    /// If a thread cannot be created.
     pub(in crate::server) fn serve_snapshots(
         &mut self,
         request: SnapshotRequest,
         waiting: Option<ReplyHandle>,
-    ) -> Result<(), ControlError> {
+    ) {
         match request {
             SnapshotRequest::Save => self.saver.foreground(&self.server, waiting),
             SnapshotRequest::SaveFlushed => self.saver.flushed(&self.server, waiting),
             SnapshotRequest::SaveInBackground(start) => {
                 answer_to(waiting, self.saver.background(&self.server, start));
             }
-            SnapshotRequest::Reload(how) => self.reload(how, waiting)?,
+            SnapshotRequest::Reload(how) => self.reload(how, waiting),
         }
-        Ok(())
     }
 
     /// DEBUG RELOAD, on a thread of its own.
-    fn reload(&self, how: Reload, from: Option<ReplyHandle>) -> Result<(), ControlError> {
+    fn reload(&self, how: Reload, from: Option<ReplyHandle>) {
         let server = Arc::clone(&self.server);
-        let work = move || {
-            let result = reload(&server, how);
-            let answer = result.map(|()| Value::ok()).map_err(|error| {
+        side_thread::serve("reload", from, move || {
+            reload(&server, how).map(|()| Value::ok()).map_err(|error| {
                 tracing::error!(error = %with_causes(&*error), "DEBUG RELOAD failed");
                 CmdError::text("ERR Error trying to load the RDB dump, check server logs.")
-            });
-            if let Some(waiting) = from {
-                waiting.reply(answer);
-            }
-        };
-        let thread = std::thread::Builder::new().name("reload".to_owned()).spawn(work);
-        thread.map(drop).map_err(ControlError::Thread)
+            })
+        });
     }
 }

@@ -233,8 +233,7 @@ impl Saver {
         let work = move || drop(ended.send(save(&shared, &stopped, urgency)));
         let thread = std::thread::Builder::new().name("saver".to_owned()).spawn(work);
         if let Err(cause) = thread {
-            let path = "a thread".to_owned();
-            drop(self.ended.send(Err(SaveError::Write { path, cause })));
+            drop(self.ended.send(Err(SaveError::Thread(cause))));
         }
     }
 

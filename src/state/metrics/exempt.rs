@@ -34,10 +34,12 @@ impl Exempt {
         let removed = server.keyspace.accounting().removed() + server.garbage.pending_bytes();
         let departing = removed + server.clients.eviction_notices.bytes();
         let cells = server.keyspace.spare_cell_bytes();
+        // Unsent output may share its values with the dataset, or fill only half of its buffers.
+        let output = 2 * server.memory.unsent_output();
         Exempt {
             min: log.start() + interpreters + cells,
             // The allocator rounds Lua's blocks up.
-            max: log.end() + interpreters + interpreters / 4 + departing + cells,
+            max: log.end() + interpreters + interpreters / 4 + departing + cells + output,
             is_open_ended: server.memory.has_snapshot()
                 || server.scripts.any_has_run_for(LONG_SCRIPT, now),
         }

@@ -44,6 +44,8 @@ pub struct MemorySampler {
     corrector: Mutex<Corrector>,
     /// Each snapshot that still holds memory has a clone.
     snapshots: Arc<()>,
+    /// The sum of all [`OutputShare`]s.
+    unsent_output: Arc<CachePadded<AtomicU64>>,
     /// Refreshes all memory sizes of a sample. Unset if no such query is available.
     probe: OnceLock<fn(Resources) -> Resources>,
     read_at: AtomicU64,
@@ -59,6 +61,26 @@ pub struct MemorySampler {
 #[derive(Debug)]
 pub struct SnapshotExemption {
     _shared: Arc<()>,
+}
+
+/// One connection's bytes of unsent output. They are exempt from `maxmemory` while it exists.
+#[derive(Debug)]
+pub struct OutputShare {
+    total: Arc<CachePadded<AtomicU64>>,
+    bytes: u64,
+}
+
+impl OutputShare {
+    pub fn set(&mut self, bytes: u64) {
+        let before = std::mem::replace(&mut self.bytes, bytes);
+        self.total.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
+    }
+}
+
+impl Drop for OutputShare {
+    fn drop(&mut self) {
+        self.set(0);
+    }
 }
 
 /// When and for how long more than `maxmemory` was used, in milliseconds.
@@ -108,6 +130,18 @@ impl MemorySampler {
     #[must_use]
     pub fn exempt_snapshot(&self) -> SnapshotExemption {
         SnapshotExemption { _shared: Arc::clone(&self.snapshots) }
+    }
+
+    /// An empty share of [`MemorySampler::unsent_output`].
+    #[must_use]
+    pub fn output_share(&self) -> OutputShare {
+        OutputShare { total: Arc::clone(&self.unsent_output), bytes: 0 }
+    }
+
+    /// The bytes that wait for clients to read them.
+    #[must_use]
+    pub fn unsent_output(&self) -> u64 {
+        self.unsent_output.load(Ordering::Relaxed)
     }
 
     pub(super) fn has_snapshot(&self) -> bool {

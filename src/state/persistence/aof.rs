@@ -61,6 +61,8 @@ pub struct Aof {
     pub off_since: AtomicU64,
     /// A snapshot has been saved since the AOF stopped being written, so it is newer.
     pub has_newer_snapshot: AtomicBool,
+    /// The files hold a dataset that a full sync has dropped and not yet replaced.
+    pub has_dropped_data: AtomicBool,
     /// Set when shutdown has saved the final snapshot. An incomplete AOF then does not block the
     /// exit.
     pub has_final_snapshot: AtomicBool,
@@ -90,6 +92,7 @@ impl Default for Aof {
             failures: AtomicU64::new(0),
             off_since: AtomicU64::new(0),
             has_newer_snapshot: AtomicBool::new(false),
+            has_dropped_data: AtomicBool::new(false),
             has_final_snapshot: AtomicBool::new(false),
             flush: Mutex::default(),
             is_syncing: AtomicBool::new(false),

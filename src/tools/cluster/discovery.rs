@@ -11,6 +11,7 @@ use super::member::{self, Health, Member};
 use super::topology::{Node, Silent, Topology};
 use crate::base::NodeId;
 use crate::base::error::with_causes;
+use crate::tools::threads::map_concurrently;
 
 /// The reply timeout for the entry node, without which nothing can be inspected.
 const ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -88,18 +89,7 @@ fn completed(mut topology: Topology) -> Topology {
 
 /// Maps `items` on several threads, so that nodes that time out do so at the same time.
 pub(super) fn in_parallel<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
-    let (work, mut results) = (&work, Vec::with_capacity(items.len()));
-    for part in items.chunks(MAX_THREADS) {
-        std::thread::scope(|scope| {
-            let spawn = |item| std::thread::Builder::new().spawn_scoped(scope, move || work(item));
-            let threads: Vec<_> = part.iter().map(spawn).collect();
-            // The console runs this inside a server, which must survive a lack of threads.
-            results.extend(threads.into_iter().zip(part).map(|(thread, item)| {
-                thread.map_or_else(|_| work(item), |thread| thread.join().expect("no panic"))
-            }));
-        });
-    }
-    results
+    items.chunks(MAX_THREADS).flat_map(|part| map_concurrently(part, &work)).collect()
 }
 
 fn ask_all(members: &[Member], login: &Login, topology: &mut Topology) {

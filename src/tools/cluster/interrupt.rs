@@ -80,7 +80,7 @@ fn react(mut signals: PipeReader) {
                     "Stopping: waiting for {}. Press Ctrl-C again to exit immediately.",
                     section.waits_for
                 );
-                std::thread::spawn(move || show::notice(&text));
+                drop(std::thread::Builder::new().spawn(move || show::notice(&text)));
             }
             Some(section) => {
                 let left_behind = section.left_behind.lock().clone();
@@ -96,10 +96,10 @@ fn exit(message: String) -> ! {
     let error = ToolError::Interrupted(message);
     let code = error.exit_code();
     let (printed, done) = mpsc::channel();
-    std::thread::spawn(move || {
+    drop(std::thread::Builder::new().spawn(move || {
         show::failure(&error);
         let _ = printed.send(());
-    });
+    }));
     let _ = done.recv_timeout(LAST_MESSAGE_LIMIT);
     std::process::exit(code.into())
 }

@@ -18,6 +18,7 @@ use self::node::{Data, Node, failed};
 use crate::base::Slot;
 use crate::base::error::with_causes;
 use crate::resp::Value;
+use crate::tools::threads::map_concurrently;
 
 /// The default directory for the nodes' files.
 const DIR: &str = ".redpoll";
@@ -271,10 +272,6 @@ fn down(dir: &Path, wipe: bool) -> Result<(), LocalError> {
 
 /// Stops the nodes concurrently, so that no failover happens in between.
 fn stop(nodes: &[&Node], data: Data) -> Result<(), LocalError> {
-    let ended: Vec<_> = std::thread::scope(|scope| {
-        let ends: Vec<_> =
-            nodes.iter().map(|&node| scope.spawn(move || node.shut_down(data))).collect();
-        ends.into_iter().filter_map(|end| end.join().ok()).collect()
-    });
+    let ended = map_concurrently(nodes, |node| node.shut_down(data));
     ended.into_iter().collect()
 }

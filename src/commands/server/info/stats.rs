@@ -63,7 +63,7 @@ pub(super) const FIELDS: &[Field] = &[
     counter("evicted_scripts", "Scripts of EVAL that have left the script cache.", |it| {
         &it.scripts.evicted
     }),
-    counter("evicted_clients", "Clients evicted because of `maxmemory-clients`.", |it| {
+    counter("evicted_clients", "Clients evicted for `maxmemory-clients` or `maxmemory`.", |it| {
         &it.stats.evicted_clients
     }),
     Field {

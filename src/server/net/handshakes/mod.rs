@@ -31,6 +31,8 @@ use crate::state::metrics::handshakes::{HANDSHAKES, InProgress};
 
 /// The time for which a handshake keeps its place although other connections wait.
 const GRACE: Duration = Duration::from_secs(2);
+/// The handshakes of the HTTP port while only the reserved descriptors are free.
+const PENDING_RESERVED: usize = 2;
 /// The first byte of a TLS connection: the type of a handshake record.
 const HANDSHAKE_RECORD: u8 = 0x16;
 
@@ -43,6 +45,8 @@ pub(in crate::server) fn is_tls_hello(first: &[u8]) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::server) enum Port {
     Clients,
+    /// Like `Clients`, but probes may use some of the reserved descriptors.
+    Http,
     Bus,
 }
 
@@ -134,18 +138,19 @@ impl Handshakes {
             log_rejection(&peer, "TLS is not configured");
             return Ok(());
         };
-        if self.port == Port::Clients && !may_keep(stream.as_raw_fd()) {
+        let is_short = self.port != Port::Bus && !may_keep(stream.as_raw_fd());
+        if is_short && self.port == Port::Clients {
             log_rejection(&peer, "no file descriptors are left for TLS handshakes");
             return Ok(());
         }
-        if self.pending.len() >= self.pending_max
+        if self.pending.len() >= if is_short { PENDING_RESERVED } else { self.pending_max }
             && let Some((_, oldest)) = self.pending.pop_first()
         {
             oldest.task.abort();
             log_rejection(&oldest.peer, "too many TLS handshakes (tls-max-pending-handshakes)");
         }
         let (port, serial, address) = (self.port, self.next_serial, peer.clone());
-        let threads = if port == Port::Clients { &*threads::CLIENTS } else { &threads::LINKS };
+        let threads = if port == Port::Bus { &threads::LINKS } else { &*threads::CLIENTS };
         let socket = stream.into_std()?;
         let task = async move {
             let opened = timeout(policy.timeout, open(socket, config, policy.allows_plain)).await;
@@ -174,7 +179,9 @@ impl Rejection {
     fn log(&self, port: Port, peer: &Address) {
         let reason = match (self, port) {
             (Rejection::Unused, _) => return,
-            (Rejection::Plain, Port::Clients) => "plain text on the TLS port".to_owned(),
+            (Rejection::Plain, Port::Clients | Port::Http) => {
+                "plain text on the TLS port".to_owned()
+            }
             (Rejection::Plain, Port::Bus) => "plain text on a bus that requires TLS".to_owned(),
             (Rejection::Timeout, _) => "TLS handshake timeout (tls-handshake-timeout)".to_owned(),
             (Rejection::Failed(error), _) => format!("TLS handshake failed: {}", explain(error)),

@@ -44,6 +44,12 @@ impl PrimaryLink {
         };
         if let Some(while_loading) = async_load::is_wanted(&server, id) {
             let loader = AsyncLoad::start(&server, while_loading, total.unwrap_or(0))?;
+            if while_loading == WhileLoading::Flushed {
+                wire.with_keepalives(|| {
+                    let _replacing = server.replacing.lock();
+                    self.drop_dataset(false);
+                });
+            }
             let (loaded, shown) = loader.receive(wire, framing, on_progress).await?;
             if loaded.copied.keys == 0 {
                 self.refuse_empty_primary()?;
@@ -97,18 +103,26 @@ impl PrimaryLink {
         let _replacing = server.replacing.lock();
         let total = file.metadata()?.len();
         let shown = LoadingGuard::new(&server, WhileLoading::Nothing, total);
-        server.notify_member(MemberEvent::FullSync);
-        change(&server, |_| Input::Dropped);
-        load::flush(&server);
+        let lazily = server.settings.load().replica_lazy_flush;
+        self.drop_dataset(lazily);
         let filled = load::fill_from(&server, file);
         if filled.is_err() {
-            load::flush(&server); // drop the partly loaded data
+            load::flush(&server, lazily); // drop the partly loaded data
         }
         let copied = filled?;
         let guard = lock_exclusively(&server);
         self.adopt_position(&guard, id, offset, copied);
         drop((guard, shown));
         Ok(())
+    }
+
+    /// Drops the dataset and its replication position. The caller holds `Server::replacing`.
+    fn drop_dataset(&self, lazily: bool) {
+        let server = &*self.server;
+        server.notify_member(MemberEvent::FullSync);
+        change(server, |_| Input::Dropped);
+        server.aof.has_dropped_data.store(true, Ordering::Release);
+        load::flush(server, lazily);
     }
 
     /// Atomically replaces the dataset with a temporary keyspace.
@@ -134,6 +148,7 @@ impl PrimaryLink {
     ) {
         let server = &*self.server;
         server.log.restart(offset);
+        server.aof.has_dropped_data.store(false, Ordering::Release);
         server.durability.reset_disk_offset();
         server.log.set_db(Some(db));
         let is_shared = id.is_some();

@@ -2,9 +2,9 @@
 //!
 //! The calling thread reads the file: it finds the record boundaries, computes the checksum and
 //! distributes undecoded records in batches. One thread per core decodes them and inserts them,
-//! several keys per set of locks, as for a client's batch. With a single core the calling thread
-//! does that too. A value that is too large for a batch is decoded incrementally by the reading
-//! thread, so that memory holds no second copy of it.
+//! several keys per set of locks, as for a client's batch. With a single core, or if no thread
+//! can be started, the calling thread does that too. A value that is too large for a batch is
+//! decoded incrementally by the reading thread, so that memory holds no second copy of it.
 //!
 //! The queue of batches is bounded. Of several errors, the first in file order is reported.
 
@@ -122,10 +122,15 @@ pub(in crate::server) fn fill<R: Read>(
         let threads = threads();
         let (batches, waiting) = sync_channel(threads * BATCHES_WAITING);
         let waiting = Arc::new(Mutex::new(waiting));
-        for number in 1..=threads {
+        let start = |&number: &usize| {
             let (placing, waiting) = (&placing, Arc::clone(&waiting));
-            scope.spawn(move || placing.work(number, &waiting));
-        }
+            let thread = std::thread::Builder::new().name("loader".to_owned());
+            let started = thread.spawn_scoped(scope, move || placing.work(number, &waiting));
+            started
+                .inspect_err(|error| tracing::warn!(%error, "loading with fewer threads"))
+                .is_ok()
+        };
+        let threads = (1..=threads).take_while(start).count();
         let mut deal = Distributor {
             placing: &placing,
             host,

@@ -35,6 +35,7 @@ use super::topology::Topology;
 use super::{Session, ranges, show};
 use crate::base::error::with_causes;
 use crate::base::{NodeId, Slot, SlotSet};
+use crate::tools::threads::map_concurrently;
 
 /// After the first round, a node's remaining slots are read key by key if there are at most this
 /// many. That is cheaper than a second snapshot.
@@ -165,15 +166,7 @@ impl Backup<'_> {
         let mut plan = Plan::new(topology, unsaved);
         let reads = std::mem::take(&mut plan.reads).into_iter();
         let jobs: Vec<Job> = reads.map(|(holders, slots)| self.job(holders, slots)).collect();
-        let results: Vec<_> = std::thread::scope(|scope| {
-            let backup = &*self;
-            let threads: Vec<_> =
-                jobs.iter().map(|job| scope.spawn(move || backup.read(topology, job))).collect();
-            threads
-                .into_iter()
-                .map(|thread| thread.join().expect("a read does not panic"))
-                .collect()
-        });
+        let results = map_concurrently(&jobs, |job| self.read(topology, job));
         for (job, result) in jobs.into_iter().zip(results) {
             let has_alternative = !job.is_snapshot && job.holders.is_owner_only();
             self.reads_by_key &= !(has_alternative && result.is_err());

@@ -70,7 +70,7 @@ impl Listener {
     ) -> Listener {
         let shared = Arc::new(Shared::default());
         let weak = Arc::downgrade(&shared);
-        std::thread::spawn(move || {
+        let started = std::thread::Builder::new().name("listener".to_owned()).spawn(move || {
             while let Some(shared) = Weak::upgrade(&weak) {
                 if let Err(error) = round(&shared.pending) {
                     *shared.failure.lock() = Some(error);
@@ -81,6 +81,11 @@ impl Listener {
                 std::thread::sleep(ROUND_PAUSE);
             }
         });
+        if let Err(error) = started {
+            let error = ToolError::Failed(format!("could not start a thread: {error}"));
+            *shared.failure.lock() = Some(error);
+            shared.has_failed.store(true, Ordering::SeqCst);
+        }
         Listener(shared)
     }
 

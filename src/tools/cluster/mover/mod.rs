@@ -35,6 +35,7 @@ use super::topology::Topology;
 use super::{Session, databases, ranges, show};
 use crate::base::error::with_causes;
 use crate::base::{NodeId, SlotSet};
+use crate::tools::threads::map_concurrently;
 
 /// How long a step is retried while it makes no progress. A failover needs the
 /// `cluster-node-timeout` and an election.
@@ -190,9 +191,7 @@ impl Work<'_> {
     fn run_in_parallel(&self, steps: VecDeque<Step>) {
         let threads = self.options.parallel.clamp(1, 64).min(steps.len());
         *self.steps.lock() = steps;
-        std::thread::scope(|scope| {
-            (0..threads).for_each(|_| drop(scope.spawn(|| self.run())));
-        });
+        map_concurrently(&vec![(); threads], |()| self.run());
     }
 
     /// Performs steps until none is left, one has failed, or the user interrupts.

@@ -1,0 +1,107 @@
+//! The bound on unsent output under `maxmemory`.
+//!
+//! Evicting keys does not free a slow reader's output, so that output is exempt from `maxmemory`.
+//! Instead, all connections together may fill the free memory plus an *allowance*. Beyond that:
+//!
+//! - A connection with unsent replies runs no further requests until its client reads
+//!   (backpressure). It keeps receiving, because many clients send a whole pipeline before they
+//!   read. It runs again if that input outgrows its output.
+//! - A connection whose output keeps growing nevertheless, as a monitor's does, is closed.
+//!
+//! One large reply therefore never closes a connection.
+
+use std::sync::atomic::Ordering;
+
+use super::{Connection, LARGE_OUTPUT};
+use crate::base::Millis;
+use crate::engine::Progress;
+use crate::state::ClientFlags;
+use crate::state::metrics::memory::OutputShare;
+
+/// The allowance is a tenth of `maxmemory`, and at least this.
+const ALLOWANCE_MIN: u64 = 16 << 20;
+/// Beyond the allowance, a connection's output may grow by this much for any time, and by the
+/// allowance itself for [`BURST`].
+const GROWTH_MAX: u64 = 1 << 20;
+const BURST: Millis = Millis(1000);
+
+/// The state of a connection that has unsent output.
+#[derive(Debug)]
+pub(super) struct Unsent {
+    share: OutputShare,
+    /// Since when the allowance has been exceeded, and the connection's least output since then.
+    exceeded: Option<(Millis, u64)>,
+}
+
+impl Connection {
+    /// The bytes of the output queue.
+    pub(super) fn retained(&self) -> usize {
+        self.backlog.as_ref().map_or(0, |backlog| backlog.retained())
+    }
+
+    /// Exempts the unsent output, and the requests that wait behind it. Returns whether the
+    /// connection has or had any.
+    pub(super) fn exempt_output(&mut self) -> bool {
+        let built = Some(self.session.out().len()).filter(|&bytes| bytes >= LARGE_OUTPUT);
+        let output = self.retained() + built.unwrap_or(0);
+        if output == 0 {
+            return self.unsent.take().is_some();
+        }
+        let unsent = self.unsent.get_or_insert_with(|| {
+            let share = self.context.worker.borrow().server.memory.output_share();
+            Box::new(Unsent { share, exceeded: None })
+        });
+        unsent.share.set((output + self.session.parser().buffered().min(output)) as u64);
+        true
+    }
+
+    /// The allowance, if the output of all connections exceeds it.
+    fn exceeded_allowance(&self) -> Option<u64> {
+        let mut worker = self.context.worker.borrow_mut();
+        let limit = worker.settings().maxmemory;
+        let allowance = (limit / 10).max(ALLOWANCE_MIN);
+        let free = limit.saturating_sub(worker.server.keyspace.accounting().used());
+        let excess = worker.server.memory.unsent_output().saturating_sub(free);
+        (limit > 0 && excess > allowance).then_some(allowance)
+    }
+
+    /// Whether the connection must not run requests until its client has read more.
+    #[inline]
+    pub(super) fn has_backpressure(&mut self) -> bool {
+        if self.pending() < LARGE_OUTPUT {
+            return false;
+        }
+        let listens = ClientFlags::SUBSCRIBED.union(ClientFlags::MONITOR);
+        matches!(self.progress, Progress::NeedsInput | Progress::Yielded)
+            && !(self.ended || self.session.expects_reply())
+            && !self.session.client.flags.intersects(listens)
+            && self.session.parser().buffered() <= self.retained()
+            && self.exceeded_allowance().is_some()
+    }
+
+    /// Whether the connection must be closed, because its output grows beyond the allowance.
+    #[cold]
+    pub(super) fn outgrows_allowance(&mut self) -> bool {
+        let (allowance, bytes) = (self.exceeded_allowance(), self.pending() as u64);
+        let Some(unsent) = &mut self.unsent else { return false };
+        let is_protected = self.session.client.flags.contains(ClientFlags::NO_EVICT);
+        // A client that has nearly caught up may get another large reply.
+        let applies = !is_protected && bytes >= LARGE_OUTPUT as u64;
+        let Some(allowance) = allowance.filter(|_| applies) else {
+            unsent.exceeded = None;
+            return false;
+        };
+        let worker = self.context.worker.borrow();
+        let now = worker.clock.time().0;
+        let (since, least) = unsent.exceeded.map_or((now, bytes), |it| (it.0, it.1.min(bytes)));
+        unsent.exceeded = Some((since, least));
+        let growth_max = if now.since(since) < BURST { allowance } else { GROWTH_MAX };
+        if bytes - least <= growth_max {
+            return false;
+        }
+        worker.server.stats.evicted_clients.fetch_add(1, Ordering::Relaxed);
+        let client = self.session.client.shared.id;
+        tracing::warn!(client, bytes, "client closed: its unsent output exceeds maxmemory");
+        true
+    }
+}
