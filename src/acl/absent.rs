@@ -3,11 +3,11 @@
 
 /// The command table is searched first. The names from `eval` on are absent only in a sentinel.
 const COMMANDS: &str = "\
-    client|capa client|import-source trimslots xcfgset xidmprecord xnack \
+    client|import-source trimslots xcfgset xidmprecord xnack \
     arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget \
     armset arnext arop arring arscan arseek arset \
     vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim \
-    eval eval_ro evalsha evalsha_ro fcall fcall_ro delex digest msetex xackdel xdelex \
+    eval client|capa eval_ro evalsha evalsha_ro fcall fcall_ro delex digest msetex xackdel xdelex \
     commandlog commandlog|get commandlog|help commandlog|len commandlog|reset \
     hotkeys hotkeys|get hotkeys|help hotkeys|reset hotkeys|start hotkeys|stop \
     script script|debug script|exists script|flush script|help script|kill script|load \

@@ -13,7 +13,7 @@ use super::frame::{Body, Frame};
 use super::io::Action;
 use super::machine::Machine;
 use super::node::Node;
-use crate::base::{Millis, NodeId};
+use crate::base::{Millis, NodeId, ReplId};
 use crate::shard::{self, Departure, Exit, HardState, MessageKind, Reason, Report, ShardMessage};
 
 /// How long CLUSTER REPLICATE and replica migration wait for the release.
@@ -26,7 +26,8 @@ const CYCLE_RUNS_MAX: u32 = 20;
 /// A move that waits for the group's release.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PendingMove {
-    target: NodeId,
+    /// The new primary. With `None`, this node becomes the primary of a new shard.
+    target: Option<NodeId>,
     reason: Reason,
     request: u64,
     since: Millis,
@@ -51,19 +52,20 @@ impl Machine {
         if self.shares_shard(self.my_id(), target) {
             self.switch_primary(target);
         } else if must_wait {
-            self.await_release(target, reason);
+            self.await_release(Some(target), reason);
         } else {
             self.leave_for(target);
         }
     }
 
     /// Starts a move. An operator's move replaces any other, and is replaced by none.
-    pub(super) fn await_release(&mut self, target: NodeId, reason: Reason) {
+    pub(super) fn await_release(&mut self, target: Option<NodeId>, reason: Reason) {
         match &mut self.bridge.pending_move {
             Some(pending) if pending.reason == reason => pending.target = target,
             Some(pending) if pending.reason == Reason::Operator => {}
             _ => {
-                info!(primary = %target, "waiting for this shard to release this node");
+                let primary = target.map(tracing::field::display);
+                info!(primary, "waiting for this shard to release this node");
                 let (request, since) = (self.rng.below(u64::MAX), self.now);
                 self.bridge.pending_move = Some(PendingMove { target, reason, request, since });
                 self.tick_member_now();
@@ -72,10 +74,29 @@ impl Machine {
     }
 
     fn leave_for(&mut self, target: NodeId) {
+        self.leave_any_group();
+        self.switch_primary(target);
+    }
+
+    /// Makes this replica the empty primary of a new shard.
+    pub(super) fn leave_for_own_shard(&mut self) {
+        info!("reconfiguring this replica as an empty primary");
+        self.leave_any_group();
+        self.table.me_mut().shard = Some(ReplId::random(&mut self.rng));
+        self.stop_replicating();
+        self.outbox.push(Action::DropAllKeys);
+        self.table.me_mut().flags -= NodeFlags::MIGRATE_TO;
+        self.end_manual_failover();
+        self.end_takeover_wait();
+        self.forget_open_slots();
+        self.tick_member_now();
+        self.send_pongs(|_| true);
+    }
+
+    fn leave_any_group(&mut self) {
         if self.settings.replicas_to_ack > 0 || *self.shard_hard_state() != HardState::default() {
             self.leave_group();
         }
-        self.switch_primary(target);
     }
 
     /// Handles a new shard ID of this replica's primary. If that primary has slots, it may have
@@ -127,7 +148,9 @@ impl Machine {
             return;
         };
         let (me, primary) = (self.table.me(), self.table.primary_of(self.table.me()));
-        let target = self.table.get(target).map(|node| self.table.primary_of(node).id);
+        let resolve = |id| self.table.get(id).map(|node| self.table.primary_of(node).id);
+        let new_primary = target.and_then(resolve).filter(|id| *id != me.id);
+        let is_possible = if target.is_some() { new_primary.is_some() } else { me.is_replica() };
         let is_wanted = match reason {
             Reason::Gossip => primary.slot_count == 0,
             Reason::Operator | Reason::Migration => {
@@ -138,15 +161,16 @@ impl Machine {
         };
         let is_released =
             self.bridge.output.released == Some(request) && self.departure().is_some();
-        match target.filter(|target| is_wanted && *target != me.id) {
-            Some(target) if is_released => {
-                self.bridge.pending_move = None;
-                self.bridge.move_result = (reason == Reason::Operator).then_some(Ok(()));
-                self.leave_for(target);
-                self.save_durably();
+        if !is_wanted || !is_possible {
+            self.cancel_move();
+        } else if is_released {
+            self.bridge.pending_move = None;
+            self.bridge.move_result = (reason == Reason::Operator).then_some(Ok(()));
+            match new_primary {
+                Some(primary) => self.leave_for(primary),
+                None => self.leave_for_own_shard(),
             }
-            Some(_) => {}
-            None => self.cancel_move(),
+            self.save_durably();
         }
     }
 

@@ -253,7 +253,8 @@ impl Machine {
         if needed || self.table.get(id).is_none() || ttl_s == 0 {
             return;
         }
-        let ttl = Millis(ttl_s.saturating_mul(1000)).min(FORGOTTEN_TTL_MAX);
+        let ttl = Millis(ttl_s.saturating_mul(1000))
+            .min(FORGOTTEN_TTL_MAX.max(self.settings.blacklist_ttl));
         debug!(node = %id, "forgetting node at a peer's request");
         if self.blacklist.len() < NODES_MAX {
             self.blacklist.insert(id, self.now + ttl);
@@ -293,5 +294,6 @@ impl Machine {
     }
 }
 
-/// The longest time for which a peer can make this node blacklist another.
+/// The longest time for which a peer can make this node blacklist another, unless this node's own
+/// `cluster-blacklist-ttl` is longer.
 const FORGOTTEN_TTL_MAX: Millis = Millis::from_secs(3600);

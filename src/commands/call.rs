@@ -254,7 +254,10 @@ impl<'a> NestedCommand<'a> {
     /// As [`Ctx::call`].
     pub fn call_again(&self, cx: &mut Ctx<'_>) -> CmdResult<Reply> {
         let mut lap = (cx.read_clock)();
-        self.run(cx, &mut lap)
+        let outer = cx.db.set_no_touch(cx.client.flags.contains(ClientFlags::NO_TOUCH));
+        let result = self.run(cx, &mut lap);
+        cx.db.set_no_touch(outer);
+        result
     }
 
     /// Runs the command and, unless it blocks, records its duration.

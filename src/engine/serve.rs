@@ -15,7 +15,7 @@ use super::clock::Clock;
 use super::stage::{self, Caller, Locks, Needs};
 use super::worker::Worker;
 use crate::base::Slot;
-use crate::commands::admission::{self, AdmissionRequest, Refusal, routing};
+use crate::commands::admission::{self, AdmissionRequest, Refusal, redirect, routing};
 use crate::commands::{
     Ctx, Effects, NestedCommand, ReadyKeys, Retry, keys, permission, reply_limit,
 };
@@ -105,7 +105,8 @@ fn redirect_away(cx: &mut Ctx<'_>, waiter: &Arc<Waiter>, name: &Name) {
     let Some(call) = slot.as_ref() else { return };
     let command = cx.table.by_index(call.command).expect("it was entered by its number");
     let key = cx.db.key_in(name.db, &name.key);
-    if let Err(error) = routing::check(cx, command.flags, &[key]) {
+    let routed = routing::check(cx, command.flags, &[key]);
+    if let Err(error) = routed.and_then(|()| redirect::check(cx, command.flags)) {
         let proto = call.proto;
         *slot = None;
         drop(slot);

@@ -250,6 +250,9 @@ fn lock_slots(cx: &mut Ctx<'_>, locks: &mut Locks<'_, '_>, clock: &Clock) -> Res
     let is_trusted = cx.client.is_trusted();
     let shows_all = is_trusted || cx.client.flags.contains(ClientFlags::IMPORTS);
     cx.db.expiry = expiry(cx.db.expiry, shows_all, cx.conditions);
+    if cx.client.flags.contains(ClientFlags::NO_TOUCH) {
+        cx.db.set_no_touch(true);
+    }
     cx.observers = observers(cx.server, cx.settings, is_trusted, cx.conditions);
     cx.observers.enable_side_effects(&mut cx.db, cx.settings);
     Ok(())

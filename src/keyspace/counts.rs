@@ -24,9 +24,11 @@ pub(super) fn use_shard_of(lane: usize) {
 struct Shard {
     keys: AtomicI64,
     expires: AtomicI64,
+    subexpiry: AtomicI64,
 }
 
-/// The numbers of keys, and of keys with an expiry. A shard is allocated when it is first updated.
+/// The numbers of keys, of keys with an expiry, and of collections with expiring elements. A shard
+/// is allocated when it is first updated.
 pub(super) struct KeyCounts {
     shards: [OnceLock<Box<CachePadded<Shard>>>; SHARDS],
     /// No shard from this index on is allocated.
@@ -41,12 +43,32 @@ impl Default for KeyCounts {
 
 impl KeyCounts {
     #[inline]
-    pub(super) fn add(&self, keys: i64, expires: i64) {
+    fn own_shard(&self) -> &Shard {
         let index = OWN_SHARD.get();
-        let shard = self.shards[index].get_or_init(|| {
+        self.shards[index].get_or_init(|| {
             self.end.fetch_max(index + 1, Ordering::Relaxed);
             Box::default()
-        });
+        })
+    }
+
+    fn used_shards(&self) -> impl Iterator<Item = &Shard> {
+        let used = &self.shards[..self.end.load(Ordering::Relaxed)];
+        used.iter().filter_map(OnceLock::get).map(|shard| -> &Shard { shard })
+    }
+
+    pub(super) fn add_subexpiry(&self, change: i64) {
+        self.own_shard().subexpiry.fetch_add(change, Ordering::Relaxed);
+    }
+
+    /// The number of collections with expiring elements. Exact when no thread is writing.
+    pub(super) fn subexpiry(&self) -> usize {
+        let counts = self.used_shards().map(|shard| shard.subexpiry.load(Ordering::Relaxed));
+        usize::try_from(counts.sum::<i64>()).unwrap_or(0)
+    }
+
+    #[inline]
+    pub(super) fn add(&self, keys: i64, expires: i64) {
+        let shard = self.own_shard();
         if keys != 0 {
             shard.keys.fetch_add(keys, Ordering::Relaxed);
         }
@@ -58,8 +80,7 @@ impl KeyCounts {
     /// (keys, keys with an expiry). Exact when no thread is writing.
     pub(super) fn sum(&self) -> (usize, usize) {
         let (mut keys, mut expires) = (0, 0);
-        let used = &self.shards[..self.end.load(Ordering::Relaxed)];
-        for shard in used.iter().filter_map(OnceLock::get) {
+        for shard in self.used_shards() {
             keys += shard.keys.load(Ordering::Relaxed);
             expires += shard.expires.load(Ordering::Relaxed);
         }

@@ -3,7 +3,7 @@
 //! Only a cluster node hides slots, and it has one database.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use super::occupancy::Occupancy;
 use super::slot_store::SlotStore;
@@ -14,9 +14,9 @@ use crate::base::{Slot, SlotSet};
 pub(super) struct HiddenSlots {
     slots: Occupancy,
     is_any: AtomicBool,
-    /// For each slot, the last recorded counts: keys in the upper half, keys with an expiry in the
-    /// lower. Allocated when the first slot is hidden.
-    counts: OnceLock<Box<[AtomicU64]>>,
+    /// For each slot, the last recorded [`SlotStore::counts`]. Allocated when the first slot is
+    /// hidden.
+    counts: OnceLock<Box<[[AtomicU32; 3]]>>,
 }
 
 impl HiddenSlots {
@@ -25,9 +25,9 @@ impl HiddenSlots {
         if slots.is_empty() && !self.is_any.load(Ordering::Relaxed) {
             return;
         }
-        let counts = self.counts.get_or_init(|| Slot::all().map(|_| AtomicU64::new(0)).collect());
+        let counts = self.counts.get_or_init(|| Slot::all().map(|_| Default::default()).collect());
         for slot in Slot::all().filter(|slot| slots.contains(*slot) != self.slots.contains(*slot)) {
-            counts[slot.index()].store(0, Ordering::Relaxed);
+            counts[slot.index()].iter().for_each(|count| count.store(0, Ordering::Relaxed));
             self.slots.set(slot, slots.contains(slot));
         }
         self.is_any.store(!slots.is_empty(), Ordering::Release);
@@ -46,14 +46,24 @@ impl HiddenSlots {
     #[cold]
     pub(super) fn record(&self, slot: Slot, store: &SlotStore) {
         if let Some(counts) = self.counts.get() {
-            let packed = (store.len() as u64) << 32 | store.expires() as u64;
-            counts[slot.index()].store(packed, Ordering::Relaxed);
+            let values = [store.len() as u32, store.expires() as u32, store.subexpiry()];
+            for (count, value) in counts[slot.index()].iter().zip(values) {
+                count.store(value, Ordering::Relaxed);
+            }
         }
     }
 
     /// (keys, keys with an expiry) of a hidden slot, as last recorded.
     pub(super) fn counts(&self, slot: Slot) -> (usize, usize) {
-        let packed = self.counts.get().map_or(0, |all| all[slot.index()].load(Ordering::Relaxed));
-        ((packed >> 32) as usize, packed as u32 as usize)
+        (self.recorded(slot, 0), self.recorded(slot, 1))
+    }
+
+    /// The number of a hidden slot's collections with expiring elements, as last recorded.
+    pub(super) fn subexpiry(&self, slot: Slot) -> usize {
+        self.recorded(slot, 2)
+    }
+
+    fn recorded(&self, slot: Slot, index: usize) -> usize {
+        self.counts.get().map_or(0, |all| all[slot.index()][index].load(Ordering::Relaxed) as usize)
     }
 }

@@ -169,7 +169,7 @@ impl Keyspace {
     /// Runs `work` under one slot's lock, and updates the counts afterwards.
     pub(super) fn with_slot<R>(&self, place: Place, work: impl FnOnce(&mut SlotStore) -> R) -> R {
         let mut store = self.slot(place).lock();
-        let before = (store.len(), store.expires());
+        let before = store.counts();
         let metered = self.accounting.is_on();
         let bytes = if metered { store.bytes() } else { 0 };
         let result = work(&mut store);
@@ -195,14 +195,24 @@ impl Keyspace {
         self.with_slot(place, |store| (!self.is_reserved(place)).then(|| work(store)))
     }
 
-    /// Updates the occupancy bitmaps, the counts of a hidden slot and the expiry schedule. `before`
-    /// is the slot's earlier (keys, keys with an expiry). Call it just before unlocking the slot.
+    /// Updates the occupancy bitmaps, the count of collections with expiring elements, the counts
+    /// of a hidden slot and the expiry schedule. `before` is the slot's earlier
+    /// [`SlotStore::counts`]. Call it just before unlocking the slot.
     #[inline]
-    pub(super) fn note_changes(&self, place: Place, before: (usize, usize), store: &SlotStore) {
+    pub(super) fn note_changes(
+        &self,
+        place: Place,
+        before: (usize, usize, u32),
+        store: &SlotStore,
+    ) {
         let has = (!store.is_empty(), store.expires() > 0);
         if (before.0 > 0, before.1 > 0) != has {
             let cell_bytes = self.database(place.db).occupy(place.slot, has.0, has.1);
             self.accounting.add_external(cell_bytes);
+        }
+        if store.subexpiry() != before.2 {
+            let change = i64::from(store.subexpiry()) - i64::from(before.2);
+            self.database(place.db).key_counts.add_subexpiry(change);
         }
         if self.hidden.contains(place.slot) {
             self.hidden.record(place.slot, store);
@@ -307,6 +317,14 @@ impl Keyspace {
             (keys, expires) = (keys.saturating_sub(hidden.0), expires.saturating_sub(hidden.1));
         }
         (keys, expires)
+    }
+
+    /// The number of a database's collections with expiring elements. Hidden slots are left out as
+    /// [`Keyspace::visible_counts`] has last seen them. It takes no locks.
+    #[must_use]
+    pub fn visible_subexpiry(&self, db: u8) -> usize {
+        let all = self.allocated(db).map_or(0, |database| database.key_counts.subexpiry());
+        all.saturating_sub(self.hidden.iter().map(|slot| self.hidden.subexpiry(slot)).sum())
     }
 
     /// The slots of a database that have keys. It takes no locks, and is exact when no thread is

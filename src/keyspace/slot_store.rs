@@ -1,8 +1,9 @@
 //! One slot of one database: its hash table and counters. Together with its lock it fills one cache
 //! line.
 //!
-//! [`SlotStore::check`] asserts the invariants: `expires` counts the keys with an expiry, `bytes`
-//! is the memory of all entries, and no key expires before `next_expiry`.
+//! [`SlotStore::check`] asserts the invariants: `expires` counts the keys with an expiry,
+//! `subexpiry` those with expiring elements, `bytes` is the memory of all entries, and no key
+//! expires before `next_expiry`.
 
 use super::entry::{Entry, EntryMut, EntryRef};
 use super::table::{STEP_BUCKETS, Spot, Table, Take};
@@ -41,31 +42,76 @@ pub struct SlotStore {
     tally: Tally,
 }
 
-/// The counters that must be updated whenever an entry changes.
+/// The bits of [`Tally::bytes_and_epoch`] that count bytes.
+const BYTES_BITS: u32 = 48;
+/// The bit of [`Tally::subexpiry`] that stays set once a collection has had expiring elements.
+const ELEMENTS_EXPIRE: u32 = 1 << 31;
+
+/// The counters that must be updated whenever an entry changes. They are packed so that the slot
+/// fits its cache line.
 pub(super) struct Tally {
-    pub bytes: u64,
+    /// The bytes of the entries. Above them is the epoch of the latest snapshot that has captured
+    /// the whole slot, or 0.
+    bytes_and_epoch: u64,
     /// A lower bound for the expiries that were set since the latest pass of active expiry began.
     added_expiry: Millis,
     expires: u32,
-    /// Whether a collection in this slot has ever had elements with an expiry.
-    elements_expire: bool,
-    /// The epoch of the latest snapshot that has captured the whole slot, or 0. The field is in
-    /// this struct so that the slot fits its cache line.
-    epoch: u16,
+    /// The number of collections with expiring elements, and [`ELEMENTS_EXPIRE`].
+    subexpiry: u32,
 }
 
 impl Tally {
+    #[inline]
+    fn bytes(&self) -> u64 {
+        self.bytes_and_epoch & ((1 << BYTES_BITS) - 1)
+    }
+
+    #[inline]
+    pub fn add_bytes(&mut self, bytes: u64) {
+        self.bytes_and_epoch += bytes;
+    }
+
+    #[inline]
+    pub fn subtract_bytes(&mut self, bytes: u64) {
+        self.bytes_and_epoch -= bytes;
+    }
+
+    #[inline]
+    fn epoch(&self) -> u16 {
+        (self.bytes_and_epoch >> BYTES_BITS) as u16
+    }
+
+    fn set_epoch(&mut self, epoch: u16) {
+        self.bytes_and_epoch = self.bytes() | u64::from(epoch) << BYTES_BITS;
+    }
+
+    /// Stops counting an entry that is about to be changed, or was removed.
+    #[inline]
+    fn subtract(&mut self, entry: EntryRef<'_>) {
+        self.subtract_bytes(entry.total_bytes() as u64);
+        self.expires -= u32::from(entry.expiry().is_some());
+        self.forget_elements(|| entry.next_element_expiry());
+    }
+
+    /// Undoes the count of [`Tally::note_elements`] for a collection.
+    #[inline]
+    pub fn forget_elements(&mut self, next: impl FnOnce() -> Millis) {
+        if self.subexpiry != 0 && next() < Millis::MAX {
+            self.subexpiry -= 1;
+        }
+    }
+
     /// Records when active expiry should clean up a collection.
     #[inline]
     pub fn note_cleanup(&mut self, next: Millis) {
         self.added_expiry = self.added_expiry.min(next);
     }
 
-    /// Records the earliest expiry of a collection's elements.
+    /// Records the earliest expiry of a collection's elements, and counts it if there is one.
     #[inline]
     pub fn note_elements(&mut self, next: Millis) {
         if next < Millis::MAX {
-            self.elements_expire = true;
+            self.subexpiry = (self.subexpiry + 1) | ELEMENTS_EXPIRE;
             self.added_expiry = self.added_expiry.min(next);
         }
     }
@@ -77,11 +123,10 @@ impl Default for SlotStore {
             table: Table::default(),
             known_expiry: Millis::MAX,
             tally: Tally {
-                bytes: 0,
+                bytes_and_epoch: 0,
                 added_expiry: Millis::MAX,
                 expires: 0,
-                elements_expire: false,
-                epoch: 0,
+                subexpiry: 0,
             },
         }
     }
@@ -107,16 +152,28 @@ impl SlotStore {
         self.tally.expires as usize
     }
 
+    /// Number of collections with expiring elements.
+    #[inline]
+    pub(super) fn subexpiry(&self) -> u32 {
+        self.tally.subexpiry & !ELEMENTS_EXPIRE
+    }
+
+    /// (keys, keys with an expiry, collections with expiring elements).
+    #[inline]
+    pub(super) fn counts(&self) -> (usize, usize, u32) {
+        (self.len(), self.expires(), self.subexpiry())
+    }
+
     /// Bytes of entries, values and table, as the allocator rounds them.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        self.tally.bytes + self.table.bytes() as u64
+        self.tally.bytes() + self.table.bytes() as u64
     }
 
     /// Bytes of entries and values, without the table.
     #[inline]
     pub(super) fn entry_bytes(&self) -> u64 {
-        self.tally.bytes
+        self.tally.bytes()
     }
 
     /// A lower bound for the expiry of any key or element. [`Millis::MAX`] if none expires.
@@ -175,7 +232,7 @@ impl SlotStore {
     /// Whether lookups in this slot must check for expired elements.
     #[inline]
     pub(super) fn elements_expire(&self) -> bool {
-        self.tally.elements_expire
+        self.tally.subexpiry != 0
     }
 
     /// Removes up to `max` elements of a collection that have expired by `now`. Returns the number
@@ -200,9 +257,7 @@ impl SlotStore {
         place: Spot,
         change: impl FnOnce(EntryMut<'_>) -> R,
     ) -> R {
-        let before = self.table.at(hash, place);
-        self.tally.bytes -= before.total_bytes() as u64;
-        self.tally.expires -= u32::from(before.expiry().is_some());
+        self.tally.subtract(self.table.at(hash, place));
         let result = change(self.table.at_mut(hash, place));
         let after = Self::footprint(self.table.at(hash, place));
         self.add(after);
@@ -222,7 +277,7 @@ impl SlotStore {
     #[inline]
     fn add(&mut self, (bytes, expiry, elements, cleanup): (u64, Option<Millis>, Millis, Millis)) {
         let tally = &mut self.tally;
-        tally.bytes += bytes;
+        tally.add_bytes(bytes);
         if let Some(at) = expiry {
             tally.expires += 1;
             tally.added_expiry = tally.added_expiry.min(at);
@@ -240,7 +295,9 @@ impl SlotStore {
     /// Runs `work`, which may move and compact allocations but changes no key, value or expiry. It
     /// returns the change in the entries' size.
     pub(super) fn rearrange(&mut self, work: impl FnOnce(&mut Table) -> i64) {
-        self.tally.bytes = self.tally.bytes.saturating_add_signed(work(&mut self.table));
+        let before = self.tally.bytes();
+        self.tally.subtract_bytes(before);
+        self.tally.add_bytes(before.saturating_add_signed(work(&mut self.table)));
     }
 
     /// Reserves room for `keys` keys in an empty slot.
@@ -250,14 +307,9 @@ impl SlotStore {
 
     pub(super) fn remove_at(&mut self, hash: u64, place: Spot, hasher: &KeyHasher) -> Entry {
         let entry = self.table.remove_at(hash, place);
-        self.subtract(entry.view());
+        self.tally.subtract(entry.view());
         self.table.shrink_if_sparse(hasher);
         entry
-    }
-
-    fn subtract(&mut self, entry: EntryRef<'_>) {
-        self.tally.bytes -= entry.total_bytes() as u64;
-        self.tally.expires -= u32::from(entry.expiry().is_some());
     }
 
     pub fn remove(&mut self, hash: u64, key: &[u8], hasher: &KeyHasher) -> Option<Entry> {
@@ -268,34 +320,34 @@ impl SlotStore {
     /// Takes the whole table, so that it can be freed elsewhere. The caller must take care of a
     /// snapshot that has not captured it.
     pub(super) fn take(&mut self) -> Table {
-        let epoch = self.tally.epoch;
+        let epoch = self.tally.epoch();
         let old = std::mem::take(self);
-        self.tally.epoch = epoch;
+        self.tally.set_epoch(epoch);
         old.table
     }
 
     /// Replaces the contents with `other`, and marks the slot as captured by the snapshot with
     /// epoch `snapshot`, unless that is 0.
     pub(super) fn replace(&mut self, other: SlotStore, snapshot: u16) {
-        let captured = if snapshot == 0 { self.tally.epoch } else { snapshot };
+        let captured = if snapshot == 0 { self.tally.epoch() } else { snapshot };
         *self = other;
-        self.tally.epoch = captured;
+        self.tally.set_epoch(captured);
     }
 
     /// Whether the snapshot with this epoch has captured the whole slot.
     #[inline]
     pub(super) fn is_captured(&self, epoch: u16) -> bool {
-        self.tally.epoch == epoch
+        self.tally.epoch() == epoch
     }
 
     pub(super) fn set_captured(&mut self, epoch: u16) {
-        self.tally.epoch = epoch;
+        self.tally.set_epoch(epoch);
     }
 
     /// Captures, for a snapshot, the entries that a change of a key with this hash may touch.
     pub(super) fn capture_change(&mut self, hash: u64, epoch: u16, take: &mut Take<'_>) {
         if self.table.capture_change(hash, epoch, take) {
-            self.tally.epoch = epoch;
+            self.tally.set_epoch(epoch);
         }
     }
 
@@ -303,7 +355,7 @@ impl SlotStore {
     pub(super) fn capture_steps(&mut self, count: usize, epoch: u16, take: &mut Take<'_>) {
         // `shrink_if_sparse` performs another `STEP_BUCKETS` steps.
         if self.table.capture_steps(count + STEP_BUCKETS, epoch, take) {
-            self.tally.epoch = epoch;
+            self.tally.set_epoch(epoch);
         }
     }
 
@@ -321,7 +373,7 @@ impl SlotStore {
     /// Clears all snapshot epochs.
     pub(super) fn clear_epochs(&mut self) {
         self.table.clear_epochs();
-        self.tally.epoch = 0;
+        self.tally.set_epoch(0);
     }
 
     /// Deletes the expired keys in the pass's current bucket. Returns whether the pass has reached
@@ -338,7 +390,7 @@ impl SlotStore {
             self.tally.added_expiry = Millis::MAX;
         }
         let SlotStore { table, tally, .. } = self;
-        let elements_expire = tally.elements_expire;
+        let elements_expire = tally.subexpiry != 0;
         let gone = |entry: EntryRef<'_>| {
             let elements = if elements_expire { entry.next_element_expiry() } else { Millis::MAX };
             let elements = elements.min(entry.next_cleanup());
@@ -355,8 +407,7 @@ impl SlotStore {
             false
         };
         let next = table.sweep(walk.position, gone, |entry| {
-            tally.bytes -= entry.view().total_bytes() as u64;
-            tally.expires -= 1;
+            tally.subtract(entry.view());
             taken(entry);
         });
         match next {
@@ -375,7 +426,7 @@ impl SlotStore {
     /// Asserts every invariant; for tests.
     pub fn check(&self, hasher: &KeyHasher) {
         self.table.check(hasher);
-        let (mut bytes, mut expires, mut position) = (0, 0, Some(0));
+        let (mut bytes, mut expires, mut subexpiry, mut position) = (0, 0, 0, Some(0));
         while let Some(at) = position {
             position = self.table.scan(at, |entry| {
                 bytes += entry.total_bytes() as u64;
@@ -384,10 +435,12 @@ impl SlotStore {
                     assert!(at >= self.next_expiry(), "no key expires before the bound");
                 }
                 let elements = entry.next_element_expiry();
+                subexpiry += u32::from(elements < Millis::MAX);
                 assert!(elements >= self.next_expiry(), "nor does an element");
             });
         }
-        assert_eq!(bytes, self.tally.bytes, "the byte count is the sum over the entries");
+        assert_eq!(subexpiry, self.subexpiry(), "collections with expiring elements are counted");
+        assert_eq!(bytes, self.tally.bytes(), "the byte count is the sum over the entries");
         assert_eq!(expires, self.tally.expires, "the number of keys with an expiry is right");
     }
 }

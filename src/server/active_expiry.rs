@@ -1,7 +1,7 @@
 //! Active expiry on the background thread: a small share of one core, and all of it while there is
 //! a backlog. Workers help with the backlog that their writes cause (`engine/expiry/`).
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::base::{Millis, Slot};
 use crate::commands::observers;
@@ -51,7 +51,13 @@ impl ActiveExpiry {
 
     /// Works until the round has ended or `time` has passed. Returns whether a backlog remains.
     fn run(&self, server: &Server, time: Duration) -> bool {
-        let until = self.clock.read() + time;
+        let began = self.clock.read();
+        let has_backlog = self.run_until(server, began + time);
+        server.record_latency("expire-cycle", self.clock.unix(began), self.clock.read() - began);
+        has_backlog
+    }
+
+    fn run_until(&self, server: &Server, until: Instant) -> bool {
         loop {
             let reading = self.clock.read();
             let is_replica = server.conditions.load().contains(Condition::REPLICA);

@@ -128,7 +128,7 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     enter_dir(&mut settings)?;
     let logging = logging::start(&settings).map_err(StartError::Log)?;
     crash::install();
-    unsupported::log_ineffective(&settings);
+    unsupported::log_ineffective(&settings, None);
     certificates::load_at_start(&settings)?;
     let listeners = listen::open_all(&settings)?;
     let where_to = listen::describe(&listeners);

@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::cgroup::MemoryLimit;
+use super::oom_score::OomScore;
 use super::resources::ThreadCache;
 use super::thread_caches::{self, CacheBudget};
 use super::{aof, resources};
 use crate::base::Millis;
 use crate::engine::evict_clients;
+use crate::state::conditions::Condition;
 use crate::state::metrics::memory::Resources;
 use crate::state::{ClientFlags, Mail, Server};
 
@@ -26,6 +28,7 @@ pub(super) struct Cron {
     frees_in_background: Option<bool>,
     thread_cache: ThreadCache,
     cache_budget: CacheBudget,
+    oom_score: OomScore,
     /// `None` in a sentinel, which holds no data.
     memory_limit: Option<MemoryLimit>,
     /// The thread that resolves interrupted key migrations.
@@ -45,6 +48,8 @@ impl Cron {
         server.hot_keys.stop_if_due(server.moment(now));
         self.cache_budget.tick(server);
         self.direct_allocator(server);
+        let is_replica = server.conditions.load().contains(Condition::REPLICA);
+        self.oom_score.update(&server.settings.load(), is_replica);
         aof::watch(server);
         if self.resolution.as_ref().is_none_or(|thread| thread.is_finished()) {
             self.resolution = super::migrate_client::start_resolution(server);

@@ -1,7 +1,7 @@
 //! The server log: its destination, format and level.
 
 use std::borrow::Cow;
-use std::ffi::OsStr;
+use std::ffi::{CString, OsStr, c_int};
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
@@ -11,15 +11,16 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tracing::level_filters::LevelFilter;
+use tracing::{Level, Metadata as EventMetadata};
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::Registry;
 use tracing_subscriber::reload;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use super::crash;
+use super::{crash, process};
 use crate::config::Settings;
-use crate::config::table::{LogFormat, LogLevel};
+use crate::config::table::{LogFormat, LogLevel, SyslogFacility};
 
 /// A handle for changing the log level at runtime.
 #[derive(Clone)]
@@ -114,6 +115,58 @@ impl MakeWriter<'_> for Sink {
     }
 }
 
+/// A writer to syslog, with the priority of its messages.
+struct Syslog(c_int);
+
+impl Syslog {
+    fn open(settings: &Settings) -> Syslog {
+        let facility = match settings.syslog_facility {
+            SyslogFacility::User => libc::LOG_USER,
+            SyslogFacility::Local0 => libc::LOG_LOCAL0,
+            SyslogFacility::Local1 => libc::LOG_LOCAL1,
+            SyslogFacility::Local2 => libc::LOG_LOCAL2,
+            SyslogFacility::Local3 => libc::LOG_LOCAL3,
+            SyslogFacility::Local4 => libc::LOG_LOCAL4,
+            SyslogFacility::Local5 => libc::LOG_LOCAL5,
+            SyslogFacility::Local6 => libc::LOG_LOCAL6,
+            SyslogFacility::Local7 => libc::LOG_LOCAL7,
+        };
+        let ident = CString::new(settings.syslog_ident.clone()).unwrap_or_default();
+        process::open_syslog(Box::leak(ident.into_boxed_c_str()), facility);
+        Syslog(libc::LOG_NOTICE)
+    }
+}
+
+impl Write for Syslog {
+    /// Takes a whole event.
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        if !crash::is_in_progress() {
+            process::syslog(self.0, &CString::new(one_line(event.trim_ascii()))?);
+        }
+        Ok(event.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl MakeWriter<'_> for Syslog {
+    type Writer = Syslog;
+    fn make_writer(&self) -> Syslog {
+        Syslog(self.0)
+    }
+
+    fn make_writer_for(&self, event: &EventMetadata<'_>) -> Syslog {
+        Syslog(match *event.level() {
+            Level::ERROR => libc::LOG_ERR,
+            Level::WARN => libc::LOG_WARNING,
+            Level::INFO => libc::LOG_NOTICE,
+            _ => libc::LOG_DEBUG,
+        })
+    }
+}
+
 static INSTALLED: OnceLock<Logging> = OnceLock::new();
 
 /// Starts logging as the settings say. Called again in one process (tests do), it only changes the
@@ -133,8 +186,12 @@ pub(super) fn start(settings: &Settings) -> io::Result<Logging> {
     );
     let logging = INSTALLED.get_or_init(|| {
         let (filter, level) = reload::Layer::new(filter_of(settings.loglevel));
-        let layers = tracing_subscriber::registry().with(filter);
         let ansi = false;
+        let syslog = settings.syslog_enabled.then(|| {
+            let layer = tracing_subscriber::fmt::layer().with_ansi(ansi);
+            layer.without_time().with_level(false).with_writer(Syslog::open(settings))
+        });
+        let layers = tracing_subscriber::registry().with(filter).with(syslog);
         let result = match settings.log_format {
             LogFormat::Text | LogFormat::Logfmt => layers
                 .with(tracing_subscriber::fmt::layer().with_ansi(ansi).with_writer(sink.clone()))

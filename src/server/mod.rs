@@ -29,6 +29,7 @@ mod membership;
 mod migrate_client;
 mod migration;
 pub(crate) mod net;
+mod oom_score;
 mod process;
 mod replace;
 mod replication;

@@ -2,6 +2,7 @@
 
 #![expect(unsafe_code, reason = "system calls without a safe form")]
 
+use std::ffi::{CStr, c_int};
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::os::unix::process::ExitStatusExt;
@@ -28,6 +29,18 @@ pub(crate) fn send_signal(pid: u32, signal: libc::c_int) -> io::Result<()> {
     let pid = i32::try_from(pid).ok().filter(|pid| *pid > 0).ok_or(io::ErrorKind::InvalidInput)?;
     // SAFETY: the call takes no pointers.
     if unsafe { libc::kill(pid, signal) } == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+/// Connects to syslog, with this name and facility for all later messages.
+pub(super) fn open_syslog(ident: &'static CStr, facility: c_int) {
+    // SAFETY: the C library keeps the pointer, and `ident` lives as long as the process.
+    unsafe { libc::openlog(ident.as_ptr(), libc::LOG_PID | libc::LOG_NDELAY, facility) }
+}
+
+/// Sends a message to syslog.
+pub(super) fn syslog(priority: c_int, message: &CStr) {
+    // SAFETY: the format takes one C string, and both strings outlive the call.
+    unsafe { libc::syslog(priority, c"%s".as_ptr(), message.as_ptr()) }
 }
 
 /// The kernel's page size, in which `/proc` counts memory.

@@ -38,7 +38,7 @@ const RULES: &[Rule] = &[
     ),
 ];
 
-/// Values that are accepted with a warning, although a part of what they ask for is missing.
+/// Values that are accepted with a warning, although all or a part of what they ask for is missing.
 const PARTLY_FOLLOWED: &[Rule] = &[
     (
         "notify-keyspace-events",
@@ -46,7 +46,24 @@ const PARTLY_FOLLOWED: &[Rule] = &[
         "the events of o, c, S, T, I and V are not published",
     ),
     ("log-format", |s| s.log_format == LogFormat::Logfmt, "logfmt is written as text"),
+    ("import-mode", |s| s.import_mode, "no effect: keys still expire and are evicted"),
+    (
+        "aof-load-corrupt-tail-max-size",
+        |s| s.aof_load_corrupt_tail_max_size > 0,
+        "no effect: repair a corrupt AOF with `redpoll check-aof --fix`",
+    ),
+    ("lua-enable-deprecated-api", |s| s.lua_enable_deprecated_api, NO_DEPRECATED_LUA),
+    ("lua-enable-insecure-api", |s| s.lua_enable_insecure_api, NO_DEPRECATED_LUA),
+    (
+        "list-compress-depth",
+        |s| s.list_compress_depth > 0,
+        "no effect: lists are not compressed in memory",
+    ),
+    ("socket-mark-id", |s| s.socket_mark_id > 0, "no effect: packets are not marked"),
+    ("rdma-port", |s| s.rdma_port > 0, "no effect: RDMA is not supported"),
 ];
+
+const NO_DEPRECATED_LUA: &str = "no effect: scripts have no getfenv, setfenv or newproxy";
 
 /// Rejects unsupported features that `settings` request, unless `before` already did.
 ///
@@ -61,7 +78,7 @@ pub(super) fn check(settings: &Settings, before: Option<&Settings>) -> Result<()
 }
 
 /// Logs the values that are followed only in part, unless `before` had them already.
-pub(super) fn warn_of_partial_effect(settings: &Settings, before: Option<&Settings>) {
+fn warn_of_partial_effect(settings: &Settings, before: Option<&Settings>) {
     for (setting, asks, reason) in PARTLY_FOLLOWED {
         if asks(settings) && !before.is_some_and(asks) {
             tracing::warn!("{setting}: {reason}");
@@ -69,12 +86,14 @@ pub(super) fn warn_of_partial_effect(settings: &Settings, before: Option<&Settin
     }
 }
 
-/// Logs the settings that were given but have no effect in redpoll.
-pub(super) fn log_ineffective(settings: &Settings) {
-    warn_of_partial_effect(settings, None);
+/// Logs the settings that were given but have no effect in redpoll, unless `before` had them.
+pub(super) fn log_ineffective(settings: &Settings, before: Option<&Settings>) {
+    warn_of_partial_effect(settings, before);
     let defaults = Settings::default();
     let given = TABLE.iter().filter(|setting| {
-        setting.spec.flags.contains(ConfigFlags::NO_EFFECT) && !setting.is_same(settings, &defaults)
+        setting.spec.flags.contains(ConfigFlags::NO_EFFECT)
+            && !setting.is_same(settings, &defaults)
+            && !before.is_some_and(|before| setting.is_same(settings, before))
     });
     let names: Vec<&str> = given.map(|setting| setting.spec.name).collect();
     if !names.is_empty() {

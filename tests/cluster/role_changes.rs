@@ -25,6 +25,42 @@ fn a_clean_failover_logs_one_promotion_and_no_warning() {
 }
 
 #[test]
+fn replicate_no_one_makes_a_replica_an_empty_primary_of_its_own_shard() {
+    let cluster = TestCluster::start(1);
+    let (primary, replica) = (&cluster.nodes[0], &replica_of(&cluster, 0, Redpoll));
+    expect_ok(primary, "SET k v");
+    eventually("the replica has the key", || replica.client().run("DBSIZE").int() == 1);
+    assert!(replica.client().run("CLUSTER REPLICATE NO TWO").is_error());
+    expect_ok(primary, "CLUSTER REPLICATE NO ONE");
+    expect_ok(replica, "CLUSTER REPLICATE NO ONE");
+    eventually("it is a primary", || shows(replica, "role:master"));
+    eventually("it is empty", || replica.client().run("DBSIZE").int() == 0);
+    eventually("it has a shard", || primary.client().run("CLUSTER SHARDS").items().len() == 2);
+    assert!(replica.client().run("GET k").is_error_of("MOVED"));
+    assert_eq!(primary.client().run("GET k").text(), "v");
+    let id = primary.client().run("CLUSTER MYID").text();
+    expect_ok(replica, &format!("CLUSTER REPLICATE {id}"));
+    eventually("it has the key again", || replica.client().run("DBSIZE").int() == 1);
+}
+
+#[test]
+fn a_manual_failover_lasts_as_long_as_its_timeout_allows() {
+    let cluster = TestCluster::start(1);
+    let (primary, replica) = (&cluster.nodes[0], &replica_of(&cluster, 0, Redpoll));
+    for node in [primary, replica] {
+        expect_ok(node, "CONFIG SET cluster-manual-failover-timeout 900000");
+    }
+    support::set_node_timeout(900_000, [primary, replica]);
+    primary.pause();
+    expect_ok(replica, "CLUSTER FAILOVER");
+    let has_ended = || replica.log().contains("manual failover timed out");
+    // The default is five seconds.
+    assert!(!support::until(std::time::Duration::from_millis(5500), has_ended));
+    primary.resume();
+    eventually("the replica is promoted", || shows(replica, "role:master"));
+}
+
+#[test]
 fn config_set_starts_the_guarantee_on_a_connected_replica() {
     for is_primary_first in [true, false] {
         let cluster = TestCluster::start(1);

@@ -2,6 +2,7 @@
 //!
 //! Both sides get the same changes. `DIFFERENCES` lists what may differ and why.
 
+mod effects;
 mod extremes;
 mod listening;
 mod users;

@@ -80,6 +80,25 @@ fn member_leaves_only_when_its_primary_confirms_and_is_then_replaced() {
 }
 
 #[test]
+fn member_becomes_an_empty_primary_only_when_its_primary_confirms() {
+    let cluster = shard_of_two();
+    let [primary, replica] = &cluster.shard[..] else { unreachable!() };
+    let (leave, group) = ("CLUSTER REPLICATE NO ONE", info(replica, "shard_group"));
+    eventually_ok(replica, "CONFIG SET cluster-replica-no-failover yes");
+    primary.pause();
+    assert!(replica.client().run(leave).to_string().contains("CLUSTER RESET"));
+    assert_eq!(replica.client().run("DBSIZE").int(), 1);
+    primary.resume();
+
+    eventually_ok(replica, leave);
+    wait_for(replica, "role", "master");
+    eventually("it is empty", || replica.client().run("DBSIZE").int() == 0);
+    assert_ne!(info(replica, "shard_group"), group);
+    eventually_ok(replica, &format!("CLUSTER REPLICATE {}", id(primary)));
+    eventually_ok(primary, "SET b 2");
+}
+
+#[test]
 fn shard_without_slots_fails_over_and_dissolves() {
     let cluster = shard_of_two();
     let mut first = add_node(&cluster, None);

@@ -4,9 +4,11 @@
 //! expected replies. These servers wrote the files in `recorded/`; only ports, addresses and
 //! directories were taken out.
 
+mod clients;
 mod commands;
 mod files;
 mod load;
+mod operations;
 mod scripts;
 mod settings;
 mod users;

@@ -6,6 +6,7 @@
 
 mod docs;
 mod scripts;
+mod settings;
 mod source;
 mod stale_rules;
 mod terms;

@@ -66,9 +66,26 @@ impl Machine {
         }
         let problem = self.bridge.output.report.as_ref().and_then(|it| it.problem.as_ref());
         if problem == Some(&Problem::ForeignPrimary) {
-            self.await_release(id, Reason::Operator);
+            self.await_release(Some(id), Reason::Operator);
         } else if me.primary != Some(id) {
             self.move_to(id, Reason::Operator);
+            self.save_durably();
+        }
+        Ok(Value::ok())
+    }
+
+    /// CLUSTER REPLICATE NO ONE. A member of a group first waits for its release.
+    pub(super) fn replicate_no_one(&mut self) -> Result<Value, AdminError> {
+        if self.is_departing() {
+            return Err(AdminError::AlreadyLeaving);
+        }
+        if self.table.me().is_primary() {
+            return Ok(Value::ok());
+        }
+        if self.shard_hard_state().group.current.is_some() {
+            self.await_release(None, Reason::Operator);
+        } else {
+            self.leave_for_own_shard();
             self.save_durably();
         }
         Ok(Value::ok())

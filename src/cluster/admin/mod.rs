@@ -38,6 +38,7 @@ pub enum Admin {
     },
     Forget(String),
     Replicate(String),
+    ReplicateNoOne,
     Failover(Failover),
     /// FAILOVER GIVE-UP-DATA: a forced failover to this node, despite possible data loss.
     GiveUpData,
@@ -205,6 +206,7 @@ impl Machine {
             Admin::Meet { ip, port, bus_port } => Ok(self.meet(ip, *port, *bus_port)),
             Admin::Forget(node) => self.forget(node),
             Admin::Replicate(node) => self.replicate(node, cx),
+            Admin::ReplicateNoOne => self.replicate_no_one(),
             Admin::Failover(kind) => self.fail_over(*kind),
             Admin::GiveUpData => self.give_up_data(),
             Admin::Reset { hard } => self.reset(*hard, cx),

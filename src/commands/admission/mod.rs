@@ -7,6 +7,7 @@
 
 pub mod confirmation;
 pub(super) mod node_state;
+pub mod redirect;
 pub mod routing;
 
 use smallvec::SmallVec;
@@ -177,6 +178,7 @@ fn examine(cx: &mut Ctx<'_>, asked: AdmissionRequest<'_>, keys: &[Key<'_>]) -> R
         flags.remove(Flags::MIGRATES);
     }
     routing::check(cx, flags, keys).map_err(Refusal::Redirect)?;
+    redirect::admit(cx, flags)?;
     node_state::check(cx, asked.command, flags)?;
     if cx.conditions.contains(Condition::SLOTS_PAUSED) && !cx.client.is_trusted() {
         if is_paused(cx, flags, keys) {

@@ -51,9 +51,9 @@ const CHECKS: &[Check] = &[
 const PAUSES: Condition =
     Condition::FROZEN.union(Condition::LEASE_EXPIRED).union(Condition::SLOTS_PAUSED);
 
-/// All conditions that activate a check or a pause.
+/// All conditions that activate a check, a pause or a redirect to the primary.
 const CHECKED_CONDITIONS: Condition = {
-    let (mut any, mut at) = (PAUSES, 0);
+    let (mut any, mut at) = (PAUSES.union(Condition::REPLICA), 0);
     while at < CHECKS.len() {
         any = any.union(CHECKS[at].on);
         at += 1;

@@ -130,20 +130,35 @@ fn cluster_meet(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 pub const CLUSTER_REPLICATE: Command = Command::new(
     CommandSpec {
         name: "cluster|replicate",
-        summary: "Reconfigure a node as a replica of the specified master node",
+        summary: "Reconfigure a node as a replica of the specified master node, or \
+            make a replica an empty primary",
         since: "3.0.0",
         complexity: "O(1)",
         group: Group::Cluster,
-        arity: Arity::Exact(3),
+        arity: Arity::AtLeast(3),
         flags: Flags::ADMIN.union(Flags::STALE).union(Flags::NO_ASYNC_LOADING),
-        args: &[Arg::string("node-id")],
+        args: &[Arg::one_of(
+            "args",
+            &[
+                Arg::string("node-id"),
+                Arg::block("no-one", &[Arg::pure_token("no", "NO"), Arg::pure_token("one", "ONE")])
+                    .since("9.0.0"),
+            ],
+        )],
         ..CommandSpec::BASE
     },
     cluster_replicate,
 );
 
 fn cluster_replicate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    forward(cx, args, Admin::replicate)
+    enabled(cx)?;
+    if args.left() == 1 {
+        return forward(cx, args, Admin::replicate);
+    }
+    if args.take_word("NO") && args.take_word("ONE") && args.left() == 0 {
+        return forward(cx, args, |_| Ok(Admin::ReplicateNoOne));
+    }
+    Err(too_many(args))
 }
 
 pub const CLUSTER_RESET: Command = Command::new(

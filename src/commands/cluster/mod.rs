@@ -118,6 +118,8 @@ const HELP: &[&str] = &[
     "    Pause slot migrations from this node.",
     "REPLICATE <node-id>",
     "    Configure current node as replica to <node-id>.",
+    "REPLICATE NO ONE",
+    "    Turn this replica into an empty primary.",
     "RESET [HARD|SOFT]",
     "    Reset current node (default: soft).",
     "RESUMESLOTMIGRATIONS [<name> ...]",

@@ -43,9 +43,7 @@ pub const READONLY: Command = Command::new(
 );
 
 fn readonly(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
-    enabled(cx)?;
-    cx.client.set(ClientFlags::READONLY, true);
-    Ok(Reply::Ok)
+    set_readonly(cx, true)
 }
 
 pub const READWRITE: Command = Command::new(
@@ -65,7 +63,14 @@ pub const READWRITE: Command = Command::new(
 );
 
 fn readwrite(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
-    enabled(cx)?;
-    cx.client.set(ClientFlags::READONLY, false);
+    set_readonly(cx, false)
+}
+
+/// Outside a cluster, the mode matters only to a client that follows redirects.
+fn set_readonly(cx: &mut Ctx<'_>, on: bool) -> CmdResult<Reply> {
+    if !cx.client.flags.contains(ClientFlags::REDIRECTS) {
+        enabled(cx)?;
+    }
+    cx.client.set(ClientFlags::READONLY, on);
     Ok(Reply::Ok)
 }

@@ -242,6 +242,32 @@ pub const CLIENT_NO_TOUCH: Command = Command::new(
 fn client_no_touch(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let on = on_or_off(args)?;
     cx.client.set(ClientFlags::NO_TOUCH, on);
+    cx.db.set_no_touch(on);
+    Ok(Reply::Ok)
+}
+
+pub const CLIENT_CAPA: Command = Command::new(
+    CommandSpec {
+        name: "client|capa",
+        summary: "Declares capabilities of the client, such as following REDIRECT errors.",
+        since: "8.0.0",
+        complexity: "O(1)",
+        group: Group::Connection,
+        arity: Arity::AtLeast(3),
+        flags: Flags::NO_SCRIPT.union(Flags::LOADING).union(Flags::STALE).union(Flags::ALLOW_BUSY),
+        args: &[Arg::string("capability").multiple()],
+        ..CommandSpec::BASE
+    },
+    client_capa,
+);
+
+fn client_capa(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
+    // Unknown capabilities are ignored, so that newer clients can connect.
+    while args.left() > 0 {
+        if args.bytes()?.eq_ignore_ascii_case(b"redirect") {
+            cx.client.set(ClientFlags::REDIRECTS, true);
+        }
+    }
     Ok(Reply::Ok)
 }
 
@@ -301,6 +327,8 @@ const HELP: &[&str] = &[
     "CLIENT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "CACHING (YES|NO)",
     "    Enable/disable tracking of the keys for next command in OPTIN/OPTOUT modes.",
+    "CAPA <capability> [<capability> ...]",
+    "    Declare capabilities. With REDIRECT, a replica refers this connection to its primary.",
     "GETREDIR",
     "    Return the client ID we are redirecting to when tracking is enabled.",
     "GETNAME",
@@ -327,7 +355,7 @@ const HELP: &[&str] = &[
     "      Kill connections older than the specified age.",
     "    * SKIPME (YES|NO)",
     "      Skip killing current connection (default: yes).",
-    "    * NAME, LIB-NAME, LIB-VER, DB, IP, FLAGS <value>",
+    "    * NAME, LIB-NAME, LIB-VER, DB, IP, FLAGS, CAPA <value>",
     "      Kill connections that have this value, or all of these flags.",
     "    * IDLE <seconds>",
     "      Kill connections that have been idle for at least this long.",

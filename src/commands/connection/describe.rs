@@ -81,6 +81,7 @@ pub(crate) fn describe(table: &Table, client: &ClientShared, now: Millis) -> Vec
     put("tot-net-in", &number(client.net_in_bytes.get()));
     put("tot-net-out", &number(client.net_out_bytes.get()));
     put("tot-cmds", &number(client.commands.get()));
+    put("capa", if client.flags().contains(ClientFlags::REDIRECTS) { b"r" } else { b"" });
     // Client names are validated when set, but a user name or path may contain control characters.
     line.iter_mut().filter(|byte| byte.is_ascii_control()).for_each(|byte| *byte = b'_');
     line

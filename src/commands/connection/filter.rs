@@ -64,6 +64,7 @@ enum Test<'a> {
     LibVersion(&'a [u8]),
     Db(u8),
     Flags(Vec<u8>),
+    Capabilities(ClientFlags),
 }
 
 impl Test<'_> {
@@ -87,6 +88,7 @@ impl Test<'_> {
             Test::LibName(name) => *name == client.details.lock().lib_name,
             Test::LibVersion(version) => *version == client.details.lock().lib_version,
             Test::Db(db) => *db == client.details.lock().db,
+            Test::Capabilities(wanted) => client.flags().contains(*wanted),
             Test::Flags(wanted) => {
                 let letters = letters(client);
                 wanted.iter().all(|letter| letters.contains(letter))
@@ -176,6 +178,14 @@ fn read_test<'a>(cx: &Ctx<'_>, name: &[u8], value: &'a [u8]) -> CmdResult<Test<'
         }
         b"FLAGS" => {
             let text = b"ERR Unknown flags found in the provided filter: ".as_slice();
+            return Err(CmdError::echoing(&[text, value]));
+        }
+        b"CAPA" if value.is_empty() => Test::Capabilities(ClientFlags::empty()),
+        b"CAPA" if value.iter().all(|letter| *letter == b'r') => {
+            Test::Capabilities(ClientFlags::REDIRECTS)
+        }
+        b"CAPA" => {
+            let text = b"ERR Unknown capa found in the provided filter: ".as_slice();
             return Err(CmdError::echoing(&[text, value]));
         }
         b"DB" => {

@@ -20,6 +20,7 @@ pub const COMMANDS: &[&Command] = &[
     &session::RESET,
     &session::QUIT,
     &client::CLIENT,
+    &client::CLIENT_CAPA,
     &client::CLIENT_GETNAME,
     &client::CLIENT_HELP,
     &client::CLIENT_ID,

@@ -24,6 +24,7 @@ macro_rules! with_newer_filters {
             newer(Arg::string("lib-name"), "LIB-NAME"),
             newer(Arg::string("lib-ver"), "LIB-VER"),
             newer(Arg::int("db"), "DB"),
+            newer(Arg::string("capa"), "CAPA"),
             newer(Arg::string("ip"), "IP"),
             newer(Arg::string("type"), "NOT-TYPE"),
             newer(Arg::int("client-id").multiple(), "NOT-ID"),
@@ -35,6 +36,7 @@ macro_rules! with_newer_filters {
             newer(Arg::string("lib-name"), "NOT-LIB-NAME"),
             newer(Arg::string("lib-ver"), "NOT-LIB-VER"),
             newer(Arg::int("db"), "NOT-DB"),
+            newer(Arg::string("capa"), "NOT-CAPA"),
             newer(Arg::string("ip"), "NOT-IP"),
         ]
     };

@@ -320,9 +320,10 @@ fn reset(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
     cx.server.tracking.turn_off(cx.client);
     cx.receive();
     cx.client.publish_subscriptions();
-    let sticky = ClientFlags::UNIX_SOCKET.union(ClientFlags::BLOCKED);
+    let sticky = ClientFlags::UNIX_SOCKET | ClientFlags::BLOCKED | ClientFlags::REDIRECTS;
     let reset = cx.client.flags.difference(sticky);
     cx.client.set(reset, false);
+    cx.db.set_no_touch(false);
     cx.client.select(0);
     cx.client.set_proto(Proto::Resp2);
     cx.out.set_proto(Proto::Resp2);

@@ -123,7 +123,10 @@ fn touch(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let mut touched = 0;
     while args.left() > 0 {
         let key = args.key()?;
+        // TOUCH is exempt from CLIENT NO-TOUCH.
+        let no_touch = cx.db.set_no_touch(false);
         touched += i64::from(cx.db.read(&key).is_some());
+        cx.db.set_no_touch(no_touch);
     }
     Ok(Reply::Int(touched))
 }

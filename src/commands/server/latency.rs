@@ -212,9 +212,14 @@ fn diagnose(name: &str, spikes: &Spikes) -> String {
     let total: u64 = spikes.samples.iter().map(|&(_, millis)| millis).sum();
     let (first, _) = spikes.samples.front().copied().unwrap_or_default();
     let (last, _) = spikes.samples.back().copied().unwrap_or_default();
+    let advice = match name {
+        "expire-cycle" => "Many keys expired at the same time.",
+        "eviction-cycle" => "Many keys were evicted at once to stay within maxmemory.",
+        _ if name.starts_with("aof-") => "The disk of the append-only file is slow or busy.",
+        _ => "SLOWLOG GET shows which commands took long.",
+    };
     format!(
-        "{name}: {count} spikes within {} seconds, average {} ms, worst ever {} ms. SLOWLOG GET \
-         shows which commands took long.\n",
+        "{name}: {count} spikes within {} seconds, average {} ms, worst ever {} ms. {advice}\n",
         last - first,
         total / count.max(1),
         spikes.max_millis

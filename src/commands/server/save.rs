@@ -40,8 +40,18 @@ pub const BGSAVE: Command = Command::new(
         group: Group::Server,
         arity: Arity::AtLeast(1),
         flags: Flags::ADMIN.union(Flags::NO_SCRIPT).union(Flags::NO_ASYNC_LOADING),
-        args: &[Arg::pure_token("schedule", "SCHEDULE").since("3.2.2").optional()],
-        history: &[("3.2.2", "Added the `SCHEDULE` option.")],
+        args: &[Arg::one_of(
+            "operation",
+            &[
+                Arg::pure_token("schedule", "SCHEDULE").since("3.2.2"),
+                Arg::pure_token("cancel", "CANCEL").since("8.1.0"),
+            ],
+        )
+        .optional()],
+        history: &[
+            ("3.2.2", "Added the `SCHEDULE` option."),
+            ("8.1.0", "Added the `CANCEL` option."),
+        ],
         plan: Plan::Alone,
         ..CommandSpec::BASE
     },
@@ -50,8 +60,12 @@ pub const BGSAVE: Command = Command::new(
 
 fn bgsave(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let schedule = args.take_word("SCHEDULE");
+    let cancel = !schedule && args.take_word("CANCEL");
     if args.left() > 0 {
         return Err(CmdError::Syntax);
+    }
+    if cancel {
+        return cx.post_control_request(Request::Snapshot(SnapshotRequest::CancelSave));
     }
     let start = match cx.execution {
         Some(_) => Start::Later,

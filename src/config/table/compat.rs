@@ -61,21 +61,6 @@ macro_rules! compat {
             bgsave_cpulist as "bgsave_cpulist": Option<Vec<u8>>
                 = None, OptionalText, AtStart + NO_EFFECT;
 
-            /// Adjust the process's score for the kernel's out-of-memory killer.
-            oom_score_adj: OomScoreAdj = OomScoreAdj::No, Choice, AtRuntime + NO_EFFECT;
-
-            /// The scores of a primary, a replica and a child process.
-            oom_score_adj_values: [i32; 3] = [0, 200, 800], OomScores, AtRuntime + NO_EFFECT;
-
-            /// Log to syslog.
-            syslog_enabled: bool = false, YesNo, AtStart + NO_EFFECT;
-
-            /// The name in syslog.
-            syslog_ident: Vec<u8> = text("redis"), Text, AtStart + NO_EFFECT;
-
-            /// The facility in syslog.
-            syslog_facility: SyslogFacility = SyslogFacility::Local0, Choice, AtStart + NO_EFFECT;
-
             /// Print the logo at startup even if the output is not a terminal.
             always_show_logo: bool = false, YesNo, AtStart + NO_EFFECT;
 

@@ -93,20 +93,21 @@ macro_rules! memory {
             /// Free evicted values on another thread.
             lazyfree_lazy_eviction: bool = false, YesNo, AtRuntime;
 
-            /// Free expired values on another thread.
+            /// Propagate expirations as UNLINK instead of DEL. Large expired collections are
+            /// always freed on another thread.
             lazyfree_lazy_expire: bool = false, YesNo, AtRuntime;
 
             /// In Redis: free values that a command such as RENAME replaces on another thread.
             /// redpoll ignores this setting.
-            lazyfree_lazy_server_del: bool = false, YesNo, AtRuntime;
+            lazyfree_lazy_server_del: bool = false, YesNo, AtRuntime + NO_EFFECT;
 
             /// In Redis: make DEL free values on another thread, as UNLINK does. redpoll ignores
             /// this setting.
-            lazyfree_lazy_user_del: bool = false, YesNo, AtRuntime;
+            lazyfree_lazy_user_del: bool = false, YesNo, AtRuntime + NO_EFFECT;
 
             /// In Redis: make FLUSHALL and FLUSHDB asynchronous by default. redpoll ignores this
             /// setting.
-            lazyfree_lazy_user_flush: bool = false, YesNo, AtRuntime;
+            lazyfree_lazy_user_flush: bool = false, YesNo, AtRuntime + NO_EFFECT;
 
             /// Move data out of sparsely used pages, and return those pages to the system.
             ///

@@ -78,11 +78,12 @@ macro_rules! newer {
                 = Vec::new(), Text, AtRuntime + NO_EFFECT + NEWER;
 
             /// For how many seconds a node stays forgotten after CLUSTER FORGET.
-            cluster_blacklist_ttl: u64 = 60, Int(0..=i64::MAX), AtRuntime + NO_EFFECT + NEWER;
+            cluster_blacklist_ttl: u64 = 60, Int(0..=i64::MAX), AtRuntime + NEWER;
 
-            /// How many milliseconds a manual failover may take.
+            /// How many milliseconds a manual failover may take. Set it on the primary and its
+            /// replicas: each ends the attempt by its own value.
             cluster_manual_failover_timeout: u32
-                = 5_000, Int(1..=INT_MAX), AtRuntime + NO_EFFECT + NEWER;
+                = 5_000, Int(1..=INT_MAX), AtRuntime + NEWER;
 
             /// How many finished slot migrations are remembered.
             cluster_slot_migration_log_max_len: u64

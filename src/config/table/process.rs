@@ -89,6 +89,24 @@ macro_rules! process {
 
             /// What SIGTERM does. The options are those of `shutdown-on-sigint`.
             shutdown_on_sigterm: ShutdownOn = ShutdownOn::DEFAULT, ShutdownKeywords, AtRuntime;
+
+            /// Adjust the process's score for the kernel's out-of-memory killer: `yes` or
+            /// `relative` adds to the score at startup, `absolute` replaces it.
+            /// A failure is logged.
+            oom_score_adj: OomScoreAdj = OomScoreAdj::No, Choice, AtRuntime;
+
+            /// The scores of a primary, a replica and a child process. redpoll does not fork, and
+            /// ignores the third.
+            oom_score_adj_values: [i32; 3] = [0, 200, 800], OomScores, AtRuntime;
+
+            /// Also log to syslog. Crash reports go only to `logfile` or standard output.
+            syslog_enabled: bool = false, YesNo, AtStart;
+
+            /// The name in syslog.
+            syslog_ident: Vec<u8> = text("redis"), Text, AtStart;
+
+            /// The facility in syslog.
+            syslog_facility: SyslogFacility = SyslogFacility::Local0, Choice, AtStart;
         } }
     };
 }

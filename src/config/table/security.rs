@@ -52,7 +52,7 @@ macro_rules! security {
 
             /// In Redis: which serialized values are validated in depth. redpoll ignores this
             /// setting and always validates them.
-            sanitize_dump_payload: SanitizeDump = SanitizeDump::No, Choice, AtRuntime;
+            sanitize_dump_payload: SanitizeDump = SanitizeDump::No, Choice, AtRuntime + NO_EFFECT;
 
             /// A user: its name, then its rules. One line for each.
             user: Lines = Lines::default(), KeptLines { args: 1..=usize::MAX, any_case: false },

@@ -19,8 +19,9 @@ macro_rules! types {
             list_max_listpack_size also "list-max-ziplist-size": i32
                 = -2, Int(INT_MIN..=INT_MAX), AtRuntime;
 
-            /// How many nodes at each end of a list stay uncompressed. Zero disables compression.
-            list_compress_depth: u32 = 0, Int(0..=INT_MAX), AtRuntime;
+            /// In Redis: how many nodes at each end of a list stay uncompressed. redpoll does not
+            /// compress lists in memory.
+            list_compress_depth: u32 = 0, Int(0..=INT_MAX), AtRuntime + NO_EFFECT;
 
             /// The most members of a set that is stored as sorted integers.
             set_max_intset_entries: usize = 512, Int(0..=i64::MAX), AtRuntime;

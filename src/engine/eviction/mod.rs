@@ -148,6 +148,7 @@ impl EvictionDriver {
             let until = started + round_duration(settings.maxmemory_eviction_tenacity);
             let is_urgent = || meter.used() + needed > ceiling;
             let ended = self.evict(&mut turn, now, until, excess, is_urgent);
+            server.record_latency("eviction-cycle", now, turn.clock.read() - started);
             server.memory.note_exceeded(meter.used() > limit, now);
             let is_full = || ended == RoundOutcome::NothingLeft && meter.used() > limit;
             if is_full() {
@@ -190,6 +191,7 @@ impl EvictionDriver {
         let started = turn.clock.read();
         let now = turn.clock.unix(started);
         let ended = self.evict(&mut turn, now, started + BACKGROUND_ROUND, excess, || false);
+        turn.server.record_latency("eviction-cycle", now, turn.clock.read() - started);
         ended == RoundOutcome::OutOfTime || is_more
     }
 

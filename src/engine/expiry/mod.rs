@@ -5,7 +5,7 @@
 //! growth before it runs its next batch. So the work grows with the write rate and the number of
 //! workers.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::Clock;
 use crate::base::Millis;
@@ -116,6 +116,12 @@ pub(super) fn assist(server: &Server, lane: usize, clock: &Clock, began: Instant
             break;
         }
     }
+    let (now, ended) = clock.time();
+    server.record_latency(
+        "expire-cycle",
+        now,
+        Duration::from_micros(ended.saturating_sub(started)),
+    );
 }
 
 #[cfg(test)]

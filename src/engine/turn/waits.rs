@@ -45,6 +45,9 @@ impl Session {
         let wakeup = match wakeup.max(is_due.then_some(Wakeup::Recheck)) {
             // In a cluster the client gets MOVED: now, or when the new view is published.
             Some(Wakeup::Demoted) if worker.server.cluster.is_some() => Some(Wakeup::Recheck),
+            Some(Wakeup::Demoted) if self.client.flags.contains(ClientFlags::REDIRECTS) => {
+                Some(Wakeup::Recheck)
+            }
             other => other,
         };
         let outcome = match wakeup {

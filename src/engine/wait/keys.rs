@@ -80,6 +80,7 @@ impl KeyWait {
         match (self.may_write, is_logged) {
             // These errors come from the cluster view, and say nothing about the keys.
             _ if reply.starts_with(b"-MOVED ") || reply.starts_with(b"-CLUSTERDOWN ") => None,
+            _ if reply.starts_with(b"-REDIRECT ") => None,
             _ if reply.starts_with(b"-ASK ") => Some(Reason::Redirect),
             (false, _) if self.is_linearizable => Some(Reason::LinearizableRead),
             (_, true) => Some(Reason::Changed),

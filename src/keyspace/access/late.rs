@@ -17,7 +17,7 @@ const TRIES: usize = 64;
 
 /// The slots of a suspended batch, with their counts from when they were first locked.
 #[must_use = "the slots must be locked again, or their changes are never counted"]
-pub struct UnlockedSlots(Vec<(Place, [u32; 3])>);
+pub struct UnlockedSlots(Vec<(Place, [u32; 4])>);
 
 impl<'k> LockedSlots<'k> {
     /// The number of locked slots.
@@ -96,11 +96,11 @@ impl<'k> LockedSlots<'k> {
     /// Unlocks all slots without publishing their counts. The caller has reserved them.
     pub(in crate::keyspace) fn unlock_for_suspension(&mut self) -> UnlockedSlots {
         let mut slots = Vec::with_capacity(self.guards.len());
-        for SlotGuard { place, keys, expires, bytes, store } in self.guards.drain(..) {
+        for SlotGuard { place, keys, expires, subexpiry, bytes, store } in self.guards.drain(..) {
             if self.metered {
                 self.grown += store.bytes() as i64;
             }
-            slots.push((place, [keys, expires, bytes]));
+            slots.push((place, [keys, expires, subexpiry, bytes]));
         }
         self.keyspace.accounting().add(std::mem::take(&mut self.grown));
         UnlockedSlots(slots)
@@ -117,11 +117,13 @@ impl<'k> LockedSlots<'k> {
             stores[at] = Some(self.keyspace.slot(place).lock());
         }
         let mut stores = stores.into_iter().flatten();
-        for ((place, [keys, expires, bytes]), store) in unlocked.0.into_iter().zip(&mut stores) {
+        for ((place, [keys, expires, subexpiry, bytes]), store) in
+            unlocked.0.into_iter().zip(&mut stores)
+        {
             if self.metered {
                 self.grown -= store.bytes() as i64;
             }
-            self.guards.push(SlotGuard { place, keys, expires, bytes, store });
+            self.guards.push(SlotGuard { place, keys, expires, subexpiry, bytes, store });
         }
         self.add_unless_reserved(more, stores)
     }

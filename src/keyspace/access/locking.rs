@@ -48,6 +48,7 @@ pub(super) struct SlotGuard<'k> {
     pub place: Place,
     pub keys: u32,
     pub expires: u32,
+    pub subexpiry: u32,
     /// The low bits of [`SlotStore::entry_bytes`].
     pub bytes: u32,
     pub store: MutexGuard<'k, SlotStore>,
@@ -67,8 +68,10 @@ pub struct LockedSlots<'k> {
     pub(super) index: Option<BTreeMap<Place, u32>>,
     pub now: Millis,
     pub clock: Clock,
-    /// See [`Keyspace::set_ignores_reads`].
+    /// See [`Keyspace::set_ignores_reads`]. `no_touch` implies it.
     pub(super) ignores_reads: bool,
+    /// See [`LockedSlots::set_no_touch`].
+    pub(super) no_touch: bool,
     pub expiry: Expiry,
     /// Whether lookups delete expired keys although [`LockedSlots::expiry`] would hide them.
     pub removes_expired: bool,
@@ -108,6 +111,7 @@ impl<'k> LockedSlots<'k> {
             now,
             clock: Clock::new(now, keyspace.lru_mode()),
             ignores_reads: keyspace.ignores_reads(),
+            no_touch: false,
             expiry: keyspace.expiry(),
             removes_expired: false,
             draws: now.0,
@@ -228,6 +232,13 @@ impl<'k> LockedSlots<'k> {
         self.db = db;
     }
 
+    /// Sets whether accesses leave the LRU/LFU metadata of existing keys alone (CLIENT NO-TOUCH).
+    /// Returns the previous mode.
+    pub fn set_no_touch(&mut self, on: bool) -> bool {
+        self.ignores_reads = on || self.keyspace.ignores_reads();
+        std::mem::replace(&mut self.no_touch, on)
+    }
+
     /// Loads the S3-FIFO queues. This must happen under the slot locks, so that the batch knows of
     /// every slot that the queues adopted before it was locked.
     #[inline]
@@ -337,7 +348,8 @@ impl<'k> LockedSlots<'k> {
             self.grown -= store.bytes() as i64;
         }
         let bytes = store.entry_bytes() as u32;
-        self.guards.push(SlotGuard { place, keys, expires, bytes, store });
+        let subexpiry = store.subexpiry();
+        self.guards.push(SlotGuard { place, keys, expires, subexpiry, bytes, store });
         if let Some(index) = &mut self.index {
             index.insert(place, lock);
         }
@@ -454,7 +466,7 @@ impl<'k> LockedSlots<'k> {
                 self.keyspace.count(db, keys, expires);
                 (db, keys, expires) = (guard.place.db, 0, 0);
             }
-            let before = (guard.keys as usize, guard.expires as usize);
+            let before = (guard.keys as usize, guard.expires as usize, guard.subexpiry);
             let after = (guard.store.len(), guard.store.expires());
             self.keyspace.note_changes(guard.place, before, &guard.store);
             keys += after.0 as i64 - before.0 as i64;

@@ -169,7 +169,7 @@ impl<T: Collection> DerefMut for CollectionMut<'_, T> {
 impl<T: Collection> Drop for CollectionMut<'_, T> {
     #[inline]
     fn drop(&mut self) {
-        self.tally.bytes += self.value.heap_bytes() as u64;
+        self.tally.add_bytes(self.value.heap_bytes() as u64);
         self.tally.note_cleanup(self.value.next_cleanup());
         if T::ELEMENTS_EXPIRE {
             self.tally.note_elements(self.value.next_expiry());
@@ -311,6 +311,9 @@ impl LockedSlots<'_> {
     #[inline]
     pub fn write(&mut self, key: &Key<'_>) -> Option<EntryRef<'_>> {
         let spot = self.live(key)?;
+        if self.no_touch {
+            return Some(self.store(key).at(key.hash, spot));
+        }
         Some(self.used(key, spot).into_view())
     }
 
@@ -422,13 +425,17 @@ impl LockedSlots<'_> {
         is_new: bool,
     ) -> Result<CollectionMut<'_, T>, WrongType> {
         let (clock, random) = (self.clock, key.hash ^ self.draw());
+        let is_use = !is_new && !self.no_touch;
         let (mut entry, tally) = self.change(key).touch_counted(key.hash, spot);
-        if !is_new {
+        if is_use {
             let lru = entry.view().lru();
             entry.set_lru(clock.used(lru, random));
         }
         let value = entry.get_mut::<T>().ok_or(WrongType)?;
-        tally.bytes -= value.heap_bytes() as u64;
+        tally.subtract_bytes(value.heap_bytes() as u64);
+        if T::ELEMENTS_EXPIRE {
+            tally.forget_elements(|| value.next_expiry());
+        }
         Ok(CollectionMut { value, tally })
     }
 

@@ -72,13 +72,15 @@ impl LockedSlots<'_> {
     #[inline]
     fn overwrite(&mut self, key: &Key<'_>, spot: Spot, value: NewStr<'_>, lifetime: Lifetime) {
         let (clock, random) = (self.clock, key.hash ^ self.draw());
+        let no_touch = self.no_touch;
         let replaced = self.change(key).edit(key.hash, spot, |mut entry| {
             let expiry = match lifetime {
                 Lifetime::Keep => entry.view().expiry(),
                 Lifetime::Forever => None,
                 Lifetime::Until(at) => Some(at),
             };
-            let lru = clock.used(entry.view().lru(), random);
+            let lru = entry.view().lru();
+            let lru = if no_touch { lru } else { clock.used(lru, random) };
             entry.set_string(value, expiry, lru)
         });
         if let Some(old) = replaced {
@@ -103,8 +105,9 @@ impl LockedSlots<'_> {
         }
         let spot = self.live(key).ok_or(WrongType)?;
         let (clock, random) = (self.clock, key.hash ^ self.draw());
+        let is_use = !is_new && !self.no_touch;
         self.change(key).edit(key.hash, spot, |mut entry| {
-            if !is_new {
+            if is_use {
                 let lru = clock.used(entry.view().lru(), random);
                 entry.set_lru(lru);
             }

@@ -110,7 +110,7 @@ impl SlotProgress {
         step: &mut DefragStep,
     ) -> bool {
         let mut store = keyspace.slot(place).lock();
-        let (counts, bytes) = ((store.len(), store.expires()), store.bytes());
+        let (counts, bytes) = (store.counts(), store.bytes());
         let is_finished = loop {
             if self.position == 0
                 && !self.has_visited_all

@@ -87,7 +87,7 @@ impl Evictor {
             let store = keyspace.slot(place).lock();
             // A script may have reserved the slot while this thread waited for it.
             if !keyspace.is_reserved(place) {
-                locked.push((place, (store.len(), store.expires()), store.bytes(), store));
+                locked.push((place, store.counts(), store.bytes(), store));
             }
         }
         let mut count = 0;

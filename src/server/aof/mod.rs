@@ -158,5 +158,13 @@ fn give_up(error: &LoadError) -> ! {
     std::process::exit(1);
 }
 
+/// Runs a file operation, and reports its duration to the latency monitor as `event`.
+fn timed<R>(server: &Server, event: &'static str, work: impl FnOnce() -> R) -> R {
+    let began = std::time::Instant::now();
+    let result = work();
+    server.record_latency(event, crate::engine::unix_millis(), began.elapsed());
+    result
+}
+
 #[cfg(test)]
 mod tests;

@@ -297,7 +297,8 @@ impl Writer {
             None => directory.read_manifest()?.unwrap_or_default(),
         };
         let base = manifest.next_base(&directory.prefix, form != Form::Commands);
-        directory.rename(temporary, &directory.file(&base.name))?;
+        let rename = || directory.rename(temporary, &directory.file(&base.name));
+        super::timed(&self.server, "aof-rename", rename)?;
         manifest.rebase(base, first);
         if let Some(path) = self.open.as_ref().and_then(|open| open.temporary.clone()) {
             let next = self.establish(&path, &manifest)?;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use super::timed;
 use super::writer::{Open, Writer};
 use crate::config::Settings;
 use crate::config::table::Fsync;
@@ -86,7 +87,7 @@ impl Writer {
         let is_suspended = settings.no_appendfsync_on_rewrite && is_walking;
         if settings.appendfsync == Fsync::Always {
             if !is_suspended {
-                self.sync_now();
+                timed(&self.server, "aof-fsync-always", || self.sync_now());
             }
             // Count the clients released now, and those that arrived during the fsync.
             let size = self.server.durability.waiting();

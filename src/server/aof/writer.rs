@@ -263,7 +263,8 @@ impl Writer {
         if settings.appendfsync != Fsync::Always {
             open.incremental.output.clear_sync_failure();
         }
-        let outcome = open.incremental.write(&server.log, end, form);
+        let write = || open.incremental.write(&server.log, end, form);
+        let outcome = super::timed(&server, "aof-write", write);
         let written = open.incremental.written();
         let follows = open.incremental.follows(&server.log);
         self.publish();

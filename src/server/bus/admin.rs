@@ -35,7 +35,8 @@ impl Bus {
                 (answer, self.machine.awaited_save())
             }
         };
-        if answer.is_ok() && matches!(command, Admin::Replicate(_)) && self.machine.is_departing() {
+        let may_depart = matches!(command, Admin::Replicate(_) | Admin::ReplicateNoOne);
+        if answer.is_ok() && may_depart && self.machine.is_departing() {
             self.departing = waiting;
             return self.perform_after_change();
         }

@@ -87,6 +87,9 @@ pub(super) struct Bus {
     committing: BTreeMap<u64, Option<crate::state::control::ReplyHandle>>,
     /// The client of a CLUSTER REPLICATE that waits until the shard releases this node.
     departing: Option<crate::state::control::ReplyHandle>,
+    /// The keys are dropped again after the promotion, because the primary's stream is applied
+    /// until then.
+    drops_keys_when_promoted: bool,
     links: BTreeMap<LinkId, LinkTasks>,
     next_link: u64,
     events: Receiver<Event>,
@@ -142,6 +145,7 @@ impl Bus {
             answers: Vec::new(),
             committing: BTreeMap::new(),
             departing: None,
+            drops_keys_when_promoted: false,
             links: BTreeMap::new(),
             next_link: 0,
             events,
@@ -267,6 +271,7 @@ impl Bus {
                 Input::ConfirmPrimary(expected)
             }
             Event::Promoted => {
+                self.drop_late_keys();
                 self.tick_member();
                 Input::Promoted
             }

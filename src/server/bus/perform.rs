@@ -82,7 +82,10 @@ impl Bus {
                 Action::CloseLink(link) => drop(self.links.remove(&link)),
                 Action::Send { link, frame } => self.send(link, frame),
                 Action::DropSlotKeys(slots) => self.drop_keys(slots.iter()),
-                Action::DropAllKeys => self.drop_keys(Slot::all()),
+                Action::DropAllKeys => {
+                    self.drops_keys_when_promoted = true;
+                    self.drop_keys(Slot::all());
+                }
                 Action::Deliver { message, shard } => self.deliver(&message, shard),
                 Action::ReplicateFrom { node, ip, port } => {
                     let (expected, bus) = (ExpectedPrimary { node, ip, port }, self.sender.clone());
@@ -178,6 +181,13 @@ impl Bus {
 
     /// Passes lost slots to the background thread, which deletes their keys once the commands that
     /// are still using them have finished.
+    /// Drops the keys that a former replica has received since [`Action::DropAllKeys`].
+    pub(super) fn drop_late_keys(&mut self) {
+        if std::mem::take(&mut self.drops_keys_when_promoted) {
+            self.drop_keys(Slot::all());
+        }
+    }
+
     fn drop_keys(&self, slots: impl Iterator<Item = Slot>) {
         if let Some(server) = &self.server {
             server.garbage.drop_slots(slots);

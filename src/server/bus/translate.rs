@@ -132,6 +132,8 @@ pub(super) fn settings(settings: &Settings, bus_port: BusPort) -> cluster::Setti
         job_pause_max: Millis(settings.cluster_slot_migration_write_pause_timeout),
         jobs_remembered: usize::try_from(settings.cluster_slot_migration_log_max_len)
             .unwrap_or(usize::MAX),
+        manual_failover_timeout: Millis(settings.cluster_manual_failover_timeout.into()),
+        blacklist_ttl: Millis(settings.cluster_blacklist_ttl.saturating_mul(1000)),
         can_replicate: true,
         ..cluster::Settings::default()
     }

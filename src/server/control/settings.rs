@@ -46,7 +46,7 @@ const HOOKS: &[ConfigHook<ControlLoop>] = &[
             refused.map_err(|refusal| SetError::not_applied(refusal.setting, refusal.reason))
         },
         apply: |_, change| {
-            unsupported::warn_of_partial_effect(&change.after, Some(&change.before));
+            unsupported::log_ineffective(&change.after, Some(&change.before));
             Ok(())
         },
         ..ConfigHook::NONE

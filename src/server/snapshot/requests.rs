@@ -55,6 +55,7 @@ impl ControlLoop {
             SnapshotRequest::SaveInBackground(start) => {
                 answer_to(waiting, self.saver.background(&self.server, start));
             }
+            SnapshotRequest::CancelSave => answer_to(waiting, self.saver.cancel()),
             SnapshotRequest::Reload(how) => self.reload(how, waiting),
         }
     }

@@ -115,6 +115,23 @@ impl Saver {
         Ok(Value::Simple("Background saving started".into()))
     }
 
+    /// BGSAVE CANCEL. It never cancels the save of SAVE, FLUSHALL or a shutdown.
+    ///
+    /// # Errors
+    /// If no background save is running or scheduled.
+    pub(in crate::server) fn cancel(&mut self) -> CmdResult<Value> {
+        if matches!(self.running, Some(Running { purpose: Purpose::Background, .. })) {
+            self.cancel_background_save();
+            return Ok(Value::Simple("Background saving cancelled".into()));
+        }
+        match self.next.take_if(|next| matches!(next, Purpose::Background)) {
+            Some(_) => Ok(Value::Simple("Scheduled background saving cancelled".into())),
+            None => Err(CmdError::text(
+                "ERR Background saving is currently not in progress or scheduled",
+            )),
+        }
+    }
+
     /// SAVE. `from` gets its reply when the save is done.
     pub(in crate::server) fn foreground(
         &mut self,

@@ -80,6 +80,8 @@ pub enum SnapshotRequest {
     SaveFlushed,
     /// BGSAVE.
     SaveInBackground(Start),
+    /// BGSAVE CANCEL.
+    CancelSave,
     /// DEBUG RELOAD: saves the dataset and loads it again.
     Reload(Reload),
 }

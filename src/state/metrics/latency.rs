@@ -1,8 +1,12 @@
 //! The latency monitor: spikes of named events, as LATENCY LATEST and LATENCY HISTORY show them.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+
+use crate::base::Millis;
+use crate::state::Server;
 
 /// Samples kept per event, as many as Redis keeps.
 const HISTORY_LEN: usize = 160;
@@ -55,6 +59,16 @@ impl LatencyMonitor {
         let before = events.len();
         events.retain(|name, _| event.is_some_and(|wanted| wanted != name.as_bytes()));
         before - events.len()
+    }
+}
+
+impl Server {
+    /// Records a latency spike if the event's duration reaches `latency-monitor-threshold`.
+    pub fn record_latency(&self, event: &'static str, now: Millis, took: Duration) {
+        let millis = took.as_millis() as u64;
+        if millis > 0 && (1..=millis).contains(&self.settings.load().latency_monitor_threshold.0) {
+            self.latency.record(event, now.as_secs(), millis);
+        }
     }
 }
 

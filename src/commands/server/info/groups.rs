@@ -33,8 +33,12 @@ pub(super) const HOT_KEYS: &[Field] = &[each(
     },
 )];
 
-pub(super) const KEYSPACE: &[Field] =
-    &[each("db<n>", "The number of keys in a database, and of those with a TTL.", keyspace)];
+pub(super) const KEYSPACE: &[Field] = &[each(
+    "db<n>",
+    "The number of keys in a database, of those with a TTL (`expires`), and of hashes with \
+     expiring fields (`subexpiry`).",
+    keyspace,
+)];
 
 /// The statistics of the threads that have run or rejected a command. A thread counts its commands
 /// after each batch, so the calling thread is always among them.
@@ -112,7 +116,9 @@ fn keyspace(lines: &mut Lines, reading: &Reading<'_>) {
     for db in keyspace.database_numbers().filter(|&db| keyspace.is_allocated(db)) {
         let (keys, expires) = keyspace.visible_counts(db);
         if keys > 0 {
-            lines.put(&format!("db{db}"), format_args!("keys={keys},expires={expires},avg_ttl=0"));
+            let subexpiry = keyspace.visible_subexpiry(db);
+            let counts = format!("keys={keys},expires={expires},avg_ttl=0,subexpiry={subexpiry}");
+            lines.put(&format!("db{db}"), counts);
         }
     }
 }

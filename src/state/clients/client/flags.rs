@@ -18,7 +18,7 @@ bitflags! {
         const REPLY_SKIP = 1 << 4;
         /// CLIENT NO-EVICT ON.
         const NO_EVICT = 1 << 5;
-        /// CLIENT NO-TOUCH ON: reads do not refresh LRU and LFU.
+        /// CLIENT NO-TOUCH ON: only TOUCH updates the LRU/LFU metadata of existing keys.
         const NO_TOUCH = 1 << 6;
         /// Close once the pending output is written; nothing more is executed.
         const CLOSE_AFTER_REPLY = 1 << 7;
@@ -50,6 +50,8 @@ bitflags! {
         const IMPORTS = 1 << 28;
         /// The connection has closed, so messages to it are lost.
         const GONE = 1 << 26;
+        /// CLIENT CAPA redirect: a replica outside a cluster refers the client to its primary.
+        const REDIRECTS = 1 << 30;
         /// CLIENT INTERNAL-ADDRESSES ON.
         const INTERNAL_ADDRESSES = 1 << 31;
         /// CLIENT TRACKING ON, with its options.

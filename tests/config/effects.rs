@@ -1,0 +1,210 @@
+//! The effects of settings that no other suite looks at.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixDatagram;
+
+use support::Kind::Redpoll;
+use support::{
+    Client, DEFAULT_TIMEOUT, TestCluster, TestServer, eventually, free_port, may_unshare,
+    nodes_seen_by,
+};
+
+fn start(directives: &str) -> TestServer {
+    TestServer::start(&directives.split_whitespace().collect::<Vec<_>>())
+}
+
+#[track_caller]
+fn ok(client: &mut Client, command: &str) {
+    let reply = client.run(command);
+    assert!(reply.is_ok(), "{command}: {reply}");
+}
+
+/// A setting, the commands whose last reply depends on it, and what that reply contains only with
+/// the setting.
+const CASES: &[(&str, &str, &str)] = &[
+    ("hash-max-listpack-value 2", "HSET k f abc; OBJECT ENCODING k", "hashtable"),
+    ("zset-max-listpack-entries 1", "ZADD k 1 a 2 b; OBJECT ENCODING k", "skiplist"),
+    ("zset-max-listpack-value 2", "ZADD k 1 abc; OBJECT ENCODING k", "skiplist"),
+    ("hll-sparse-max-bytes 1", "PFADD k a b c; PFDEBUG ENCODING k", "dense"),
+    ("stream-node-max-entries 1", "XADD k * f v; XADD k * f v; XTRIM k MAXLEN ~ 1", "1"),
+    ("stream-node-max-bytes 1", "XADD k * f v; XADD k * f v; XTRIM k MAXLEN ~ 1", "1"),
+    ("acllog-max-len 1", "ACL LOG RESET; AUTH a x; AUTH b x; ACL LOG", ""),
+];
+
+#[test]
+fn limits_change_what_commands_store() {
+    let server = start("");
+    let mut client = server.client();
+    for (setting, commands, expected) in CASES {
+        let last_reply = |client: &mut Client| {
+            ok(client, "FLUSHALL");
+            let mut replies: Vec<_> = commands.split("; ").map(|it| client.run(it)).collect();
+            replies.pop().expect("a reply")
+        };
+        let (name, _) = setting.split_once(' ').expect("a value");
+        let default = client.call(&["CONFIG", "GET", name]).items()[1].text();
+        let before = last_reply(&mut client);
+        ok(&mut client, &format!("CONFIG SET {setting}"));
+        let after = last_reply(&mut client);
+        match *expected {
+            "" => assert_eq!((before.items().len(), after.items().len()), (2, 1), "{setting}"),
+            text => assert_eq!(
+                [before, after].map(|it| it.to_string().contains(text)),
+                [false, true],
+                "{setting}"
+            ),
+        }
+        ok(&mut client, &format!("CONFIG SET {name} {default}"));
+    }
+}
+
+#[test]
+fn statistics_follow_their_settings() {
+    let server = start(
+        "--latency-tracking no --commandlog-request-larger-than 1 --commandlog-reply-larger-than 1
+        --commandlog-large-request-max-len 2 --commandlog-large-reply-max-len 3",
+    );
+    let mut client = server.client();
+    (0..5).for_each(|_| drop(client.run("ECHO text")));
+    assert_eq!(client.run("COMMANDLOG LEN large-request").int(), 2);
+    assert_eq!(client.run("COMMANDLOG LEN large-reply").int(), 3);
+    assert!(!client.run("INFO latencystats").text().contains("echo"));
+    ok(&mut client, "CONFIG SET latency-tracking yes");
+    client.run("ECHO text");
+    assert!(client.run("INFO latencystats").text().contains("echo"));
+}
+
+#[test]
+fn limits_before_authentication_can_be_raised() {
+    let server = start(
+        "--requirepass secret --unauthenticated-max-bulk-len 64kb
+        --unauthenticated-max-multibulk-len 20",
+    );
+    assert!(server.client().call(&["ECHO", &"x".repeat(20_000)]).is_error_of("NOAUTH"));
+    assert!(server.client().call(&["DEL"; 20]).is_error_of("NOAUTH"));
+}
+
+#[test]
+fn files_follow_their_settings() {
+    let mut server = start(
+        "--appendonly yes --appendfilename log --aof-disable-auto-gc yes --unixsocket socket
+        --unixsocketperm 640 --shutdown-on-sigint save",
+    );
+    let directory = server.directory().to_owned();
+    let socket = fs::metadata(directory.join("socket")).expect("the socket");
+    assert_eq!(socket.permissions().mode() & 0o777, 0o640);
+    let has = |name: &str| directory.join("appendonlydir").join(name).exists();
+    eventually("the AOF is rewritten twice", || {
+        server.client().run("BGREWRITEAOF");
+        has("log.3.base.rdb")
+    });
+    server.signal("INT");
+    eventually("the node exits", || server.has_exited());
+    assert!(has("log.1.base.rdb") && directory.join("dump.rdb").exists());
+}
+
+#[test]
+fn settings_without_effect_that_can_mislead_are_warned_of() {
+    let server =
+        start("--lua-enable-deprecated-api yes --lua-enable-insecure-api yes --socket-mark-id 1");
+    let set = "CONFIG SET import-mode yes aof-load-corrupt-tail-max-size 1 list-compress-depth 1";
+    ok(&mut server.client(), set);
+    ok(&mut server.client(), set);
+    let log = server.log();
+    let is_warning = |line: &&str| line.contains("WARN") && line.contains(": no effect: ");
+    assert_eq!(log.lines().filter(is_warning).count(), 6, "{log}");
+}
+
+#[test]
+fn oom_score_follows_the_setting_and_the_role() {
+    let (server, primary) = (start("--oom-score-adj-values 7 1500 800"), start(""));
+    let path = format!("/proc/{}/oom_score_adj", server.pid());
+    let score = || fs::read_to_string(&path).expect("a score").trim().parse::<i32>().expect("it");
+    let (original, mut client) = (score(), server.client());
+    for (command, expected) in [
+        ("CONFIG SET oom-score-adj yes", original + 7),
+        (&format!("REPLICAOF 127.0.0.1 {}", primary.port()), 1000),
+        ("CONFIG SET oom-score-adj no", original),
+    ] {
+        ok(&mut client, command);
+        eventually(command, || score() == expected.min(1000));
+    }
+}
+
+/// The server runs in a mount namespace whose `/dev` is the test's directory.
+#[test]
+fn the_log_goes_to_syslog() {
+    if !may_unshare("-rm") {
+        return;
+    }
+    let directory = tempfile::tempdir().expect("a directory");
+    let socket = UnixDatagram::bind(directory.path().join("log")).expect("a socket");
+    socket.set_read_timeout(Some(DEFAULT_TIMEOUT)).expect("a timeout");
+    let mount = format!("mount --bind {} /dev && exec \"$@\"", directory.path().display());
+    let directives = "--loglevel warning --syslog-enabled yes --syslog-ident cache \
+        --syslog-facility local3 --import-mode yes";
+    let directives: Vec<&str> = directives.split(' ').collect();
+    let _server =
+        TestServer::start_under(&["unshare", "-rm", "sh", "-c", &mount, "sh"], &directives);
+    let mut buffer = [0; 1024];
+    let length = socket.recv(&mut buffer).expect("a message");
+    let message = String::from_utf8_lossy(&buffer[..length]);
+    // Facility 19, severity 4.
+    assert!(message.starts_with("<156>") && message.contains(" cache["), "{message}");
+    assert!(message.contains("import-mode"), "{message}");
+}
+
+#[test]
+fn a_node_announces_the_configured_endpoints() {
+    let bus = free_port();
+    let server = start(&format!("--cluster-enabled yes --cluster-port {bus}"));
+    let mut client = server.client();
+    let shows = |command, text: &str| {
+        eventually(text, || server.client().run(command).to_string().contains(text));
+    };
+    shows("CLUSTER NODES", &format!("@{bus}"));
+    ok(&mut client, "CLUSTER ADDSLOTS 0");
+    ok(&mut client, "CONFIG SET cluster-announce-port 71 cluster-announce-bus-port 72");
+    shows("CLUSTER NODES", ":71@72");
+    ok(&mut client, "CONFIG SET cluster-announce-tls-port 73");
+    shows("CLUSTER SHARDS", "tls-port");
+    ok(&mut client, "CONFIG SET cluster-preferred-endpoint-type hostname");
+    shows("CLUSTER SLOTS", "?");
+}
+
+#[test]
+fn a_cluster_that_is_down_serves_what_the_settings_allow() {
+    let server = start("--cluster-enabled yes");
+    let mut client = server.client();
+    ok(&mut client, "CLUSTER ADDSLOTS 3300");
+    for (setting, command) in [
+        ("cluster-allow-reads-when-down", "GET b"),
+        ("cluster-allow-pubsubshard-when-down", "SPUBLISH b text"),
+    ] {
+        for value in ["yes", "no"] {
+            ok(&mut client, &format!("CONFIG SET {setting} {value}"));
+            eventually(setting, || client.run(command).is_error() == (value == "no"));
+        }
+    }
+}
+
+#[test]
+fn a_forgotten_node_is_blacklisted_for_the_configured_time() {
+    let cluster = TestCluster::start(1);
+    let (node, mut client) = (&cluster.nodes[0], cluster.nodes[0].client());
+    // FORGET of an unknown node succeeds only while it is blacklisted.
+    for (ttl, is_blacklisted) in [(0, false), (i64::MAX, true)] {
+        let mut other = TestCluster::unjoined(&[Redpoll]).nodes.remove(0);
+        let id = other.client().run("CLUSTER MYID").text();
+        ok(&mut client, &format!("CLUSTER MEET 127.0.0.1 {}", other.port()));
+        eventually("they have met", || nodes_seen_by(node).iter().any(|it| it.id == id));
+        other.kill();
+        ok(&mut client, &format!("CONFIG SET cluster-blacklist-ttl {ttl}"));
+        let forget = format!("CLUSTER FORGET {id}");
+        ok(&mut client, &forget);
+        let began = std::time::Instant::now();
+        eventually("the blacklist applies", || client.run(&forget).is_ok() == is_blacklisted);
+        assert!(began.elapsed().as_secs() < 59, "the default applied");
+    }
+}
