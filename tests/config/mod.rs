@@ -43,13 +43,14 @@ const OTHER_DEFAULTS: &str = "activedefrag no
     active-defrag-cycle-min 1";
 
 /// Settings and values about which the two disagree, and why.
-const DIFFERENCES: [(&str, &str, &str); 7] = [
+const DIFFERENCES: [(&str, &str, &str); 8] = [
     ("notify-keyspace-events", "local", "`o`, `c` and `a` are classes of Redis 8"),
     ("loglevel", "*", "refusals list `nothing` of Redis 7.2, too"),
     ("*", "18446744073709551616", "a size past 2^64 is refused, the oracle wraps it around"),
     ("*", "17179869184gb", "a size past 2^64 is refused, the oracle wraps it around"),
     ("maxmemory", "5%", "a percentage of the available memory is accepted"),
     ("maxmemory-policy", "*", "refusals list a policy of ours, too"),
+    ("repl-diskless-load", "*", "refusals list the modes of Redis 8 and Valkey, too"),
     ("oom-score-adj-values", "900 1 ", "the oracle takes a missing number for zero"),
 ];
 

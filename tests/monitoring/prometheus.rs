@@ -74,6 +74,8 @@ fn differences(before: &Metrics, ours: &Metrics, after: &Metrics) -> Vec<String>
     let is_sentinel = ours.get("sentinel_masters").is_some();
     let is_compared = |name: &str| {
         let own = ["redis_exporter_", "redis_target_scrape_", "redis_last_key_groups_"];
+        // This exporter predates Redis 7.4, and takes `subexpiry` for a field of KeyDB.
+        let own = [&own[..], &["redis_db_keys_cached"]].concat();
         !(own.iter().any(|it| name.starts_with(it)) || is_sentinel && name.starts_with("redis_db_"))
     };
     let mut found = Vec::new();

@@ -126,7 +126,7 @@ fn find_idle(
     idle: &mut Vec<(StreamId, Delivery)>,
 ) -> CmdResult<Millis> {
     let (name, _) = reading.reader.expect("reading by group names one");
-    let (now, has_waited) = (cx.now, cx.woken_by.is_some());
+    let now = cx.now;
     let after = |at: Millis, millis: u64| Millis(at.0.saturating_add(millis));
     let mut stream = cx.db.get_mut::<Stream>(key)?.expect("the stream was looked up");
     stream.change_group(name, |group| group.index_deliveries());
