@@ -58,9 +58,9 @@ impl Machine {
         }
     }
 
-    /// Passes the slots of a demoted primary to the replica that has replaced it. A replica's header
-    /// has its primary's slots and config epoch, and may arrive before that primary's own claim.
-    /// The slots would have no owner until then, and clients would get CLUSTERDOWN.
+    /// Passes the slots of a demoted primary to the replica that has replaced it. A replica's
+    /// header has its primary's slots and config epoch, and may arrive before that primary's own
+    /// claim. The slots would have no owner until then, and clients would get CLUSTERDOWN.
     fn learn_of_successor(&mut self, old: NodeId, new: NodeId, header: &Header) {
         let Some(node) = self.table.get(old).filter(|node| node.is_voter()) else { return };
         let was_its_replica = self.table.get(new).is_some_and(|it| it.primary == Some(old));

@@ -69,6 +69,7 @@ fn a_replica_redirects_clients_that_have_the_capability() {
         block(&mut blocked, "BLPOP l 0", &mut plain, 1);
         assert!(new.client().run(&format!("REPLICAOF 127.0.0.1 {}", old.port())).is_ok());
         eventually("the replica is online", || plain.run("INFO").text().contains("=online"));
+        eventually("it has loaded", || new.client().run("INFO").text().contains("link_status:up"));
         check(&mut plain, "FAILOVER => +OK");
         let redirect = format!("-REDIRECT 127.0.0.1:{}", new.port());
         assert_eq!(shown(blocked.read().expect("a reply")), redirect);

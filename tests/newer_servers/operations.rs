@@ -22,7 +22,8 @@ fn info_counts_hashes_with_expiring_fields() {
         HPEXPIRE i 1 FIELDS 1 g => 0, HSETEX j EX 9000 FIELDS 1 f 1 => 1";
     for entries in ["0", "128"] {
         let directives = ["--enable-debug-command", "yes", "--hash-max-listpack-entries", entries];
-        for server in servers(&[Kind::Redis88], &directives) {
+        // Redis 8.8 sometimes keeps counting a hash whose last expiry was removed.
+        for server in servers(&[], &directives) {
             let mut client = server.client();
             for step in story.split(',').map(str::trim) {
                 let (command, count) = step.split_once(" => ").expect("a step");

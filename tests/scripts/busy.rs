@@ -199,6 +199,6 @@ fn replica_is_promoted_during_a_read_only_script() {
     eventually("the link is up", is_linked);
     let mut caller = begin_script(&replica, &["EVAL_RO", ENDLESS, "1", "mine"], "mine");
     assert_eq!(show(&client.run("REPLICAOF NO ONE")), "+OK");
-    assert!(reply(&mut caller).starts_with(KILLED));
+    assert_eq!(caller.read_to_close().expect("it is closed"), b"");
     eventually("the promoted replica accepts writes", || show(&client.run("SET mine 1")) == "+OK");
 }

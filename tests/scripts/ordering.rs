@@ -106,3 +106,31 @@ fn client_is_not_idle_while_its_script_runs() {
     let _gate = open(&server);
     assert_eq!(reply(&mut caller), ":1");
 }
+
+#[test]
+fn running_transaction_keeps_its_permissions_and_its_scripts() {
+    let server = start_patient("2", &[]);
+    let (mut client, mut operator) = (server.client(), server.client());
+    let sha = operator.call(&["SCRIPT", "LOAD", "return redis.call('incr', KEYS[1])"]).text();
+    let script = gated("GATE");
+    let queued = [&["EVAL", &script, "0"][..], &["INCR", "k"], &["EVALSHA", &sha, "1", "k"]];
+    client.run("MULTI");
+    queued.iter().for_each(|args| drop(client.call(args)));
+    client.send(&encode(&["EXEC"])).expect("sent");
+    eventually("the script is at its gate", || arrivals(&server) == 1);
+    assert!(operator.run("ACL SETUSER default -incr").is_ok());
+    let mut flusher = begin_postponed(&server, &["SCRIPT", "FLUSH"]);
+    let _gate = open(&server);
+    assert_eq!(client.read().expect("a reply").items()[2].int(), 2);
+    assert_eq!(reply(&mut flusher), "+OK");
+}
+
+#[test]
+fn script_reads_no_undeclared_key_after_its_user_has_lost_it() {
+    let server = start_patient("2", &[]);
+    let mut caller =
+        begin_gated(&server, &["EVAL", &gated("GATE return redis.call('get', 'k')"), "0"]);
+    assert!(server.client().run("ACL SETUSER default resetkeys").is_ok());
+    let _gate = open(&server);
+    assert!(caller.read().expect("a reply").is_error());
+}

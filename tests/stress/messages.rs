@@ -51,7 +51,7 @@ impl Order {
     }
 }
 
-/// Stays subscribed for the whole run, and returns the number of messages and a hash of their order.
+/// Stays subscribed for the whole run. Returns the number of messages and a hash of their order.
 fn listen(run: &Run, actor: u64, ready: &std::sync::Barrier) -> (u64, u64) {
     let mut hasher = DefaultHasher::new();
     let (mut client, mut order, mut count) = (run.client(), Order::default(), 0);

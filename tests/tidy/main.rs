@@ -361,8 +361,7 @@ fn check(source: &Source) -> Vec<Breach> {
     breaches.extend(check_engine(source));
     breaches.extend(check_sizes(source));
     breaches.extend(check_calls(source));
-    breaches.extend(check_sockets(source));
-    breaches.extend(threads::check(source));
+    breaches.extend(check_sockets(source).into_iter().chain(threads::check(source)));
     breaches
 }
 

@@ -348,6 +348,12 @@ impl<'r, 'a> Run<'r, 'a> {
             }
             self.profile.record_undeclared_slot();
             self.lock_late(&Requirements::missing(self.cx, command, request))?;
+            // The slot may have data that was written after the user lost its permission.
+            let is_outdated = self.cx.client.user_version != self.cx.server.acl.version();
+            if is_outdated && self.running.is_interruptible() {
+                self.cx.reload_user();
+                self.check_permission(command, request)?;
+            }
         };
         self.check_probation(&inner);
         self.admit(&inner)?;

@@ -108,6 +108,8 @@ pub const SCRIPT_FLUSH: Command = Command::new(
         .optional()],
         history: &[("6.2.0", "Added the `ASYNC` and `SYNC` flushing mode modifiers.")],
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
+        // A running transaction must not lose a script that it has yet to call.
+        plan: crate::spec::Plan::Exclusive,
         ..BASE
     },
     flush,

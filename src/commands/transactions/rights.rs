@@ -29,15 +29,18 @@ impl Ctx<'_> {
         self.effects.users = Some(changed.map_or(users, Arc::new));
     }
 
-    /// Refreshes the connection's permissions, which another client or an earlier command of this
-    /// transaction may have changed. If its user was deleted, the connection has no permissions.
+    /// Refreshes the connection's permissions, which an earlier command of this transaction may
+    /// have changed. Another client's change applies only after the transaction.
     pub(super) fn refresh_permissions(&mut self) {
-        let acl = &self.server.acl;
-        if self.effects.users.is_none() && acl.version() == self.client.user_version {
-            return;
+        if self.effects.users.is_some() {
+            self.reload_user();
         }
+    }
+
+    /// Applies the user's current permissions. If it was deleted, the connection has none.
+    pub(in crate::commands) fn reload_user(&mut self) {
         let Some(own) = self.client.user.clone() else { return };
-        self.client.become_user(acl.current(&self.users(), &own));
+        self.client.become_user(self.server.acl.current(&self.users(), &own));
     }
 }
 

@@ -111,8 +111,7 @@ fn subscribers_get_pushes_under_client_reply_off() {
     let mut local = Local::default();
     let mut other = local.another(1);
     let replies = local.feed(b"HELLO 3\r\nCLIENT REPLY OFF\r\nSUBSCRIBE c\r\nPUBLISH c m\r\n");
-    assert_eq!(shown(&replies[1..]), ["[\"subscribe\" \"c\" :1]"]);
-    assert_eq!(shown(&local.collect()), ["[\"message\" \"c\" \"m\"]"]);
+    assert_eq!(shown(&replies[1..]), ["[\"subscribe\" \"c\" :1]", "[\"message\" \"c\" \"m\"]"]);
     other.check("PUBLISH c m => :1");
     assert_eq!(shown(&local.collect()), ["[\"message\" \"c\" \"m\"]"]);
     assert_eq!(shown(&local.feed(b"UNSUBSCRIBE c\r\nPING\r\n")), ["[\"unsubscribe\" \"c\" :0]"]);

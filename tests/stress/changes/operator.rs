@@ -109,10 +109,7 @@ impl Operator {
         rng.shuffle(&mut changes);
         for change in changes {
             let owner = &self.shards[0][0];
-            expect_ok(
-                owner,
-                &format!("ACL SETUSER default {}lolwut", rng.choice(['+', '-']).unwrap()),
-            );
+            expect_ok(owner, &format!("ACL SETUSER default {}lolwut", ['+', '-'][rng.usize(..2)]));
             let mode = if rng.bool() { "WRITE" } else { "ALL" };
             expect_ok(owner, &format!("CLIENT PAUSE {} {mode}", rng.u8(..50)));
             change(self, rng);

@@ -8,6 +8,8 @@
 //! same order, and no reaction to a message overtakes it. A message without subscribers takes no
 //! such lock.
 
+mod subscriptions;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,67 +19,11 @@ use dashmap::DashMap;
 use parking_lot::{Mutex, ReentrantMutex, ReentrantMutexGuard, RwLock};
 use smallvec::SmallVec;
 
+pub use self::subscriptions::{SubscriptionKind, Subscriptions};
 use crate::base::{CachePadded, Slot, glob};
 use crate::cluster::ClusterView;
 use crate::resp::{Encoder, Value};
 use crate::state::{ClientShared, Mail};
-
-/// The kind of a subscription.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SubscriptionKind {
-    Channel,
-    Pattern,
-    ShardChannel,
-}
-
-/// What one connection has subscribed to.
-#[derive(Debug, Default)]
-pub struct Subscriptions {
-    channels: BTreeSet<Bytes>,
-    patterns: BTreeSet<Bytes>,
-    shard_channels: BTreeSet<Bytes>,
-}
-
-impl Subscriptions {
-    #[must_use]
-    pub fn of(&self, kind: SubscriptionKind) -> &BTreeSet<Bytes> {
-        match kind {
-            SubscriptionKind::Channel => &self.channels,
-            SubscriptionKind::Pattern => &self.patterns,
-            SubscriptionKind::ShardChannel => &self.shard_channels,
-        }
-    }
-
-    fn of_mut(&mut self, kind: SubscriptionKind) -> &mut BTreeSet<Bytes> {
-        match kind {
-            SubscriptionKind::Channel => &mut self.channels,
-            SubscriptionKind::Pattern => &mut self.patterns,
-            SubscriptionKind::ShardChannel => &mut self.shard_channels,
-        }
-    }
-
-    /// The count in a subscribe or unsubscribe reply. Channels and patterns are counted together,
-    /// shard channels separately.
-    #[must_use]
-    pub fn count(&self, kind: SubscriptionKind) -> usize {
-        match kind {
-            SubscriptionKind::Channel | SubscriptionKind::Pattern => {
-                self.channels.len() + self.patterns.len()
-            }
-            SubscriptionKind::ShardChannel => self.shard_channels.len(),
-        }
-    }
-
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.channels.is_empty() && self.patterns.is_empty() && self.shard_channels.is_empty()
-    }
-
-    /// Removes a shard channel that this node no longer serves. Returns whether it was subscribed.
-    pub fn forget_shard_channel(&mut self, channel: &[u8]) -> bool {
-        self.shard_channels.remove(channel)
-    }
-}
 
 /// Connections, in the order of their ids.
 #[derive(Debug, Default)]
