@@ -15,7 +15,7 @@ fn keys_and_randomkey_see_every_rename_whole() {
     std::thread::scope(|scope| {
         let _ending = StopOnDrop(&run.done);
         scope.spawn(|| {
-            let lines = ["RENAME a b", "RENAME b a"].repeat(200);
+            let lines = ["RENAME a b", "RENAME b c", "RENAME c a"].repeat(200);
             let (mut client, lines) =
                 (run.client(), Vec::from_iter(lines.into_iter().map(String::from)));
             while run.is_running() {
