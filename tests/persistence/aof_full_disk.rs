@@ -192,7 +192,7 @@ impl SmallDisk {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = directory.path().to_str().expect("a path");
         let (mounted, output) =
-            run_to_end("mount", &["-t", "tmpfs", "-o", "size=2m", "tmpfs", path]);
+            run_to_end("mount", &["-t", "tmpfs", "-o", "size=4m", "tmpfs", path]);
         assert!(mounted, "{output}");
         SmallDisk(directory)
     }
