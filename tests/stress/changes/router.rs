@@ -13,7 +13,7 @@ pub struct Router<'r> {
     connections: BTreeMap<u16, Client>,
     /// The node that gets the next attempt.
     pub owner: u16,
-    /// The node that an ASK has named for the next attempt.
+    /// The node that an ASK has named in reply to the latest pipeline.
     asked: Option<u16>,
     commands: &'r AtomicU64,
 }
@@ -24,11 +24,21 @@ impl<'r> Router<'r> {
         Router { rng, connections, owner: run.port, asked: None, commands }
     }
 
-    /// Sends a pipeline once. Returns its last reply, unless a request was redirected.
+    /// Sends a pipeline and follows ASK. Returns its last reply, unless a request was refused.
     pub fn attempt(&mut self, lines: &[String]) -> Option<Value> {
-        // Only a single command or transaction follows ASK, because ASKING covers no more.
-        let is_single = lines.len() == 1 || lines.iter().rposition(|it| it == "MULTI") == Some(0);
-        let asked = self.asked.take().filter(|_| is_single);
+        let reply = self.send(lines, None);
+        // ASK is valid only for the request that got it: another one could create a key on the
+        // target that the source still has. ASKING covers one command or one transaction.
+        let is_transaction = lines[0] == "MULTI"
+            && lines.iter().position(|line| line == "EXEC") == Some(lines.len() - 1);
+        match self.asked.filter(|_| lines.len() == 1 || is_transaction) {
+            Some(target) => self.send(lines, Some(target)),
+            None => reply,
+        }
+    }
+
+    fn send(&mut self, lines: &[String], asked: Option<u16>) -> Option<Value> {
+        self.asked = None;
         let port = asked.unwrap_or(self.owner);
         let client = self.connections.entry(port).or_insert_with(|| Client::connect(port));
         if asked.is_some() {
