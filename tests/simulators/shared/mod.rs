@@ -1,6 +1,7 @@
 //! The part of a simulated server that the cluster and sentinel simulators share: its log, keys and
 //! files, replication, clients, and the faults that are aimed at protocol steps.
 
+pub mod action_hash;
 pub mod aim;
 pub mod clients;
 pub mod files;

@@ -11,6 +11,7 @@ use crate::shared::store::RoleOrder;
 impl World {
     /// Performs actions in order. The process may crash between any two.
     pub(super) fn perform(&mut self, node: usize, actions: Vec<Action>) {
+        self.hash_step(node, &actions);
         for action in actions {
             if self.rng.chance(self.faults.crash_between_actions) {
                 self.note(format!("node {node} crashes before {:.40}", format!("{action:?}")));

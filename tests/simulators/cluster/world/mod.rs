@@ -5,6 +5,7 @@ mod convergence;
 mod data;
 mod event;
 mod fault_injection;
+mod hash;
 mod key_migration;
 mod maintenance;
 mod migration;
@@ -33,6 +34,7 @@ use crate::cluster::disk::Disk;
 use crate::cluster::faults::Faults;
 use crate::cluster::network::{End, Network};
 use crate::shared::Deployment;
+use crate::shared::action_hash::ActionHash;
 use crate::shared::aim::Aim;
 use crate::shared::store::Store;
 
@@ -130,6 +132,7 @@ pub struct World {
     pub migrations: Migrations,
     pub plane: DataPlane,
     pub aim: Aim,
+    hash: ActionHash,
     /// What the test has drawn for this run, for the failure report.
     pub plan: String,
     /// The settings of the next node that is added.
@@ -174,6 +177,7 @@ impl World {
             migrations: Migrations::default(),
             plane: DataPlane::new(),
             aim: Aim::new(seed),
+            hash: ActionHash::new(seed),
             plan: String::new(),
             settings,
             shape,

@@ -42,6 +42,7 @@ impl World {
         let cx = AdminContext { keys: &keys, tls: false };
         let answer = machine.admin(now, command, cx, &mut actions);
         let awaited = machine.awaited_save();
+        self.hash.add((answer.as_ref().err().map(AdminError::to_string), awaited));
         if let Err(error) = &answer {
             self.note(format!("node {node} replies: {error}"));
         }

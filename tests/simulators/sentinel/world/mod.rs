@@ -6,6 +6,7 @@
 mod data;
 mod deployment;
 mod fault_injection;
+mod hash;
 mod inspect;
 mod maintenance;
 mod traffic;
@@ -24,6 +25,7 @@ use crate::sentinel::faults::Faults;
 use crate::sentinel::hosts::{Hosts, Naming};
 use crate::sentinel::server::{Place, Server};
 use crate::shared::Timing;
+use crate::shared::action_hash::ActionHash;
 use crate::shared::aim::{Aim, Fault};
 use crate::shared::clients::Clients;
 
@@ -112,6 +114,7 @@ pub struct World {
     pub clients: Clients,
     pub timing: Timing,
     pub aim: Aim,
+    hash: ActionHash,
     /// What the test has drawn for this run, for the failure report.
     pub plan: String,
     /// The highest term that a server has led.
@@ -201,6 +204,7 @@ impl World {
             clients: Clients::new(data::KEYS),
             timing: Timing::QUICK,
             aim: Aim::new(seed),
+            hash: ActionHash::new(seed),
             plan: String::new(),
             latest_term: None,
             lost: Vec::new(),
@@ -455,6 +459,7 @@ impl World {
     }
 
     fn perform(&mut self, place: usize, actions: Vec<Action>) {
+        self.hash_step(place, &actions);
         let mut actions = std::collections::VecDeque::from(actions);
         while let Some(action) = actions.pop_front() {
             if self.rng.chance(self.faults.torn) {
