@@ -1,6 +1,7 @@
 //! The accept loop: admits connections and assigns each to the worker with the fewest.
 
 pub(super) mod descriptors;
+pub(super) mod listeners;
 
 use std::io::{self, Write};
 use std::sync::Arc;

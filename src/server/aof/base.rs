@@ -14,9 +14,9 @@ use crate::persist::aof::select;
 use crate::persist::rdb::Dialect;
 use crate::persist::rdb::file::{Header, RequiredVersion};
 use crate::resp::encode_command;
-use crate::server::data_file::{self, Paced};
+use crate::server::files::data_file::{self, Paced};
+use crate::server::snapshot::iter::{Dataset, Form};
 use crate::server::snapshot::{self, RdbFile};
-use crate::server::snapshot_iter::{Dataset, Form};
 use crate::state::{Lane, Server};
 
 const BUFFER_BYTES: usize = 256 * 1024;

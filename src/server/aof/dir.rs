@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use crate::config::Settings;
 use crate::persist::aof::{Manifest, ManifestError, Part};
-use crate::server::data_file;
+use crate::server::files::data_file;
 
 /// An error in accessing the AOF directory, or in its contents.
 #[derive(Debug, thiserror::Error)]

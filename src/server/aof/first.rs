@@ -22,7 +22,7 @@ use super::dir::{AofDir, AofDirError};
 use super::load::LoadError;
 use crate::persist::aof::Manifest;
 use crate::persist::rdb::Fault;
-use crate::server::data_file;
+use crate::server::files::data_file;
 use crate::server::snapshot::{self, holds_keys};
 use crate::state::Server;
 

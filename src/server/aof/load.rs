@@ -15,7 +15,7 @@ use crate::persist::aof::position::{Position, Tracker};
 use crate::persist::aof::seal::{self, Ending};
 use crate::persist::aof::{Item, Manifest, ScanError, Scanner};
 use crate::persist::rdb::{Fault, RdbError, file, is_rdb};
-use crate::server::data_file;
+use crate::server::files::data_file;
 use crate::server::snapshot::{self, Done, Host, Source, Target, fill};
 use crate::state::Server;
 

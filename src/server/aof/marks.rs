@@ -14,7 +14,7 @@ use super::writer::Writer;
 use crate::config::Settings;
 use crate::config::table::Fsync;
 use crate::replication::WritePosition;
-use crate::server::data_file;
+use crate::server::files::data_file;
 use crate::shard::{MemberEvent, Stamp};
 use crate::state::persistence::aof::Phase;
 

@@ -104,7 +104,7 @@ pub(super) fn remove_leftovers(settings: &Settings) {
     let Ok(directory) = AofDir::of(settings) else { return };
     let paths = ["base", "incr"].map(|kind| directory.temporary(kind));
     if paths.iter().any(|path| path.exists()) && directory.lock().is_ok() {
-        paths.iter().for_each(|path| super::leftovers::remove_unless_locked(path));
+        paths.iter().for_each(|path| super::files::leftovers::remove_unless_locked(path));
     }
 }
 

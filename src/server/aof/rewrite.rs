@@ -28,7 +28,7 @@ use crate::config::table::Fsync;
 use crate::engine::{unix_millis, unix_time};
 use crate::keyspace::{Scope, Ticket};
 use crate::persist::aof::{Manifest, Part};
-use crate::server::snapshot_iter::{self, Dataset, Form, SnapshotOptions};
+use crate::server::snapshot::iter::{self, Dataset, Form, SnapshotOptions};
 use crate::shard::StoredLog;
 use crate::state::Server;
 use crate::state::conditions::Condition;
@@ -127,7 +127,7 @@ impl Writer {
         if self.open.is_none() && self.is_urgent() {
             server.keyspace.preempt_snapshot(&alone);
         }
-        let dataset = snapshot_iter::begin(server, &alone, &SnapshotOptions::all(form))?;
+        let dataset = iter::begin(server, &alone, &SnapshotOptions::all(form))?;
         server.log_if_wanted();
         let (point, stored) = LogPoint::with_state(server);
         Some(RewriteStart { dataset, form, point, stored })

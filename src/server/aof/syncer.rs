@@ -7,7 +7,7 @@ use std::sync::mpsc::{Sender, channel};
 
 use super::writer::Event;
 use crate::replication::WritePosition;
-use crate::server::data_file;
+use crate::server::files::data_file;
 
 struct Job {
     file: Arc<File>,

@@ -8,8 +8,8 @@ use super::*;
 use crate::config::table::Fsync;
 use crate::engine::testing::Local;
 use crate::persist::aof::Manifest;
-use crate::server::data_file::tests::disk;
-use crate::server::snapshot_iter::Urgency;
+use crate::server::files::data_file::tests::disk;
+use crate::server::snapshot::iter::Urgency;
 use crate::state::persistence::aof::Phase;
 
 /// Settings with all files in `directory`, and without periodic fsyncs.

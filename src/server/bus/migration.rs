@@ -13,7 +13,7 @@ use crate::keyspace::LockedSlots;
 use crate::replication::journal::encode;
 use crate::resp::Value;
 use crate::server::migration::{ExportContext, request_export};
-use crate::server::side_thread;
+use crate::server::process::side_thread;
 use crate::state::conditions::Condition;
 use crate::state::control::LocalKeyStats;
 use crate::state::{ControlRequest, Mail, Request, Server};

@@ -7,10 +7,10 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use super::super::config_file::write_whole;
 use super::reserved_tail::ReservedTail;
 use crate::base::Millis;
 use crate::cluster::nodes_conf::{self, BaseFile, ConfError, Saved};
+use crate::server::control::config_file::write_whole;
 
 /// Why the file cannot be used.
 #[derive(Debug, thiserror::Error)]

@@ -2,10 +2,15 @@
 //! shuts the process down. It has its own thread and accesses no keys, so a busy data plane cannot
 //! delay it.
 
+pub(super) mod acl;
 pub(super) mod certificates;
+pub(super) mod config_file;
+pub(super) mod cron;
 mod pauses;
 mod settings;
+pub(super) mod shutdown;
 pub(super) mod turns;
+pub(super) mod unsupported;
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -16,22 +21,22 @@ use tokio::sync::oneshot;
 use tokio::time::MissedTickBehavior;
 
 use self::certificates::Reloader;
+use self::config_file::ConfigFile;
+use self::cron::Cron;
 use self::pauses::Pauses;
+use self::shutdown::PendingShutdown;
 use self::turns::{Scheduler, Work};
+use super::accept::listeners::Listeners;
 use super::bus::{Bus, BusError};
-use super::config_file::ConfigFile;
 use super::connection::clients_cron::ClientsCron;
-use super::cron::Cron;
-use super::file_writer::FileWriter;
-use super::listeners::Listeners;
-use super::logging::Logging;
+use super::files::file_writer::FileWriter;
 use super::membership::StandaloneMember;
+use super::memory::resources;
+use super::process::logging::Logging;
+use super::process::supervisor::Supervisor;
 use super::replication::{self, Replicator};
 use super::sentinel::SentinelDriver;
-use super::shutdown::PendingShutdown;
 use super::snapshot::{LoadError, Saver};
-use super::supervisor::Supervisor;
-use super::{acl, resources};
 use crate::engine::unix_millis;
 use crate::resp::Value;
 use crate::spec::CmdError;

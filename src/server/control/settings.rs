@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use super::certificates::{self, ConfigSet};
 use super::{ControlError, ControlLoop, answer_to};
+use super::{acl, unsupported};
 use crate::config::{SetError, Settings};
 use crate::engine::unix_millis;
 use crate::resp::Value;
+use crate::server::files::dir;
 use crate::server::net::tls::Context;
 use crate::server::replication::Order;
-use crate::server::{acl, aof, dir, snapshot, unsupported};
+use crate::server::{aof, snapshot};
 use crate::spec::CmdError;
 use crate::state::control::{ConfigRequest, ReplyHandle};
 

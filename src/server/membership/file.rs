@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::base::{NodeId, Rng};
 use crate::config::Settings;
-use crate::server::replace::{New, replace};
+use crate::server::files::replace::{New, replace};
 use crate::shard::{HardState, Storage};
 use crate::state::Shard;
 

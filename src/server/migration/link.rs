@@ -28,8 +28,8 @@ use crate::base::{ConfigEpoch, JobId};
 use crate::cluster::migration::{ExportCommand, ExportEvent, Progress, Route, Stage};
 use crate::replication::LogReader;
 use crate::server::bus::Event;
-use crate::server::side_thread;
-use crate::server::snapshot_iter::yield_core;
+use crate::server::process::side_thread;
+use crate::server::snapshot::iter::yield_core;
 use crate::shard::slots::TransferId;
 
 /// Bytes read from the replication log at a time.

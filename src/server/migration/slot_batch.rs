@@ -11,8 +11,8 @@ use super::end::End;
 use crate::base::{Slot, SlotSet};
 use crate::keyspace::LockedSlots;
 use crate::replication::LogReader;
-use crate::server::side_thread;
-use crate::server::snapshot_iter::{Form, SnapshotOptions, Urgency, begin_when_possible};
+use crate::server::process::side_thread;
+use crate::server::snapshot::iter::{Form, SnapshotOptions, Urgency, begin_when_possible};
 use crate::state::{Lane, Server};
 
 /// The most data in one batch, unless a single slot is larger.

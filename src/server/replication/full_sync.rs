@@ -22,9 +22,9 @@ use crate::replication::role::Input;
 use crate::replication::sync::Filter;
 use crate::replication::transfer::{Mark, random_mark};
 use crate::replication::{Announced, LogReader};
-use crate::server::data_file::{Paced, Replacement};
+use crate::server::files::data_file::{Paced, Replacement};
 use crate::server::snapshot;
-use crate::server::snapshot_iter::{self, Dataset, SnapshotOptions, Urgency};
+use crate::server::snapshot::iter::{self, Dataset, SnapshotOptions, Urgency};
 use crate::shard::StoredLog;
 use crate::state::replication::ReplPosition;
 use crate::state::{Lane, Server};
@@ -190,10 +190,9 @@ impl FullSyncs {
         // A filter can exclude the functions, and always excludes all keys.
         let slots = form.filter.map(|_| SlotSet::empty());
         let functions = form.filter.is_none_or(|filter| filter.functions);
-        let wanted =
-            SnapshotOptions { form: snapshot_iter::Form::Records(form.dialect), slots, functions };
+        let wanted = SnapshotOptions { form: iter::Form::Records(form.dialect), slots, functions };
         let waits = || !events.iter().all(Sender::is_closed);
-        snapshot_iter::begin_when_possible(&self.server, &wanted, Urgency::Waits, waits, |guard| {
+        iter::begin_when_possible(&self.server, &wanted, Urgency::Waits, waits, |guard| {
             let name = ReplId::random(rng);
             change_within(server, guard, Input::CreateBacklog { name, end: server.log.end() });
             let (end, log) = server.stored_log();

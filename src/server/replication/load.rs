@@ -10,8 +10,8 @@ use crate::commands::limits_of;
 use crate::keyspace::{Keyspace, KeyspaceGuard, LockedSlots};
 use crate::persist::rdb::file::{AUX_LOG, LoadOptions, Record, Sink, load};
 use crate::persist::rdb::{Fault, RdbError};
+use crate::server::snapshot::iter::yield_core;
 use crate::server::snapshot::{Done, Filled, Host, Source, Target, fill, parse_stored_log};
-use crate::server::snapshot_iter::yield_core;
 use crate::shard::LogState;
 use crate::state::Server;
 

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use crate::persist::rdb::Fault;
 use crate::replication::handshake::Failure;
 use crate::replication::transfer::{Body, Framing, TransferError};
-use crate::server::data_file::{self, Replacement};
+use crate::server::files::data_file::{self, Replacement};
 use crate::server::net::Stream;
 use crate::shard::StaleTerm;
 

@@ -23,7 +23,7 @@ use crate::engine::unix_millis;
 use crate::replication::failover::{CoordinatedFailover, Next};
 use crate::replication::role::Input;
 use crate::resp::Value;
-use crate::server::resources::ThreadCache;
+use crate::server::memory::resources::ThreadCache;
 use crate::state::Server;
 use crate::state::conditions::Condition;
 use crate::state::control::{FailoverRequest, ReplyHandle};

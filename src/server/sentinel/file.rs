@@ -16,8 +16,8 @@ use crate::config::table::LogLevel;
 use crate::config::{Setting, Settings};
 use crate::sentinel::conf::{self, Directive, DirectiveError, Source};
 use crate::sentinel::{Environment, Machine};
+use crate::server::files::replace::{New, current_text, is_read_only, replace};
 use crate::server::process;
-use crate::server::replace::{New, current_text, is_read_only, replace};
 
 /// Why a sentinel cannot start.
 #[derive(Debug, thiserror::Error)]

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::sync_channel;
 
+use super::iter::{self, Dataset, Form, SnapshotOptions, Urgency, yield_core};
 use crate::REDIS_VERSION;
 use crate::engine::unix_millis;
 use crate::keyspace::snapshot::Count;
@@ -16,8 +17,7 @@ use crate::persist::rdb::file::{
     FileWriter, Header, ReplicationPoint, RequiredVersion, put_version,
 };
 use crate::persist::rdb::{Dialect, VERSION};
-use crate::server::data_file::{self, Paced, Replacement};
-use crate::server::snapshot_iter::{self, Dataset, Form, SnapshotOptions, Urgency, yield_core};
+use crate::server::files::data_file::{self, Paced, Replacement};
 use crate::shard::StoredLog;
 use crate::state::replication::ReplPosition;
 use crate::state::{Lane, Server};
@@ -102,13 +102,12 @@ fn save_with(
     };
     let (lane, (mut dataset, (point, changes))) = match turn {
         LockMode::Has(guard) => {
-            let dataset = snapshot_iter::begin(server, guard, &wanted).ok_or(SaveError::Busy)?;
+            let dataset = iter::begin(server, guard, &wanted).ok_or(SaveError::Busy)?;
             (None, (dataset, capture()))
         }
         LockMode::Takes(urgency) => {
             let waits = || !stop.load(Ordering::Relaxed);
-            let started =
-                snapshot_iter::begin_when_possible(server, &wanted, urgency, waits, |_| capture());
+            let started = iter::begin_when_possible(server, &wanted, urgency, waits, |_| capture());
             (Some(Lane::Saver), started.ok_or(SaveError::Stopped)?)
         }
     };

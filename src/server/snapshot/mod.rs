@@ -3,6 +3,7 @@
 
 mod file;
 mod fill;
+pub(super) mod iter;
 mod load;
 mod probe;
 mod requests;

@@ -8,7 +8,7 @@ use super::load::{LoadError, load_at_start, reload};
 use crate::base::error::with_causes;
 use crate::resp::Value;
 use crate::server::control::{ControlError, ControlLoop, answer_to};
-use crate::server::side_thread;
+use crate::server::process::side_thread;
 use crate::spec::CmdError;
 use crate::state::conditions::Condition;
 use crate::state::control::{Reload, ReplyHandle, SnapshotRequest};

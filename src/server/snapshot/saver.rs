@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::file::{SaveError, Saved, save};
+use super::iter::Urgency;
 use crate::base::Millis;
 use crate::base::error::with_causes;
 use crate::config::Settings;
 use crate::config::kind::SavePoint;
 use crate::engine::unix_millis;
 use crate::resp::Value;
-use crate::server::snapshot_iter::Urgency;
 use crate::spec::{CmdError, CmdResult};
 use crate::state::Server;
 use crate::state::conditions::Condition;

@@ -10,7 +10,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use crate::persist::aof::seal::{self, LINE_BYTES, SEAL_MAX, Seal};
-use crate::server::data_file;
+use crate::server::files::data_file;
 
 /// Space is preallocated only if it holds at least this many writes of the current size. For larger
 /// writes it would cost more than it saves.

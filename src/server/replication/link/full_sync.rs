@@ -13,7 +13,7 @@ use crate::engine::unix_millis;
 use crate::keyspace::KeyspaceGuard;
 use crate::replication::role::{Input, LinkStatus, Transfer};
 use crate::replication::transfer::Body;
-use crate::server::data_file::{self, Replacement};
+use crate::server::files::data_file::{self, Replacement};
 use crate::server::replication::async_load::{self, AsyncLoad, Loaded, LoadingGuard, WhileLoading};
 use crate::server::replication::load::{self, SyncedDataset};
 use crate::server::replication::receive::{LinkError, Wire};

@@ -12,7 +12,7 @@ use crate::engine::unix_millis;
 use crate::keyspace::{Clock, Entry, Expiry, Key, Keyspace, LockedSlots, LruMode, Place};
 use crate::persist::rdb::file::{RawBatch, RawRecord, Record, Undecoded, Usage};
 use crate::persist::rdb::{Fault, RdbError};
-use crate::server::snapshot_iter::yield_core;
+use crate::server::snapshot::iter::yield_core;
 use crate::types::Limits;
 
 /// The keys inserted under one set of locks.

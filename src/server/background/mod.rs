@@ -1,0 +1,184 @@
+//! The background thread: runs active expiry, lazy freeing and part of eviction, off the workers.
+//!
+//! It takes slot locks like a worker, one slot at a time and for a bounded number of buckets, so a
+//! worker never waits long for it.
+
+mod active_expiry;
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use self::active_expiry::ActiveExpiry;
+use super::memory::resources::ThreadCache;
+use super::snapshot::iter::yield_core;
+use crate::base::{Rng, Slot};
+use crate::commands::Observers;
+use crate::commands::observers;
+use crate::engine::{EvictionContext, EvictionDriver, unix_millis};
+use crate::keyspace::{LockedSlots, Scope, Shrinker, Table, Ticket};
+use crate::state::{Lane, Server};
+
+/// The interval of active expiry cycles. Without a backlog, a cycle uses only a share of it.
+const ROUND: Duration = Duration::from_millis(100);
+/// While lost slots are emptied, the exclusive lock is released after the deletion of this many
+/// keys has been reported.
+const KEYS_PER_LOCK: usize = 250;
+/// Detaching a slot's table costs as much as reporting this many deleted keys.
+const KEYS_PER_SLOT: usize = 4;
+
+/// A handle to the background thread.
+pub(super) struct BackgroundThread {
+    stop: Arc<AtomicBool>,
+    thread: JoinHandle<()>,
+}
+
+impl BackgroundThread {
+    /// Starts the thread.
+    ///
+    /// # Errors
+    /// If the thread cannot be created.
+    pub(super) fn start(server: Arc<Server>) -> io::Result<BackgroundThread> {
+        let stop = Arc::new(AtomicBool::new(false));
+        let stopped = Arc::clone(&stop);
+        let thread =
+            std::thread::Builder::new().name("background".to_owned()).spawn(move || {
+                let lane = server.lane(Lane::Background);
+                let (mut sweep, mut driver) = (ActiveExpiry::new(lane), EvictionDriver::default());
+                let (mut rng, mut is_full) = (Rng::from_entropy(), false);
+                let (mut shrinker, mut lost) = (Shrinker::default(), LostSlots::default());
+                let mut is_behind = false;
+                let mut thread_cache = ThreadCache::default();
+                let mut round = sweep.clock().read();
+                while !stopped.load(Ordering::Acquire) {
+                    let left = round.saturating_duration_since(sweep.clock().read());
+                    let is_busy = is_full || is_behind;
+                    run_lazy_free(&server, &mut lost, if is_busy { Duration::ZERO } else { left });
+                    // Lazy-free work may wake this thread often, which must not add expiry cycles.
+                    let now = sweep.clock().read();
+                    if now >= round {
+                        shrinker.tick(&server.keyspace);
+                        is_behind = sweep.cycle(&server, ROUND);
+                        thread_cache.tick();
+                        round = now + ROUND;
+                    } else if is_behind {
+                        yield_core();
+                        is_behind = sweep.catch_up(&server);
+                    }
+                    is_full = driver.evict_in_background(EvictionContext {
+                        server: &server,
+                        settings: &server.settings.load(),
+                        lane,
+                        clock: sweep.clock(),
+                        rng: &mut rng,
+                    });
+                }
+            })?;
+        Ok(BackgroundThread { stop, thread })
+    }
+
+    /// Ends the thread.
+    pub(super) fn stop(self) {
+        self.stop.store(true, Ordering::Release);
+        drop(self.thread.join());
+    }
+}
+
+/// The slots that went to another node and are not emptied yet.
+#[derive(Default)]
+struct LostSlots {
+    slots: VecDeque<Slot>,
+    /// While they wait for reservations: the ticket that keeps new scripts from starting.
+    ticket: Option<Ticket>,
+}
+
+/// Frees queued garbage and empties lost slots.
+fn run_lazy_free(server: &Server, lost: &mut LostSlots, timeout: Duration) {
+    let work = server.garbage.collect(timeout);
+    work.garbage.into_iter().for_each(|garbage| server.garbage.free(garbage));
+    // This includes objects that other threads freed because they needed the memory.
+    server.stats.lazyfreed_objects.fetch_add(server.garbage.take_freed(), Ordering::Relaxed);
+    lost.slots.extend(work.lost_slots);
+    for table in empty(server, lost) {
+        drop(table);
+        yield_core();
+    }
+}
+
+/// Detaches the tables of slots that went to another node and have not come back. While a script
+/// holds a reservation, they are left for a later round, so that expiry and eviction continue.
+fn empty(server: &Server, lost: &mut LostSlots) -> Vec<Table> {
+    let mut tables = Vec::new();
+    let (keyspace_lock, ticket) = (server.keyspace.keyspace_lock(), lost.ticket.take());
+    while let Some(published) = server.cluster.as_ref().filter(|_| !lost.slots.is_empty()) {
+        yield_core();
+        // Once this lock is granted, every command that began while this node owned the slots has
+        // ended.
+        let Ok(_alone) = keyspace_lock.exclusive_unless_reserved() else {
+            let queue = keyspace_lock.reservations().queue();
+            lost.ticket = ticket.or_else(|| queue.join(Scope::WHOLE, unix_millis(), None));
+            break;
+        };
+        let followers = Observers::of(server, &server.settings.load());
+        let mut told = 0;
+        while let Some(slot) = lost.slots.pop_front() {
+            if server.garbage.take_lost_slot(published, slot) {
+                LockedSlots::in_background(&server.keyspace, 0, |all| {
+                    told += KEYS_PER_SLOT
+                        + observers::report_slot_deleted(server, followers, all, slot);
+                    tables.push(all.flush_slot(slot));
+                });
+                server.stats.reset_slot(slot);
+            }
+            if told > KEYS_PER_LOCK {
+                break;
+            }
+        }
+    }
+    tables
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::Millis;
+    use crate::cluster::{Action, ClusterView, Input, Machine, Settings, nodes_conf};
+    use crate::state::LazyFree;
+
+    /// The view of node a, where node b owns slots 100 to 199.
+    fn view(me: &str, slots: &str) -> Arc<ClusterView> {
+        let text = format!(
+            "{{a}} 10.0.0.1:6379@16379 myself,{me} 0 0 1 connected {slots}\n\
+             {{b}} 10.0.0.2:6379@16379 master - 0 0 2 connected 100-199\n"
+        );
+        let text = text.replace("{a}", &"a".repeat(40)).replace("{b}", &"b".repeat(40));
+        let saved = nodes_conf::parse(&text, Millis(1), false).expect("a valid file");
+        let mut machine = Machine::new(Settings::default(), saved, Rng::from_seed(1), Millis(1));
+        let mut actions = Vec::new();
+        machine.step(Millis(2), Input::Tick, &mut actions);
+        let view = actions.into_iter().find_map(|action| match action {
+            Action::ViewChanged(view) => Some(view),
+            _ => None,
+        });
+        view.expect("the first view")
+    }
+
+    #[test]
+    fn keys_of_slots_that_are_imported_stay() {
+        let lost = |view: &Arc<ClusterView>| {
+            let view = &arc_swap::ArcSwap::new(Arc::clone(view));
+            let slots = [5, 100, 105, 300].map(|slot| Slot::new(slot).expect("a slot"));
+            let queue = LazyFree::default();
+            queue.drop_slots(slots.into_iter());
+            let lost = slots.map(|slot| queue.take_lost_slot(view, slot));
+            assert!(!slots.into_iter().any(|slot| queue.take_lost_slot(view, slot)), "only once");
+            lost
+        };
+        let primary = view("master -", "0-99 [105-<-{b}]");
+        assert_eq!(lost(&primary), [false, true, false, true]);
+        assert_eq!(lost(&view("slave {b}", "")), [false; 4], "a replica's keys are its primary's");
+    }
+}

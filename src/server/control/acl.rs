@@ -1,0 +1,236 @@
+//! ACL management on the control plane: changes to the user table, and the ACL file.
+
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::acl::{Catalog, DEFAULT_USER, FileError, Users};
+use crate::base::text;
+use crate::config::Settings;
+use crate::config::kind::Lines;
+use crate::resp::Value;
+use crate::server::control::answer_to;
+use crate::server::files::file_writer::FileWriter;
+use crate::server::files::replace::{New, replace};
+use crate::spec::CmdError;
+use crate::state::control::{AclRequest, ReplyHandle};
+use crate::state::{ClientFlags, Server};
+
+/// Why the users could not be loaded at the start.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::server) enum UsersError {
+    #[error(
+        "users are defined in the configuration file and there is an ACL file: define them in one \
+         of the two"
+    )]
+    TwoPlaces,
+    #[error("could not load users")]
+    Load(#[from] LoadError),
+    #[error("could not load users: {0}")]
+    Lines(FileError),
+}
+
+/// Why the ACL file could not be loaded. `Display` gives the reply of ACL LOAD.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::server) enum LoadError {
+    #[error("Error loading ACLs, opening file '{path}': {}", reason(.cause))]
+    Open { path: String, cause: io::Error },
+    #[error(transparent)]
+    Content(#[from] FileError),
+}
+
+/// The system's error text, without the error number that Rust appends.
+fn reason(error: &io::Error) -> String {
+    let text = error.to_string();
+    text.split(" (os error").next().unwrap_or_default().to_owned()
+}
+
+/// Installs the users that the configuration declares, and removes their lines from the settings.
+///
+/// # Errors
+/// If the rules are invalid or the ACL file cannot be read.
+pub(in crate::server) fn load_at_start(
+    server: &Server,
+    settings: &Settings,
+) -> Result<(), UsersError> {
+    if !settings.user.is_empty() && !settings.aclfile.is_empty() {
+        return Err(UsersError::TwoPlaces);
+    }
+    if !settings.aclfile.is_empty() {
+        server.put_users(load(server, settings)?);
+    } else if !settings.user.is_empty() {
+        let new = server.acl.new_users(settings);
+        let users = server.acl.users().with_lines(&settings.user, new);
+        server.put_users(users.map_err(UsersError::Lines)?);
+        // Drop the lines, because every change of a setting copies all settings.
+        server.apply_settings(Arc::new(Settings { user: Lines::default(), ..settings.clone() }));
+    }
+    warn_about_requirepass(server, settings);
+    Ok(())
+}
+
+/// The users that the ACL file declares.
+fn load(server: &Server, settings: &Settings) -> Result<Users, LoadError> {
+    let path = Path::new(OsStr::from_bytes(&settings.aclfile));
+    let shown = path.display().to_string();
+    let text = fs::read(path).and_then(text::decode);
+    let text = text.map_err(|cause| LoadError::Open { path: shown.clone(), cause })?;
+    let (password, new) = (settings.requirepass.as_deref(), server.acl.new_users(settings));
+    Ok(server.acl.users().from_text(&text, &shown, password, new)?)
+}
+
+/// Warns if rules for the default user override `requirepass`, or if that is not UTF-8.
+fn warn_about_requirepass(server: &Server, settings: &Settings) {
+    let users = server.acl.users();
+    let user = users.default_user();
+    if let Some(password) = &settings.requirepass
+        && (user.no_password || !user.accepts(password))
+    {
+        tracing::warn!("requirepass is ignored: ACL rules define the default user");
+    }
+    if settings.requirepass.as_ref().is_some_and(|password| str::from_utf8(password).is_err()) {
+        tracing::warn!("requirepass is not UTF-8: clients that type it may send other bytes");
+    }
+}
+
+/// Sets the default user's password if CONFIG SET named `requirepass`. An unchanged value counts
+/// too, because the user's rules may have changed since. Clearing an unset password has no effect.
+pub(in crate::server) fn apply_requirepass(
+    server: &Server,
+    pairs: &[(&[u8], &[u8])],
+    before: &Settings,
+    after: &Settings,
+) {
+    let is_named = pairs.iter().any(|(name, _)| name.eq_ignore_ascii_case(b"requirepass"));
+    let password = after.requirepass.as_deref();
+    if is_named && (password.is_some() || before.requirepass.is_some()) {
+        let new = server.acl.new_users(after);
+        let users = server.acl.users().with_default_password(password, new);
+        server.put_changed_users(users, &[DEFAULT_USER]);
+    }
+}
+
+/// Executes one ACL request. ACL SAVE is completed by the file writer thread.
+pub(in crate::server) fn serve(
+    server: &Arc<Server>,
+    file_writer: &FileWriter,
+    request: AclRequest,
+    waiting: Option<ReplyHandle>,
+) {
+    let settings = server.settings();
+    let refused = |error: &dyn std::fmt::Display| CmdError::owned(format!("ERR {error}"));
+    let answer = match request {
+        AclRequest::SetUser { name, rules } => {
+            let new = server.acl.new_users(&settings);
+            match server.acl.users().with_rules(&name, &rules.0, new) {
+                Ok(users) => {
+                    if server.acl.users().get(&name).is_some() {
+                        return replace_users(server, users, waiting, Value::ok());
+                    }
+                    server.put_changed_users(users, &[&name]);
+                    Ok(Value::ok())
+                }
+                Err(error) => Err(refused(&error)),
+            }
+        }
+        AclRequest::DelUser(names) => {
+            let (users, removed) = server.acl.users().without(&names);
+            return replace_users(server, users, waiting, Value::Int(removed as i64));
+        }
+        AclRequest::Load => match load(server, &settings) {
+            Ok(users) => {
+                replace_users(server, users, waiting, Value::ok());
+                tracing::info!("ACL file loaded");
+                return warn_about_requirepass(server, &settings);
+            }
+            Err(error) => {
+                tracing::warn!(%error, "could not load the ACL file");
+                Err(refused(&error))
+            }
+        },
+        AclRequest::Save => {
+            let (users, catalog) = (server.acl.users(), server.acl.catalog);
+            let save = move || answer_to(waiting, save(&users.to_text(catalog), &settings));
+            return file_writer.submit(save);
+        }
+        AclRequest::GenPass { digits } => {
+            let password = random_digits(digits).map_err(|error| refused(&error));
+            password.map(|password| Value::Bulk(password.into()))
+        }
+    };
+    answer_to(waiting, answer);
+}
+
+/// Puts `users` in force. Sends `reply` when the connections are closed whose user was removed or
+/// has lost a subscribed channel. The requesting connection closes by itself after its reply.
+fn replace_users(server: &Server, users: Users, waiting: Option<ReplyHandle>, reply: Value) {
+    let before = server.acl.users();
+    server.put_users(users);
+    let (users, own) = (server.acl.users(), waiting.as_ref().map(|waiting| waiting.client.id));
+    let (mut victims, mut restricted) = (Vec::new(), BTreeMap::new());
+    for client in server.clients.filter(|client| Some(client.id) != own) {
+        let name = client.details.lock().user.clone();
+        let Some(user) = users.get(&name) else {
+            victims.push(client);
+            continue;
+        };
+        let is_changed = before.get(&name).is_none_or(|old| !Arc::ptr_eq(old, user));
+        if is_changed && !user.is_unrestricted() && client.flags().contains(ClientFlags::SUBSCRIBED)
+        {
+            restricted.insert(client.id, (client, user));
+        }
+    }
+    if !restricted.is_empty() {
+        let revoked = server.pubsub.revoked(|id, name, is_pattern| {
+            restricted.get(&id).is_some_and(|(_, user)| !user.allows_channel(name, is_pattern))
+        });
+        victims.extend(revoked.iter().filter_map(|id| restricted.remove(id)).map(|(it, _)| it));
+    }
+    server.kill(&victims, waiting, reply);
+}
+
+fn save(text: &[u8], settings: &Settings) -> Result<Value, CmdError> {
+    let path = Path::new(OsStr::from_bytes(&settings.aclfile));
+    match replace(path, text, New::Private, true) {
+        Ok(()) => Ok(Value::ok()),
+        Err(error) => {
+            tracing::warn!(%error, "could not save the ACL file");
+            Err(CmdError::text(
+                "ERR There was an error trying to save the ACLs. Please check the server logs for \
+                 more information",
+            ))
+        }
+    }
+}
+
+/// Cryptographically random hexadecimal digits.
+fn random_digits(count: usize) -> io::Result<String> {
+    let mut bytes = vec![0; count.div_ceil(2)];
+    File::open("/dev/urandom")?.read_exact(&mut bytes)?;
+    let mut digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    digits.truncate(count);
+    Ok(digits)
+}
+
+/// The `user` lines for CONFIG REWRITE; none if there is an ACL file. An unmodified default user
+/// needs no line.
+pub(in crate::server) fn lines(
+    users: &Users,
+    catalog: &'static Catalog,
+    settings: &Settings,
+) -> Lines {
+    if !settings.aclfile.is_empty() {
+        return Lines::default();
+    }
+    let unconfigured = Users::new(catalog).default_user().line(catalog);
+    let lines = users.iter().map(|user| user.line(catalog)).filter(|line| *line != unconfigured);
+    let args = |line: Vec<u8>| {
+        let args = line.split(|&byte| byte == b' ').skip(1);
+        args.map(<[u8]>::to_vec).collect()
+    };
+    lines.map(args).collect()
+}

@@ -1,0 +1,387 @@
+//! The control loop's part in a shutdown: it hands the slots to a replica if it is asked to, waits
+//! for lagging replicas, has the AOF completed, saves the final snapshot and ends the process. The
+//! process stays up if the shutdown is aborted, or if it is not forced and would lose data or, with
+//! SAFE, slots.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use tokio::signal::unix::SignalKind;
+
+use crate::base::Millis;
+use crate::cluster::handover::Handover;
+use crate::commands::GETACK;
+use crate::config::kind::ShutdownOn;
+use crate::engine::unix_millis;
+use crate::resp::Value;
+use crate::server::aof;
+use crate::server::bus::Bus;
+use crate::server::control::{ControlLoop, answer_to};
+use crate::server::snapshot::{AfterSave, SaveError, Saved};
+use crate::shard::MemberEvent;
+use crate::spec::{CmdError, CmdResult};
+use crate::state::conditions::Condition;
+use crate::state::control::{ReplyHandle, Shutdown};
+use crate::state::persistence::aof::{Flush, Phase};
+use crate::state::{Mail, Server};
+
+/// The error for SHUTDOWN callers when the shutdown fails or is aborted.
+const SHUTDOWN_FAILED: CmdError = CmdError::text("ERR Errors trying to SHUTDOWN. Check logs.");
+
+/// What a shutdown waits for, in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Handover,
+    Replicas { deadline: Millis },
+    Aof,
+    Snapshot,
+}
+
+/// A shutdown under way.
+#[derive(Debug)]
+pub(in crate::server) struct PendingShutdown {
+    options: Shutdown,
+    stage: Stage,
+    handover: Option<Handover>,
+    /// The offset that replicas must acknowledge. It is known only once all running writes have
+    /// ended.
+    goal: Arc<AtomicU64>,
+    /// The clients that get an error if the process stays up.
+    waiting: Vec<ReplyHandle>,
+    pub by_signal: bool,
+    began: Millis,
+    /// The log says that the shutdown waits for a script that cannot be killed.
+    has_reported_script: bool,
+}
+
+impl ControlLoop {
+    /// Handles SIGTERM or SIGINT. Returns false if the process must exit now.
+    pub(in crate::server) fn on_signal(&mut self, signal: SignalKind) -> bool {
+        let settings = self.server.settings.load_full();
+        let is_interrupt = signal == SignalKind::interrupt();
+        let name = if is_interrupt { "SIGINT" } else { "SIGTERM" };
+        if let Some(ending) = &mut self.ending {
+            if is_interrupt && ending.by_signal {
+                tracing::warn!("interrupted again: exiting now");
+                std::process::exit(1);
+            }
+            tracing::info!(signal = name, "asked again to shut down");
+            ending.by_signal = true;
+            return true;
+        }
+        let how = match is_interrupt {
+            true => settings.shutdown_on_sigint,
+            false => settings.shutdown_on_sigterm,
+        };
+        tracing::info!(signal = name, "shutting down");
+        let save = match how {
+            how if how.contains(ShutdownOn::SAVE) => Some(true),
+            how if how.contains(ShutdownOn::NOSAVE) => Some(false),
+            _ => None,
+        };
+        let options = Shutdown {
+            save,
+            now: how.contains(ShutdownOn::NOW),
+            force: how.contains(ShutdownOn::FORCE),
+            safe: how.contains(ShutdownOn::SAFE),
+            failover: how.contains(ShutdownOn::FAILOVER),
+            abort: false,
+        };
+        let continues = self.begin_shutdown(options, None);
+        if let Some(ending) = &mut self.ending {
+            ending.by_signal = true;
+        }
+        continues
+    }
+
+    /// Starts a shutdown. Returns false if the process must exit now, and true if it first waits
+    /// for replicas or a save. A second request joins the first, and can add only FORCE and NOSAVE
+    /// to it.
+    fn begin_shutdown(&mut self, options: Shutdown, from: Option<ReplyHandle>) -> bool {
+        if let Some(ending) = &mut self.ending {
+            ending.waiting.extend(from);
+            ending.options.force |= options.force;
+            ending.options.save = options.save.filter(|save| !save).or(ending.options.save);
+            return true;
+        }
+        let began = unix_millis();
+        let hands_over = options.failover && self.serves_slots();
+        let deadline = began + replica_timeout(&self.server, options);
+        if hands_over {
+            self.server.shutdown_at.store(deadline.0, Ordering::Relaxed);
+        }
+        self.ending = Some(PendingShutdown {
+            options,
+            stage: Stage::Handover,
+            handover: hands_over.then(|| Handover::new(deadline)),
+            goal: Arc::default(),
+            waiting: from.into_iter().collect(),
+            by_signal: false,
+            began,
+            has_reported_script: false,
+        });
+        self.advance_shutdown(began)
+    }
+
+    /// Whether the node is a primary of a cluster that owns slots.
+    fn serves_slots(&self) -> bool {
+        self.bus.as_ref().is_some_and(Bus::serves_slots)
+    }
+
+    /// Advances the handover, if there is one; false if the process is to end now.
+    fn hand_over(&mut self, now: Millis) -> bool {
+        let handover = self.ending.as_mut().and_then(|ending| ending.handover.as_mut());
+        let running = self.bus.as_mut().zip(handover);
+        let is_over = running.is_none_or(|(bus, handover)| bus.hand_over(handover, now));
+        !is_over || self.stop_writes(now)
+    }
+
+    /// Pauses writes and starts to wait for replicas; false if the process is to end now.
+    fn stop_writes(&mut self, now: Millis) -> bool {
+        let serves_slots = self.serves_slots();
+        let Some(ending) = &mut self.ending else { return true };
+        if ending.options.safe && !ending.options.force && serves_slots {
+            tracing::warn!(
+                "not shutting down: this node serves slots, and the shutdown is SAFE. Fail over \
+                 first, or send SHUTDOWN without SAFE"
+            );
+            self.cancel_shutdown();
+            return true;
+        }
+        let server = &self.server;
+        let deadline = now + replica_timeout(server, ending.options);
+        (ending.stage, ending.began) = (Stage::Replicas { deadline }, now);
+        ending.goal.store(server.log.end(), Ordering::Relaxed);
+        // Pause writes from now on: they would be lost, or the replicas would never catch up.
+        server.conditions.set(Condition::SHUTTING_DOWN, true);
+        if deadline > now && lagging(server, &ending.goal) > 0 {
+            tracing::info!("waiting for replicas before shutting down");
+            server.shutdown_at.store(deadline.0, Ordering::Relaxed);
+            set_goal(server, &ending.goal);
+            return true;
+        }
+        self.flush_aof()
+    }
+
+    /// Moves to the next stage when the current one is over; false if the process is to end now.
+    pub(in crate::server) fn advance_shutdown(&mut self, now: Millis) -> bool {
+        if let Some(bus) = &mut self.bus {
+            bus.set_shutting_down(self.ending.is_some());
+        }
+        let Some(ending) = &self.ending else { return true };
+        match (ending.stage, self.server.aof.flush()) {
+            (Stage::Handover, _) => self.hand_over(now),
+            (Stage::Replicas { deadline }, _) => {
+                let is_over = now >= deadline || lagging(&self.server, &ending.goal) == 0;
+                !is_over || self.flush_aof()
+            }
+            (Stage::Aof, Flush::Failed) if !ending.options.force => {
+                tracing::warn!("not shutting down: the append-only file could not be written");
+                self.cancel_shutdown();
+                true
+            }
+            (Stage::Aof, _) if self.awaits_script() => self.end_busy_scripts(now),
+            (Stage::Aof, flush) if flush == Flush::Done || ending.options.force => self.finish(),
+            (Stage::Aof, _) => true,
+            (Stage::Snapshot, _) => {
+                // A script that only reads may have begun just before all commands were paused.
+                kill_busy_scripts(&self.server, now);
+                true
+            }
+        }
+    }
+
+    /// Whether the shutdown writes a final snapshot. One that FLUSHALL has asked for counts, too:
+    /// without it a restart would load the flushed keys.
+    fn saves(&self) -> bool {
+        let has_points = !self.server.settings.load().save.is_empty();
+        let is_wanted = |ending: &PendingShutdown| ending.options.save.unwrap_or(has_points);
+        !is_loading(&self.server)
+            && (self.ending.as_ref().is_some_and(is_wanted)
+                || (self.saver.owes_flush() && !self.has_running_script()))
+    }
+
+    /// Whether a long script that began before the shutdown is still running.
+    fn has_running_script(&self) -> bool {
+        let oldest = self.server.keyspace.keyspace_lock().reservations().first();
+        oldest.zip(self.ending.as_ref()).is_some_and(|(claim, ending)| claim.since <= ending.began)
+    }
+
+    /// Whether the first AOF base or the final snapshot has to wait for a script. Commands are not
+    /// paused for the snapshot until then, so that SCRIPT KILL and SHUTDOWN are still answered.
+    fn awaits_script(&self) -> bool {
+        let is_forced = self.ending.as_ref().is_some_and(|ending| ending.options.force);
+        let aof = &self.server.aof;
+        let needs_base = !is_forced && aof.flush() == Flush::Requested && aof.phase() != Phase::On;
+        (needs_base || self.saves()) && self.has_running_script()
+    }
+
+    /// Deals with the busy scripts that the shutdown waits for; false if the process is to end now.
+    fn end_busy_scripts(&mut self, now: Millis) -> bool {
+        let Some(ending) = &mut self.ending else { return true };
+        if kill_busy_scripts(&self.server, now) {
+            return true;
+        }
+        if ending.options.force {
+            tracing::warn!("exiting without saving: a busy script has written");
+            ending.options.save = Some(false);
+            return self.finish();
+        }
+        if !std::mem::replace(&mut ending.has_reported_script, true) {
+            tracing::warn!(
+                "the dataset cannot be saved until a busy script ends, which has written. \
+                 SHUTDOWN NOSAVE FORCE exits without saving"
+            );
+        }
+        // A signal cannot be answered with an error, and its sender expects the process to end.
+        if !ending.by_signal {
+            self.cancel_shutdown();
+        }
+        true
+    }
+
+    /// Stops waiting for replicas and has the AOF completed; false if the process is to end now.
+    fn flush_aof(&mut self) -> bool {
+        let Some(ending) = &mut self.ending else { return true };
+        let server = &self.server;
+        ending.stage = Stage::Aof;
+        server.shutdown_at.store(0, Ordering::Relaxed);
+        let replicas = server.replication.lock().replicas.len();
+        if replicas > 0 {
+            let in_sync = replicas.saturating_sub(lagging(server, &ending.goal));
+            tracing::info!(in_sync, replicas, "replicas in sync at shutdown");
+        }
+        if ending.options.force || is_loading(server) || !aof::needs_flush(server) {
+            server.aof.set_flush(Flush::Done);
+            return self.awaits_script() || self.finish();
+        }
+        tracing::info!("waiting for the append-only file before shutting down");
+        // The first base may be scheduled behind a snapshot.
+        self.saver.cancel_background_save();
+        server.aof.set_flush(Flush::Requested);
+        true
+    }
+
+    /// Starts the final snapshot. Returns false if there is nothing to save.
+    fn finish(&mut self) -> bool {
+        let saves = self.saves();
+        let Some(ending) = &mut self.ending else { return true };
+        ending.stage = Stage::Snapshot;
+        let (options, server) = (ending.options, Arc::clone(&self.server));
+        server.aof.set_flush(if options.force { Flush::Waived } else { Flush::Idle });
+        if !saves {
+            return false;
+        }
+        tracing::info!("Saving the final RDB snapshot before exiting");
+        self.pauses.hold_for_shutdown(&server, true);
+        if let Some(member) = server.member() {
+            member.begin_shutdown();
+        }
+        self.saver.shut_down(&server, options.force);
+        true
+    }
+
+    /// Serves SHUTDOWN; false if the process is to end now.
+    pub(in crate::server) fn serve_shutdown(
+        &mut self,
+        options: Shutdown,
+        waiting: Option<ReplyHandle>,
+    ) -> bool {
+        if options.abort {
+            answer_to(waiting, self.abort_shutdown());
+            return true;
+        }
+        tracing::info!("user requested shutdown");
+        self.begin_shutdown(options, waiting)
+    }
+
+    /// SHUTDOWN ABORT.
+    fn abort_shutdown(&mut self) -> CmdResult<Value> {
+        if self.ending.as_ref().is_none_or(|ending| ending.stage == Stage::Snapshot) {
+            return Err(CmdError::text("ERR No shutdown in progress."));
+        }
+        tracing::info!("shutdown aborted");
+        self.cancel_shutdown();
+        Ok(Value::ok())
+    }
+
+    /// Handles the end of a save. Returns false if the process must exit now.
+    pub(in crate::server) fn saved(&mut self, outcome: Result<Saved, SaveError>) -> bool {
+        let is_saved = outcome.is_ok();
+        match self.saver.on_save_ended(&self.server, outcome) {
+            AfterSave::Continue => true,
+            AfterSave::End => {
+                if is_saved {
+                    self.server.notify_member(MemberEvent::DataSaved);
+                    self.server.aof.has_final_snapshot.store(true, Ordering::Release);
+                }
+                false
+            }
+            AfterSave::StayUp => {
+                tracing::warn!("not shutting down: the dataset could not be saved");
+                self.cancel_shutdown();
+                true
+            }
+        }
+    }
+
+    /// Cancels the shutdown and resumes service.
+    fn cancel_shutdown(&mut self) {
+        let server = &self.server;
+        server.shutdown_at.store(0, Ordering::Relaxed);
+        server.aof.set_flush(Flush::Idle);
+        server.notify_member(MemberEvent::ShutdownCancelled);
+        self.pauses.hold_for_shutdown(server, false);
+        server.conditions.set(Condition::SHUTTING_DOWN, false);
+        server.clients.all().iter().for_each(|client| client.post(Mail::Wake));
+        if let Some(ending) = self.ending.take() {
+            ending.waiting.into_iter().for_each(|one| one.reply(Err(SHUTDOWN_FAILED)));
+        }
+    }
+}
+
+/// How long each stage that depends on replicas may wait for them.
+fn replica_timeout(server: &Server, options: Shutdown) -> Millis {
+    let seconds = if options.now { 0 } else { server.settings.load().shutdown_timeout };
+    Millis::from_secs(u64::from(seconds))
+}
+
+/// Ends the long scripts that have only read; false if a busy one may not be ended.
+fn kill_busy_scripts(server: &Server, now: Millis) -> bool {
+    let threshold = server.settings.load().busy_reply_threshold;
+    if threshold > Millis::ZERO {
+        server.scripts.interrupt(threshold, now);
+    }
+    server.scripts.busy_and_uninterruptible(threshold).is_none()
+}
+
+fn is_loading(server: &Server) -> bool {
+    server.conditions.load().contains(Condition::LOADING)
+}
+
+/// Determines the offset that replicas must reach, and asks them to acknowledge it. This runs on
+/// its own thread, because the control plane never waits for the keyspace lock.
+fn set_goal(server: &Arc<Server>, goal: &Arc<AtomicU64>) {
+    goal.store(u64::MAX, Ordering::Relaxed);
+    let (shared, known) = (Arc::clone(server), Arc::clone(goal));
+    let work = move || {
+        // Under the exclusive lock the log's end is final, because later writes are paused.
+        let _alone = shared.keyspace.keyspace_lock().exclusive();
+        known.store(shared.log.end(), Ordering::Relaxed);
+        if !shared.conditions.load().contains(Condition::MANUAL_FAILOVER) {
+            shared.log.append_if_active(GETACK);
+        }
+    };
+    let thread = std::thread::Builder::new().name("shutdown".to_owned()).spawn(work);
+    if let Err(error) = thread {
+        tracing::error!(%error, "could not start a thread to wait for running writes");
+        goal.store(server.log.end(), Ordering::Relaxed);
+    }
+}
+
+/// The number of replicas that have not acknowledged the final offset.
+fn lagging(server: &Server, goal: &AtomicU64) -> usize {
+    let goal = goal.load(Ordering::Relaxed);
+    let role = server.replication.lock();
+    role.replicas.values().filter(|replica| replica.acknowledged < goal).count()
+}

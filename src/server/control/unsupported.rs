@@ -1,0 +1,122 @@
+//! Rejection of settings for unsupported features. A node that ignored them could lose data or
+//! admit clients against its operator's intent.
+
+use crate::config::table::LogFormat;
+use crate::config::{Settings, TABLE};
+use crate::spec::config::ConfigFlags;
+use crate::spec::event::EventClass;
+
+/// An unsupported setting, and the reason.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{setting}: {reason}")]
+pub(in crate::server) struct Unsupported {
+    pub setting: &'static str,
+    pub reason: &'static str,
+}
+
+/// A setting's name, a test of whether it requests the feature, and the reason for rejecting it.
+type Rule = (&'static str, fn(&Settings) -> bool, &'static str);
+
+const RULES: &[Rule] = &[
+    (
+        "replicaof",
+        |s| s.replicaof.is_some() && s.cluster_enabled,
+        "replicaof directive not allowed in cluster mode",
+    ),
+    (
+        "cluster-bus-port-protected-mode",
+        |s| {
+            let accepts_plain = !s.tls_cluster || s.cluster_allow_mixed_tls;
+            s.cluster_bus_port_protected_mode && s.cluster_enabled && accepts_plain
+        },
+        "the cluster bus must use only TLS: set tls-cluster yes and cluster-allow-mixed-tls no",
+    ),
+    (
+        "cluster-databases",
+        |s| s.cluster_databases > 1 && s.cluster_enabled,
+        "a cluster has only database 0: move the keys of the others there, then set it to 1",
+    ),
+];
+
+/// Values that are accepted with a warning, although all or a part of what they ask for is missing.
+const PARTLY_FOLLOWED: &[Rule] = &[
+    (
+        "notify-keyspace-events",
+        |s| s.notify_keyspace_events.intersects(EventClass::UNPUBLISHED),
+        "the events of o, c, S, T, I and V are not published",
+    ),
+    ("log-format", |s| s.log_format == LogFormat::Logfmt, "logfmt is written as text"),
+    ("import-mode", |s| s.import_mode, "no effect: keys still expire and are evicted"),
+    (
+        "aof-load-corrupt-tail-max-size",
+        |s| s.aof_load_corrupt_tail_max_size > 0,
+        "no effect: repair a corrupt AOF with `redpoll check-aof --fix`",
+    ),
+    ("lua-enable-deprecated-api", |s| s.lua_enable_deprecated_api, NO_DEPRECATED_LUA),
+    ("lua-enable-insecure-api", |s| s.lua_enable_insecure_api, NO_DEPRECATED_LUA),
+    (
+        "list-compress-depth",
+        |s| s.list_compress_depth > 0,
+        "no effect: lists are not compressed in memory",
+    ),
+    ("socket-mark-id", |s| s.socket_mark_id > 0, "no effect: packets are not marked"),
+    ("rdma-port", |s| s.rdma_port > 0, "no effect: RDMA is not supported"),
+];
+
+const NO_DEPRECATED_LUA: &str = "no effect: scripts have no getfenv, setfenv or newproxy";
+
+/// Rejects unsupported features that `settings` request, unless `before` already did.
+///
+/// # Errors
+/// The first such setting.
+pub(in crate::server) fn check(
+    settings: &Settings,
+    before: Option<&Settings>,
+) -> Result<(), Unsupported> {
+    let asked = |(_, asks, _): &&Rule| asks(settings) && !before.is_some_and(asks);
+    match RULES.iter().find(asked) {
+        Some(&(setting, _, reason)) => Err(Unsupported { setting, reason }),
+        None => Ok(()),
+    }
+}
+
+/// Logs the values that are followed only in part, unless `before` had them already.
+fn warn_of_partial_effect(settings: &Settings, before: Option<&Settings>) {
+    for (setting, asks, reason) in PARTLY_FOLLOWED {
+        if asks(settings) && !before.is_some_and(asks) {
+            tracing::warn!("{setting}: {reason}");
+        }
+    }
+}
+
+/// Logs the settings that were given but have no effect in redpoll, unless `before` had them.
+pub(in crate::server) fn log_ineffective(settings: &Settings, before: Option<&Settings>) {
+    warn_of_partial_effect(settings, before);
+    let defaults = Settings::default();
+    let given = TABLE.iter().filter(|setting| {
+        setting.spec.flags.contains(ConfigFlags::NO_EFFECT)
+            && !setting.is_same(settings, &defaults)
+            && !before.is_some_and(|before| setting.is_same(settings, before))
+    });
+    let names: Vec<&str> = given.map(|setting| setting.spec.name).collect();
+    if !names.is_empty() {
+        tracing::info!(settings = %names.join(" "), "settings without effect");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unsupported_setting_is_rejected_by_name() {
+        assert_eq!(check(&Settings::default(), None), Ok(()));
+        let settings =
+            Settings { cluster_enabled: true, cluster_databases: 2, ..Settings::default() };
+        assert_eq!(
+            check(&settings, None).map_err(|refusal| refusal.setting),
+            Err("cluster-databases")
+        );
+        assert_eq!(check(&settings, Some(&settings)), Ok(()));
+    }
+}

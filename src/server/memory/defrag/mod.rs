@@ -1,0 +1,169 @@
+//! Active defragmentation: the `defrag` thread, and the help of writers when it falls behind.
+//!
+//! `policy.rs` decides, `driver.rs` performs one action at a time, and this file says which thread
+//! does so and when. The driver's mutex is taken before the keyspace lock.
+//!
+//! Resident memory grows only when a thread allocates. Under `maxmemory`, writers therefore share
+//! an allowance: the bytes that they may allocate before the next watermark can be reached. The
+//! writer that uses it up reads the resident size, and wakes the thread or helps.
+
+mod driver;
+mod policy;
+mod probe;
+
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::thread::{self, JoinHandle, Thread};
+use std::time::Duration;
+
+use driver::{Driver, Turn};
+use parking_lot::{Mutex, MutexGuard};
+use policy::Watermarks;
+use probe::ResidentSize;
+
+use super::resources::ThreadCache;
+use crate::state::defrag::DefragHelper;
+use crate::state::{Lane, Server};
+use crate::types::blocks;
+
+/// The interval between samples while no pass runs.
+const IDLE_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval between attempts while a pass waits for a slot reservation to end.
+const BLOCKED_INTERVAL: Duration = Duration::from_millis(1);
+/// The longest pause between two cycles. A cycle may seem long because it waited for a slot's lock.
+const PAUSE_MAX: Duration = Duration::from_millis(300);
+/// The most that all workers together allocate before they charge it to the allowance.
+const UNCHARGED_MAX: u64 = 1 << 20;
+/// The most that one writer allocates before it charges it: one slab.
+const UNCHARGED_PER_WRITER_MAX: u64 = 64 << 10;
+/// The most allocated bytes for which a writer helps at one time.
+const CHARGE_MAX: u64 = 4 << 20;
+/// The smallest allowance, which also applies when there is nothing to reclaim.
+const ALLOWANCE_MIN: u64 = 512 << 10;
+/// The largest allowance, so that writers soon notice a lower `maxmemory`.
+const ALLOWANCE_MAX: u64 = 8 << 20;
+/// How long a writer waits for its turn: long enough for a queue of a hundred writers. There is a
+/// limit because the thread that has the driver may itself be waiting for a slow command.
+const TURN_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// The state that the thread shares with writers.
+#[derive(Debug)]
+struct Shared {
+    driver: Mutex<Driver>,
+    resident: ResidentSize,
+    allowance: AtomicI64,
+    /// A writer charges its allocations to the allowance in amounts of at least this.
+    charge_min: u64,
+    thread: OnceLock<Thread>,
+    is_stopped: AtomicBool,
+}
+
+/// A handle to the defragmentation thread.
+pub(in crate::server) struct DefragThread {
+    shared: Arc<Shared>,
+    thread: JoinHandle<()>,
+}
+
+impl DefragThread {
+    /// Starts the thread, and installs the hook for writers.
+    ///
+    /// # Errors
+    /// If the thread cannot be created.
+    pub(in crate::server) fn start(server: &Arc<Server>) -> io::Result<DefragThread> {
+        let shared = Arc::new(Shared {
+            driver: Mutex::new(Driver::new()),
+            resident: ResidentSize::open(),
+            allowance: AtomicI64::new(0),
+            charge_min: (UNCHARGED_MAX / server.identity.worker_threads.max(1) as u64)
+                .min(UNCHARGED_PER_WRITER_MAX),
+            thread: OnceLock::new(),
+            is_stopped: AtomicBool::new(false),
+        });
+        let (own, own_server) = (Arc::clone(&shared), Arc::clone(server));
+        let thread =
+            thread::Builder::new().name("defrag".to_owned()).spawn(move || own.run(&own_server))?;
+        shared.thread.get_or_init(|| thread.thread().clone());
+        server.defrag.helper.get_or_init(|| Arc::<Shared>::clone(&shared));
+        Ok(DefragThread { shared, thread })
+    }
+
+    /// Ends the thread.
+    pub(in crate::server) fn stop(self) {
+        self.shared.is_stopped.store(true, Ordering::Release);
+        self.thread.thread().unpark();
+        drop(self.thread.join());
+    }
+}
+
+impl Shared {
+    fn run(&self, server: &Server) {
+        let (mut thread_cache, mut worked) = (ThreadCache::default(), Duration::ZERO);
+        while !self.is_stopped.load(Ordering::Acquire) {
+            let mut driver = self.driver.lock();
+            let turn = driver.turn(server, server.lane(Lane::Defrag), &self.resident);
+            MutexGuard::unlock_fair(driver);
+            match turn {
+                Turn::Idle => {
+                    thread_cache.tick();
+                    thread::park_timeout(IDLE_INTERVAL);
+                }
+                Turn::Blocked => thread::sleep(BLOCKED_INTERVAL),
+                Turn::Purged | Turn::Started => {}
+                Turn::Stepped { took, effort } => {
+                    worked += took;
+                    let cycle = server.settings.load().active_defrag_cycle_us;
+                    if worked >= Duration::from_micros(cycle.into()) {
+                        let pause = std::mem::take(&mut worked) * (100 - effort) / effort;
+                        thread::sleep(pause.min(PAUSE_MAX));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Runs on a writer that has used up the allowance by allocating `allocated` bytes. Returns the
+    /// next allowance.
+    #[cold]
+    fn check_resident(&self, server: &Server, lane: usize, allocated: u64) -> u64 {
+        let settings = server.settings.load();
+        let (marks, resident) = (Watermarks::of(settings.maxmemory), self.resident.read());
+        if resident <= marks.low {
+            return (marks.low - resident).clamp(ALLOWANCE_MIN, ALLOWANCE_MAX);
+        }
+        self.thread.get().inspect(|thread| thread.unpark());
+        // Writers do not pay for memory that is exempt, such as the log for a lagging replica.
+        let exempt = server.memory.load().not_counted;
+        let debt = marks.debt(resident.saturating_sub(exempt), allocated.min(CHARGE_MAX));
+        if debt == 0 {
+            return ALLOWANCE_MIN;
+        }
+        // A waiting writer does not tick, and each block in its cache would pin a draining slab.
+        blocks::flush_thread_cache();
+        for _ in 0..debt.div_ceil(driver::step_units(&settings)) {
+            let Some(mut driver) = self.driver.try_lock_for(TURN_TIMEOUT) else { break };
+            match driver.turn(server, lane, &self.resident) {
+                Turn::Idle | Turn::Blocked => return ALLOWANCE_MIN,
+                Turn::Purged if self.resident.read().saturating_sub(exempt) <= marks.high => break,
+                _ => {}
+            }
+        }
+        0
+    }
+}
+
+impl DefragHelper for Shared {
+    fn help(&self, server: &Server, lane: usize) {
+        let Some(allocated) = probe::take_allocated(self.charge_min) else { return };
+        let charge = allocated.min(ALLOWANCE_MAX) as i64;
+        if self.allowance.fetch_sub(charge, Ordering::Relaxed) <= charge {
+            let allowance = self.check_resident(server, lane, allocated);
+            self.allowance.store(allowance as i64, Ordering::Relaxed);
+            // The moves have allocated too, but no new memory.
+            probe::take_allocated(0);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,192 @@
+//! Resource usage from jemalloc and `/proc`, and control of the allocator.
+
+use std::ffi::CStr;
+use std::fs;
+use std::sync::LazyLock;
+
+use tikv_jemalloc_ctl::{background_thread, epoch, stats, stats_print, thread};
+
+use crate::resp::Value;
+use crate::server::control::answer_to;
+use crate::server::process::page_bytes;
+use crate::server::process::side_thread;
+use crate::state::control::{MemoryRequest, ReplyHandle};
+use crate::state::metrics::memory::Resources;
+use crate::types::blocks;
+
+/// The clock ticks per second that `/proc` counts in.
+const TICKS_PER_SECOND: f64 = 100.0;
+
+/// The number of ticks between checks of a thread's allocator cache: 5 seconds.
+const TICKS_PER_LOOK: u32 = 50;
+/// A thread that has allocated and freed less than this since the last check is quiet.
+const QUIET_BYTES: u64 = 1 << 20;
+
+/// The machine's memory, or zero if it is unknown.
+static SYSTEM_BYTES: LazyLock<u64> = LazyLock::new(|| {
+    let meminfo = fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"));
+    total.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(0) * 1024
+});
+
+/// Takes a sample, in about 100 microseconds. Values that cannot be read stay zero.
+pub(in crate::server) fn read(startup: u64) -> Resources {
+    let mut resources =
+        refresh_memory(Resources { startup, system: *SYSTEM_BYTES, ..Resources::default() });
+    // The fields after the executable's name, which may hold spaces, begin behind its parenthesis.
+    if let Ok(stat) = fs::read_to_string("/proc/self/stat")
+        && let Some((_, fields)) = stat.rsplit_once(')')
+    {
+        let fields = numbers(fields);
+        let seconds =
+            |index: usize| fields.get(index).map_or(0.0, |&t| t as f64 / TICKS_PER_SECOND);
+        resources.cpu_user_seconds = seconds(11);
+        resources.cpu_system_seconds = seconds(12);
+    }
+    resources
+}
+
+/// Reads all memory sizes of a sample again, so that they are consistent with each other. Takes
+/// about 30 microseconds.
+pub(in crate::server) fn refresh_memory(mut resources: Resources) -> Resources {
+    let allocator = || -> Result<(usize, usize, usize), tikv_jemalloc_ctl::Error> {
+        epoch::advance()?;
+        Ok((stats::allocated::read()?, stats::active::read()?, stats::resident::read()?))
+    };
+    let (allocated, active, resident) = allocator().unwrap_or_default();
+    resources.allocated = (allocated as u64).saturating_sub(blocks::idle_bytes());
+    resources.active = active as u64;
+    resources.resident = resident as u64;
+    if let Ok(statm) = fs::read_to_string("/proc/self/statm") {
+        resources.rss = numbers(&statm).get(1).copied().unwrap_or_default() * page_bytes();
+    }
+    resources
+}
+
+fn numbers(text: &str) -> Vec<u64> {
+    text.split_whitespace().map(|field| field.parse().unwrap_or_default()).collect()
+}
+
+/// Serves MEMORY MALLOC-STATS and MEMORY PURGE.
+pub(in crate::server) fn serve(request: MemoryRequest, waiting: Option<ReplyHandle>) {
+    match request {
+        MemoryRequest::Report => {
+            let text = report().into();
+            answer_to(waiting, Ok(Value::Verbatim { format: *b"txt", text }));
+        }
+        // Many gigabytes take longer than a heartbeat may wait.
+        MemoryRequest::Purge => side_thread::serve("purge", waiting, || {
+            purge();
+            Ok(Value::ok())
+        }),
+    }
+}
+
+/// The allocator's own report.
+fn report() -> Vec<u8> {
+    let mut report = Vec::new();
+    match stats_print::stats_print(&mut report, stats_print::Options::default()) {
+        Ok(()) => report,
+        Err(error) => format!("no statistics: {error}\n").into_bytes(),
+    }
+}
+
+/// Returns the allocator's free pages to the system.
+pub(in crate::server) fn purge() {
+    let failed = command(c"arena.4096.purge"); // 4096 stands for all arenas.
+    if failed != 0 {
+        tracing::warn!(failed, "the allocator did not purge");
+    }
+}
+
+/// `jemalloc-bg-thread`: whether jemalloc's own threads return free memory to the system, within
+/// about ten seconds. Otherwise that happens only during allocations, so an idle node keeps it.
+pub(in crate::server) fn free_in_background(is_wanted: bool) {
+    if let Err(error) = background_thread::write(is_wanted) {
+        tracing::warn!(%error, is_wanted, "the allocator's threads were not started or stopped");
+    }
+}
+
+/// Calls a `mallctl` that has no input and no output. Returns zero on success.
+#[expect(unsafe_code, reason = "the allocator's control call has no safe form")]
+fn command(name: &CStr) -> i32 {
+    let none = std::ptr::null_mut();
+    // SAFETY: the name is a NUL-terminated string; there is neither input nor output, as the null
+    // pointers say.
+    unsafe { tikv_jemalloc_sys::mallctl(name.as_ptr(), none, std::ptr::null_mut(), none, 0) }
+}
+
+/// Flushes the calling thread's tcache and slab cache.
+pub(in crate::server) fn flush_thread_caches() {
+    blocks::flush_thread_cache();
+    command(c"thread.tcache.flush");
+}
+
+/// Flushes a quiet thread's allocator caches (tcache and slab blocks). They hold up to several
+/// megabytes, and keep the surrounding pages from being returned to the system.
+#[derive(Default)]
+pub(in crate::server) struct ThreadCache {
+    ticks: u32,
+    /// The thread's total of allocated and freed bytes at the last check, and at the last flush.
+    seen: u64,
+    flushed_at: u64,
+    /// The latest defragmentation pass for which the caches were flushed.
+    pass: u64,
+}
+
+impl ThreadCache {
+    /// Called by the owning thread ten times a second. A busy thread flushes only once per
+    /// defragmentation pass, because its cached blocks pin the slabs that the pass should free.
+    pub(in crate::server) fn tick(&mut self) {
+        let pass = blocks::passes_started();
+        if std::mem::replace(&mut self.pass, pass) != pass {
+            flush_thread_caches();
+        }
+        self.ticks = self.ticks.wrapping_add(1);
+        if self.ticks.is_multiple_of(TICKS_PER_LOOK) {
+            self.check();
+        }
+    }
+
+    fn check(&mut self) {
+        let moved = moved_bytes();
+        let is_quiet = moved.wrapping_sub(self.seen) < QUIET_BYTES;
+        if is_quiet {
+            blocks::flush_thread_cache();
+        }
+        if is_quiet && moved != self.flushed_at {
+            // This fails harmlessly if the environment has disabled the tcache. The pages are not
+            // purged here, because that can take long.
+            command(c"thread.tcache.flush");
+            self.flushed_at = moved;
+        }
+        self.seen = moved;
+    }
+}
+
+/// The total bytes that the calling thread has allocated and freed, or zero if unknown.
+fn moved_bytes() -> u64 {
+    let allocated = thread::allocatedp::read().map_or(0, |bytes| bytes.get());
+    let freed = thread::deallocatedp::read().map_or(0, |bytes| bytes.get());
+    allocated.wrapping_add(freed)
+}
+
+/// The user and system CPU time of the calling thread, in microseconds.
+#[cfg(target_os = "linux")]
+#[expect(unsafe_code, reason = "`getrusage` has no safe form")]
+pub(in crate::server) fn thread_cpu_micros() -> (u64, u64) {
+    // SAFETY: all zeros is a valid `rusage`, and the call writes only to that struct.
+    let usage = unsafe {
+        let mut usage: libc::rusage = std::mem::zeroed();
+        libc::getrusage(libc::RUSAGE_THREAD, &raw mut usage);
+        usage
+    };
+    let micros = |time: libc::timeval| time.tv_sec as u64 * 1_000_000 + time.tv_usec as u64;
+    (micros(usage.ru_utime), micros(usage.ru_stime))
+}
+
+/// Zero: other systems do not report the CPU time of a thread in this form.
+#[cfg(not(target_os = "linux"))]
+pub(in crate::server) fn thread_cpu_micros() -> (u64, u64) {
+    (0, 0)
+}

@@ -1,0 +1,15 @@
+//! The process and the operating system: arguments, the server log, crash reports, the supervisor
+//! and short-lived threads.
+
+pub(super) mod argv;
+pub(super) mod crash;
+pub(super) mod logging;
+pub(super) mod oom_score;
+pub(super) mod side_thread;
+pub(super) mod supervisor;
+mod syscalls;
+
+pub(crate) use syscalls::send_signal;
+pub(super) use syscalls::{
+    daemonize, is_init, open_syslog, page_bytes, reap_children, syslog, time_since_input, user_id,
+};

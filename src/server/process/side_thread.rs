@@ -1,0 +1,41 @@
+//! Short-lived threads for blocking work that an event loop must not do itself.
+//!
+//! The system may refuse a thread, for example under `pids.max`. The operation then fails, and the
+//! node keeps running. tokio's blocking pool would panic instead.
+
+use std::io;
+
+use tokio::sync::oneshot;
+
+use crate::resp::Value;
+use crate::server::control::answer_to;
+use crate::spec::CmdError;
+use crate::state::control::ReplyHandle;
+
+/// Runs `work` on a new thread. The receiver gets its result, and may be dropped.
+///
+/// # Errors
+/// If the thread cannot be started.
+pub(in crate::server) fn spawn<T: Send + 'static>(
+    name: &str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<oneshot::Receiver<T>> {
+    let (sender, receiver) = oneshot::channel();
+    std::thread::Builder::new().name(name.to_owned()).spawn(move || drop(sender.send(work())))?;
+    Ok(receiver)
+}
+
+/// Runs a client's request on a new thread, and replies with its result or with the failure to
+/// start the thread.
+pub(in crate::server) fn serve(
+    name: &str,
+    waiting: Option<ReplyHandle>,
+    work: impl FnOnce() -> Result<Value, CmdError> + Send + 'static,
+) {
+    let copy = |it: &ReplyHandle| ReplyHandle { client: it.client.clone(), ticket: it.ticket };
+    let on_thread = waiting.as_ref().map(copy);
+    if let Err(error) = spawn(name, move || answer_to(on_thread, work())) {
+        tracing::error!(%error, name, "could not start a thread");
+        answer_to(waiting, Err(CmdError::text("ERR Can't start a thread, check server logs.")));
+    }
+}

@@ -1,0 +1,99 @@
+//! System calls that the standard library does not offer, such as for reaping and daemonizing.
+
+#![expect(unsafe_code, reason = "system calls without a safe form")]
+
+use std::ffi::{CStr, c_int};
+use std::io;
+use std::os::fd::BorrowedFd;
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
+use std::time::Duration;
+
+/// Whether this is process 1 of a container, which inherits all orphaned processes.
+pub(in crate::server) fn is_init() -> bool {
+    std::process::id() == 1
+}
+
+/// The effective user ID.
+pub(in crate::server) fn user_id() -> u32 {
+    // SAFETY: the call has no arguments and cannot fail.
+    unsafe { libc::geteuid() }
+}
+
+/// Sends a signal to one process.
+///
+/// # Errors
+/// If there is no such process, or this user may not signal it.
+pub(crate) fn send_signal(pid: u32, signal: libc::c_int) -> io::Result<()> {
+    // Other numbers name groups of processes.
+    let pid = i32::try_from(pid).ok().filter(|pid| *pid > 0).ok_or(io::ErrorKind::InvalidInput)?;
+    // SAFETY: the call takes no pointers.
+    if unsafe { libc::kill(pid, signal) } == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+/// Connects to syslog, with this name and facility for all later messages.
+pub(in crate::server) fn open_syslog(ident: &'static CStr, facility: c_int) {
+    // SAFETY: the C library keeps the pointer, and `ident` lives as long as the process.
+    unsafe { libc::openlog(ident.as_ptr(), libc::LOG_PID | libc::LOG_NDELAY, facility) }
+}
+
+/// Sends a message to syslog.
+pub(in crate::server) fn syslog(priority: c_int, message: &CStr) {
+    // SAFETY: the format takes one C string, and both strings outlive the call.
+    unsafe { libc::syslog(priority, c"%s".as_ptr(), message.as_ptr()) }
+}
+
+/// The kernel's page size, in which `/proc` counts memory.
+pub(in crate::server) fn page_bytes() -> u64 {
+    // SAFETY: the call takes no pointers.
+    u64::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(4096)
+}
+
+/// The time since a TCP socket last received data, in whole ticks of the kernel.
+#[cfg(target_os = "linux")]
+pub(in crate::server) fn time_since_input(socket: BorrowedFd<'_>) -> Option<Duration> {
+    use std::os::fd::AsRawFd;
+    // SAFETY: the structure consists of integers.
+    let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
+    let (into, mut length) = (&raw mut info, size_of::<libc::tcp_info>() as libc::socklen_t);
+    let (socket, level) = (socket.as_raw_fd(), libc::IPPROTO_TCP);
+    // SAFETY: `info` is valid for writes of `length` bytes, and both outlive the call.
+    let failed =
+        unsafe { libc::getsockopt(socket, level, libc::TCP_INFO, into.cast(), &raw mut length) };
+    (failed == 0).then(|| Duration::from_millis(info.tcpi_last_data_recv.into()))
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(in crate::server) fn time_since_input(_: BorrowedFd<'_>) -> Option<Duration> {
+    None
+}
+
+/// Reaps every child that has ended, whether this process started it or inherited it. Never blocks.
+pub(in crate::server) fn reap_children() -> impl Iterator<Item = (u32, ExitStatus)> {
+    std::iter::from_fn(|| {
+        let mut status = 0;
+        // SAFETY: `status` is valid for writes during the call.
+        let pid = unsafe { libc::waitpid(-1, &raw mut status, libc::WNOHANG) };
+        (pid > 0).then(|| (pid.unsigned_abs(), ExitStatus::from_raw(status)))
+    })
+}
+
+/// Continues in the background, in a new session and without standard streams. The calling process
+/// exits with status 0. Must be called before the first thread is started.
+///
+/// # Errors
+/// If no process can be created.
+#[cfg(target_os = "linux")]
+pub(in crate::server) fn daemonize() -> io::Result<()> {
+    // SAFETY: the process has one thread, so the child inherits no lock that is held.
+    match unsafe { libc::daemon(1, 0) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
+/// Only Linux has `daemonize`.
+#[cfg(not(target_os = "linux"))]
+pub(in crate::server) fn daemonize() -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}

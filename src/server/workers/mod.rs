@@ -1,0 +1,171 @@
+//! The worker threads. Each has its own runtime and serves its own connections. A busy connection
+//! may move to another worker ([`balance`]).
+
+pub(super) mod balance;
+
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+use std::thread::JoinHandle;
+
+use tokio::runtime::{Builder, Handle, LocalOptions};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+
+use self::balance::Balancer;
+use super::accept::Acceptor;
+use super::connection::moving::Moving;
+use super::connection::{Connection, WorkerContext};
+use super::memory::resources::{ThreadCache, thread_cpu_micros};
+use super::net::{Socket, tls};
+use super::replication::Replicator;
+use crate::base::{Millis, Rng};
+use crate::engine::{Session, Worker, unix_millis};
+use crate::state::clients::client::Origin;
+use crate::state::{Client, ClientShared, Server};
+
+/// How often a worker resynchronizes its clock, trims its caches and reports its load.
+const TICK_EVERY: Millis = Millis(100);
+
+/// An order to a worker thread.
+pub(super) enum Order {
+    /// Serve this connection.
+    Serve(Socket, Origin),
+    /// Serve this connection, which another worker has served so far.
+    Adopt(Box<Moving>),
+    /// Accept connections here, for all workers.
+    Accept(Acceptor),
+    /// End: drop every connection.
+    Stop,
+}
+
+/// A handle to one worker thread.
+#[derive(Clone)]
+pub(super) struct WorkerHandle(UnboundedSender<Order>);
+
+impl WorkerHandle {
+    /// Sends an order. It is dropped if the worker has ended, because the process is then exiting.
+    pub(super) fn order(&self, order: Order) {
+        drop(self.0.send(order));
+    }
+}
+
+/// Starts worker `index`.
+///
+/// # Errors
+/// If the thread or its runtime cannot be created.
+pub(super) fn spawn(
+    index: usize,
+    server: Arc<Server>,
+    replicator: Replicator,
+) -> std::io::Result<(WorkerHandle, JoinHandle<()>)> {
+    let (sender, receiver) = unbounded_channel();
+    let own = WorkerHandle(sender.clone());
+    let (report, started) = std::sync::mpsc::channel();
+    let thread = std::thread::Builder::new().name(format!("worker-{index}")).spawn(move || {
+        super::memory::arenas::bind_worker(index);
+        // A local runtime must be built on its own thread. It saves each request the queue of a
+        // `LocalSet`.
+        let built = Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
+        let runtime = match built {
+            Ok(runtime) => runtime,
+            Err(error) => return drop(report.send(error)),
+        };
+        drop(report);
+        let balancer = Balancer::new(index, Arc::clone(&server), own);
+        let worker = Worker::new(index, server, Rng::from_entropy());
+        runtime.block_on(run(Rc::new(WorkerContext::new(worker, replicator, balancer)), receiver));
+    })?;
+    if let Ok(error) = started.recv() {
+        return Err(error);
+    }
+    Ok((WorkerHandle(sender), thread))
+}
+
+async fn run(context: Rc<WorkerContext>, mut orders: UnboundedReceiver<Order>) {
+    tokio::task::spawn_local(tick(Rc::clone(&context)));
+    tokio::task::spawn_local(notify_durable(Rc::clone(&context)));
+    while let Some(order) = orders.recv().await {
+        match order {
+            Order::Serve(socket, origin) => serve(socket, origin, &context),
+            Order::Adopt(moving) => {
+                if let Some(connection) = moving.arrive(&context) {
+                    converse(connection);
+                }
+            }
+            Order::Accept(acceptor) => {
+                tokio::task::spawn_local(acceptor.run());
+            }
+            Order::Stop => return,
+        }
+    }
+}
+
+/// Does a worker's periodic work.
+async fn tick(context: Rc<WorkerContext>) {
+    let mut ticks = tokio::time::interval(TICK_EVERY.to_duration());
+    let (mut thread_cache, runtime) = (ThreadCache::default(), Handle::current().metrics());
+    loop {
+        ticks.tick().await;
+        context.worker.borrow_mut().clock.resync();
+        thread_cache.tick();
+        let busy = runtime.worker_total_busy_duration(0);
+        context.balancer.tick(busy);
+        context.sampler.tick();
+        let (stats, (user, system)) = (context.balancer.stats(), thread_cpu_micros());
+        stats.busy_micros.store(busy.as_micros() as u64, Ordering::Relaxed);
+        stats.ticked_at.store(unix_millis().0, Ordering::Relaxed);
+        stats.cpu_user_micros.store(user, Ordering::Relaxed);
+        stats.cpu_system_micros.store(system, Ordering::Relaxed);
+        let server = &context.worker.borrow().server;
+        context.caches.borrow_mut().tick(server, &mut context.buffers.borrow_mut());
+    }
+}
+
+/// Notifies this worker's connections when their writes are durable, all in one wake-up, and
+/// appends the barrier that they share.
+async fn notify_durable(context: Rc<WorkerContext>) {
+    let (server, index) = {
+        let worker = context.worker.borrow();
+        (Arc::clone(&worker.server), worker.index)
+    };
+    poll_fn(|cx| {
+        if let Some(offset) = server.durability.serve(index, cx.waker()) {
+            server.request_ack(offset);
+        }
+        Poll::Pending
+    })
+    .await
+}
+
+/// Registers a connection, which was admitted when it was accepted, and begins to serve it.
+fn serve(socket: Socket, origin: Origin, context: &Rc<WorkerContext>) {
+    let server = Arc::clone(&context.worker.borrow().server);
+    let now = unix_millis();
+    let shared = Arc::new(ClientShared::new(server.clients.next_id(), origin, now));
+    server.clients.insert(Arc::clone(&shared));
+    let mut client = Client::new(Arc::clone(&shared), false);
+    client.log_out(server.acl.users().default_user());
+    match tls::log_in(&server, &mut client, &socket, now).and_then(|()| socket.attach()) {
+        Ok(stream) => converse(Connection::new(stream, Session::new(client), Rc::clone(context))),
+        Err(error) => {
+            tracing::warn!(%error, client = shared.id, "client closed");
+            server.clients.remove(&shared);
+        }
+    }
+}
+
+/// Spawns the task that serves a connection as a client, and later as a replica if it becomes one.
+fn converse(mut connection: Connection) {
+    // Keep this future small: every idle connection pays for its size.
+    let life = async move {
+        if let Some(worker) = poll_fn(|cx| connection.turn(cx)).await {
+            return connection.move_to(worker);
+        }
+        if let Some(feeding) = connection.end() {
+            feeding.await;
+        }
+    };
+    tokio::task::spawn_local(life);
+}
