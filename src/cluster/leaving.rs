@@ -296,7 +296,8 @@ impl Machine {
         // The primary may have failed before this replica could join its group.
         let is_orphan = mine.has(NodeFlags::FAILING);
         // A new leader does not claim the slots that its log has released.
-        let has_slots = mine.slot_count > 0 && !self.keeps_slots_in_log();
+        let is_replaced = is_orphan && self.table.get(leader).is_some_and(Node::is_voter);
+        let has_slots = mine.slot_count > 0 && !self.keeps_slots_in_log() && !is_replaced;
         if (is_bound || is_orphan) && is_primary && mine.id != leader && !has_slots {
             self.switch_primary(leader);
         }

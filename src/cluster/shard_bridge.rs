@@ -188,6 +188,7 @@ impl Machine {
             is_primary: me.is_primary(),
             is_replica: me.is_replica(),
             primary: me.primary,
+            lacks_shard_id: primary.shard.is_none(),
             has_primary: me.primary.is_some()
                 && primary.is_primary()
                 && !primary.has(NodeFlags::FAIL),

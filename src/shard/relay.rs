@@ -137,6 +137,7 @@ impl<S: Storage, F: Fn() -> ServerStatus> Transport for Run<'_, S, F> {
             is_primary: !is_replica,
             is_replica,
             primary: None,
+            lacks_shard_id: false,
             has_primary: is_replica && is_linked,
             is_unassigned: false,
             is_other_primary_named: sentinels.name_other_primary(self.now),

@@ -44,11 +44,12 @@ fn has_proposal(hard_state: &HardState) -> bool {
 }
 
 impl Sentinels {
-    /// The view of a server that starts with this hard state. If its group is only proposed, it may
+    /// The view of a server that starts with this hard state. Without an active group, it may
     /// have stopped before the sentinels learned of the guarantee.
     #[must_use]
     pub fn open(hard_state: &HardState) -> Sentinels {
-        Sentinels { seen: BTreeMap::new(), may_be_unaware: has_proposal(hard_state) }
+        let may_be_unaware = hard_state.requires_quorum && hard_state.group.active().is_none();
+        Sentinels { seen: BTreeMap::new(), may_be_unaware }
     }
 
     /// Records that the guarantee has just been turned on, which the sentinels do not know yet.

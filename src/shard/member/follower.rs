@@ -21,7 +21,8 @@ pub enum PrimaryRejected {
     LostState,
     /// The primary is outside this member's group, which has not ended.
     OtherGroup,
-    /// The primary is of the shard that this member has just left.
+    /// The primary is of the shard that this member has just left, or this member still has that
+    /// shard's ID.
     FormerShard,
 }
 
@@ -51,6 +52,11 @@ impl Member {
     ) -> Result<(), PrimaryRejected> {
         if reply.term().is_some_and(|term| !self.is_plausible(term)) {
             return Err(PrimaryRejected::StaleTerm);
+        }
+        // With its former shard ID, this node's promotion would not look like a failover.
+        let is_joining = reply.groups().own.is_some() && self.hard_state.group.current.is_none();
+        if is_joining && self.environment.lacks_shard_id {
+            return Err(PrimaryRejected::FormerShard);
         }
         if self.is_between_shards {
             // The old primary's reply would make this node electable in the new shard, with the

@@ -35,6 +35,8 @@ pub struct Environment {
     pub is_replica: bool,
     /// On a cluster's replica: its primary.
     pub primary: Option<NodeId>,
+    /// This node is a cluster's replica that does not know the shard ID of its primary yet.
+    pub lacks_shard_id: bool,
     /// This node is a replica whose primary has not failed.
     pub has_primary: bool,
     /// This node is a cluster's primary without slots and without replicas.

@@ -62,3 +62,46 @@ fn replica_with_the_only_copy_of_a_write_does_not_migrate() {
     world.crash_for(0, SECOND);
     world.heal_and_check_progress();
 }
+
+/// Replication can be faster than the bus. If the replica were promoted with a shard ID of its own,
+/// the group's other primaries would take its claim for that of another shard, and never follow.
+#[test]
+fn replica_joins_a_group_only_with_the_shard_id_of_its_primary() {
+    for seed in 1..=3 {
+        let mut world = three_shards(seed);
+        let node = world.add_node();
+        [0, 3, 4].into_iter().for_each(|member| world.network.cut_pair(node, member));
+        world.meet(node, 1);
+        let primary = world.id(0);
+        world.run_until("it has heard of the primary", LIMIT, |it| {
+            it.machine(node).table().get(primary).is_some()
+        });
+        world.admin(node, &Admin::Replicate(primary.to_string())).expect("an empty node");
+        world.faults.delay_max = Millis(300);
+        world.network.heal_partition();
+        let group = |it: &World| it.stored(node).member.final_hard_state().group.current;
+        world.run_until("it is in the group", LIMIT, |it| group(it).is_some());
+        let shard = |node| world.machine(node).table().me().shard;
+        assert_eq!(shard(node), shard(0), "seed {seed}");
+    }
+}
+
+/// The successor does not claim the slot that the log has released, so the lost primary keeps one.
+/// It needs the new replica to close that transfer.
+#[test]
+fn new_replica_follows_a_successor_that_has_left_a_slot_to_its_predecessor() {
+    let mut world = busy_shards(1, &[2, 2, 2]);
+    let node = world.add_node();
+    world.meet(node, 0);
+    world.run(Millis::from_secs(3));
+    assert!(world.migrate(0, 1, false));
+    let deadline = world.now + LIMIT;
+    while world.stored(3).member.slot_state().is_none_or(|it| it.releases.is_empty()) {
+        assert!(world.now < deadline, "the slot is not released");
+        world.run(Millis(1));
+    }
+    let primary = world.id(0).to_string();
+    world.crash(0);
+    world.admin(node, &Admin::Replicate(primary)).expect("an empty node");
+    world.run_until("it has the new primary", LIMIT, |it| replicates(it, node, 3));
+}

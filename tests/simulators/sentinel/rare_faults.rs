@@ -214,3 +214,24 @@ fn guarantee_is_reported_as_kept_only_when_every_sentinel_knows_of_it() {
         await_guarantee(&mut world);
     }
 }
+
+/// An old sentinel keeps the primary from proposing a group, so only the need for a quorum is
+/// saved. A sentinel that has missed the start could promote any replica.
+#[test]
+fn primary_without_a_group_waits_for_every_sentinel_after_a_restart() {
+    let mut world = World::with_guarantee(1, &Shape::SMALL);
+    let [old, _, unaware] = world.sentinels()[..] else { unreachable!() };
+    world.old_sentinels.insert(old);
+    world.run_until("the guarantee starts", LIMIT, |it| it.stored(0).member.requires_quorum());
+    world.crash(unaware);
+    world.run(SECOND);
+    world.store(0).begin_shutdown();
+    world.data(0).stop();
+    world.crash(0);
+    world.restart(0);
+    let since = world.now;
+    world.run_until("all keys are served", LIMIT, |it| it.clients.unserved(since).is_empty());
+    assert_eq!((world.count("+promise"), report(&world, 0).guarantee), (2, "starting"));
+    world.restart(unaware);
+    world.run_until("it is kept", LIMIT, |it| it.stored(0).is_guaranteed());
+}

@@ -227,7 +227,7 @@ impl World {
         true
     }
 
-    pub(super) fn migrate(&mut self, source: usize, target: usize, drains: bool) -> bool {
+    pub fn migrate(&mut self, source: usize, target: usize, drains: bool) -> bool {
         let mine: Vec<_> = self.machine(source).table().me().slots.iter().collect();
         if mine.is_empty() || source == target {
             return false;
