@@ -215,7 +215,7 @@ impl Machine {
 
     /// Whether this replica's shard could release it for a replica migration.
     pub(super) fn may_migrate_replica(&self) -> bool {
-        let can_shrink = |it: &Report| it.group.is_some() && it.members.len() > it.needed + 1;
+        let can_shrink = |it: &Report| it.group.is_some() && it.members.len() > 2 * it.needed + 1;
         let is_needed = self.is_shard_member(self.my_id())
             && self.shard_hard_state().requires_quorum
             && !self.bridge.output.report.as_ref().is_some_and(can_shrink);

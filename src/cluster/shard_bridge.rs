@@ -203,6 +203,7 @@ impl Machine {
             peers: peers
                 .map(|node| Peer { id: node.id, has_failed: node.has(NodeFlags::FAIL) })
                 .collect(),
+            barred: self.table.iter().filter(|node| !able(node)).map(|node| node.id).collect(),
             non_members: non_members.map(|node| node.id).collect(),
             electable: replicas.filter(able).filter(has_data_here).map(|node| node.id).collect(),
             authority: FailoverAuthority::RequiresVotes,

@@ -144,6 +144,7 @@ impl<S: Storage, F: Fn() -> ServerStatus> Transport for Run<'_, S, F> {
             is_ready: is_ready && !may_be_replaced,
             wanted,
             peers: sentinels.members(self.now, *me),
+            barred: Vec::new(),
             non_members: Vec::new(),
             electable: Vec::new(),
             authority: sentinels.authority(self.now, storage.saved()),

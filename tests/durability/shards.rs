@@ -107,16 +107,18 @@ fn shard_election_and_membership_changes_are_logged() {
         eventually("the start is logged", || node.log().contains("durability guarantee active"));
     }
     let mut old = cluster.shard.remove(cluster.primary().expect("a primary"));
-    let removed = format!("removed={}", old.client().run("CLUSTER MYID").text());
+    let old_id = old.client().run("CLUSTER MYID").text();
     let before: Vec<usize> = cluster.shard.iter().map(|node| node.log().len()).collect();
     old.kill();
     let logs = || -> String {
         cluster.shard.iter().zip(&before).map(|(node, at)| node.log().split_off(*at)).collect()
     };
-    for line in ["starting a shard election", "shard vote granted", "shard election won", &removed]
-    {
+    for line in ["starting a shard election", "shard vote granted", "shard election won"] {
         eventually(line, || logs().contains(line));
     }
+    let forget = format!("CLUSTER FORGET {old_id}");
+    cluster.shard.iter().for_each(|node| super::groups::eventually_ok(node, &forget));
+    eventually("the removal is logged", || logs().contains(&format!("removed={old_id}")));
     assert!(!logs().contains("redpoll-shard/") && !logs().contains("guarantee"), "{}", logs());
     for node in &cluster.shard {
         assert!(node.client().run("CONFIG SET min-replicas-to-ack 0").is_ok());
@@ -130,6 +132,28 @@ fn set(cluster: &Cluster, key: &str) {
         let primary =
             cluster.primary().map(|at| cluster.shard[at].client().run(&format!("SET {key} 1")));
         primary.is_some_and(|reply| reply.is_ok())
+    });
+}
+
+#[test]
+fn shard_takes_writes_with_a_replica_that_was_away_when_the_other_failed() {
+    let mut cluster = Cluster::start(&["--appendonly", "yes", "--appendfsync", "always"]);
+    cluster.wait_until_guaranteed();
+    let primary = cluster.shard.remove(cluster.primary().expect("a primary"));
+    let [away, failing] = &mut cluster.shard[..] else { unreachable!() };
+    let away_id = away.client().run("CLUSTER MYID").text();
+    away.stop();
+    eventually("the replica is marked as failed", || {
+        let nodes = primary.client().run("CLUSTER NODES").text();
+        nodes.lines().any(|line| line.starts_with(&away_id) && line.contains(",fail "))
+    });
+    // The member learns of the failure with its next tick, and would then change the list.
+    assert!(!until(Duration::from_secs(1), || !info(&primary, "shard_members").contains(&away_id)));
+    failing.kill();
+    away.restart();
+    // A failover may have happened meanwhile.
+    eventually("a write is acknowledged", || {
+        [&primary, &*away].iter().any(|node| node.client().run("SET b 1").is_ok())
     });
 }
 

@@ -199,7 +199,7 @@ impl Member {
 
     /// Turns the durability guarantee on, if enough replicas have caught up.
     pub(super) fn bootstrap(&mut self, now: Millis, end: u64, out: &mut Output) {
-        let list = self.wanted_list(&Membership::default());
+        let list = self.working_list(&Membership::default());
         // The relay notices the start of a guarantee by the change of the saved state.
         let is_end_unsaved = !self.environment.is_cluster && self.persisted.requires_quorum;
         if list.members.is_empty() || is_end_unsaved || self.is_shutting_down() {

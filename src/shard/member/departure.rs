@@ -17,7 +17,8 @@ const PROBE_INTERVAL: Millis = Millis(300);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Leaver {
     request: u64,
-    is_forced: bool,
+    /// An operator moves the replica.
+    pub is_forced: bool,
     repeated_at: Millis,
     /// The offset just after an entry that the leader appended when the request arrived. Its commit
     /// shows that no later term had won by then.

@@ -48,6 +48,8 @@ pub struct Environment {
     /// `min-replicas-to-ack`.
     pub wanted: usize,
     pub peers: Vec<Peer>,
+    /// Nodes that an operator has barred from promotion, and so from the member list.
+    pub barred: Vec<NodeId>,
     /// Replicas that cannot be members but that the cluster may still elect.
     pub non_members: Vec<NodeId>,
     /// Replicas, including failed ones, that failover votes alone can elect until they learn that

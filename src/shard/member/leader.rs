@@ -278,7 +278,7 @@ impl Member {
             }
             // The guarantee does not hold yet, so an outdated first list is dropped, and the leader
             // starts again with another.
-            let wanted = self.wanted_list(first);
+            let wanted = self.working_list(first);
             let fits = wanted.needed == first.needed
                 && wanted.members.is_superset(&first.members)
                 && first.members.is_disjoint(&self.hard_state.group.lost);
@@ -310,9 +310,28 @@ impl Member {
         self.environment.electable.iter().copied().filter(|id| !knows(id)).collect()
     }
 
-    /// The member list that the shard should have: the present members and the replicas that have
-    /// caught up. Failed, lost and leaving nodes are removed, unless too few members would remain.
+    /// The member list that the shard should have. It shrinks below 2W + 1 only for an operator,
+    /// because a member that was dropped could not return once another has failed. Migrating
+    /// replicas stay in preference to failed members.
     pub(super) fn wanted_list(&self, present: &Membership) -> Membership {
+        let mut list = self.working_list(present);
+        let State::Leader(Leadership { leavers, .. }) = &self.state else { return list };
+        let is_removed = |id: &NodeId| {
+            self.hard_state.group.lost.contains(id)
+                || self.environment.barred.contains(id)
+                || leavers.get(id).is_some_and(|leaver| leaver.is_forced)
+        };
+        let mut dropped = Vec::from_iter(&present.members - &list.members);
+        dropped.retain(|id| !is_removed(id) && !list.members.is_empty());
+        dropped.sort_by_key(|id| !leavers.contains_key(id));
+        let missing = (2 * list.needed + 1).saturating_sub(list.members.len());
+        list.members.extend(dropped.into_iter().take(missing));
+        list
+    }
+
+    /// The present members and the replicas that have caught up. Failed, lost and leaving nodes are
+    /// left out, unless the others are too few for a commit.
+    pub(super) fn working_list(&self, present: &Membership) -> Membership {
         let wanted = self.environment.wanted;
         let is_unsupported = self.environment.authority == FailoverAuthority::IgnoresVotes;
         if wanted == 0 || is_unsupported || self.is_dissolving() {

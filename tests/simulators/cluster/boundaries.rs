@@ -17,7 +17,9 @@ const COVERAGE_SEEDS: u64 = 10;
 const TROUBLE: Millis = Millis::from_secs(10);
 
 /// `min-replicas-to-ack`, the sizes of the shards, and how many of the shards have slots.
-const LAYOUTS: [(usize, &[usize], usize); 10] = [
+pub type Layout = (usize, &'static [usize], usize);
+
+const LAYOUTS: [Layout; 10] = [
     (1, &[2, 2], 2),
     (1, &[3, 2], 2),
     (1, &[3, 3], 2),
@@ -57,8 +59,12 @@ const TASKS: &[Task] = &[
 
 /// A settled cluster with a random layout, persistence and timing.
 fn settled(seed: u64, version: u8) -> World {
+    settled_in(seed, version, &LAYOUTS)
+}
+
+pub fn settled_in(seed: u64, version: u8, layouts: &[Layout]) -> World {
     let mut rng = Rng::from_seed(seed ^ 0x5eed);
-    let (wanted, sizes, with_slots) = pick(&mut rng, &LAYOUTS);
+    let (wanted, sizes, with_slots) = pick(&mut rng, layouts);
     let mut world = World::keeping_data(seed, Shape { primaries: 0, replicas_each: 0 }, wanted);
     world.settings.require_full_coverage = false;
     world.settings.allow_replica_migration = rng.chance(0.5) && version == VERSION;
@@ -105,23 +111,28 @@ fn survive(seed: u64, tasks: &[Task]) -> Coverage {
         world.accept_loss(&world.running());
     }
     world.faults = Faults::around_shards(&mut rng);
+    disturb(&mut world, &mut rng, &chosen, TROUBLE);
+    world.heal_and_check_progress();
+    world.aim.coverage
+}
+
+/// Runs the `chosen` tasks for `span`, under the world's faults and aimed ones.
+pub fn disturb(world: &mut World, rng: &mut Rng, chosen: &[Task], span: Millis) {
     world.plan = format!("plan: {chosen:?}\n{:?}\n{:?}", world.plane.timing, world.faults);
     world.aim.budget = 1 + rng.below(6) as u32;
-    let (end, strikes) = (world.now + TROUBLE, pick(&mut rng, &[0.0, 0.05, 0.15, 0.4]));
+    let (end, strikes) = (world.now + span, pick(rng, &[0.0, 0.05, 0.15, 0.4]));
     while world.now < end {
         if rng.chance(0.5) {
-            world.maintain(pick(&mut rng, &chosen));
+            world.maintain(pick(rng, chosen));
         }
         if rng.chance(strikes) {
-            world.strike(rng.index(world.nodes.len()), pick(&mut rng, &Fault::ALL));
+            world.strike(rng.index(world.nodes.len()), pick(rng, &Fault::ALL));
         }
         if rng.chance(0.4) {
             world.repair();
         }
-        world.run(up_to(&mut rng, Millis(800)));
+        world.run(up_to(rng, Millis(800)));
     }
-    world.heal_and_check_progress();
-    world.aim.coverage
 }
 
 /// `REDPOLL_SIM_TASKS` restricts the tasks. Run with `--nocapture` to see the coverage.
@@ -139,7 +150,7 @@ fn no_change_of_the_cluster_loses_a_write_or_stops_a_shard() {
 }
 
 /// The message with which a checker ends a run.
-fn violation(run: impl FnOnce()) -> String {
+pub fn violation(run: impl FnOnce()) -> String {
     let failure = catch_unwind(AssertUnwindSafe(run)).expect_err("a checker fails");
     let report = failure.downcast::<String>().expect("a report");
     report.lines().next().unwrap_or_default().to_owned()

@@ -12,10 +12,14 @@ const LIMIT: Millis = Millis::from_secs(20);
 
 /// Three busy shards. Nodes 3 and 4 replicate from node 0, 5 from 1, and 6 from 2.
 fn three_shards(seed: u64) -> World {
+    busy_shards(seed, &[3, 2, 2])
+}
+
+fn busy_shards(seed: u64, sizes: &[usize]) -> World {
     let mut world = World::keeping_data(seed, Shape { primaries: 0, replicas_each: 0 }, 1);
     world.settings.allow_replica_migration = true;
     world.settings.require_full_coverage = false;
-    world.create_shards(&[3, 2, 2], 3, VERSION);
+    world.create_shards(sizes, 3, VERSION);
     world.run_until("the cluster is settled", LIMIT, |it| it.unsettled().is_none());
     world.plane.clients.rate = 1.0;
     world.run(SECOND);
@@ -49,12 +53,14 @@ fn replica_from_another_shard_is_not_elected_before_its_full_sync() {
 
 #[test]
 fn replica_with_the_only_copy_of_a_write_does_not_migrate() {
-    let mut world = three_shards(1);
-    let (mover, behind) = if world.id(3) < world.id(4) { (3, 4) } else { (4, 3) };
-    world.crash_for(5, Millis::from_secs(15));
-    world.network.cut_pair(0, behind);
+    let mut world = busy_shards(1, &[4, 2, 2]);
+    let mut replicas = [3, 4, 5];
+    replicas.sort_by_key(|node| world.id(*node));
+    let [mover, behind @ ..] = replicas;
+    world.crash_for(6, Millis::from_secs(20));
+    behind.into_iter().for_each(|node| world.network.cut_pair(0, node));
     world.run(Millis::from_secs(12));
-    assert!(world.stored(behind).end() < world.stored(0).committed);
+    assert!(behind.iter().all(|node| world.stored(*node).end() < world.stored(0).committed));
     assert!(replicates(&world, mover, 0));
 
     world.network.heal_partition();
@@ -104,4 +110,12 @@ fn new_replica_follows_a_successor_that_has_left_a_slot_to_its_predecessor() {
     world.crash(0);
     world.admin(node, &Admin::Replicate(primary)).expect("an empty node");
     world.run_until("it has the new primary", LIMIT, |it| replicates(it, node, 3));
+}
+
+#[test]
+fn replica_does_not_migrate_from_a_shard_of_three() {
+    let mut world = three_shards(1);
+    world.crash(5);
+    world.run(LIMIT);
+    assert!(replicates(&world, 3, 0) && replicates(&world, 4, 0));
 }

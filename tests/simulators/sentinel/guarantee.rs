@@ -1,12 +1,15 @@
 //! Tests of the durability guarantee with sentinels.
 
+use std::collections::BTreeSet;
+
 use protocols::base::{Millis, Rng};
 use protocols::shard::Log;
 
 use crate::sentinel::faults::Faults;
 use crate::sentinel::for_each_seed;
-use crate::sentinel::world::{Shape, Task, World};
+use crate::sentinel::world::{KEYS, Shape, Task, World};
 use crate::shared::aim::{Coverage, Fault};
+use crate::shared::availability::{LastingFaults, Shard};
 use crate::shared::files::Persistence;
 use crate::shared::log::Entry;
 use crate::shared::{Deployment, Timing, pick, up_to};
@@ -80,24 +83,26 @@ fn sentinel_failover_under_writes_promotes_the_chosen_replica_in_one_term() {
     }
 }
 
+/// A new group with one of these sizes, and with random persistence and timing.
+fn random_group(seed: u64, rng: &mut Rng, sizes: &[usize]) -> World {
+    // The default failover-timeout is longer than the time within which a group must settle.
+    let failover_timeout = Millis::from_secs(if seed.is_multiple_of(2) { 180 } else { 10 });
+    let shape = Shape { servers: pick(rng, sizes), failover_timeout, ..Shape::SMALL };
+    let mut world = World::with_guarantee(seed, &shape);
+    world.timing = Timing::draw(rng);
+    world.clients.rate = pick(rng, &[0.05, 0.3]);
+    let (common, is_mixed) = (pick(rng, &Persistence::ALL), rng.chance(0.2));
+    for place in world.servers() {
+        world.store(place).configure(if is_mixed { pick(rng, &Persistence::ALL) } else { common });
+        world.data(place).role_change = world.timing.role_change;
+    }
+    world
+}
+
 /// Runs some tasks under faults, then heals. No checker may fail.
 fn survive(seed: u64) -> Coverage {
     let mut rng = Rng::from_seed(seed ^ 0x5eed);
-    // The default failover-timeout is longer than the time within which a group must settle.
-    let failover_timeout = Millis::from_secs(if seed.is_multiple_of(2) { 180 } else { 10 });
-    let shape = Shape { servers: pick(&mut rng, &[2, 3, 3, 4]), failover_timeout, ..Shape::SMALL };
-    let mut world = World::with_guarantee(seed, &shape);
-    world.timing = Timing::draw(&mut rng);
-    world.clients.rate = pick(&mut rng, &[0.05, 0.3]);
-    let (common, is_mixed) = (pick(&mut rng, &Persistence::ALL), rng.chance(0.2));
-    for place in world.servers() {
-        world.store(place).configure(if is_mixed {
-            pick(&mut rng, &Persistence::ALL)
-        } else {
-            common
-        });
-        world.data(place).role_change = world.timing.role_change;
-    }
+    let mut world = random_group(seed, &mut rng, &[2, 3, 3, 4]);
     let mut tasks: Vec<Task> = (0..rng.index(3)).map(|_| pick(&mut rng, TASKS)).collect();
     if tasks.contains(&Task::Upgrade) {
         tasks.extend([Task::Upgrade; 3]);
@@ -106,23 +111,28 @@ fn survive(seed: u64) -> Coverage {
     }
     settle(&mut world);
     world.faults = Faults::around_shards(&mut rng);
+    disturb(&mut world, &mut rng, &tasks, TROUBLE);
+    world.heal_and_check_progress();
+    std::mem::take(&mut world.aim.coverage)
+}
+
+/// Runs `tasks` for `span`, under the world's faults and aimed ones.
+fn disturb(world: &mut World, rng: &mut Rng, tasks: &[Task], span: Millis) {
     world.plan = format!("plan: {tasks:?}\n{:?}\n{:?}", world.timing, world.faults);
     world.aim.budget = 1 + rng.below(6) as u32;
-    let (end, strikes) = (world.now + TROUBLE, pick(&mut rng, &[0.1, 0.3, 0.6]));
+    let (end, strikes) = (world.now + span, pick(rng, &[0.1, 0.3, 0.6]));
     while world.now < end {
         if !tasks.is_empty() && rng.chance(0.3) {
-            world.maintain(pick(&mut rng, &tasks));
+            world.maintain(pick(rng, tasks));
         }
         if rng.chance(strikes) {
-            world.strike(rng.index(world.nodes.len()), pick(&mut rng, &Fault::ALL));
+            world.strike(rng.index(world.nodes.len()), pick(rng, &Fault::ALL));
         }
         if rng.chance(0.4) {
             world.repair();
         }
-        world.run(up_to(&mut rng, Millis(2500)));
+        world.run(up_to(rng, Millis(2500)));
     }
-    world.heal_and_check_progress();
-    std::mem::take(&mut world.aim.coverage)
 }
 
 /// Run with `--nocapture` to see the coverage.
@@ -172,4 +182,45 @@ fn group_that_waits_although_its_servers_should_be_intact_is_noticed() {
         world.store(place).must_be_intact = true;
     }
     world.heal_and_check_progress();
+}
+
+/// The shard of a new group, once all its servers are members.
+fn complete_shard(world: &mut World) -> Shard {
+    settle(world);
+    let shard = Shard::of(world, 0, (0..KEYS).collect());
+    world.run_until("every server is a member", TROUBLE, |it| shard.is_complete(it));
+    shard
+}
+
+#[test]
+fn a_group_serves_while_a_quorum_of_its_servers_is_up() {
+    let checks = crate::shared::seeds::run("", |seed| {
+        let mut rng = Rng::from_seed(seed ^ 0xa7a1);
+        let mut world = random_group(seed, &mut rng, &[3, 3, 3, 4, 5]);
+        if world.shape.servers == 5 {
+            (0..5).for_each(|place| world.set_wanted(place, 2));
+        }
+        let (shard, timing) = (complete_shard(&mut world), world.timing);
+        let mut checks = 0;
+        for _ in 0..3 {
+            if rng.chance(0.5) {
+                world.heal_all_but(BTreeSet::new());
+                (world.timing, world.faults) = (timing, Faults::around_shards(&mut rng));
+                let span = up_to(&mut rng, Millis::from_secs(15));
+                disturb(&mut world, &mut rng, &[Task::ChangeFsync], span);
+            }
+            checks += usize::from(shard.check(&mut world) > Some(0));
+        }
+        checks
+    });
+    assert!(checks.len() < 10 || checks.iter().sum::<usize>() > 2 * checks.len(), "{checks:?}");
+}
+
+#[test]
+#[should_panic(expected = "unavailable")]
+fn quorum_that_does_not_serve_is_noticed() {
+    let mut world = World::with_guarantee(1, &Shape::SMALL);
+    let shard = complete_shard(&mut world);
+    (0..3).for_each(|place| world.set_wanted(place, 2));
+    shard.check(&mut world);
 }

@@ -33,6 +33,12 @@ fn isolate(world: &mut World, places: &[usize]) {
     world.partition(&places.iter().copied().collect(), false);
 }
 
+/// Runs FAILOVER FORGET on `primary`.
+fn forget(world: &mut World, primary: Place, lost: Place) {
+    let (now, lost) = (world.now, world.stored(lost).me);
+    world.data(primary).step(now, Some(Input::Forget(lost)));
+}
+
 /// Ends the faults. The group must serve every key again, without an operator's help.
 fn recover(world: &mut World) {
     world.heal_and_check_progress();
@@ -91,10 +97,10 @@ fn primary_commits_only_fsynced_writes_until_it_has_removed_its_fsync_mark() {
 fn forgotten_member_that_is_promoted_cannot_lead_the_next_generation() {
     let mut world = group(1, &[Persistence::Always; 3]);
     world.crash(2);
+    forget(&mut world, 0, 2);
     world.run_until("two members remain", LIMIT, |it| report(it, 1).listed.len() == 2);
     isolate(&mut world, &[1]);
-    let (now, lost) = (world.now, world.stored(1).me);
-    world.data(0).step(now, Some(Input::Forget(lost)));
+    forget(&mut world, 0, 1);
     world.run_until("a generation starts", LIMIT, |it| report(it, 0).generation() == 1);
     world.restart(2);
     let since = world.now;
@@ -116,7 +122,7 @@ fn forgotten_member_that_is_promoted_cannot_lead_the_next_generation() {
 fn deposed_primary_is_not_promoted_again_without_new_votes() {
     let mut world = group(1, &[Persistence::Always; 3]);
     isolate(&mut world, &[0]);
-    world.run_until("two members remain", LIMIT, |it| report(it, 1).listed.len() == 2);
+    world.run_until("it is replaced", LIMIT, |it| (1..3).any(|at| it.stored(at).is_guaranteed()));
     (1..3).for_each(|place| world.set_wanted(place, 0));
     world.clients.history.forget();
     world.run_until("the group has ended", LIMIT, |it| !it.stored(1).must_be_intact);

@@ -3,6 +3,7 @@
 
 pub mod action_hash;
 pub mod aim;
+pub mod availability;
 pub mod clients;
 pub mod files;
 pub mod history;

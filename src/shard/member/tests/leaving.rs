@@ -77,7 +77,7 @@ fn member_refuses_a_primary_outside_its_group_unless_an_operator_names_it() {
 
 #[test]
 fn migrating_replica_is_released_only_when_the_others_have_its_writes() {
-    let mut world = shard();
+    let mut world = World::grouped(1, 4, 1);
     assert!(world.commits(P, &[B]));
     depart(&mut world, B, Reason::Migration);
     world.settle(P, &[B]);
@@ -86,18 +86,18 @@ fn migrating_replica_is_released_only_when_the_others_have_its_writes() {
     assert!(is_released(&world, B));
     world.leave(B);
     world.restart(P, 0);
-    assert!(world.elect(A, &[]) && world.lost().is_none());
+    assert!(world.elect(A, &[3]) && world.lost().is_none());
 }
 
 #[test]
 fn replica_is_added_again_when_it_no_longer_wants_to_leave() {
-    let mut world = shard();
+    let mut world = World::grouped(1, 4, 1);
     depart(&mut world, B, Reason::Migration);
     world.settle(P, &[A, B]);
-    assert_eq!(world.report(P).members, [id(P), id(A)]);
+    assert_eq!(world.report(P).members, [id(P), id(A), id(3)]);
     world.nodes[B].member.environment.departure = None;
     world.settle(P, &[A, B]);
-    assert_eq!(world.report(P).members, [id(P), id(A), id(B)]);
+    assert_eq!(world.report(P).members, [id(P), id(A), id(B), id(3)]);
 }
 
 #[test]

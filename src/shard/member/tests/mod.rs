@@ -6,6 +6,7 @@ mod any_order;
 mod bootstrap;
 mod grouped;
 mod leaving;
+mod list_size;
 mod marks;
 mod relay;
 mod replacement;

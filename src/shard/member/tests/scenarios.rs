@@ -53,6 +53,7 @@ fn isolated_node_does_not_lead_and_the_others_continue() {
 fn shard_without_a() -> World {
     let mut world = shard();
     let peers = vec![Peer { id: id(A), has_failed: true }, Peer { id: id(B), has_failed: false }];
+    world.nodes[P].member.environment.barred = vec![id(A)];
     for _ in 0..2 {
         [A, B].into_iter().for_each(|replica| world.pull(replica, ALL));
         let environment =
@@ -336,27 +337,6 @@ fn failed_candidate_accepts_a_primary_that_turned_the_guarantee_off() {
     world.nodes[P].disk = HardState::default();
     world.restart(P, 0);
     assert!(!trusts(&mut world), "P has lost its hard state and its data");
-}
-
-#[test]
-fn failed_member_is_removed_unless_too_few_remain() {
-    let mut world = shard();
-    let members =
-        |world: &World| world.nodes[P].member.report().expect("the guarantee is on").members.len();
-    let fail = |world: &mut World, node: usize| {
-        let peers = &mut world.nodes[P].member.environment.peers;
-        peers[node - 1].has_failed = true;
-        let environment = world.nodes[P].member.environment.clone();
-        (0..4).for_each(|_| {
-            world.step(P, Input::Tick(environment.clone()));
-            world.pull(A, ALL);
-        });
-    };
-    fail(&mut world, B);
-    assert_eq!(members(&world), 2);
-    fail(&mut world, A);
-    assert_eq!(members(&world), 2);
-    assert!(world.elect(A, &[]), "A has every acknowledged write");
 }
 
 #[test]

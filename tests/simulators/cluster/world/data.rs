@@ -30,6 +30,11 @@ pub fn slot_of(key: Key) -> Slot {
     Slot::new(key % SLOTS * (Slot::COUNT as u16 / SLOTS + 1)).expect("in range")
 }
 
+/// The keys that [`World::create_shards`] gives to one of the shards with slots.
+pub fn keys_of_shard(shard: usize, with_slots: usize) -> Vec<Key> {
+    (0..KEYS).filter(|key| usize::from(key % SLOTS) % with_slots == shard).collect()
+}
+
 /// The state of the data plane that belongs to no node.
 pub struct DataPlane {
     pub clients: Clients,

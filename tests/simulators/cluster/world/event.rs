@@ -130,7 +130,7 @@ impl World {
                 }
             }
             Event::Restart { node } => self.start(node),
-            Event::HealPartition => self.network.heal_partition(),
+            Event::HealPartition => self.end_partition(),
             Event::InjectFaults => self.inject_faults(),
             Event::Operator => {
                 self.operate();

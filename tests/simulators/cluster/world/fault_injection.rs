@@ -6,7 +6,9 @@ use protocols::base::Millis;
 
 use super::{Event, World};
 use crate::cluster::faults::Faults;
-use crate::shared::Timing;
+use crate::shared::availability::LastingFaults;
+use crate::shared::history::Key;
+use crate::shared::{Deployment, Timing};
 
 impl World {
     /// Injects random faults. Runs ten times a second.
@@ -70,6 +72,13 @@ impl World {
         self.note(format!("node {node} is at {} now", self.nodes[node].ip));
     }
 
+    /// Ends a partition whose time is up, unless the faults of some nodes are to last.
+    pub(super) fn end_partition(&mut self) {
+        if self.absent.is_empty() {
+            self.network.heal_partition();
+        }
+    }
+
     /// Ends all faults: restarts stopped nodes, heals partitions and disks, and stops clock jumps.
     pub fn heal(&mut self) {
         self.note("healed".to_owned());
@@ -84,5 +93,38 @@ impl World {
             self.nodes[node].disk_fails_until = Millis::ZERO;
             self.start(node);
         }
+    }
+}
+
+impl LastingFaults for World {
+    const SERVES_WITHIN: Millis = Millis::from_secs(30);
+    const DETECTED_WITHIN: Millis = Millis(2 * super::NODE_TIMEOUT.0);
+
+    fn servers(&self) -> Vec<usize> {
+        (0..self.nodes.len()).collect()
+    }
+
+    fn heal_all_but(&mut self, absent: BTreeSet<usize>) {
+        self.absent.clone_from(&absent);
+        self.heal();
+        self.note(format!("absent: {absent:?}"));
+        for &node in &absent {
+            if self.is_up(node) && self.rng.chance(0.5) {
+                self.crash(node);
+            }
+        }
+        self.network.partition(self.nodes.len(), &absent, false);
+    }
+
+    fn run(&mut self, span: Millis) {
+        World::run(self, span);
+    }
+
+    fn unserved(&self, since: Millis) -> Vec<Key> {
+        self.plane.clients.unserved(since)
+    }
+
+    fn fail(&self, what: &str) -> ! {
+        World::fail(self, what)
     }
 }

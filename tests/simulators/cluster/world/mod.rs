@@ -25,6 +25,7 @@ use protocols::cluster::nodes_conf;
 use protocols::cluster::{ClusterView, Input, Machine, Settings};
 use protocols::shard;
 
+pub use self::data::keys_of_shard;
 use self::data::{DataPlane, slot_of};
 use self::event::Event;
 pub use self::maintenance::Task;
@@ -137,6 +138,8 @@ pub struct World {
     pub plan: String,
     /// The settings of the next node that is added.
     pub settings: Settings,
+    /// The nodes whose faults last: they do not restart, and no partition heals meanwhile.
+    absent: BTreeSet<usize>,
     shape: Shape,
     events: BTreeMap<(Millis, u64), Event>,
     event_count: u64,
@@ -180,6 +183,7 @@ impl World {
             hash: ActionHash::new(seed),
             plan: String::new(),
             settings,
+            absent: BTreeSet::new(),
             shape,
             events: BTreeMap::new(),
             event_count: 0,
@@ -342,7 +346,7 @@ impl World {
     }
 
     fn start(&mut self, node: usize) {
-        if self.nodes[node].machine.is_some() || self.nodes[node].is_retired {
+        if self.is_up(node) || self.nodes[node].is_retired || self.absent.contains(&node) {
             return;
         }
         let now = self.local_now(node);

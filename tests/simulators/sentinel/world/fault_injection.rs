@@ -6,6 +6,9 @@ use protocols::base::Millis;
 
 use super::{Event, Kind, World};
 use crate::sentinel::faults::Faults;
+use crate::shared::availability::LastingFaults;
+use crate::shared::history::Key;
+use crate::shared::pick;
 
 impl World {
     pub(super) fn break_something(&mut self) {
@@ -109,7 +112,7 @@ impl World {
     }
 
     pub fn restart(&mut self, place: usize) {
-        if self.nodes[place].is_up {
+        if self.nodes[place].is_up || self.absent.contains(&place) {
             return;
         }
         self.nodes[place].is_up = true;
@@ -127,5 +130,46 @@ impl World {
         for place in 0..self.nodes.len() {
             self.restart(place);
         }
+    }
+}
+
+impl LastingFaults for World {
+    const SERVES_WITHIN: Millis = Millis::from_secs(90);
+    const DETECTED_WITHIN: Millis = Millis::from_secs(6);
+
+    fn servers(&self) -> Vec<usize> {
+        World::servers(self)
+    }
+
+    fn heal_all_but(&mut self, mut absent: BTreeSet<usize>) {
+        if !absent.is_empty() && self.rng.chance(0.5) {
+            let sentinels = self.sentinels();
+            absent.insert(pick(&mut self.rng, &sentinels));
+        }
+        self.absent.clone_from(&absent);
+        self.heal();
+        (self.aim.budget, self.timing.stall) = (0, 0.0);
+        for place in World::servers(self) {
+            self.data(place).disk_fails_until = Millis::ZERO;
+        }
+        for &place in &absent {
+            self.note(place, "absent".to_owned());
+            if self.rng.chance(0.5) {
+                self.crash(place);
+            }
+        }
+        self.partition(&absent, false);
+    }
+
+    fn run(&mut self, span: Millis) {
+        World::run(self, span);
+    }
+
+    fn unserved(&self, since: Millis) -> Vec<Key> {
+        self.clients.unserved(since)
+    }
+
+    fn fail(&self, what: &str) -> ! {
+        panic!("{what}")
     }
 }

@@ -18,6 +18,7 @@ use protocols::resp::Value;
 use protocols::sentinel::{Action, ConnectionId, Environment, Input, Machine, RequesterId, conf};
 use protocols::shard::Term;
 
+pub use self::data::KEYS;
 pub use self::maintenance::Task;
 use crate::sentinel::checkers::Checkers;
 use crate::sentinel::data::Data;
@@ -111,6 +112,8 @@ pub struct World {
     /// The sequence number of the event that is being handled.
     current: u64,
     cut: BTreeSet<(usize, usize)>,
+    /// The machines whose faults last: they do not restart, and no partition heals meanwhile.
+    absent: BTreeSet<usize>,
     pub clients: Clients,
     pub timing: Timing,
     pub aim: Aim,
@@ -201,7 +204,8 @@ impl World {
             next: 0,
             current: 0,
             cut: BTreeSet::new(),
-            clients: Clients::new(data::KEYS),
+            absent: BTreeSet::new(),
+            clients: Clients::new(KEYS),
             timing: Timing::QUICK,
             aim: Aim::new(seed),
             hash: ActionHash::new(seed),
@@ -344,7 +348,8 @@ impl World {
                     self.exit(place, downtime);
                 }
             }
-            Event::HealPartition => self.heal_partition(),
+            Event::HealPartition if self.absent.is_empty() => self.heal_partition(),
+            Event::HealPartition => {}
             Event::Closed(number) => {
                 let Some(connection) = self.connections.get(&number) else { return };
                 let (place, id) = (connection.from, connection.id);
