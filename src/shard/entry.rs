@@ -16,22 +16,22 @@ pub struct MembershipEntry {
     pub group: Option<Group>,
 }
 
-const MARK: &str = "redpoll-shard";
+const PREFIX: &str = "redpoll-shard";
 
-/// The start of a PING's argument that is a record; see [`super::Member::append_record`].
+/// The start of a PING's argument that is a record: an entry of the slot state.
 pub const RECORD_PREFIX: &str = "redpoll-log/";
 
 impl MembershipEntry {
     /// Whether a PING's argument may be a membership entry. This is a cheap check before parsing.
     #[must_use]
     pub fn has_prefix(message: &[u8]) -> bool {
-        message.starts_with(MARK.as_bytes())
+        message.starts_with(PREFIX.as_bytes())
     }
 }
 
 impl fmt::Display for MembershipEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{MARK}/{}/{}", self.term, self.lists.current)?;
+        write!(f, "{PREFIX}/{}/{}", self.term, self.lists.current)?;
         self.lists.next.iter().try_for_each(|next| write!(f, "/{next}"))?;
         self.group.iter().try_for_each(|group| write!(f, "#{group}"))
     }
@@ -45,7 +45,7 @@ impl FromStr for MembershipEntry {
             None => (text, None),
         };
         let mut parts = text.split('/');
-        if parts.next() != Some(MARK) {
+        if parts.next() != Some(PREFIX) {
             return Err(ParseError);
         }
         let term = parts.next().ok_or(ParseError)?.parse()?;

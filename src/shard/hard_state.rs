@@ -8,7 +8,7 @@ use super::{Exit, FormerGroup, Group, GroupState, MembershipEntry, ParseError, T
 use crate::base::ReplId;
 
 /// A member's hard state. Its text form is one token of `nodes.conf`: `<term>;bound` or
-/// `<term>;free`, followed by the [`CleanShutdown`] mark if there is one. In a group it is
+/// `<term>;free`, followed by the [`Mark`] mark if there is one. In a group it is
 /// `<term>;bound:<group>`, which version 1 refuses to start with.
 ///
 /// Lost members and former groups follow as a second variable, which version 1 ignores.
@@ -19,7 +19,7 @@ pub struct HardState {
     /// The node needs a quorum of shard votes to lead, even if it no longer knows the members.
     pub requires_quorum: bool,
     /// The mark of a clean shutdown, or the fsync mark of `appendfsync always`.
-    pub clean_shutdown: Option<CleanShutdown>,
+    pub mark: Option<Mark>,
     pub group: GroupState,
 }
 
@@ -46,7 +46,7 @@ impl HardState {
             self.voted_term.take_if(|_| is_active && exit == Exit::Left);
         }
         self.voted_term = self.voted_term.map(Term::without_generation);
-        (self.requires_quorum, self.clean_shutdown, self.group.current) = (false, None, None);
+        (self.requires_quorum, self.mark, self.group.current) = (false, None, None);
         self.group.lost.clear();
     }
 }
@@ -54,7 +54,7 @@ impl HardState {
 /// A mark, which identifies saved data that includes everything the node acknowledged. A node that
 /// loads this data is intact; `member/marks.rs` has the rules. Text form: `<id>@<offset>;<entry>`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CleanShutdown {
+pub struct Mark {
     /// The member's ID. Release 52ac145 wrote the snapshot's replication ID, or `None` (`-`) if the
     /// data was in the append-only file.
     pub replid: Option<ReplId>,
@@ -63,12 +63,20 @@ pub struct CleanShutdown {
     pub entry: MembershipEntry,
 }
 
+impl Mark {
+    /// Whether this is the fsync mark. A clean shutdown's offset is never 0, because it follows a
+    /// membership entry.
+    pub(super) fn is_fsync(&self) -> bool {
+        self.offset == 0
+    }
+}
+
 impl fmt::Display for HardState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let quorum = if self.requires_quorum { "bound" } else { "free" };
         write!(f, "{};{quorum}", format_optional(self.voted_term))?;
         self.group.current.iter().try_for_each(|group| write!(f, ":{group}"))?;
-        if let Some(CleanShutdown { replid, offset, entry }) = &self.clean_shutdown {
+        if let Some(Mark { replid, offset, entry }) = &self.mark {
             write!(f, ";{}@{offset};{entry}", format_optional(*replid))?;
         }
         match self.group.format_records() {
@@ -91,7 +99,7 @@ impl FromStr for HardState {
             _ => return Err(ParseError),
         };
         let parts: Vec<&str> = text.split(';').take(5).collect();
-        let (voted_term, quorum, clean_shutdown) = match parts[..] {
+        let (voted_term, quorum, mark) = match parts[..] {
             [voted_term, quorum] => (voted_term, quorum, None),
             [voted_term, quorum, point, entry] => {
                 let (replid, offset) = point.split_once('@').ok_or(ParseError)?;
@@ -100,7 +108,7 @@ impl FromStr for HardState {
                     replid => Some(replid.parse().map_err(|_| ParseError)?),
                 };
                 let offset = offset.parse().map_err(|_| ParseError)?;
-                (voted_term, quorum, Some(CleanShutdown { replid, offset, entry: entry.parse()? }))
+                (voted_term, quorum, Some(Mark { replid, offset, entry: entry.parse()? }))
             }
             _ => return Err(ParseError),
         };
@@ -112,11 +120,6 @@ impl FromStr for HardState {
                 true
             }
         };
-        Ok(HardState {
-            voted_term: parse_optional(voted_term)?,
-            requires_quorum,
-            clean_shutdown,
-            group,
-        })
+        Ok(HardState { voted_term: parse_optional(voted_term)?, requires_quorum, mark, group })
     }
 }

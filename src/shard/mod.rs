@@ -46,10 +46,9 @@ pub use advertised::Advertised;
 pub use driver::{Host, Log, RoleChanges, Transport, drive};
 pub use entry::{MembershipEntry, RECORD_PREFIX};
 pub use group::{Exit, FormerGroup, Group, GroupState, VERSION};
-pub use hard_state::{CleanShutdown, HardState};
+pub use hard_state::{HardState, Mark};
 pub use identity::{GroupOption, Groups, HandshakeReply, Identity};
 pub use log_state::{DataFile, LogState, Stamp, StoredLog};
-pub use member::{Confirmation, ConfirmationState};
 pub use member::{
     Departure, Environment, FailoverAuthority, Input, LeaderEligibility, Leading, Member,
     MemberEvent, Output, Peer, PrimaryRejected, Reason, Report, StaleTerm,

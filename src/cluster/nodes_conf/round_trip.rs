@@ -8,8 +8,7 @@ use crate::base::{ConfigEpoch, JobId, Millis, ReplId, Rng};
 use crate::cluster::flags::NodeFlags;
 use crate::cluster::migration::ImportState;
 use crate::shard::{
-    CleanShutdown, Exit, FormerGroup, Group, GroupState, JointMembership, Membership,
-    MembershipEntry, Term,
+    Exit, FormerGroup, Group, GroupState, JointMembership, Mark, Membership, MembershipEntry, Term,
 };
 
 const NOW: Millis = Millis(5000);
@@ -53,7 +52,7 @@ fn hard_state(rng: &mut Rng, ids: &[NodeId]) -> HardState {
         lists: JointMembership { next: rng.chance(0.5).then(|| now.clone()), current: now },
         group: None,
     };
-    let sealed = CleanShutdown { replid: Some(ReplId::random(rng)), offset: counter(rng), entry };
+    let sealed = Mark { replid: Some(ReplId::random(rng)), offset: counter(rng), entry };
     let requires_quorum = rng.chance(0.5);
     let group = Group { id: GroupId::random(rng), is_active: rng.chance(0.5) };
     let former = FormerGroup { id: GroupId::random(rng), exit: Exit::Left, voted_term: Some(term) };
@@ -65,7 +64,7 @@ fn hard_state(rng: &mut Rng, ids: &[NodeId]) -> HardState {
             lost: ids.iter().copied().take(rng.index(3)).collect(),
             former: rng.chance(0.5).then_some(former).into_iter().collect(),
         },
-        clean_shutdown: rng.chance(0.5).then_some(sealed),
+        mark: rng.chance(0.5).then_some(sealed),
     }
 }
 

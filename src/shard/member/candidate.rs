@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Environment, Member, Output, State};
+use super::candidacy::{Candidacy, Quorum, Rejection};
+use super::catch_up::CatchUp;
+use super::{Environment, Member, Output, State, Upstream};
 use crate::base::{Millis, NodeId};
 use crate::shard::{Exit, JointMembership, LogPosition, Membership, MessageKind, Term};
 
@@ -22,70 +24,6 @@ const TRANSFER_AFTER_CATCH_UP: Millis = Millis(1000);
 const CAMPAIGN_TIMEOUT: Millis = Millis(1000);
 /// Under sentinels, a candidate relies on an earlier term or on unused votes for at most this long.
 pub(super) const SENTINEL_TIMEOUT: Millis = Millis(3000);
-
-/// The state of one campaign.
-#[derive(Clone, Debug)]
-pub(super) struct Candidacy {
-    pub term: Term,
-    /// The member lists for the term's first membership entry. `None` if this node does not know
-    /// the members; it then campaigns only to find a more up-to-date node.
-    pub lists: Option<JointMembership>,
-    /// No votes are needed, because the guarantee was off before or the operator has accepted data
-    /// loss.
-    pub needs_no_votes: bool,
-    /// The term starts a generation, so every node of `lists` must vote.
-    pub needs_all_votes: bool,
-    /// The generation of this node's vote before the campaign.
-    previous_generation: u64,
-    is_forced: bool,
-    /// The candidate had reached the log positions of an election quorum when it started.
-    pub has_caught_up: bool,
-    pub votes: BTreeSet<NodeId>,
-    pub rejections: BTreeMap<NodeId, Rejection>,
-    /// The nodes that have replied that they have seen no entry of the guarantee, or its end.
-    pub unbound: BTreeSet<NodeId>,
-    pub started_at: Millis,
-    /// When the cluster last asked this node to campaign.
-    requested_at: Millis,
-    asked_at: Option<Millis>,
-    /// When to campaign again, after a member has reported a vote in a higher term.
-    retry_at: Option<Millis>,
-}
-
-/// The state of a member that has rejected the vote request.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Rejection {
-    pub voted_term: Option<Term>,
-    pub position: LogPosition,
-    pub is_intact: bool,
-}
-
-impl Candidacy {
-    /// Whether the candidate has all the votes that it needs. The candidate need not be a member: a
-    /// node that was just removed from the list may have the most up-to-date log, and then no other
-    /// node could get its vote.
-    pub fn has_quorum(&self) -> bool {
-        let by_votes = |lists: &JointMembership| match self.needs_all_votes {
-            true => lists.members().is_subset(&self.votes),
-            false => lists.is_off() || lists.has_quorum(&self.votes),
-        };
-        self.lists.as_ref().is_some_and(|lists| self.needs_no_votes || by_votes(lists))
-    }
-
-    pub fn rewind(&mut self, now: Millis) {
-        let optional = self.asked_at.iter_mut().chain(&mut self.retry_at);
-        for time in optional.chain([&mut self.started_at, &mut self.requested_at]) {
-            *time = (*time).min(now);
-        }
-    }
-
-    /// Whether only a later generation could get the vote of the member that has rejected this one.
-    pub fn is_fenced_by(&self, rejection: &Rejection) -> bool {
-        let generation = rejection.voted_term.map_or(0, |term| term.generation);
-        generation > self.term.generation
-            || self.needs_all_votes && generation == self.term.generation
-    }
-}
 
 impl Member {
     /// Whether this node is a candidate that has enough votes and has persisted its term.
@@ -174,8 +112,7 @@ impl Member {
         self.state = State::Candidate(Candidacy {
             term,
             lists,
-            needs_no_votes: false,
-            needs_all_votes: false,
+            quorum: Quorum::Election,
             previous_generation,
             is_forced: true,
             has_caught_up: false,
@@ -193,7 +130,7 @@ impl Member {
     fn appoint(&mut self, now: Millis, lists: JointMembership, out: &mut Output) {
         self.become_candidate(now, self.hard_state.generation(), Some(lists), out);
         if let State::Candidate(candidacy) = &mut self.state {
-            candidacy.needs_no_votes = true;
+            candidacy.quorum = Quorum::None;
         }
     }
 
@@ -202,7 +139,7 @@ impl Member {
         let list = self.working_list(&Membership::default());
         // The relay notices the start of a guarantee by the change of the saved state.
         let is_end_unsaved = !self.environment.is_cluster && self.persisted.requires_quorum;
-        if list.members.is_empty() || is_end_unsaved || self.is_shutting_down() {
+        if list.members.is_empty() || is_end_unsaved || self.marks.is_shutting_down() {
             return;
         }
         let lists = match self.environment.electable.is_empty() {
@@ -246,7 +183,7 @@ impl Member {
         if candidacy.retry_at.is_some_and(|retry_at| now >= retry_at) {
             return self.start_election(now, end, is_forced, out);
         }
-        if candidacy.needs_no_votes || self.start_generation(now, end, out) {
+        if candidacy.quorum == Quorum::None || self.start_generation(now, end, out) {
             return;
         }
         let missing = self.missing_voters();
@@ -265,7 +202,7 @@ impl Member {
     /// may be in a later group by now, where none would reject this node.
     fn expire_eligibility(&mut self, now: Millis) {
         let State::Candidate(candidacy) = &self.state else { return };
-        if candidacy.needs_no_votes {
+        if candidacy.quorum == Quorum::None {
             return;
         }
         self.keeps_leading &= now.since(candidacy.started_at) <= SENTINEL_TIMEOUT;
@@ -317,7 +254,7 @@ impl Member {
         if !all_replied && now.since(candidacy.started_at) < wait {
             return false;
         }
-        if candidacy.needs_all_votes {
+        if candidacy.quorum == Quorum::All {
             // Only this node would have counted its vote in the new generation. That vote must not
             // outbid the more up-to-date node, which as a replica cannot start a generation.
             let generation = candidacy.previous_generation;
@@ -391,5 +328,63 @@ impl Member {
                 candidacy.retry_at.get_or_insert(now + wait);
             }
         }
+    }
+}
+
+/// The catch-up before a forced election.
+impl Member {
+    /// Starts a catch-up, if this node may campaign and a live leader may be taking writes.
+    /// Returns whether a catch-up is under way.
+    fn start_catch_up(&mut self) -> bool {
+        let (State::Follower { term, .. }, Some(entry)) = (&self.state, &self.entry) else {
+            return false;
+        };
+        let (term, lists) = (*term, &entry.lists);
+        let mut replicas = lists.members();
+        replicas.retain(|id| *id != term.leader && !self.has_failed(*id));
+        let is_useful = self.environment.has_primary
+            && !lists.is_off()
+            && !lists.has_quorum(&BTreeSet::from([self.me]))
+            && lists.has_quorum(&replicas);
+        let may_start = self.speaks_version_2() && self.now >= self.backoff_until;
+        // After a leadership transfer, this node is known to be the most up to date.
+        if is_useful && may_start && !self.has_pending_transfer {
+            self.catch_up.get_or_insert(CatchUp::new(term, self.now));
+        }
+        self.catch_up.is_some()
+    }
+
+    /// Takes the next step of a catch-up: give up, campaign, or ask the members to pause.
+    pub(super) fn advance_catch_up(&mut self, end: u64, out: &mut Output) {
+        let Some(mut catch_up) = self.catch_up.take() else { return };
+        let now = self.now;
+        let is_current = !self.environment.is_primary
+            && matches!(self.state, State::Follower { term, .. } if catch_up.is_current(term, now));
+        let Some(lists) = self.own_lists().filter(|_| is_current) else { return };
+        let reached = catch_up.reached(self.log_position(end));
+        let voters = reached.chain(self.is_intact.then_some(self.me)).collect();
+        let has_caught_up = lists.has_quorum(&voters);
+        if has_caught_up || catch_up.has_timed_out(now) {
+            self.start_election(now, end, true, out);
+            if let State::Candidate(candidacy) = &mut self.state {
+                candidacy.has_caught_up = has_caught_up;
+            }
+            return;
+        }
+        if let Some(request) = catch_up.next_request(now) {
+            let others = lists.members().into_iter().filter(|id| *id != self.me);
+            others.for_each(|to| self.send(to, request.clone(), out));
+        }
+        self.catch_up = Some(catch_up);
+    }
+
+    /// The member lists of the latest entry, if that entry is of this node's group. A node that has
+    /// just left a group may still have received one of its entries.
+    fn own_lists(&self) -> Option<&JointMembership> {
+        let entry = self
+            .entry
+            .as_ref()
+            .filter(|it| self.upstream != Upstream::BetweenShards && self.is_own(it));
+        entry.map(|entry| &entry.lists)
     }
 }

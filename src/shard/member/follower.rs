@@ -1,9 +1,13 @@
-//! The follower's side of the shard protocol: which primary a member replicates from, and when it
-//! acknowledges.
+//! The follower's side of the shard protocol: which primary a member replicates from, when it
+//! acknowledges, and what it takes from data files and full syncs.
 
-use super::{Member, State};
-use crate::base::NodeId;
-use crate::shard::{Exit, Group, HandshakeReply, Identity, MembershipEntry, Term};
+use super::marks::{LogView, Marks};
+use super::{Member, State, Upstream};
+use crate::base::{NodeId, ReplId};
+use crate::shard::{
+    DataFile, Exit, Group, HandshakeReply, HardState, Identity, LogState, MembershipEntry, Stamp,
+    StoredLog, Term,
+};
 
 /// The error for a primary whose term is stale (lower than the term that this node has voted in or
 /// replicated from) or implausible.
@@ -58,26 +62,29 @@ impl Member {
         if is_joining && self.environment.lacks_shard_id {
             return Err(PrimaryRejected::FormerShard);
         }
-        if self.is_between_shards {
+        if self.upstream == Upstream::BetweenShards {
             // The old primary's reply would make this node electable in the new shard, with the
             // data of the old one.
             if primary != self.environment.primary {
                 return Err(PrimaryRejected::FormerShard);
             }
-            self.is_between_shards = false;
-            self.on_full_sync(); // the old link may have delivered more entries
+            self.upstream = Upstream::Unlinked;
+            self.forget_log(); // the old link may have delivered more entries
         }
         let exit = self.exit_for(reply, primary.is_some());
         self.has_foreign_primary = exit == Err(PrimaryRejected::OtherGroup);
         let exit = exit?;
-        (self.holds_commit, self.has_priority_zero) = (false, false);
+        self.holds_commit = false;
+        if self.upstream == Upstream::LinkedAsNonMember {
+            self.upstream = Upstream::Linked;
+        }
         let HandshakeReply::Leads(term, goal, groups) = reply else {
             self.follow_without_guarantee(exit.unwrap_or(Exit::Ended));
             return Ok(());
         };
         if let Some(exit) = exit {
             self.exit_group(exit);
-            self.on_full_sync();
+            self.forget_log();
         }
         self.follow(term, goal, groups.own)
     }
@@ -123,7 +130,7 @@ impl Member {
     pub(super) fn follow_without_guarantee(&mut self, exit: Exit) {
         self.exit_group(exit);
         (self.entry, self.is_intact) = (None, false);
-        (self.state, self.has_linked, self.is_primary_named) = (State::Idle, true, false);
+        (self.state, self.upstream, self.is_primary_named) = (State::Idle, Upstream::Linked, false);
     }
 
     /// Makes the primary's group this node's. A vote from an earlier stay in it applies again.
@@ -139,7 +146,7 @@ impl Member {
         }
         state.requires_quorum = true;
         if self.entry.as_ref().is_some_and(|entry| !self.is_own(entry)) {
-            self.on_full_sync();
+            self.forget_log();
         }
     }
 
@@ -154,14 +161,15 @@ impl Member {
         if is_returning || Some(term) >= self.hard_state.voted_term {
             self.join(group);
         }
-        if Some(term) < self.hard_state.voted_term || self.is_paused(term) {
+        if Some(term) < self.hard_state.voted_term || self.pause.holds(term, self.now) {
             return Err(PrimaryRejected::StaleTerm);
         }
         self.hard_state.voted_term = Some(term);
         self.seen.number = self.seen.number.max(term.number);
         self.state = State::Follower { term, goal };
-        self.drop_spent_mark();
-        (self.has_linked, self.keeps_leading, self.has_pending_transfer) = (true, false, false);
+        self.hard_state.mark.take_if(|mark| self.marks.is_spent(mark));
+        self.upstream = Upstream::Linked;
+        (self.keeps_leading, self.has_pending_transfer) = (false, false);
         (self.is_primary_named, self.ended_by) = (false, None);
         Ok(())
     }
@@ -172,21 +180,9 @@ impl Member {
         self.persisted == self.hard_state
     }
 
-    /// Records that a full sync is about to replace this node's data.
-    pub(super) fn on_full_sync(&mut self) {
-        // The node may have started a campaign during the transfer. Its votes were granted for the
-        // old data.
-        if matches!(self.state, State::Candidate(_)) {
-            self.state = State::Idle;
-        }
-        (self.entry, self.is_intact, self.term_end) = (None, false, None);
-        self.disown_data_file();
-        self.slots.restore(None);
-    }
-
     /// Applies a membership entry from the primary's stream.
     pub(super) fn apply_entry(&mut self, entry: MembershipEntry) {
-        if !self.is_plausible(entry.term) || self.version < 2 && entry.group.is_some() {
+        if !self.is_plausible(entry.term) || !self.speaks_version_2() && entry.group.is_some() {
             return;
         }
         self.seen.number = self.seen.number.max(entry.term.number);
@@ -208,6 +204,15 @@ impl Member {
         self.entry = Some(entry);
     }
 
+    /// Applies a record from the primary's stream.
+    pub(super) fn on_record(&mut self, text: &str) {
+        match text.parse() {
+            Ok(entry) if self.speaks_version_2() => self.slots.apply(&entry),
+            Ok(_) => {}
+            Err(_) => tracing::warn!("cannot parse a shard record: written by a later version"),
+        }
+    }
+
     /// Whether this node may acknowledge its log, which ends at `end`. It may not while it shuts
     /// down.
     ///
@@ -215,7 +220,7 @@ impl Member {
     /// [`StaleTerm`] if this node must no longer replicate from that primary.
     pub fn acknowledges(&mut self, end: u64) -> Result<bool, StaleTerm> {
         self.recover(end);
-        if self.may_acknowledge() { Ok(!self.is_shutting_down()) } else { Err(StaleTerm) }
+        if self.may_acknowledge() { Ok(!self.marks.is_shutting_down()) } else { Err(StaleTerm) }
     }
 
     fn may_acknowledge(&self) -> bool {
@@ -243,5 +248,139 @@ impl Member {
         if let State::Follower { goal, .. } = self.state {
             self.is_intact |= end >= goal && self.entry.is_some();
         }
+    }
+}
+
+/// The log in data files and full syncs.
+impl Member {
+    /// The stamp for a data file that has the log `replid` up to `end`. `None` if the node has no
+    /// part in the guarantee.
+    pub fn stamp(&mut self, replid: ReplId, end: u64) -> Option<Stamp> {
+        self.recover(end);
+        let has_state = self.entry.is_some() || self.marks.unconfirmed().is_some();
+        (self.hard_state.requires_quorum && has_state).then(|| Stamp {
+            replid,
+            offset: end,
+            term_end: self.term_end.filter(|term_end| *term_end != end),
+            owner: self.is_intact.then_some(self.me),
+        })
+    }
+
+    /// Like [`Member::stamp`], with the log's state.
+    pub fn stored_log(&mut self, replid: ReplId, end: u64) -> Option<StoredLog> {
+        let stamp = self.stamp(replid, end)?;
+        let unconfirmed = self.marks.unconfirmed().cloned().filter(|_| self.entry.is_none());
+        Some(StoredLog { stamp, state: unconfirmed.unwrap_or_else(|| self.log_state()) })
+    }
+
+    /// The state that the entries in this node's log have built.
+    fn log_state(&self) -> LogState {
+        LogState { entry: self.entry.clone(), slots: self.slots.state().map(|it| (**it).clone()) }
+    }
+
+    /// Takes the state of a log whose entries this process has not seen, unless it is the log of
+    /// another group.
+    fn adopt_log_state(&mut self, state: LogState) {
+        let fits = |entry: &MembershipEntry| self.is_plausible(entry.term) && self.is_own(entry);
+        if let Some(entry) = state.entry.filter(fits) {
+            self.entry = Some(entry);
+            self.slots.restore(state.slots);
+        }
+    }
+
+    /// Records that data with a stored log state has been loaded at startup. The member is intact
+    /// if the file matches its mark.
+    pub(super) fn on_restored(&mut self, stored: StoredLog, file: DataFile) {
+        if self.was_continued_by_version_1(file) {
+            return self.on_loaded(None);
+        }
+        let term_end = stored.stamp.position_offset();
+        if self.marks.finish_loading()
+            && let Some(state) = self.marks.check_file(self.me, &self.hard_state, stored, file)
+        {
+            self.resume_intact(state, term_end);
+        }
+    }
+
+    /// Makes the member intact. Whatever it appends before its next term belongs to no term.
+    pub(super) fn resume_intact(&mut self, state: LogState, term_end: u64) {
+        if matches!(self.state, State::Idle) {
+            self.adopt_log_state(state);
+            (self.is_intact, self.term_end) = (self.entry.is_some(), Some(term_end));
+            self.marks.set_valid(self.is_intact);
+        }
+    }
+
+    /// Records that the primary's stream continues this node's log, which confirms the log's state.
+    pub(super) fn on_partial_resync(&mut self) {
+        self.term_end = None;
+        let state = self.marks.take_unconfirmed();
+        if let Some(state) = state.filter(|_| self.entry.is_none() && self.is_follower()) {
+            self.adopt_log_state(state);
+        }
+    }
+
+    /// Records that a full sync is about to replace the data in memory. The fsync mark stays: the
+    /// old append-only file remains until the new one is durable, and either is complete.
+    pub(super) fn begin_full_sync(&mut self) {
+        // The node may have started a campaign during the transfer. Its votes were granted for the
+        // old data.
+        if matches!(self.state, State::Candidate(_)) {
+            self.state = State::Idle;
+        }
+        (self.entry, self.is_intact, self.term_end) = (None, false, None);
+        self.marks.take_unconfirmed();
+        self.slots.restore(None);
+    }
+
+    /// Gives up the log position, in memory and in the data file.
+    pub(super) fn forget_log(&mut self) {
+        self.begin_full_sync();
+        self.marks.disown_data_file();
+    }
+
+    /// Records that a full sync has replaced the data. `state` is the one that it carried.
+    pub(super) fn end_full_sync(&mut self, state: Option<LogState>) {
+        self.marks.on_data_replaced();
+        if let Some(state) = state.filter(|_| self.is_follower()) {
+            // The entry may bring a group, as it would in the stream.
+            state.entry.iter().for_each(|entry| self.apply_entry(entry.clone()));
+            self.adopt_log_state(state);
+        }
+    }
+
+    /// The highest offset that this node may acknowledge or count for itself, if its disk sets a
+    /// limit.
+    #[must_use]
+    pub fn fsync_limit(&self) -> Option<u64> {
+        self.marks.fsync_limit(&self.hard_state, &self.persisted)
+    }
+
+    /// Runs `work` on the marks, with the state that they depend on. `end` is the log's end offset.
+    pub(super) fn with_marks(
+        &mut self,
+        end: u64,
+        work: impl FnOnce(&mut Marks, LogView<'_>, &mut HardState, &HardState),
+    ) {
+        let log = LogView {
+            me: self.me,
+            entry: self.entry.as_ref(),
+            end,
+            position: self.log_position(end).offset,
+            is_intact: self.is_intact,
+            is_idle: matches!(self.state, State::Idle),
+            is_ready: self.environment.is_ready,
+        };
+        work(&mut self.marks, log, &mut self.hard_state, &self.persisted);
+    }
+
+    /// The hard state to persist at exit. It has the clean-shutdown mark if the data was saved.
+    #[must_use]
+    pub fn final_hard_state(&self) -> HardState {
+        let mut hard_state = self.hard_state.clone();
+        if let Some(mark) = self.marks.final_mark().filter(|_| hard_state.requires_quorum) {
+            hard_state.mark = Some(mark.clone());
+        }
+        hard_state
     }
 }

@@ -1,60 +1,19 @@
-//! The leader's side of the shard protocol: the commit offset and membership changes.
+//! The leader's side of the shard protocol: the commit offset, membership changes and slot entries.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use super::departure::Leaver;
+use super::candidacy::Quorum;
+use super::leadership::Leadership;
+use super::links::Links;
 use super::{FailoverAuthority, Leading, Member, Output, State};
 use crate::base::{Millis, NodeId};
+use crate::shard::slots::{SlotEntry, SlotState, SlotStatus};
 use crate::shard::{Group, JointMembership, Log, Membership, MembershipEntry, Term};
 
 /// How long a leader waits to be replaced, after a replica has voted in a higher term, before it
 /// campaigns again.
 const STALE_TERM_GRACE: Millis = Millis(500);
-
-/// A leader's state for its term.
-#[derive(Clone, Debug)]
-pub(super) struct Leadership {
-    pub term: Term,
-    /// The offset just after the membership entry that started the term, or that turned the
-    /// guarantee on in this term.
-    first_entry_end: Option<u64>,
-    /// The offset just after the latest membership entry.
-    last_entry_end: Option<u64>,
-    /// The offset just after this term's first entry that names the group.
-    pub proposal_end: Option<u64>,
-    /// When the leader learned that a replica has voted in a higher term.
-    pub stale_since: Option<Millis>,
-    /// The guarantee was off before this term.
-    pub is_first: bool,
-    /// Replicas in whose name a client has reported a vote in a higher term. The next tick asks
-    /// them.
-    pub to_ask: BTreeSet<NodeId>,
-    /// The leader has asked a replica for its vote since the election.
-    pub has_asked: bool,
-    /// Replicas that cannot connect, because they have voted in a generation that never started,
-    /// and whether each is intact.
-    pub voted_ahead: BTreeMap<NodeId, bool>,
-    pub leavers: BTreeMap<NodeId, Leaver>,
-}
-
-/// The leader's record of a member that replicates from it.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Link {
-    /// The term that the replica was given in the handshake.
-    term: Option<Term>,
-    /// The log's end at the handshake, or when the guarantee ended. The replica has caught up once
-    /// it has acknowledged this offset.
-    pub goal: u64,
-    pub acknowledged: u64,
-    /// The highest version of the protocol that the replica speaks.
-    pub version: u8,
-}
-
-impl Link {
-    pub(super) fn new(term: Option<Term>, goal: u64, version: u8) -> Link {
-        Link { term, goal, acknowledged: 0, version }
-    }
-}
 
 impl Member {
     /// Records that the node has become a primary, and starts its term if it has won the election.
@@ -87,8 +46,8 @@ impl Member {
         let Some(lists) = candidacy.lists.clone().filter(|_| self.is_elected()) else {
             return false;
         };
-        let (term, is_first) = (candidacy.term, candidacy.needs_no_votes);
-        if is_first && self.is_shutting_down() {
+        let (term, is_first) = (candidacy.term, candidacy.quorum == Quorum::None);
+        if is_first && self.marks.is_shutting_down() {
             return false; // the shutdown has no mark for this term, so the node would be recovering
         }
         if is_first {
@@ -96,21 +55,10 @@ impl Member {
         } else {
             tracing::info!(term = term.number, votes = candidacy.votes.len(), "shard election won");
         }
-        self.state = State::Leader(Leadership {
-            term,
-            first_entry_end: None,
-            last_entry_end: None,
-            proposal_end: None,
-            stale_since: None,
-            is_first,
-            to_ask: BTreeSet::new(),
-            has_asked: false,
-            voted_ahead: BTreeMap::new(),
-            leavers: BTreeMap::new(),
-        });
+        self.state = State::Leader(Leadership::new(term, is_first));
         (self.is_intact, self.keeps_leading, self.term_end) = (true, true, None);
         (self.has_pending_transfer, self.ended_by) = (false, None);
-        self.links.clear();
+        self.links = Links::default();
         // The node may have crashed before it saved the latest stage that its log has.
         let in_log = self.entry.as_ref().and_then(|entry| entry.group);
         let in_log = in_log.filter(|it| it.is_active && Some(it.id) == self.hard_state.group.id());
@@ -142,7 +90,7 @@ impl Member {
             self.state = State::Idle;
             // A replica without this entry is still in the ended group, and drops the messages of
             // the next one. It could not vote there, so it must not be on the first member list.
-            self.links.values_mut().for_each(|link| link.goal = end);
+            self.links.set_goal(end);
         }
     }
 
@@ -151,27 +99,19 @@ impl Member {
     /// would stay in the ended term.
     pub(super) fn repeat_last_entry(&self, log: &mut dyn Log) {
         let has_ended_here = self.keeps_leading && !self.hard_state.requires_quorum;
-        let is_awaited =
-            self.links.values().any(|link| link.term.is_some() && link.acknowledged < link.goal);
+        let is_awaited = self.links.has_lagging_member();
         if let Some(entry) = self.entry.as_ref().filter(|_| has_ended_here && is_awaited) {
             log.append(entry);
         }
     }
 
-    pub(super) fn on_acknowledged(&mut self, from: NodeId, term: Option<Term>, offset: u64) {
-        if let Some(link) = self.links.get_mut(&from).filter(|link| link.term == term) {
-            link.acknowledged = link.acknowledged.max(offset);
-        }
-    }
-
-    /// The link of a replica whose acknowledgements count. Version 1 acknowledges a group's entries
-    /// without reading them.
-    fn counted_link(&self, id: &NodeId) -> Option<&Link> {
-        self.links.get(id).filter(|it| it.version >= 2 || self.hard_state.group.current.is_none())
-    }
-
     pub(super) fn has_caught_up(&self, id: &NodeId) -> bool {
-        self.counted_link(id).is_some_and(|link| link.acknowledged >= link.goal)
+        self.links.has_caught_up(*id, self.counted_version())
+    }
+
+    /// The offset that a replica has acknowledged, as far as it counts.
+    fn acknowledged_by(&self, id: &NodeId) -> u64 {
+        self.links.acknowledged(*id, self.counted_version()).unwrap_or(0)
     }
 
     /// The commit offset: writes up to it may be acknowledged. `None` means that the offset does
@@ -184,6 +124,17 @@ impl Member {
         self.quorum_offset().filter(|_| !self.is_short_after_replacement())
     }
 
+    /// Whether a confirmation makes a read linearizable: this node leads, and no other node can be
+    /// promoted without shard votes.
+    #[must_use]
+    pub fn can_confirm_reads(&self) -> bool {
+        self.leader_term().is_some()
+            && self.hard_state.requires_quorum
+            && self.environment.authority == FailoverAuthority::RequiresVotes
+            && self.environment.non_members.is_empty()
+            && self.entry.as_ref().is_some_and(|entry| !entry.lists.current.members.is_empty())
+    }
+
     /// Whether a replacement has left a lower W than the setting. Clients then wait.
     pub(super) fn is_short_after_replacement(&self) -> bool {
         self.entry.as_ref().is_some_and(|MembershipEntry { term, lists, .. }| {
@@ -194,13 +145,13 @@ impl Member {
 
     /// The offset that a write quorum has acknowledged, once it includes an entry of this term.
     pub(super) fn quorum_offset(&self) -> Option<u64> {
-        if self.is_shutting_down() {
+        if self.marks.is_shutting_down() {
             return None; // a write acknowledged now might miss the final save
         }
         let (State::Leader(leadership), Some(entry)) = (&self.state, &self.entry) else {
             return None;
         };
-        let has = |id: &NodeId| self.counted_link(id).map_or(0, |link| link.acknowledged);
+        let has = |id: &NodeId| self.acknowledged_by(id);
         let quorum_offset =
             entry.lists.acknowledged(self.me, has).min(self.fsync_limit().unwrap_or(u64::MAX));
         leadership
@@ -217,7 +168,7 @@ impl Member {
 
     /// The group, term and commit offset, if this node leads.
     #[must_use]
-    pub fn leadership(&self) -> Option<Leading> {
+    pub(super) fn leadership(&self) -> Option<Leading> {
         let term = self.leader_term()?;
         Some(Leading { group: self.active_group(), term, commit_offset: self.commit_offset() })
     }
@@ -304,9 +255,7 @@ impl Member {
         let Some(first_entry_end) = entry.lists.starting().and(leadership.first_entry_end) else {
             return Vec::new();
         };
-        let knows = |id: &NodeId| {
-            self.counted_link(id).is_some_and(|it| it.acknowledged >= first_entry_end)
-        };
+        let knows = |id: &NodeId| self.acknowledged_by(id) >= first_entry_end;
         self.environment.electable.iter().copied().filter(|id| !knows(id)).collect()
     }
 
@@ -356,5 +305,54 @@ impl Member {
         members.extend(&present.members);
         let needed = if members.len() > wanted { wanted } else { present.needed };
         Membership { members, needed }
+    }
+}
+
+/// The slot state in the log of an active group.
+impl Member {
+    /// The term in which this node leads an active group.
+    fn active_term(&self) -> Option<Term> {
+        self.leader_term().filter(|_| self.active_group().is_some())
+    }
+
+    /// The slot state at the end of the log, if the active group has one.
+    #[must_use]
+    pub fn slot_state(&self) -> Option<&Arc<SlotState>> {
+        self.slots.state().filter(|state| Some(state.group) == self.active_group())
+    }
+
+    /// Appends a slot entry, unless this node has stopped leading in `term`.
+    pub(super) fn append_slots(
+        &mut self,
+        (term, ticket): (Term, u64),
+        entry: &SlotEntry,
+        log: &mut dyn Log,
+    ) {
+        let may_append = self.active_term() == Some(term);
+        let appended = may_append.then(|| (term, log.append_record(&entry.to_string())));
+        self.slots.on_request(ticket, entry, appended);
+    }
+
+    /// Appends the whole slot state for a replica that may not have seen the earlier entries.
+    pub(super) fn repeat_slot_state(&mut self, log: &mut dyn Log) {
+        if let Some(state) = self.slot_state().filter(|_| self.active_term().is_some()) {
+            log.append_record(&SlotEntry::State(Box::new(SlotState::clone(state))).to_string());
+        }
+    }
+
+    /// Returns whether a slot entry has been committed since the last call or step. The host should
+    /// then step the member at once, because clients may be waiting for the entry.
+    pub fn commit_slots(&mut self) -> bool {
+        self.slots.has_uncommitted()
+            && (self.leader_term().zip(self.commit_offset()))
+                .is_some_and(|(term, offset)| self.slots.commit(term, offset))
+    }
+
+    pub(super) fn slot_status(&mut self) -> SlotStatus {
+        self.commit_slots();
+        let mut lists = self.entry.iter().flat_map(|entry| entry.lists.all());
+        let is_guaranteed =
+            self.leader_term().is_some() && lists.all(|list| !list.members.is_empty());
+        self.slots.status(self.active_group(), self.active_term(), is_guaranteed)
     }
 }

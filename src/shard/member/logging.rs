@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use tracing::{Level, info, warn};
+use tracing::{info, warn};
 
-use super::Member;
-use crate::base::{Millis, NodeId};
-use crate::shard::{Membership, Problem};
+use crate::base::{GroupId, Millis, NodeId};
+use crate::shard::{Membership, MembershipEntry, Problem};
 
 /// A problem is logged once it has lasted this long. Elections and restarts cause brief ones.
 const PROBLEM_LOGGED_AFTER: Millis = Millis(3000);
@@ -17,30 +16,32 @@ pub(super) struct Logged {
     list: Membership,
     is_active: bool,
     has_group: bool,
+    /// The name of the present problem, when it began, and whether it was logged.
+    problem: Option<(&'static str, Millis, bool)>,
 }
 
-/// The name of the present problem, when it began, and whether it was logged.
-pub(super) type LoggedProblem = Option<(&'static str, Millis, bool)>;
+impl Logged {
+    /// Logs the end of the guarantee, if it was logged as active.
+    pub fn log_end(&mut self) {
+        let fresh = Logged { problem: self.problem, ..Logged::default() };
+        if std::mem::replace(self, fresh).is_active {
+            info!("durability guarantee ended");
+        }
+    }
 
-impl Member {
-    /// Logs what has changed since the previous call.
-    pub(super) fn log_changes(&mut self) {
-        if !tracing::enabled!(Level::INFO) {
-            return;
-        }
-        if !self.hard_state.requires_quorum {
-            if std::mem::take(&mut self.logged).is_active {
-                info!("durability guarantee ended");
-            }
-            return;
-        }
-        let Some(entry) = &self.entry else { return };
+    /// Logs what has changed since the previous call. `guarantee` is as in the member's report.
+    pub fn log_changes(
+        &mut self,
+        entry: &MembershipEntry,
+        group: Option<GroupId>,
+        guarantee: &str,
+    ) {
         let (term, list) = (entry.term.number, &entry.lists.current);
         if list.members.is_empty() {
             return; // the guarantee is still starting
         }
-        if *list != self.logged.list {
-            let before = &self.logged.list.members;
+        if *list != self.list {
+            let before = &self.list.members;
             let (added, removed) = (only_in(&list.members, before), only_in(before, &list.members));
             info!(
                 term,
@@ -50,34 +51,33 @@ impl Member {
                 removed = removed.map(tracing::field::display),
                 "shard membership changed"
             );
-            self.logged.list = list.clone();
+            self.list = list.clone();
         }
-        if let Some(group) = self.active_group().filter(|_| !self.logged.has_group) {
+        if let Some(group) = group.filter(|_| !self.has_group) {
             info!(%group, "shard protocol version 2 active");
-            self.logged.has_group = true;
+            self.has_group = true;
         }
-        match (self.report().map(|report| report.guarantee), self.logged.is_active) {
-            (Some("kept"), false) => info!(term, "durability guarantee active"),
-            (Some("acknowledged"), true) => {
+        match (guarantee, self.is_active) {
+            ("kept", false) => info!(term, "durability guarantee active"),
+            ("acknowledged", true) => {
                 info!("durability guarantee suspended: a node may be promoted without shard votes");
             }
             _ => return,
         }
-        self.logged.is_active = !self.logged.is_active;
+        self.is_active = !self.is_active;
     }
 
     /// Logs a lasting problem with its remedy, and later its end.
-    pub(super) fn log_problem(&mut self, problem: Option<&Problem>) {
+    pub fn log_problem(&mut self, now: Millis, problem: Option<&Problem>, is_cluster: bool) {
         let problem = problem.filter(|problem| **problem != Problem::Unassigned);
         let name = problem.map(Problem::name);
-        if let Some((problem, _, true)) = self.logged_problem.take_if(|it| Some(it.0) != name) {
+        if let Some((problem, _, true)) = self.problem.take_if(|it| Some(it.0) != name) {
             info!(problem, "shard problem ended");
         }
         let Some(problem) = problem else { return };
-        let (name, since, is_logged) =
-            self.logged_problem.get_or_insert((problem.name(), self.now, false));
-        if !*is_logged && self.now.since(*since) >= PROBLEM_LOGGED_AFTER {
-            let (reason, remedy) = (problem.reason(), problem.remedy(self.environment.is_cluster));
+        let (name, since, is_logged) = self.problem.get_or_insert((problem.name(), now, false));
+        if !*is_logged && now.since(*since) >= PROBLEM_LOGGED_AFTER {
+            let (reason, remedy) = (problem.reason(), problem.remedy(is_cluster));
             warn!(problem = *name, reason, remedy, "durability guarantee is not fully in force");
             *is_logged = true;
         }

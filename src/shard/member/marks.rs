@@ -11,11 +11,9 @@
 //! A file matches a mark only if the same member wrote it while it was intact. A recovering member
 //! names no owner in its files, so a second restart does not make it intact.
 
-use super::{Member, State};
-use crate::base::ReplId;
-use crate::shard::{
-    CleanShutdown, DataFile, HardState, LogPosition, LogState, MembershipEntry, Stamp, StoredLog,
-};
+use super::version_1;
+use crate::base::NodeId;
+use crate::shard::{DataFile, HardState, LogPosition, LogState, Mark, MembershipEntry, StoredLog};
 
 /// What a member knows about its data file and its marks.
 #[derive(Clone, Debug, Default)]
@@ -40,267 +38,176 @@ pub(super) struct Marks {
 #[derive(Clone, Debug)]
 struct ShuttingDown {
     /// The member's position when it stopped acknowledging, if it was intact.
-    mark: Option<CleanShutdown>,
+    mark: Option<Mark>,
     has_saved: bool,
 }
 
-/// Writing data files.
-impl Member {
-    /// The stamp for a data file that has the log `replid` up to `end`. `None` if the node has no
-    /// part in the guarantee.
-    pub fn stamp(&mut self, replid: ReplId, end: u64) -> Option<Stamp> {
-        self.recover(end);
-        let has_state = self.entry.is_some() || self.marks.unconfirmed.is_some();
-        (self.hard_state.requires_quorum && has_state).then(|| Stamp {
-            replid,
-            offset: end,
-            term_end: self.term_end.filter(|term_end| *term_end != end),
-            owner: self.is_intact.then_some(self.me),
-        })
-    }
+/// The part of the member's state that its mark depends on.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LogView<'a> {
+    pub me: NodeId,
+    pub entry: Option<&'a MembershipEntry>,
+    /// The log's end offset, and the offset that counts in elections.
+    pub end: u64,
+    pub position: u64,
+    pub is_intact: bool,
+    /// The member neither leads, campaigns nor replicates.
+    pub is_idle: bool,
+    /// See [`Environment::is_ready`](super::Environment::is_ready).
+    pub is_ready: bool,
+}
 
-    /// Like [`Member::stamp`], with the log's state.
-    pub fn stored_log(&mut self, replid: ReplId, end: u64) -> Option<StoredLog> {
-        let stamp = self.stamp(replid, end)?;
-        let unconfirmed = self.marks.unconfirmed.clone().filter(|_| self.entry.is_none());
-        Some(StoredLog { stamp, state: unconfirmed.unwrap_or_else(|| self.log_state()) })
-    }
-
-    /// The state that the entries in this node's log have built.
-    fn log_state(&self) -> LogState {
-        LogState { entry: self.entry.clone(), slots: self.slots.state().map(|it| (**it).clone()) }
-    }
-
-    /// Takes the state of a log whose entries this process has not seen, unless it is the log of
-    /// another group.
-    fn adopt_log_state(&mut self, state: LogState) {
-        let fits = |entry: &MembershipEntry| self.is_plausible(entry.term) && self.is_own(entry);
-        if let Some(entry) = state.entry.filter(fits) {
-            self.entry = Some(entry);
-            self.slots.restore(state.slots);
-        }
+impl LogView<'_> {
+    /// A mark for the log's current term and `offset`.
+    fn mark_at(&self, offset: u64) -> Option<Mark> {
+        // Without the group, which may be a proposal that is withdrawn for a rollback.
+        let entry = MembershipEntry { group: None, ..self.entry?.clone() };
+        Some(Mark { replid: Some(version_1::mark_id(self.me)), offset, entry })
     }
 }
 
 /// Loading and replacing the data.
-impl Member {
-    /// Records that data with a stored log state has been loaded at startup. The member is intact
-    /// if the file matches its mark.
-    pub(super) fn on_restored(&mut self, stored: StoredLog, file: DataFile) {
-        // Release 52ac145 has continued this AOF and set the mark, so the stored state is outdated.
-        let is_old = self.hard_state.clean_shutdown.as_ref().is_some_and(|it| it.replid.is_none());
-        if is_old && file != DataFile::Snapshot {
-            return self.on_loaded(None);
-        }
-        if std::mem::replace(&mut self.marks.is_loaded, true) {
-            return;
-        }
-        if !self.matches_mark(&stored, file) {
-            self.marks.unconfirmed = Some(stored.state);
-            return;
-        }
-        self.marks.is_always = self.hard_state.clean_shutdown.as_ref().is_some_and(is_fsync_mark);
-        self.resume_intact(stored.state, stored.stamp.position_offset());
+impl Marks {
+    /// Records the end of loading. Returns false if the member has already moved on without it.
+    pub fn finish_loading(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_loaded, true)
     }
 
-    fn matches_mark(&self, stored: &StoredLog, file: DataFile) -> bool {
-        let Some(mark) = &self.hard_state.clean_shutdown else { return false };
+    /// Returns the stored state if the loaded file matches the mark. Otherwise keeps it for
+    /// [`Marks::take_unconfirmed`].
+    pub fn check_file(
+        &mut self,
+        me: NodeId,
+        hard_state: &HardState,
+        stored: StoredLog,
+        file: DataFile,
+    ) -> Option<LogState> {
         let position = stored.position();
-        let is_complete = match file {
-            _ if !is_fsync_mark(mark) => true,
-            DataFile::Aof { synced } => synced.is_some_and(|synced| position.offset >= synced),
-            DataFile::Snapshot => false,
+        let matches = |mark: &&Mark| {
+            let is_complete = match file {
+                _ if !mark.is_fsync() => true,
+                DataFile::Aof { synced } => synced.is_some_and(|synced| position.offset >= synced),
+                DataFile::Snapshot => false,
+            };
+            is_complete
+                && mark.replid == Some(version_1::mark_id(me))
+                && stored.stamp.owner == Some(me)
+                && position >= LogPosition { term: Some(mark.entry.term), offset: mark.offset }
+                && position.term <= hard_state.voted_term
         };
-        is_complete
-            && mark.replid == Some(self.mark_id())
-            && stored.stamp.owner == Some(self.me)
-            && position >= LogPosition { term: Some(mark.entry.term), offset: mark.offset }
-            && position.term <= self.hard_state.voted_term
+        let Some(mark) = hard_state.mark.as_ref().filter(matches) else {
+            self.unconfirmed = Some(stored.state);
+            return None;
+        };
+        self.is_always = mark.is_fsync();
+        Some(stored.state)
     }
 
-    /// Records that data without a stored log state has been loaded at startup. Only a mark of
-    /// release 52ac145 can match it. `point` is the snapshot's replication ID and offset, or `None`
-    /// for the append-only file.
-    pub(super) fn on_loaded(&mut self, point: Option<(ReplId, u64)>) {
-        if std::mem::replace(&mut self.marks.is_loaded, true) {
-            return;
-        }
-        let Some(mark) = self.hard_state.clean_shutdown.clone() else { return };
-        let (found, end) = point.unzip();
-        let end = end.unwrap_or(mark.offset);
-        if found == mark.replid && end >= mark.offset && !is_fsync_mark(&mark) {
-            self.resume_intact(LogState { entry: Some(mark.entry), slots: None }, end);
-            // Such a mark cannot match the files that this process writes.
-            self.marks.is_valid = false;
-        }
+    /// Records whether the mark in the hard state describes the loaded file.
+    pub fn set_valid(&mut self, is_valid: bool) {
+        self.is_valid = is_valid;
     }
 
-    /// Makes the member intact. Whatever it appends before its next term belongs to no term.
-    fn resume_intact(&mut self, state: LogState, term_end: u64) {
-        if matches!(self.state, State::Idle) {
-            self.adopt_log_state(state);
-            self.is_intact = self.entry.is_some();
-            (self.term_end, self.marks.is_valid) = (Some(term_end), self.is_intact);
-        }
+    pub fn unconfirmed(&self) -> Option<&LogState> {
+        self.unconfirmed.as_ref()
     }
 
-    /// Records that the primary's stream continues this node's log, which confirms the log's state.
-    pub(super) fn on_partial_resync(&mut self) {
-        self.term_end = None;
-        let state = self.marks.unconfirmed.take();
-        if let Some(state) = state.filter(|_| self.entry.is_none() && self.is_follower()) {
-            self.adopt_log_state(state);
-        }
-    }
-
-    /// Records that a full sync is about to replace the data in memory. The fsync mark stays: the
-    /// old append-only file remains until the new one is durable, and either is complete.
-    pub(super) fn begin_full_sync(&mut self) {
-        let is_valid = self.marks.is_valid;
-        self.on_full_sync();
-        self.marks.is_valid = is_valid;
+    pub fn take_unconfirmed(&mut self) -> Option<LogState> {
+        self.unconfirmed.take()
     }
 
     /// Records that the data file no longer stands for this node's log.
-    pub(super) fn disown_data_file(&mut self) {
-        (self.marks.unconfirmed, self.marks.is_valid) = (None, false);
+    pub fn disown_data_file(&mut self) {
+        (self.unconfirmed, self.is_valid) = (None, false);
     }
 
-    /// Records that a full sync has replaced the data. `state` is the one that it carried.
-    pub(super) fn end_full_sync(&mut self, state: Option<LogState>) {
-        (self.marks.synced, self.marks.goal) = (None, None);
-        if let Some(state) = state.filter(|_| self.is_follower()) {
-            // The entry may bring a group, as it would in the stream.
-            state.entry.iter().for_each(|entry| self.apply_entry(entry.clone()));
-            self.adopt_log_state(state);
-        }
-    }
-
-    fn is_follower(&self) -> bool {
-        matches!(self.state, State::Follower { .. })
+    /// Records that a full sync has replaced the dataset, of which nothing is fsynced yet.
+    pub fn on_data_replaced(&mut self) {
+        (self.synced, self.goal) = (None, None);
     }
 }
 
 /// The fsync mark.
-impl Member {
-    /// The highest offset that this node may acknowledge or count for itself, if its disk sets a
-    /// limit.
-    #[must_use]
-    pub fn fsync_limit(&self) -> Option<u64> {
-        let marks = [&self.hard_state.clean_shutdown, &self.persisted.clean_shutdown];
-        let is_marked = marks.into_iter().flatten().any(is_fsync_mark);
-        (is_marked || self.marks.goal.is_some()).then(|| self.marks.synced.unwrap_or(0))
+impl Marks {
+    /// See [`Member::fsync_limit`](super::Member::fsync_limit).
+    pub fn fsync_limit(&self, hard_state: &HardState, persisted: &HardState) -> Option<u64> {
+        let is_marked = hard_state.mark.iter().chain(&persisted.mark).any(Mark::is_fsync);
+        (is_marked || self.goal.is_some()).then(|| self.synced.unwrap_or(0))
     }
 
     /// Records an fsync up to `offset` under `appendfsync always`.
-    pub(super) fn on_fsynced(&mut self, offset: u64) {
-        (self.marks.is_always, self.marks.synced) = (true, Some(offset));
+    pub fn on_fsynced(&mut self, offset: u64) {
+        (self.is_always, self.synced) = (true, Some(offset));
     }
 
     /// Records that the append-only file is off, or is no longer fsynced after every write.
-    pub(super) fn on_fsync_relaxed(&mut self) {
-        self.marks.is_always = false;
+    pub fn on_fsync_relaxed(&mut self) {
+        self.is_always = false;
     }
 
-    /// Whether the disk has no mark that forbids acknowledging. Only a valid fsync mark may stay.
-    pub(super) fn is_mark_cleared(&self) -> bool {
-        let mark = self.persisted.clean_shutdown.as_ref();
-        mark.is_none_or(|mark| is_fsync_mark(mark) && self.marks.is_valid)
+    /// Whether a mark forbids acknowledging. Only a valid fsync mark may stay.
+    pub fn is_spent(&self, mark: &Mark) -> bool {
+        !(self.is_valid && mark.is_fsync())
     }
 
-    /// Removes any mark but a valid fsync mark from the hard state, before the member replicates.
-    pub(super) fn drop_spent_mark(&mut self) {
-        let is_valid = self.marks.is_valid;
-        self.hard_state.clean_shutdown.take_if(|mark| !(is_valid && is_fsync_mark(mark)));
-    }
-
-    /// Sets or clears the mark in the hard state, as the member's state now demands. `end` is the
-    /// log's end offset.
-    pub(super) fn update_mark(&mut self, end: u64) {
-        self.marks.is_loaded |= self.environment.is_ready || !matches!(self.state, State::Idle);
-        if !self.hard_state.requires_quorum {
+    /// Sets or clears the mark in the hard state, as the member's state now demands.
+    pub fn update(&mut self, log: LogView<'_>, hard_state: &mut HardState, persisted: &HardState) {
+        self.is_loaded |= log.is_ready || !log.is_idle;
+        if !hard_state.requires_quorum {
             self.disown_data_file();
-        } else if !self.marks.is_loaded {
+        } else if !self.is_loaded {
             return;
         }
         // A member may become intact during its shutdown, before it saves its data.
         let lacks_mark = |it: &ShuttingDown| it.mark.is_none() && !it.has_saved;
-        if self.is_intact && self.marks.shutdown.as_ref().is_some_and(lacks_mark) {
-            self.begin_shutdown(end);
+        if log.is_intact && self.shutdown.as_ref().is_some_and(lacks_mark) {
+            self.begin_shutdown(log);
         }
-        let marks = &mut self.marks;
-        let wants_fsync_mark = marks.is_always && self.hard_state.requires_quorum;
-        let can_start = wants_fsync_mark && self.is_intact && marks.synced.is_some();
-        marks.goal = can_start.then(|| marks.goal.unwrap_or(end));
+        let wants_fsync_mark = self.is_always && hard_state.requires_quorum;
+        let can_start = wants_fsync_mark && log.is_intact && self.synced.is_some();
+        self.goal = can_start.then(|| self.goal.unwrap_or(log.end));
         // One change at a time, so that no save in flight can have another mark than these two.
-        let is_settled = self.persisted.clean_shutdown == self.hard_state.clean_shutdown;
-        let is_due = is_settled && marks.goal.is_some() && marks.synced >= marks.goal;
-        let stays = match &self.hard_state.clean_shutdown {
+        let is_settled = persisted.mark == hard_state.mark;
+        let is_due = is_settled && self.goal.is_some() && self.synced >= self.goal;
+        let stays = match &hard_state.mark {
             None => false,
-            Some(_) if !marks.is_valid => false,
-            Some(mark) if is_fsync_mark(mark) => wants_fsync_mark || !is_settled,
-            Some(_) => matches!(self.state, State::Idle) && !is_due,
+            Some(_) if !self.is_valid => false,
+            Some(mark) if mark.is_fsync() => wants_fsync_mark || !is_settled,
+            Some(_) => log.is_idle && !is_due,
         };
         if !stays {
-            marks.is_valid |= is_due;
-            self.hard_state.clean_shutdown = if is_due { self.mark_at(0) } else { None };
+            self.is_valid |= is_due;
+            hard_state.mark = if is_due { log.mark_at(0) } else { None };
         }
-    }
-
-    /// A mark for this member's current term and `offset`.
-    fn mark_at(&self, offset: u64) -> Option<CleanShutdown> {
-        // Without the group, which may be a proposal that is withdrawn for a rollback.
-        let entry = MembershipEntry { group: None, ..self.entry.clone()? };
-        Some(CleanShutdown { replid: Some(self.mark_id()), offset, entry })
-    }
-
-    /// The member's ID, in the place where release 52ac145 has a snapshot's replication ID. That
-    /// release reads such a mark, finds no snapshot for it, and starts as a recovering member.
-    fn mark_id(&self) -> ReplId {
-        ReplId::from_text(&self.me.to_text()).expect("all IDs have the same text form")
     }
 }
 
 /// The clean shutdown.
-impl Member {
+impl Marks {
     /// Stops acknowledging, because the node is about to save its data for the last time. The saved
-    /// data will reach at least `end`.
-    pub(super) fn begin_shutdown(&mut self, end: u64) {
-        self.recover(end);
-        let mark = self.mark_at(self.log_position(end).offset).filter(|_| self.is_intact);
-        self.marks.shutdown = Some(ShuttingDown { mark, has_saved: false });
+    /// data will reach at least the log's present end.
+    pub fn begin_shutdown(&mut self, log: LogView<'_>) {
+        let mark = log.mark_at(log.position).filter(|_| log.is_intact);
+        self.shutdown = Some(ShuttingDown { mark, has_saved: false });
     }
 
-    pub(super) fn cancel_shutdown(&mut self) {
-        self.marks.shutdown = None;
+    pub fn cancel_shutdown(&mut self) {
+        self.shutdown = None;
     }
 
-    pub(super) fn is_shutting_down(&self) -> bool {
-        self.marks.shutdown.is_some()
+    pub fn is_shutting_down(&self) -> bool {
+        self.shutdown.is_some()
     }
 
     /// Records that the final snapshot is saved, or that the append-only file is fsynced.
-    pub(super) fn on_data_saved(&mut self) {
-        if let Some(shutdown) = &mut self.marks.shutdown {
+    pub fn on_data_saved(&mut self) {
+        if let Some(shutdown) = &mut self.shutdown {
             shutdown.has_saved = true;
         }
     }
 
-    /// The hard state to persist at exit. It has the clean-shutdown mark if the data was saved.
-    #[must_use]
-    pub fn final_hard_state(&self) -> HardState {
-        let is_saved = |it: &&ShuttingDown| it.has_saved && self.hard_state.requires_quorum;
-        let saved = self.marks.shutdown.as_ref().filter(is_saved);
-        let mut hard_state = self.hard_state.clone();
-        if let Some(mark) = saved.and_then(|shutdown| shutdown.mark.clone()) {
-            hard_state.clean_shutdown = Some(mark);
-        }
-        hard_state
+    /// The mark of the clean shutdown, once the data is saved.
+    pub fn final_mark(&self) -> Option<&Mark> {
+        self.shutdown.as_ref().filter(|it| it.has_saved)?.mark.as_ref()
     }
-}
-
-/// Whether a mark is the fsync mark. A clean shutdown's offset is never 0, because it follows a
-/// membership entry.
-fn is_fsync_mark(mark: &CleanShutdown) -> bool {
-    mark.offset == 0
 }

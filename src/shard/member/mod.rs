@@ -4,45 +4,47 @@
 //! replication thread reports role changes, and the threads that serve replicas report their
 //! acknowledgements. Callers read the log's end offset while they hold that lock, so the member
 //! cannot acknowledge data that one of its votes did not take into account.
+//!
+//! `voter`, `candidate`, `leader`, `follower` and `departure` have the rules, and `report` explains
+//! their state. `version_1` has what only release 52ac145 needs. `Links`, `Marks`, `CatchUp`,
+//! `Pause` and `Logged` keep their own state.
 
-mod activation;
+mod candidacy;
 mod candidate;
 mod catch_up;
-mod confirmation;
 mod departure;
 mod follower;
-mod handshake;
 mod io;
 mod leader;
+mod leadership;
+mod links;
 mod logging;
 mod marks;
-mod records;
-mod replacement;
 mod report;
 #[cfg(test)]
 mod tests;
+mod version_1;
 mod voter;
 
-use std::collections::BTreeMap;
-
-use self::candidate::Candidacy;
+use self::candidacy::{Candidacy, Quorum};
 use self::catch_up::{CatchUp, Pause};
-pub use self::confirmation::{Confirmation, ConfirmationState};
 pub use self::follower::{PrimaryRejected, StaleTerm};
 pub use self::io::{
     Departure, Environment, FailoverAuthority, Input, LeaderEligibility, Leading, MemberEvent,
     Output, Peer, Reason,
 };
-use self::leader::{Leadership, Link};
-use self::logging::{Logged, LoggedProblem};
+use self::leadership::Leadership;
+use self::links::Links;
+use self::logging::Logged;
 use self::marks::Marks;
 pub use self::report::Report;
 use super::slots::SlotLog;
 use super::{
-    Exit, HardState, Log, LogPosition, MembershipEntry, MessageKind, ShardMessage, Term, VERSION,
+    Exit, Group, HardState, Log, LogPosition, MembershipEntry, MessageKind, ShardMessage, Term,
+    VERSION,
 };
 use crate::base::epoch::ceiling;
-use crate::base::{Millis, NodeId, Rng};
+use crate::base::{GroupId, Millis, NodeId, Rng};
 
 /// After voting or transferring leadership, a member does not campaign for this long, plus jitter.
 const BACKOFF: Millis = Millis(1000);
@@ -59,6 +61,25 @@ enum State {
         term: Term,
         goal: u64,
     },
+}
+
+/// A node's connection to a primary, since it last started or was a primary itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Upstream {
+    Unlinked,
+    /// The node has left a shard, and has not connected to its new primary yet. The link to its old
+    /// primary may still be open. Such a node is no follower.
+    BetweenShards,
+    /// The node has connected, and so knows whether its primary has the guarantee.
+    Linked,
+    /// Its latest link was opened without a shard handshake, because it has `replica-priority 0`.
+    LinkedAsNonMember,
+}
+
+impl Upstream {
+    fn has_linked(self) -> bool {
+        matches!(self, Upstream::Linked | Upstream::LinkedAsNonMember)
+    }
 }
 
 /// The highest values that a member has seen in other nodes' terms and logs.
@@ -79,13 +100,17 @@ pub struct Member {
     /// The highest version of the protocol that this member speaks.
     version: u8,
     environment: Environment,
+    /// It has a group or a mark only while it requires a quorum.
     hard_state: HardState,
     /// The hard state that is known to be on disk.
     persisted: HardState,
     /// The latest membership entry in the log. `None` if the origin of the data is unknown.
     entry: Option<MembershipEntry>,
-    /// Whether the node is intact: it has everything that it ever acknowledged.
+    /// Whether the node is intact: it has everything that it ever acknowledged. It then has an
+    /// `entry`.
     is_intact: bool,
+    /// A candidate or leader is the node of its term. A leader is intact, has voted in its term and
+    /// in no later one, and its `entry` is of that term.
     state: State,
     /// The offset at which the data of the latest entry's term ends, if the log has continued
     /// outside any term.
@@ -98,24 +123,17 @@ pub struct Member {
     /// The node does not campaign on its own before this time.
     backoff_until: Millis,
     catch_up: Option<CatchUp>,
-    /// The latest pause of this member's replication for another member's catch-up.
-    pause: Option<Pause>,
+    pause: Pause,
     /// The node has been leader since it became a primary, and knows of no more up-to-date node.
     keeps_leading: bool,
-    /// The node has connected to a primary since it last started, was a primary or left a shard.
-    has_linked: bool,
-    /// The node has left a shard, and has not connected to its new primary yet. The link to its old
-    /// primary may still be open.
-    is_between_shards: bool,
+    upstream: Upstream,
     /// An operator or a sentinel has named a primary, and the node has not connected to it yet.
     is_primary_named: bool,
     /// Another member has transferred leadership to this node, and this node has not replicated
     /// from any primary since.
     has_pending_transfer: bool,
-    /// This replica has refused its primary, which is outside its group.
+    /// This replica has refused its primary, which is outside its active group.
     has_foreign_primary: bool,
-    /// This replica's latest link was opened without a shard handshake.
-    has_priority_zero: bool,
     /// The node has left its group as a primary. Its waiting writes must not count as committed.
     holds_commit: bool,
     /// The latest request to leave that was granted.
@@ -123,12 +141,10 @@ pub struct Member {
     /// See [`Output::ended_by`].
     ended_by: Option<NodeId>,
     probed_at: Millis,
-    /// On a primary: the members that replicate from it.
-    links: BTreeMap<NodeId, Link>,
+    links: Links,
     marks: Marks,
     slots: SlotLog,
     logged: Logged,
-    logged_problem: LoggedProblem,
 }
 
 impl Member {
@@ -153,23 +169,20 @@ impl Member {
             term_end: None,
             backoff_until: Millis::ZERO,
             catch_up: None,
-            pause: None,
+            pause: Pause::default(),
             keeps_leading: false,
-            has_linked: false,
-            is_between_shards: false,
+            upstream: Upstream::Unlinked,
             is_primary_named: false,
             has_pending_transfer: false,
             has_foreign_primary: false,
-            has_priority_zero: false,
             holds_commit: false,
             released: None,
             ended_by: None,
             probed_at: Millis::ZERO,
-            links: BTreeMap::new(),
+            links: Links::default(),
             marks: Marks::default(),
             slots: SlotLog::default(),
             logged: Logged::default(),
-            logged_problem: None,
         }
     }
 
@@ -209,10 +222,12 @@ impl Member {
             }
         }
         self.advance_catch_up(log.end(), out);
-        self.update_mark(log.end());
+        self.with_marks(log.end(), Marks::update);
+        self.assert_invariants(&out.messages);
         self.log_changes();
         let (report, departure) = (self.report(), self.environment.departure);
-        self.log_problem(report.as_ref().and_then(|report| report.problem.as_ref()));
+        let problem = report.as_ref().and_then(|report| report.problem.as_ref());
+        self.logged.log_problem(now, problem, self.environment.is_cluster);
         Output {
             hard_state: self.hard_state.clone(),
             is_persisted: self.is_persisted(),
@@ -236,8 +251,8 @@ impl Member {
             MemberEvent::Restored(stored, file) => self.on_restored(stored, file),
             MemberEvent::PrimaryNamed => self.is_primary_named = true,
             MemberEvent::ConnectingAsNonMember => {
-                self.has_priority_zero = true;
                 self.follow_without_guarantee(Exit::Left);
+                self.upstream = Upstream::LinkedAsNonMember;
             }
             MemberEvent::PartialResync => self.on_partial_resync(),
             MemberEvent::FullSync => self.begin_full_sync(),
@@ -253,15 +268,50 @@ impl Member {
                 self.repeat_last_entry(log);
             }
             MemberEvent::Acknowledged { from, term, offset } => {
-                self.on_acknowledged(from, term, offset)
+                self.links.acknowledge(from, term, offset);
             }
-            MemberEvent::Fsynced(offset) => self.on_fsynced(offset),
-            MemberEvent::FsyncRelaxed => self.on_fsync_relaxed(),
-            MemberEvent::ShutdownStarted => self.begin_shutdown(log.end()),
-            MemberEvent::DataSaved => self.on_data_saved(),
-            MemberEvent::ShutdownCancelled => self.cancel_shutdown(),
+            MemberEvent::Fsynced(offset) => self.marks.on_fsynced(offset),
+            MemberEvent::FsyncRelaxed => self.marks.on_fsync_relaxed(),
+            MemberEvent::ShutdownStarted => {
+                self.recover(log.end());
+                self.with_marks(log.end(), |marks, log, _, _| marks.begin_shutdown(log));
+            }
+            MemberEvent::DataSaved => self.marks.on_data_saved(),
+            MemberEvent::ShutdownCancelled => self.marks.cancel_shutdown(),
         }
-        self.update_mark(log.end());
+        self.with_marks(log.end(), Marks::update);
+        self.assert_invariants(&[]);
+    }
+
+    /// In debug builds, checks what the comments of the fields state, and that the hard state
+    /// covers every vote among `messages`.
+    fn assert_invariants(&self, messages: &[(NodeId, ShardMessage)]) {
+        if !cfg!(debug_assertions) {
+            return;
+        }
+        let HardState { voted_term, requires_quorum, mark, group } = &self.hard_state;
+        assert!(*requires_quorum || group.current.is_none() && mark.is_none(), "{self:?}");
+        assert!(!self.is_intact || self.entry.is_some(), "{self:?}");
+        assert!(!self.has_foreign_primary || group.active().is_some(), "{self:?}");
+        match &self.state {
+            State::Idle => {}
+            State::Follower { .. } => assert_ne!(self.upstream, Upstream::BetweenShards),
+            State::Candidate(candidacy) => {
+                assert_eq!(candidacy.term.leader, self.me);
+                assert!(candidacy.quorum == Quorum::Election || candidacy.lists.is_some());
+                assert!(candidacy.quorum != Quorum::All || candidacy.term.generation > 0);
+            }
+            State::Leader(Leadership { term, .. }) => {
+                assert!(term.leader == self.me && self.is_intact && *requires_quorum, "{self:?}");
+                assert_eq!(*voted_term, Some(*term));
+                assert_eq!(self.entry.as_ref().map(|entry| entry.term), Some(*term));
+            }
+        }
+        for (_, message) in messages {
+            if let MessageKind::VoteGranted { term } = message.kind {
+                assert!(*voted_term >= Some(term), "{self:?}");
+            }
+        }
     }
 
     fn tick(&mut self, now: Millis, end: u64, log: &mut dyn Log, out: &mut Output) {
@@ -278,10 +328,10 @@ impl Member {
             _ => self.bootstrap(now, end, out),
         }
         self.keeps_leading &= is_primary;
-        self.has_linked &= !is_primary;
-        self.is_between_shards &= !is_primary;
-        self.has_foreign_primary &= !is_primary;
-        self.holds_commit &= !is_primary;
+        if is_primary {
+            self.upstream = Upstream::Unlinked;
+            (self.has_foreign_primary, self.holds_commit) = (false, false);
+        }
     }
 
     /// Handles a backward clock jump: clamps timestamps to `now`, and shortens deadlines to match.
@@ -290,10 +340,7 @@ impl Member {
         self.probed_at = self.probed_at.min(now);
         match &mut self.state {
             State::Candidate(candidacy) => candidacy.rewind(now),
-            State::Leader(leadership) => {
-                leadership.stale_since = leadership.stale_since.map(|since| since.min(now));
-                leadership.leavers.values_mut().for_each(|leaver| leaver.rewind(now));
-            }
+            State::Leader(leadership) => leadership.rewind(now),
             State::Idle | State::Follower { .. } => {}
         }
     }
@@ -301,6 +348,29 @@ impl Member {
     /// Sends a request in the name of this node's group.
     fn send(&self, to: NodeId, kind: MessageKind, out: &mut Output) {
         out.messages.push((to, ShardMessage { group: self.hard_state.group.id(), kind }));
+    }
+
+    /// The group's ID, if version 2 is active in this node's log and the guarantee is neither
+    /// starting nor ending.
+    #[must_use]
+    pub fn active_group(&self) -> Option<GroupId> {
+        let MembershipEntry { lists, group, .. } = self.entry.as_ref()?;
+        let id = group.and_then(Group::active).filter(|id| self.hard_state.group.id() == Some(*id));
+        id.filter(|_| lists.all().all(|list| !list.members.is_empty()))
+    }
+
+    /// Whether an entry can be part of the log of this node's group. After a node has left a group,
+    /// its files hold that group's log until a full sync replaces them.
+    fn is_own(&self, entry: &MembershipEntry) -> bool {
+        let id = entry.group.map(|group| group.id);
+        match (self.hard_state.group.active(), entry.group.and_then(Group::active)) {
+            (None, None) => self.hard_state.group.former(id).is_none(),
+            _ => id == self.hard_state.group.id(),
+        }
+    }
+
+    fn is_follower(&self) -> bool {
+        matches!(self.state, State::Follower { .. })
     }
 
     fn peer(&self, id: NodeId) -> Option<&Peer> {
@@ -313,9 +383,7 @@ impl Member {
 
     /// Stops leading, campaigning or replicating.
     fn stop(&mut self, out: &mut Output) {
-        if matches!(self.state, State::Follower { .. }) {
-            out.role.disconnect = true;
-        }
+        out.role.disconnect |= self.is_follower();
         self.state = State::Idle;
     }
 
@@ -332,8 +400,9 @@ impl Member {
     pub(super) fn eligibility(&self) -> LeaderEligibility {
         if !self.hard_state.requires_quorum {
             // The replica has not yet learned from a primary whether the guarantee is on.
-            let is_new =
-                self.environment.wanted > 0 && self.environment.is_replica && !self.has_linked;
+            let is_new = self.environment.wanted > 0
+                && self.environment.is_replica
+                && !self.upstream.has_linked();
             return if is_new {
                 LeaderEligibility::Ineligible
             } else {
@@ -352,7 +421,7 @@ impl Member {
     /// withdrawn vote does not count, since a save with a lower one is under way.
     fn has_persisted(&self, term: Term) -> bool {
         (Some(term)..=self.hard_state.voted_term).contains(&self.persisted.voted_term)
-            && self.is_mark_cleared()
+            && self.persisted.mark.as_ref().is_none_or(|mark| !self.marks.is_spent(mark))
     }
 
     /// A term number above every one that this node has seen.

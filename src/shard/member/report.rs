@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::{Environment, FailoverAuthority, LeaderEligibility, Member, State};
+use super::candidacy::Quorum;
+use super::{Environment, FailoverAuthority, LeaderEligibility, Member, State, Upstream};
 use crate::base::{GroupId, NodeId};
 use crate::shard::{Group, JointMembership, MemberStatus, Problem, Term};
 
@@ -96,6 +97,19 @@ impl Member {
         })
     }
 
+    /// Writes the changes of the member list and of the guarantee to the server log.
+    pub(super) fn log_changes(&mut self) {
+        if !tracing::enabled!(tracing::Level::INFO) {
+            return;
+        }
+        if !self.hard_state.requires_quorum {
+            self.logged.log_end();
+        } else if let (Some(entry), Some(report)) = (&self.entry, self.report()) {
+            let group = self.active_group();
+            self.logged.log_changes(entry, group, report.guarantee);
+        }
+    }
+
     fn problem(&self, guarantee: &str, waiting_for: Option<&str>) -> Option<Problem> {
         let environment = &self.environment;
         if let Some(missing) = waiting_for {
@@ -138,13 +152,13 @@ impl Member {
 
     /// Why the guarantee has not started on this node.
     fn starting_problem(&self) -> Problem {
-        let is_linked = self.environment.has_primary && self.has_linked;
+        let is_linked = self.environment.has_primary && self.upstream.has_linked();
         let Environment { is_cluster, is_replica, .. } = self.environment;
-        if is_cluster && is_replica && !self.has_linked && !self.is_intact {
+        if is_cluster && is_replica && !self.upstream.has_linked() && !self.is_intact {
             Problem::Recovering // only its primary can tell it whether the guarantee is on
         } else if self.hard_state.requires_quorum || !is_linked {
             Problem::Starting(self.pending_replicas())
-        } else if self.has_priority_zero {
+        } else if self.upstream == Upstream::LinkedAsNonMember {
             Problem::PriorityZero
         } else {
             Problem::UnprotectedPrimary
@@ -202,7 +216,7 @@ impl Member {
     /// What this node is waiting for, if it is a primary but may not lead.
     pub(super) fn waiting_for(&self) -> Option<String> {
         let needs_none =
-            matches!(&self.state, State::Candidate(candidacy) if candidacy.needs_no_votes);
+            matches!(&self.state, State::Candidate(candidacy) if candidacy.quorum == Quorum::None);
         let leads = matches!(self.state, State::Leader(_)) || self.is_elected() || needs_none;
         if !self.environment.is_primary || !self.hard_state.requires_quorum || leads {
             return None;

@@ -1,9 +1,24 @@
-//! The receipt of shard messages, and the voting rule.
+//! The answers of a member to other nodes: to their shard messages, by the voting rule, and to
+//! their handshakes, in which they report their votes.
 
-use super::candidate::Rejection;
-use super::{Member, Output};
+use super::candidacy::Rejection;
+use super::catch_up::Pause;
+use super::{Member, Output, State, version_1};
 use crate::base::{GroupId, Millis, NodeId};
-use crate::shard::{Log, LogPosition, MessageKind, ShardMessage, Term};
+use crate::shard::{
+    Exit, Group, Groups, HandshakeReply, Identity, Log, LogPosition, MessageKind, ShardMessage,
+    Term,
+};
+
+/// How long a leader lets a forced candidate proceed before it campaigns against that candidate.
+const LEADER_BACKOFF: Millis = Millis(2000);
+/// The leader asks an unknown node for its vote only while fewer nodes than this are queued for the
+/// next tick.
+const UNKNOWN_MAX: usize = 16;
+/// Elections happen less than once per millisecond, so a real term stays below the Unix time in
+/// milliseconds. A reported term is ignored if it exceeds both that time plus this slack and the
+/// highest term seen.
+const REPORTED_TERM_SLACK: u64 = 1 << 20;
 
 impl Member {
     /// Whether a message of this group concerns this node. Without an active group, the transport
@@ -11,7 +26,7 @@ impl Member {
     fn accepts(&self, group: Option<GroupId>) -> bool {
         match self.hard_state.group.active() {
             Some(own) => group == Some(own),
-            None if self.version < 2 => group.is_none(),
+            None if !self.speaks_version_2() => group.is_none(),
             None => self.hard_state.group.former(group).is_none(),
         }
     }
@@ -63,7 +78,9 @@ impl Member {
                     out.messages.push((from, ShardMessage { group, kind }));
                 }
             }
-            MessageKind::Paused { term, position } => self.on_paused(from, term, position),
+            MessageKind::Paused { term, position } => {
+                self.catch_up.iter_mut().for_each(|it| it.on_paused(from, term, position));
+            }
             MessageKind::Leads { term } if term.leader == from => {
                 self.on_announcement(term, group, end, out);
             }
@@ -201,5 +218,174 @@ impl Member {
         self.hard_state.voted_term = Some(term);
         self.stop(out);
         self.back_off(now);
+    }
+}
+
+/// The pause for another member's catch-up.
+impl Member {
+    /// Handles a request to pause. Returns this node's log position, once it has stopped advancing.
+    fn pause(&mut self, term: Term, end: u64, out: &mut Output) -> Option<LogPosition> {
+        if !self.speaks_version_2() || !self.is_intact || self.hard_state.voted_term != Some(term) {
+            return None;
+        }
+        let is_final = if self.environment.is_primary {
+            !self.environment.is_ready // it has paused writes for a manual failover
+        } else {
+            if !self.pause.holds(term, self.now) && self.is_follower() {
+                tracing::info!("pausing replication, so that a failover candidate can catch up");
+                self.pause = Pause::begin(term, self.now);
+                self.stop(out);
+            }
+            self.pause.has_settled(term, self.now)
+        };
+        is_final.then(|| self.log_position(end))
+    }
+
+    /// Records that this node has rejected a forced candidate. A paused member resumes. A leader
+    /// that is merely ahead in its own term holds off its next campaign, since the other members
+    /// may be electing the candidate.
+    fn on_forced_candidate_rejected(&mut self, term: Term, position: LogPosition) {
+        self.pause = Pause::default();
+        if self.leader_term().is_some_and(|own| own < term && position.term == Some(own)) {
+            self.backoff_until = self.now + LEADER_BACKOFF;
+        }
+    }
+}
+
+/// The primary's side of the handshake (`REPLCONF shard-member`).
+///
+/// The replica sends its node ID and the highest term in which it has voted. A higher term than the
+/// leader's forces an election, and any client that may replicate can send any ID and term. So the
+/// leader does not act on such a report from an untrusted client. It asks the named replica with a
+/// shard message, which only the cluster bus or a sentinel delivers, and only to a node that it
+/// knows.
+impl Member {
+    /// Handles a replica's handshake. A client `is_trusted` if it may change this node's role
+    /// anyway. `end` is the log's end offset. Returns `None` while it is not known whether this
+    /// node leads.
+    pub fn on_handshake(
+        &mut self,
+        now: Millis,
+        identity: Identity,
+        is_trusted: bool,
+        end: u64,
+    ) -> Option<HandshakeReply> {
+        let version = identity.version.min(self.version);
+        let (theirs, own) = (identity.group.and_then(Group::active), &self.hard_state.group);
+        // A node that wants the guarantee and has never had a term cannot be the group's successor.
+        let is_new = self.environment.wanted > 0 && self.hard_state.voted_term.is_none();
+        let exit = own.former(theirs).map(|former| former.exit);
+        let exit = exit.or(theirs.filter(|_| is_new).map(|_| Exit::Left));
+        let groups = version_1::groups_for(version, Groups { own: own.current, exit });
+        let vote = match theirs {
+            Some(id) if Some(id) == own.id() => identity.voted_term,
+            // A vote in another group says nothing about this one.
+            Some(_) if self.hard_state.requires_quorum => None,
+            _ => identity.voted_term.map(Term::without_generation),
+        };
+        if !self.admit(now, (identity.id, vote), is_trusted) {
+            return None;
+        }
+        let term = self.leader_term();
+        if let Some(term) = self.admit_version_1(identity.id, version, vote) {
+            return Some(HandshakeReply::Leads(term, end, groups));
+        }
+        // Unknown nodes must not keep a member out of a full table.
+        for id in self.links.nodes_if_full() {
+            if !self.knows(id) {
+                self.links.remove(id);
+            }
+        }
+        self.links.open(identity.id, term, end, version);
+        let off = HandshakeReply::GuaranteeOff(self.hard_state.voted_term, groups);
+        Some(term.map_or(off, |term| HandshakeReply::Leads(term, end, groups)))
+    }
+
+    /// Handles the vote that a replica reports. Returns whether the replica may connect.
+    fn admit(
+        &mut self,
+        now: Millis,
+        (from, vote): (NodeId, Option<Term>),
+        is_trusted: bool,
+    ) -> bool {
+        let (credible, is_known) = (self.credible(now, vote), self.knows(from));
+        let number = credible.map_or(0, |vote| vote.number);
+        let State::Leader(leadership) = &mut self.state else {
+            // Without a leader the report forces nothing: the next term is merely higher.
+            self.seen.number = self.seen.number.max(number);
+            // The guarantee was ended here, which holds whichever replica campaigned meanwhile.
+            // A node that has only lost its saved state lacks that entry, and is not trusted.
+            let has_ended = self.entry.as_ref().is_some_and(|entry| entry.lists.is_off());
+            if has_ended && !self.hard_state.requires_quorum {
+                self.hard_state.voted_term = self.hard_state.voted_term.max(credible);
+            }
+            return !self.hard_state.requires_quorum;
+        };
+        if vote <= Some(leadership.term) {
+            return true;
+        }
+        // For a later generation, the leader needs the replica's log position too.
+        if is_trusted && credible.is_some_and(|it| it.generation == leadership.term.generation) {
+            self.seen.number = self.seen.number.max(number);
+            leadership.stale_since.get_or_insert(now);
+        } else if is_known || leadership.to_ask.len() < UNKNOWN_MAX {
+            leadership.to_ask.insert(from);
+        }
+        false
+    }
+
+    /// The reported vote, if elections can have reached its term.
+    fn credible(&self, now: Millis, vote: Option<Term>) -> Option<Term> {
+        let highest = self.seen.number.max(now.0.saturating_add(REPORTED_TERM_SLACK));
+        vote.filter(|vote| vote.number <= highest)
+    }
+
+    /// Whether the cluster, the sentinels or the member list name this node as part of the shard.
+    pub(super) fn knows(&self, id: NodeId) -> bool {
+        self.peer(id).is_some() || self.environment.electable.contains(&id) || self.lists(id)
+    }
+
+    /// Asks replicas for the votes that clients have reported. The request names an empty log, so
+    /// it wins no new vote: a replica that has voted in a higher term rejects it and names that
+    /// term.
+    pub(super) fn ask_for_reported_votes(&mut self, out: &mut Output) {
+        let State::Leader(leadership) = &mut self.state else { return };
+        let position = LogPosition { term: None, offset: 0 };
+        let kind = MessageKind::RequestVote { term: leadership.term, position, is_forced: false };
+        let nodes = std::mem::take(&mut leadership.to_ask);
+        leadership.has_asked |= !nodes.is_empty();
+        nodes.into_iter().for_each(|to| self.send(to, kind.clone(), out));
+    }
+
+    /// Makes a leader campaign again soon, if `term` is above its own in the same generation.
+    pub(super) fn on_higher_term(&mut self, term: Term) {
+        let State::Leader(leadership) = &mut self.state else { return };
+        if term > leadership.term && term.generation == leadership.term.generation {
+            self.seen.number = self.seen.number.max(term.number);
+            leadership.stale_since.get_or_insert(self.now);
+        }
+    }
+
+    /// Handles a replica's rejection of the leader's own `term`.
+    fn confirm_vote(
+        &mut self,
+        (from, term): (NodeId, Term),
+        rejection: Rejection,
+        out: &mut Output,
+    ) {
+        let is_superseded = self.is_superseded();
+        let State::Leader(leadership) = &mut self.state else { return };
+        let Some(vote) = rejection.voted_term.filter(|vote| *vote > term) else { return };
+        if !leadership.has_asked || leadership.term != term {
+            return;
+        }
+        if is_superseded {
+            tracing::warn!(node = %from, "this primary was replaced in a later shard generation");
+            self.give_way(from, out);
+        } else if vote.generation == term.generation {
+            leadership.stale_since.get_or_insert(self.now);
+        } else {
+            leadership.voted_ahead.insert(from, rejection.is_intact);
+        }
     }
 }

@@ -6,11 +6,11 @@
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::base::{GroupId, Millis, NodeId, Rng};
+use crate::base::{Millis, NodeId, Rng};
 use crate::replication::journal::encode;
 use crate::shard::{
-    HandshakeReply, HardState, Host, Identity, Leading, Log, Member, MemberEvent, MembershipEntry,
-    PrimaryRejected, RECORD_PREFIX, Report, StaleTerm, Term,
+    HandshakeReply, HardState, Host, Identity, Log, Member, MemberEvent, MembershipEntry,
+    PrimaryRejected, RECORD_PREFIX, Report, StaleTerm,
 };
 use crate::state::{ControlRequest, Request, Server};
 
@@ -72,24 +72,6 @@ impl MemberHandle<'_> {
     #[must_use]
     pub fn report(self) -> Option<Report> {
         self.lock(|member, _| member.report())
-    }
-
-    /// See [`Member::active_group`].
-    #[must_use]
-    pub fn active_group(self) -> Option<GroupId> {
-        self.shard.member.lock().active_group()
-    }
-
-    /// See [`Member::leadership`].
-    #[must_use]
-    pub fn leadership(self) -> Option<Leading> {
-        self.shard.member.lock().leadership()
-    }
-
-    /// See [`Member::append_record`].
-    #[must_use]
-    pub fn append_record(self, text: &str) -> Option<(Term, u64)> {
-        self.lock(|member, log| member.append_record(text, log))
     }
 
     /// See [`Member::lists`].

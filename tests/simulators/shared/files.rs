@@ -151,7 +151,7 @@ impl Store {
     pub fn loses_data_in_crash(&self) -> bool {
         self.is_shutting_down && self.file.persistence != Persistence::Always
             || !self.member.is_persisted()
-            || self.member.final_hard_state().clean_shutdown.is_none()
+            || self.member.final_hard_state().mark.is_none()
     }
 
     pub fn crash(&mut self) {

@@ -3,7 +3,7 @@
 use super::super::MemberEvent;
 use super::grouped::{A, ALL, B, P};
 use super::world::World;
-use crate::shard::{CleanShutdown, DataFile, StoredLog};
+use crate::shard::{DataFile, Mark, StoredLog};
 
 /// A data file, with the record of the offset that it had reached.
 #[derive(Clone)]
@@ -40,7 +40,7 @@ impl World {
     }
 
     fn has_mark(&self, node: usize) -> bool {
-        self.nodes[node].disk.clean_shutdown.is_some()
+        self.nodes[node].disk.mark.is_some()
     }
 }
 
@@ -150,7 +150,7 @@ fn mark_of_the_old_release_counts_for_an_aof_that_it_has_continued() {
     let outdated = world.file(B);
     assert!(world.commits(P, &[B]));
     let (offset, entry) = (world.end(B), world.nodes[B].member.entry.clone().expect("an entry"));
-    world.nodes[B].disk.clean_shutdown = Some(CleanShutdown { replid: None, offset, entry });
+    world.nodes[B].disk.mark = Some(Mark { replid: None, offset, entry });
     assert!(world.load(B, outdated));
     assert_eq!(world.nodes[B].member.log_position(0).offset, offset);
 }
@@ -192,5 +192,5 @@ fn member_that_becomes_intact_during_its_shutdown_saves_a_mark() {
     world.settle(P, &[A]);
     assert!(world.report(A).is_intact);
     world.notify(A, MemberEvent::DataSaved);
-    assert!(world.nodes[A].member.final_hard_state().clean_shutdown.is_some());
+    assert!(world.nodes[A].member.final_hard_state().mark.is_some());
 }

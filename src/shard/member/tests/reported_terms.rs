@@ -102,11 +102,11 @@ fn unknown_names_cannot_keep_a_member_from_linking() {
     let mut world = shard();
     let (now, end) = (world.now, world.end(PRIMARY));
     let leader = &mut world.nodes[PRIMARY].member;
-    leader.links.clear(); // as after an election
+    leader.links = Default::default(); // as after an election
     for unknown in 100..3000 {
         leader.on_handshake(now, identity(unknown, None), false, end);
     }
-    assert!(leader.links.len() <= 1000);
+    assert!(leader.links.older_than(u8::MAX).count() <= 1000);
     assert!(world.link(REPLICA, PRIMARY));
     let write = world.write(PRIMARY);
     world.pull(REPLICA, usize::MAX);

@@ -93,7 +93,7 @@ fn full_sync_discards_the_votes_for_the_old_data() {
     request_vote(&mut world, A, B);
     world.exchange_messages(A, &[B]);
     assert_eq!(world.nodes[A].member.eligibility(), LeaderEligibility::Eligible);
-    world.nodes[A].member.on_full_sync();
+    world.nodes[A].member.forget_log();
     assert_eq!(world.nodes[A].member.eligibility(), LeaderEligibility::Ineligible);
 }
 

@@ -2,9 +2,9 @@
 
 use super::world::{clean_shutdown, entry, id, plain, position};
 use crate::shard::{
-    CleanShutdown, Exit, Group, GroupOption, Groups, HandshakeReply, HardState, Identity,
-    MemberStatus, Membership, MembershipEntry, MessageKind, Peer, SentinelPoll, SentinelRequest,
-    ShardMessage, Term,
+    Exit, Group, GroupOption, Groups, HandshakeReply, HardState, Identity, Mark, MemberStatus,
+    Membership, MembershipEntry, MessageKind, Peer, SentinelPoll, SentinelRequest, ShardMessage,
+    Term,
 };
 
 #[test]
@@ -15,11 +15,11 @@ fn entries_messages_and_hard_state_round_trip() {
         assert!(MembershipEntry::has_prefix(text.as_bytes()));
         assert_eq!(text.parse(), Ok(entry.clone()));
         let mark = clean_shutdown(entry);
-        for mark in [CleanShutdown { replid: None, ..mark.clone() }, mark] {
+        for mark in [Mark { replid: None, ..mark.clone() }, mark] {
             let hard_state = HardState {
                 voted_term: Some(term),
                 requires_quorum: true,
-                clean_shutdown: Some(mark),
+                mark: Some(mark),
                 ..HardState::default()
             };
             assert_eq!(hard_state.to_string().parse(), Ok(hard_state.clone()));

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, VecDeque};
 use super::super::{Environment, Input, Member, MemberEvent, Output, Peer, State};
 use crate::base::{Millis, NodeId, Rng};
 use crate::shard::{
-    CleanShutdown, DataFile, HandshakeReply, HardState, Host, JointMembership, Log, LogPosition,
-    Membership, MembershipEntry, MessageKind, ShardMessage, Term, Transport, drive,
+    DataFile, HandshakeReply, HardState, Host, JointMembership, Log, LogPosition, Mark, Membership,
+    MembershipEntry, MessageKind, ShardMessage, Term, Transport, drive,
 };
 
 /// The rule that a simulation omits.
@@ -317,7 +317,7 @@ impl World {
         let (Some(term), Some(entry)) = (member.leader_term(), &member.entry) else { return };
         let committed = match self.without {
             Without::OwnTermFirst => {
-                let has = |id: &NodeId| member.links.get(id).map_or(0, |link| link.acknowledged);
+                let has = |id: &NodeId| member.links.acknowledged(*id, 0).unwrap_or(0);
                 Some(entry.lists.acknowledged(member.me, has))
             }
             _ => member.commit_offset(),
@@ -407,7 +407,7 @@ impl World {
         there.member.environment = environment;
         if matches!(self.without, Without::RecoveringDoesNotVote | Without::VotePersisted) {
             there.member.entry = last_entry(&there.log).cloned();
-            there.member.is_intact = true;
+            there.member.is_intact = there.member.entry.is_some();
         }
     }
 
@@ -470,6 +470,6 @@ pub fn position(number: u64, offset: u64) -> LogPosition {
     LogPosition { term: Some(Term::new(number, id(1))), offset }
 }
 
-pub fn clean_shutdown(entry: MembershipEntry) -> CleanShutdown {
-    CleanShutdown { replid: format!("{:040x}", 7).parse().ok(), offset: 77, entry }
+pub fn clean_shutdown(entry: MembershipEntry) -> Mark {
+    Mark { replid: format!("{:040x}", 7).parse().ok(), offset: 77, entry }
 }

@@ -1,0 +1,81 @@
+//! A primary's table of the replicas that have named themselves in a handshake.
+
+use std::collections::BTreeMap;
+
+use crate::base::NodeId;
+use crate::shard::Term;
+
+/// Size of the table at which links of unknown nodes are dropped. No real primary has this many
+/// replicas.
+const LINKS_MAX: usize = 1000;
+
+#[derive(Clone, Copy, Debug)]
+struct Link {
+    /// The term that the replica was given in the handshake.
+    term: Option<Term>,
+    /// The log's end at the handshake, or when the guarantee ended. The replica has caught up once
+    /// it has acknowledged this offset.
+    goal: u64,
+    /// Never decreases.
+    acknowledged: u64,
+    /// The highest version of the protocol that the replica speaks.
+    version: u8,
+}
+
+/// The latest link of each replica. A link stays in the table after its connection has closed.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Links(BTreeMap<NodeId, Link>);
+
+impl Links {
+    pub fn open(&mut self, id: NodeId, term: Option<Term>, goal: u64, version: u8) {
+        self.0.insert(id, Link { term, goal, acknowledged: 0, version });
+    }
+
+    /// The nodes of a full table, of which the unknown ones must make room. Otherwise none.
+    pub fn nodes_if_full(&self) -> Vec<NodeId> {
+        if self.0.len() >= LINKS_MAX { self.0.keys().copied().collect() } else { Vec::new() }
+    }
+
+    pub fn remove(&mut self, id: NodeId) {
+        self.0.remove(&id);
+    }
+
+    /// Records an acknowledgement, unless it came on a link of another term.
+    pub fn acknowledge(&mut self, id: NodeId, term: Option<Term>, offset: u64) {
+        if let Some(link) = self.0.get_mut(&id).filter(|link| link.term == term) {
+            link.acknowledged = link.acknowledged.max(offset);
+        }
+    }
+
+    /// The offset that a replica has acknowledged, if it speaks at least `version`.
+    pub fn acknowledged(&self, id: NodeId, version: u8) -> Option<u64> {
+        self.0.get(&id).filter(|link| link.version >= version).map(|link| link.acknowledged)
+    }
+
+    /// Whether a replica speaks at least `version`, and has reached its goal.
+    pub fn has_caught_up(&self, id: NodeId, version: u8) -> bool {
+        self.0.get(&id).is_some_and(|it| it.version >= version && it.acknowledged >= it.goal)
+    }
+
+    /// Makes every replica catch up with `offset`.
+    pub fn set_goal(&mut self, offset: u64) {
+        self.0.values_mut().for_each(|link| link.goal = offset);
+    }
+
+    /// Counts a replica as caught up only after a further acknowledgement.
+    pub fn await_progress(&mut self, id: NodeId) {
+        if let Some(link) = self.0.get_mut(&id) {
+            link.goal = link.goal.max(link.acknowledged.saturating_add(1));
+        }
+    }
+
+    /// Whether a link that was opened in a term has not reached its goal.
+    pub fn has_lagging_member(&self) -> bool {
+        self.0.values().any(|link| link.term.is_some() && link.acknowledged < link.goal)
+    }
+
+    /// The replicas that speak less than `version`.
+    pub fn older_than(&self, version: u8) -> impl Iterator<Item = NodeId> {
+        self.0.iter().filter(move |(_, link)| link.version < version).map(|(id, _)| *id)
+    }
+}
