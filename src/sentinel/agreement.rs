@@ -9,6 +9,7 @@
 use super::address::Address;
 use super::context::Context;
 use super::event::Level;
+use super::failover::Failover;
 use super::group::Group;
 use super::instance::{Instance, InstanceId, Kind};
 use crate::base::{Epoch, Millis};
@@ -51,6 +52,30 @@ impl Group {
         let conflicts_since = conflicts.then_some(since);
         let view = View { primary, config_epoch: epoch, conflicts_since, is_logged: is_lasting };
         self.get_mut(from).view = Some(view);
+    }
+
+    /// Adopts a configuration with a higher config epoch.
+    pub fn adopt_config(&mut self, cx: &mut Context, from: InstanceId, to: &Address, epoch: Epoch) {
+        self.config_epoch = epoch;
+        cx.save_config();
+        let named = self.of_kind(Kind::Replica).find(|it| it.address.is_spelled_like(to));
+        let found = named.map(|replica| replica.id).unwrap_or_else(|| {
+            match cx.names.is_same(&self.primary().address, to) {
+                true => self.primary,
+                false => self.find_or_add(cx, to),
+            }
+        });
+        if self.failover.as_ref().and_then(Failover::promoted) == Some(found) {
+            return; // another leader has promoted the same replica
+        }
+        if found == self.primary {
+            self.failover.take_if(|failover| failover.epoch <= epoch);
+            return;
+        }
+        self.emit(cx, Level::Warning, "+config-update-from", from);
+        let old = self.primary().address.clone();
+        self.switch(cx, found, false);
+        self.call_client_script(cx, false, &old);
     }
 
     /// Whether an address leads to the primary, directly or as an alias of its process.

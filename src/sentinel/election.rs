@@ -16,7 +16,7 @@ use super::event::Level;
 use super::group::Group;
 use super::instance::{Instance, InstanceId, Kind};
 use super::links::ReplyKind;
-use super::machine::Machine;
+use super::selection::select_replica;
 use crate::base::id::ID_TEXT_LEN;
 use crate::base::{Epoch, Millis};
 use crate::resp::Value;
@@ -40,6 +40,47 @@ fn silence_limit(cx: &Context) -> Millis {
     Millis(cx.timing.ask_period.0.saturating_mul(SILENT_PERIODS)) + cx.stall
 }
 
+/// This sentinel's part in the elections of one group.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Election {
+    /// The candidate of this sentinel's latest vote. Unknown after a restart.
+    leader: Option<String>,
+    /// The epoch of that vote. A sentinel votes once in each epoch.
+    leader_epoch: Epoch,
+    /// When this sentinel may try to replace the primary again.
+    not_before: Option<Millis>,
+    /// The latest sign that another sentinel is a candidate or leads a failover.
+    rival_seen: Option<Millis>,
+    /// Elections that this sentinel has lost in a row.
+    lost_elections: u32,
+}
+
+impl Election {
+    /// The state of a sentinel that may have voted in `epoch`, and knows nothing else.
+    pub fn after(epoch: Epoch) -> Election {
+        Election { leader_epoch: epoch, ..Election::default() }
+    }
+
+    pub fn leader_epoch(&self) -> Epoch {
+        self.leader_epoch
+    }
+
+    /// Records that this sentinel is a candidate itself.
+    pub fn forget_rival(&mut self) {
+        self.rival_seen = None;
+    }
+
+    /// Records that this sentinel has won, or that no election is needed.
+    pub fn end_retries(&mut self) {
+        self.lost_elections = 0;
+    }
+
+    /// Allows the next attempt at once.
+    pub fn end_delay(&mut self) {
+        self.not_before = None;
+    }
+}
+
 /// A sentinel's answer to IS-MASTER-DOWN-BY-ADDR.
 #[derive(Debug, Default)]
 pub(super) struct Verdict {
@@ -49,48 +90,50 @@ pub(super) struct Verdict {
     pub leader_epoch: Epoch,
 }
 
-impl Machine {
-    /// Reports on the primary at an address, and handles a candidate's request for a vote.
-    ///
-    /// The request does not name a group. If several groups have their primary at that address,
-    /// the vote is given in all of them or in none.
-    pub(super) fn verdict(&mut self, primary: &Address, request: Option<(&str, Epoch)>) -> Verdict {
-        let cx = &mut self.cx;
-        let groups = self.groups.values_mut();
-        let mut groups: Vec<&mut Group> =
-            groups.filter(|group| cx.names.was_same(&group.primary().address, primary)).collect();
-        let is_current = |group: &&mut Group| cx.names.is_same(&group.primary().address, primary);
-        if groups.iter().any(is_current) {
-            groups.retain(is_current);
-        }
-        let is_down = cx.tilt_since.is_none() && groups.iter().any(|it| it.primary().is_down());
-        let Some((candidate, epoch)) = request else {
-            return Verdict { is_down, ..Verdict::default() };
-        };
-        let may_vote = groups.iter().all(|group| group.may_vote_in(epoch));
-        for group in &mut groups {
-            if group.adopt(cx, epoch) && may_vote {
-                group.vote(cx, candidate, epoch);
-            }
-            if epoch == group.leader_epoch && epoch > group.config_epoch {
-                group.rival_seen = Some(cx.now);
-            }
-        }
-        let latest = groups.iter().max_by_key(|group| group.leader_epoch);
-        let (leader, leader_epoch) =
-            latest.map(|group| (group.leader.clone(), group.leader_epoch)).unwrap_or_default();
-        Verdict { is_down, leader, leader_epoch }
+/// Reports on the primary at an address, and handles a candidate's request for a vote.
+///
+/// The request does not name a group. If several groups have their primary at that address,
+/// the vote is given in all of them or in none.
+pub(super) fn verdict<'a>(
+    cx: &mut Context,
+    groups: impl Iterator<Item = &'a mut Group>,
+    primary: &Address,
+    request: Option<(&str, Epoch)>,
+) -> Verdict {
+    let mut groups: Vec<&mut Group> =
+        groups.filter(|group| cx.names.was_same(&group.primary().address, primary)).collect();
+    let is_current = |group: &&mut Group| cx.names.is_same(&group.primary().address, primary);
+    if groups.iter().any(is_current) {
+        groups.retain(is_current);
     }
+    let is_down = cx.tilt_since.is_none() && groups.iter().any(|it| it.primary().is_down());
+    let Some((candidate, epoch)) = request else {
+        return Verdict { is_down, ..Verdict::default() };
+    };
+    let may_vote = groups.iter().all(|group| group.may_vote_in(epoch));
+    for group in &mut groups {
+        if group.adopt(cx, epoch) && may_vote {
+            group.vote(cx, candidate, epoch);
+        }
+        if epoch == group.election.leader_epoch && epoch > group.config_epoch {
+            group.election.rival_seen = Some(cx.now);
+        }
+    }
+    let latest = groups.iter().max_by_key(|group| group.election.leader_epoch);
+    let (leader, leader_epoch) = latest
+        .map(|group| (group.election.leader.clone(), group.election.leader_epoch))
+        .unwrap_or_default();
+    Verdict { is_down, leader, leader_epoch }
 }
 
 impl Group {
     fn may_vote_in(&self, epoch: Epoch) -> bool {
-        epoch > self.leader_epoch.max(self.config_epoch)
+        epoch > self.election.leader_epoch.max(self.config_epoch)
     }
 
     /// Casts this sentinel's vote. `epoch` must be later than that of its previous vote.
     pub fn vote(&mut self, cx: &mut Context, candidate: &str, epoch: Epoch) {
-        (self.leader, self.leader_epoch) = (Some(candidate.to_owned()), epoch);
+        (self.election.leader, self.election.leader_epoch) = (Some(candidate.to_owned()), epoch);
         cx.save_epoch(epoch);
         self.emit_text(cx, Level::Warning, "+vote-for-leader", format!("{candidate} {epoch}"));
         if candidate != cx.my_id.to_string() {
@@ -118,13 +161,13 @@ impl Group {
 
     /// Allows the next attempt after `pause` plus a random delay.
     pub fn try_after(&mut self, cx: &mut Context, pause: Millis) {
-        self.not_before = Some(cx.now + pause + Millis(cx.rng.below(DESYNC_MAX)));
+        self.election.not_before = Some(cx.now + pause + Millis(cx.rng.below(DESYNC_MAX)));
     }
 
     /// The known votes of an epoch, counted by candidate.
     fn votes_in(&self, epoch: Epoch) -> BTreeMap<&str, usize> {
         let mut votes = BTreeMap::new();
-        let own = (self.leader.as_deref(), self.leader_epoch);
+        let own = (self.election.leader.as_deref(), self.election.leader_epoch);
         let others = self.of_kind(Kind::Sentinel).map(|other| &other.down_report);
         let others =
             others.map(|down_report| (down_report.leader.as_deref(), down_report.leader_epoch));
@@ -169,7 +212,7 @@ impl Group {
     /// The latest epoch in which any sentinel is known to have voted for this group.
     fn latest_election(&self) -> Epoch {
         let others = self.of_kind(Kind::Sentinel).map(|other| other.down_report.leader_epoch);
-        others.fold(self.leader_epoch, Epoch::max)
+        others.fold(self.election.leader_epoch, Epoch::max)
     }
 
     /// Whether another sentinel has won the latest election, or still can.
@@ -177,7 +220,7 @@ impl Group {
         let epoch = self.latest_election();
         let mut votes = self.votes_in(epoch);
         votes.remove(&*cx.my_id.to_string());
-        let undecided = self.undecided(cx, epoch) + usize::from(self.leader_epoch < epoch);
+        let undecided = self.undecided(cx, epoch) + usize::from(self.election.leader_epoch < epoch);
         // A candidate has its own vote, even if it can no longer be asked about it.
         let has_unseen_vote = |candidate: &str| {
             let rival = self.sentinel(candidate).map(|id| self.get(id));
@@ -199,12 +242,12 @@ impl Group {
 
     /// Schedules the next attempt after this sentinel has not been elected.
     pub fn retry_election(&mut self, cx: &mut Context) {
-        self.lost_elections = self.lost_elections.saturating_add(1);
-        self.rival_seen = self.can_rival_win(cx).then_some(cx.now);
-        if self.rival_seen.is_some() {
+        self.election.lost_elections = self.election.lost_elections.saturating_add(1);
+        self.election.rival_seen = self.can_rival_win(cx).then_some(cx.now);
+        if self.election.rival_seen.is_some() {
             return self.postpone_failover(cx);
         }
-        let backoff = match self.lost_elections.checked_sub(QUICK_RETRIES) {
+        let backoff = match self.election.lost_elections.checked_sub(QUICK_RETRIES) {
             Some(doublings) => Millis::from_secs(1 << doublings.min(5)),
             None => Millis::ZERO,
         };
@@ -214,21 +257,23 @@ impl Group {
     /// Whether this sentinel may start an election now. It stops waiting for another candidate
     /// that has lost or has gone silent.
     pub fn may_campaign(&mut self, cx: &mut Context) -> bool {
-        if let Some(seen) = self.rival_seen {
+        if let Some(seen) = self.election.rival_seen {
             // Without a replica to promote, each sentinel in turn would win an election and abort.
             let is_gone = cx.now.since(seen) > silence_limit(cx)
-                && (self.odown_since.is_none() || self.select_replica(cx).is_some());
+                && (self.odown_since.is_none() || select_replica(self, cx).is_some());
             if is_gone || self.is_split(cx) {
                 let soon = cx.now + Millis(cx.rng.below(DESYNC_MAX));
-                (self.rival_seen, self.not_before) = (None, self.not_before.min(Some(soon)));
+                (self.election.rival_seen, self.election.not_before) =
+                    (None, self.election.not_before.min(Some(soon)));
             }
         }
         // A minority does not retry. When its partition ends, it must first check the primary
         // again.
-        if self.lost_elections > 0 && self.odown_since.is_some() && !self.has_voters(cx) {
-            self.not_before = self.not_before.max(Some(cx.now + silence_limit(cx)));
+        if self.election.lost_elections > 0 && self.odown_since.is_some() && !self.has_voters(cx) {
+            self.election.not_before =
+                self.election.not_before.max(Some(cx.now + silence_limit(cx)));
         }
-        self.not_before.is_none_or(|at| cx.now >= at)
+        self.election.not_before.is_none_or(|at| cx.now >= at)
     }
 
     /// Whether enough sentinels for an election reply, and watch the same primary.
@@ -283,7 +328,7 @@ impl Group {
         let (epoch, candidate) = match election {
             Some(epoch) => (epoch, cx.my_id.to_string()),
             // No vote is ever given in epoch 0: this request only reads the latest vote.
-            None if self.rival_seen.is_some() => (Epoch(0), cx.my_id.to_string()),
+            None if self.election.rival_seen.is_some() => (Epoch(0), cx.my_id.to_string()),
             None => (cx.epoch, "*".to_owned()),
         };
         let primary = &self.primary().address;

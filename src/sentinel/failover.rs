@@ -5,6 +5,7 @@ use super::event::Level;
 use super::group::Group;
 use super::instance::{Instance, InstanceId, Kind, Reconf};
 use super::links::ReplyKind;
+use super::selection::{select_replica, waits_for_reports};
 use super::shard_votes::Candidate;
 use crate::base::{Epoch, Millis};
 
@@ -63,6 +64,7 @@ pub(super) struct Failover {
     pub epoch: Epoch,
     /// An operator ordered the failover, so it needs no votes from other sentinels.
     pub is_forced: bool,
+    /// The replica to promote. There is one exactly in the states after `SelectReplica`.
     pub chosen: Option<InstanceId>,
     /// The server that is campaigning for the shard votes.
     pub candidate: Option<Candidate>,
@@ -89,7 +91,7 @@ impl Group {
             Some(_) => Cause::PrimaryDown,
             None if self.should_break_tie(cx) => Cause::Tie,
             None => {
-                self.lost_elections = 0;
+                self.election.end_retries();
                 return;
             }
         };
@@ -112,7 +114,7 @@ impl Group {
         self.adopt(cx, epoch);
         let name = if cause == Cause::Tie { "+try-tie-break" } else { "+try-failover" };
         self.emit(cx, Level::Warning, name, self.primary);
-        self.rival_seen = None;
+        self.election.forget_rival();
         self.forced_epoch = is_forced.then_some(epoch).or(self.forced_epoch);
         self.postpone_failover(cx);
         let (state, since, started_at) = (State::WaitStart, cx.now, cx.now);
@@ -209,10 +211,11 @@ impl Group {
             }
             return;
         }
-        self.lost_elections = 0;
+        self.election.end_retries();
         self.emit(cx, Level::Warning, "+elected-leader", self.primary);
         if cause == Cause::Tie {
-            (self.config_epoch, self.failover, self.not_before) = (epoch, None, None);
+            (self.config_epoch, self.failover) = (epoch, None);
+            self.election.end_delay();
             cx.save_config();
             return self.broadcast_hello(cx);
         }
@@ -222,7 +225,7 @@ impl Group {
     }
 
     fn choose(&mut self, cx: &mut Context) {
-        if self.waits_for_reports(cx) && !self.has_waited(cx, REPORT_TIMEOUT) {
+        if waits_for_reports(self, cx) && !self.has_waited(cx, REPORT_TIMEOUT) {
             return;
         }
         let failover = self.failover();
@@ -231,7 +234,7 @@ impl Group {
             return self.abort(cx, "-failover-abort-no-good-slave");
         }
         let found =
-            if self.needs_shard_votes { self.find_elected(cx) } else { self.select_replica(cx) };
+            if self.needs_shard_votes { self.find_elected(cx) } else { select_replica(self, cx) };
         let Some(chosen) = found.filter(|found| *found != self.primary) else {
             return self.on_no_replica(cx, found.is_some());
         };

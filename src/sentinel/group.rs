@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::address::{Address, joined};
 use super::context::Context;
+use super::election::Election;
 use super::event::Level;
-use super::failover::Failover;
+use super::failover::{Failover, State};
 use super::info::Info;
 use super::instance::{Instance, InstanceId, Kind};
 use super::options::Options;
@@ -20,24 +21,16 @@ pub(super) struct Group {
     /// The number of sentinels that must report the primary as down for ODOWN.
     pub quorum: u32,
     pub options: Options,
+    /// The instances by their IDs. Exactly one is of the kind primary, and `primary` names it.
     pub members: BTreeMap<InstanceId, Instance>,
     pub primary: InstanceId,
     /// The epoch of the failover that promoted the primary. The configuration with the higher epoch
-    /// wins.
+    /// wins. No epoch of a group is above the current epoch.
     pub config_epoch: Epoch,
-    /// The candidate of this sentinel's latest vote. Unknown after a restart.
-    pub leader: Option<String>,
-    /// The epoch of that vote. A sentinel votes once in each epoch.
-    pub leader_epoch: Epoch,
+    pub election: Election,
     /// Since when the primary has been ODOWN.
     pub odown_since: Option<Millis>,
     pub failover: Option<Failover>,
-    /// When this sentinel may try to replace the primary again.
-    pub not_before: Option<Millis>,
-    /// The latest sign that another sentinel is a candidate or leads a failover.
-    pub rival_seen: Option<Millis>,
-    /// Elections that this sentinel has lost in a row.
-    pub lost_elections: u32,
     /// The latest failover that an operator ordered on this sentinel.
     pub forced_epoch: Option<Epoch>,
     /// Other names under which sentinels monitor the same servers.
@@ -59,17 +52,26 @@ impl Group {
             primary: primary.id,
             members: BTreeMap::from([(primary.id, primary)]),
             config_epoch: Epoch(0),
-            leader: None,
-            leader_epoch: Epoch(0),
+            election: Election::default(),
             odown_since: None,
             failover: None,
-            not_before: None,
-            rival_seen: None,
-            lost_elections: 0,
             forced_epoch: None,
             other_names: BTreeSet::new(),
             awaits_names: false,
             needs_shard_votes: false,
+        }
+    }
+
+    /// Checks what the comments of the fields state. `epoch` is the sentinel's current epoch.
+    pub fn assert_invariants(&self, epoch: Epoch) {
+        assert!(self.members.iter().all(|(id, member)| *id == member.id));
+        assert!(self.of_kind(Kind::Primary).map(|member| member.id).eq([self.primary]));
+        assert!(self.config_epoch.max(self.election.leader_epoch()) <= epoch, "{}", self.name);
+        if let Some(failover) = &self.failover {
+            assert!(failover.epoch <= epoch, "{}", self.name);
+            let has_chosen = !matches!(failover.state, State::WaitStart | State::SelectReplica);
+            assert_eq!(failover.chosen.is_some(), has_chosen);
+            assert!(failover.chosen.is_none_or(|id| self.get(id).kind == Kind::Replica));
         }
     }
 
@@ -337,8 +339,8 @@ impl Group {
 
     /// Clears the failover and election state, so that a new failover may start at once.
     fn clear_failover_state(&mut self) {
-        (self.failover, self.not_before, self.odown_since) = (None, None, None);
-        (self.leader, self.rival_seen, self.lost_elections) = (None, None, 0);
+        (self.failover, self.odown_since) = (None, None);
+        self.election = Election::after(self.election.leader_epoch());
         for member in self.members.values_mut() {
             member.reconf = super::instance::Reconf::None;
             member.down_report.is_down = false;

@@ -3,10 +3,9 @@
 
 use super::address::Address;
 use super::conf::SentinelId;
-use super::context::{Context, EPOCH_MAX};
+use super::context::EPOCH_MAX;
 use super::event::Level;
-use super::failover::Failover;
-use super::group::{Group, MEMBERS_MAX};
+use super::group::MEMBERS_MAX;
 use super::instance::{Instance, InstanceId, Kind};
 use super::links::{LinkId, Owner};
 use super::machine::Machine;
@@ -145,32 +144,6 @@ impl Machine {
             }
         }
         self.cx.save_soon();
-    }
-}
-
-impl Group {
-    /// Adopts a configuration with a higher config epoch.
-    fn adopt_config(&mut self, cx: &mut Context, from: InstanceId, to: &Address, epoch: Epoch) {
-        self.config_epoch = epoch;
-        cx.save_config();
-        let named = self.of_kind(Kind::Replica).find(|it| it.address.is_spelled_like(to));
-        let found = named.map(|replica| replica.id).unwrap_or_else(|| {
-            match cx.names.is_same(&self.primary().address, to) {
-                true => self.primary,
-                false => self.find_or_add(cx, to),
-            }
-        });
-        if self.failover.as_ref().and_then(Failover::promoted) == Some(found) {
-            return; // another leader has promoted the same replica
-        }
-        if found == self.primary {
-            self.failover.take_if(|failover| failover.epoch <= epoch);
-            return;
-        }
-        self.emit(cx, Level::Warning, "+config-update-from", from);
-        let old = self.primary().address.clone();
-        self.switch(cx, found, false);
-        self.call_client_script(cx, false, &old);
     }
 }
 

@@ -31,11 +31,12 @@ use std::collections::BTreeMap;
 
 use super::conf::SentinelId;
 use super::context::{Context, hello_of};
-use super::down::is_valid_ping_reply;
 use super::event::Level;
 use super::exchange::{Action, ConnectionId, Input, Request, RequesterId};
 use super::group::Group;
 use super::links::{Channel, LinkId, Owner, ReplyKind};
+use super::monitoring::is_valid_ping_reply;
+use super::saves::Saves;
 use crate::base::{Epoch, Millis};
 use crate::resp::Value;
 
@@ -50,6 +51,10 @@ const STRIDE_MAX: usize = 5;
 const STALL_MIN: Millis = Millis(300);
 /// When a tick overruns its period by this much, inputs get as much time before the next one.
 const OVERRUN_MIN: Millis = Millis(20);
+
+/// A debug build checks the invariants of this many groups after each step. Checking thousands
+/// would stall it.
+const GROUPS_CHECKED: usize = 8;
 
 /// The interval at which a failed save is retried.
 const SAVE_AGAIN: Millis = Millis::from_secs(1);
@@ -120,6 +125,10 @@ impl Machine {
                 let events = self.cx.scripts.ended(job, end, now, &timing);
                 self.emit_script_events(events);
             }
+        }
+        if cfg!(debug_assertions) {
+            let groups = self.groups.values().take(GROUPS_CHECKED);
+            groups.for_each(|group| group.assert_invariants(self.cx.epoch));
         }
         self.finish(out);
     }
@@ -248,7 +257,7 @@ impl Machine {
             false => (&*globals.sentinel_user, &*globals.sentinel_pass),
             true => (&[][..], own),
         };
-        super::periodic::login(b"AUTH".to_vec(), user, password)
+        super::monitoring::login(b"AUTH".to_vec(), user, password)
     }
 
     fn received(&mut self, connection: ConnectionId, reply: &Value) {
@@ -362,7 +371,7 @@ impl Machine {
         let actions = std::mem::take(&mut self.cx.out);
         if std::mem::take(&mut self.cx.must_save) || is_due {
             self.cx.is_unsaved = false;
-            self.begin_save();
+            self.cx.saves = Saves::begin(self.cx.now, self.cx.epoch, &self.groups);
             out.push(Action::Persist { lines: self.lines() });
             out.extend(actions);
         } else if self.cx.is_unsaved {

@@ -3,9 +3,10 @@
 //! quorum.
 //!
 //! - [`machine`] is the state machine, and [`exchange`] has its inputs and actions.
-//! - `periodic` sends PING, INFO and hellos, and `hello` handles the hellos of other sentinels.
-//! - `down`, `election`, `selection` and `failover` are the stages of a failover. `shard_votes`
-//!   adds the shard protocol to them.
+//! - `monitoring` sends PING, INFO and hellos, and detects failures. `hello` handles the hellos of
+//!   other sentinels.
+//! - `election`, `selection` and `failover` are the stages of a failover. `shard_votes` adds the
+//!   shard protocol to them.
 //! - `repair` reconfigures misconfigured replicas. `identity` and `agreement` decide whether a
 //!   server may be reconfigured.
 //! - `conf` reads and writes the persistent state, and `saves` decides when to save.
@@ -16,7 +17,6 @@ mod admin;
 mod agreement;
 pub mod conf;
 mod context;
-mod down;
 mod election;
 pub mod event;
 pub mod exchange;
@@ -28,8 +28,8 @@ mod info;
 mod instance;
 mod links;
 pub mod machine;
+mod monitoring;
 mod options;
-mod periodic;
 mod repair;
 mod saves;
 pub mod scripts;

@@ -8,7 +8,7 @@ use super::failover::State;
 use super::group::Group;
 use super::info::Role;
 use super::instance::{Instance, InstanceId, Kind, Reconf};
-use super::periodic::FAST_INFO_PERIOD;
+use super::monitoring::FAST_INFO_PERIOD;
 use crate::base::{Epoch, Millis};
 
 /// A replica that reports the primary role is left alone for this many hello periods, because a

@@ -7,9 +7,10 @@
 //!   range for every group. Votes within the range then need no save, because after a restart the
 //!   sentinel refuses to vote in any of those epochs.
 
+use std::collections::BTreeMap;
+
 use super::context::{Context, EPOCH_MAX};
 use super::group::Group;
-use super::machine::Machine;
 use crate::base::{Epoch, Millis};
 
 /// With fewer groups than this, every change is saved at once.
@@ -32,6 +33,23 @@ pub(super) struct Saves {
 }
 
 impl Saves {
+    /// The state after the save that is about to be written.
+    pub fn begin(now: Millis, epoch: Epoch, all: &BTreeMap<String, Group>) -> Saves {
+        let groups = all.len() as u64;
+        let has_failed = |group: &&Group| {
+            group.primary().down_since.is_some_and(|at| now.since(at) < MASS_FAILURE_WINDOW)
+        };
+        let mut saves = Saves::default();
+        if groups >= MANY_GROUPS {
+            saves.next_deferred = now + Millis(groups * PAUSE_PER_GROUP).min(PAUSE_MAX);
+        }
+        if all.values().filter(has_failed).count() as u64 >= MANY_GROUPS {
+            saves.reserved = Epoch(epoch.0 + groups * RESERVED_PER_GROUP).min(EPOCH_MAX);
+            saves.mass_failure_until = now + MASS_FAILURE_WINDOW;
+        }
+        saves
+    }
+
     pub fn is_due(&self, now: Millis) -> bool {
         self.is_deferred && now >= self.next_deferred
     }
@@ -57,24 +75,5 @@ impl Context {
     pub fn save_config(&mut self) {
         self.save_soon();
         self.must_save |= self.now >= self.saves.mass_failure_until;
-    }
-}
-
-impl Machine {
-    /// Prepares the save that is about to be written.
-    pub(super) fn begin_save(&mut self) {
-        let (now, groups) = (self.cx.now, self.groups.len() as u64);
-        let has_failed = |group: &&Group| {
-            group.primary().down_since.is_some_and(|at| now.since(at) < MASS_FAILURE_WINDOW)
-        };
-        let mut saves = Saves::default();
-        if groups >= MANY_GROUPS {
-            saves.next_deferred = now + Millis(groups * PAUSE_PER_GROUP).min(PAUSE_MAX);
-        }
-        if self.groups.values().filter(has_failed).count() as u64 >= MANY_GROUPS {
-            saves.reserved = Epoch(self.cx.epoch.0 + groups * RESERVED_PER_GROUP).min(EPOCH_MAX);
-            saves.mass_failure_until = now + MASS_FAILURE_WINDOW;
-        }
-        self.cx.saves = saves;
     }
 }

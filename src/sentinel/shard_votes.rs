@@ -12,6 +12,7 @@ use super::failover::State;
 use super::group::Group;
 use super::instance::{Instance, InstanceId, Kind};
 use super::links::ReplyKind;
+use super::selection::fit_replicas;
 use crate::base::{Millis, NodeId};
 use crate::resp::Value;
 use crate::shard::{
@@ -241,7 +242,7 @@ impl Group {
     pub fn find_elected(&mut self, cx: &mut Context) -> Option<InstanceId> {
         let is_member = |id: &InstanceId| self.get(*id).member.is_some();
         let mut able: Vec<InstanceId> =
-            self.fit_replicas(cx).into_iter().filter(is_member).collect();
+            fit_replicas(self, cx).into_iter().filter(is_member).collect();
         let primary = self.primary().member.as_ref();
         let is_able = primary.is_some_and(|it| it.waits_since.is_some()) || self.is_demoted(cx);
         able.extend(is_able.then_some(self.primary));

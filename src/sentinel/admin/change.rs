@@ -3,9 +3,11 @@
 use super::super::address::Address;
 use super::super::conf::{name_bytes, name_text, new_group};
 use super::super::context::SimulatedCrash;
+use super::super::election::Election;
 use super::super::event::Level;
 use super::super::instance::Kind;
 use super::super::machine::Machine;
+use super::super::selection::select_replica;
 use super::{Answer, integer, saved, text, wrong};
 use crate::base::glob;
 use crate::resp::Value;
@@ -45,7 +47,7 @@ impl Machine {
         let mut group =
             new_group(&mut self.cx, &self.groups, &name, address, quorum).map_err(wrong)?;
         // A group of this name may have been removed after a vote in any epoch so far.
-        group.leader_epoch = self.cx.epoch;
+        group.election = Election::after(self.cx.epoch);
         let more = format!("quorum {quorum}");
         group.emit_with(&mut self.cx, Level::Warning, "+monitor", group.primary, &more);
         self.groups.insert(name, group);
@@ -76,7 +78,7 @@ impl Machine {
         if self.group(name)?.failover.is_some() {
             return Err("INPROG Failover already in progress".to_owned());
         }
-        if self.group(name)?.select_replica(&self.cx).is_none() {
+        if select_replica(self.group(name)?, &self.cx).is_none() {
             return Err("NOGOODSLAVE No suitable replica to promote".to_owned());
         }
         let group = self.groups.get_mut(&name_text(name)).expect("looked up above");

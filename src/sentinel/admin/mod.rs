@@ -11,7 +11,7 @@ mod tests;
 
 use super::address::Address;
 use super::conf::{name_bytes, name_text};
-use super::election::Verdict;
+use super::election::{Verdict, verdict};
 use super::exchange::{Action, Request, RequesterId};
 use super::group::Group;
 use super::machine::Machine;
@@ -163,7 +163,8 @@ impl Machine {
         let is_id = candidate.len() <= crate::base::id::ID_TEXT_LEN && is_plain(candidate);
         let (candidate, epoch) = (text(candidate), Epoch(u64::try_from(epoch).unwrap_or(0)));
         let request = (is_id && candidate != "*").then_some((&*candidate, epoch));
-        let Verdict { is_down, leader, leader_epoch } = self.verdict(&address, request);
+        let Verdict { is_down, leader, leader_epoch } =
+            verdict(&mut self.cx, self.groups.values_mut(), &address, request);
         let value = answer(is_down, leader.as_deref().unwrap_or("*"), leader_epoch);
         Ok(Reply { value, unless_saved: Some(none(is_down)) })
     }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::address::{Address, is_ip};
 use super::super::context::{Context, EPOCH_MAX, Environment};
+use super::super::election::Election;
 use super::super::event::Level;
 use super::super::group::{Group, MEMBERS_MAX};
 use super::super::instance::Kind;
@@ -69,7 +70,7 @@ impl Machine {
         let Loading { mut cx, groups, .. } = loading;
         for group in groups.values() {
             // An election in an epoch that the group has already used cannot succeed.
-            cx.epoch = cx.epoch.max(group.config_epoch).max(group.leader_epoch);
+            cx.epoch = cx.epoch.max(group.config_epoch).max(group.election.leader_epoch());
             let more = format!("quorum {}", group.quorum);
             group.emit_with(&mut cx, Level::Warning, "+monitor", group.primary, &more);
         }
@@ -216,7 +217,11 @@ impl Loading {
             // A config epoch belongs to the address in its own file, not to the saved one.
             (b"config-epoch", [_]) if is_superseded => {}
             (b"config-epoch", [arg]) => raise(&mut group.config_epoch, arg)?,
-            (b"leader-epoch", [arg]) => raise(&mut group.leader_epoch, arg)?,
+            (b"leader-epoch", [arg]) => {
+                let mut epoch = group.election.leader_epoch();
+                raise(&mut epoch, arg)?;
+                group.election = Election::after(epoch);
+            }
             (b"needs-words", [b"yes"]) => group.needs_shard_votes = true,
             (b"rename-command", [command, called]) => {
                 let renamed = (source, group_name, Some(command.to_ascii_uppercase()));

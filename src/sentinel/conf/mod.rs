@@ -152,7 +152,7 @@ impl Machine {
         }
         let epoch = self.cx.saves.epoch_to_write(self.cx.epoch);
         lines.push(format!("sentinel current-epoch {epoch}"));
-        self.groups.values().for_each(|group| group.lines(&self.cx, &mut lines));
+        self.groups.values().for_each(|group| append_group(group, &self.cx, &mut lines));
         lines
     }
 }
@@ -167,43 +167,41 @@ fn line(args: &[&[u8]]) -> String {
     line
 }
 
-impl Group {
-    /// Appends the lines that restore the group after a restart.
-    fn lines(&self, cx: &Context, lines: &mut Vec<String>) {
-        let name = &*name_bytes(&self.name);
-        let primary = self.address();
-        let number = |number: u64| number.to_string().into_bytes();
-        let quorum = number(self.quorum.into());
-        let place =
-            |address: &Address| (address.host.clone().into_bytes(), number(address.port.into()));
-        let (host, port) = place(primary);
-        lines.push(line(&[b"monitor", name, &host, &port, &quorum]));
-        let default = Options::default();
-        for option in OPTIONS {
-            let value = (option.show)(&self.options);
-            if value != (option.show)(&default) {
-                lines.push(line(&[option.name.as_bytes(), name, &value]));
+/// Appends the lines that restore the group after a restart.
+fn append_group(group: &Group, cx: &Context, lines: &mut Vec<String>) {
+    let name = &*name_bytes(&group.name);
+    let primary = group.address();
+    let number = |number: u64| number.to_string().into_bytes();
+    let quorum = number(group.quorum.into());
+    let place =
+        |address: &Address| (address.host.clone().into_bytes(), number(address.port.into()));
+    let (host, port) = place(primary);
+    lines.push(line(&[b"monitor", name, &host, &port, &quorum]));
+    let default = Options::default();
+    for option in OPTIONS {
+        let value = (option.show)(&group.options);
+        if value != (option.show)(&default) {
+            lines.push(line(&[option.name.as_bytes(), name, &value]));
+        }
+    }
+    for (command, called) in &group.options.renamed {
+        lines.push(line(&[b"rename-command", name, command.as_bytes(), called]));
+    }
+    lines.push(line(&[b"config-epoch", name, &number(group.config_epoch.0)]));
+    let leader_epoch = cx.saves.epoch_to_write(group.election.leader_epoch());
+    lines.push(line(&[b"leader-epoch", name, &number(leader_epoch.0)]));
+    if group.needs_shard_votes {
+        lines.push(line(&[b"needs-words", name, b"yes"]));
+    }
+    for member in group.members.values() {
+        let (host, port) = place(&member.address);
+        let run_id = member.run_id.as_deref().unwrap_or_default().as_bytes();
+        match member.kind {
+            Kind::Sentinel => {
+                lines.push(line(&[b"known-sentinel", name, &host, &port, run_id]));
             }
-        }
-        for (command, called) in &self.options.renamed {
-            lines.push(line(&[b"rename-command", name, command.as_bytes(), called]));
-        }
-        lines.push(line(&[b"config-epoch", name, &number(self.config_epoch.0)]));
-        let leader_epoch = cx.saves.epoch_to_write(self.leader_epoch);
-        lines.push(line(&[b"leader-epoch", name, &number(leader_epoch.0)]));
-        if self.needs_shard_votes {
-            lines.push(line(&[b"needs-words", name, b"yes"]));
-        }
-        for member in self.members.values() {
-            let (host, port) = place(&member.address);
-            let run_id = member.run_id.as_deref().unwrap_or_default().as_bytes();
-            match member.kind {
-                Kind::Sentinel => {
-                    lines.push(line(&[b"known-sentinel", name, &host, &port, run_id]));
-                }
-                _ if cx.names.is_same(&member.address, primary) => {}
-                _ => lines.push(line(&[b"known-replica", name, &host, &port])),
-            }
+            _ if cx.names.is_same(&member.address, primary) => {}
+            _ => lines.push(line(&[b"known-replica", name, &host, &port])),
         }
     }
 }
