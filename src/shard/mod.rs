@@ -36,6 +36,7 @@ mod member;
 mod membership;
 mod message;
 mod problem;
+mod read_index;
 mod relay;
 mod sentinel_request;
 mod sentinels;
@@ -56,6 +57,7 @@ pub use member::{
 pub use membership::{JointMembership, Membership};
 pub use message::{MessageKind, ShardMessage};
 pub use problem::Problem;
+pub use read_index::{Published, ReadIndex, Tenure};
 pub use relay::{Relay, ServerStatus, Storage};
 pub use sentinel_request::{MemberStatus, SentinelPoll, SentinelRequest};
 pub use term::{LogPosition, Term};

@@ -14,8 +14,8 @@ use super::replication::own_expiries::OwnExpiries;
 use super::tls::Certificates;
 use super::{
     Acl, Aof, Conditions, Control, Durability, Functions, Lane, LatencyMonitor, LazyFree, Loading,
-    Mail, Monitors, Persistence, PubSub, Registry, Replication, Scripts, Shard, SlowLog, Stats,
-    Tracking, Waiters, Watches,
+    Mail, Monitors, Persistence, PubSub, Registry, Replication, Scripts, SharedMember, SlowLog,
+    Stats, Tracking, Waiters, Watches,
 };
 use crate::acl::{Catalog, Users};
 use crate::base::{Millis, ReplId};
@@ -71,7 +71,7 @@ pub struct Server {
     /// This node's role, primary and replicas.
     pub replication: Replication,
     /// This node's shard member. Set at most once.
-    pub shard: OnceLock<Shard>,
+    pub shard: OnceLock<SharedMember>,
     pub own_expiries: OwnExpiries,
     pub aof: Aof,
     pub loading: Loading,

@@ -17,6 +17,7 @@ use crate::engine::wait::{KeyWait, Reason, Replies, need_of_writes};
 use crate::keyspace::Key;
 use crate::replication::WritePosition;
 use crate::resp::{Mark, RawRequest};
+use crate::shard::ReadIndex;
 use crate::spec::{CmdError, Flags, Group as Family, Plan};
 use crate::state::ClientFlags;
 use crate::state::conditions::Condition;
@@ -77,7 +78,7 @@ impl BatchOutcome {
     /// Records the tenure and, if a reply needs confirmation, the end of the log.
     fn record_log_end(&mut self, cx: &Ctx<'_>) {
         self.tenure = cx.server.durability.tenure();
-        let beyond_end = || WritePosition::in_log(cx.server.log.end() + 1);
+        let beyond_end = || WritePosition::in_log(ReadIndex::barrier(cx.server.log.end()));
         self.barrier = self.replies.need_confirmation().then(beyond_end);
     }
 }

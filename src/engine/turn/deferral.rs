@@ -7,6 +7,7 @@ use crate::engine::stage::Stack;
 use crate::engine::wait::{DeferredReplies, Outcome, Reason, deadline_of_writes, need_of_writes};
 use crate::engine::worker::Worker;
 use crate::replication::WritePosition;
+use crate::shard::ReadIndex;
 use crate::spec::{Flags, Plan};
 use crate::state::ClientFlags;
 use crate::state::replication::durability::Requirement;
@@ -82,9 +83,9 @@ impl Session {
         if was_demoted || (is_linearizable && need.replicas == 0) {
             return replies.refuse(&mut self.out);
         }
-        let Some(position) =
-            position.or_else(|| (need.replicas > 0).then(|| WritePosition::in_log(log.end() + 1)))
-        else {
+        let Some(position) = position.or_else(|| {
+            (need.replicas > 0).then(|| WritePosition::in_log(ReadIndex::barrier(log.end())))
+        }) else {
             return;
         };
         let needs_barrier = position.offset > log.end();

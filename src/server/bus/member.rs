@@ -5,13 +5,13 @@ use crate::base::Rng;
 use crate::engine::unix_millis;
 use crate::server::membership::{final_hard_state, finish_step};
 use crate::shard::Input;
-use crate::state::Shard;
+use crate::state::SharedMember;
 
 impl Bus {
     /// Restores this node's shard member from the hard state in `nodes.conf`.
-    pub(in crate::server) fn member(&self) -> Shard {
+    pub(in crate::server) fn member(&self) -> SharedMember {
         let hard_state = self.machine.shard_hard_state().clone();
-        Shard::open(self.machine.my_id(), hard_state, Rng::from_entropy())
+        SharedMember::open(self.machine.my_id(), hard_state, Rng::from_entropy())
     }
 
     /// Ticks the member. Called periodically, and when it has new hard state to save.

@@ -8,7 +8,7 @@ use crate::base::{NodeId, Rng};
 use crate::config::Settings;
 use crate::server::files::replace::{New, replace};
 use crate::shard::{HardState, Storage};
-use crate::state::Shard;
+use crate::state::SharedMember;
 
 /// Why a server cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -70,8 +70,8 @@ impl HardStateFile {
     }
 
     /// Restores the member from its hard state.
-    pub(in crate::server) fn member(&self) -> Shard {
-        Shard::open(self.me, self.hard_state.clone(), Rng::from_entropy())
+    pub(in crate::server) fn member(&self) -> SharedMember {
+        SharedMember::open(self.me, self.hard_state.clone(), Rng::from_entropy())
     }
 
     /// Recreates the file after the working directory has changed.

@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use crate::base::Millis;
 use crate::replication::WritePosition;
+use crate::shard::ReadIndex;
 use crate::state::clients::client::Origin;
 use crate::state::replication::durability::{Requirement, Tenure};
 use crate::state::{ClientShared, Server};
@@ -29,7 +30,7 @@ pub(super) fn confirm(server: &Server, tenure: Tenure, timeout: Millis) -> bool 
     let limit = settings.min_replicas_ack_timeout;
     let timeout = if limit > Millis::ZERO { timeout.min(limit) } else { timeout }.to_duration();
     let need = Requirement {
-        position: WritePosition::in_log(server.log.end() + 1),
+        position: WritePosition::in_log(ReadIndex::barrier(server.log.end())),
         replicas: settings.min_replicas_to_ack as usize,
         is_committed: true,
         tenure: Some(tenure),

@@ -124,10 +124,9 @@ impl Member {
         self.quorum_offset().filter(|_| !self.is_short_after_replacement())
     }
 
-    /// Whether a confirmation makes a read linearizable: this node leads, and no other node can be
+    /// Whether a commit makes a read linearizable: this node leads, and no other node can be
     /// promoted without shard votes.
-    #[must_use]
-    pub fn can_confirm_reads(&self) -> bool {
+    pub(in crate::shard) fn can_confirm_reads(&self) -> bool {
         self.leader_term().is_some()
             && self.hard_state.requires_quorum
             && self.environment.authority == FailoverAuthority::RequiresVotes

@@ -1,6 +1,7 @@
 //! Barriers, and the end of the tenure in which a primary's deferred replies can be confirmed.
 
 use crate::cluster::key_transfers::KeyTransfers;
+use crate::shard::ReadIndex;
 use crate::state::Server;
 use crate::state::conditions::Condition;
 
@@ -34,7 +35,7 @@ impl Server {
 
     fn append_barrier(&self) {
         if self.settings.load().min_replicas_to_ack > 0 {
-            self.log.request_ack(self.log.end() + 1);
+            self.log.request_ack(ReadIndex::barrier(self.log.end()));
         }
     }
 

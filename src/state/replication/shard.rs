@@ -16,16 +16,19 @@ use crate::state::{ControlRequest, Request, Server};
 
 /// The shard member behind a mutex, with a notification for when its hard state is persisted.
 #[derive(Debug)]
-pub struct Shard {
+pub struct SharedMember {
     member: Mutex<Member>,
     persisted: Notify,
 }
 
-impl Shard {
+impl SharedMember {
     /// Restores the member from its saved hard state.
     #[must_use]
-    pub fn open(me: NodeId, hard_state: HardState, rng: Rng) -> Shard {
-        Shard { member: Mutex::new(Member::open(me, hard_state, rng)), persisted: Notify::new() }
+    pub fn open(me: NodeId, hard_state: HardState, rng: Rng) -> SharedMember {
+        SharedMember {
+            member: Mutex::new(Member::open(me, hard_state, rng)),
+            persisted: Notify::new(),
+        }
     }
 }
 
@@ -48,7 +51,7 @@ impl Server {
 #[derive(Clone, Copy)]
 pub struct MemberHandle<'a> {
     server: &'a Server,
-    shard: &'a Shard,
+    shard: &'a SharedMember,
 }
 
 impl MemberHandle<'_> {
@@ -56,11 +59,7 @@ impl MemberHandle<'_> {
     fn lock<R>(self, work: impl FnOnce(&mut Member, &mut dyn Log) -> R) -> R {
         let mut member = self.shard.member.lock();
         let result = work(&mut member, &mut ServerLog(self.server));
-        // In this order, the end of the guarantee cannot release a read.
-        self.server.durability.set_can_confirm_reads(member.can_confirm_reads());
-        if let Some(offset) = member.commit_offset() {
-            self.server.durability.commit(offset);
-        }
+        self.server.durability.publish(&member);
         if member.commit_slots() {
             let request = Request::PersistHardState;
             self.server.control.post(ControlRequest { request, from: None });

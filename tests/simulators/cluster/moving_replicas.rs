@@ -60,7 +60,8 @@ fn replica_with_the_only_copy_of_a_write_does_not_migrate() {
     world.crash_for(6, Millis::from_secs(20));
     behind.into_iter().for_each(|node| world.network.cut_pair(0, node));
     world.run(Millis::from_secs(12));
-    assert!(behind.iter().all(|node| world.stored(*node).end() < world.stored(0).committed));
+    let lags = |node: usize| world.stored(0).read_index.is_committed(world.stored(node).end() + 1);
+    assert!(behind.into_iter().all(lags));
     assert!(replicates(&world, mover, 0));
 
     world.network.heal_partition();

@@ -1,8 +1,10 @@
 //! Simulated clients. They read, write and delete a few keys, and retry what is not acknowledged.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use protocols::base::{Millis, Rng};
+use protocols::shard::{ReadIndex, Tenure};
 
 use super::Deployment;
 use super::history::{History, Key, Operation, Ticket, Value};
@@ -35,7 +37,10 @@ struct Deferred {
     request: Request,
     ticket: Ticket,
     node: usize,
-    session: u64,
+    /// That of the process which ran the request.
+    read_index: Rc<ReadIndex>,
+    tenure: Tenure,
+    is_linearizable: bool,
     offset: u64,
     since: Millis,
 }
@@ -103,7 +108,11 @@ impl Clients {
         };
         let offset = match left == found {
             false => store.data.push(Entry::Write(key, left)),
-            true if self.confirms => store.data.push(Entry::Ping),
+            true if self.confirms => {
+                let barrier = ReadIndex::barrier(store.end());
+                store.data.push(Entry::Ping);
+                barrier
+            }
             true => 0,
         };
         let ticket = self.history.begin(Operation {
@@ -115,16 +124,30 @@ impl Clients {
             record: store.data.last_record().filter(|_| offset > 0),
             ran_on_incomplete_log: self.history.is_missing_from(key, &store.data),
         });
-        let session = store.session;
-        self.deferred.push(Deferred { request, ticket, node, session, offset, since: now });
+        let read_index = Rc::clone(&store.read_index);
+        let tenure = read_index.tenure();
+        // `linearizable-reads` is on whenever `min-replicas-to-ack` is.
+        let is_linearizable = self.confirms && store.wanted > 0 && matches!(command, Command::Get);
+        self.deferred.push(Deferred {
+            request,
+            ticket,
+            node,
+            read_index,
+            tenure,
+            is_linearizable,
+            offset,
+            since: now,
+        });
     }
 
     /// Sends the replies that are due, and checks them.
     pub fn reply(&mut self, world: &mut impl Deployment) -> Result<(), String> {
         let now = world.now();
         for reply in std::mem::take(&mut self.deferred) {
-            let Deferred { request, ticket, node, session, offset, since } = reply;
-            let is_connected = world.is_up(node) && world.store(node).session == session;
+            let Deferred { request, ticket, node, tenure, offset, since, .. } = reply;
+            let is_connected = world.is_up(node)
+                && Rc::ptr_eq(&world.store(node).read_index, &reply.read_index)
+                && !reply.read_index.has_failed(Some(tenure), reply.is_linearizable);
             let is_acknowledged =
                 is_connected && world.is_awake(node) && world.store(node).is_durable(offset);
             if is_acknowledged {

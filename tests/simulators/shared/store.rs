@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
+use std::rc::Rc;
 
 use protocols::base::{Millis, NodeId, Rng};
 use protocols::shard::{
-    HardState, Host, Log, Member, MemberEvent, MembershipEntry, Problem, Term, VERSION,
+    HardState, Host, Log, Member, MemberEvent, MembershipEntry, Problem, ReadIndex, Term, VERSION,
 };
 
 use super::files::{File, Persistence};
@@ -35,7 +36,7 @@ pub struct Store {
     pub upstream: Option<usize>,
     /// Role changes that have not taken effect, each with the time at which it does.
     pub orders: VecDeque<(Millis, RoleOrder)>,
-    /// A number that changes whenever the server drops its replicas and its waiting clients.
+    /// A number that changes whenever the server drops its replicas.
     pub session: u64,
     pub link: Option<Link>,
     pub connect_at: Millis,
@@ -43,8 +44,8 @@ pub struct Store {
     pub arriving: Vec<Acknowledgement>,
     /// The offset that each replica has acknowledged in this session.
     pub acknowledged: BTreeMap<usize, u64>,
-    /// The commit offset, as the server's durability tracker has it.
-    pub committed: u64,
+    /// It belongs to one process, so a reply that holds it cannot outlive a restart.
+    pub read_index: Rc<ReadIndex>,
     /// The offset up to which appended entries have been reported as protocol steps.
     pub reported: u64,
     /// The highest version of the shard protocol that the process speaks.
@@ -59,7 +60,7 @@ pub struct Store {
 impl Host for Store {
     fn with_member<R>(&mut self, work: impl FnOnce(&mut Member, &mut dyn Log) -> R) -> R {
         let result = work(&mut self.member, &mut self.data);
-        self.committed = self.committed.max(self.member.commit_offset().unwrap_or(0));
+        self.read_index.publish(&self.member);
         result
     }
 }
@@ -68,14 +69,15 @@ impl Host for Store {
 impl fmt::Display for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let persistence = self.file.persistence;
-        let Store { wanted, upstream, committed, must_be_intact, member, .. } = self;
+        let Store { wanted, upstream, must_be_intact, member, .. } = self;
+        let committed = member.commit_offset();
         let (end, lineage) = (self.end(), self.data.lineage().map(|it| it % 1000));
         let entry = self.data.membership().map_or(String::new(), ToString::to_string);
         let report = member.report().map(|it| (it.guarantee, it.is_intact, it.problem));
         writeln!(
             f,
-            "store {} of {upstream:?}: {persistence:?} v{} W={wanted} lineage {lineage:?} end {end} \
-             committed {committed} must be intact: {must_be_intact} {report:?} {entry}",
+            "store {} of {upstream:?}: {persistence:?} v{} W={wanted} lineage {lineage:?} \
+             end {end} committed {committed:?} must be intact: {must_be_intact} {report:?} {entry}",
             self.me, self.version
         )?;
         write!(f, "{:?} {member:?}", self.data.keys)
@@ -98,7 +100,7 @@ impl Store {
             connect_at: Millis::ZERO,
             arriving: Vec::new(),
             acknowledged: BTreeMap::new(),
-            committed: u64::MAX,
+            read_index: Rc::default(),
             reported: 0,
             version: VERSION,
             installed: VERSION,
@@ -146,7 +148,8 @@ impl Store {
         let replicas = self.acknowledged.values().filter(|it| **it >= offset).count();
         let is_on_disk =
             self.file.persistence != Persistence::Always || self.file.synced() >= offset;
-        self.wanted == 0 || self.committed >= offset && replicas >= self.wanted && is_on_disk
+        self.wanted == 0
+            || self.read_index.is_committed(offset) && replicas >= self.wanted && is_on_disk
     }
 
     /// What keeps this server from being a settled part of its shard, if anything does.
@@ -187,7 +190,7 @@ impl Store {
         let end = self.end();
         self.member.promote(was_replica, end, &mut self.data, |starts| starts_term = Some(starts));
         if starts_term.is_some() {
-            self.committed = 0;
+            self.read_index.begin_term();
         }
         if was_replica || starts_term.is_some() {
             self.end_session();
@@ -197,6 +200,9 @@ impl Store {
     }
 
     pub fn replicate_from(&mut self, primary: usize) {
+        if self.upstream.is_none() {
+            self.read_index.end_tenure();
+        }
         if self.upstream.replace(primary) != Some(primary) {
             (self.link, self.connect_at) = (None, Millis::ZERO);
             self.end_session();

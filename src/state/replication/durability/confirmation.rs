@@ -8,13 +8,13 @@ impl Durability {
     /// The current tenure. It changes only under the exclusive lock.
     #[must_use]
     pub fn tenure(&self) -> Tenure {
-        Tenure(self.tenure.load(Ordering::SeqCst))
+        self.read_index.tenure()
     }
 
     /// Starts the next tenure. Clients with IDs below `next_client` have known the previous one.
     pub fn end_tenure(&self, next_client: u64) {
         self.first_client_of_tenure.store(next_client, Ordering::SeqCst);
-        self.tenure.fetch_add(1, Ordering::SeqCst);
+        self.read_index.end_tenure();
     }
 
     /// Publishes whether sentinels may advertise this server as the primary.
@@ -34,24 +34,20 @@ impl Durability {
 
     #[must_use]
     pub fn can_confirm_reads(&self) -> bool {
-        self.can_confirm_reads.load(Ordering::SeqCst)
+        self.read_index.can_confirm_reads()
     }
 
     /// Publishes whether reads can be confirmed. When that ends, the waiting reads fail.
     pub fn set_can_confirm_reads(&self, can_confirm: bool) {
-        if self.can_confirm_reads() != can_confirm {
-            self.can_confirm_reads.store(can_confirm, Ordering::SeqCst);
-            if !can_confirm {
-                self.recheck();
-            }
+        if self.read_index.set_can_confirm_reads(can_confirm) {
+            self.recheck();
         }
     }
 
     /// Whether it is useless to wait for `need`.
     #[must_use]
     pub fn has_failed(&self, need: &Requirement) -> bool {
-        need.tenure.is_some_and(|tenure| tenure != self.tenure())
-            || (need.is_linearizable && !self.can_confirm_reads())
+        self.read_index.has_failed(need.tenure, need.is_linearizable)
     }
 
     /// Asks a worker's task to append a barrier for `offset`. The task runs after the connections

@@ -13,13 +13,15 @@ mod confirmation;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::Waker;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
 use crate::replication::WritePosition;
+pub use crate::shard::Tenure;
+use crate::shard::{Member, ReadIndex};
 use crate::state::{ClientShared, Mail};
 
 /// A durability requirement.
@@ -40,11 +42,6 @@ pub struct Requirement {
     /// Met before this tenure ends. Afterwards the same offsets may hold another primary's writes.
     pub tenure: Option<Tenure>,
 }
-
-/// A period in which this node is never demoted. It may span several terms, because a primary that
-/// is elected again has every write that another primary has committed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tenure(u32);
 
 /// The offsets that one replica has acknowledged.
 #[derive(Clone, Copy, Debug, Default)]
@@ -85,11 +82,7 @@ pub struct Durability {
     /// independently.
     local_on_disk: AtomicU64,
     replicas: Mutex<BTreeMap<u64, Acknowledged>>,
-    /// The shard's commit offset, or `u64::MAX` without the durability guarantee.
-    commit_offset: AtomicU64,
-    /// See [`Member::can_confirm_reads`](crate::shard::Member::can_confirm_reads).
-    can_confirm_reads: AtomicBool,
-    tenure: AtomicU32,
+    read_index: ReadIndex,
     /// Clients with lower IDs connected before the latest demotion.
     first_client_of_tenure: AtomicU64,
     /// Clients with lower IDs connected before sentinels stopped advertising this server as the
@@ -112,9 +105,7 @@ impl Durability {
             on_disk: AtomicU64::new(NOTHING),
             local_on_disk: AtomicU64::new(0),
             replicas: Mutex::default(),
-            commit_offset: AtomicU64::new(u64::MAX),
-            can_confirm_reads: AtomicBool::new(false),
-            tenure: AtomicU32::new(0),
+            read_index: ReadIndex::default(),
             first_client_of_tenure: AtomicU64::new(0),
             first_client_not_misled: AtomicU64::new(0),
             queues: (0..=workers).map(|_| Mutex::default()).collect(),
@@ -159,16 +150,27 @@ impl Durability {
         self.settle();
     }
 
+    /// Takes the member's state, and ends the waits that it decides.
+    pub fn publish(&self, member: &Member) {
+        let published = self.read_index.publish(member);
+        if published.has_failed_reads {
+            self.recheck();
+        }
+        if published.has_committed {
+            self.settle();
+        }
+    }
+
     /// Advances the commit offset.
     pub fn commit(&self, offset: u64) {
-        if self.commit_offset.fetch_max(offset, Ordering::SeqCst) < offset {
+        if self.read_index.commit(offset) {
             self.settle();
         }
     }
 
     /// Resets the commit offset for a new term, in which nothing is committed yet.
     pub fn begin_term(&self) {
-        self.commit_offset.store(0, Ordering::SeqCst);
+        self.read_index.begin_term();
     }
 
     /// Removes a disconnected replica's acknowledgements.
@@ -210,7 +212,7 @@ impl Durability {
         if need.on_disk && !self.is_on_disk(need.position) {
             return false;
         }
-        if need.is_committed && self.commit_offset.load(Ordering::SeqCst) < need.position.offset {
+        if need.is_committed && !self.read_index.is_committed(need.position.offset) {
             return false;
         }
         if need.replicas > 0 || need.replica_disks > 0 {
