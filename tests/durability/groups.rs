@@ -94,6 +94,8 @@ fn member_becomes_an_empty_primary_only_when_its_primary_confirms() {
     wait_for(replica, "role", "master");
     eventually("it is empty", || replica.client().run("DBSIZE").int() == 0);
     assert_ne!(info(replica, "shard_group"), group);
+    // The primary may have replaced this member by now, and adds only a promotable replica.
+    eventually_ok(replica, "CONFIG SET cluster-replica-no-failover no");
     eventually_ok(replica, &format!("CLUSTER REPLICATE {}", id(primary)));
     eventually_ok(primary, "SET b 2");
 }
