@@ -1,78 +1,50 @@
 //! L4: the cluster state machine: bus frames, membership, failure detection, elections and slots.
 //!
-//! In reading order:
+//! In reading order. A module imports only those above it, which `tests/tidy` enforces.
 //!
-//! - [`frame`]: the wire format of the cluster bus.
-//! - [`node`], [`node_table`], [`nodes_conf`]: this node's knowledge of the cluster, and its file.
-//! - [`machine`], [`io`]: the state machine, and its inputs and actions.
-//! - `clock`, `cron`, `receive`, `send`: time, periodic tasks, incoming frames and outgoing frames.
-//! - `persisted_state`: the state that must be on disk before a peer learns of it.
-//! - `lease`, `lease_grant`: how long a primary may accept writes.
-//! - `handshake`, `gossip`, `address_discovery`: membership and node addresses.
-//! - `primary_identity`: confirming that a replica's primary still has its address.
-//! - `failure`, `state`: failure detection and the cluster state.
-//! - `slots`, `roles`, [`migration`]: slot ownership, roles and atomic slot migration.
-//! - `election`, `candidate`, `failover`, `empty_primary`: automatic and manual failover.
-//! - [`shard_bridge`]: the bridge to the shard protocol (`min-replicas-to-ack`).
-//! - [`admin`]: the CLUSTER subcommands.
-//! - [`view`], [`redirect`]: the data plane's copy of the slot map, and request routing.
-//! - [`report`]: the data plane's copy of what CLUSTER SLOTS and related subcommands show.
-//! - [`security`]: the links that TLS settings and `cluster-secret` allow, and the secret's proof.
+//! | module | contents |
+//! |---|---|
+//! | [`link`], [`frame`], `error` | link IDs, the wire format, and the errors of subcommands |
+//! | `topology` | the node table, `nodes.conf`, the data plane's view and report, routing |
+//! | [`security`] | the links that TLS and `cluster-secret` allow, and the secret's proof |
+//! | [`settings`], [`io`] | the machine's settings, inputs and actions |
+//! | `context` | what every component is lent: clock, table, epochs, saves and the step's actions |
+//! | `gossip` | links, heartbeats, handshakes, failure detection and addresses |
+//! | `jobs` | the records of atomic slot migrations |
+//! | `ownership` | slot claims, decided by config epochs or by the shard's log |
+//! | `shard_bridge` | the exchange with the shard member (`min-replicas-to-ack`) |
+//! | `failover` | elections, manual failover, the lease, the cluster state, replica migration |
+//! | [`migration`] | the protocols of atomic and key-by-key slot migration |
+//! | [`admin`] | the CLUSTER subcommands |
+//! | [`machine`] | the owner of all components, which routes inputs and changes this node's role |
 //!
 //! This module never reads a clock, opens a socket or uses unseeded randomness. The simulator runs
 //! clusters of these state machines under injected faults, and a seed reproduces a run.
 
-mod address_discovery;
 pub mod admin;
-pub mod announcement;
-pub mod bus_link;
-mod candidate;
-mod clock;
-mod cron;
-pub mod election;
-mod empty_primary;
+mod context;
+mod error;
 mod failover;
-mod failure;
-pub mod flags;
 pub mod frame;
 mod gossip;
-pub mod handover;
-pub mod handshake;
-mod introduction;
 pub mod io;
-pub mod key_transfers;
-mod lease;
-mod lease_grant;
-mod leaving;
+mod jobs;
+pub mod link;
 pub mod machine;
 pub mod migration;
-pub mod node;
-pub mod node_table;
-pub mod nodes_conf;
-mod persisted_state;
-mod primary_identity;
-mod receive;
-pub mod redirect;
-mod replica_migration;
-pub mod report;
-mod roles;
+mod ownership;
 pub mod security;
-mod send;
 pub mod settings;
-pub mod shard_bridge;
-mod slots;
-mod sorted_nodes;
-pub mod state;
-#[cfg(test)]
-mod tests;
-pub mod view;
+mod shard_bridge;
+mod topology;
 
 pub use admin::{Admin, AdminContext, AdminError, LocalKeys};
-pub use announcement::{Announcement, Audience, Network};
-pub use bus_link as link;
-pub use io::{Action, Input};
+pub use failover::handover;
+pub use frame::flags;
+pub use io::{Action, ExpectedPrimary, Input};
 pub use machine::Machine;
-pub use primary_identity::ExpectedPrimary;
+pub use migration::key_transfers;
 pub use redirect::{ClientRouting, KeyPresence, Refusal, RoutingFlags};
 pub use settings::{EndpointType, Settings};
-pub use view::ClusterView;
+pub use topology::{Announcement, Audience, ClusterView, Network};
+pub use topology::{node_table, nodes_conf, redirect, report, state, view};

@@ -1,17 +1,8 @@
 //! Settings of the cluster state machine. The driver passes all of them again after any change.
 
-use super::announcement::Announcement;
+use super::topology::Announcement;
+pub use super::topology::EndpointType;
 use crate::base::Millis;
-
-/// The kind of endpoint that clients are given for a node (`cluster-preferred-endpoint-type`).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum EndpointType {
-    #[default]
-    Ip,
-    Hostname,
-    /// No endpoint: the client reuses the host that it connected to.
-    Unknown,
-}
 
 /// The settings that the cluster state machine uses. Most mirror a directive of the same name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -156,4 +147,37 @@ impl Settings {
     pub fn public_bus_port(&self) -> u16 {
         if self.announce_bus_port == 0 { self.bus_port } else { self.announce_bus_port }
     }
+
+    /// The age of a node's last PONG, received directly or through gossip, at which it is pinged.
+    pub(super) fn effective_ping_interval(&self) -> Millis {
+        match self.ping_interval {
+            Millis::ZERO => self.half_timeout(),
+            interval => interval,
+        }
+    }
+
+    /// How long a handshake or an address probe may take.
+    pub(super) fn handshake_timeout(&self) -> Millis {
+        self.node_timeout.max(Millis(1000))
+    }
+
+    /// The duration of a lease grant. It is slightly shorter than the node timeout, so that a
+    /// voter's grant has expired, and it may vote, by the time it detects the primary's failure.
+    pub(super) fn lease_duration(&self) -> Millis {
+        let timeout = self.node_timeout.0;
+        Millis(timeout - timeout / 8)
+    }
+
+    /// The time allowed for a rejoining primary to learn that it has been replaced.
+    pub(super) fn rejoin_delay(&self) -> Millis {
+        self.node_timeout.clamp(Millis(500), Millis(5000))
+    }
+
+    /// How long clients wait for granted slots whose target is silent.
+    pub(super) fn grant_timeout(&self) -> Millis {
+        self.job_pause_max.max(self.twice_timeout())
+    }
 }
+
+/// How often the cron runs.
+pub const CRON_PERIOD: Millis = Millis(100);

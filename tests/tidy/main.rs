@@ -9,6 +9,7 @@ mod scripts;
 mod settings;
 mod source;
 mod stale_rules;
+mod structure;
 mod terms;
 mod threads;
 
@@ -358,9 +359,8 @@ fn contains_word(line: &str, word: &str) -> bool {
 
 fn check(source: &Source) -> Vec<Breach> {
     let mut breaches = check_layers(source);
-    breaches.extend(check_engine(source));
-    breaches.extend(check_sizes(source));
-    breaches.extend(check_calls(source));
+    breaches.extend(check_engine(source).into_iter().chain(structure::check(source)));
+    breaches.extend(check_sizes(source).into_iter().chain(check_calls(source)));
     breaches.extend(check_sockets(source).into_iter().chain(threads::check(source)));
     breaches
 }
@@ -426,7 +426,7 @@ fn rules_broken(path: &str, text: &str) -> Vec<&'static str> {
 
 #[test]
 fn imports_of_the_same_or_a_higher_layer_are_found() {
-    let broken = |text| rules_broken("src/cluster/frame.rs", text);
+    let broken = |text| rules_broken("src/cluster/machine.rs", text);
     assert_eq!(broken("use crate::base::Slot;\nuse crate::keyspace::Key;"), [""; 0]);
     assert_eq!(broken("use super::machine::Machine;"), [""; 0]);
     assert_eq!(broken("use crate::server::Clock;"), ["layers"]);

@@ -6,7 +6,7 @@ use super::{Admin, AdminError, Failover, SetSlot};
 use crate::base::Slot;
 use crate::base::epoch::EPOCH_PLAUSIBLE;
 use crate::base::number::parse_i64;
-use crate::cluster::nodes_conf::BUS_PORT_OFFSET;
+use crate::cluster::topology::nodes_conf::BUS_PORT_OFFSET;
 
 /// Parsers. Each takes the arguments after the subcommand's name.
 impl Admin {

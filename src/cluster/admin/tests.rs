@@ -2,10 +2,11 @@
 //! table checks arity, so these tests do not.
 
 use super::*;
-use crate::base::{ConfigEpoch, Rng};
-use crate::cluster::io::Input;
+use crate::base::{ConfigEpoch, Millis, Rng};
 use crate::cluster::nodes_conf;
 use crate::cluster::settings::{EndpointType, Settings};
+use crate::cluster::{Action, Input, Machine};
+use crate::resp::Value;
 
 const ME: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
 const PRIMARY: &str = "bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb";

@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 
+use super::flags::{MessageFlags, NodeFlags};
 use super::{
     Body, EXTENSIONS_LEN_MAX, Extension, Frame, GOSSIP_LEN, GossipEntry, HEADER_LEN, Header,
     Heartbeat, HeartbeatKind, IP_LEN, Kind, Message, SHARD_MESSAGE, TRANSFER_MESSAGE,
     UNKNOWN_LEN_MAX,
 };
 use crate::base::{ConfigEpoch, Epoch, NodeId, SlotSet};
-use crate::cluster::flags::{MessageFlags, NodeFlags};
 
 /// An error after which the stream cannot be split into frames. The link must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -25,19 +25,21 @@
 mod decode;
 mod encode;
 mod extension;
+pub mod flags;
 #[cfg(test)]
 mod tests;
+mod transfer;
 
 use bytes::Bytes;
 
-use super::flags::{MessageFlags, NodeFlags};
-use super::migration::TransferMessage;
 use crate::base::{ConfigEpoch, Epoch, NodeId, SlotSet};
 use crate::shard::ShardMessage;
 
 pub(crate) use decode::is_ip_text;
 pub use decode::{FrameError, SplitError, frame_len, kind_of};
 pub use extension::{Extension, is_name};
+pub use flags::{MessageFlags, NodeFlags};
+pub use transfer::TransferMessage;
 
 /// The size of a header, and thus of the shortest frame.
 pub const HEADER_LEN: usize = 2256;

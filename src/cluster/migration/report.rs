@@ -1,70 +1,10 @@
-//! Dispatch of the migration subcommands, and the reply of `CLUSTER GETSLOTMIGRATIONS`.
+//! The reply of `CLUSTER GETSLOTMIGRATIONS`.
 
-use super::{Command, Job, JobError, Side, Stage};
 use crate::base::Millis;
-use crate::cluster::admin::AdminError;
-use crate::cluster::machine::Machine;
+use crate::cluster::context::Context;
+use crate::cluster::io::Stage;
+use crate::cluster::jobs::{Job, Jobs, Side};
 use crate::resp::Value;
-
-impl Machine {
-    /// Runs a migration subcommand.
-    ///
-    /// # Errors
-    /// If the request is invalid in the node's current state.
-    pub(in crate::cluster) fn run_migration(
-        &mut self,
-        command: &Command,
-    ) -> Result<Value, AdminError> {
-        match command {
-            Command::Migrate(blocks) => self.migrate_slots(blocks),
-            Command::Report => {
-                let is_wanted = self.settings.replicas_to_ack > 0;
-                let jobs = self.jobs.iter().map(|job| describe(job, self.now, is_wanted));
-                Ok(Value::Array(jobs.collect()))
-            }
-            Command::Import(slots) => self.import_slots(slots),
-            Command::CancelImports(name) => Ok(self.cancel_tasks(name.as_deref())),
-            Command::ReportImports(name) => Ok(self.report_tasks(name.as_deref())),
-            Command::Cancel(names) => self.cancel_jobs(names),
-            Command::GiveUp(names) => self.give_up_transfers(names),
-            Command::KeysCounted { slot, is_empty } => {
-                self.on_keys_counted(*slot, *is_empty);
-                Ok(Value::ok())
-            }
-            Command::Pause { jobs, on } => self.pause_jobs(jobs, *on),
-            Command::Establish { client, job, source, slots, ranges } => {
-                self.establish(*client, (*job, *source), slots.clone(), ranges.clone())
-            }
-            Command::FromSource { client, message } => {
-                self.on_source_message(*client, message.clone());
-                Ok(Value::ok())
-            }
-            Command::Replicated(record) => {
-                self.apply_import_event(record.clone());
-                Ok(Value::ok())
-            }
-            Command::Flushed => {
-                let is_open =
-                    |job: &&Job| !(job.is_logged || job.is_import() && job.stage == Stage::Granted);
-                let running: Vec<_> =
-                    self.jobs.running().filter(is_open).map(|job| job.id).collect();
-                for id in running {
-                    self.end_job(id, Stage::Failed, "Data was flushed");
-                }
-                Ok(Value::ok())
-            }
-        }
-    }
-
-    /// Fails if an atomic migration is running, during which SETSLOT is not allowed.
-    pub(in crate::cluster) fn no_job_runs(&self) -> Result<(), JobError> {
-        match self.jobs.running().next() {
-            None => Ok(()),
-            Some(job) if job.is_import() => Err(JobError::ImportInProgress),
-            Some(_) => Err(JobError::ExportInProgress),
-        }
-    }
-}
 
 /// A job as GETSLOTMIGRATIONS shows it: Valkey's fields in Valkey's order, then redpoll's own.
 fn describe(job: &Job, now: Millis, wants_guarantee: bool) -> Value {
@@ -81,7 +21,7 @@ fn describe(job: &Job, now: Millis, wants_guarantee: bool) -> Value {
         (false, 0) => -1,
         (false, rate) => i64::try_from(left.div_ceil(rate)).unwrap_or(i64::MAX),
     };
-    let is_held = matches!(job.stage, super::Stage::Paused | super::Stage::Granted);
+    let is_held = matches!(job.stage, Stage::Paused | Stage::Granted);
     let pause = if is_held { job.write_pause + now.since(job.since) } else { job.write_pause };
     let fields = [
         ("name", text(&job.id.to_string())),
@@ -108,4 +48,9 @@ fn describe(job: &Job, now: Millis, wants_guarantee: bool) -> Value {
     let outside = ("outside_guarantee", Value::Int(i64::from(job.is_outside_guarantee)));
     let fields = fields.into_iter().chain(wants_guarantee.then_some(outside));
     Value::Map(fields.map(|(name, value)| (text(name), value)).collect())
+}
+
+pub(super) fn report_jobs(cx: &Context, jobs: &Jobs) -> Value {
+    let is_wanted = cx.settings.replicas_to_ack > 0;
+    Value::Array(jobs.iter().map(|job| describe(job, cx.now, is_wanted)).collect())
 }

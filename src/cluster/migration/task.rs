@@ -4,11 +4,15 @@
 //! The target asks the slots' owner to export them, with the task's ID as the job name. It retries
 //! a failed attempt, with the new owner if the slots have moved since.
 
-use super::{ExportEvent, Job, JobError, Jobs, Order, Route, Side, Stage};
+use std::collections::VecDeque;
+
 use crate::base::{JobId, Millis, NodeId, Slot, SlotSet};
-use crate::cluster::admin::AdminError;
-use crate::cluster::machine::Machine;
-use crate::cluster::nodes_conf::ranges;
+use crate::cluster::context::Context;
+use crate::cluster::error::{AdminError, JobError};
+use crate::cluster::io::{ExportEvent, Order, Route, Stage};
+use crate::cluster::jobs::{Job, Jobs, Side};
+use crate::cluster::ownership::ByLog;
+use crate::cluster::topology::nodes_conf::ranges;
 use crate::resp::Value;
 
 const RETRY: Millis = Millis(1000);
@@ -19,7 +23,7 @@ const TASKS_MAX: usize = 32;
 
 /// An import requested with `CLUSTER MIGRATION IMPORT`. Each attempt is one migration job.
 #[derive(Clone, Debug)]
-pub struct Task {
+struct Task {
     id: JobId,
     slots: SlotSet,
     source: NodeId,
@@ -33,29 +37,50 @@ pub struct Task {
     last_error: String,
 }
 
-impl Machine {
+/// The running and recently finished tasks.
+#[derive(Clone, Debug, Default)]
+pub struct Tasks {
+    /// The newest first.
+    list: VecDeque<Task>,
+}
+
+impl Tasks {
+    pub fn rewind(&mut self, now: Millis) {
+        self.list.iter_mut().for_each(|task| task.asks_at = task.asks_at.min(now + RETRY));
+    }
+
+    /// Whether CLUSTER MIGRATION IMPORT has started this job.
+    pub(super) fn contains(&self, id: JobId) -> bool {
+        self.list.iter().any(|task| task.id == id)
+    }
+
     /// CLUSTER MIGRATION IMPORT.
-    pub(super) fn import_slots(&mut self, slots: &SlotSet) -> Result<Value, AdminError> {
-        if self.table.me().is_replica() {
+    pub(super) fn import_slots(
+        &mut self,
+        cx: &mut Context,
+        jobs: &Jobs,
+        slots: &SlotSet,
+    ) -> Result<Value, AdminError> {
+        if cx.table.me().is_replica() {
             return Err(JobError::NotOnReplica.into());
         }
-        if !self.table.importing.is_empty() || !self.table.migrating.is_empty() {
+        if !cx.table.importing.is_empty() || !cx.table.migrating.is_empty() {
             return Err(JobError::NotStable.into());
         }
         let overlaps = |task: &&Task| task.slots.iter().any(|slot| slots.contains(slot));
-        let open = self.jobs.tasks.iter().filter(|task| task.ended.is_none()).find(overlaps);
+        let open = self.list.iter().filter(|task| task.ended.is_none()).find(overlaps);
         if let Some((first, last)) = open.and_then(|task| ranges(&task.slots).first().copied()) {
             return Err(JobError::ImportExists(first, last).into());
         }
-        let source = self.one_owner(slots)?;
-        if source == self.my_id() {
+        let source = one_owner(cx, slots)?;
+        if source == cx.my_id() {
             return Err(JobError::OwnerAlready.into());
         }
-        if self.jobs.running().next().is_some() {
+        if jobs.running().next().is_some() {
             return Err(JobError::TaskInProgress.into());
         }
-        let (id, now) = (JobId::random(&mut self.rng), self.now);
-        self.jobs.tasks.push_front(Task {
+        let (id, now) = (JobId::random(&mut cx.rng), cx.now);
+        self.list.push_front(Task {
             id,
             slots: slots.clone(),
             source,
@@ -67,27 +92,16 @@ impl Machine {
             retries: 0,
             last_error: String::new(),
         });
-        self.tick_tasks();
+        self.tick(cx, jobs);
         Ok(Value::bulk(&id.to_text()))
     }
 
-    fn one_owner(&self, slots: &SlotSet) -> Result<NodeId, JobError> {
-        let mut owner = None;
-        for slot in slots.iter() {
-            let found = self.table.owner_id(slot).ok_or(JobError::NoOwner(slot))?;
-            if *owner.get_or_insert(found) != found {
-                return Err(JobError::SeveralSources);
-            }
-        }
-        owner.ok_or(JobError::NoRanges)
-    }
-
     /// Updates the tasks from their jobs' outcomes, and starts the attempts that are due.
-    pub(super) fn tick_tasks(&mut self) {
-        let (now, me) = (self.now, self.my_id());
-        for at in 0..self.jobs.tasks.len() {
-            let task = &self.jobs.tasks[at];
-            let job = self.jobs.iter().find(|job| job.id == task.id && job.is_import());
+    pub fn tick(&mut self, cx: &mut Context, jobs: &Jobs) {
+        let (now, me) = (cx.now, cx.my_id());
+        for at in 0..self.list.len() {
+            let task = &self.list[at];
+            let job = jobs.iter().find(|job| job.id == task.id && job.is_import());
             let is_running = job.is_some_and(|job| !job.stage.is_over());
             if task.ended.is_some() || is_running {
                 continue;
@@ -95,8 +109,8 @@ impl Machine {
             let failure = job.filter(|job| job.since >= task.asks_at && task.is_asked);
             let failure = failure.map(|job| job.message.clone());
             let is_late = task.is_asked && now.since(task.asks_at) > START_TIMEOUT;
-            let owner = self.one_owner(&task.slots);
-            let task = &mut self.jobs.tasks[at];
+            let owner = one_owner(cx, &task.slots);
+            let task = &mut self.list[at];
             if owner == Ok(me) {
                 task.ended = Some(now);
             } else if let Some(reason) = failure {
@@ -108,36 +122,24 @@ impl Machine {
                     Ok(owner) => {
                         (task.source, task.is_asked, task.asks_at) = (owner, true, now);
                         let (id, slots) = (task.id, task.slots.clone());
-                        self.ask_owner(id, owner, slots);
+                        ask_owner(cx, id, owner, slots);
                     }
                     Err(error) => task.fail(now, error.to_string()),
                 }
             }
         }
         let mut over = 0;
-        self.jobs.tasks.retain(|task| {
+        self.list.retain(|task| {
             over += usize::from(task.ended.is_some());
             task.ended.is_none() || over <= TASKS_MAX
         });
     }
 
-    fn ask_owner(&mut self, id: JobId, owner: NodeId, slots: SlotSet) {
-        let Some(node) = self.table.get(owner) else { return };
-        let route = Route {
-            me: self.my_id(),
-            ranges: ranges(&slots),
-            slots,
-            host: node.address.ip.clone(),
-            port: node.address.client_port(self.settings.tls_replication),
-        };
-        self.order(Order::RequestExport(id, Box::new(route)));
-    }
-
     /// Handles the outcome of a request to the owner. Returns whether such a task is running.
-    pub(super) fn on_task_event(&mut self, id: JobId, event: &ExportEvent) -> bool {
-        let now = self.now;
+    pub(super) fn on_event(&mut self, cx: &Context, id: JobId, event: &ExportEvent) -> bool {
+        let now = cx.now;
         let is_it = |task: &&mut Task| task.id == id && task.ended.is_none();
-        let Some(task) = self.jobs.tasks.iter_mut().find(is_it) else { return false };
+        let Some(task) = self.list.iter_mut().find(is_it) else { return false };
         if let ExportEvent::Refused(reason) | ExportEvent::Lost(reason) = event {
             task.fail(now, reason.clone());
         }
@@ -145,44 +147,39 @@ impl Machine {
     }
 
     /// CLUSTER MIGRATION CANCEL. Returns the number of cancelled tasks.
-    pub(super) fn cancel_tasks(&mut self, name: Option<&str>) -> Value {
-        let now = self.now;
+    pub(super) fn cancel(
+        &mut self,
+        cx: &mut Context,
+        jobs: &mut Jobs,
+        log: &mut ByLog,
+        name: Option<&str>,
+    ) -> Value {
+        let now = cx.now;
         let mut cancelled = Vec::new();
-        for task in self.jobs.tasks.iter_mut().filter(|task| task.ended.is_none()) {
+        for task in self.list.iter_mut().filter(|task| task.ended.is_none()) {
             if name.is_none_or(|name| task.id.to_string() == name) {
                 (task.ended, task.is_cancelled) = (Some(now), true);
                 cancelled.push(task.id);
             }
         }
         for id in &cancelled {
-            self.end_job(*id, Stage::Failed, "Cancelled by an operator");
+            log.end_job(cx, jobs, *id, Stage::Failed, "Cancelled by an operator");
         }
         Value::Int(cancelled.len() as i64)
     }
 
     /// CLUSTER MIGRATION STATUS: this node's import tasks and exports.
-    pub(super) fn report_tasks(&self, name: Option<&str>) -> Value {
+    pub(super) fn report(&self, cx: &Context, jobs: &Jobs, name: Option<&str>) -> Value {
         let is_wanted = |id: JobId| name.is_none_or(|name| id.to_string() == name);
-        let me = self.my_id();
-        let tasks = self.jobs.tasks.iter().filter(|task| is_wanted(task.id));
-        let tasks = tasks.map(|task| task.describe(me, &self.jobs));
-        let exports = self.jobs.iter().filter(|job| job.side == Side::Export && is_wanted(job.id));
+        let me = cx.my_id();
+        let tasks = self.list.iter().filter(|task| is_wanted(task.id));
+        let tasks = tasks.map(|task| task.describe(me, jobs));
+        let exports = jobs.iter().filter(|job| job.side == Side::Export && is_wanted(job.id));
         Value::Array(tasks.chain(exports.map(describe_export)).collect())
     }
 }
 
-impl Jobs {
-    /// Whether CLUSTER MIGRATION IMPORT has started this job.
-    pub(super) fn is_task(&self, id: JobId) -> bool {
-        self.tasks.iter().any(|task| task.id == id)
-    }
-}
-
 impl Task {
-    pub(super) fn rewind(&mut self, now: Millis) {
-        self.asks_at = self.asks_at.min(now + RETRY);
-    }
-
     /// Records a failed attempt and schedules the next.
     fn fail(&mut self, now: Millis, reason: String) {
         tracing::info!(task = %self.id, reason, "slot import failed, retrying");
@@ -286,4 +283,27 @@ impl TaskStatus<'_> {
         ];
         Value::Map(fields.into_iter().map(|(name, value)| (text(name), value)).collect())
     }
+}
+
+fn one_owner(cx: &Context, slots: &SlotSet) -> Result<NodeId, JobError> {
+    let mut owner = None;
+    for slot in slots.iter() {
+        let found = cx.table.owner_id(slot).ok_or(JobError::NoOwner(slot))?;
+        if *owner.get_or_insert(found) != found {
+            return Err(JobError::SeveralSources);
+        }
+    }
+    owner.ok_or(JobError::NoRanges)
+}
+
+fn ask_owner(cx: &mut Context, id: JobId, owner: NodeId, slots: SlotSet) {
+    let Some(node) = cx.table.get(owner) else { return };
+    let route = Route {
+        me: cx.my_id(),
+        ranges: ranges(&slots),
+        slots,
+        host: node.address.ip.clone(),
+        port: node.address.client_port(cx.settings.tls_replication),
+    };
+    cx.order(Order::RequestExport(id, Box::new(route)));
 }

@@ -1,10 +1,10 @@
-use super::import_state::{ImportState, ImportStates, Text};
 use super::*;
-use crate::base::{ConfigEpoch, Rng};
+use crate::base::{ConfigEpoch, Millis, Rng, Slot, SlotSet};
 use crate::cluster::admin::{AdminContext, AdminError};
 use crate::cluster::flags::NodeFlags;
 use crate::cluster::state::State;
-use crate::cluster::{Action, Admin, Input, LocalKeys, Settings, nodes_conf};
+use crate::cluster::topology::import_state::{ImportState, ImportStates, Text};
+use crate::cluster::{Action, Admin, Input, LocalKeys, Machine, Settings, nodes_conf};
 use crate::resp::Value;
 
 const A: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
@@ -40,7 +40,7 @@ fn machine_with_peers(me: &str, open: &str, others: [&str; 2]) -> Machine {
     let settings = Settings { require_full_coverage: false, ..Settings::default() };
     let mut machine = Machine::new(settings, saved, Rng::from_seed(1), NOW);
     machine.step(NOW, Input::Loaded { slots: SlotSet::empty() }, &mut Vec::new());
-    machine.health.state = State::Ok; // as if the others had answered
+    machine.context().standing.state = State::Ok; // as if the others had answered
     machine
 }
 
@@ -174,7 +174,7 @@ fn source_pauses_grants_and_takes_back_slots() {
     source.step(Millis(NOW.0 + 40_000), Input::Tick, &mut actions);
     assert_eq!(stage(&source), Some(Stage::Granted), "others may have heard the target's claim");
     failed_target_is_given_up_by_an_operator_alone(source.clone());
-    let target = source.table.get_mut(B.parse().expect("an id")).expect("known");
+    let target = source.context().table.get_mut(B.parse().expect("an id")).expect("known");
     target.lease_granted_at = Millis(NOW.0 + 59_000);
     source.step(Millis(NOW.0 + 60_000), Input::Tick, &mut actions);
     assert_eq!(stage(&source), Some(Stage::TakingBack), "it has spoken, and not claimed them");
@@ -185,11 +185,14 @@ fn source_pauses_grants_and_takes_back_slots() {
 
 fn failed_target_is_given_up_by_an_operator_alone(mut source: Machine) {
     let is_served = |source: &Machine| source.view().is_mine(Slot::new(3).expect("a slot"));
-    source.table.get_mut(B.parse().expect("an id")).expect("known").flags |= NodeFlags::FAIL;
+    source.context().table.get_mut(B.parse().expect("an id")).expect("known").flags |=
+        NodeFlags::FAIL;
     source.step(NOW + Millis(600_000), Input::Tick, &mut Vec::new());
     assert_eq!((stage(&source), is_served(&source)), (Some(Stage::Unsettled), false));
-    assert!(source.jobs.paused.is_empty(), "clients get an error, and do not wait");
-    source.cancel_jobs(&[]).expect("there is one");
+    assert!(source.jobs().paused_slots().is_empty(), "clients get an error, and do not wait");
+    let (cancel, cx) = (Command::Cancel(Vec::new()), AdminContext { keys: &NoKeys, tls: false });
+    let now = NOW + Millis(600_000);
+    source.admin(now, &Admin::Migration(cancel), cx, &mut Vec::new()).expect("there is one");
     save(&mut source, NOW + Millis(600_001));
     assert_eq!((stage(&source), is_served(&source)), (Some(Stage::Failed), true));
 }

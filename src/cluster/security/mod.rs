@@ -11,7 +11,7 @@ mod tests;
 use std::fmt;
 use std::sync::Arc;
 
-use super::report::LinkCounts;
+use super::topology::report::LinkCounts;
 
 /// A shared secret of the cluster's nodes. `Debug` does not show it.
 #[derive(Clone, PartialEq, Eq)]

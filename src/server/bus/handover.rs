@@ -1,4 +1,4 @@
-//! The driver of a handover at shutdown. `cluster/handover.rs` makes the decisions.
+//! The driver of a handover at shutdown. `cluster/failover/handover.rs` decides.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The bus's calls to the shard member. `cluster/shard_bridge.rs` has the wiring between the two.
+//! The bus's calls to the shard member. `cluster/shard_bridge/` connects the two.
 
 use super::Bus;
 use crate::base::Rng;

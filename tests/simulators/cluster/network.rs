@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocols::base::{Millis, Rng};
-use protocols::cluster::bus_link::LinkId;
+use protocols::cluster::link::LinkId;
 
 /// One end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,8 +8,8 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 use protocols::base::{Millis, NodeId, Rng, Slot, SlotSet};
-use protocols::cluster::bus_link::{LinkId, Opened};
 use protocols::cluster::flags::NodeFlags;
+use protocols::cluster::link::{LinkId, Opened};
 use protocols::cluster::{Action, Input, Machine, Settings, nodes_conf};
 
 const START: Millis = Millis(1_800_000_000_000);

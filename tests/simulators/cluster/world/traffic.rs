@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use protocols::base::{Millis, NodeId};
 use protocols::cluster::Input;
-use protocols::cluster::bus_link::{LinkId, Opened};
 use protocols::cluster::frame::{Body, Frame};
+use protocols::cluster::link::{LinkId, Opened};
 
 use super::{Event, World};
 use crate::cluster::checkers::Violation;

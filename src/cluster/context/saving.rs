@@ -1,0 +1,278 @@
+//! Persisted state: the rule that a node announces only what is already on its disk.
+//!
+//! Once a peer has seen an epoch, a vote or a slot claim, a restart must not lose it. Saves are
+//! asynchronous, and only the messages that depend on a save wait for it:
+//!
+//! - Votes and vote requests are deferred until they are on disk.
+//! - New slot claims are announced once they are on disk. Until then, frames carry the old claims.
+//! - An epoch learned from a peer is not passed on until it is on disk. Its fsync starts within
+//!   [`SYNC_PAUSE`].
+//!
+//! One save runs at a time. All changes made meanwhile go into the next save.
+//!
+//! The same rules let a node keep running when its disk fails: it announces its last persisted
+//! state, and neither votes nor takes over.
+
+use tracing::debug;
+
+use super::Context;
+use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, SlotSet};
+use crate::cluster::frame::NodeFlags;
+use crate::cluster::io::Action;
+use crate::cluster::topology::nodes_conf::Saved;
+
+/// How long the fsync of a change may be delayed if no message depends on it. Also the interval at
+/// which a failed save is retried.
+const SYNC_PAUSE: Millis = Millis(1000);
+/// The minimum interval between saves without fsync. It batches the several steps in which an
+/// operator's tool moves each slot.
+const SAVE_PAUSE: Millis = Millis(20);
+
+/// The role, slots and config epoch that this node announces in headers. A replica announces its
+/// primary's slots and config epoch.
+#[derive(Clone, Debug)]
+pub struct Claim {
+    pub config_epoch: ConfigEpoch,
+    pub slots: SlotSet,
+    pub primary: Option<NodeId>,
+    pub flags: NodeFlags,
+}
+
+/// A new slot claim that this node has not announced yet.
+#[derive(Clone, Debug)]
+pub struct PendingClaim {
+    /// The previous claim, which frames carry meanwhile.
+    previous: Claim,
+    /// The number of the save that persists the new claim; `None` once that save is done.
+    save: Option<u64>,
+    /// The claim results from a failover, in which this node replaces its primary.
+    pub is_takeover: bool,
+    /// Replication has not switched to the primary role yet. Invariant: only in a takeover.
+    is_replica: bool,
+    /// The claim is broadcast as soon as it may be announced, instead of with the next pings.
+    pub should_broadcast: bool,
+}
+
+/// A save in progress.
+#[derive(Clone, Debug)]
+struct Save {
+    sync: bool,
+    epoch: Epoch,
+    /// The actions that are released when the save succeeds.
+    deferred: Vec<Action>,
+}
+
+/// Tracks what is on disk, the save in progress, and the messages and claims that wait for a save.
+#[derive(Clone, Debug)]
+pub struct PersistedState {
+    /// The highest epoch that has been fsynced. Invariant: at most the current epoch.
+    durable: Epoch,
+    in_progress: Option<Save>,
+    /// The number of the latest save.
+    latest: u64,
+    /// When the latest save with fsync started, or when the latest failed save ended.
+    tried_at: Millis,
+    /// When the latest save of any kind began.
+    began_at: Millis,
+    /// A change needs an fsync, which may be delayed by [`SYNC_PAUSE`].
+    needs_sync: bool,
+    /// The actions that wait for the next save. Invariant: that save is scheduled with fsync.
+    deferred: Vec<Action>,
+    pending_claim: Option<PendingClaim>,
+    /// The save that the reply to the latest admin command must wait for.
+    awaited: Option<u64>,
+}
+
+impl PersistedState {
+    /// Creates the state for a node that has just loaded `saved`.
+    pub(super) fn open(saved: &Saved) -> PersistedState {
+        PersistedState {
+            durable: saved.current_epoch,
+            in_progress: None,
+            latest: 0,
+            tried_at: Millis::ZERO,
+            began_at: Millis::ZERO,
+            needs_sync: false,
+            deferred: Vec::new(),
+            pending_claim: None,
+            awaited: None,
+        }
+    }
+
+    pub fn rewind(&mut self, now: Millis) {
+        self.tried_at = self.tried_at.min(now);
+        self.began_at = self.began_at.min(now);
+    }
+
+    /// Resets the state after CLUSTER RESET HARD: the node has a new ID and has announced nothing.
+    pub(super) fn reset(&mut self) {
+        (self.durable, self.pending_claim) = (Epoch(0), None);
+        self.deferred.clear();
+        if let Some(save) = &mut self.in_progress {
+            save.epoch = Epoch(0);
+            save.deferred.clear();
+        }
+    }
+
+    /// Records that replication has switched to the primary role.
+    pub fn on_promoted(&mut self) {
+        self.pending_claim.iter_mut().for_each(|claim| claim.is_replica = false);
+    }
+
+    /// Removes the pending claim, if it is persisted and this node has the primary role.
+    pub fn take_due_claim(&mut self) -> Option<PendingClaim> {
+        self.pending_claim.take_if(|claim| claim.save.is_none() && !claim.is_replica)
+    }
+
+    /// The save, if any, that the reply to the latest admin command must wait for.
+    pub fn awaited(&self) -> Option<u64> {
+        self.awaited
+    }
+
+    /// Whether this node has a new claim that it may not announce yet.
+    pub fn has_pending_claim(&self) -> bool {
+        self.pending_claim.is_some()
+    }
+
+    /// Discards the pending claim, because this node no longer owns the slots.
+    pub fn discard_pending_claim(&mut self) {
+        self.pending_claim = None;
+    }
+
+    /// Whether a failover's claim is pending. The data plane must not see the new slots until then.
+    pub fn is_taking_over(&self) -> bool {
+        self.pending_claim.as_ref().is_some_and(|pending_claim| pending_claim.is_takeover)
+    }
+}
+
+impl Context {
+    /// The current epoch as this node may announce it: at most the persisted one.
+    pub fn announced_epoch(&self) -> Epoch {
+        self.current_epoch.min(self.persisted.durable)
+    }
+
+    /// The claim that this node currently announces.
+    pub fn claim(&self) -> Claim {
+        match &self.persisted.pending_claim {
+            Some(pending_claim) => pending_claim.previous.clone(),
+            None => self.own_claim(),
+        }
+    }
+
+    fn own_claim(&self) -> Claim {
+        let me = self.table.me();
+        let primary = self.table.primary_of(me);
+        Claim {
+            config_epoch: primary.config_epoch,
+            slots: self.without_given(primary.slots.clone()),
+            primary: me.primary,
+            flags: me.flags,
+        }
+    }
+
+    /// Defers the announcement of a new claim until it is on disk. Call this before this node gains
+    /// slots or changes its config epoch. With `should_broadcast`, the claim is then broadcast.
+    pub fn defer_claims(&mut self, should_broadcast: bool) {
+        let previous = self.claim();
+        let pending_claim = self.persisted.pending_claim.get_or_insert(PendingClaim {
+            previous,
+            save: None,
+            is_takeover: false,
+            is_replica: false,
+            should_broadcast,
+        });
+        pending_claim.save = Some(self.persisted.latest + 1);
+        pending_claim.should_broadcast |= should_broadcast;
+        self.save_durably();
+    }
+
+    /// Defers the claim of a replica that takes over until it is on disk and replication has
+    /// switched to the primary role. Otherwise redirected clients would get READONLY errors.
+    pub fn defer_takeover(&mut self) {
+        self.defer_claims(true);
+        if let Some(pending_claim) = &mut self.persisted.pending_claim {
+            (pending_claim.is_takeover, pending_claim.is_replica) = (true, true);
+        }
+    }
+
+    /// Defers an action until the next save with fsync has succeeded.
+    pub fn defer_until_saved(&mut self, frame: Action) {
+        self.persisted.deferred.push(frame);
+        self.pending.sync = true;
+    }
+
+    /// Starts a save if one is needed and none is in progress.
+    pub fn save_what_changed(&mut self, out: &mut Vec<Action>) {
+        let persisted = &mut self.persisted;
+        persisted.needs_sync |= self.current_epoch > persisted.durable;
+        if persisted.in_progress.is_some() {
+            return;
+        }
+        let is_due = persisted.needs_sync && self.now.since(persisted.tried_at) >= SYNC_PAUSE;
+        let sync = std::mem::take(&mut self.pending.sync) || is_due;
+        let can_wait = self.now.since(persisted.began_at) < SAVE_PAUSE;
+        if !sync && (can_wait || !self.pending.save) {
+            return;
+        }
+        self.pending.save = false;
+        persisted.began_at = self.now;
+        if sync {
+            (persisted.needs_sync, persisted.tried_at) = (false, self.now);
+        }
+        persisted.latest += 1;
+        let (number, deferred) = (persisted.latest, std::mem::take(&mut persisted.deferred));
+        persisted.in_progress = Some(Save { sync, epoch: self.current_epoch, deferred });
+        out.push(Action::Persist { number, sync });
+    }
+
+    /// Handles the end of the save in progress; `None` for any other. The error has the actions
+    /// that depended on a failed save, which are dropped.
+    pub fn end_save(&mut self, number: u64, is_done: bool) -> Option<Result<(), Vec<Action>>> {
+        let save = self.persisted.in_progress.take_if(|_| self.persisted.latest == number)?;
+        if !is_done {
+            debug!(
+                deferred = save.deferred.len(),
+                "nodes.conf save failed: dropping deferred messages"
+            );
+            (self.persisted.needs_sync, self.persisted.tried_at) = (true, self.now);
+            return Some(Err(save.deferred));
+        }
+        if save.sync {
+            self.persisted.durable = save.epoch;
+            let pending_claim = self.persisted.pending_claim.as_mut();
+            if let Some(pending_claim) =
+                pending_claim.filter(|it| it.save.is_some_and(|it| it <= number))
+            {
+                pending_claim.save = None;
+            }
+        }
+        self.outbox.extend(save.deferred);
+        Some(Ok(()))
+    }
+
+    /// Starts an admin command. The result is for [`Context::end_command`].
+    pub fn begin_command(&mut self) -> bool {
+        std::mem::take(&mut self.pending.sync)
+    }
+
+    /// Records the save, if any, that the reply to the admin command just run must wait for.
+    pub fn end_command(&mut self, needed_sync: bool) {
+        self.persisted.awaited = self.pending.sync.then_some(self.persisted.latest + 1);
+        self.pending.sync |= needed_sync;
+    }
+
+    pub(super) fn check_saves(&self) {
+        let persisted = &self.persisted;
+        assert!(persisted.durable <= self.current_epoch, "the disk is ahead of the epoch");
+        assert!(persisted.deferred.is_empty() || self.pending.sync, "no save releases the actions");
+        let claim = persisted.pending_claim.as_ref();
+        assert!(claim.is_none_or(|it| it.is_takeover || !it.is_replica), "only a takeover waits");
+    }
+
+    /// Schedules a save for a change that should survive a power failure, but that no message
+    /// depends on yet. The fsync may be delayed by [`SYNC_PAUSE`].
+    pub fn save_soon(&mut self) {
+        self.persisted.needs_sync = true;
+        self.save();
+    }
+}

@@ -1,0 +1,368 @@
+//! Failover election, candidate side: when and how a replica of a failed primary requests votes.
+//!
+//! There is no fixed delay. The most up-to-date replica requests votes as soon as its primary is
+//! marked FAIL. It first sends each voter a FAIL message on the same link, so every voter knows of
+//! the failure when the request arrives. The other replicas wait according to their rank, which is
+//! the order of their replication offsets.
+//!
+//! A primary votes once per epoch, so simultaneous candidates from several shards can split the
+//! vote and all lose. That is more likely when few voters remain. Shards therefore fail over in the
+//! order of their primaries' IDs, each as soon as the previous one has finished. A candidate that
+//! sees a rival's request shortens its vote timeout, and retries in a new epoch.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tracing::{info, warn};
+
+use super::lease::Lease;
+use super::manual::ManualFailover;
+use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Slot};
+use crate::cluster::context::Context;
+use crate::cluster::frame::{Body, Header, HeartbeatKind, MessageFlags, NodeFlags};
+use crate::cluster::gossip::{Bus, failure, send};
+use crate::cluster::shard_bridge::{self, Bridge};
+use crate::cluster::topology::Node;
+
+/// The election delay per better-ranked replica of the same primary, capped at the node timeout.
+const RANK_DELAY: Millis = Millis(1000);
+/// The election delay per other failed primary whose shard is ahead in the failover order.
+const SHARD_ORDER_DELAY: Millis = Millis(400);
+/// How long a candidate waits for fresh replication offsets from the other replicas.
+const OFFSETS_DELAY: Millis = Millis(300);
+/// The time after the primary's last byte by which the other replicas have applied it, so that
+/// their frames carry their final offsets.
+const OFFSETS_SETTLE: Millis = Millis(200);
+/// How long a candidate waits for links to all reachable voters. Starting without them is costly: a
+/// voter that has voted refuses other replicas of that primary for a long time, in any epoch.
+const LINKS_DELAY: Millis = Millis(500);
+/// How long a candidate waits for a majority before it retries. The timeout doubles with each
+/// attempt, because voters persist their votes on disks that may be slow.
+const VOTE_TIMEOUT: Millis = Millis(500);
+/// The remaining vote timeout once a rival has also requested votes.
+const SPLIT_VOTE_TIMEOUT: Millis = Millis(100);
+/// The maximum random delay before a retry, in milliseconds. It separates candidates after a split
+/// vote, and doubles with each attempt.
+const JITTER: u64 = 50;
+/// The minimum time for which votes stay valid, however short the node timeout is.
+const VOTE_VALIDITY_MIN: Millis = Millis(2000);
+
+/// One round of vote requests, and the votes received for it.
+#[derive(Clone, Debug)]
+struct Attempt {
+    asked: Millis,
+    voters: BTreeSet<NodeId>,
+}
+
+/// This replica's attempts to be elected.
+#[derive(Clone, Debug, Default)]
+pub struct Candidacy {
+    /// When the delay before the first or the next attempt began.
+    since: Option<Millis>,
+    /// The random part of that delay, in milliseconds.
+    jitter: u64,
+    /// When the latest attempt times out. Invariant: an attempt follows a delay.
+    deadline: Option<Millis>,
+    /// The number of consecutive failed attempts.
+    failures: u32,
+    /// The recent attempts by epoch. A late vote counts for the epoch in which it was granted.
+    attempts: BTreeMap<Epoch, Attempt>,
+}
+
+impl Candidacy {
+    pub fn rewind(&mut self, now: Millis) {
+        self.since = self.since.map(|at| at.min(now));
+        self.deadline = self.deadline.map(|at| at.min(now + VOTE_VALIDITY_MIN));
+        self.attempts.values_mut().for_each(|attempt| attempt.asked = attempt.asked.min(now));
+    }
+
+    /// Stops waiting for the votes of the latest attempt at `now`.
+    pub fn retry_at(&mut self, now: Millis) {
+        self.deadline = self.deadline.map(|at| at.min(now));
+    }
+
+    fn begin(&mut self, now: Millis, jitter: u64) {
+        (self.since, self.jitter, self.deadline) = (Some(now), jitter, None);
+    }
+
+    /// Advances this replica's election, if its primary needs to be replaced. Returns whether
+    /// this node must be promoted now, without failover votes.
+    pub fn run(
+        &mut self,
+        cx: &mut Context,
+        bus: &mut Bus,
+        bridge: &Bridge,
+        manual: &ManualFailover,
+    ) -> bool {
+        let Some(primary) = primary_to_replace(cx, bridge, manual) else {
+            *self = Candidacy::default();
+            return false;
+        };
+        let is_manual = manual.can_start();
+        // If the durability guarantee is on, shard votes replace the check of the data's age.
+        if !is_manual && cx.is_guarantee_off() && is_data_too_old(cx) {
+            return false;
+        }
+        match (self.since, self.deadline) {
+            (_, Some(until)) if cx.now < until => return false,
+            (_, Some(_)) => self.schedule_retry(cx),
+            (None, None) => {
+                self.begin(cx.now, 0);
+                bus.send_pongs(cx, |node| node.primary == Some(primary)); // with fresh offsets
+            }
+            (Some(_), None) => {}
+        }
+        let since = self.since.expect("begun above");
+        let election_delay = if is_manual { Millis::ZERO } else { election_delay(cx, primary) };
+        cx.now.since(since) >= election_delay + Millis(self.jitter)
+            && self.take_next_step(cx, bus, manual, primary)
+    }
+
+    /// Obtains the shard votes first, then requests failover votes or, for TAKEOVER, skips them.
+    fn take_next_step(
+        &mut self,
+        cx: &mut Context,
+        bus: &mut Bus,
+        manual: &ManualFailover,
+        primary: NodeId,
+    ) -> bool {
+        if !shard_bridge::ensure_shard_votes(cx, manual.can_start()) {
+            return false;
+        }
+        let has_slots = cx.table.get(primary).is_some_and(|node| node.slot_count > 0);
+        if manual.skips_votes() {
+            skip_election(cx);
+        } else if !has_slots && !cx.is_guarantee_off() {
+            // There are no clients to route, so the shard votes suffice.
+            cx.bump_own_epoch();
+        } else {
+            self.request_votes(cx, bus, primary, manual.can_start());
+            return false;
+        }
+        true
+    }
+
+    fn request_votes(&mut self, cx: &mut Context, bus: &mut Bus, primary: NodeId, manual: bool) {
+        let epoch = cx.current_epoch().next();
+        cx.raise_epoch(epoch);
+        let timeout = Millis(VOTE_TIMEOUT.0 << self.failures.min(10));
+        let timeout = timeout.min(vote_validity(cx));
+        self.deadline = Some(cx.now + timeout);
+        let attempt = Attempt { asked: cx.now, voters: BTreeSet::new() };
+        self.attempts.insert(epoch, attempt);
+        info!(%primary, epoch = epoch.0, manual, "starting a failover election");
+        if !manual {
+            bus.send_to_all(cx, Node::is_voter, Body::Fail(primary), MessageFlags::empty());
+        }
+        self.request_updates(cx, bus, primary);
+        // A replica with a quorum of shard votes may safely take over even from a live primary.
+        let is_forced = manual || !cx.is_guarantee_off();
+        let flags = if is_forced { MessageFlags::FORCE_ACK } else { MessageFlags::empty() };
+        bus.send_to_all(cx, |_| true, Body::AuthRequest, flags);
+    }
+
+    /// Makes the voters send an UPDATE if this replica's view of its primary is stale.
+    ///
+    /// The bus has no request for that, and Redis refuses a vote silently. But any node sends an
+    /// UPDATE when a replica's heartbeat names other slots than it expects, and one of them has an
+    /// owner with a higher config epoch. No node assigns slots from a replica's heartbeat.
+    fn request_updates(&self, cx: &mut Context, bus: &mut Bus, primary: NodeId) {
+        let Some(node) = cx.table.get(primary) else { return };
+        let mut probes = Vec::new();
+        // Slots that the primary has stopped claiming may belong to a node with an older epoch.
+        let given_up = node.slots.intersection(&cx.table.not_claimed);
+        if !given_up.is_empty() {
+            probes.push(Header {
+                slots: given_up,
+                config_epoch: ConfigEpoch(0),
+                ..send::header(cx)
+            });
+        }
+        if self.failures > 0 {
+            let mut header = send::header(cx);
+            // Redis reports the owner of the lowest stale slot, so the extra slot must not be it.
+            let first = header.slots.iter().next();
+            let is_older = |slot: Slot| {
+                cx.table.owner(slot).is_none_or(|owner| owner.config_epoch <= node.config_epoch)
+            };
+            let fits = |slot: &Slot| {
+                !header.slots.contains(*slot) && (Some(*slot) > first || is_older(*slot))
+            };
+            if let Some(extra) = Slot::all().rev().find(fits) {
+                header.slots.insert(extra);
+                probes.push(header);
+            }
+        }
+        for header in probes {
+            for link in send::links_to(cx, Node::is_voter) {
+                bus.send_heartbeat_with(cx, link, HeartbeatKind::Pong, header.clone());
+            }
+        }
+    }
+
+    /// Abandons the latest attempt and schedules a retry.
+    fn schedule_retry(&mut self, cx: &mut Context) {
+        let (now, validity) = (cx.now, vote_validity(cx));
+        self.attempts.retain(|_, attempt| now.since(attempt.asked) <= validity);
+        let jitter = cx.rng.below(JITTER << self.failures.min(5));
+        self.failures += 1;
+        info!(failures = self.failures, "failover election timed out: retrying");
+        self.begin(now, jitter);
+    }
+
+    /// Shortens the vote timeout when a rival requests votes in the same or a later epoch, because
+    /// the vote may be split.
+    pub fn record_rival_request(&mut self, cx: &Context, header: &Header) {
+        let latest = self.attempts.last_key_value();
+        let parts = latest.is_some_and(|(epoch, _)| header.current_epoch >= *epoch);
+        if let Some(until) = self.deadline.as_mut().filter(|_| parts) {
+            *until = (*until).min(cx.now + SPLIT_VOTE_TIMEOUT);
+        }
+    }
+
+    /// Counts a vote for this node, once per voter and epoch, and returns whether it has won.
+    pub fn on_vote(
+        &mut self,
+        cx: &mut Context,
+        bridge: &Bridge,
+        lease: &mut Lease,
+        manual: &ManualFailover,
+        voter: NodeId,
+        header: &Header,
+    ) -> bool {
+        let counts = cx.table.get(voter).is_some_and(Node::is_voter);
+        let (epoch, validity) = (header.current_epoch, vote_validity(cx));
+        let Some(attempt) = self.attempts.get_mut(&epoch).filter(|_| counts) else {
+            return false;
+        };
+        if let Some(voter) = cx.table.get_mut(voter) {
+            voter.lease_granted_at = voter.lease_granted_at.max(attempt.asked);
+        }
+        attempt.voters.insert(voter);
+        let votes = attempt.voters.len();
+        let is_late = cx.now.since(attempt.asked) > validity;
+        if votes > cx.table.size() / 2
+            && !is_late
+            && let Some(primary) = primary_to_replace(cx, bridge, manual)
+        {
+            info!(%primary, epoch = epoch.0, votes, "failover election won");
+            lease.await_confirmation(cx, primary);
+            let me = cx.table.me_mut();
+            me.config_epoch = me.config_epoch.max(epoch.into());
+            *self = Candidacy::default();
+            return true;
+        }
+        false
+    }
+
+    /// Asserts the invariants.
+    pub fn check(&self) {
+        assert!(self.since.is_some() || self.deadline.is_none() && self.attempts.is_empty());
+    }
+}
+
+/// Whether `node` is another replica that is eligible for automatic failover.
+fn is_eligible_sibling(node: &Node) -> bool {
+    !node.is_me() && !node.has(NodeFlags::NOFAILOVER | NodeFlags::FAILING)
+}
+
+/// This replica's primary, if this replica should replace it now.
+fn primary_to_replace(cx: &Context, bridge: &Bridge, manual: &ManualFailover) -> Option<NodeId> {
+    let me = cx.table.me();
+    let primary = cx.table.get(me.primary?)?;
+    let forbidden = cx.settings.replica_no_failover && !manual.can_start();
+    let wanted = failure::needs_failover(cx, primary)
+        || manual.can_start()
+        || bridge.is_abandoned_by(cx, primary);
+    // A primary without slots may still hold keys of a slot that it is importing.
+    let is_granted = cx.table.arriving.values().any(|import| import.granted.is_some());
+    let has_data = primary.slot_count > 0 || is_granted || !cx.table.importing.is_empty();
+    let has_log = cx.shard_hard_state().requires_quorum;
+    (wanted && !forbidden && (has_data || has_log)).then_some(primary.id)
+}
+
+fn is_data_too_old(cx: &Context) -> bool {
+    let factor = u64::from(cx.settings.replica_validity_factor);
+    let timeout = cx.settings.node_timeout.0;
+    // The time needed to detect the failure does not count towards the age.
+    let age = cx.dataset.age.0.saturating_sub(timeout);
+    let limit = cx.settings.repl_ping_replica_period + Millis(timeout.saturating_mul(factor));
+    factor != 0 && age > limit.0 && !has_more_than_its_primary(cx)
+}
+
+/// Whether the primary restarted without data while this replica loaded some. The replica's
+/// data is then better than nothing, however old it is.
+fn has_more_than_its_primary(cx: &Context) -> bool {
+    let primary = cx.table.me().primary.and_then(|id| cx.table.get(id));
+    cx.dataset.had_keys
+        && primary.is_some_and(|primary| failure::has_announced_own_failure(cx, primary))
+}
+
+/// The election delay, which gives other candidates priority. It is recomputed at each step,
+/// because other shards may finish their failover and other replicas' offsets may change.
+fn election_delay(cx: &Context, primary: NodeId) -> Millis {
+    let times = |delay: Millis, count: usize| Millis(delay.0 * count as u64);
+    let rank = times(RANK_DELAY.min(cx.settings.node_timeout), rank(cx, primary));
+    let offsets = if knows_offsets(cx, primary) { Millis::ZERO } else { OFFSETS_DELAY };
+    let links = if reaches_voters(cx) { Millis::ZERO } else { LINKS_DELAY };
+    offsets.max(links).max(rank + times(SHARD_ORDER_DELAY, failed_shards_ahead(cx, primary)))
+}
+
+/// Whether this node has a link to every voter that can answer. That includes a primary that
+/// restarted without data, which votes for its own replacement.
+fn reaches_voters(cx: &Context) -> bool {
+    let may_answer =
+        |node: &Node| !node.has(NodeFlags::FAILING) || failure::has_announced_own_failure(cx, node);
+    let mut voters = cx.table.iter().filter(|node| node.is_voter() && may_answer(node));
+    voters.all(|node| node.outbound.is_some())
+}
+
+/// The primary's other replicas that are eligible for failover.
+fn siblings(cx: &Context, primary: NodeId) -> impl Iterator<Item = &Node> {
+    cx.table.replicas_of(primary).filter(|node| is_eligible_sibling(node))
+}
+
+/// This replica's rank: the number of siblings with a higher offset, or the same offset and a
+/// lower ID.
+fn rank(cx: &Context, primary: NodeId) -> usize {
+    let rank_key = |node: &Node| (node.replication_offset, std::cmp::Reverse(node.id));
+    let mine = rank_key(cx.table.me());
+    siblings(cx, primary).filter(|node| rank_key(node) > mine).count()
+}
+
+/// Whether every sibling has reported its offset since the primary's stream stopped.
+fn knows_offsets(cx: &Context, primary: NodeId) -> bool {
+    let ended = Millis(cx.now.0.saturating_sub(cx.dataset.age.0)) + OFFSETS_SETTLE;
+    siblings(cx, primary).all(|node| node.data_received >= ended)
+}
+
+/// The number of recently failed primaries that have a lower ID and an eligible replica.
+fn failed_shards_ahead(cx: &Context, primary: NodeId) -> usize {
+    let timeout = cx.settings.twice_timeout();
+    let is_recent =
+        |node: &Node| node.has(NodeFlags::PFAIL) || cx.now.since(node.failed_at) < timeout;
+    let has_failed = |node: &&Node| node.has(NodeFlags::FAILING) && is_recent(node);
+    let before = cx.table.iter().take_while(|node| node.id < primary);
+    let mut failed: BTreeSet<NodeId> =
+        before.filter(|node| node.is_voter()).filter(has_failed).map(|node| node.id).collect();
+    if failed.is_empty() {
+        return 0;
+    }
+    let all = failed.len();
+    // One pass over the table, however many primaries have failed.
+    for primary in
+        cx.table.iter().filter(|node| is_eligible_sibling(node)).filter_map(|node| node.primary)
+    {
+        failed.remove(&primary);
+    }
+    all - failed.len()
+}
+
+fn vote_validity(cx: &Context) -> Millis {
+    cx.settings.twice_timeout().max(VOTE_VALIDITY_MIN)
+}
+
+/// Takes the config epoch with which this replica replaces its primary without failover votes.
+pub fn skip_election(cx: &mut Context) {
+    warn!("TAKEOVER: taking over from the primary without a failover election");
+    cx.bump_own_epoch();
+}

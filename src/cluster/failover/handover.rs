@@ -1,0 +1,269 @@
+//! The handover of a primary's slots before it shuts down (SHUTDOWN FAILOVER).
+//!
+//! The primary asks a replica to run an ordinary manual failover, and keeps serving meanwhile. Once
+//! it is demoted, it *drains*: it stays up while it still redirects clients, so that they learn of
+//! the new primary from a reply and not from a broken connection.
+//!
+//! A redpoll replica is asked by an MFSTART frame, which other servers ignore if it comes from
+//! their primary. A Valkey replica is asked by a command in the replication stream.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use tracing::{info, warn};
+
+use crate::base::{Millis, NodeId};
+use crate::cluster::context::Context;
+use crate::cluster::frame::NodeFlags;
+
+/// The time for one attempt: a manual failover has timed out on both nodes by then.
+const ATTEMPT: Millis = Millis(5_300);
+/// The drain ends when no client has been redirected for this long.
+const DRAIN_QUIET: Millis = Millis(500);
+/// The longest drain. A client that does not follow redirects must not keep the process alive.
+const DRAIN_MAX: Millis = Millis(3_000);
+
+/// A replica's connection to this primary.
+#[derive(Clone, Copy, Debug)]
+pub struct ReplicaLink {
+    /// Only replicas that can be asked to take over announce their node ID.
+    pub node: Option<NodeId>,
+    pub is_redpoll: bool,
+    pub is_online: bool,
+    pub acknowledged: u64,
+}
+
+/// The facts that a step of the handover depends on.
+#[derive(Clone, Debug, Default)]
+pub struct Observation {
+    pub serves_slots: bool,
+    /// This node's replicas that are reachable and allowed to fail over.
+    pub successors: Vec<NodeId>,
+    /// The nodes with `cluster-replica-no-failover`.
+    pub unwilling: Vec<NodeId>,
+    /// The nodes that have the role of a primary and are not marked FAIL.
+    pub primaries: Vec<NodeId>,
+    pub links: Vec<ReplicaLink>,
+    /// The number of MOVED replies so far.
+    pub redirects: u64,
+}
+
+/// The driver's next action.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    Wait,
+    /// Call `Machine::request_handover`.
+    AskOnBus(NodeId),
+    /// Append `CLUSTER FAILOVER REPLICAID` to the replication stream.
+    AskInStream(NodeId),
+    /// The handover has succeeded or failed: continue the shutdown.
+    Done,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Phase {
+    Choosing,
+    Asked { replica: NodeId, until: Millis },
+    Draining { redirects: u64, quiet_at: Millis, until: Millis },
+}
+
+/// The state machine of one handover, without I/O.
+#[derive(Clone, Debug)]
+pub struct Handover {
+    /// No attempt but the first starts later.
+    deadline: Millis,
+    phase: Phase,
+    attempts: BTreeMap<NodeId, u32>,
+}
+
+impl Handover {
+    #[must_use]
+    pub fn new(deadline: Millis) -> Handover {
+        Handover { deadline, phase: Phase::Choosing, attempts: BTreeMap::new() }
+    }
+
+    pub fn step(&mut self, now: Millis, seen: &Observation) -> Step {
+        // A replica that has won announces its role at once, and its slots only after a save.
+        let has_won = seen.primaries.iter().any(|id| self.attempts.contains_key(id));
+        match &mut self.phase {
+            Phase::Draining { redirects, quiet_at, until } => {
+                if std::mem::replace(redirects, seen.redirects) != seen.redirects {
+                    *quiet_at = now + DRAIN_QUIET;
+                }
+                if now >= (*quiet_at).min(*until) { Step::Done } else { Step::Wait }
+            }
+            _ if !seen.serves_slots => {
+                info!("failover on shutdown complete: redirecting the remaining clients");
+                let (quiet_at, until) = (now + DRAIN_QUIET, now + DRAIN_MAX);
+                self.phase = Phase::Draining { redirects: seen.redirects, quiet_at, until };
+                Step::Wait
+            }
+            Phase::Asked { replica, until }
+                if now < *until && (has_won || seen.successors.contains(replica)) =>
+            {
+                Step::Wait
+            }
+            _ if has_won && now < self.deadline => Step::Wait,
+            Phase::Asked { .. } | Phase::Choosing => self.choose(now, seen),
+        }
+    }
+
+    /// Asks the most up-to-date of the replicas that were asked least often.
+    fn choose(&mut self, now: Millis, seen: &Observation) -> Step {
+        let has_time = now < self.deadline;
+        if !has_time && !self.attempts.is_empty() {
+            warn!("failover on shutdown failed: no replica has taken over in time");
+            return Step::Done;
+        }
+        // Every replica receives the stream, so every replica must know the command.
+        let may_use_stream = seen.links.iter().all(|link| link.node.is_some());
+        let online = || seen.links.iter().filter(|link| link.is_online);
+        let best = online()
+            .filter(|link| link.is_redpoll || may_use_stream)
+            .filter_map(|link| Some((link.node.filter(|id| seen.successors.contains(id))?, link)))
+            .min_by_key(|(id, link)| (self.attempts.get(id).copied(), Reverse(link.acknowledged)));
+        if let Some((replica, link)) = best {
+            info!(%replica, "failover on shutdown: asking a replica to take over");
+            *self.attempts.entry(replica).or_default() += 1;
+            self.phase = Phase::Asked { replica, until: now + ATTEMPT };
+            return if link.is_redpoll {
+                Step::AskOnBus(replica)
+            } else {
+                Step::AskInStream(replica)
+            };
+        }
+        self.phase = Phase::Choosing;
+        // In a rolling restart, the replica that has just started may still be synchronizing.
+        let is_successor =
+            |link: &&ReplicaLink| link.node.is_none_or(|id| seen.successors.contains(&id));
+        let is_syncing = online().filter(is_successor).count() < seen.successors.len();
+        // A replica that has won closes its link, and announces its slots only after a save.
+        let may_have_won = seen.successors.iter().any(|id| self.attempts.contains_key(id));
+        // The bus may learn of a restarted replica seconds after its replication link is up.
+        let mut linked = seen.links.iter().filter_map(|link| link.node);
+        let is_rejoining =
+            linked.any(|id| !seen.successors.contains(&id) && !seen.unwilling.contains(&id));
+        if has_time && (is_syncing || may_have_won || is_rejoining) {
+            return Step::Wait;
+        }
+        warn!("failover on shutdown failed: no replica can take over");
+        Step::Done
+    }
+}
+
+/// This node's replicas that are reachable and allowed to fail over.
+fn possible_successors(cx: &Context) -> Vec<NodeId> {
+    let replicas = cx.table.iter().filter(|node| node.primary == Some(cx.my_id()));
+    replicas
+        .filter(|node| node.outbound.is_some())
+        .filter(|node| !node.has(NodeFlags::FAILING | NodeFlags::NOFAILOVER))
+        .map(|node| node.id)
+        .collect()
+}
+
+/// The bus's part of an [`Observation`].
+pub fn observe(cx: &Context) -> Observation {
+    let flagged = |flag: NodeFlags| cx.table.iter().filter(move |node| node.has(flag));
+    let primaries = flagged(NodeFlags::PRIMARY).filter(|node| !node.has(NodeFlags::FAIL));
+    Observation {
+        successors: possible_successors(cx),
+        unwilling: flagged(NodeFlags::NOFAILOVER).map(|node| node.id).collect(),
+        primaries: primaries.map(|node| node.id).collect(),
+        ..Observation::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn id(letter: &str) -> NodeId {
+        letter.repeat(40).parse().expect("an ID")
+    }
+
+    fn link(letter: &str, acknowledged: u64) -> ReplicaLink {
+        ReplicaLink { node: Some(id(letter)), is_redpoll: true, is_online: true, acknowledged }
+    }
+
+    fn primary(links: &[ReplicaLink]) -> Observation {
+        let successors = ["a", "b"].map(id)[..links.len()].to_vec();
+        Observation { serves_slots: true, successors, links: links.to_vec(), ..Default::default() }
+    }
+
+    fn first_step(deadline: u64, seen: &Observation) -> Step {
+        Handover::new(Millis(deadline)).step(Millis::ZERO, seen)
+    }
+
+    #[test]
+    fn replicas_are_asked_in_turn_until_the_deadline() {
+        let seen = primary(&[link("a", 1), link("b", 2)]);
+        let mut handover = Handover::new(Millis(10_000));
+        let steps = [0, 5_299, 5_300, 10_599, 10_600].map(|at| handover.step(Millis(at), &seen));
+        let [first, second] = [id("b"), id("a")].map(Step::AskOnBus);
+        assert_eq!(steps, [first, Step::Wait, second, Step::Wait, Step::Done]);
+    }
+
+    #[test]
+    fn attempt_ends_when_its_replica_is_lost() {
+        let mut handover = Handover::new(Millis(10_000));
+        handover.step(Millis::ZERO, &primary(&[link("a", 1)]));
+        assert_eq!(handover.step(Millis(100), &primary(&[])), Step::Done);
+    }
+
+    #[test]
+    fn primary_waits_only_for_a_replica_that_is_synchronizing() {
+        let syncing = primary(&[ReplicaLink { is_online: false, ..link("a", 0) }]);
+        assert_eq!([1, 0].map(|time| first_step(time, &syncing)), [Step::Wait, Step::Done]);
+        let older = ReplicaLink { node: None, ..link("a", 0) };
+        assert_eq!(first_step(1, &primary(&[older])), Step::Done);
+        assert_eq!(first_step(0, &primary(&[link("a", 0)])), Step::AskOnBus(id("a")));
+    }
+
+    #[test]
+    fn primary_waits_for_a_connected_replica_that_the_bus_does_not_list_yet() {
+        let listed = primary(&[link("a", 0)]);
+        let unlisted = Observation { successors: Vec::new(), ..listed.clone() };
+        let mut handover = Handover::new(Millis(1_000));
+        assert_eq!(handover.step(Millis::ZERO, &unlisted), Step::Wait);
+        assert_eq!(handover.step(Millis(999), &listed), Step::AskOnBus(id("a")));
+        assert_eq!(first_step(0, &unlisted), Step::Done);
+        assert_eq!(
+            first_step(1, &Observation { unwilling: vec![id("a")], ..unlisted }),
+            Step::Done
+        );
+    }
+
+    #[test]
+    fn primary_waits_for_the_slot_claim_of_a_promoted_replica() {
+        let both = primary(&[link("a", 2), link("b", 1)]);
+        for successors in [vec![], vec![id("b")]] {
+            let mut handover = Handover::new(Millis(10_000));
+            assert_eq!(handover.step(Millis::ZERO, &both), Step::AskOnBus(id("a")));
+            let links = both.links[1..][..successors.len()].to_vec();
+            let won = Observation { successors, links, primaries: vec![id("a")], ..both.clone() };
+            let steps = [100, 9_999, 10_000].map(|at| handover.step(Millis(at), &won));
+            assert_eq!(steps, [Step::Wait, Step::Wait, Step::Done]);
+        }
+    }
+
+    #[test]
+    fn stream_is_used_only_if_every_replica_knows_the_command() {
+        let valkey = ReplicaLink { is_redpoll: false, ..link("a", 9) };
+        let older = ReplicaLink { node: None, ..valkey };
+        assert_eq!(first_step(1, &primary(&[valkey, link("b", 1)])), Step::AskInStream(id("a")));
+        assert_eq!(first_step(1, &primary(&[valkey, older])), Step::Done);
+        assert_eq!(first_step(1, &primary(&[older, link("b", 1)])), Step::AskOnBus(id("b")));
+    }
+
+    #[test]
+    fn drain_lasts_while_clients_are_redirected_but_is_bounded() {
+        let end = |redirects_until: u64| {
+            let mut handover = Handover::new(Millis::ZERO);
+            (0..10_000).step_by(100).find(|&at| {
+                let seen = Observation { redirects: redirects_until.min(at), ..Default::default() };
+                handover.step(Millis(at), &seen) == Step::Done
+            })
+        };
+        assert_eq!([0, 1_000, 9_000].map(end), [Some(500), Some(1_500), Some(3_000)]);
+    }
+}

@@ -1,0 +1,91 @@
+//! The cluster state (`cluster_state`): whether this node may serve requests.
+//!
+//! The cluster is down for this node just after startup, while slots are uncovered (if full
+//! coverage is required), and while it reaches only a minority of the primaries with slots. A
+//! primary also stays down briefly after it rejoins the majority: it may have been replaced
+//! meanwhile, and must learn of that before it serves.
+
+use tracing::info;
+
+use super::empty_primary::TakeoverWait;
+use super::lease::Lease;
+use crate::base::{Millis, Slot};
+use crate::cluster::context::Context;
+use crate::cluster::frame::NodeFlags;
+use crate::cluster::topology::{State, Why};
+
+/// How long a primary stays down after it started: others may have taken over while it was away.
+const START_DELAY: Millis = Millis(2000);
+
+/// The times from which the delays of the cluster state count.
+#[derive(Clone, Debug, Default)]
+pub struct Health {
+    /// When the state was first computed.
+    first: Option<Millis>,
+    /// When this node last reached only a minority.
+    minority_at: Option<Millis>,
+}
+
+impl Health {
+    pub fn rewind(&mut self, now: Millis) {
+        for time in [&mut self.first, &mut self.minority_at].into_iter().flatten() {
+            *time = (*time).min(now);
+        }
+    }
+
+    /// Recomputes the cluster state.
+    pub fn update(&mut self, cx: &mut Context, lease: &Lease, wait: &TakeoverWait) {
+        let state = self.judge_state(cx, lease, wait);
+        if state != cx.standing.state {
+            info!(%state, epoch = cx.current_epoch().0, "cluster state changed");
+            cx.standing.state = state;
+            cx.refresh_view();
+        }
+    }
+
+    fn judge_state(&mut self, cx: &Context, lease: &Lease, wait: &TakeoverWait) -> State {
+        let first = *self.first.get_or_insert(cx.now);
+        let is_primary = cx.table.me().is_primary();
+        if wait.is_waiting(cx) {
+            return State::Down(Why::TakeoverWait);
+        }
+        if cx.lacks_shard_votes() {
+            return State::Down(Why::ShardVotes);
+        }
+        let before = [Why::Starting, Why::TakeoverWait].map(State::Down);
+        let starting = before.contains(&cx.standing.state);
+        if is_primary && starting && cx.now.since(first) < START_DELAY {
+            return State::Down(Why::Starting);
+        }
+        let voters = cx.table.iter().filter(|node| node.is_voter());
+        let (mut size, mut reachable) = (0, 0);
+        for node in voters {
+            size += 1;
+            reachable += usize::from(!node.has(NodeFlags::FAILING));
+        }
+        if reachable < size / 2 + 1 {
+            self.minority_at = Some(cx.now);
+            // Without any primaries, the problem is coverage rather than a lost majority.
+            let why = if size == 0 { Why::Uncovered } else { Why::Minority };
+            return State::Down(why);
+        }
+        if cx.settings.require_full_coverage && !is_covered(cx) {
+            return State::Down(Why::Uncovered);
+        }
+        let is_rejoining = !cx.is_ok() && self.is_rejoining(cx);
+        if is_primary && (is_rejoining || lease.is_long_expired(cx)) {
+            return State::Down(Why::Rejoining);
+        }
+        State::Ok
+    }
+
+    fn is_rejoining(&self, cx: &Context) -> bool {
+        self.minority_at.is_some_and(|at| cx.now.since(at) < cx.settings.rejoin_delay())
+    }
+}
+
+fn is_covered(cx: &Context) -> bool {
+    let owned: usize =
+        cx.table.iter().filter(|node| !node.has(NodeFlags::FAIL)).map(|node| node.slot_count).sum();
+    owned == Slot::COUNT
+}

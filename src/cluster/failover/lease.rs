@@ -1,0 +1,260 @@
+//! The write lease: how long this primary may accept writes without hearing from other voters.
+//!
+//! A primary that is paused or partitioned for longer than the node timeout may be replaced without
+//! learning of it. It therefore accepts writes only while a majority of the voters, itself
+//! included, have answered pings that it sent within the node timeout. The workers compare the
+//! lease's expiry time with the clock themselves, so the limit holds even if this state machine
+//! does not run.
+//!
+//! A PONG or a vote grants a lease. Until that grant expires, the voter grants no other node a
+//! lease for the same slots, see `gossip::lease_grant`.
+//!
+//! The old and the new primary each count themselves, so both could have a majority: with three
+//! shards, each needs only one other voter. An election winner must therefore be *confirmed* once:
+//! more than half of the other voters must answer pings that carry its new claim. Until then it
+//! grants no leases.
+//!
+//! After a lease has expired, PONGs alone do not prove that no failover happened. But an election
+//! raises the current epoch on a majority. So if a majority answers and none of them has a newer
+//! epoch, there was no election. Otherwise this node waits until its replicas have answered, or
+//! have had time to.
+
+use tracing::{info, warn};
+
+use crate::base::{Epoch, Millis, NodeId};
+use crate::cluster::context::Context;
+use crate::cluster::gossip::Bus;
+use crate::cluster::settings::CRON_PERIOD;
+use crate::cluster::topology::{Node, UNANSWERED_MAX};
+
+/// The most lease grants that a renewal needs. This suffices in a large cluster: a partitioned
+/// set of nodes is either smaller than this, or detects that it has lost the majority.
+const GRANTS_NEEDED_MAX: usize = 8;
+/// How long writes wait after the lease has expired, before clients get CLUSTERDOWN.
+const WRITE_WAIT_MAX: Millis = Millis(1000);
+
+/// The state after lease expiry, in which this node does not know whether it has been replaced.
+#[derive(Clone, Copy, Debug)]
+struct LeaseExpired {
+    since: Millis,
+    /// The current epoch when the lease expired.
+    epoch: Epoch,
+    asked_at: Option<Millis>,
+}
+
+/// An election that this node has won, but whose result too few voters are known to have seen.
+#[derive(Clone, Copy, Debug)]
+struct UnconfirmedElection {
+    over: NodeId,
+    /// When this node first announced its new claim.
+    claimed_at: Option<Millis>,
+}
+
+/// This primary's write lease: its expiry time, and whether it awaits renewal or confirmation.
+#[derive(Clone, Debug)]
+pub struct Lease {
+    until: Millis,
+    /// Voters have granted a lease since this node came to need one.
+    was_granted: bool,
+    /// Invariant: an endless lease does not expire.
+    expired: Option<LeaseExpired>,
+    /// Invariant: the standing shows whether there is one.
+    unconfirmed: Option<UnconfirmedElection>,
+}
+
+impl Lease {
+    /// A lease that never expires, for a node that no election can replace.
+    pub fn endless() -> Lease {
+        Lease { until: Millis::MAX, was_granted: false, expired: None, unconfirmed: None }
+    }
+
+    pub fn rewind(&mut self, now: Millis, timeout: Millis) {
+        if self.until != Millis::MAX {
+            self.until = self.until.min(now + timeout);
+        }
+        if let Some(expired) = &mut self.expired {
+            expired.since = expired.since.min(now);
+            expired.asked_at = expired.asked_at.map(|at| at.min(now));
+        }
+        if let Some(election) = &mut self.unconfirmed {
+            election.claimed_at = election.claimed_at.map(|at| at.min(now));
+        }
+    }
+
+    /// The time until which this node may accept writes.
+    pub fn until(&self) -> Millis {
+        self.until
+    }
+
+    /// Detects lease expiry. It runs before this step's input is processed, so it records the epoch
+    /// from before any frame that arrived meanwhile.
+    pub fn detect_expiry(&mut self, cx: &Context, now: Millis) {
+        if now >= self.until && self.expired.is_none() {
+            let epoch = cx.current_epoch();
+            self.expired = Some(LeaseExpired { since: now, epoch, asked_at: None });
+        }
+    }
+
+    pub fn is_expired(&self) -> bool {
+        self.expired.is_some()
+    }
+
+    /// Whether the lease has been expired for so long that waiting clients should get CLUSTERDOWN.
+    pub(super) fn is_long_expired(&self, cx: &Context) -> bool {
+        let is_long = |since| cx.now.since(since) >= WRITE_WAIT_MAX;
+        self.expired.is_some_and(|expired| is_long(expired.since))
+    }
+
+    /// Records that this node has won the election to replace the primary `over`.
+    pub(super) fn await_confirmation(&mut self, cx: &mut Context, over: NodeId) {
+        self.unconfirmed = Some(UnconfirmedElection { over, claimed_at: None });
+        cx.standing.is_unconfirmed = true;
+    }
+
+    /// Starts the lease after this node has announced its takeover. The votes, if there were any,
+    /// may already be too old to count as lease grants.
+    pub fn start(&mut self, cx: &mut Context, bus: &mut Bus) {
+        if let Some(election) = &mut self.unconfirmed {
+            election.claimed_at = Some(cx.now);
+        }
+        self.renew(cx, bus);
+        self.detect_expiry(cx, cx.now);
+        if self.is_expired() {
+            self.renew(cx, bus);
+        }
+    }
+
+    /// Drops the lease when this node becomes a replica. Voters that learn of the new role may at
+    /// once grant a lease to another node.
+    pub fn end(&mut self, cx: &mut Context) {
+        self.make_endless(cx);
+        for node in cx.table.iter_mut() {
+            node.lease_granted_at = Millis::ZERO;
+            node.unanswered.fill(Millis::ZERO);
+        }
+    }
+
+    /// Confirms the election once enough voters have answered the new claim, or the old
+    /// primary has become a replica.
+    pub fn check_confirmation(&mut self, cx: &mut Context) {
+        let Some(UnconfirmedElection { over, claimed_at: Some(since) }) = self.unconfirmed else {
+            return;
+        };
+        let wanted = grants_needed(cx).min(GRANTS_NEEDED_MAX);
+        let has_yielded = cx.table.get(over).is_none_or(Node::is_replica);
+        if has_yielded || wanted == 0 || lease_granted_at(cx, wanted) >= since {
+            (self.unconfirmed, cx.standing.is_unconfirmed) = (None, false);
+        }
+    }
+
+    /// Renews the lease from the grants received, and pings for more grants before it expires.
+    pub fn renew(&mut self, cx: &mut Context, bus: &mut Bus) {
+        if cx.persisted.is_taking_over() {
+            return; // this node does not serve yet, and the voters have not seen its claim
+        }
+        self.check_confirmation(cx);
+        let others = grants_needed(cx);
+        if !cx.table.me().is_voter() || others == 0 {
+            self.make_endless(cx);
+            return;
+        }
+        if let Some(expired) = self.expired {
+            cx.refresh_state();
+            if !may_renew_expired(cx, expired, others) {
+                self.ping_after_expiry(cx, bus);
+                return;
+            }
+            let how = if self.was_granted { "renewed" } else { "acquired" };
+            info!(after_ms = cx.now.since(expired.since).0, "lease {how}: writes resumed");
+            self.expired = None;
+        }
+        let wanted = others.min(GRANTS_NEEDED_MAX);
+        let granted_at = lease_granted_at(cx, wanted);
+        self.until = granted_at + cx.settings.lease_duration();
+        self.was_granted |= self.until > cx.now;
+        if cx.is_unconfirmed() || cx.now.since(granted_at) > cx.settings.half_timeout() {
+            ping_for_grants(cx, bus, wanted);
+        }
+    }
+
+    /// Pings the voters and this node's replicas after lease expiry, and repeats that for those
+    /// whose answer granted no lease. A node without a link is pinged when it connects.
+    fn ping_after_expiry(&mut self, cx: &mut Context, bus: &mut Bus) {
+        let now = cx.now;
+        const CONFIRMED: &str = "a majority of the primaries confirms this node as primary";
+        let is_due = |expired: &&mut LeaseExpired| {
+            expired.asked_at.is_none_or(|at| now.since(at) >= CRON_PERIOD)
+        };
+        let Some(expired) = self.expired.as_mut().filter(is_due) else { return };
+        if expired.asked_at.replace(now).is_none() {
+            if self.was_granted {
+                warn!("lease expired: writes paused until {CONFIRMED}");
+            } else {
+                info!("requesting the first lease: writes paused until {CONFIRMED}");
+            }
+        }
+        let since = expired.since;
+        let me = cx.my_id();
+        let knows = |node: &&Node| (node.is_voter() && !node.is_me()) || node.primary == Some(me);
+        let is_asked = |node: &Node| {
+            let is_enough = node.unanswered.len() == UNANSWERED_MAX;
+            is_enough
+                || node.lease_granted_at >= since
+                || node.unanswered.iter().any(|at| *at >= since)
+        };
+        let nodes = cx.table.iter().filter(knows).filter(|node| !is_asked(node));
+        for id in nodes.map(|node| node.id).collect::<Vec<NodeId>>() {
+            bus.greet_node(cx, id);
+        }
+    }
+
+    fn make_endless(&mut self, cx: &mut Context) {
+        *self = Lease::endless();
+        cx.standing.is_unconfirmed = false;
+    }
+
+    /// Asserts the invariants.
+    pub fn check(&self, cx: &Context) {
+        assert_eq!(self.unconfirmed.is_some(), cx.is_unconfirmed());
+        assert!(self.expired.is_none() || self.until < Millis::MAX, "an endless lease has expired");
+    }
+}
+
+/// The number of other voters whose lease grants this node needs.
+fn grants_needed(cx: &Context) -> usize {
+    let size = cx.table.size();
+    if cx.is_unconfirmed() { size.div_ceil(2).min(size.saturating_sub(1)) } else { size / 2 }
+}
+
+fn other_voters(cx: &Context) -> impl Iterator<Item = &Node> {
+    cx.table.iter().filter(|node| node.is_voter() && !node.is_me())
+}
+
+/// The latest time such that `wanted` other voters granted a lease for a request sent at or
+/// after it.
+fn lease_granted_at(cx: &Context, wanted: usize) -> Millis {
+    let mut times: Vec<Millis> = other_voters(cx).map(|node| node.lease_granted_at).collect();
+    if times.len() < wanted {
+        return Millis::ZERO;
+    }
+    *times.select_nth_unstable_by(wanted - 1, |one, other| other.cmp(one)).1
+}
+
+fn may_renew_expired(cx: &Context, expired: LeaseExpired, others: usize) -> bool {
+    if lease_granted_at(cx, others) < expired.since {
+        return false;
+    }
+    let has_answered = |node: &Node| node.lease_granted_at >= expired.since;
+    cx.current_epoch() == expired.epoch
+        || cx.table.replicas_of(cx.my_id()).all(has_answered)
+        || cx.now.since(expired.since) >= cx.settings.rejoin_delay()
+}
+
+/// Pings up to `wanted` voters. Regular pings may not renew the lease, since gossip replaces
+/// many of them.
+fn ping_for_grants(cx: &mut Context, bus: &mut Bus, wanted: usize) {
+    let is_free = |node: &&Node| node.outbound.is_some() && node.ping_sent.is_none();
+    let free: Vec<NodeId> = other_voters(cx).filter(is_free).map(|node| node.id).collect();
+    let first = cx.rng.index(free.len().max(1));
+    free.iter().cycle().skip(first).take(wanted.min(free.len())).for_each(|id| bus.ping(cx, *id));
+}

@@ -1,0 +1,19 @@
+//! Failover: the candidate, the voter, manual failover, the write lease and replica migration.
+//!
+//! A component here decides that a role must change, and returns that decision to the machine.
+
+pub mod candidate;
+mod empty_primary;
+pub mod handover;
+mod health;
+mod lease;
+pub mod manual;
+pub mod replica_migration;
+pub mod voter;
+
+pub use self::candidate::Candidacy;
+pub use self::empty_primary::TakeoverWait;
+pub use self::handover::Observation;
+pub use self::health::Health;
+pub use self::lease::Lease;
+pub use self::manual::ManualFailover;

@@ -1,0 +1,142 @@
+//! Failover election, voter side. The candidate's side is in [`super::candidate`].
+//!
+//! A candidate increments the current epoch and sends a vote request to all nodes. A primary with
+//! slots votes at most once per epoch, and persists its vote before sending it. With votes from a
+//! majority of those primaries, the candidate becomes a primary. The election's epoch becomes its
+//! config epoch, and no other candidate can win that epoch.
+
+use std::fmt;
+
+use tracing::{debug, info};
+
+use super::empty_primary::TakeoverWait;
+use super::lease::Lease;
+use crate::base::{ConfigEpoch, NodeId};
+use crate::cluster::context::Context;
+use crate::cluster::frame::{Body, Header, MessageFlags};
+use crate::cluster::gossip::{Bus, failure, lease_grant};
+use crate::cluster::ownership::by_epoch;
+
+/// The reason for denying a failover vote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// Only primaries with slots vote.
+    NoVoter,
+    /// The candidate's epoch is lower than this node's current epoch.
+    OldEpoch,
+    AlreadyVoted,
+    /// The candidate is no replica of a known primary.
+    NotAReplica,
+    /// Its primary is not marked FAIL, and the request is not forced.
+    PrimaryIsFine,
+    /// This node granted another node a lease for those slots, which has not expired.
+    LeaseHeld,
+    /// This node's own lease has expired, or its own election is not confirmed yet.
+    LeaseExpired,
+    /// This node recently voted for another replica of the same primary, in a later epoch than the
+    /// primary's own.
+    VotedForSibling,
+    /// The candidate claims a slot whose owner has a higher config epoch.
+    ClaimsOutdated,
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Refusal::NoVoter => "this node is not a primary with slots",
+            Refusal::OldEpoch => "the request's epoch is stale",
+            Refusal::AlreadyVoted => "already voted in this epoch",
+            Refusal::NotAReplica => "the candidate is not a replica of a known primary",
+            Refusal::PrimaryIsFine => "the candidate's primary is up",
+            Refusal::LeaseHeld => "another node holds a lease for the slots",
+            Refusal::LeaseExpired => "this node's own lease is expired or unconfirmed",
+            Refusal::VotedForSibling => "recently voted for another replica of that primary",
+            Refusal::ClaimsOutdated => "the candidate's slot claims are stale",
+        })
+    }
+}
+
+/// Handles a replica's vote request.
+pub fn on_request(
+    cx: &mut Context,
+    bus: &mut Bus,
+    lease: &Lease,
+    wait: &TakeoverWait,
+    candidate: NodeId,
+    header: &Header,
+) {
+    match check_vote_request(cx, lease, wait, candidate, header) {
+        Ok(primary) => grant(cx, bus, candidate, primary),
+        Err(refusal) => {
+            let epoch = header.current_epoch.0;
+            debug!(node = %candidate, epoch, %refusal, "failover vote denied");
+            if refusal == Refusal::ClaimsOutdated {
+                by_epoch::correct_stale_claim(cx, bus, candidate, header);
+            }
+        }
+    }
+}
+
+/// Decides on a vote request, without side effects. `Ok` is the primary to be replaced.
+pub fn check_vote_request(
+    cx: &Context,
+    lease: &Lease,
+    wait: &TakeoverWait,
+    candidate: NodeId,
+    header: &Header,
+) -> Result<NodeId, Refusal> {
+    if !cx.table.me().is_voter() {
+        return Err(Refusal::NoVoter);
+    }
+    if header.current_epoch < cx.current_epoch() {
+        return Err(Refusal::OldEpoch);
+    }
+    if cx.last_vote_epoch() >= cx.current_epoch() {
+        return Err(Refusal::AlreadyVoted);
+    }
+    let replica = cx.table.get(candidate).filter(|node| node.is_replica());
+    let primary = replica.and_then(|node| cx.table.get(node.primary?));
+    let primary = primary.ok_or(Refusal::NotAReplica)?;
+    let forced = header.message_flags.contains(MessageFlags::FORCE_ACK);
+    let steps_down = primary.is_me() && wait.is_waiting(cx);
+    if !failure::needs_failover(cx, primary) && !forced && !steps_down {
+        return Err(Refusal::PrimaryIsFine);
+    }
+    // A primary that has announced its own FAIL does not rely on a lease.
+    if !forced && !steps_down && !failure::has_announced_own_failure(cx, primary) {
+        if lease_grant::is_leased_to_other(cx, primary, candidate) {
+            return Err(Refusal::LeaseHeld);
+        }
+        if lease.is_expired() || cx.is_unconfirmed() {
+            return Err(Refusal::LeaseExpired);
+        }
+    }
+    let timeout = cx.settings.twice_timeout();
+    // A primary that has been elected again since that vote has superseded the sibling's claim.
+    let has_rival = primary.voted_for.is_some_and(|(sibling, epoch)| {
+        sibling != candidate && primary.config_epoch <= ConfigEpoch::from(epoch)
+    });
+    if has_rival && primary.voted_at.is_some_and(|at| cx.now.since(at) < timeout) {
+        return Err(Refusal::VotedForSibling);
+    }
+    // This node's own claim to a slot that it has released may be the outdated one.
+    let released = cx.slot_state().map(|state| state.released()).unwrap_or_default();
+    let outdated = header.slots.without(&released).iter().any(|slot| {
+        let owner = cx.table.owner(slot);
+        !cx.table.not_claimed.contains(slot)
+            && owner.is_some_and(|owner| owner.config_epoch > header.config_epoch)
+    });
+    if outdated { Err(Refusal::ClaimsOutdated) } else { Ok(primary.id) }
+}
+
+fn grant(cx: &mut Context, bus: &mut Bus, candidate: NodeId, primary: NodeId) {
+    let epoch = cx.record_vote();
+    let now = cx.now;
+    if let Some(primary) = cx.table.get_mut(primary) {
+        (primary.voted_at, primary.voted_for) = (Some(now), Some((candidate, epoch)));
+    }
+    lease_grant::grant_lease(cx, primary, candidate);
+    let addr = cx.table.addr(candidate);
+    info!(node = %candidate, %addr, epoch = epoch.0, "failover vote granted");
+    bus.send_to(cx, candidate, Body::AuthAck);
+}

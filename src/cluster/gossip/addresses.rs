@@ -1,0 +1,241 @@
+//! Address discovery: how this node learns its own IP, and finds nodes whose address has changed.
+//!
+//! A gossiped address may be stale or wrong, and the source IP of a node's connections need not be
+//! the one it listens on. This node therefore probes such an address while it keeps the known one.
+//! It switches only after the node itself has answered at the new address.
+
+use tracing::{debug, info};
+
+use super::{AddressProbe, Bus};
+use crate::base::NodeId;
+use crate::cluster::context::Context;
+use crate::cluster::frame::{Header, HeartbeatKind, NodeFlags};
+use crate::cluster::io::Action;
+use crate::cluster::link::{Direction, LinkId, Opened};
+use crate::cluster::topology::{Address, Node};
+
+/// Whether both addresses have the same IP and bus port.
+fn is_same_place(one: &Address, other: &Address) -> bool {
+    (&one.ip, one.bus_port) == (&other.ip, other.bus_port)
+}
+
+/// Whether `ip` is a loopback address.
+fn is_loopback(ip: &str) -> bool {
+    ip.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
+impl Bus {
+    /// Updates this node's own entry from the settings, and announces any change to the other
+    /// nodes.
+    pub fn announce(&mut self, cx: &mut Context) {
+        let settings = &cx.settings;
+        let mut address = cx.table.me().address.clone();
+        if !settings.announce_ip.is_empty() {
+            address.ip.clone_from(&settings.announce_ip);
+        }
+        address.port = settings.public_port();
+        address.tls_port = settings.public_tls_port();
+        address.bus_port = settings.public_bus_port();
+        let (hostname, nodename) =
+            (settings.announce_hostname.clone(), settings.announce_human_nodename.clone());
+        let no_failover = settings.replica_no_failover;
+        let me = cx.table.me_mut();
+        let announced = std::mem::replace(&mut me.announcement, settings.announcement.clone());
+        let before = (me.address.clone(), me.hostname.clone(), me.nodename.clone(), me.flags);
+        me.flags.set(NodeFlags::NOFAILOVER, no_failover);
+        (me.address, me.hostname, me.nodename) = (address, hostname, nodename);
+        let after = (&me.address, &me.hostname, &me.nodename, me.flags);
+        if after == (&before.0, &before.1, &before.2, before.3) && announced == me.announcement {
+            return;
+        }
+        cx.save();
+        // Peers accept a new address only from a PING.
+        let links = cx.table.iter().filter_map(|node| Some((node.id, node.outbound?)));
+        let links: Vec<(NodeId, LinkId)> = links.collect();
+        links.into_iter().for_each(|(id, link)| self.greet(cx, id, link));
+    }
+
+    /// The sender's address: the ports in its header, with its announced IP or else the link's peer
+    /// IP.
+    pub(super) fn address_of(&self, link: LinkId, header: &Header) -> Option<Address> {
+        let ip = match header.ip.as_str() {
+            "" => self.links.get(&link)?.peer_ip.clone(),
+            announced => announced.to_owned(),
+        };
+        let tls = self.is_tls(link);
+        Some(Address::from_wire(ip, header.port, header.other_port, header.bus_port, tls))
+    }
+
+    /// Learns this node's own IP from the local end of an inbound link that carried a PING or MEET.
+    ///
+    /// An IP at which cluster members reach this node is kept, although other peers may use a
+    /// different one. The exception is a loopback IP: any other IP replaces it, and it never
+    /// replaces one that is in use.
+    pub(super) fn learn_own_ip(&self, cx: &mut Context, link: LinkId, kind: HeartbeatKind) {
+        if !cx.settings.announce_ip.is_empty() {
+            return;
+        }
+        let Some(link) = self.links.get(&link) else { return };
+        let (ip, known) = (&link.local_ip, &cx.table.me().address.ip);
+        if ip.is_empty() || ip == known || link.direction == Direction::Outbound {
+            return;
+        }
+        let members = cx.table.iter().filter_map(|node| self.links.get(&node.inbound?));
+        let is_reached = members.into_iter().any(|link| link.local_ip == *known);
+        let is_better = is_loopback(known) && !is_loopback(ip);
+        let is_worse = !is_loopback(known) && is_loopback(ip);
+        // A MEET shows that an operator or a new node has just used this IP.
+        let is_wanted = kind == HeartbeatKind::Meet && !is_worse;
+        let from_member = link.node.is_some() || known.is_empty();
+        if is_wanted || (from_member && (!is_reached || is_better)) {
+            let ip = ip.clone();
+            info!(ip, "own IP address updated");
+            cx.table.me_mut().address.ip = ip;
+            cx.save();
+        }
+    }
+
+    /// Handles a PING whose sender address differs from the stored one.
+    pub fn update_address(
+        &mut self,
+        cx: &mut Context,
+        link: LinkId,
+        sender: NodeId,
+        header: &Header,
+    ) {
+        let Some(address) = self.address_of(link, header) else { return };
+        let Some(node) = cx.table.get(sender) else { return };
+        if node.is_handshake() || node.outbound == Some(link) || address == node.address {
+            return;
+        }
+        let is_announced = !header.ip.is_empty();
+        if is_announced || node.has(NodeFlags::NOADDR) || is_same_place(&node.address, &address) {
+            self.move_node(cx, sender, address);
+        } else {
+            // The node still answers at the known IP, so new client ports apply there.
+            let answers = node.outbound.is_some() && !node.has(NodeFlags::FAILING);
+            if answers && node.address.bus_port == address.bus_port {
+                let ip = node.address.ip.clone();
+                store_address(cx, sender, Address { ip, ..address.clone() });
+            }
+            self.probe_address(cx, sender, address);
+        }
+    }
+
+    /// Stores a node's new address. If its bus address changed, the cron reconnects.
+    pub(super) fn move_node(&mut self, cx: &mut Context, id: NodeId, address: Address) {
+        let Some(node) = cx.table.get(id) else { return };
+        if !is_same_place(&node.address, &address) {
+            self.close_outbound(cx, id);
+        }
+        store_address(cx, id, address);
+    }
+
+    /// Starts a probe for a node at an address that may be its new one.
+    pub(super) fn probe_address(&mut self, cx: &mut Context, id: NodeId, address: Address) {
+        let is_taken = cx.table.iter().any(|node| {
+            let answers = node.outbound.is_some() && !node.has(NodeFlags::FAILING);
+            node.id != id && (node.is_me() || answers) && is_same_place(&node.address, &address)
+        });
+        if is_taken || self.probes.values().any(|probe| probe.node == id) {
+            return;
+        }
+        let attempt = NodeId::random(&mut cx.rng);
+        debug!(node = %id, ip = address.ip, bus_port = address.bus_port, "probing node address");
+        self.probes.insert(attempt, AddressProbe { node: id, since: cx.now, link: None });
+        let Address { ip, bus_port, .. } = address;
+        cx.emit(Action::Connect { node: attempt, ip, bus_port });
+    }
+
+    /// Sends a PING on a probe's new link, to identify the peer. Returns false if `attempt` is not
+    /// a probe.
+    pub(super) fn probe_connected(
+        &mut self,
+        cx: &mut Context,
+        attempt: NodeId,
+        opened: &Opened,
+    ) -> bool {
+        let Some(probe) = self.probes.get_mut(&attempt) else { return false };
+        probe.link = Some(opened.link);
+        let Opened { link, peer_ip, local_ip, is_tls, .. } = opened.clone();
+        self.open_link(cx, Direction::Outbound, None, link, (peer_ip, local_ip), is_tls);
+        self.send_heartbeat(cx, opened.link, HeartbeatKind::Ping);
+        true
+    }
+
+    /// Ends probes that have timed out.
+    pub fn expire_probes(&mut self, cx: &mut Context) {
+        let timeout = cx.settings.handshake_timeout();
+        let late = |probe: &AddressProbe| cx.now.since(probe.since) > timeout;
+        let late: Vec<(NodeId, Option<LinkId>)> =
+            self.probes.iter().filter(|(_, it)| late(it)).map(|(id, it)| (*id, it.link)).collect();
+        for (attempt, link) in late {
+            self.probes.remove(&attempt);
+            if let Some(link) = link {
+                self.close_link(cx, link);
+            }
+        }
+    }
+
+    /// Handles the first frame on a probe's link. Returns whether the expected node answered; the
+    /// link then becomes its outbound link. Returns `None` if the link does not belong to a probe.
+    pub(super) fn finish_probe(
+        &mut self,
+        cx: &mut Context,
+        link: LinkId,
+        header: &Header,
+    ) -> Option<bool> {
+        let attempt = self.probes.iter().find(|(_, probe)| probe.link == Some(link));
+        let (attempt, id) = attempt.map(|(attempt, probe)| (*attempt, probe.node))?;
+        self.probes.remove(&attempt);
+        let address = self.address_of(link, header);
+        let is_known = cx.table.get(id).is_some();
+        let Some(address) = address.filter(|_| is_known && header.sender == id) else {
+            debug!(node = %id, found = %header.sender, "address probe reached a different node");
+            self.close_link(cx, link);
+            return Some(false);
+        };
+        self.close_outbound(cx, id);
+        let node = cx.table.get_mut(id)?;
+        node.outbound = Some(link);
+        if let Some(link) = self.links.get_mut(&link) {
+            link.node = Some(id);
+        }
+        store_address(cx, id, address);
+        Some(true)
+    }
+
+    /// Probes unreachable nodes by hostname. If all nodes get new IPs at once, gossip cannot spread
+    /// them, and only the hostnames still work.
+    pub fn probe_hostnames(&mut self, cx: &mut Context) {
+        let is_lost = |node: &&Node| {
+            node.outbound.is_none() && node.has(NodeFlags::FAILING) && !node.hostname.is_empty()
+        };
+        let lost = cx.table.iter().filter(is_lost);
+        let lost: Vec<(NodeId, Address)> = lost
+            .map(|node| (node.id, Address { ip: node.hostname.clone(), ..node.address.clone() }))
+            .filter(|(_, address)| address.bus_port != 0)
+            .collect();
+        lost.into_iter().for_each(|(id, address)| self.probe_address(cx, id, address));
+    }
+}
+
+fn store_address(cx: &mut Context, id: NodeId, address: Address) {
+    let Some(node) = cx.table.get_mut(id) else { return };
+    if node.address == address {
+        return;
+    }
+    info!(node = %id, ip = address.ip, bus_port = address.bus_port, "node address updated");
+    // A change of only the other kind of client port leaves the replication link alone.
+    let tls = cx.settings.tls_replication;
+    let has_moved = !is_same_place(&node.address, &address)
+        || node.address.client_port(tls) != address.client_port(tls);
+    node.address = address;
+    node.flags -= NodeFlags::NOADDR;
+    if has_moved && cx.table.me().primary == Some(id) {
+        cx.replicate_from(id);
+    }
+    // Persist this: a node whose own address changed, and that loses its peers' new addresses,
+    // can never rejoin them.
+    cx.save_soon();
+}

@@ -1,0 +1,68 @@
+//! Lease grants: the voter's side of other primaries' leases, see `failover::lease`.
+//!
+//! A PONG to a primary, or a vote for a replica, lets that node accept writes for a while. Until
+//! the grant expires, this node grants no other node a lease for the same slots. It still answers
+//! such a node's pings, but adds a gossip entry that flags the receiver as FAIL. The receiver does
+//! not count that PONG as a grant.
+
+use crate::base::NodeId;
+use crate::cluster::context::Context;
+use crate::cluster::frame::{GossipEntry, NodeFlags};
+use crate::cluster::topology::{LeaseGrant, Node};
+
+/// Whether a node other than `claimant` holds an unexpired grant for the slots of `owner`.
+pub fn is_leased_to_other(cx: &Context, owner: &Node, claimant: NodeId) -> bool {
+    let is_running =
+        |lease_grant: LeaseGrant| cx.now.since(lease_grant.at) < cx.settings.lease_duration();
+    owner
+        .lease_grant
+        .is_some_and(|lease_grant| lease_grant.to != claimant && is_running(lease_grant))
+}
+
+/// Whether a PONG to `node` may count as a lease grant.
+pub(super) fn grants_lease_to(cx: &Context, node: &Node) -> bool {
+    if node.has(NodeFlags::FAIL) {
+        return false;
+    }
+    let is_eligible = node.is_voter() && !is_leased_to_other(cx, node, node.id);
+    !node.claims_slots || (is_eligible && !cx.is_unconfirmed())
+}
+
+/// Records the lease grant, if any, implied by the PONG just sent to `sender`.
+pub(super) fn record_pong_sent(cx: &mut Context, sender: Option<NodeId>) {
+    let Some(node) = sender.and_then(|id| cx.table.get(id)) else { return };
+    if node.is_voter() && grants_lease_to(cx, node) {
+        grant_lease(cx, node.id, node.id);
+    }
+}
+
+pub fn grant_lease(cx: &mut Context, owner: NodeId, to: NodeId) {
+    let at = cx.now;
+    if let Some(owner) = cx.table.get_mut(owner) {
+        owner.lease_grant = Some(LeaseGrant { to, at });
+    }
+}
+
+/// Moves the grant for the slots of `owner` to their new primary. The newer grant wins.
+pub fn transfer_lease_grant(cx: &mut Context, owner: NodeId, new_primary: NodeId) {
+    let lease_grant = cx.table.get(owner).and_then(|owner| owner.lease_grant);
+    if let Some(new_primary) = cx.table.get_mut(new_primary) {
+        new_primary.lease_grant = new_primary
+            .lease_grant
+            .into_iter()
+            .chain(lease_grant)
+            .max_by_key(|lease_grant| lease_grant.at);
+    }
+}
+
+/// Drops all grants to a primary that has become a replica and no longer relies on them.
+pub fn release_lease_grants(cx: &mut Context, to: NodeId) {
+    for node in cx.table.iter_mut() {
+        node.lease_grant.take_if(|lease_grant| lease_grant.to == to);
+    }
+}
+
+/// Whether a gossip entry flags this node as FAIL, which means that its PONG grants no lease.
+pub(super) fn denies_lease(cx: &Context, entry: &GossipEntry) -> bool {
+    entry.node == cx.my_id() && entry.flags.contains(NodeFlags::FAIL)
+}

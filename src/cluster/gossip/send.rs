@@ -1,0 +1,321 @@
+//! Outgoing frames: headers, heartbeats with their gossip, and broadcasts.
+
+use super::{Bus, NODES_MAX, announcement, introduction, lease_grant};
+use crate::base::{Millis, NodeId};
+use crate::cluster::context::Context;
+use crate::cluster::frame::{
+    Body, Extension, Frame, GossipEntry, HEADER_LEN, Header, Heartbeat, HeartbeatKind, Message,
+    MessageFlags, NodeFlags,
+};
+use crate::cluster::io::Action;
+use crate::cluster::link::{Direction, LinkId};
+use crate::cluster::topology::{Node, UNANSWERED_MAX};
+
+/// A heartbeat gossips about a tenth of the nodes, and at least about this many.
+const GOSSIP_MIN: usize = 3;
+const GOSSIP_SHARE: usize = 10;
+/// Random draws per wanted gossip entry. If they run out, the heartbeat has fewer entries.
+const GOSSIP_DRAWS: usize = 3;
+/// The length of a frame has 32 bits, and includes the header and the message's two lengths.
+const MESSAGE_LEN_MAX: usize = u32::MAX as usize - HEADER_LEN - 8;
+
+/// Whether this is a vote or a vote request. Both apply to the current epoch in their header.
+fn is_about_votes(body: &Body) -> bool {
+    matches!(body, Body::AuthRequest | Body::AuthAck)
+}
+
+fn gossip_entry(node: &Node) -> GossipEntry {
+    let seconds = |time: Millis| u32::try_from(time.as_secs()).unwrap_or(u32::MAX);
+    let (port, other_port) = node.address.wire_ports(false);
+    GossipEntry {
+        node: node.id,
+        ping_sent_s: node.ping_sent.map_or(0, seconds),
+        pong_received_s: seconds(node.pong_received),
+        ip: node.address.ip.clone(),
+        port,
+        bus_port: node.address.bus_port,
+        flags: node.flags - NodeFlags::LOCAL,
+        other_port,
+    }
+}
+
+impl Bus {
+    fn send_frame(&mut self, cx: &mut Context, link: LinkId, mut frame: Frame) {
+        if self.is_silent() && !matches!(frame.body, Body::AuthAck) {
+            return;
+        }
+        let wire_type = usize::from(frame.body.wire_type());
+        self.stats.sent[wire_type] += 1;
+        if self.is_tls(link) {
+            frame.swap_ports();
+        }
+        let send = Action::Send { link, frame: frame.encode() };
+        if is_about_votes(&frame.body) {
+            cx.defer_until_saved(send);
+        } else {
+            cx.emit(send);
+        }
+    }
+
+    pub fn send(&mut self, cx: &mut Context, link: LinkId, body: Body) {
+        let frame = frame(cx, body);
+        self.send_frame(cx, link, frame);
+    }
+
+    /// Sends a frame on the outbound link to `id`. Does nothing if there is no such link.
+    pub fn send_to(&mut self, cx: &mut Context, id: NodeId, body: Body) {
+        if let Some(link) = cx.table.get(id).and_then(|node| node.outbound) {
+            self.send(cx, link, body);
+        }
+    }
+
+    /// Sends one frame to every node with a link.
+    pub fn broadcast(&mut self, cx: &mut Context, body: Body) {
+        self.send_to_all(cx, |_| true, body, MessageFlags::empty());
+    }
+
+    pub fn send_to_all(
+        &mut self,
+        cx: &mut Context,
+        wanted: impl Fn(&Node) -> bool,
+        body: Body,
+        message_flags: MessageFlags,
+    ) {
+        if self.is_silent() {
+            return;
+        }
+        let links = links_to(cx, wanted);
+        let mut frame = frame(cx, body);
+        frame.header.message_flags |= message_flags;
+        let mut encoded = [None, None];
+        self.stats.sent[usize::from(frame.body.wire_type())] += links.len() as u64;
+        for link in links {
+            let tls = self.is_tls(link);
+            let bytes = encoded[usize::from(tls)].get_or_insert_with(|| {
+                let mut frame = frame.clone();
+                if tls {
+                    frame.swap_ports();
+                }
+                frame.encode()
+            });
+            let send = Action::Send { link, frame: bytes.clone() };
+            match is_about_votes(&frame.body) {
+                true => cx.defer_until_saved(send),
+                false => cx.emit(send),
+            }
+        }
+    }
+
+    /// Sends a PONG to the nodes that match `wanted`, so that they learn of a change before the
+    /// next ping.
+    pub fn send_pongs(&mut self, cx: &mut Context, wanted: impl Fn(&Node) -> bool) {
+        for link in links_to(cx, wanted) {
+            self.send_heartbeat(cx, link, HeartbeatKind::Pong);
+        }
+    }
+
+    pub fn publish(&mut self, cx: &mut Context, message: Message, shard: bool) {
+        if message.channel.len() + message.payload.len() > MESSAGE_LEN_MAX {
+            tracing::warn!("a published message is too long for the cluster bus: not forwarded");
+            return;
+        }
+        let none = MessageFlags::empty();
+        if shard {
+            let mine = cx.table.primary_of(cx.table.me()).id;
+            let in_my_shard = |node: &Node| node.id == mine || node.primary == Some(mine);
+            self.send_to_all(cx, in_my_shard, Body::PublishShard(message), none);
+        } else {
+            self.send_to_all(cx, |_| true, Body::Publish(message), none);
+        }
+    }
+
+    /// Sends the first frame on an outbound link: a MEET if the peer does not know this node yet,
+    /// otherwise a PING.
+    ///
+    /// The time of an unanswered ping is kept, because a new connection does not prove that the
+    /// peer is alive.
+    pub(super) fn greet(&mut self, cx: &mut Context, id: NodeId, link: LinkId) {
+        let Some(node) = cx.table.get(id) else { return };
+        let (pending, meet) = (node.ping_sent, node.has(NodeFlags::MEET));
+        let kind = if meet { HeartbeatKind::Meet } else { HeartbeatKind::Ping };
+        self.send_heartbeat(cx, link, kind);
+        if let (Some(pending), Some(node)) = (pending, cx.table.get_mut(id)) {
+            node.ping_sent = Some(pending);
+        }
+    }
+
+    pub fn send_heartbeat(&mut self, cx: &mut Context, link: LinkId, kind: HeartbeatKind) {
+        self.send_heartbeat_with(cx, link, kind, header(cx));
+    }
+
+    pub fn send_heartbeat_with(
+        &mut self,
+        cx: &mut Context,
+        link: LinkId,
+        kind: HeartbeatKind,
+        mut header: Header,
+    ) {
+        let Some((direction, peer)) = self.links.get(&link).map(|link| (link.direction, link.node))
+        else {
+            return;
+        };
+        if self.is_silent() {
+            return;
+        }
+        if kind != HeartbeatKind::Pong
+            && direction == Direction::Outbound
+            && let Some(node) = peer.and_then(|peer| cx.table.get_mut(peer))
+        {
+            if kind == HeartbeatKind::Ping {
+                node.ping_sent = Some(cx.now);
+            }
+            if node.unanswered.len() < UNANSWERED_MAX {
+                node.unanswered.push(if header.primary.is_none() { cx.now } else { Millis::ZERO });
+            }
+        }
+        let gossip = self.gossip_for(cx, peer);
+        let mut extensions = self.extensions_for(cx, peer);
+        announcement::add_announcement(cx, peer, &mut header, &mut extensions);
+        header.message_flags |= MessageFlags::EXT_DATA; // also advertises extension support
+        let body = Body::Heartbeat(Heartbeat { kind, gossip, extensions });
+        self.send_frame(cx, link, Frame { header, body });
+    }
+
+    /// The gossip entries for a heartbeat: a random sample of nodes, plus all nodes marked PFAIL.
+    fn gossip_for(&self, cx: &mut Context, peer: Option<NodeId>) -> Vec<GossipEntry> {
+        let count = cx.table.node_count();
+        let others = count.saturating_sub(2); // without me and the receiver
+        let wanted = GOSSIP_MIN.max(count / GOSSIP_SHARE).min(others);
+        let mut left = wanted;
+        let mut chosen: Vec<&Node> = Vec::with_capacity(wanted);
+        let mut is_drawn = vec![false; count];
+        for _ in 0..wanted * GOSSIP_DRAWS {
+            if left == 0 {
+                break;
+            }
+            let at = cx.rng.index(count);
+            let node = cx.table.at(at);
+            let is_out = node.is_me() || Some(node.id) == peer || node.has(NodeFlags::PFAIL);
+            if is_out || std::mem::replace(&mut is_drawn[at], true) {
+                continue;
+            }
+            left -= 1;
+            let useless = node.outbound.is_none() && node.slot_count == 0;
+            // The entry of a node without an address is useful only as a failure report.
+            let is_listed = !node.has(NodeFlags::NOADDR) || node.has(NodeFlags::FAIL);
+            if is_listed && !node.is_handshake() && !useless {
+                chosen.push(node);
+            }
+        }
+        for contact in peer.map(|peer| introduction::contacts_for(cx, peer)).unwrap_or_default() {
+            if chosen.iter().all(|node| node.id != contact.id) {
+                chosen.push(contact);
+            }
+        }
+        if self.suspects {
+            let is_suspected = |node: &&Node| node.has(NodeFlags::PFAIL) && !node.is_handshake();
+            chosen.extend(cx.table.iter().filter(is_suspected));
+        }
+        // If this node denies the receiver a lease, it adds an entry that flags the receiver as
+        // FAIL.
+        let receiver = peer.and_then(|peer| cx.table.get(peer));
+        let warning =
+            receiver.filter(|node| !lease_grant::grants_lease_to(cx, node)).map(gossip_entry);
+        let warning = warning.map(|it| GossipEntry { flags: it.flags | NodeFlags::FAIL, ..it });
+        chosen.into_iter().map(gossip_entry).chain(warning).collect()
+    }
+
+    /// The extensions for a heartbeat. Every peer gets the hostname. Only peers that have shown
+    /// support get the others, because Redis 7.0 logs a warning for each unknown extension.
+    fn extensions_for(&self, cx: &Context, peer: Option<NodeId>) -> Vec<Extension> {
+        let me = cx.table.me();
+        let mut extensions = Vec::new();
+        if !me.hostname.is_empty() {
+            extensions.push(Extension::Hostname(me.hostname.clone()));
+        }
+        let reads_all = peer
+            .and_then(|peer| cx.table.get(peer))
+            .is_some_and(|node| node.has(NodeFlags::EXTENSIONS));
+        if reads_all {
+            if !me.nodename.is_empty() {
+                extensions.push(Extension::Nodename(me.nodename.clone()));
+            }
+            for (node, until) in self.blacklist.iter().take(NODES_MAX) {
+                let ttl_s = until.since(cx.now).as_secs();
+                if ttl_s > 0 {
+                    extensions.push(Extension::Forgotten { node: *node, ttl_s });
+                }
+            }
+            // A replica sends no shard ID until it has adopted its primary's. The receiver then
+            // uses the primary's.
+            let shard = me.shard.filter(|_| cx.table.primary_of(me).shard == me.shard);
+            extensions.extend(shard.map(Extension::ShardId));
+        }
+        extensions
+    }
+
+    /// Ends the silence: sends the PONGs that peers are waiting for, and pings them.
+    pub fn end_silence(&mut self, cx: &mut Context) {
+        self.is_silent = false;
+        for id in cx.table.ids() {
+            let Some(node) = cx.table.get(id).filter(|node| !node.is_handshake()) else {
+                continue;
+            };
+            let (inbound, outbound) = (node.inbound, node.outbound);
+            if let Some(link) = inbound {
+                self.send_heartbeat(cx, link, HeartbeatKind::Pong);
+            }
+            if let Some(link) = outbound {
+                self.greet(cx, id, link);
+            }
+        }
+    }
+
+    /// As [`Bus::greet`], on the node's outbound link if it has one.
+    pub fn greet_node(&mut self, cx: &mut Context, id: NodeId) {
+        if let Some(link) = cx.table.get(id).and_then(|node| node.outbound) {
+            self.greet(cx, id, link);
+        }
+    }
+}
+
+/// The header for an outgoing frame. A replica sends its primary's slots and config epoch. The
+/// ports are in the order for a plain link, see [`Frame::swap_ports`].
+pub fn header(cx: &Context) -> Header {
+    let (me, claim) = (cx.table.me(), cx.claim());
+    let (port, other_port) = me.address.wire_ports(false);
+    let mut message_flags = MessageFlags::empty();
+    let has_guarantee = cx.settings.replicas_to_ack > 0 || cx.shard_hard_state().requires_quorum;
+    message_flags.set(MessageFlags::SHARD_MESSAGES, has_guarantee);
+    message_flags.set(MessageFlags::SLOT_LOG, cx.keeps_slots_in_log());
+    message_flags.set(MessageFlags::PAUSED, cx.is_paused());
+    Header {
+        port,
+        other_port,
+        bus_port: me.address.bus_port,
+        current_epoch: cx.announced_epoch(),
+        config_epoch: claim.config_epoch,
+        offset: me.replication_offset,
+        sender: me.id,
+        slots: claim.slots,
+        primary: claim.primary,
+        ip: cx.settings.announce_ip.clone(),
+        flags: claim.flags,
+        cluster_ok: cx.is_ok(),
+        message_flags,
+    }
+}
+
+fn frame(cx: &Context, body: Body) -> Frame {
+    let mut header = header(cx);
+    if is_about_votes(&body) {
+        header.current_epoch = cx.current_epoch(); // deferred until this epoch is on disk
+    }
+    Frame { header, body }
+}
+
+/// The outbound links to the nodes that match `wanted`, except nodes in handshake.
+pub fn links_to(cx: &Context, wanted: impl Fn(&Node) -> bool) -> Vec<LinkId> {
+    let nodes = cx.table.iter().filter(|node| !node.is_me() && !node.is_handshake());
+    nodes.filter(|node| wanted(node)).filter_map(|node| node.outbound).collect()
+}

@@ -1,0 +1,169 @@
+//! Inputs and actions of the cluster state machine. [`super::machine`] has the driver's contract.
+
+mod migration;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+pub use self::migration::{
+    ExportCommand, ExportEvent, ImportEvent, Order, PausedSlots, Progress, Route, Stage,
+    TargetMessage, all_of,
+};
+use super::frame::Message;
+use super::link::{LinkBuffers, LinkId, Opened};
+use super::settings::Settings;
+use super::topology::ClusterView;
+use crate::base::{JobId, Millis, NodeId, SlotSet};
+use crate::shard;
+
+/// An event that the driver passes to the state machine.
+#[derive(Clone, Debug)]
+pub enum Input {
+    /// Time passed.
+    Tick,
+    /// An [`Action::Connect`] succeeded.
+    Connected {
+        node: NodeId,
+        opened: Opened,
+    },
+    ConnectFailed {
+        node: NodeId,
+    },
+    /// A peer connected to the bus port.
+    Accepted {
+        link: LinkId,
+        peer_ip: String,
+        local_ip: String,
+        is_tls: bool,
+    },
+    /// An outbound link still works, but the settings now call for another kind of link.
+    Outdated {
+        link: LinkId,
+    },
+    Closed {
+        link: LinkId,
+    },
+    /// One complete frame arrived.
+    Received {
+        link: LinkId,
+        frame: Bytes,
+    },
+    /// How full a link's buffers are. Needed for `cluster-link-sendbuf-limit` and CLUSTER LINKS.
+    Buffers {
+        link: LinkId,
+        buffers: LinkBuffers,
+    },
+    Settings(Box<Settings>),
+    /// A local client published a message. Sharded messages (SPUBLISH) go only to this node's
+    /// shard.
+    Publish {
+        message: Message,
+        shard: bool,
+    },
+    /// The dataset is loaded, or there was nothing to load. `slots` contain keys. Sent once.
+    Loaded {
+        slots: SlotSet,
+    },
+    /// Replication progress. `data_age` is a replica's time since its primary's last byte.
+    Replication {
+        offset: u64,
+        data_age: Millis,
+    },
+    /// This replica has connected to that address, and asks whether its primary is the peer. If so,
+    /// [`Action::PrimaryConfirmed`] follows, unless another request comes first.
+    ConfirmPrimary(ExpectedPrimary),
+    /// Output of this node's shard member, see [`crate::shard`].
+    Member(Box<shard::Output>),
+    /// Leadership transfer: a less up-to-date member asked this node to start a failover.
+    LeadershipTransfer,
+    /// [`Action::PauseWrites`] has taken effect. The replication log ends at `offset` until writes
+    /// resume.
+    WritesPaused {
+        offset: u64,
+    },
+    /// An [`Action::Persist`] is done, or has failed.
+    Saved {
+        number: u64,
+        is_done: bool,
+    },
+    /// [`Action::StopReplicating`] is done: replication has switched to the primary role.
+    Promoted,
+    /// An event from the connection of an atomic slot migration.
+    Migration {
+        job: JobId,
+        event: ExportEvent,
+    },
+}
+
+/// An operation that the state machine asks its driver to perform. Order matters.
+#[derive(Clone, Debug)]
+pub enum Action {
+    /// Replaces `nodes.conf` by [`super::Machine::saved_text`]; with `sync`, durably.
+    Persist {
+        /// The sequence number of this save, which [`Input::Saved`] echoes.
+        number: u64,
+        sync: bool,
+    },
+    ViewChanged(Arc<ClusterView>),
+    /// Open a connection to a bus port. The ip may be a host name.
+    Connect {
+        node: NodeId,
+        ip: String,
+        bus_port: u16,
+    },
+    /// As `Connect`, to replace an outdated link, which stays in use meanwhile.
+    Reconnect {
+        node: NodeId,
+        ip: String,
+        bus_port: u16,
+    },
+    /// Close `old` once the peer has read its frames. The frames of `new` wait for that.
+    ReplaceLink {
+        old: LinkId,
+        new: LinkId,
+    },
+    CloseLink(LinkId),
+    Send {
+        link: LinkId,
+        frame: Bytes,
+    },
+    /// Delete the keys of these slots, which another node now owns.
+    DropSlotKeys(SlotSet),
+    /// Delete the whole dataset, after CLUSTER RESET on a replica.
+    DropAllKeys,
+    /// Deliver a message from another node to local subscribers.
+    Deliver {
+        message: Message,
+        shard: bool,
+    },
+    /// Start replicating from this primary.
+    ReplicateFrom {
+        node: NodeId,
+        ip: String,
+        port: u16,
+    },
+    /// The primary has the address of the latest [`Input::ConfirmPrimary`].
+    PrimaryConfirmed,
+    /// Stop replicating and become a primary, keeping the dataset.
+    StopReplicating,
+    /// Pause writes, expiry and eviction for a manual failover, at most until `until`. The driver
+    /// answers with [`Input::WritesPaused`] once no write is in progress.
+    PauseWrites {
+        until: Millis,
+    },
+    ResumeWrites,
+    /// Pass this input to [`Machine::drive_member`](super::Machine::drive_member), after the
+    /// remaining actions.
+    Member(shard::Input),
+    /// An operation for an atomic slot migration from or to this node.
+    Migration(Order),
+}
+
+/// The node that a replica expects at the address that it has connected to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExpectedPrimary {
+    pub node: NodeId,
+    pub ip: String,
+    pub port: u16,
+}

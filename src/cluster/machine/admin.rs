@@ -1,0 +1,253 @@
+//! An operator's commands, and the shutdown.
+
+use tracing::{info, warn};
+
+use super::Machine;
+use crate::base::{Millis, NodeId, ReplId};
+use crate::cluster::admin::{Admin, AdminContext, Failover, membership, slots};
+use crate::cluster::error::AdminError;
+use crate::cluster::failover::{Observation, handover};
+use crate::cluster::frame::{Body, NodeFlags};
+use crate::cluster::gossip::failure;
+use crate::cluster::io::Action;
+use crate::cluster::ownership::CommandReply;
+use crate::cluster::ownership::by_epoch::open_slots;
+use crate::cluster::topology::Audience;
+use crate::cluster::{migration, shard_bridge};
+use crate::resp::Value;
+use crate::shard::{Problem, Reason};
+
+impl Machine {
+    /// Asks a redpoll replica to start a manual failover.
+    pub fn request_handover(&mut self, now: Millis, replica: NodeId, out: &mut Vec<Action>) {
+        self.begin(now);
+        self.bus.send_to(&mut self.cx, replica, Body::MfStart);
+        self.finish(out);
+    }
+
+    /// Records whether this process is shutting down. A replica then accepts no handover, and
+    /// abandons a manual failover: its final snapshot may lack the primary's last writes.
+    pub fn set_shutting_down(&mut self, is_shutting_down: bool) {
+        self.is_shutting_down = is_shutting_down;
+        if is_shutting_down && self.cx.table.me().is_replica() {
+            self.manual.end(&mut self.cx);
+        }
+    }
+
+    /// Runs a subcommand. The driver sends the reply after it has performed `out`, and after the
+    /// save named by [`Machine::awaited_save`].
+    ///
+    /// # Errors
+    /// If the subcommand is invalid in the current state. The state is then unchanged.
+    pub fn admin(
+        &mut self,
+        now: Millis,
+        command: &Admin,
+        caller: AdminContext<'_>,
+        out: &mut Vec<Action>,
+    ) -> Result<Value, AdminError> {
+        self.begin(now);
+        let needed_sync = self.cx.begin_command();
+        let answer = self.run_admin(command, caller);
+        self.cx.end_command(needed_sync);
+        self.finish(out);
+        answer
+    }
+
+    fn run_admin(
+        &mut self,
+        command: &Admin,
+        caller: AdminContext<'_>,
+    ) -> Result<Value, AdminError> {
+        match command {
+            Admin::AddSlots(slots) => slots::add_slots(&mut self.cx, &mut self.log, slots),
+            Admin::DelSlots(slots) => slots::del_slots(&mut self.cx, &mut self.log, slots),
+            Admin::FlushSlots => slots::flush_slots(&mut self.cx, &mut self.log, caller),
+            Admin::SetSlot(slot, action) => {
+                if let Some(primary) =
+                    slots::set_slot(&mut self.cx, &self.jobs, &mut self.log, *slot, action, caller)?
+                {
+                    self.become_replica_of(primary);
+                }
+                Ok(Value::ok())
+            }
+            Admin::ReplicatedSetSlot(slot, action) => {
+                open_slots::apply_replicated_set_slot(&mut self.cx, *slot, action);
+                Ok(Value::ok())
+            }
+            Admin::BumpEpoch => Ok(slots::bump_epoch_answer(&mut self.cx)),
+            Admin::SetConfigEpoch(epoch) => membership::set_config_epoch(&mut self.cx, *epoch),
+            Admin::Meet { ip, port, bus_port } => {
+                Ok(membership::meet(&mut self.cx, ip, *port, *bus_port))
+            }
+            Admin::Forget(node) => membership::forget(&mut self.cx, &mut self.bus, node),
+            Admin::Replicate(node) => self.replicate(node, caller),
+            Admin::ReplicateNoOne => self.replicate_no_one(),
+            Admin::Failover(kind) => self.fail_over(*kind),
+            Admin::GiveUpData => membership::give_up_data(&mut self.cx),
+            Admin::Reset { hard } => self.reset(*hard, caller),
+            Admin::SaveConfig => {
+                self.cx.save_durably();
+                Ok(Value::ok())
+            }
+            Admin::CountFailureReports(node) => {
+                let id = membership::resolve(&self.cx, node)?;
+                let reports = failure::live_reports(&mut self.cx, id);
+                Ok(Value::Int(i64::try_from(reports).unwrap_or(i64::MAX)))
+            }
+            Admin::Report(topic) => Ok(self.report().reply(*topic, Audience::internal(caller.tls))),
+            Admin::Links => Ok(self.bus.report_links(&self.cx)),
+            Admin::Replicas(node) => {
+                self.report().replicas_reply(node, Audience::internal(caller.tls))
+            }
+            Admin::Migration(command) => migration::run(
+                &mut self.cx,
+                &self.bus,
+                &mut self.jobs,
+                &mut self.log,
+                &mut self.tasks,
+                command,
+            ),
+        }
+    }
+
+    fn replicate(&mut self, name: &str, caller: AdminContext<'_>) -> Result<Value, AdminError> {
+        let id = membership::resolve(&self.cx, name)?;
+        if id == self.cx.my_id() {
+            return Err(AdminError::ReplicateMyself);
+        }
+        if self.cx.table.get(id).is_some_and(|node| node.is_replica()) {
+            return Err(AdminError::ReplicateReplica);
+        }
+        let me = self.cx.table.me();
+        if me.is_primary() && (me.slot_count > 0 || !caller.keys.is_empty()) {
+            return Err(AdminError::ReplicateNotEmpty);
+        }
+        if !self.cx.settings.can_replicate {
+            return Err(AdminError::NoReplication);
+        }
+        if self.bridge.is_departing() {
+            return Err(AdminError::AlreadyLeaving);
+        }
+        let problem = self.cx.member().report.as_ref().and_then(|it| it.problem.as_ref());
+        if problem == Some(&Problem::ForeignPrimary) {
+            self.bridge.await_release(&mut self.cx, &self.log, Some(id), Reason::Operator);
+        } else if me.primary != Some(id) {
+            self.move_to(id, Reason::Operator);
+            self.cx.save_durably();
+        }
+        Ok(Value::ok())
+    }
+
+    /// CLUSTER REPLICATE NO ONE. A member of a group first waits for its release.
+    fn replicate_no_one(&mut self) -> Result<Value, AdminError> {
+        if self.bridge.is_departing() {
+            return Err(AdminError::AlreadyLeaving);
+        }
+        if self.cx.table.me().is_primary() {
+            return Ok(Value::ok());
+        }
+        if self.cx.shard_hard_state().group.current.is_some() {
+            self.bridge.await_release(&mut self.cx, &self.log, None, Reason::Operator);
+        } else {
+            self.leave_for_own_shard();
+            self.cx.save_durably();
+        }
+        Ok(Value::ok())
+    }
+
+    fn fail_over(&mut self, kind: Failover) -> Result<Value, AdminError> {
+        let me = self.cx.table.me();
+        if me.is_primary() {
+            return Err(AdminError::FailoverOnPrimary);
+        }
+        let primary = me.primary.and_then(|id| self.cx.table.get(id));
+        let primary = primary.ok_or(AdminError::FailoverUnknownPrimary)?;
+        let id = primary.id;
+        match kind {
+            Failover::Takeover => {
+                self.begin_failover(id, true);
+                self.manual.skip_votes();
+                if shard_bridge::ensure_shard_votes(&mut self.cx, true) {
+                    self.take_over();
+                }
+            }
+            Failover::Force => self.begin_failover(id, true),
+            Failover::Ask => {
+                if primary.has(NodeFlags::FAIL) || primary.outbound.is_none() {
+                    return Err(AdminError::FailoverPrimaryDown);
+                }
+                self.begin_failover(id, false);
+            }
+        }
+        Ok(Value::ok())
+    }
+
+    fn reset(&mut self, hard: bool, caller: AdminContext<'_>) -> Result<Value, AdminError> {
+        if self.cx.table.me().is_primary() && !caller.keys.is_empty() {
+            return Err(AdminError::ResetWithKeys);
+        }
+        warn!(hard, "cluster configuration reset by an operator");
+        if hard || self.cx.table.me().is_replica() || self.cx.shard_hard_state().requires_quorum {
+            // This node leaves its shard, so it needs a new shard ID.
+            let shard = ReplId::random(&mut self.cx.rng);
+            self.cx.table.me_mut().shard = Some(shard);
+        }
+        if self.cx.table.me().is_replica() {
+            self.stop_replicating();
+            self.cx.emit(Action::DropAllKeys);
+        }
+        self.manual.end(&mut self.cx);
+        let me = self.cx.my_id();
+        self.cx.table.unassign_all(me);
+        self.cx.table.forget_open_slots();
+        self.bus.forget_all(&mut self.cx);
+        self.cx.table.me_mut().flags -= NodeFlags::MIGRATE_TO;
+        if hard {
+            self.cx.reset_identity();
+            info!(node = %self.cx.my_id(), "hard reset: this node has a new ID");
+        }
+        self.bridge.cancel_move();
+        self.bridge.leave_group(&mut self.cx, &mut self.bus, &mut self.jobs, &mut self.log);
+        self.bridge.tick_member_now(&mut self.cx, &self.log);
+        self.cx.save_durably();
+        self.cx.refresh_state();
+        Ok(Value::ok())
+    }
+
+    /// The save, if any, that the reply to the latest admin command must wait for. If that save
+    /// fails, the driver replies with an error instead.
+    #[must_use]
+    pub fn awaited_save(&self) -> Option<u64> {
+        self.cx.persisted.awaited()
+    }
+
+    /// The number of the command just run, if the driver must not send its reply yet. The reply is
+    /// then among those of [`Machine::take_command_replies`], now or after a later step.
+    pub fn awaited_command(&mut self) -> Option<u64> {
+        self.log.awaited_command()
+    }
+
+    /// The deferred replies that are due. The driver sends them after the step's actions.
+    pub fn take_command_replies(&mut self) -> Vec<CommandReply> {
+        self.log.take_command_replies()
+    }
+
+    /// Whether a CLUSTER REPLICATE is waiting. The driver then defers its reply until
+    /// [`Machine::take_departure`] has the result.
+    #[must_use]
+    pub fn is_departing(&self) -> bool {
+        self.bridge.is_departing()
+    }
+
+    /// The result of the CLUSTER REPLICATE that was waiting, once it has ended.
+    pub fn take_departure(&mut self) -> Option<Result<(), AdminError>> {
+        self.bridge.take_departure()
+    }
+
+    /// The bus's part of an [`Observation`].
+    #[must_use]
+    pub fn observe_handover(&self) -> Observation {
+        handover::observe(&self.cx)
+    }
+}

@@ -1,0 +1,180 @@
+//! The state that the machine publishes: the view, the report, and the text of `nodes.conf`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+
+use super::Machine;
+use crate::base::{Epoch, Millis, NodeId, Slot, SlotSet};
+use crate::cluster::frame::NodeFlags;
+use crate::cluster::jobs::Jobs;
+use crate::cluster::migration::{grant, import};
+use crate::cluster::ownership::by_log::{self, claims};
+use crate::cluster::topology::report::{LinkCounts, Report};
+use crate::cluster::topology::{ClusterView, Node, NodeIndex, NodeTable, ViewNode, nodes_conf};
+use crate::shard::slots::SlotState;
+
+/// Whether a node is a replica of `me`, is not marked FAIL, and is not older than Redis 7.2.
+fn is_listener(node: &Node, me: NodeId) -> bool {
+    node.primary == Some(me) && node.has(NodeFlags::EXTENSIONS) && !node.has(NodeFlags::FAIL)
+}
+
+impl Machine {
+    /// Builds a view of the current state. O(slots + nodes).
+    pub(in crate::cluster) fn view(&self) -> ClusterView {
+        let nodes: Vec<&Node> = self.cx.table.iter().filter(|node| !node.is_handshake()).collect();
+        let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
+        let index_of = |id: NodeId| {
+            let at = ids.binary_search(&id).ok()?;
+            u16::try_from(at).ok().map(NodeIndex)
+        };
+        let mut owners = Vec::with_capacity(Slot::COUNT);
+        for (count, owner) in self.cx.table.shares() {
+            let index = owner.and_then(index_of).unwrap_or(NodeIndex::NONE);
+            owners.resize(owners.len() + count, index);
+        }
+        let unsettled = grant::unsettled_slots(&self.cx, &self.jobs);
+        let unserved = claims::unserved_slots(&self.cx, &self.jobs);
+        unsettled.chain(unserved.iter()).for_each(|slot| owners[slot.index()] = NodeIndex::NONE);
+        let open = |slots: &BTreeMap<Slot, NodeId>| {
+            slots.iter().filter_map(|(slot, id)| Some((*slot, index_of(*id)?))).collect()
+        };
+        let me = self.cx.table.me();
+        ClusterView {
+            version: self.view_version,
+            state: self.cx.state(),
+            me: index_of(me.id).expect("this node is in the list"),
+            my_primary: me.primary.and_then(index_of),
+            owners: owners.into_boxed_slice(),
+            setslot_replicas: nodes.iter().filter(|node| is_listener(node, me.id)).count(),
+            migrating: open(&self.cx.table.migrating),
+            importing: open(&self.cx.table.importing),
+            arriving: import::hidden_slots(&self.cx),
+            importers: self.jobs.importers().collect(),
+            is_exporting: self.jobs.is_exporting(),
+            has_slot_log: self.cx.slot_state().is_some(),
+            held: by_log::held_slots(&self.cx),
+            nodes: nodes.iter().map(|node| ViewNode::of(node)).collect(),
+            preferred_endpoint_type: self.cx.settings.preferred_endpoint_type,
+            allow_reads_when_down: self.cx.settings.allow_reads_when_down,
+            allow_pubsubshard_when_down: self.cx.settings.allow_pubsubshard_when_down,
+            report: Arc::new(ArcSwap::from_pointee(self.report())),
+        }
+    }
+
+    /// Builds a report of the current state.
+    #[must_use]
+    pub fn report(&self) -> Report {
+        Report::new(&self.cx.table, self.cx.settings.preferred_endpoint_type, self.info_text())
+    }
+
+    /// The text of CLUSTER INFO.
+    fn info_text(&self) -> String {
+        let (mut assigned, mut pfail, mut fail) = (0, 0, 0);
+        for node in self.cx.table.iter() {
+            assigned += node.slot_count;
+            if node.has(NodeFlags::FAIL) {
+                fail += node.slot_count;
+            } else if node.has(NodeFlags::PFAIL) {
+                pfail += node.slot_count;
+            }
+        }
+        let mut text = format!(
+            "cluster_state:{}\r\ncluster_slots_assigned:{assigned}\r\ncluster_slots_ok:{}\r\n\
+             cluster_slots_pfail:{pfail}\r\ncluster_slots_fail:{fail}\r\n\
+             cluster_known_nodes:{}\r\ncluster_size:{}\r\ncluster_current_epoch:{}\r\n\
+             cluster_my_epoch:{}\r\n",
+            if self.cx.is_ok() { "ok" } else { "fail" },
+            assigned - pfail - fail,
+            self.cx.table.node_count(),
+            self.cx.table.size(),
+            self.cx.current_epoch(),
+            self.cx.table.primary_of(self.cx.table.me()).config_epoch,
+        );
+        if let Some(report) = &self.cx.member().report {
+            let problem = report.problem.as_ref();
+            let fields = [
+                ("lacks", report.lacks()),
+                ("problem", Some(report.problem_name().to_owned())),
+                ("reason", problem.map(|problem| problem.reason())),
+                ("remedy", problem.map(|problem| problem.remedy(true))),
+                ("protocol", Some(report.protocol().to_string())),
+                ("group", report.group.map(|group| group.to_string())),
+                ("generation", Some(report.generation().to_string())),
+            ];
+            for (name, value) in fields {
+                value.iter().for_each(|value| text += &format!("cluster_shard_{name}:{value}\r\n"));
+            }
+        }
+        text += &self.log.info(&self.cx);
+        self.bus.stats().push_fields(&mut text);
+        text
+    }
+
+    /// Sets the counts that later reports show. `None` omits their fields.
+    pub fn set_link_counts(&mut self, counts: Option<LinkCounts>) {
+        self.bus.set_link_counts(counts);
+    }
+
+    /// The current contents of `nodes.conf`.
+    #[must_use]
+    pub fn saved_text(&self) -> String {
+        let (current, last_vote) = (self.cx.current_epoch(), self.cx.last_vote_epoch());
+        let mut text = nodes_conf::render(&self.cx.table, current, last_vote);
+        nodes_conf::add_hard_state(&mut text, self.cx.shard_hard_state());
+        nodes_conf::add_moves(&mut text, &self.cx.table.arriving, &self.jobs.grants());
+        nodes_conf::add_bus_port(&mut text, self.cx.settings.kept_bus_port());
+        text
+    }
+
+    #[must_use]
+    pub fn my_id(&self) -> NodeId {
+        self.cx.my_id()
+    }
+
+    #[must_use]
+    pub fn table(&self) -> &NodeTable {
+        &self.cx.table
+    }
+
+    #[must_use]
+    pub fn current_epoch(&self) -> Epoch {
+        self.cx.current_epoch()
+    }
+
+    #[must_use]
+    pub fn is_ok(&self) -> bool {
+        self.cx.is_ok()
+    }
+
+    /// The time until which this node may accept writes, on the clock passed to [`Machine::step`].
+    #[must_use]
+    pub fn lease(&self) -> Millis {
+        self.lease.until()
+    }
+
+    /// The migrations of slots that this node knows of.
+    #[must_use]
+    pub fn jobs(&self) -> &Jobs {
+        &self.jobs
+    }
+
+    /// The slot state at the end of this node's log, if the log records slots.
+    #[must_use]
+    pub fn slot_state(&self) -> Option<&Arc<SlotState>> {
+        self.cx.slot_state()
+    }
+
+    /// The slots that this shard's log owns and another shard claims.
+    #[must_use]
+    pub fn slot_conflicts(&self) -> &SlotSet {
+        self.log.conflicts()
+    }
+
+    /// This node's slots that are MIGRATING to a shard of which it knows no primary.
+    #[must_use]
+    pub fn slots_without_target(&self) -> SlotSet {
+        claims::slots_without_target(&self.cx)
+    }
+}

@@ -1,0 +1,212 @@
+//! Incoming frames: identifying the sender, and applying a frame's parts in the right order.
+
+use bytes::Bytes;
+use tracing::info;
+
+use super::Machine;
+use crate::base::{ConfigEpoch, NodeId, SlotSet};
+use crate::cluster::failover::{manual, voter};
+use crate::cluster::frame::{Body, Header, Heartbeat, HeartbeatKind, MessageFlags};
+use crate::cluster::gossip::{PeerCheck, announcement, failure, introduction, receive};
+use crate::cluster::io::Action;
+use crate::cluster::link::LinkId;
+use crate::cluster::migration::export;
+use crate::cluster::ownership::by_epoch::{self, open_slots, roles};
+
+impl Machine {
+    pub(super) fn receive(&mut self, link: LinkId, bytes: &Bytes) {
+        let Some((sender, frame)) = self.bus.accept(&mut self.cx, link, bytes) else { return };
+        if let Some(sender) = sender {
+            self.on_header(sender, &frame.header);
+        }
+        match (sender, frame.body) {
+            (_, Body::Heartbeat(heartbeat)) => {
+                self.heartbeat(link, sender, &frame.header, &heartbeat);
+            }
+            (_, Body::ShardMessage(message)) => self.receive_shard_message(link, sender, message),
+            (None, _) => {} // an unknown node may send only heartbeats
+            (Some(sender), Body::Fail(node)) => {
+                failure::on_fail_message(&mut self.cx, sender, node)
+            }
+            (Some(_), Body::Publish(message)) => {
+                self.cx.emit(Action::Deliver { message, shard: false });
+            }
+            (Some(_), Body::PublishShard(message)) => {
+                self.cx.emit(Action::Deliver { message, shard: true });
+            }
+            (Some(sender), Body::AuthRequest) => self.on_vote_request(sender, &frame.header),
+            (Some(sender), Body::AuthAck) => self.on_vote(sender, &frame.header),
+            (Some(_), Body::Update { config_epoch, node, slots }) => {
+                self.on_update(node, config_epoch, &slots);
+            }
+            (Some(sender), Body::MfStart) if frame.header.primary.is_none() => {
+                self.handover_requested(sender);
+            }
+            (Some(sender), Body::MfStart) => {
+                if manual::is_own_replica(&self.cx, sender)
+                    && export::yield_to_manual_failover(&mut self.cx, &mut self.jobs, &mut self.log)
+                {
+                    self.manual.step_down(&mut self.cx, sender, link);
+                }
+            }
+            (Some(sender), Body::Transfer(message)) => {
+                self.log.receive(&mut self.cx, &mut self.jobs, sender, message)
+            }
+            (Some(_), Body::Module | Body::Unknown(_)) => {}
+        }
+    }
+
+    fn heartbeat(
+        &mut self,
+        link: LinkId,
+        sender: Option<NodeId>,
+        header: &Header,
+        heartbeat: &Heartbeat,
+    ) {
+        let tls = self.bus.is_tls(link);
+        let extensions = &heartbeat.extensions;
+        let is_pong = heartbeat.kind == HeartbeatKind::Pong;
+        if let Some(sender) = sender {
+            // Before the reply, which may then have the announcement.
+            announcement::classify_peer(&mut self.cx, &mut self.bus, sender, extensions);
+        }
+        if !is_pong {
+            self.bus.answer(&mut self.cx, link, sender, header, heartbeat.kind);
+        }
+        match self.bus.settle_handshake(&mut self.cx, link, sender, header) {
+            PeerCheck::Stop => return,
+            PeerCheck::Passed => {}
+            PeerCheck::Joined => {
+                self.on_header(header.sender, header);
+                introduction::send_contacts(&mut self.cx, &mut self.bus);
+            }
+        }
+        // If the handshake has just completed, the sender is now known under its real ID.
+        let sender = sender.or_else(|| self.bus.sender_of(&mut self.cx, link, header));
+        let Some(sender) = sender else { return };
+        receive::copy_flags(&mut self.cx, sender, header, heartbeat);
+        if heartbeat.kind == HeartbeatKind::Ping {
+            self.bus.update_address(&mut self.cx, link, sender, header);
+        }
+        if is_pong && self.cx.table.get(sender).is_some_and(|node| node.outbound == Some(link)) {
+            receive::answered(&mut self.cx, sender, &heartbeat.gossip);
+            self.identity.on_pong(&mut self.cx, &mut self.bus, link, header);
+        }
+        self.update_role(sender, header);
+        self.update_claims(sender, header);
+        by_epoch::resolve_collision(&mut self.cx, sender, header);
+        self.bus.apply_gossip(&mut self.cx, sender, &heartbeat.gossip, tls);
+        if self.cx.table.get(sender).is_some() {
+            if self.bus.read_extensions(&mut self.cx, sender, header, extensions) {
+                self.bridge.share_shard(
+                    &mut self.cx,
+                    &mut self.bus,
+                    &mut self.jobs,
+                    &mut self.log,
+                    sender,
+                );
+            }
+            announcement::read_announcement(&mut self.cx, sender, header, extensions);
+            announcement::classify_peer(&mut self.cx, &mut self.bus, sender, extensions);
+        }
+    }
+
+    /// Handles an UPDATE: the current claims of `subject`, sent by a node that saw stale ones.
+    fn on_update(&mut self, subject: NodeId, config_epoch: ConfigEpoch, slots: &SlotSet) {
+        if !roles::accept_update(&mut self.cx, subject, config_epoch) {
+            return;
+        }
+        self.on_claims(subject, config_epoch, slots);
+        if self.cx.table.me().primary == Some(subject) {
+            self.candidacy.retry_at(self.cx.now); // the voters refused the old epoch
+        }
+    }
+
+    fn on_header(&mut self, sender: NodeId, header: &Header) {
+        receive::apply_header(&mut self.cx, sender, header);
+        if header.message_flags.contains(MessageFlags::PAUSED) {
+            self.manual.on_primary_paused(&self.cx, sender, header.offset);
+        }
+    }
+
+    /// Compares the sender's claims with the slot map. Applies the claims that win, and sends an
+    /// UPDATE for those that are stale.
+    fn update_claims(&mut self, sender: NodeId, header: &Header) {
+        self.log.record_slot_log_flag(&self.cx, sender, header);
+        self.log.confirm_acquired(&mut self.cx, sender, header);
+        let Some(node) = self.cx.table.get(sender) else { return };
+        if node.is_primary() {
+            self.on_claims(sender, header.config_epoch, &header.slots);
+        } else if by_epoch::agrees_on_primary(&self.cx, node, header) {
+            return;
+        }
+        by_epoch::correct_stale_claim(&mut self.cx, &mut self.bus, sender, header);
+    }
+
+    fn on_claims(&mut self, subject: NodeId, epoch: ConfigEpoch, claims: &SlotSet) {
+        if self.by_epoch.apply_claims(&mut self.cx, &self.jobs, subject, epoch, claims) {
+            self.become_replica_of(subject);
+            open_slots::close_settled_slots(&mut self.cx, &self.jobs);
+        }
+    }
+
+    /// Updates the sender's role from its header.
+    fn update_role(&mut self, sender: NodeId, header: &Header) {
+        let Some(node) = self.cx.table.get(sender) else { return };
+        let Some(primary) = header.primary else {
+            if !node.is_primary() {
+                roles::becomes_primary(&mut self.cx, sender);
+            }
+            return;
+        };
+        if roles::predates_promotion(&self.cx, node, primary, header) {
+            return;
+        }
+        if !node.is_replica() {
+            if let Some(slots) = roles::slots_of_successor(&self.cx, sender, primary, header) {
+                self.on_update(primary, header.config_epoch, &slots);
+            }
+            roles::becomes_replica(&mut self.cx, sender, primary);
+        }
+        roles::record_primary(&mut self.cx, sender, primary);
+        if self.cx.table.me().primary == Some(sender) {
+            self.avoid_chained_replication(sender);
+        }
+    }
+
+    /// Avoids chained replication: if this node's primary has become a replica, this node
+    /// replicates from that replica's primary instead.
+    fn avoid_chained_replication(&mut self, primary: NodeId) {
+        let grand = self.cx.table.get(primary).and_then(|node| node.primary);
+        if let Some(grand) = grand.filter(|grand| *grand != self.cx.my_id()) {
+            self.become_replica_of(grand);
+        }
+    }
+
+    /// Handles MFSTART from a primary.
+    fn handover_requested(&mut self, sender: NodeId) {
+        let is_able = !self.is_shutting_down && !self.cx.settings.replica_no_failover;
+        if is_able && self.cx.table.me().primary == Some(sender) && !self.manual.is_running() {
+            info!(primary = %sender, "the primary is shutting down and asks for a failover");
+            self.begin_failover(sender, false);
+        }
+    }
+
+    fn on_vote_request(&mut self, from: NodeId, header: &Header) {
+        self.candidacy.record_rival_request(&self.cx, header);
+        voter::on_request(&mut self.cx, &mut self.bus, &self.lease, &self.wait, from, header);
+    }
+
+    fn on_vote(&mut self, from: NodeId, header: &Header) {
+        if self.candidacy.on_vote(
+            &mut self.cx,
+            &self.bridge,
+            &mut self.lease,
+            &self.manual,
+            from,
+            header,
+        ) {
+            self.promote();
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! This node's role changes. Each concerns most components, in an order that matters.
+
+use tracing::info;
+
+use super::Machine;
+use crate::base::{NodeId, ReplId};
+use crate::cluster::failover::{Candidacy, candidate, manual};
+use crate::cluster::frame::NodeFlags;
+use crate::cluster::io::Action;
+use crate::cluster::migration::import;
+use crate::cluster::ownership::by_epoch::open_slots;
+use crate::cluster::shard_bridge::leaving;
+use crate::shard::Reason;
+
+impl Machine {
+    /// Makes this node a replica of `primary` at once, whatever its role was. Only
+    /// [`Machine::leave_for`] calls this for a node of another shard.
+    pub(super) fn switch_primary(&mut self, primary: NodeId) {
+        let me = self.cx.my_id();
+        assert_ne!(primary, me, "a node does not replicate itself");
+        info!(primary = %primary, "reconfiguring this node as a replica");
+        // Keep the slot migration state if this node stays in the same shard.
+        if !self.cx.table.shares_shard(me, primary) {
+            self.cx.table.forget_open_slots();
+        }
+        let migrating = std::mem::take(&mut self.cx.table.migrating);
+        self.cx.table.unassign_all(me);
+        let node = self.cx.table.me_mut();
+        node.flags -= NodeFlags::PRIMARY | NodeFlags::MIGRATE_TO;
+        node.flags |= NodeFlags::REPLICA;
+        self.cx.table.attach(me, Some(primary));
+        self.cx.table.migrating = migrating;
+        open_slots::close_settled_slots(&mut self.cx, &self.jobs);
+        let was_paused = self.manual.abandon(&mut self.cx);
+        self.wait.end(&mut self.cx, &mut self.bus);
+        self.bridge.cancel_move();
+        self.cx.persisted.discard_pending_claim();
+        self.lease.end(&mut self.cx);
+        self.cx.save_soon();
+        self.cx.refresh_state();
+        self.bridge.tick_member_now(&mut self.cx, &self.log);
+        self.cx.replicate_from(primary);
+        if was_paused {
+            // Only now: a log that grew on this node as primary would rule out a partial resync.
+            manual::resume_writes(&mut self.cx);
+        }
+        self.bus.send_pongs(&mut self.cx, |_| true); // the next pings may be far off
+    }
+
+    /// Promotes this replica to primary, with its old primary's slots.
+    pub(super) fn promote(&mut self) {
+        let me = self.cx.my_id();
+        let Some(old) = self.cx.table.me().primary else { return };
+        let (epoch, offset) =
+            (self.cx.table.me().config_epoch.0, self.cx.table.me().replication_offset);
+        info!(old_primary = %old, epoch, offset, "promoted to primary");
+        self.cx.defer_takeover();
+        let slots = self.cx.table.get(old).map(|node| node.slots.clone()).unwrap_or_default();
+        let mut granted = std::mem::take(&mut self.cx.table.granted);
+        import::take_granted_imports(&mut self.cx)
+            .into_iter()
+            .for_each(|slot| granted.insert(slot));
+        let migrating = self.cx.table.migrating.clone();
+        self.stop_replicating();
+        slots.iter().chain(granted.iter()).for_each(|slot| self.cx.table.assign(slot, me));
+        self.cx.table.migrating = migrating;
+        open_slots::close_settled_slots(&mut self.cx, &self.jobs);
+        self.cx.refresh_state();
+        self.manual.end(&mut self.cx);
+    }
+
+    /// Makes this node a primary without slots.
+    pub(super) fn stop_replicating(&mut self) {
+        let me = self.cx.my_id();
+        let node = self.cx.table.me_mut();
+        node.flags -= NodeFlags::REPLICA;
+        node.flags |= NodeFlags::PRIMARY;
+        if node.primary.is_some() {
+            node.flags |= NodeFlags::MIGRATE_TO;
+        }
+        self.cx.table.attach(me, None);
+        self.bridge.cancel_move();
+        self.cx.emit(Action::StopReplicating);
+        self.cx.save();
+        self.cx.refresh_state();
+    }
+
+    /// Makes this node a replica of `primary`, because gossip says so. A member of a group waits if
+    /// that is a node of another shard.
+    pub(super) fn become_replica_of(&mut self, primary: NodeId) {
+        self.move_to(primary, Reason::Gossip);
+    }
+
+    /// Makes this node a replica of `target`: at once, or when its group has released it.
+    pub(super) fn move_to(&mut self, target: NodeId, reason: Reason) {
+        if self.cx.table.shares_shard(self.cx.my_id(), target) {
+            self.switch_primary(target);
+        } else if leaving::needs_release(&self.cx, reason) {
+            self.bridge.await_release(&mut self.cx, &self.log, Some(target), reason);
+        } else {
+            self.leave_for(target);
+        }
+    }
+
+    pub(super) fn leave_for(&mut self, target: NodeId) {
+        self.bridge.leave_any_group(&mut self.cx, &mut self.bus, &mut self.jobs, &mut self.log);
+        self.switch_primary(target);
+    }
+
+    /// Makes this replica the empty primary of a new shard.
+    pub(super) fn leave_for_own_shard(&mut self) {
+        info!("reconfiguring this replica as an empty primary");
+        self.bridge.leave_any_group(&mut self.cx, &mut self.bus, &mut self.jobs, &mut self.log);
+        self.cx.table.me_mut().shard = Some(ReplId::random(&mut self.cx.rng));
+        self.stop_replicating();
+        self.cx.emit(Action::DropAllKeys);
+        self.cx.table.me_mut().flags -= NodeFlags::MIGRATE_TO;
+        self.manual.end(&mut self.cx);
+        self.wait.end(&mut self.cx, &mut self.bus);
+        self.cx.table.forget_open_slots();
+        self.bridge.tick_member_now(&mut self.cx, &self.log);
+        self.bus.send_pongs(&mut self.cx, |_| true);
+    }
+
+    /// Takes over the primary's slots without failover votes (CLUSTER FAILOVER TAKEOVER).
+    pub(super) fn take_over(&mut self) {
+        candidate::skip_election(&mut self.cx);
+        self.promote();
+    }
+
+    /// Completes the pending move, once the group has released this node.
+    pub(super) fn review_move(&mut self) {
+        let Some(released) = self.bridge.take_released_move(&self.cx, &self.log) else { return };
+        match released.target {
+            Some(primary) => self.leave_for(primary),
+            None => self.leave_for_own_shard(),
+        }
+        self.cx.save_durably();
+    }
+
+    /// Advances this replica's election, and promotes it if it needs no failover votes.
+    pub(super) fn campaign(&mut self) {
+        if self.candidacy.run(&mut self.cx, &mut self.bus, &self.bridge, &self.manual) {
+            self.promote();
+        }
+    }
+
+    /// Starts CLUSTER FAILOVER on a replica. With `force`, the primary is not involved.
+    pub(super) fn begin_failover(&mut self, primary: NodeId, force: bool) {
+        self.candidacy = Candidacy::default();
+        self.manual.start(&mut self.cx, &mut self.bus, primary, force);
+    }
+}

@@ -1,0 +1,48 @@
+//! Tests of the shard messages that the cluster sends for the member: `gone` and `leads`.
+
+use super::{Fixture, NODES, id};
+use crate::base::{GroupId, Millis, ReplId, Rng};
+use crate::cluster::flags::NodeFlags;
+use crate::cluster::frame::Body;
+use crate::cluster::io::Input;
+use crate::cluster::settings::Settings;
+use crate::shard::{Exit, Group, Leading, MessageKind, Output, ShardMessage, Term};
+
+#[test]
+fn a_node_without_a_record_of_a_group_replies_gone_only_to_a_probe_from_another_shard() {
+    let mut rng = Rng::from_seed(1);
+    let (group, shards) = (GroupId::random(&mut rng), [(); 2].map(|()| ReplId::random(&mut rng)));
+    for (shard, is_member, is_gone) in [(1, false, true), (0, false, false), (1, true, false)] {
+        let mut fixture = Fixture::new();
+        fixture.machine.cx.table.me_mut().shard = Some(shards[0]);
+        fixture.machine.cx.table.get_mut(id('b')).expect("known").shard = Some(shards[shard]);
+        let mut output = Output { is_persisted: true, ..Output::default() };
+        output.hard_state.requires_quorum = is_member;
+        output.hard_state.group.current = is_member.then_some(Group { id: group, is_active: true });
+        fixture.step(Input::Member(Box::new(output)));
+        let body = |kind| Body::ShardMessage(ShardMessage { group: Some(group), kind });
+        fixture.receive(fixture.header_of('b'), body(MessageKind::Probe));
+        let gone = body(MessageKind::Gone { exit: Exit::Left, voted_term: None });
+        assert_eq!(fixture.sent_to('b').iter().any(|frame| frame.body == gone), is_gone);
+    }
+}
+
+#[test]
+fn a_leader_without_slots_announces_itself_to_a_rival_while_it_ends_its_group() {
+    let mut rng = Rng::from_seed(1);
+    let (group, shard) = (GroupId::random(&mut rng), ReplId::random(&mut rng));
+    let mut fixture = Fixture::with(&NODES.replace(" 0-99", ""), Settings::default());
+    fixture.machine.cx.table.me_mut().shard = Some(shard);
+    let rival = fixture.machine.cx.table.get_mut(id('b')).expect("known");
+    (rival.shard, rival.flags) = (Some(shard), rival.flags | NodeFlags::SHARD_MESSAGES);
+    let term = Term::new(4, id('a'));
+    let leading = Some(Leading { group: None, term, commit_offset: None });
+    let mut output = Output { is_persisted: true, leading, ..Output::default() };
+    output.hard_state.requires_quorum = true;
+    output.hard_state.group.current = Some(Group { id: group, is_active: true });
+    fixture.step(Input::Member(Box::new(output)));
+    fixture.advance_clock(Millis(200), "");
+    let message = ShardMessage { group: Some(group), kind: MessageKind::Leads { term } };
+    let leads = Body::ShardMessage(message);
+    assert!(fixture.sent_to('b').iter().any(|frame| frame.body == leads));
+}

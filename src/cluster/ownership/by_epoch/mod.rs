@@ -1,0 +1,280 @@
+//! Slot ownership as in Redis: claims, config epochs, and the handling of lost slots.
+//!
+//! A primary claims its slots in every header, versioned by its config epoch. The higher epoch
+//! wins, and an equal epoch never moves a slot. If two primaries have the same config epoch, the
+//! one with the lower ID takes a new epoch.
+
+pub mod open_slots;
+pub mod roles;
+
+use std::collections::BTreeSet;
+
+use tracing::{info, warn};
+
+use super::ranges_for_log;
+use crate::base::{ConfigEpoch, Millis, NodeId, Slot, SlotSet};
+use crate::cluster::context::Context;
+use crate::cluster::frame::{Body, Header, NodeFlags};
+use crate::cluster::gossip::{Bus, lease_grant};
+use crate::cluster::jobs::Jobs;
+use crate::cluster::topology::{Node, slots_of};
+
+/// How long a primary may take to remove the keys of slots that it has lost.
+const REMOVAL_MAX: Millis = Millis::from_secs(10);
+
+fn log_new_owner(owner: NodeId, epoch: ConfigEpoch, slots: &SlotSet) {
+    let ranges = ranges_for_log(slots);
+    info!(%owner, epoch = epoch.0, slots = slots.len(), %ranges, "slots changed owner");
+}
+
+/// The slots whose state a node's claims may change: those that it claims but does not own, owns
+/// but does not claim, or claims while they are in `not_claimed`. O(2048).
+fn slots_to_examine(claims: &SlotSet, owned: &SlotSet, not_claimed: &SlotSet) -> Vec<Slot> {
+    let (claims, owned) = (claims.as_bytes(), owned.as_bytes());
+    let mut looked_at = [0; SlotSet::BYTES];
+    for (at, byte) in looked_at.iter_mut().enumerate() {
+        *byte = (claims[at] ^ owned[at]) | (claims[at] & not_claimed.as_bytes()[at]);
+    }
+    SlotSet::from_bytes(&looked_at).iter().collect()
+}
+
+/// The slots that this node's shard has lost, and whose keys may still be here.
+#[derive(Clone, Debug, Default)]
+pub struct ByEpoch {
+    /// Slots that were lost before the dataset was loaded. Their keys are deleted after loading.
+    lost_before: SlotSet,
+    /// On a replica: slots that its primary recently lost, with the time of each loss.
+    lost_lately: Vec<(Millis, SlotSet)>,
+}
+
+impl ByEpoch {
+    /// Applies the slot claims of another primary, made with the config epoch `epoch`. Returns
+    /// whether this node must become its replica.
+    pub fn apply_claims(
+        &mut self,
+        cx: &mut Context,
+        jobs: &Jobs,
+        subject: NodeId,
+        epoch: ConfigEpoch,
+        claims: &SlotSet,
+    ) -> bool {
+        let (my_id, my_primary) = (cx.my_id(), cx.table.primary_of(cx.table.me()).id);
+        let Some(node) = cx.table.get(subject).filter(|it| !it.is_me()) else { return false };
+        if node.slots == *claims && cx.table.not_claimed.is_empty() {
+            return false; // nearly every heartbeat
+        }
+        // Each pair of nodes has two links, so a later frame may have overtaken this one.
+        let is_stale = epoch < node.config_epoch;
+        let is_same_shard = cx.table.shares_shard(subject, my_primary);
+        let given = jobs.given_to(cx, subject, epoch);
+        let (mut lost, mut moved, mut losers) =
+            (SlotSet::empty(), SlotSet::empty(), BTreeSet::new());
+        for slot in slots_to_examine(claims, &node.slots, &cx.table.not_claimed) {
+            let owner_id = cx.table.owner_id(slot);
+            if is_stale && owner_id.is_some() {
+                continue;
+            }
+            if owner_id == Some(subject) {
+                match claims.contains(slot) {
+                    true => cx.table.not_claimed.remove(slot),
+                    false => cx.table.not_claimed.insert(slot),
+                }
+                continue;
+            }
+            let is_given = owner_id == Some(my_id) && given.contains(slot);
+            if !is_given && cx.table.claimant_of(slot).is_some_and(|it| it.config_epoch >= epoch) {
+                continue;
+            }
+            if let Some(source) = cx.table.importing.get_mut(&slot) {
+                // The source has been replaced, so the remaining keys come from the new owner.
+                *source = subject;
+            }
+            if owner_id == Some(my_primary) {
+                lost.insert(slot);
+            }
+            let target = cx.table.migrating.get(&slot).copied().filter(|_| is_same_shard);
+            cx.table.assign(slot, subject);
+            cx.table.migrating.extend(target.map(|target| (slot, target)));
+            losers.extend(owner_id);
+            moved.insert(slot);
+        }
+        record_failovers(cx, subject, losers);
+        if !moved.is_empty() {
+            log_new_owner(subject, epoch, &moved);
+            cx.save_soon();
+            cx.refresh_state();
+        }
+        let follows = self.settle_losses(cx, subject, my_primary, claims, &lost);
+        if !follows && !moved.is_empty() {
+            open_slots::close_settled_slots(cx, jobs);
+        }
+        follows
+    }
+
+    /// Handles slots that this node's shard lost to `winner`. After the last slot, the primary and
+    /// its replicas become replicas of `winner`. Otherwise the primary deletes the lost slots'
+    /// keys. If the shard's log records its slots, only a failover changes a role here, and keys
+    /// are deleted only once the log has given their slot up. Returns whether the role changes.
+    fn settle_losses(
+        &mut self,
+        cx: &mut Context,
+        winner: NodeId,
+        my_primary: NodeId,
+        claims: &SlotSet,
+        lost: &SlotSet,
+    ) -> bool {
+        let me = cx.table.me();
+        let emptied =
+            !lost.is_empty() && cx.table.get(my_primary).is_some_and(|node| node.slot_count == 0);
+        let taken_over = claims.len() == lost.len();
+        let follows = if cx.keeps_slots_in_log() {
+            !lost.is_empty() && is_failover(cx, winner, my_primary)
+        } else {
+            emptied && (cx.settings.allow_replica_migration || taken_over)
+        };
+        if follows && cx.settings.can_replicate {
+            return true;
+        }
+        if me.is_primary() {
+            cx.drop_keys(lost.iter());
+        } else if !lost.is_empty() {
+            self.forget_old_losses(cx);
+            self.lost_lately.push((cx.now, lost.clone()));
+        }
+        false
+    }
+
+    /// Drops the records of old slot losses. If the primary kept streaming for [`REMOVAL_MAX`]
+    /// after a loss, this replica has received the deletion of the keys.
+    fn forget_old_losses(&mut self, cx: &Context) {
+        let (now, age_max) = (cx.now, REMOVAL_MAX + cx.dataset.age);
+        self.lost_lately.retain(|(at, _)| now.since(*at) <= age_max);
+    }
+
+    /// After a failover, deletes the keys of lost slots that the old primary may not have deleted
+    /// yet.
+    pub fn inherit_losses(&mut self, cx: &mut Context) {
+        self.forget_old_losses(cx);
+        for (_, lost) in std::mem::take(&mut self.lost_lately) {
+            cx.drop_keys(lost.iter());
+        }
+    }
+
+    /// Handles loaded keys in slots that this primary does not own.
+    ///
+    /// - It takes an unowned slot.
+    /// - It deletes the keys of a slot that it lost since startup, as it would have done after
+    ///   loading.
+    /// - It sets any other slot to IMPORTING from its owner, so that an operator can finish the
+    ///   move.
+    ///
+    /// If the shard's log records its slots, the log decides about the keys instead.
+    pub fn adopt_loaded(&mut self, cx: &mut Context, slots: &SlotSet) {
+        let me = cx.my_id();
+        if !cx.table.me().is_primary() || cx.keeps_slots_in_log() {
+            return;
+        }
+        let arriving = slots_of(&cx.table.arriving);
+        let lost = std::mem::take(&mut self.lost_before);
+        for slot in slots.iter().filter(|slot| !arriving.contains(*slot)) {
+            match cx.table.owner_id(slot) {
+                _ if cx.table.importing.contains_key(&slot) => continue,
+                Some(owner) if owner == me => continue,
+                Some(_) if lost.contains(slot) => {
+                    cx.drop_keys([slot]);
+                    continue;
+                }
+                None => {
+                    warn!(slot = slot.number(), "keys in an unassigned slot: taking the slot");
+                    cx.table.assign(slot, me);
+                }
+                Some(owner) => {
+                    let number = slot.number();
+                    warn!(slot = number, %owner, "keys in another node's slot: set to importing");
+                    cx.table.importing.insert(slot, owner);
+                }
+            }
+            cx.save();
+            cx.refresh_state();
+        }
+    }
+
+    /// Remembers the slots that are lost while the dataset loads.
+    pub fn record_early_losses(&mut self, cx: &Context) {
+        if !cx.dataset.is_loaded {
+            self.lost_before = self.lost_before.union(cx.lost_slots());
+        }
+    }
+}
+
+/// Sends an UPDATE about an owner that beats one of the sender's claims.
+///
+/// A replica learns of its own primary's newer epoch last: with that epoch it could be elected
+/// while it still claims slots that have moved to other shards.
+pub fn correct_stale_claim(cx: &mut Context, bus: &mut Bus, sender: NodeId, header: &Header) {
+    let Some(node) = cx.table.get(sender) else { return };
+    if node.slots == header.slots {
+        return;
+    }
+    let winners = header.slots.iter().filter_map(|slot| {
+        let owner = cx.table.owner(slot)?;
+        let beaten = owner.id != sender
+            && owner.config_epoch > header.config_epoch
+            && !cx.table.not_claimed.contains(slot);
+        beaten.then_some(owner)
+    });
+    let Some(winner) = winners.min_by_key(|owner| Some(owner.id) == header.primary) else {
+        return;
+    };
+    if winner.is_me() && cx.persisted.has_pending_claim() {
+        return;
+    }
+    let mut slots = winner.slots.without(&cx.table.not_claimed);
+    if winner.is_me() {
+        slots = cx.without_given(slots);
+    }
+    let update = Body::Update { config_epoch: winner.config_epoch, node: winner.id, slots };
+    bus.send_to(cx, sender, update);
+}
+
+/// Handles the primaries that lost slots to `winner`. For those in its shard, this is a
+/// failover.
+fn record_failovers(cx: &mut Context, winner: NodeId, mut losers: BTreeSet<NodeId>) {
+    losers.retain(|loser| cx.table.shares_shard(winner, *loser));
+    for loser in losers {
+        open_slots::redirect_moves(cx, loser, winner);
+        lease_grant::transfer_lease_grant(cx, loser, winner);
+    }
+}
+
+/// Whether `winner`, which has taken slots from `loser`, has replaced it as the primary of its
+/// shard. The winner does not claim the slots that its log has released, so some may be left.
+fn is_failover(cx: &Context, winner: NodeId, loser: NodeId) -> bool {
+    let Some((new, old)) = cx.table.get(winner).zip(cx.table.get(loser)) else {
+        return false;
+    };
+    cx.table.shares_shard(winner, loser)
+        && (old.slot_count == 0 || new.config_epoch > old.config_epoch)
+}
+
+/// Resolves a config epoch collision between two primaries: the one with the lower ID takes a
+/// new epoch.
+pub fn resolve_collision(cx: &mut Context, sender: NodeId, header: &Header) {
+    let me = cx.table.me();
+    let both = me.is_primary() && cx.table.get(sender).is_some_and(Node::is_primary);
+    if !both || header.config_epoch != me.config_epoch || me.id >= sender {
+        return;
+    }
+    let epoch = cx.current_epoch().next();
+    warn!(node = %sender, epoch = epoch.0, "config epoch collision resolved");
+    cx.take_epoch(epoch);
+}
+
+/// Whether the header of a replica needs no correction of its primary's slots or config epoch.
+pub fn agrees_on_primary(cx: &Context, replica: &Node, header: &Header) -> bool {
+    let primary = cx.table.primary_of(replica);
+    // A primary that is up tells its replicas its config epoch itself.
+    let missed_epoch =
+        primary.has(NodeFlags::FAILING) && primary.config_epoch > header.config_epoch;
+    primary.slots == header.slots && !missed_epoch
+}

@@ -1,0 +1,102 @@
+//! The other shards of a transfer: their primaries, their messages, and whether they keep their
+//! slots in a log.
+
+use std::collections::BTreeMap;
+
+use super::{ByLog, Step};
+use crate::base::NodeId;
+use crate::cluster::context::Context;
+use crate::cluster::frame::{Body, Frame, Header, MessageFlags, TransferMessage};
+use crate::cluster::gossip::{Bus, send};
+use crate::cluster::io::Action;
+use crate::cluster::jobs::Jobs;
+use crate::cluster::topology::Node;
+use crate::shard::slots::{OpenSlot, SlotEntry, SlotState};
+
+/// The most entries that may wait for their commit before messages of other nodes are dropped.
+const WAITING_MAX: usize = 1024;
+
+impl ByLog {
+    /// Takes note of the SLOT_LOG flag in another node's heartbeat.
+    pub fn record_slot_log_flag(&mut self, cx: &Context, sender: NodeId, header: &Header) {
+        if cx.settings.replicas_to_ack > 0 || cx.slot_state().is_some() {
+            let has_log = header.message_flags.contains(MessageFlags::SLOT_LOG);
+            self.peers.insert(sender, has_log);
+        }
+    }
+
+    /// Whether a node's shard keeps its slots in the log. `None` until its first heartbeat.
+    pub(super) fn has_slot_log(&self, node: NodeId) -> Option<bool> {
+        self.peers.get(&node).copied()
+    }
+
+    /// Appends the shard IDs of MIGRATING slots' targets that the log lacks.
+    pub(super) fn record_target_shards(&mut self, cx: &mut Context, state: &SlotState) {
+        let missing = |open: &OpenSlot| {
+            let OpenSlot::Migrating(target) = open else { return None };
+            let shard = cx.table.get(*target)?.shard?;
+            (state.target_shards.get(target) != Some(&shard)).then_some((*target, shard))
+        };
+        let shards: BTreeMap<_, _> = state.open.values().filter_map(missing).collect();
+        for (target, shard) in shards {
+            self.append(cx, SlotEntry::TargetShard(target, shard), []);
+        }
+    }
+
+    /// Handles a message from the primary of another shard. The sender repeats what matters.
+    pub fn receive(
+        &mut self,
+        cx: &mut Context,
+        jobs: &mut Jobs,
+        from: NodeId,
+        message: TransferMessage,
+    ) {
+        let is_busy = cx.is_stepping_down() || self.waiting.len() >= WAITING_MAX;
+        let Some((term, state)) = self.leading(cx).filter(|_| !is_busy) else { return };
+        match message {
+            TransferMessage::Ask { id, target } if target == state.id => {
+                self.on_question(cx, &state, from, id);
+            }
+            TransferMessage::Decided { id, target, is_acquired } if id.source == state.id => {
+                self.on_decision(cx, jobs, (term, &state), (from, target), id, is_acquired);
+            }
+            TransferMessage::AskClosed { source } if source == state.id => {
+                let lowest = state.lowest_open(term);
+                self.after_barrier(cx, Step::Send(from, TransferMessage::Closed { lowest }));
+            }
+            TransferMessage::Closed { lowest } => self.on_closed(cx, &state, lowest),
+            TransferMessage::Request { slot, target } => {
+                self.on_slot_request(cx, jobs, &state, slot, (from, target));
+            }
+            TransferMessage::Grant { id, target, slot, epoch } if target == state.id => {
+                self.on_slot_grant(cx, from, id, slot, epoch);
+            }
+            TransferMessage::Unowned { slot } => self.on_slot_unowned(cx, from, slot),
+            TransferMessage::NotEmpty { slot } => self.on_slot_not_empty(from, slot),
+            _ => {} // meant for another shard
+        }
+    }
+}
+
+pub(super) fn send_transfer_message(
+    cx: &mut Context,
+    bus: &Bus,
+    to: NodeId,
+    message: TransferMessage,
+) {
+    let link = cx.table.get(to).and_then(|node| node.outbound);
+    if let Some(link) = link.filter(|_| !bus.is_silent()) {
+        let frame = Frame { header: send::header(cx), body: Body::Transfer(message) };
+        cx.emit(Action::Send { link, frame: frame.encode() });
+    }
+}
+
+/// The current primary of the shard of `other`, the other node of an open slot.
+pub(super) fn other_primary(cx: &Context, state: &SlotState, other: NodeId) -> Option<NodeId> {
+    let Some(shard) = state.target_shards.get(&other).filter(|_| cx.table.get(other).is_none())
+    else {
+        return cx.table.shard_primary(other);
+    };
+    let is_successor = |node: &&Node| node.is_primary() && node.shard == Some(*shard);
+    cx.table.shard_primary(cx.table.iter().find(is_successor)?.id)
+}

@@ -1,0 +1,220 @@
+//! One entry of the node table: what this node knows about a node, itself included.
+
+use std::collections::BTreeMap;
+
+use super::announcement::Announcement;
+use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, ReplId, SlotSet};
+use crate::cluster::frame::NodeFlags;
+use crate::cluster::link::LinkId;
+
+/// The most unanswered pings recorded per node. PONGs answer the oldest, so later ones are dropped.
+pub const UNANSWERED_MAX: usize = 8;
+
+/// A node's network address. Unknown ports are 0, and an unknown IP is empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Address {
+    pub ip: String,
+    /// Client port without TLS.
+    pub port: u16,
+    /// Client port with TLS.
+    pub tls_port: u16,
+    pub bus_port: u16,
+}
+
+impl Address {
+    /// Builds an address from the two client ports in the order of the bus: `first` is the TLS port
+    /// on a TLS link, otherwise the plain port.
+    #[must_use]
+    pub fn from_wire(ip: String, first: u16, second: u16, bus_port: u16, tls: bool) -> Address {
+        let (port, tls_port) = if tls { (second, first) } else { (first, second) };
+        Address { ip, port, tls_port, bus_port }
+    }
+
+    /// The two client ports in the order of [`Address::from_wire`].
+    #[must_use]
+    pub fn wire_ports(&self, tls: bool) -> (u16, u16) {
+        if tls { (self.tls_port, self.port) } else { (self.port, self.tls_port) }
+    }
+
+    /// The TLS or the plain client port, as requested. Falls back to the other one if it is
+    /// unknown.
+    #[must_use]
+    pub fn client_port(&self, tls: bool) -> u16 {
+        match self.wire_ports(tls) {
+            (0, other) => other,
+            (wanted, _) => wanted,
+        }
+    }
+}
+
+/// This node's knowledge of one node. The fields that gossip and the cron read for every node come
+/// first, and fit into three cache lines.
+#[derive(Clone, Debug)]
+#[repr(C)]
+pub struct Node {
+    pub id: NodeId,
+    pub flags: NodeFlags,
+    /// Set on a replica whose primary is known.
+    pub primary: Option<NodeId>,
+    pub pong_received: Millis,
+    pub slot_count: usize,
+    /// The link opened by this node.
+    pub outbound: Option<LinkId>,
+    /// When the oldest unanswered PING was sent.
+    pub ping_sent: Option<Millis>,
+    /// When this node last sent it a MEET after CLUSTER MEET. Cleared by the second frame on
+    /// the peer's own link; until then the peer may not have added this node to its table.
+    pub met_at: Option<Millis>,
+    /// When this node sent the latest ping or vote request for which the peer granted a lease.
+    pub lease_granted_at: Millis,
+    /// The primaries that report it as PFAIL or FAIL, and the time of each one's latest report.
+    pub failure_reports: BTreeMap<NodeId, Millis>,
+    pub address: Address,
+    /// Empty when not announced.
+    pub hostname: String,
+    /// The human-readable node name. Empty when not announced.
+    pub nodename: String,
+    pub announcement: Announcement,
+    /// It may be sent this node's announcement. Cleared with the outbound link, because another
+    /// program may run the node afterwards.
+    pub reads_announcements: bool,
+    /// The shard ID. Unknown for nodes older than Redis 7.2.
+    pub shard: Option<ReplId>,
+    /// Version of its slot claims. 0 for a replica.
+    pub config_epoch: ConfigEpoch,
+    /// The slots it owns. [`super::node_table::NodeTable`] keeps this consistent with the slot map.
+    pub slots: SlotSet,
+    /// When the entry was created. The handshake timeout counts from here.
+    pub created: Millis,
+    /// Send times of the unanswered pings on the outbound link, oldest first. Zero for pings that
+    /// this node sent as a replica, because their answers grant no lease.
+    pub unanswered: Vec<Millis>,
+    /// When its last valid frame of any type arrived.
+    pub data_received: Millis,
+    /// The latest lease that this node granted for that node's slots.
+    pub lease_grant: Option<LeaseGrant>,
+    /// Its latest frame claimed slots as a primary, whether or not the claim is valid.
+    pub claims_slots: bool,
+    /// When it last reported cluster state ok. `None` if its latest frame reported state fail.
+    pub healthy_at: Option<Millis>,
+    /// When [`NodeFlags::FAIL`] was set.
+    pub failed_at: Millis,
+    /// When it last announced its own FAIL, which a primary does after restarting without data.
+    pub own_fail_at: Option<Millis>,
+    /// When this node last voted for one of its replicas. `voted_for` is that replica, with the
+    /// vote's epoch.
+    pub voted_at: Option<Millis>,
+    pub voted_for: Option<(NodeId, Epoch)>,
+    pub replication_offset: u64,
+    /// Since when it has served slots without a working replica.
+    pub orphaned_since: Option<Millis>,
+    /// The link opened by the peer.
+    pub inbound: Option<LinkId>,
+    /// An outbound connection attempt is in progress.
+    pub connecting: bool,
+}
+
+impl Node {
+    #[must_use]
+    pub fn new(id: NodeId, flags: NodeFlags, now: Millis) -> Node {
+        Node {
+            id,
+            flags,
+            primary: None,
+            address: Address::default(),
+            hostname: String::new(),
+            nodename: String::new(),
+            announcement: Announcement::default(),
+            reads_announcements: false,
+            shard: None,
+            config_epoch: ConfigEpoch(0),
+            slots: SlotSet::empty(),
+            slot_count: 0,
+            created: now,
+            ping_sent: None,
+            pong_received: Millis::ZERO,
+            unanswered: Vec::new(),
+            lease_granted_at: Millis::ZERO,
+            data_received: Millis::ZERO,
+            lease_grant: None,
+            claims_slots: false,
+            healthy_at: None,
+            failed_at: Millis::ZERO,
+            own_fail_at: None,
+            voted_at: None,
+            voted_for: None,
+            replication_offset: 0,
+            orphaned_since: None,
+            failure_reports: BTreeMap::new(),
+            outbound: None,
+            inbound: None,
+            met_at: None,
+            connecting: false,
+        }
+    }
+
+    #[must_use]
+    pub fn has(&self, flag: NodeFlags) -> bool {
+        self.flags.intersects(flag)
+    }
+
+    #[must_use]
+    pub fn is_me(&self) -> bool {
+        self.has(NodeFlags::MYSELF)
+    }
+
+    #[must_use]
+    pub fn is_primary(&self) -> bool {
+        self.has(NodeFlags::PRIMARY)
+    }
+
+    #[must_use]
+    pub fn is_replica(&self) -> bool {
+        self.has(NodeFlags::REPLICA)
+    }
+
+    #[must_use]
+    pub fn is_handshake(&self) -> bool {
+        self.has(NodeFlags::HANDSHAKE)
+    }
+
+    /// Clamps the timestamps to `now`, after a backward clock jump.
+    pub(in crate::cluster) fn rewind(&mut self, now: Millis) {
+        let times = [
+            &mut self.created,
+            &mut self.pong_received,
+            &mut self.data_received,
+            &mut self.lease_granted_at,
+            &mut self.failed_at,
+        ];
+        let optional = [
+            &mut self.ping_sent,
+            &mut self.healthy_at,
+            &mut self.voted_at,
+            &mut self.orphaned_since,
+            &mut self.met_at,
+        ];
+        let times = times.into_iter().chain(optional.into_iter().flatten());
+        let times = times.chain(&mut self.unanswered);
+        let times = times.chain(self.lease_grant.as_mut().map(|grant| &mut grant.at));
+        times.chain(self.failure_reports.values_mut()).for_each(|time| *time = (*time).min(now));
+    }
+
+    /// Drops the failure reports that are older than `validity`.
+    pub fn drop_old_reports(&mut self, now: Millis, validity: Millis) {
+        self.failure_reports.retain(|_, at| now.since(*at) <= validity);
+    }
+
+    /// Whether it is a primary with slots. Only such nodes' votes and failure reports count.
+    #[must_use]
+    pub fn is_voter(&self) -> bool {
+        self.is_primary() && self.slot_count > 0
+    }
+}
+
+/// A lease that this node granted for a primary's slots: the recipient and the time of the grant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeaseGrant {
+    pub to: NodeId,
+    pub at: Millis,
+}

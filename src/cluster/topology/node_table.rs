@@ -1,0 +1,357 @@
+//! The node table and the slot map: the known nodes and the owner of each slot.
+//!
+//! # Invariants (asserted by [`NodeTable::check`])
+//! - I1: there is exactly one node with MYSELF, and it is [`NodeTable::me`].
+//! - I2: `owner[slot] == Some(id)` if and only if `id` is known and its slot set contains `slot`.
+//! - I3: `slot_count` is the size of the slot set.
+//! - I4: a replica is not a primary.
+//! - I5: the primary of a node is a known node.
+//! - I6: a node has at most [`UNANSWERED_MAX`] unanswered pings.
+//!
+//! The table only stores state: it makes no decisions and has no clock.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::import_state::ImportStates;
+use super::node::{Node, UNANSWERED_MAX};
+use super::sorted_nodes::SortedNodes;
+use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Rng, Slot, SlotSet};
+use crate::cluster::frame::NodeFlags;
+
+/// The number of nodes from which a cluster counts as large.
+const LARGE_NODES_MIN: usize = 64;
+
+/// All known nodes, the owner of each slot, and the slots that this node's shard is migrating.
+#[derive(Clone, Debug)]
+pub struct NodeTable {
+    me: NodeId,
+    nodes: SortedNodes,
+    owner: Box<[Option<NodeId>]>,
+    /// For each slot, whether its owner differs from that of the previous slot.
+    begins_share: Box<[bool]>,
+    /// Slots whose owner has stopped claiming them. Any other claim wins, whatever its epoch.
+    pub not_claimed: SlotSet,
+    /// The MIGRATING slots of this node or its primary, each with its target.
+    pub migrating: BTreeMap<Slot, NodeId>,
+    /// The IMPORTING slots of this node or its primary, each with its source.
+    pub importing: BTreeMap<Slot, NodeId>,
+    /// On a replica: importing slots for which its primary has replicated `SETSLOT NODE`, but has
+    /// not yet announced its claim.
+    pub granted: SlotSet,
+    /// The import state of atomic slot migrations to this node or its primary.
+    pub arriving: ImportStates,
+}
+
+impl NodeTable {
+    /// The node's `ip:port` for a log line. Empty if the node is unknown.
+    pub(in crate::cluster) fn addr(&self, id: NodeId) -> String {
+        let address = self.get(id).map(|node| &node.address);
+        address.map(|it| format!("{}:{}", it.ip, it.client_port(false))).unwrap_or_default()
+    }
+
+    /// Creates a table that contains only `me`, as a primary without slots.
+    #[must_use]
+    pub fn new(me: NodeId, now: Millis) -> NodeTable {
+        let mut nodes = SortedNodes::default();
+        nodes.insert(Node::new(me, NodeFlags::MYSELF | NodeFlags::PRIMARY, now));
+        NodeTable {
+            me,
+            nodes,
+            owner: vec![None; Slot::COUNT].into_boxed_slice(),
+            begins_share: vec![false; Slot::COUNT].into_boxed_slice(),
+            not_claimed: SlotSet::empty(),
+            migrating: BTreeMap::new(),
+            importing: BTreeMap::new(),
+            granted: SlotSet::empty(),
+            arriving: ImportStates::new(),
+        }
+    }
+
+    #[must_use]
+    pub fn me(&self) -> &Node {
+        &self.nodes[self.me]
+    }
+
+    pub fn me_mut(&mut self) -> &mut Node {
+        self.nodes.get_mut(self.me).expect("I1: this node is in its table")
+    }
+
+    #[must_use]
+    pub fn my_id(&self) -> NodeId {
+        self.me
+    }
+
+    #[must_use]
+    pub fn get(&self, id: NodeId) -> Option<&Node> {
+        self.nodes.get(id)
+    }
+
+    /// Looks up a node that has completed its handshake. Until then a node has a temporary ID and
+    /// must not own slots.
+    #[must_use]
+    pub fn joined(&self, id: NodeId) -> Option<&Node> {
+        self.get(id).filter(|node| !node.is_handshake())
+    }
+
+    pub fn get_mut(&mut self, id: NodeId) -> Option<&mut Node> {
+        self.nodes.get_mut(id)
+    }
+
+    /// All nodes in the order of their ids.
+    pub fn iter(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter()
+    }
+
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Node> {
+        self.nodes.iter_mut()
+    }
+
+    /// A copy of all IDs, for loops that modify nodes.
+    #[must_use]
+    pub fn ids(&self) -> Vec<NodeId> {
+        self.nodes.iter().map(|node| node.id).collect()
+    }
+
+    /// The node at this position in ID order.
+    #[must_use]
+    pub fn at(&self, rank: usize) -> &Node {
+        self.nodes.at(rank)
+    }
+
+    #[must_use]
+    pub fn node_count(&self) -> usize {
+        self.nodes.len()
+    }
+
+    /// Adds a node that owns nothing.
+    pub fn insert(&mut self, node: Node) {
+        assert!(node.slots.is_empty() && !node.is_me(), "I1, I2");
+        self.nodes.insert(node);
+    }
+
+    /// Removes a node other than this one. Its slots become unowned and its replicas lose their
+    /// primary. Its failure reports, and the MIGRATING and IMPORTING states that name it, are
+    /// dropped.
+    pub fn remove(&mut self, id: NodeId) -> Option<Node> {
+        assert_ne!(id, self.me, "I1");
+        let slots: Vec<Slot> = self.nodes.get(id)?.slots.iter().collect();
+        slots.into_iter().for_each(|slot| self.unassign(slot));
+        let removed = self.nodes.remove(id);
+        for node in self.nodes.iter_mut() {
+            node.failure_reports.remove(&id);
+            if node.primary == Some(id) {
+                node.primary = None;
+            }
+        }
+        self.migrating.retain(|_, target| *target != id);
+        self.importing.retain(|_, source| *source != id);
+        removed
+    }
+
+    /// Changes the ID of a node that owns no slots.
+    ///
+    /// # Panics
+    /// If the new ID is already in use.
+    pub fn rename(&mut self, from: NodeId, to: NodeId) {
+        let Some(mut node) = self.nodes.remove(from) else { return };
+        assert!(node.slots.is_empty(), "I2");
+        node.id = to;
+        if self.me == from {
+            self.me = to;
+        }
+        self.nodes.insert(node);
+        for node in self.nodes.iter_mut().filter(|node| node.primary == Some(from)) {
+            node.primary = Some(to);
+        }
+    }
+
+    #[must_use]
+    pub fn owner_id(&self, slot: Slot) -> Option<NodeId> {
+        self.owner[slot.index()]
+    }
+
+    #[must_use]
+    pub fn owner(&self, slot: Slot) -> Option<&Node> {
+        self.owner_id(slot).map(|id| &self.nodes[id])
+    }
+
+    /// The maximal runs of consecutive slots with the same owner, as (length, owner).
+    pub fn shares(&self) -> impl Iterator<Item = (usize, Option<NodeId>)> {
+        const BLOCK: usize = 64;
+        let blocks = (0..).step_by(BLOCK).zip(self.begins_share.as_chunks::<BLOCK>().0);
+        let ends = blocks
+            .filter(|(_, block)| **block != [false; BLOCK])
+            .flat_map(|(first, _)| first..first + BLOCK)
+            .filter(|at| self.begins_share[*at]);
+        ends.chain([Slot::COUNT]).scan(0, |begin, end| {
+            let begin = std::mem::replace(begin, end);
+            Some((end - begin, self.owner[begin]))
+        })
+    }
+
+    /// Updates the slot map and returns the previous owner.
+    fn set_owner(&mut self, slot: Slot, owner: Option<NodeId>) -> Option<NodeId> {
+        let at = slot.index();
+        if at > 0 {
+            self.begins_share[at] = self.owner[at - 1] != owner;
+        }
+        if let Some(next) = self.owner.get(at + 1) {
+            self.begins_share[at + 1] = *next != owner;
+        }
+        std::mem::replace(&mut self.owner[at], owner)
+    }
+
+    /// Makes the known node `id` the slot's owner, and removes the slot from `not_claimed`.
+    ///
+    /// With its first slot, a primary becomes a target for replica migration if any other primary
+    /// has a replica.
+    pub fn assign(&mut self, slot: Slot, id: NodeId) {
+        self.unassign(slot);
+        let is_first = self.nodes.get(id).is_some_and(|node| node.slot_count == 0);
+        let wants_replicas = is_first && self.is_replicated(|primary| primary != id);
+        let node = self.nodes.get_mut(id).expect("only known nodes own slots");
+        node.flags.set(NodeFlags::MIGRATE_TO, wants_replicas || node.has(NodeFlags::MIGRATE_TO));
+        node.slots.insert(slot);
+        node.slot_count += 1;
+        self.set_owner(slot, Some(id));
+    }
+
+    /// Whether any primary that matches `wanted` has a replica.
+    fn is_replicated(&self, wanted: impl Fn(NodeId) -> bool) -> bool {
+        self.nodes.iter().filter_map(|node| node.primary).any(wanted)
+    }
+
+    /// Restores the MIGRATE_TO flags, which `nodes.conf` does not store. It flags every primary
+    /// that has a replica and, if the cluster has any replica, every primary with slots.
+    pub fn restore_migration_targets(&mut self) {
+        let is_replicated = self.is_replicated(|_| true);
+        let primaries: BTreeSet<NodeId> =
+            self.nodes.iter().filter_map(|node| node.primary).collect();
+        for node in self.nodes.iter_mut() {
+            if primaries.contains(&node.id) || (is_replicated && node.is_voter()) {
+                node.flags |= NodeFlags::MIGRATE_TO;
+            }
+        }
+    }
+
+    /// Leaves the slot without an owner. This ends its MIGRATING state, which only an owner can
+    /// have.
+    pub fn unassign(&mut self, slot: Slot) {
+        if let Some(id) = self.owner_id(slot).and_then(|_| self.set_owner(slot, None)) {
+            let node = self.nodes.get_mut(id).expect("I2: owners are known");
+            node.slots.remove(slot);
+            node.slot_count -= 1;
+            if !self.migrating.is_empty() && id == self.served_by() {
+                self.migrating.remove(&slot);
+            }
+        }
+        self.not_claimed.remove(slot);
+    }
+
+    /// The ID of the primary whose data this node holds: its primary's, or its own.
+    #[must_use]
+    pub fn served_by(&self) -> NodeId {
+        self.me().primary.unwrap_or(self.me)
+    }
+
+    /// Unassigns all slots that `id` owns.
+    pub fn unassign_all(&mut self, id: NodeId) {
+        let slots: Vec<Slot> =
+            self.nodes.get(id).map(|node| node.slots.iter().collect()).unwrap_or_default();
+        slots.into_iter().for_each(|slot| self.unassign(slot));
+    }
+
+    pub fn replicas_of(&self, primary: NodeId) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().filter(move |node| node.primary == Some(primary))
+    }
+
+    /// The node whose slots and config epoch `node` reports: its primary if known, otherwise
+    /// itself.
+    #[must_use]
+    pub fn primary_of<'a>(&'a self, node: &'a Node) -> &'a Node {
+        node.primary.and_then(|id| self.nodes.get(id)).unwrap_or(node)
+    }
+
+    /// The number of primaries with slots, which are the voters.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.nodes.iter().filter(|node| node.is_voter()).count()
+    }
+
+    /// The number of voters that form a majority.
+    #[must_use]
+    pub fn majority(&self) -> usize {
+        self.size() / 2 + 1
+    }
+
+    /// The maximum of all config epochs and the current epoch.
+    #[must_use]
+    pub fn max_epoch(&self, current: Epoch) -> u64 {
+        let claims = self.nodes.iter().map(|node| node.config_epoch);
+        claims.max().unwrap_or(ConfigEpoch(0)).0.max(current.0)
+    }
+
+    /// Gives this node, which must own no slots, a new random ID.
+    pub fn rename_me(&mut self, rng: &mut Rng) {
+        self.rename(self.me, NodeId::random(rng));
+    }
+
+    /// Asserts the invariants, as far as that takes no scan of the slots. O(nodes).
+    pub(in crate::cluster) fn check_nodes(&self) {
+        for node in self.nodes.iter() {
+            assert_eq!(node.is_me(), node.id == self.me, "I1: {}", node.id);
+            assert!(!(node.is_primary() && node.is_replica()), "I4: {}", node.id);
+            assert!(node.primary.is_none_or(|id| self.get(id).is_some()), "I5: {}", node.id);
+            assert!(node.unanswered.len() <= UNANSWERED_MAX, "I6: {}", node.id);
+        }
+    }
+
+    /// Asserts I2 and I3 for the number of each node's slots. O(nodes + ranges of slots).
+    pub(in crate::cluster) fn check_counts(&self) {
+        let mut counts = BTreeMap::new();
+        self.shares().for_each(|(count, owner)| *counts.entry(owner).or_default() += count);
+        for node in self.nodes.iter() {
+            assert_eq!(
+                counts.remove(&Some(node.id)).unwrap_or(0),
+                node.slot_count,
+                "I2: {}",
+                node.id
+            );
+        }
+        assert!(counts.keys().all(Option::is_none), "I2: owners are known");
+    }
+
+    /// Asserts all invariants. O(nodes + slots).
+    pub fn check(&self) {
+        self.check_nodes();
+        self.check_counts();
+        self.nodes.iter().for_each(|it| assert_eq!(it.slots.len(), it.slot_count, "I3: {}", it.id));
+        let shares = self.owner.chunk_by(|one, next| one == next);
+        assert!(self.shares().eq(shares.map(|share| (share.len(), share[0]))), "I2: shares");
+        let mut latest = self.me();
+        for slot in Slot::all() {
+            let Some(id) = self.owner_id(slot) else { continue };
+            if latest.id != id {
+                latest = &self.nodes[id]; // consecutive slots usually have the same owner
+            }
+            assert!(latest.slots.contains(slot), "I2: slot {slot}");
+        }
+    }
+
+    pub(in crate::cluster) fn is_large(&self) -> bool {
+        self.node_count() >= LARGE_NODES_MIN
+    }
+
+    /// Clears all slot migration state, when this node leaves its shard.
+    pub(in crate::cluster) fn forget_open_slots(&mut self) {
+        self.migrating.clear();
+        self.importing.clear();
+        self.granted = SlotSet::empty();
+        self.arriving.clear();
+    }
+
+    /// The node that claims a slot in this node's slot map.
+    pub(in crate::cluster) fn claimant_of(&self, slot: Slot) -> Option<&Node> {
+        self.owner(slot).filter(|_| !self.not_claimed.contains(slot))
+    }
+}

@@ -1,0 +1,203 @@
+//! The text format of `nodes.conf` and CLUSTER NODES.
+//!
+//! The file has one line per node that is not in handshake, then `vars currentEpoch <n>
+//! lastVoteEpoch <n>`:
+//!
+//! ```text
+//! <id> <ip>:<port>@<bus port>[,<hostname>[,<key>=<value>…]] <flags> <primary id|->
+//!      <ping sent> <pong received> <config epoch> <connected|disconnected> [slots…]
+//! ```
+//!
+//! Slots are `n`, `a-b`, and on this node's own line `[n->-id]` (migrating) and `[n-<-id]`
+//! (importing). The parser reads files of Redis 7.0 (no keys), Redis 7.2 and Valkey 8. The output
+//! has the keys of Redis 7.2, and Valkey's for a node with addresses or a zone for clients. Further
+//! `vars` lines may follow, see [`in_place`]. This module does no I/O: the driver reads and writes
+//! the file.
+
+mod in_place;
+mod parse;
+#[cfg(test)]
+mod round_trip;
+#[cfg(test)]
+mod tests;
+
+use std::fmt::{self, Write as _};
+
+use super::import_state::{self, ImportStates};
+use super::node::{Address, Node};
+use super::node_table::NodeTable;
+use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Slot, SlotSet};
+use crate::cluster::frame::NodeFlags;
+use crate::shard::HardState;
+
+pub use in_place::{BaseFile, Place};
+pub use parse::{BUS_PORT_OFFSET, ConfError, ConfProblem, parse};
+
+/// Everything that survives a restart.
+#[derive(Clone, Debug)]
+pub struct Saved {
+    pub table: NodeTable,
+    pub current_epoch: Epoch,
+    pub last_vote_epoch: Epoch,
+    /// The hard state of this node's shard member.
+    pub hard_state: HardState,
+    /// Slots that this node granted to a migration's target, which has not claimed them yet.
+    pub grants: ImportStates,
+    /// The bus port to keep, see `Settings::keeps_bus_port`.
+    pub bus_port: Option<u16>,
+}
+
+/// Renders the file. As in Redis 7.2, a node's address has its plain port, and a key its TLS port.
+#[must_use]
+pub fn render(table: &NodeTable, current: Epoch, last_vote: Epoch) -> String {
+    let mut text = String::with_capacity(table.node_count() * 160 + 64);
+    for node in table.iter().filter(|node| !node.is_handshake()) {
+        push_line(&mut text, table, node);
+    }
+    let _ = writeln!(text, "vars currentEpoch {current} lastVoteEpoch {last_vote}");
+    text
+}
+
+/// Appends the shard member's hard state as one more variable, which Redis and Valkey skip. Appends
+/// nothing if the durability guarantee was never used.
+pub fn add_hard_state(text: &mut String, hard_state: &HardState) {
+    if *hard_state != HardState::default() {
+        text.truncate(text.trim_end().len());
+        let _ = writeln!(text, " {HARD_STATE} {hard_state}");
+    }
+}
+
+/// The variable that holds the shard member's hard state.
+const HARD_STATE: &str = "redpoll-shard";
+
+/// Appends the state of atomic slot migrations: one variable for imports and one for grants.
+pub fn add_moves(text: &mut String, arrivals: &ImportStates, grants: &ImportStates) {
+    for (name, moves) in [(ARRIVALS, arrivals), (GRANTS, grants)] {
+        if !moves.is_empty() {
+            text.truncate(text.trim_end().len());
+            let _ = writeln!(text, " {name} {}", import_state::Text(moves.clone()));
+        }
+    }
+}
+
+/// The variables that hold those imports and grants.
+const ARRIVALS: &str = "redpoll-arriving";
+const GRANTS: &str = "redpoll-granted";
+
+/// Appends the variable for a bus port that must survive a change of `tls-cluster`.
+pub fn add_bus_port(text: &mut String, bus_port: Option<u16>) {
+    if let Some(port) = bus_port {
+        text.truncate(text.trim_end().len());
+        let _ = writeln!(text, " {BUS_PORT} {port}");
+    }
+}
+
+/// The variable that holds that port.
+const BUS_PORT: &str = "redpoll-bus-port";
+
+/// The fields of a node's line between its address and its slots. `Display` is their text.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct NodeStatus {
+    pub flags: NodeFlags,
+    pub primary: Option<NodeId>,
+    ping_sent: Millis,
+    pong_received: Millis,
+    config_epoch: ConfigEpoch,
+    is_connected: bool,
+}
+
+impl NodeStatus {
+    pub(super) fn of(table: &NodeTable, node: &Node) -> NodeStatus {
+        NodeStatus {
+            flags: node.flags,
+            primary: node.primary,
+            ping_sent: node.ping_sent.unwrap_or(Millis::ZERO),
+            pong_received: node.pong_received,
+            config_epoch: table.primary_of(node).config_epoch,
+            is_connected: node.outbound.is_some() || node.is_me(),
+        }
+    }
+}
+
+impl fmt::Display for NodeStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ", self.flags.to_text())?;
+        match self.primary {
+            Some(primary) => write!(f, "{primary}")?,
+            None => f.write_char('-')?,
+        }
+        let link = if self.is_connected { "connected" } else { "disconnected" };
+        write!(f, " {} {} {} {link}", self.ping_sent.0, self.pong_received, self.config_epoch)
+    }
+}
+
+/// Appends a node's line of the file, ended by LF.
+fn push_line(out: &mut String, table: &NodeTable, node: &Node) {
+    let Address { ip, port, tls_port, bus_port } = &node.address;
+    let _ = write!(out, "{} {ip}:{port}@{bus_port},{}", node.id, node.hostname);
+    node.announcement.push_fields(out);
+    let _ = write!(out, ",tls-port={tls_port}");
+    if !node.nodename.is_empty() {
+        let _ = write!(out, ",nodename={}", node.nodename);
+    }
+    if let Some(shard) = node.shard {
+        let _ = write!(out, ",shard-id={shard}");
+    }
+    let _ = write!(out, " {}", NodeStatus::of(table, node));
+    if node.slot_count > 0 {
+        // Omit slots that the node no longer claims. After a restart they would count as claimed
+        // with its latest config epoch.
+        push_ranges(out, &ranges(&node.slots.without(&table.not_claimed)));
+    }
+    if node.is_me() {
+        push_open_slots(out, table);
+    }
+    out.push('\n');
+}
+
+pub(super) fn push_ranges(out: &mut String, ranges: &[(Slot, Slot)]) {
+    for (first, last) in ranges {
+        let _ =
+            if first == last { write!(out, " {first}") } else { write!(out, " {first}-{last}") };
+    }
+}
+
+pub(super) fn push_open_slots(out: &mut String, table: &NodeTable) {
+    let migrating = table.migrating.iter().map(|(slot, id)| (*slot, "->-", *id));
+    let importing = table.importing.iter().map(|(slot, id)| (*slot, "-<-", *id));
+    let mut open: Vec<(Slot, &str, NodeId)> = migrating.chain(importing).collect();
+    open.sort_unstable_by_key(|(slot, ..)| *slot);
+    for (slot, arrow, id) in open {
+        let _ = write!(out, " [{slot}{arrow}{id}]");
+    }
+}
+
+/// The maximal runs of a slot set, as (first, last), in ascending order.
+///
+/// It scans 64 slots at a time: sets consist mostly of long runs, and each save calls it for every
+/// node.
+#[must_use]
+pub fn ranges(slots: &SlotSet) -> Vec<(Slot, Slot)> {
+    let mut runs = Vec::new();
+    let mut start: Option<u16> = None;
+    let slot = |number| Slot::new(number).expect("a bit of the set");
+    let words = slots.as_bytes().chunks_exact(8);
+    for (first, bytes) in (0u16..).step_by(64).zip(words) {
+        let word = u64::from_le_bytes(bytes.try_into().expect("eight of them"));
+        let mut at = 0;
+        while at < 64 {
+            // Find the end of the current run or gap.
+            let rest = (if start.is_some() { !word } else { word }) >> at;
+            if rest == 0 {
+                break;
+            }
+            at += rest.trailing_zeros() as u16;
+            match start.take() {
+                None => start = Some(first + at),
+                Some(begun) => runs.push((slot(begun), slot(first + at - 1))),
+            }
+        }
+    }
+    runs.extend(start.map(|begun| (slot(begun), slot(Slot::COUNT as u16 - 1))));
+    runs
+}

@@ -1,0 +1,192 @@
+//! The cluster view: an immutable copy of the slot map, by which the data plane routes requests.
+//! The state machine publishes a new view after every change.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+
+use super::announcement::{Announcement, Audience, EndpointType};
+use super::node::{Address, Node};
+use super::report::Report;
+use super::state::{State, Why};
+use crate::base::{JobId, NodeId, Slot, SlotSet};
+use crate::cluster::frame::NodeFlags;
+
+/// A node's position in [`ClusterView::nodes`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NodeIndex(pub(in crate::cluster) u16);
+
+impl NodeIndex {
+    pub(in crate::cluster) const NONE: NodeIndex = NodeIndex(u16::MAX);
+
+    fn known(self) -> Option<NodeIndex> {
+        (self != NodeIndex::NONE).then_some(self)
+    }
+}
+
+/// The facts about a node that redirects need.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ViewNode {
+    pub id: NodeId,
+    pub ip: String,
+    pub hostname: String,
+    pub port: u16,
+    pub tls_port: u16,
+    pub announcement: Announcement,
+    pub failed: bool,
+    pub is_replica: bool,
+}
+
+impl ViewNode {
+    pub(in crate::cluster) fn of(node: &Node) -> ViewNode {
+        ViewNode {
+            id: node.id,
+            ip: node.address.ip.clone(),
+            hostname: node.hostname.clone(),
+            port: node.address.port,
+            tls_port: node.address.tls_port,
+            announcement: node.announcement.clone(),
+            failed: node.has(NodeFlags::FAIL),
+            is_replica: node.is_replica(),
+        }
+    }
+
+    /// The TLS or the plain client port, as requested. Falls back to the other one if it is
+    /// unknown.
+    #[must_use]
+    pub fn client_port(&self, tls: bool) -> u16 {
+        let (wanted, other) =
+            if tls { (self.tls_port, self.port) } else { (self.port, self.tls_port) };
+        if wanted == 0 { other } else { wanted }
+    }
+}
+
+/// An immutable copy of the slot map and cluster state. It takes 40 KB plus one entry per node.
+#[derive(Clone, Debug)]
+pub struct ClusterView {
+    /// Increases with each view that this process publishes.
+    pub version: u64,
+    pub state: State,
+    pub me: NodeIndex,
+    /// The node whose slots a READONLY client may read here: this node's primary.
+    pub my_primary: Option<NodeIndex>,
+    pub nodes: Vec<ViewNode>,
+    /// The number of this node's replicas that can receive CLUSTER SETSLOT in the replication
+    /// stream.
+    pub setslot_replicas: usize,
+    pub(in crate::cluster) owners: Box<[NodeIndex]>,
+    pub(in crate::cluster) migrating: BTreeMap<Slot, NodeIndex>,
+    pub(in crate::cluster) importing: BTreeMap<Slot, NodeIndex>,
+    /// Slots that an atomic migration is importing. Their keys are hidden until this node owns
+    /// them.
+    pub arriving: SlotSet,
+    /// The import jobs on this node, each with the client ID of its connection.
+    pub importers: Vec<(u64, JobId)>,
+    /// An atomic slot migration from this node is in progress.
+    pub is_exporting: bool,
+    /// The shard's log records its slots.
+    pub has_slot_log: bool,
+    /// The slots that the log owns, has released or imports. Their keys must not be deleted,
+    /// whatever node the slot map names.
+    pub held: SlotSet,
+    pub preferred_endpoint_type: EndpointType,
+    pub allow_reads_when_down: bool,
+    pub allow_pubsubshard_when_down: bool,
+    /// The replies to the subcommands that clients poll. The driver replaces the report while this
+    /// view is current.
+    pub report: Arc<ArcSwap<Report>>,
+}
+
+impl ClusterView {
+    #[must_use]
+    pub fn owner(&self, slot: Slot) -> Option<NodeIndex> {
+        self.owners[slot.index()].known()
+    }
+
+    /// Whether this node owns the slot and the slot is neither MIGRATING nor IMPORTING. This is the
+    /// common case. While no slot is being moved, it costs one load and a comparison.
+    #[inline]
+    #[must_use]
+    pub fn is_simply_mine(&self, slot: Slot) -> bool {
+        let open =
+            |slots: &BTreeMap<Slot, NodeIndex>| !slots.is_empty() && slots.contains_key(&slot);
+        self.is_mine(slot) && !open(&self.migrating) && !open(&self.importing)
+    }
+
+    /// Whether the slot is this node's and certainly not MIGRATING. After a restart, the slot map
+    /// may lack a state that the shard's log has, until that log is known.
+    #[must_use]
+    pub fn is_certainly_stable(&self, slot: Slot) -> bool {
+        self.is_simply_mine(slot) && (self.has_slot_log || !matches!(self.state, State::Down(_)))
+    }
+
+    #[must_use]
+    pub fn is_mine(&self, slot: Slot) -> bool {
+        self.owners[slot.index()] == self.me
+    }
+
+    /// Whether this node or its primary owns the slot.
+    #[must_use]
+    pub fn is_of_my_shard(&self, slot: Slot) -> bool {
+        self.is_mine(slot) || self.owner(slot).is_some_and(|owner| Some(owner) == self.my_primary)
+    }
+
+    /// Whether this node is new or reset: it knows no other node, and owns no slot.
+    #[must_use]
+    pub fn is_unjoined(&self) -> bool {
+        self.nodes.len() == 1 && self.held.is_empty() && !self.owners.contains(&self.me)
+    }
+
+    /// Whether this node must not serve its dataset, because another node may be more up to date.
+    #[must_use]
+    pub fn must_not_serve_data(&self) -> bool {
+        matches!(self.state, State::Down(Why::TakeoverWait | Why::ShardVotes))
+    }
+
+    /// The target of a MIGRATING slot that this node or its primary owns.
+    #[must_use]
+    pub fn migrating_to(&self, slot: Slot) -> Option<NodeIndex> {
+        let owner = self.owner(slot);
+        let is_here = owner == Some(self.me) || owner == self.my_primary;
+        self.migrating.get(&slot).copied().filter(|_| owner.is_some() && is_here)
+    }
+
+    /// The source of a slot that this node or its primary is IMPORTING.
+    #[must_use]
+    pub fn importing_from(&self, slot: Slot) -> Option<NodeIndex> {
+        self.importing.get(&slot).copied()
+    }
+
+    /// The node at an index of this view.
+    ///
+    /// # Panics
+    /// If the index is another view's.
+    #[must_use]
+    pub fn node(&self, index: NodeIndex) -> &ViewNode {
+        &self.nodes[usize::from(index.0)]
+    }
+
+    #[must_use]
+    pub fn my_id(&self) -> NodeId {
+        self.node(self.me).id
+    }
+
+    /// The endpoint and port that a client is given for a node, by
+    /// `cluster-preferred-endpoint-type`. An empty endpoint means the host that the client is
+    /// connected to.
+    #[must_use]
+    pub fn endpoint(&self, node: NodeIndex, audience: Audience) -> (String, u16) {
+        let ViewNode { ip, port, tls_port, hostname, announcement, .. } = self.node(node);
+        let internal = Address { ip: ip.clone(), port: *port, tls_port: *tls_port, bus_port: 0 };
+        let address = announcement.address(&internal, audience.network);
+        let port = address.client_port(audience.tls);
+        let endpoint = match self.preferred_endpoint_type {
+            EndpointType::Ip => address.ip,
+            EndpointType::Hostname if hostname.is_empty() => "?".to_owned(),
+            EndpointType::Hostname => hostname.clone(),
+            EndpointType::Unknown => String::new(),
+        };
+        (endpoint, port)
+    }
+}
