@@ -82,6 +82,33 @@ fn target_that_evicts_keys_for_the_slots_is_reported() {
     assert!(back.code == 0 && back.err.is_empty(), "{back:?}");
 }
 
+#[test]
+fn migration_that_fails_because_the_target_stalls_is_started_again() {
+    let cluster = TestCluster::start(2);
+    let (nodes, source, target) = (cluster.addresses(), &cluster.nodes[0], &cluster.nodes[1]);
+    fill(&cluster, 100);
+    set(source, "cluster-migration-max-rate 10kb");
+    let mut tool = command(&["reshard", &nodes[0], "--to", &nodes[1], "--range", "3300", "-y"]);
+    let tool = tool.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the program");
+    let has_job = |state: &str| {
+        let jobs = source.client().run("CLUSTER GETSLOTMIGRATIONS").items();
+        jobs.iter().any(|job| job.items()[17].text() == state)
+    };
+    eventually("the target has keys", || {
+        target.client().run("CLUSTER COUNTKEYSINSLOT 3300").int() > 0
+    });
+
+    target.pause();
+    set(source, "repl-timeout 1");
+    eventually("the migration has timed out", || has_job("failed"));
+    set(source, "repl-timeout 3600 cluster-migration-max-rate 0");
+    target.resume();
+
+    let output = tool.wait_with_output().expect("our own child");
+    assert!(output.status.success() && has_job("success"), "{output:?}");
+    assert_eq!(target.client().run("DBSIZE").int(), 100);
+}
+
 fn interrupt(tool: &Child) {
     let status = Command::new("kill").args(["-INT", &tool.id().to_string()]).status();
     assert!(status.expect("kill").success());

@@ -134,16 +134,23 @@ impl ToolError {
             "Target node is not a master",
             "can only be used on primary nodes",
         ];
+        /// Causes that would fail a migration again: the target's memory, login or commands.
+        const LASTING: [&str; 7] = [
+            "OOM",
+            "Failed to AUTH",
+            "NOAUTH",
+            "NOPERM",
+            "ERR unknown",
+            "Failed to process command",
+            "cannot keep up",
+        ];
         match self {
             ToolError::Unreachable { .. } => true,
             ToolError::Refused { answer, .. } => PASSING.iter().any(|known| answer.contains(known)),
-            // One end has failed over or restarted, so the migration can be started again.
+            // A migration fails in many ways when a node stalls, restarts or fails over. It leaves
+            // the slots with the source, so it can be started again unless the cause lasts.
             ToolError::Migration { why, .. } => {
-                let why = why.to_lowercase();
-                ["failover", "connection lost", "no longer owned", "restarted", "unable to connect"]
-                    .iter()
-                    .chain(&["have the same shard id"])
-                    .any(|known| why.contains(known))
+                !self.is_cancelled() && !LASTING.iter().any(|known| why.contains(known))
             }
             _ => false,
         }
@@ -169,5 +176,25 @@ mod tests {
         assert!(is_retried(JobError::SameShardId));
         assert!(is_retried(JobError::NotLeader));
         assert!(!is_retried(JobError::SourceHasKeys(Slot::of(b"key"))));
+    }
+
+    #[test]
+    fn migration_is_started_again_unless_its_cause_lasts() {
+        let is_retried = |state: &str, why: &str| {
+            let (state, why) = (state.to_owned(), why.to_owned());
+            ToolError::Migration { node: Address::new("h", 1), state, why }.is_transient()
+        };
+        for why in [
+            "Timed out after too long with no interaction",
+            "The target aborted the transfer",
+            "The shard's log could not release the slots",
+            "The target was granted the slots and did not take them",
+            "Received error from target: ERR The target's shard cannot acknowledge writes",
+        ] {
+            assert!(is_retried("failed", why), "{why}");
+        }
+        assert!(!is_retried(CANCELLED, ""));
+        assert!(!is_retried("failed", "Ran out of memory (OOM) during slot import"));
+        assert!(!is_retried("failed", "Received error during handshake to target: NOAUTH"));
     }
 }

@@ -41,8 +41,9 @@ use crate::tools::threads::map_concurrently;
 /// `cluster-node-timeout` and an election.
 const RETRY_LIMIT: Duration = Duration::from_secs(120);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
-/// How often a step restarts an atomic migration that began and then failed.
-const RESTARTS_MAX: usize = 4;
+/// How often a step restarts an atomic migration that began and then failed. The interval doubles
+/// with each restart, so that a cause which fails every attempt at once has 7.5 seconds to pass.
+const RESTARTS_MAX: u32 = 4;
 
 /// How slots are moved.
 #[derive(clap::Args, Clone, Debug)]
@@ -294,7 +295,7 @@ impl Work<'_> {
                 &error,
                 ToolError::Migration { why, .. } if !why.starts_with("Unable to connect")
             );
-            restarts += usize::from(had_begun);
+            restarts += u32::from(had_begun);
             if !error.is_transient() || restarts > RESTARTS_MAX || self.interrupt.is_set() {
                 return Err(error);
             }
@@ -308,7 +309,7 @@ impl Work<'_> {
                 let (seconds, reason) = (RETRY_LIMIT.as_secs(), with_causes(&error));
                 return Err(ToolError::Stalled { what, seconds, reason });
             }
-            std::thread::sleep(RETRY_INTERVAL);
+            std::thread::sleep(RETRY_INTERVAL * if had_begun { 1 << restarts } else { 1 });
         }
     }
 
