@@ -3,6 +3,7 @@
 pub mod bench_threads;
 pub mod check_aof;
 pub mod check_rdb;
+mod client;
 pub mod cluster;
 pub mod local;
 pub mod manual;

@@ -5,9 +5,8 @@ use std::ffi::OsString;
 
 use clap::{Arg, Command, Parser};
 
-use super::address::Url;
-use super::error::ToolError;
 use super::show::{self, Show};
+use crate::tools::client::{ToolError, Url};
 
 /// Parses `redpoll cluster` or `top` as [`Parser::parse_from`] does, and exits on a usage error.
 pub fn parse<P: Parser>(mut args: Vec<OsString>) -> P {
@@ -93,7 +92,7 @@ fn names_entry(arg: &Arg) -> bool {
 /// Whether the next argument is the value of this option.
 fn takes_next(arg: &Arg, spelling: Spelling) -> bool {
     let is_required = arg.get_num_args().is_some_and(|count| count.min_values() > 0);
-    is_required && matches!(spelling, Spelling::Plain | Spelling::Grouped)
+    is_required && matches!(spelling, Spelling::Plain | Spelling::Combined)
 }
 
 /// A command line that is being rewritten.
@@ -195,12 +194,12 @@ enum Spelling {
     /// `--port=7001`.
     WithValue,
     /// `-yp`.
-    Grouped,
+    Combined,
     /// `-p7001`.
     ShortWithValue,
 }
 
-/// The option of `command` that an argument names; of grouped short options, the last.
+/// The option of `command` that an argument names; of combined short options, the last.
 fn find_option<'a>(command: &'a Command, token: &str) -> Option<(&'a Arg, Spelling)> {
     if let Some(long) = token.strip_prefix("--") {
         let (name, spelling) = match long.split_once('=') {
@@ -219,7 +218,7 @@ fn find_option<'a>(command: &'a Command, token: &str) -> Option<(&'a Arg, Spelli
         let arg = command.get_arguments().find(|arg| arg.get_short() == Some(letter))?;
         match letters.peek() {
             None if token.len() == 2 => return Some((arg, Spelling::Plain)),
-            None => return Some((arg, Spelling::Grouped)),
+            None => return Some((arg, Spelling::Combined)),
             Some(_) if arg.get_action().takes_values() => {
                 return Some((arg, Spelling::ShortWithValue));
             }

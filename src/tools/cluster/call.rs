@@ -5,12 +5,10 @@ use std::io::{self, IsTerminal};
 
 use serde_json::{Value as Json, json};
 
-use super::address::Address;
-use super::error::ToolError;
-use super::member::Member;
 use super::{Session, show};
 use crate::base::error::with_causes;
 use crate::resp::Value;
+use crate::tools::client::{Address, Member, ToolError};
 
 #[derive(clap::Args)]
 pub(super) struct Options {

@@ -2,14 +2,11 @@
 
 use serde::Serialize;
 
-use super::address::Address;
-use super::error::ToolError;
 use super::health::{self, Finding, drift, stranded};
-use super::member::Member;
-use super::status::{self, Info, Statuses};
-use super::topology::Topology;
-use super::{Session, ranges, show};
+use super::status::{self, Statuses};
+use super::{Session, show};
 use crate::base::{NodeId, Slot};
+use crate::tools::client::{Address, Info, Member, ToolError, Topology, ranges};
 
 #[derive(clap::Args)]
 pub(super) struct Options {

@@ -4,11 +4,9 @@ use std::io::{self, IsTerminal};
 
 use console::Term;
 
-use super::address::{Address, DEFAULT_PORT, Url};
-use super::error::ToolError;
-use super::link::Login;
 use super::show;
 use super::tls::ClusterTls;
+use crate::tools::client::{Address, DEFAULT_PORT, Login, ToolError, Url};
 
 const PASSWORD_VARIABLE: &str = "REDISCLI_AUTH";
 

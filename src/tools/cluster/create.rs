@@ -2,16 +2,12 @@
 
 use serde::Serialize;
 
-use super::address::Address;
-use super::error::ToolError;
 use super::layout::{self, Place};
-use super::link::split_args;
-use super::member::Member;
 use super::operation::Operation;
-use super::status::{self, Info};
-use super::topology::{Node, Topology};
-use super::{Session, new_node, ranges, show, sync};
+use super::status;
+use super::{Session, new_node, show, sync};
 use crate::base::SlotSet;
+use crate::tools::client::{Address, Info, Member, Node, ToolError, Topology, ranges, split_args};
 
 #[derive(clap::Args)]
 pub(super) struct Options {

@@ -1,10 +1,9 @@
 //! The databases of a cluster node. Valkey 9 can have several (`cluster-databases`): a node owns a
 //! slot in all of them, but the commands that list or count its keys see only the selected one.
 
-use super::error::ToolError;
-use super::link::{Argv, Link, split_args};
 use super::status;
 use crate::base::Slot;
+use crate::tools::client::{Argv, Info, Link, ToolError, reply, split_args};
 
 /// Database 0, and the others in which the node has keys.
 ///
@@ -18,8 +17,7 @@ pub(super) fn in_use(link: &mut Link) -> Result<Vec<u32>, ToolError> {
         }
         info => info?,
     };
-    let number = |line: &str| line.strip_prefix("db")?.split_once(':')?.0.parse::<u32>().ok();
-    let others = info.lines().filter_map(number).filter(|database| *database != 0);
+    let others = Info::parse(&info).databases().into_keys().filter(|database| *database != 0);
     Ok([0].into_iter().chain(others).collect())
 }
 
@@ -39,7 +37,7 @@ fn may_have_several(link: &mut Link) -> Result<bool, ToolError> {
         return Ok(settings.values().any(|count| count != "1"));
     }
     let hello = link.call(&["HELLO"])?;
-    let field = |name| status::field(&hello, name).map(status::lossy);
+    let field = |name| reply::field(&hello, name).map(reply::lossy);
     let major = field("version").and_then(|text| text.split('.').next()?.parse::<u32>().ok());
     Ok(field("server").is_none_or(|name| name == "valkey" && major.is_none_or(|it| it >= 9)))
 }
@@ -82,7 +80,6 @@ pub(super) fn count_keys_in(
     link.select(database)?;
     let replies = link.ask_all(&commands)?;
     link.select(0)?;
-    let counts: Option<Vec<u64>> =
-        replies.iter().map(|reply| u64::try_from(reply.as_int()?).ok()).collect();
+    let counts: Option<Vec<u64>> = replies.iter().map(reply::unsigned).collect();
     counts.ok_or_else(|| link.strange("CLUSTER COUNTKEYSINSLOT"))
 }

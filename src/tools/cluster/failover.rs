@@ -4,12 +4,9 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
-use super::error::ToolError;
-use super::member::Member;
 use super::operation::Operation;
-use super::status::Info;
-use super::topology::{Node, Topology};
-use super::{Session, discovery, member, promotion, show, sync};
+use super::{Session, promotion, show, sync};
+use crate::tools::client::{Info, Member, Node, ToolError, Topology, discovery, member};
 
 #[derive(clap::Args)]
 #[command(override_usage = "redpoll cluster failover [OPTIONS] [NODE] REPLICA")]

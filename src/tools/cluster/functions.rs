@@ -1,8 +1,6 @@
 //! Function libraries. They belong to no slot, so the tool has to load them on each primary.
 
-use super::error::ToolError;
-use super::link::Link;
-use crate::resp::Value;
+use crate::tools::client::{Link, ToolError, reply};
 
 /// Loads a library on a node. Returns false if the node keeps a conflicting library instead.
 ///
@@ -17,14 +15,8 @@ pub(super) fn load(to: &mut Link, source: &[u8], replaces: bool) -> Result<bool,
             if !replaces && answer.contains("already exists") =>
         {
             let libraries = to.ask(&["FUNCTION", "LIST", "WITHCODE"])?;
-            let libraries = libraries.items().unwrap_or_default();
-            Ok(libraries.iter().any(|library| code(library) == Some(source)))
+            Ok(reply::libraries(&libraries).into_iter().flatten().any(|(_, code)| code == source))
         }
         loaded => loaded.map(|_| true),
     }
-}
-
-fn code(library: &Value) -> Option<&[u8]> {
-    let mut fields = library.items()?.chunks_exact(2);
-    fields.find(|pair| pair[0].text() == Some(b"library_code"))?[1].text()
 }

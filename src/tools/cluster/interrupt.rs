@@ -8,8 +8,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use super::error::ToolError;
 use super::show;
+use crate::tools::client::ToolError;
 
 /// How long the exit waits for its last message: the standard error may be a full pipe.
 const LAST_MESSAGE_LIMIT: Duration = Duration::from_millis(500);

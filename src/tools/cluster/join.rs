@@ -2,14 +2,11 @@
 
 use serde::Serialize;
 
-use super::address::Address;
-use super::error::ToolError;
-use super::member::Member;
 use super::new_node::{self, Copied, CopyOptions, NewNode};
 use super::operation::{Operation, RUN_AGAIN};
-use super::topology::Topology;
 use super::{Session, show, sync};
 use crate::base::NodeId;
+use crate::tools::client::{Address, Member, ToolError, Topology};
 
 #[derive(clap::Args)]
 pub(super) struct Options {

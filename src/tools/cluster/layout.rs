@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn slots_are_divided_as_redis_cli_does() {
-        let ends: Vec<_> = slots(3).iter().map(crate::tools::cluster::ranges::show).collect();
+        let ends: Vec<_> = slots(3).iter().map(crate::tools::client::ranges::show).collect();
         assert_eq!(ends, ["0-5460", "5461-10922", "10923-16383"]);
         for count in 1..200 {
             let parts = slots(count);

@@ -2,18 +2,15 @@
 
 use serde::Serialize;
 
-use super::address::Address;
 use super::balance::{Share, evacuate};
-use super::error::ToolError;
-use super::member::{Mark, Member};
 use super::mover::{MoveOptions, carry_out};
 use super::operation::{Operation, RUN_AGAIN};
 use super::sizes::{Measure, measure};
-use super::status::Info;
-use super::topology::Topology;
-use super::wait::Poll;
-use super::{Session, discovery, join, membership, new_node, plan, reshard, show, sync};
+use super::{Session, join, membership, new_node, plan, reshard, show, sync};
 use crate::base::NodeId;
+use crate::tools::client::{
+    Address, Direction, Info, Member, Poll, ToolError, Topology, discovery,
+};
 
 #[derive(clap::Args)]
 #[command(override_usage = "redpoll cluster del-node [OPTIONS] [NODE] LEAVING")]
@@ -98,7 +95,9 @@ fn check_data(session: &Session, topology: &Topology, leaving: &Member) -> Resul
              --force`, or give up its keys with `fix --give-up-lost`"
         )));
     }
-    if leaving.slots.is_empty() && leaving.open.iter().any(|it| matches!(it.mark, Mark::From(_))) {
+    if leaving.slots.is_empty()
+        && leaving.open.iter().any(|it| matches!(it.direction, Direction::From(_)))
+    {
         let what = format!("slots are migrating to {name}: wait, or run `fix` first");
         return Err(ToolError::Unhealthy(what));
     }
@@ -271,7 +270,7 @@ pub(super) fn reset(
     operation.wait_until(&format!("{address} to be empty"), || match Info::read(&mut link) {
         Ok(info) if info.keys() == 0 && !info.is_replica() => None,
         Ok(info) => Some(format!("it has {} keys", info.keys())),
-        Err(error) => Some(discovery::reason(&error)),
+        Err(error) => Some(error.reason()),
     })
 }
 

@@ -2,11 +2,8 @@
 //! `min-replicas-to-ack`. In other shards they do nothing.
 
 use super::Session;
-use super::error::ToolError;
-use super::member::Member;
 use super::operation::Operation;
-use super::status::Info;
-use super::topology::Topology;
+use crate::tools::client::{Info, Member, ToolError, Topology};
 
 /// Waits until `obstacle` returns `None` for the INFO of `node`.
 fn wait_for_info(

@@ -5,11 +5,9 @@ use std::time::Duration;
 use clap::ValueEnum;
 use serde::Serialize;
 
-use super::address::Address;
-use super::error::ToolError;
-use super::mover::{Job, describe};
-use super::topology::Topology;
+use super::mover::describe;
 use super::{Session, show};
+use crate::tools::client::{Address, Job, ToolError, Topology};
 
 #[derive(clap::Args)]
 pub(super) struct Options {

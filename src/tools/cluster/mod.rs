@@ -1,9 +1,8 @@
 //! `redpoll cluster`: creates and administers clusters of redpoll, Redis 7 or later, and Valkey.
 //!
-//! Each command fetches the [`topology`] (see [`discovery`]), derives a plan from it with pure
+//! Each command fetches the [`Topology`] (see [`discovery`]), derives a plan from it with pure
 //! functions (`layout`, `balance`, `health`), and performs it.
 
-mod address;
 mod arguments;
 mod backup;
 mod balance;
@@ -13,8 +12,6 @@ mod connection;
 mod create;
 mod databases;
 mod deliver;
-mod discovery;
-mod error;
 mod failover;
 mod fix;
 mod functions;
@@ -24,8 +21,6 @@ mod interrupt;
 mod join;
 mod layout;
 mod leave;
-mod link;
-mod member;
 mod membership;
 mod migrations;
 mod mover;
@@ -34,7 +29,6 @@ mod operation;
 pub mod overview;
 mod plan;
 mod promotion;
-mod ranges;
 mod rebalance;
 mod replace;
 mod reshard;
@@ -45,23 +39,21 @@ mod snapshot;
 mod status;
 mod sync;
 mod tls;
-mod topology;
 mod users;
-mod wait;
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 
-use self::address::{Address, DEFAULT_PORT};
 pub use self::arguments::parse;
 use self::connection::ConnectionOptions;
-use self::error::{EXIT_CODES, ToolError};
-use self::link::{Link, Links, Login};
 use self::show::Show;
-use self::topology::Topology;
 use crate::base::error::with_causes;
+use crate::tools::client::{
+    Address, DEFAULT_PORT, EXIT_CODES, Link, Links, Login, REPLY_LIMIT, ToolError, Topology,
+    discovery,
+};
 
 /// Create and administer a cluster, and move slots between its nodes.
 ///
@@ -250,6 +242,3 @@ impl Session {
         Link::open(address, &self.login, REPLY_LIMIT)
     }
 }
-
-/// How long a busy node may take to reply before it counts as unreachable.
-const REPLY_LIMIT: Duration = Duration::from_secs(60);

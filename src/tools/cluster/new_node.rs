@@ -5,15 +5,14 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
-use super::address::Address;
-use super::error::ToolError;
 use super::health::{Finding, drift};
-use super::link::{Link, Login, split_args};
-use super::member::{Health, Member};
 use super::operation::Operation;
-use super::status::{self, Info, Status};
-use super::topology::{Node, Topology};
-use super::{REPLY_LIMIT, Session, check, discovery, show, sync, users};
+use super::status::{self, Status};
+use super::{Session, check, show, sync, users};
+use crate::tools::client::{
+    Address, Health, Info, Link, Login, Member, Node, REPLY_LIMIT, ToolError, Topology, discovery,
+    split_args,
+};
 
 /// The interval at which a new node is introduced again to nodes that do not know it.
 const MEET_AGAIN_AFTER: Duration = Duration::from_secs(3);
@@ -68,7 +67,7 @@ impl NewNode {
             Err(refusal @ ToolError::Refused { .. }) => {
                 let anonymous = Login { tls: session.login.tls.clone(), ..Login::default() };
                 let mut link = Link::open(address, &anonymous, REPLY_LIMIT)?;
-                status::query(&mut link, "PING").map_err(|_| refusal)?;
+                link.query(&["PING"]).map_err(|_| refusal)?;
                 (link, DEFAULT_USER.into())
             }
             Err(error) => return Err(error),
@@ -155,7 +154,7 @@ impl NewNode {
                 loaded => loaded.map(drop),
             };
             loaded.or_else(|error| if is_reply(&error, "NOACK") { Ok(()) } else { Err(error) })?;
-            operation.record(format!("copied function library {name} to {}", self.link.address));
+            operation.record(format!("copied function library {name} to {}", self.link.address()));
         }
         Ok(wanted.len())
     }
@@ -215,7 +214,7 @@ impl NewNode {
                 return Some(file);
             }
             Ok(None) => "it has neither an ACL file nor a configuration file".to_owned(),
-            Err(error) => discovery::reason(&error),
+            Err(error) => error.reason(),
         };
         let text = format!("{address} will lose the copied users when it restarts: {why}");
         operation.session.show.say(show::warning(&text));
@@ -310,7 +309,7 @@ fn is_reply(error: &ToolError, prefix: &str) -> bool {
 /// # Errors
 /// If it is not, or is not in cluster mode.
 pub(super) fn check_new(link: &mut Link, topology: &Topology) -> Result<Node, ToolError> {
-    let address = link.address.clone();
+    let address = link.address().clone();
     let refuse = |problem: &str| Err(ToolError::Failed(format!("{address} {problem}")));
     let info = Info::read(link)?;
     if info.number("cluster_enabled") != 1 {

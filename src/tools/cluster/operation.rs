@@ -4,11 +4,9 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
-use super::error::ToolError;
+use super::Session;
 use super::interrupt::Interrupt;
-use super::topology::Topology;
-use super::wait::{self, Poll};
-use super::{Session, discovery};
+use crate::tools::client::{Poll, ToolError, Topology, discovery, wait_for};
 
 /// How long a wait may go without progress.
 const STALL_LIMIT: Duration = Duration::from_secs(60);
@@ -79,7 +77,7 @@ impl<'a> Operation<'a> {
         mut poll: impl FnMut() -> Result<Poll<T>, ToolError>,
     ) -> Result<T, ToolError> {
         let bar = self.session.show.waiting(&format!("waiting for {what}"));
-        wait::wait_for(what, STALL_LIMIT, || {
+        wait_for(what, STALL_LIMIT, || {
             if self.interrupt.is_set() {
                 return Err(ToolError::Interrupted(format!(
                     "interrupted while waiting for {what}"

@@ -9,10 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use super::Session;
 use super::balance::{Move, Reason, by_pair};
-use super::error::ToolError;
-use super::topology::Topology;
-use super::{ranges, show};
+use super::show;
 use crate::base::{NodeId, SlotSet};
+use crate::tools::client::{ToolError, Topology, ranges};
 
 /// Slots that move from one node to another.
 #[derive(Debug, Serialize, Deserialize)]
@@ -49,7 +48,7 @@ pub(super) struct File {
 
 const VERSION: u32 = 1;
 
-/// Groups the moves by reason, source and target.
+/// Collects the moves by reason, source and target.
 pub(super) fn lines(topology: &Topology, moves: &[Move]) -> Vec<Line> {
     let mut reasons: Vec<Reason> = moves.iter().map(|one| one.reason).collect();
     reasons.sort_unstable();

@@ -1,14 +1,10 @@
 //! Whether a replica can take over from a primary that does not answer.
 
 use super::Session;
-use super::discovery::{ADDRESS_REUSED, NO_ADDRESS};
-use super::error::ToolError;
-use super::link::split_args;
-use super::member::{Health, Member};
-use super::status::Info;
-use super::topology::Topology;
 use crate::base::{NodeId, Slot};
 use crate::resp::Value;
+use crate::tools::client::discovery::{ADDRESS_REUSED, NO_ADDRESS};
+use crate::tools::client::{Health, Info, Member, ToolError, Topology, split_args};
 
 /// The remedy for a shard that cannot elect a primary.
 pub(super) const NO_QUORUM_REMEDY: &str = "start the missing members with their data; if they are \

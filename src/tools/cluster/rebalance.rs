@@ -5,16 +5,14 @@ use std::path::PathBuf;
 
 use serde::Serialize;
 
-use super::address::Address;
 use super::balance::{self, Move, Precision, Share};
-use super::error::ToolError;
 use super::mover::MoveOptions;
 use super::plan::{self, Request};
 use super::reshard::{Outcome, healthy_topology, propose, unfinished_moves};
 use super::sizes::{Measure, measure};
-use super::topology::Topology;
 use super::{Session, show};
 use crate::base::{NodeId, Slot, SlotSet};
+use crate::tools::client::{Address, ToolError, Topology};
 
 const DEFAULT_THRESHOLD: f64 = 2.0;
 

@@ -4,16 +4,14 @@ use std::time::Instant;
 
 use serde::Serialize;
 
-use super::address::Address;
 use super::balance::{self, Move, Owned, Reason};
-use super::discovery::settled;
-use super::error::ToolError;
 use super::health;
 use super::mover::{MoveOptions, carry_out, travelling};
 use super::sizes::{Measure, measure};
-use super::topology::Topology;
-use super::{Session, plan, ranges, show};
+use super::{Session, plan, show};
 use crate::base::{NodeId, SlotSet};
+use crate::tools::client::discovery::settled;
+use crate::tools::client::{Address, ToolError, Topology, ranges};
 
 #[derive(clap::Args)]
 pub(super) struct Options {

@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Value as Json, json};
 
-use super::error::ToolError;
 use crate::base::error::with_causes;
+use crate::tools::client::ToolError;
 
 /// How often a progress bar is redrawn.
 const TICK: Duration = Duration::from_millis(500);
@@ -245,19 +245,19 @@ fn printable(message: &str, is_styled: bool) -> String {
 
 /// `[OK]` and the like, coloured on a terminal.
 pub(super) fn good(text: &str) -> String {
-    marked("[OK]", Style::new().green(), text)
+    labelled("[OK]", Style::new().green(), text)
 }
 
 pub(super) fn bad(text: &str) -> String {
-    marked("[ERR]", Style::new().red(), text)
+    labelled("[ERR]", Style::new().red(), text)
 }
 
 pub(super) fn warning(text: &str) -> String {
-    marked("[WARNING]", Style::new().yellow(), text)
+    labelled("[WARNING]", Style::new().yellow(), text)
 }
 
-fn marked(mark: &str, how: Style, text: &str) -> String {
-    format!("{} {text}", how.apply_to(mark))
+fn labelled(label: &str, how: Style, text: &str) -> String {
+    format!("{} {text}", how.apply_to(label))
 }
 
 pub(super) fn heading(text: &str) -> String {

@@ -5,12 +5,9 @@ use std::collections::BTreeMap;
 use clap::ValueEnum;
 
 use super::balance::Owned;
-use super::error::ToolError;
-use super::link::{Link, split_args};
-use super::member::Member;
-use super::topology::Topology;
 use super::{Session, databases};
 use crate::base::Slot;
+use crate::tools::client::{Link, Member, ToolError, Topology, reply, split_args};
 
 /// What is balanced, or ranked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -85,7 +82,7 @@ fn ask(link: &mut Link, measure: Measure) -> Result<Vec<(Slot, u64)>, ToolError>
     const COMMAND: &str = "CLUSTER SLOT-STATS SLOTSRANGE 0 16383";
     let reply = link.call(&split_args(COMMAND))?;
     let unknown = || {
-        let (node, what) = (&link.address, measure.name());
+        let (node, what) = (link.address(), measure.name());
         ToolError::Usage(format!(
             "{node} does not count {what} per slot: `--by keys` works everywhere (Redis 8 and \
              Valkey count load with `cluster-slot-stats-enabled yes`)"
@@ -96,15 +93,8 @@ fn ask(link: &mut Link, measure: Measure) -> Result<Vec<(Slot, u64)>, ToolError>
     for line in lines {
         let [slot, fields] = line.items().unwrap_or_default() else { return Err(unknown()) };
         let slot = slot.as_int().and_then(|slot| Slot::new(u16::try_from(slot).ok()?));
-        let size = field(fields, measure.field()).ok_or_else(unknown)?;
+        let size = reply::number(fields, measure.field()).ok_or_else(unknown)?;
         sizes.extend(slot.map(|slot| (slot, size)));
     }
     Ok(sizes)
-}
-
-/// A number by its name, in a map or its RESP2 form.
-fn field(fields: &crate::resp::Value, name: &str) -> Option<u64> {
-    let pairs = fields.items()?.chunks_exact(2);
-    let mut found = pairs.filter(|pair| pair[0].text() == Some(name.as_bytes()));
-    u64::try_from(found.next()?[1].as_int()?).ok()
 }

@@ -2,11 +2,10 @@
 
 use serde::Serialize;
 
-use super::address::Address;
-use super::error::ToolError;
 use super::sizes::{Measure, measure};
-use super::{Session, ranges, show};
+use super::{Session, show};
 use crate::base::SlotSet;
+use crate::tools::client::{Address, Member, ToolError, ranges};
 
 #[derive(clap::Args)]
 pub(super) struct Options {
@@ -49,7 +48,7 @@ struct Heavy {
 pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError> {
     let topology = session.fetch_topology(options.node.as_ref())?;
     let mut slots = measure(session, &topology, options.by)?;
-    let owner = |member: &super::member::Member| {
+    let owner = |member: &Member| {
         let own = slots.iter().filter(|owned| owned.owner == member.id);
         let set: SlotSet = own.clone().map(|owned| owned.slot).collect();
         Owner {

@@ -6,15 +6,14 @@ use std::io::{self, Read};
 use bytes::BytesMut;
 use indicatif::ProgressBar;
 
-use super::error::ToolError;
-use super::link::Link;
 use crate::base::error::with_causes;
 use crate::base::{KeyHasher, Rng};
 use crate::persist::rdb::file::{LoadOptions, Sink, load};
+use crate::tools::client::{Link, ToolError};
 use crate::types::Limits;
 
 /// Receives the snapshot of a full sync and returns its size. The transfer begins with the size, or
-/// with a mark that also ends it.
+/// with a delimiter that also ends it.
 ///
 /// # Errors
 /// If the server refuses or disconnects, or `take` fails.
@@ -23,25 +22,25 @@ pub(super) fn fetch(
     bar: &ProgressBar,
     mut take: impl FnMut(&[u8]) -> Result<(), ToolError>,
 ) -> Result<u64, ToolError> {
-    const MARK_BYTES: usize = 40;
+    const DELIMITER_BYTES: usize = 40;
     let line = link.line()?;
-    let mark = line.strip_prefix("$EOF:").map(|mark| mark.as_bytes().to_vec());
+    let delimiter = line.strip_prefix("$EOF:").map(|delimiter| delimiter.as_bytes().to_vec());
     let length = line.strip_prefix('$').and_then(|length| length.parse::<u64>().ok());
-    if mark.is_none() && length.is_none() {
+    if delimiter.is_none() && length.is_none() {
         return Err(link.refusal(&["SYNC"], line.trim_start_matches('-').as_bytes()));
     }
     bar.inc_length(length.unwrap_or(0));
     let (mut count, mut rest) = (0, BytesMut::new());
     loop {
-        // The mark may arrive in two reads.
-        let whole = match (&mark, length) {
-            (Some(mark), _) => rest.windows(MARK_BYTES).position(|end| end == mark),
+        // The delimiter may arrive in two reads.
+        let whole = match (&delimiter, length) {
+            (Some(delimiter), _) => rest.windows(DELIMITER_BYTES).position(|end| end == delimiter),
             (_, Some(length)) => {
                 (count + rest.len() as u64 >= length).then(|| (length - count) as usize)
             }
             _ => None,
         };
-        let kept = if mark.is_some() { MARK_BYTES.min(rest.len()) } else { 0 };
+        let kept = if delimiter.is_some() { DELIMITER_BYTES.min(rest.len()) } else { 0 };
         let part = rest.split_to(whole.unwrap_or(rest.len() - kept));
         take(&part)?;
         count += part.len() as u64;

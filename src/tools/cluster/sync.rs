@@ -3,15 +3,10 @@
 use std::sync::Arc;
 
 use super::Session;
-use super::discovery;
-use super::error::ToolError;
-use super::link::{Link, Login};
-use super::member::Member;
 use super::operation::Operation;
-use super::status::{self, Info, Named};
-use super::topology::Topology;
-use super::wait::Poll;
+use super::status::{self, Named};
 use crate::server::net::tls::Client;
+use crate::tools::client::{Info, Link, Login, Member, Poll, ToolError, Topology, discovery};
 
 /// Tries the replication credentials among a node's `settings` at its primary. Returns why the
 /// primary refuses them, as a clause; `None` if it accepts them or does not answer.
@@ -27,7 +22,7 @@ pub(super) fn credentials_problem(
         Login { user: setting("masteruser"), password: setting("masterauth"), tls, own_node: None };
     let link = Link::open(&primary.address, &login, discovery::REPLY_TIMEOUT);
     let Err(ToolError::Refused { answer, command, .. }) =
-        link.and_then(|mut link| status::query(&mut link, "PING"))
+        link.and_then(|mut link| link.query(&["PING"]))
     else {
         return None;
     };
@@ -47,10 +42,10 @@ pub(super) fn credentials_problem(
 /// If `primary` refuses the replication credentials of the node behind `replica`.
 pub(super) fn check_credentials(replica: &mut Link, primary: &Member) -> Result<(), ToolError> {
     let settings = status::settings(replica, "master*").unwrap_or_default();
-    let Some(problem) = credentials_problem(&settings, primary, replica.tls.clone()) else {
+    let Some(problem) = credentials_problem(&settings, primary, replica.tls().cloned()) else {
         return Ok(());
     };
-    Err(ToolError::Failed(format!("{} cannot replicate: {problem}", replica.address)))
+    Err(ToolError::Failed(format!("{} cannot replicate: {problem}", replica.address())))
 }
 
 /// Makes `replica` a replica of `primary` unless it is one, and waits until it is in sync and all

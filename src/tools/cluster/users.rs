@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::error::ToolError;
-use super::link::{Argv, Link, split_args};
-use super::status::{self, Info, Named};
+use super::status::{self, Named};
 use crate::acl::User;
 use crate::commands::Table;
+use crate::tools::client::{Argv, Info, Link, ToolError, split_args};
 
 /// The rules of each user, by name. They include password hashes, so they are never printed.
 pub(super) type Users = BTreeMap<Vec<u8>, Argv>;
@@ -16,7 +15,7 @@ pub(super) type Users = BTreeMap<Vec<u8>, Argv>;
 /// # Errors
 /// If the node does not answer or refuses.
 pub(super) fn list(link: &mut Link) -> Result<Users, ToolError> {
-    let reply = status::query(link, "ACL LIST")?;
+    let reply = link.query(&["ACL", "LIST"])?;
     let users = reply.items().and_then(|lines| {
         lines.iter().map(|line| parse_line(line.text()?)).collect::<Option<Users>>()
     });
@@ -122,7 +121,7 @@ pub(super) fn persist(link: &mut Link) -> Result<Option<String>, ToolError> {
     if file.is_empty() {
         return Ok(None);
     }
-    status::query(link, command).map(|_| Some(file))
+    link.query(&split_args(command)).map(|_| Some(file))
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ use self::node::{Data, Node, failed};
 use crate::base::Slot;
 use crate::base::error::with_causes;
 use crate::resp::Value;
+use crate::tools::client::Info;
 use crate::tools::threads::map_concurrently;
 
 /// The default directory for the nodes' files.
@@ -231,7 +232,7 @@ fn replicate(nodes: &[Node], masters: usize) -> Result<(), LocalError> {
     }
     for replica in replicas {
         replica.wait("the replica's link to its primary", |node| {
-            Ok(node.query("INFO", "replication")?.contains("master_link_status:up"))
+            Ok(Info::parse(&node.query("INFO", "replication")?).is_linked())
         })?;
     }
     Ok(())

@@ -1,24 +1,24 @@
-//! A node of a local deployment: its process, its directory, and a minimal client for it.
+//! A node of a local deployment: its process, its directory, and the commands sent to it.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
-
-use bytes::BytesMut;
 
 use super::LocalError;
 use super::certificates::Certificates;
 use crate::resp::Value;
-use crate::resp::client::{ReplyDecoder, encode_command};
-use crate::server::net::{Socket, check_port_is_free};
+use crate::server::net::check_port_is_free;
 use crate::server::send_signal;
+use crate::tools::client::{Address, Info, Link, Login, ToolError};
 
 /// The timeout of [`Node::wait`].
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// In effect no limit: the final save of a large dataset may take very long.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 /// How often SHUTDOWN may fail on an accepted connection, as it does with the wrong certificates.
 const SHUTDOWN_FAILURES_MAX: u32 = 100;
 const POLL_EVERY: Duration = Duration::from_millis(50);
@@ -142,7 +142,7 @@ impl Node {
         let mut failures = 0;
         while self.is_running() {
             // A successful SHUTDOWN has no reply.
-            match self.call_within(None, how) {
+            match self.call_within(SHUTDOWN_TIMEOUT, how) {
                 Ok(answer) if has_code(&answer, "NOAUTH") || has_code(&answer, "NOPERM") => {
                     self.stop_by_signal(data)?;
                 }
@@ -200,12 +200,12 @@ impl Node {
     }
 
     pub(super) fn is_ok(&self) -> Result<bool, LocalError> {
-        Ok(self.query("CLUSTER", "INFO")?.contains("cluster_state:ok\r\n"))
+        Ok(Info::parse(&self.query("CLUSTER", "INFO")?).text("cluster_state") == "ok")
     }
 
     /// Whether the node knows of no assigned slot. A restarted cluster node remembers its slots.
     pub(super) fn is_new(&self) -> Result<bool, LocalError> {
-        Ok(self.query("CLUSTER", "INFO")?.contains("cluster_slots_assigned:0\r\n"))
+        Ok(Info::parse(&self.query("CLUSTER", "INFO")?).text("cluster_slots_assigned") == "0")
     }
 
     /// Sends a command with one argument, and returns the text of its reply. Retries without a
@@ -234,7 +234,7 @@ impl Node {
         what: &str,
         done: impl Fn(&Node) -> Result<bool, LocalError>,
     ) -> Result<(), LocalError> {
-        let until = now() + WAIT_TIMEOUT;
+        let until = Instant::now() + WAIT_TIMEOUT;
         loop {
             if !self.is_running() {
                 return Err(LocalError::Exited { port: self.port(), why: self.last_log_line() });
@@ -242,7 +242,7 @@ impl Node {
             if done(self)? {
                 return Ok(());
             }
-            if now() > until {
+            if Instant::now() > until {
                 let (what, log) = (what.to_owned(), self.log().display().to_string());
                 return Err(LocalError::Timeout { what, seconds: WAIT_TIMEOUT.as_secs(), log });
             }
@@ -268,40 +268,25 @@ impl Node {
 
     /// Sends one command on a new connection and reads its reply.
     pub(super) fn call(&self, command: &[&str]) -> io::Result<Value> {
-        self.call_within(Some(Duration::from_secs(5)), command)
+        self.call_within(Duration::from_secs(5), command)
     }
 
-    fn call_within(&self, limit: Option<Duration>, command: &[&str]) -> io::Result<Value> {
-        let host = self.address.ip().to_string();
-        let mut stream = Socket::dial(&host, self.port(), Duration::from_secs(1))?;
-        if let Some(client) = self.certificates.client()? {
-            let (config, name) = client.config_for(&host);
-            stream = stream.start_tls(config, name, HANDSHAKE_TIMEOUT)?;
-        }
-        stream.set_timeout(limit)?;
-        let reply = exchange(&mut stream, command)?;
-        match std::env::var("REDISCLI_AUTH") {
-            Ok(password) if has_code(&reply, "NOAUTH") => {
-                exchange(&mut stream, &["AUTH", &password])?;
-                exchange(&mut stream, command)
+    fn call_within(&self, limit: Duration, command: &[&str]) -> io::Result<Value> {
+        let address = Address::new(self.address.ip().to_string(), self.port());
+        let login = Login { tls: self.certificates.client()?.map(Arc::new), ..Login::default() };
+        let reply = Link::open(&address, &login, limit).and_then(|mut link| {
+            let reply = link.call(command)?;
+            match std::env::var("REDISCLI_AUTH") {
+                Ok(password) if has_code(&reply, "NOAUTH") => {
+                    link.call(&["AUTH", &password]).and_then(|_| link.call(command))
+                }
+                _ => Ok(reply),
             }
-            _ => Ok(reply),
-        }
-    }
-}
-
-fn exchange(stream: &mut Socket, command: &[&str]) -> io::Result<Value> {
-    stream.write_all(&encode_command(command))?;
-    let (mut decoder, mut received) = (ReplyDecoder::new(), BytesMut::new());
-    let mut chunk = [0; 4096];
-    loop {
-        if let Some(reply) = decoder.decode(&mut received).map_err(io::Error::other)? {
-            return Ok(reply);
-        }
-        match stream.read(&mut chunk)? {
-            0 => return Err(ErrorKind::UnexpectedEof.into()),
-            count => received.extend_from_slice(&chunk[..count]),
-        }
+        });
+        reply.map_err(|error| match error {
+            ToolError::Unreachable { cause, .. } => cause,
+            other => io::Error::other(other),
+        })
     }
 }
 
@@ -311,8 +296,4 @@ fn has_code(reply: &Value, code: &str) -> bool {
 
 pub(super) fn failed(what: String, cause: io::Error) -> LocalError {
     LocalError::Io { what, cause }
-}
-
-fn now() -> Instant {
-    Instant::now()
 }

@@ -9,7 +9,7 @@ use super::{LocalError, nodes, prepare_certificates, print_http_hint, print_stop
 const SERVERS: usize = 3;
 const SENTINELS: usize = 3;
 /// The name under which the sentinels monitor the primary.
-const GROUP: &str = "mymaster";
+const PRIMARY_NAME: &str = "mymaster";
 
 /// Starts the nodes that are not running. A restarted node reads its current role from its own
 /// configuration file.
@@ -29,9 +29,11 @@ pub(super) fn up(port: u16, dir: &Path, tls: bool) -> Result<(), LocalError> {
     let (servers, sentinels) = (&nodes[..SERVERS], &nodes[SERVERS..]);
     let (first, last) = (sentinels[0].port(), sentinels[SENTINELS - 1].port());
     println!("a primary and its replicas are up, ports {port} to {}", servers[SERVERS - 1].port());
-    println!("sentinels watch them as {GROUP}, ports {first} to {last}");
-    println!("  primary:  redis-cli -p {first}{options} SENTINEL GET-MASTER-ADDR-BY-NAME {GROUP}");
-    println!("  replace:  redis-cli -p {first}{options} SENTINEL FAILOVER {GROUP}");
+    println!("sentinels watch them as {PRIMARY_NAME}, ports {first} to {last}");
+    println!(
+        "  primary:  redis-cli -p {first}{options} SENTINEL GET-MASTER-ADDR-BY-NAME {PRIMARY_NAME}"
+    );
+    println!("  replace:  redis-cli -p {first}{options} SENTINEL FAILOVER {PRIMARY_NAME}");
     print_http_hint(servers);
     print_stop_hint(dir);
     Ok(())
@@ -45,9 +47,9 @@ fn start(node: &Node, first: u16) -> Result<(), LocalError> {
         true => ("server", format!("replicaof 127.0.0.1 {first}\n")),
         false => {
             let more = format!(
-                "sentinel monitor {GROUP} 127.0.0.1 {first} 2\n\
-                 sentinel down-after-milliseconds {GROUP} 5000\n\
-                 sentinel failover-timeout {GROUP} 30000\n"
+                "sentinel monitor {PRIMARY_NAME} 127.0.0.1 {first} 2\n\
+                 sentinel down-after-milliseconds {PRIMARY_NAME} 5000\n\
+                 sentinel failover-timeout {PRIMARY_NAME} 30000\n"
             );
             ("sentinel", more)
         }

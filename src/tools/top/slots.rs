@@ -118,9 +118,9 @@ fn legend(overview: &Overview, owners: &[Option<usize>]) -> Vec<Line<'static>> {
         };
         let (slots, ranges) = (count(Some(index)), format::ranges(&shard.ranges));
         let text = format!("{:<22} {slots:>5} slots  {ranges}", primary.address);
-        let mark =
+        let symbol =
             if is_down(shard) { "? ".red() } else { "█ ".fg(COLORS[index % COLORS.len()]) };
-        lines.push(Line::from(vec![mark, Span::raw(text)]));
+        lines.push(Line::from(vec![symbol, Span::raw(text)]));
     }
     lines
 }

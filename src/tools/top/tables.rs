@@ -205,8 +205,8 @@ pub(super) fn findings(overview: &Overview, width: usize) -> Lines {
     }
     let mut lines = Vec::new();
     for finding in items {
-        let mark = if finding.level == Level::Error { "error   " } else { "warning " };
-        lines.extend(wrapped(mark.fg(format::color(finding.level)).bold(), &finding.what, width));
+        let label = if finding.level == Level::Error { "error   " } else { "warning " };
+        lines.extend(wrapped(label.fg(format::color(finding.level)).bold(), &finding.what, width));
         let remedy = wrapped("      → ".into(), &finding.remedy, width);
         lines.extend(remedy.into_iter().map(Stylize::dim));
     }

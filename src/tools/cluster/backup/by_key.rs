@@ -21,13 +21,9 @@ use crate::base::{Slot, SlotSet};
 use crate::persist::rdb::{VERSION, VERSION_VALKEY, Writer, dump};
 use crate::resp::Value;
 use crate::resp::client::{ELEMENTS_MAX, encode_command};
+use crate::tools::client::{Direction, Link, Member, ToolError, Topology, ranges};
 use crate::tools::cluster::deliver::payload;
-use crate::tools::cluster::deliver::router::read_reply;
-use crate::tools::cluster::error::ToolError;
-use crate::tools::cluster::link::Link;
-use crate::tools::cluster::member::{Mark, Member};
-use crate::tools::cluster::topology::Topology;
-use crate::tools::cluster::{Session, databases, ranges};
+use crate::tools::cluster::{Session, databases};
 
 /// Keys that are requested together. The node buffers their values.
 const KEYS_TOGETHER: usize = 32;
@@ -82,10 +78,10 @@ pub(super) fn save_keys(
 
 /// The slots whose keys can only have moved from the owner to the target during the read.
 fn stable_slots(holders: &Holders, intervals: &[Interval], slots: &SlotSet) -> SlotSet {
-    let stable = intervals[0].stable(slots, true, holders.target.map(Mark::To));
+    let stable = intervals[0].stable(slots, true, holders.target.map(Direction::To));
     match intervals {
         [owner, target] if target.may_have_sent_to(owner) => SlotSet::empty(),
-        [_, target] => target.stable(&stable, false, Some(Mark::From(holders.owner))),
+        [_, target] => target.stable(&stable, false, Some(Direction::From(holders.owner))),
         _ => stable,
     }
 }
@@ -116,7 +112,7 @@ impl Reading {
                 let requests: Vec<_> = keys.iter().map(|key| request(key, is_target)).collect();
                 link.send(&requests.concat().concat())?;
                 for (key, commands) in keys.iter().zip(requests) {
-                    let reply = read_reply(link, commands.len())?;
+                    let reply = link.read_last(commands.len())?;
                     match reply.error() {
                         // The key is at the target, or has been deleted.
                         Some(text) if text.starts_with(b"ASK ") && !is_target => {}
@@ -144,7 +140,7 @@ impl Reading {
             for slot in self.slots.clone().iter() {
                 let count = self.unsaved_keys(link, database, slot)?.len();
                 if count > 0 {
-                    let node = &link.address;
+                    let node = link.address();
                     let detail = format!("{node} has {count} keys that clients cannot reach");
                     self.obstacle = Some(Obstacle::broken_migration(slot, &detail));
                     self.slots.remove(slot);

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use super::failed;
 use super::manifest::{MANIFEST, Manifest, REDIS_CLI_MANIFEST};
 use crate::base::NodeId;
-use crate::tools::cluster::error::ToolError;
+use crate::tools::client::ToolError;
 
 const PARTIAL: &str = ".partial";
 

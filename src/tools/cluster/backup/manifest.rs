@@ -8,8 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::failed;
 use crate::base::{Slot, SlotSet};
-use crate::tools::cluster::error::ToolError;
-use crate::tools::cluster::ranges;
+use crate::tools::client::{ToolError, ranges};
 
 pub(super) const MANIFEST: &str = "cluster.json";
 pub(super) const REDIS_CLI_MANIFEST: &str = "nodes.json";

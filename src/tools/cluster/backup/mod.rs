@@ -28,13 +28,10 @@ use self::manifest::{Manifest, Snapshot};
 use self::observation::{Interval, Observation};
 use self::plan::{Holders, Obstacle, Plan, Stall};
 use self::save::Saved;
-use super::address::Address;
-use super::deliver::router::{assigned_slots, is_temporary};
-use super::error::ToolError;
-use super::topology::Topology;
-use super::{Session, ranges, show};
+use super::{Session, show};
 use crate::base::error::with_causes;
 use crate::base::{NodeId, Slot, SlotSet};
+use crate::tools::client::{Address, ToolError, Topology, ranges};
 use crate::tools::threads::map_concurrently;
 
 /// After the first round, a node's remaining slots are read key by key if there are at most this
@@ -57,7 +54,7 @@ pub(super) struct BackupOptions {
 pub(super) fn backup(session: &Session, options: &BackupOptions) -> Result<(), ToolError> {
     let (entry, path) = session.entry_and(&options.args)?;
     let topology = session.fetch_topology(entry.as_ref())?;
-    if assigned_slots(&topology).is_empty() {
+    if topology.assigned_slots().is_empty() {
         return Err(ToolError::Unhealthy("no node owns slots, so there is nothing to save".into()));
     }
     let directory = Directory::lock(Path::new(&path))?;
@@ -135,7 +132,7 @@ impl Backup<'_> {
         let mut stall = Stall::default();
         loop {
             let open = topology.primaries().flat_map(|it| &it.open).map(|open| open.slot);
-            wanted = wanted.iter().chain(assigned_slots(&topology).iter()).chain(open).collect();
+            wanted = wanted.iter().chain(topology.assigned_slots().iter()).chain(open).collect();
             let saved_before = self.saved.len();
             let obstacle = self.round(&topology, &wanted.without(&self.saved))?;
             if self.saved == wanted {
@@ -171,7 +168,7 @@ impl Backup<'_> {
             let has_alternative = !job.is_snapshot && job.holders.is_owner_only();
             self.reads_by_key &= !(has_alternative && result.is_err());
             let saved = match result {
-                Err(error) if has_alternative || is_temporary(&error) => {
+                Err(error) if has_alternative || error.is_temporary() => {
                     Saved::nothing(with_causes(&error))
                 }
                 result => result?,
@@ -219,20 +216,11 @@ fn refetch_topology(session: &Session, earlier: &Topology) -> Result<Topology, T
     for node in &earlier.nodes {
         result = session.fetch_topology(Some(&node.me.address));
         // A node that was removed from the cluster knows no slots.
-        if result.as_ref().is_ok_and(|topology| !assigned_slots(topology).is_empty()) {
+        if result.as_ref().is_ok_and(|topology| !topology.assigned_slots().is_empty()) {
             break;
         }
     }
     result
-}
-
-/// The value of a field in a reply to INFO.
-fn info_field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
-    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
-}
-
-fn info_number(info: &str, name: &str) -> Option<u64> {
-    info_field(info, name)?.parse().ok()
 }
 
 fn open(path: &Path) -> Result<File, ToolError> {

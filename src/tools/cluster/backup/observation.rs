@@ -6,12 +6,8 @@
 //! statistics. Neither says which slot was affected, so the whole read is repeated.
 
 use crate::base::{Slot, SlotSet};
-use crate::resp::Value;
-use crate::tools::cluster::address::Address;
-use crate::tools::cluster::error::ToolError;
-use crate::tools::cluster::link::Link;
-use crate::tools::cluster::member::{Mark, Member};
-use crate::tools::cluster::{Session, discovery, ranges};
+use crate::tools::client::{Address, Direction, Info, Job, Link, Member, ToolError, discovery};
+use crate::tools::cluster::Session;
 
 /// A node's own view of its slots, and its counters.
 #[derive(Clone)]
@@ -34,9 +30,9 @@ impl Observation {
     /// If the node does not answer.
     pub(super) fn before(session: &Session, node: &Address) -> Result<Observation, ToolError> {
         let mut link = session.link(node)?;
-        let info = link.call(&["INFO", "all"])?;
+        let info = Info::section(&mut link, "all")?;
         let (migrating, me) = (migrating_slots(&mut link)?, discovery::ask(&mut link)?.me);
-        Ok(Observation { migrating, ..Observation::new(me, info.text().unwrap_or_default()) })
+        Ok(Observation { migrating, ..Observation::new(me, &info) })
     }
 
     /// Reads the counters after the slots.
@@ -46,51 +42,36 @@ impl Observation {
     pub(super) fn after(session: &Session, node: &Address) -> Result<Observation, ToolError> {
         let mut link = session.link(node)?;
         let (migrating, me) = (migrating_slots(&mut link)?, discovery::ask(&mut link)?.me);
-        let info = link.call(&["INFO", "all"])?;
-        Ok(Observation { migrating, ..Observation::new(me, info.text().unwrap_or_default()) })
+        let info = Info::section(&mut link, "all")?;
+        Ok(Observation { migrating, ..Observation::new(me, &info) })
     }
 
     /// `info` is empty if the user may not run INFO. Only the config epoch is compared then.
-    fn new(me: Member, info: &[u8]) -> Observation {
-        let info = String::from_utf8_lossy(info);
-        let calls = |command: &str| {
-            let calls = super::info_field(&info, &format!("cmdstat_{command}"));
-            let calls = calls.and_then(|text| text.strip_prefix("calls=")?.split(',').next());
-            calls.and_then(|calls| calls.parse::<u64>().ok()).unwrap_or(0)
-        };
+    fn new(me: Member, info: &Info) -> Observation {
+        let calls = |command: &str| info.count(&format!("cmdstat_{command}"), "calls");
         Observation {
             me,
-            run_id: super::info_field(&info, "run_id").unwrap_or_default().to_owned(),
-            offset: super::info_number(&info, "master_repl_offset").unwrap_or(0),
+            run_id: info.text("run_id").to_owned(),
+            offset: info.number("master_repl_offset"),
             sent: calls("migrate"),
             received: calls("restore-asking").wrapping_add(calls("cluster|syncslots")),
             migrating: SlotSet::empty(),
         }
     }
 
-    fn mark(&self, slot: Slot) -> Option<Mark> {
-        self.me.open.iter().find(|open| open.slot == slot).map(|open| open.mark)
+    fn direction(&self, slot: Slot) -> Option<Direction> {
+        self.me.open.iter().find(|open| open.slot == slot).map(|open| open.direction)
     }
 }
 
 /// The slots of a node's running atomic migrations. Empty if the node does not report them.
 fn migrating_slots(link: &mut Link) -> Result<SlotSet, ToolError> {
-    const FINAL_STATES: [&str; 5] = ["success", "completed", "failed", "cancelled", "canceled"];
     let mut reply = link.call(&["CLUSTER", "GETSLOTMIGRATIONS"])?;
     if reply.error().is_some() {
         // The command of Redis 8.4 and later.
         reply = link.call(&["CLUSTER", "MIGRATION", "STATUS", "ALL"])?;
     }
-    let running_slots = |job: &Value| {
-        let field = |name: &str| {
-            let mut pairs = job.items()?.chunks_exact(2);
-            let pair = pairs.find(|pair| pair[0].text() == Some(name.as_bytes()))?;
-            str::from_utf8(pair[1].text()?).ok()
-        };
-        field("state").filter(|state| !FINAL_STATES.contains(state))?;
-        ranges::parse(&field("slot_ranges").or_else(|| field("slots"))?.replace(' ', ",")).ok()
-    };
-    let jobs: Vec<_> = reply.items().unwrap_or_default().iter().filter_map(running_slots).collect();
+    let jobs: Vec<_> = Job::all(&reply).filter(|it| !it.is_over()).map(|it| it.slots()).collect();
     Ok(jobs.iter().flat_map(SlotSet::iter).collect())
 }
 
@@ -101,8 +82,13 @@ pub(super) struct Interval {
 }
 
 impl Interval {
-    /// Those of `slots` that had the expected owner and migration mark during the whole interval.
-    pub(super) fn stable(&self, slots: &SlotSet, owns: bool, mark: Option<Mark>) -> SlotSet {
+    /// Those of `slots` that had the expected owner and direction during the whole interval.
+    pub(super) fn stable(
+        &self,
+        slots: &SlotSet,
+        owns: bool,
+        direction: Option<Direction>,
+    ) -> SlotSet {
         let Interval { before, after } = self;
         let is_same_primary = before.run_id == after.run_id
             && before.me.config_epoch == after.me.config_epoch
@@ -110,15 +96,18 @@ impl Interval {
         if !is_same_primary || self.may_have_sent_to(self) {
             return SlotSet::empty();
         }
-        let holds =
-            |it: &Observation, slot| it.me.slots.contains(slot) == owns && it.mark(slot) == mark;
+        let holds = |it: &Observation, slot| {
+            it.me.slots.contains(slot) == owns && it.direction(slot) == direction
+        };
         slots.iter().filter(|slot| holds(before, *slot) && holds(after, *slot)).collect()
     }
 
     /// Whether the node neither owned nor migrated `slot`, so that it should have no keys in it.
     pub(super) fn is_foreign(&self, slot: Slot) -> bool {
         [&self.before, &self.after].iter().all(|it| {
-            !it.me.slots.contains(slot) && !it.migrating.contains(slot) && it.mark(slot).is_none()
+            !it.me.slots.contains(slot)
+                && !it.migrating.contains(slot)
+                && it.direction(slot).is_none()
         })
     }
 
@@ -131,7 +120,7 @@ impl Interval {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tools::cluster::{member, ranges};
+    use crate::tools::client::{member, ranges};
 
     const ID: &str = "07c37dfeb235213a872192d90877d0cd55635b91";
 
@@ -143,7 +132,7 @@ mod tests {
             "run_id:a\r\ncmdstat_migrate:calls={sent},usec=9\r\n\
              cmdstat_restore-asking:calls={received},usec=9\r\n"
         );
-        Observation::new(member::parse(&line).unwrap().remove(0), info.as_bytes())
+        Observation::new(member::parse(&line).unwrap().remove(0), &Info::parse(&info))
     }
 
     #[test]

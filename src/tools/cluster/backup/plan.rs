@@ -4,9 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use crate::base::{NodeId, Slot, SlotSet};
-use crate::tools::cluster::deliver::router::STALL_LIMIT;
-use crate::tools::cluster::member::{Health, Mark};
-use crate::tools::cluster::topology::Topology;
+use crate::tools::client::{Direction, Health, STALL_LIMIT, Topology};
 
 /// MIGRATING and IMPORTING states disagree briefly while a slot is opened or closed. After this
 /// long, the migration counts as broken.
@@ -23,7 +21,7 @@ pub(super) struct Holders {
     pub owner: NodeId,
     /// The node to which the owner is moving the slot key by key.
     pub target: Option<NodeId>,
-    /// Other nodes that have the slot marked as importing. Clients are not redirected to them.
+    /// Other nodes that have the slot in IMPORTING state. Clients are not redirected to them.
     pub bystanders: BTreeSet<NodeId>,
 }
 
@@ -85,10 +83,10 @@ pub(super) struct Plan {
 
 impl Plan {
     pub(super) fn new(topology: &Topology, unsaved: &SlotSet) -> Plan {
-        let mut marks: BTreeMap<Slot, Vec<(NodeId, Mark)>> = BTreeMap::new();
+        let mut directions: BTreeMap<Slot, Vec<(NodeId, Direction)>> = BTreeMap::new();
         for primary in topology.primaries() {
             for open in &primary.open {
-                marks.entry(open.slot).or_default().push((primary.id, open.mark));
+                directions.entry(open.slot).or_default().push((primary.id, open.direction));
             }
         }
         let mut plan = Plan::default();
@@ -102,7 +100,12 @@ impl Plan {
                 check_owner(topology, owner).map_err(|obstacle| plan.report(obstacle)).is_ok()
             });
             if *is_readable {
-                match holders(topology, slot, owner, marks.get(&slot).map_or(&[], Vec::as_slice)) {
+                match holders(
+                    topology,
+                    slot,
+                    owner,
+                    directions.get(&slot).map_or(&[], Vec::as_slice),
+                ) {
                     Ok(holders) => plan.reads.entry(holders).or_default().insert(slot),
                     Err(obstacle) => plan.report(obstacle),
                 }
@@ -142,13 +145,13 @@ fn holders(
     topology: &Topology,
     slot: Slot,
     owner: NodeId,
-    marks: &[(NodeId, Mark)],
+    directions: &[(NodeId, Direction)],
 ) -> Result<Holders, Obstacle> {
     let mut holders = Holders { owner, target: None, bystanders: BTreeSet::new() };
-    for &(node, mark) in marks {
-        match mark {
-            Mark::To(target) if node == owner => holders.target = Some(target),
-            Mark::From(_) if node != owner => drop(holders.bystanders.insert(node)),
+    for &(node, direction) in directions {
+        match direction {
+            Direction::To(target) if node == owner => holders.target = Some(target),
+            Direction::From(_) if node != owner => drop(holders.bystanders.insert(node)),
             _ => {}
         }
     }

@@ -12,9 +12,8 @@ use super::plan::Obstacle;
 use super::scan::Scan;
 use crate::base::{Slot, SlotSet};
 use crate::resp::client::encode_command;
-use crate::tools::cluster::error::ToolError;
-use crate::tools::cluster::member::Member;
-use crate::tools::cluster::{Session, ranges, snapshot};
+use crate::tools::client::{Member, ToolError, ranges};
+use crate::tools::cluster::{Session, snapshot};
 
 /// The result of one read: files, and the slots that they hold completely.
 #[derive(Default)]

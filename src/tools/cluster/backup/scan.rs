@@ -9,7 +9,7 @@ use super::{failed, open};
 use crate::base::{Slot, SlotSet};
 use crate::persist::rdb::Fault;
 use crate::persist::rdb::file::{Record, Sink};
-use crate::tools::cluster::error::ToolError;
+use crate::tools::client::ToolError;
 use crate::tools::cluster::snapshot;
 
 /// The summary of a valid RDB file.
@@ -30,7 +30,7 @@ pub(super) struct Scan {
 #[derive(Clone, Copy)]
 pub(super) struct KeyInfo<'a> {
     pub is_in_slots: bool,
-    /// Whether Valkey has marked it as part of an unfinished atomic migration.
+    /// Whether Valkey has recorded it as part of an unfinished atomic migration.
     pub is_copy: bool,
     /// The name of its type, if redpoll cannot hold it.
     pub unsupported: Option<&'a str>,

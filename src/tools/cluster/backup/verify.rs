@@ -8,8 +8,8 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 use super::manifest::{self, ListedFile, MANIFEST, Snapshot};
 use super::scan::{KeyInfo, Scan};
 use crate::base::{Slot, SlotSet};
-use crate::tools::cluster::error::ToolError;
-use crate::tools::cluster::{Session, ranges, show};
+use crate::tools::client::{ToolError, ranges};
+use crate::tools::cluster::{Session, show};
 
 #[derive(clap::Args)]
 pub(in crate::tools::cluster) struct Options {

@@ -141,7 +141,7 @@ pub(super) fn take(slots: &[Owned], sources: &[NodeId], target: NodeId, count: u
     moves
 }
 
-/// Groups the slots by source and target, in the order of the moves.
+/// Collects the slots by source and target, in the order of the moves.
 pub(super) fn by_pair(moves: &[Move]) -> Vec<(NodeId, NodeId, SlotSet)> {
     let mut pairs: Vec<(NodeId, NodeId, SlotSet)> = Vec::new();
     for one in moves {

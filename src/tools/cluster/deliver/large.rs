@@ -10,7 +10,6 @@
 use bytes::BytesMut;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::router::Request;
 use super::{COMPARABLE_BYTES, KeyWriter, Outcome, payload};
 use crate::base::{Millis, Slot};
 use crate::engine::unix_millis;
@@ -19,7 +18,7 @@ use crate::persist::aof::CommandEncoder;
 use crate::persist::rdb::{Object, dump};
 use crate::resp::Value;
 use crate::resp::client::{ReplyDecoder, encode_command};
-use crate::tools::cluster::error::ToolError;
+use crate::tools::client::{Request, ToolError};
 use crate::types::Collection;
 
 /// Bytes of one transaction: well below the smallest `client-query-buffer-limit`, 1 MB.
@@ -71,11 +70,11 @@ impl<'a> LargeKey<'a> {
     pub(super) fn write(mut self) -> Result<Outcome, ToolError> {
         let mut attempts = 1;
         let outcome = loop {
-            let disruptions = self.writer.router.disruptions;
+            let disruptions = self.writer.router.disruptions();
             let error = match self.attempt() {
                 Ok(Some(outcome)) => break Ok(outcome),
                 Err(error @ ToolError::Stalled { .. }) => return Err(error),
-                Err(error) if self.writer.router.disruptions == disruptions => break Err(error),
+                Err(error) if self.writer.router.disruptions() == disruptions => break Err(error),
                 Err(error) => error,
                 Ok(None) => ToolError::Failed(format!(
                     "its temporary copy was incomplete {ATTEMPTS} times; is the node evicting keys?"
@@ -125,7 +124,7 @@ impl<'a> LargeKey<'a> {
         };
         let entry = value.into_entry(&self.partial, None, 0);
         self.clear()?;
-        let disruptions = self.writer.router.disruptions;
+        let disruptions = self.writer.router.disruptions();
         let mut fits = Ok(true);
         let mut take = |encoded: &mut Vec<u8>| {
             if matches!(fits, Ok(true)) {
@@ -141,7 +140,7 @@ impl<'a> LargeKey<'a> {
         }
         self.send()?;
         self.writer.router.call(|| Request::new("RENAME", &self.partial, &[&self.finished]))?;
-        let is_intact = if self.writer.router.disruptions == disruptions {
+        let is_intact = if self.writer.router.disruptions() == disruptions {
             self.has_length_of(entry.view())?
         } else {
             self.payload.len() <= COMPARABLE_BYTES && self.has_value()?
@@ -218,17 +217,11 @@ impl<'a> LargeKey<'a> {
             self.push(encode_command(&[b"RPUSH".as_slice(), &self.partial[..], piece]))?;
         }
         self.send()?;
-        let command = encode_command(&[
-            b"EVAL".as_slice(),
-            JOIN_SCRIPT,
-            b"2",
-            &self.partial,
-            &self.finished,
-            TEMPORARY_TTL,
-        ]);
+        let command =
+            [b"EVAL".as_slice(), JOIN_SCRIPT, b"2", &self.partial, &self.finished, TEMPORARY_TTL];
         let name =
             "EVAL, which joins a value above proto-max-bulk-len or client-query-buffer-limit";
-        let request = || Request::encoded(name, Slot::of(self.key), command.clone());
+        let request = || Request::pipeline(name, self.key, &[&command]);
         self.writer.router.call(request).map(drop)
     }
 

@@ -5,22 +5,18 @@
 
 mod large;
 pub(super) mod payload;
-pub(super) mod router;
 
 use std::collections::BTreeMap;
 
 use self::large::LargeKey;
-use self::router::{Checkpoint, Request, Router};
-use super::error::ToolError;
-use super::link::{Link, Login};
-use super::topology::Topology;
-use super::{REPLY_LIMIT, Session, show};
+use super::{Session, show};
 use crate::base::error::with_causes;
 use crate::base::{KeyHasher, Millis, Rng, Slot};
 use crate::engine::unix_millis;
 use crate::persist::rdb::Dialect;
 use crate::resp::Value;
 use crate::resp::client::{STRING_MAX, encode_command};
+use crate::tools::client::{Address, Checkpoint, Links, Request, Router, ToolError, Topology};
 use crate::types::Limits;
 
 /// A batch is sent when it has this many keys or bytes.
@@ -32,9 +28,9 @@ const COMPARISON_KEYS: usize = 64;
 const COMPARABLE_BYTES: usize = STRING_MAX / 2;
 /// The settings that limit the size of a command, and the lowest value that they accept.
 const SIZE_SETTINGS: [&str; 2] = ["proto-max-bulk-len", "client-query-buffer-limit"];
-const SIZE_SETTING_MIN: usize = 1 << 20;
+pub(super) const SIZE_SETTING_MIN: usize = 1 << 20;
 /// Room for the other arguments of a command, and for a transaction around it.
-const COMMAND_OVERHEAD: usize = 4096;
+pub(super) const COMMAND_OVERHEAD: usize = 4096;
 
 /// A key to write or delete.
 pub(super) struct KeyWrite {
@@ -85,7 +81,6 @@ enum Outcome {
 /// Queues keys and writes them to the primaries that serve their slots.
 pub(super) struct KeyWriter {
     router: Router,
-    login: Login,
     /// Requests of a batch may be reordered, so it holds only the latest value of each key.
     batch: BTreeMap<Vec<u8>, KeyWrite>,
     batch_bytes: usize,
@@ -112,8 +107,7 @@ impl KeyWriter {
         replace: bool,
     ) -> Result<KeyWriter, ToolError> {
         Ok(KeyWriter {
-            router: Router::new(&session.login, topology)?,
-            login: session.login.clone(),
+            router: Router::of_cluster(session.links(), topology)?,
             batch: BTreeMap::new(),
             batch_bytes: 0,
             replace,
@@ -155,7 +149,7 @@ impl KeyWriter {
         let writes = std::mem::take(&mut self.batch).into_values();
         let (small, large): (Vec<_>, Vec<_>) = writes.partition(|it| self.fits(it.size()));
         let (replace, absolute_expiry) = (self.replace, self.absolute_expiry);
-        let disruptions = self.router.disruptions;
+        let disruptions = self.router.disruptions();
         let replies = self.router.run(&small, |it| it.request(replace, absolute_expiry))?;
         let outcomes = replies.into_iter().map(outcome_of).map(Some);
         let (mut existing, mut failure) = (Vec::new(), None);
@@ -174,7 +168,7 @@ impl KeyWriter {
         }
         failure.map_or(Ok(()), Err)?;
         // A retry finds the keys that the first attempt wrote.
-        let compares = self.accepts_equal_keys || self.router.disruptions != disruptions;
+        let compares = self.accepts_equal_keys || self.router.disruptions() != disruptions;
         for writes in existing.chunks(COMPARISON_KEYS) {
             let equal = if compares { self.count_equal(writes)? } else { 0 };
             self.done.keys += equal;
@@ -190,18 +184,18 @@ impl KeyWriter {
     /// As [`KeyWriter::flush`].
     pub(super) fn select(&mut self, database: u32) -> Result<(), ToolError> {
         self.flush()?;
-        self.router.select(database);
+        self.router.links().select(database);
         Ok(())
     }
 
     /// Starts or stops the recording of checkpoints, which costs an INFO per node and batch.
     pub(super) fn record_checkpoints(&mut self, is_on: bool) {
-        self.router.checkpoints = is_on.then(Vec::new);
+        self.router.record_checkpoints(is_on);
     }
 
     /// The checkpoints since the last call. They cover all keys that are no longer queued.
     pub(super) fn take_checkpoints(&mut self) -> Vec<Checkpoint> {
-        self.router.checkpoints.as_mut().map(std::mem::take).unwrap_or_default()
+        self.router.take_checkpoints()
     }
 
     /// Which of these keys exist.
@@ -274,14 +268,8 @@ impl KeyWriter {
     /// Whether the primaries accept a command whose key and value have this many bytes.
     fn fits(&mut self, bytes: usize) -> bool {
         let bytes = bytes + COMMAND_OVERHEAD;
-        let fetch = || {
-            let primaries = self.router.primaries();
-            let limits = primaries.iter().filter_map(|address| {
-                command_limit(&mut Link::open(address, &self.login, REPLY_LIMIT).ok()?)
-            });
-            // The default of the lower setting also applies if CONFIG is not permitted.
-            limits.fold(STRING_MAX, usize::min)
-        };
+        // The default of the lower setting also applies if CONFIG is not permitted.
+        let fetch = || command_limit(&self.router.primaries(), self.router.links(), STRING_MAX);
         bytes <= SIZE_SETTING_MIN || bytes <= *self.command_limit.get_or_insert_with(fetch)
     }
 }
@@ -291,12 +279,12 @@ fn unsent<T>(writes: Vec<KeyWrite>) -> impl Iterator<Item = (KeyWrite, Option<T>
     writes.into_iter().map(|write| (write, None))
 }
 
-fn command_limit(link: &mut Link) -> Option<usize> {
-    let value = |setting: &&str| {
-        let reply = link.call(&["CONFIG", "GET", setting]).ok()?;
-        str::from_utf8(reply.items()?.get(1)?.text()?).ok()?.parse::<usize>().ok()
-    };
-    SIZE_SETTINGS.iter().filter_map(value).min()
+/// The size of the largest command that all these nodes accept, up to `most`. A node that does not
+/// report its settings is left out.
+pub(super) fn command_limit(nodes: &[Address], links: &mut Links, most: usize) -> usize {
+    let each = nodes.iter().flat_map(|node| SIZE_SETTINGS.map(|name| (node, name)));
+    let values = each.filter_map(|(node, name)| links.setting(node, name).ok()?);
+    values.filter_map(|value| usize::try_from(value).ok()).fold(most, usize::min)
 }
 
 fn outcome_of(reply: Result<Value, ToolError>) -> Result<Outcome, ToolError> {
@@ -308,7 +296,7 @@ fn outcome_of(reply: Result<Value, ToolError>) -> Result<Outcome, ToolError> {
     }
 }
 
-fn is_unknown_format(error: &ToolError) -> bool {
+pub(super) fn is_unknown_format(error: &ToolError) -> bool {
     const ANSWERS: [&str; 2] = ["DUMP payload version", "Bad data format"];
     let ToolError::Refused { answer, .. } = error else { return false };
     ANSWERS.iter().any(|known| answer.contains(known))

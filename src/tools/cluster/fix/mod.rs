@@ -11,21 +11,16 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 
 use self::plan::{Kind, Repair, Strays, plan};
-use super::address::Address;
 use super::balance::Move;
-use super::discovery::settled;
-use super::error::ToolError;
 use super::failover::Mode;
-use super::link::{Argv, Link, split_args};
-use super::member::Member;
 use super::mover::{MoveOptions, bring_home, carry_out};
 use super::operation::{Operation, RUN_AGAIN};
-use super::topology::{Silent, Topology};
-use super::{
-    Session, check, databases, discovery, failover, health, new_node, promotion, ranges, reshard,
-    show,
-};
+use super::{Session, check, databases, failover, health, new_node, promotion, reshard, show};
 use crate::base::{NodeId, Slot, SlotSet};
+use crate::tools::client::discovery::{self, settled};
+use crate::tools::client::{
+    Address, Argv, Link, Member, Silent, ToolError, Topology, ranges, split_args,
+};
 
 #[derive(clap::Args)]
 pub(super) struct Options {

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use crate::base::{NodeId, Slot, SlotSet};
-use crate::tools::cluster::topology::Topology;
+use crate::tools::client::Topology;
 
 /// How many keys of slots that it does not own each primary has.
 pub(super) type Strays = BTreeMap<NodeId, BTreeMap<Slot, u64>>;

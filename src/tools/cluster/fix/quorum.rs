@@ -2,12 +2,9 @@
 //! members to elect one or to replace the forgotten members.
 
 use super::{Line, print_steps};
-use crate::tools::cluster::error::ToolError;
-use crate::tools::cluster::member::Member;
+use crate::tools::client::{Info, Member, ToolError, Topology, ranges};
 use crate::tools::cluster::operation::{Operation, RUN_AGAIN};
-use crate::tools::cluster::status::Info;
-use crate::tools::cluster::topology::Topology;
-use crate::tools::cluster::{Session, promotion, ranges};
+use crate::tools::cluster::{Session, promotion};
 
 fn lacks_quorum(primary: &Info) -> bool {
     primary.text("shard_promise") == "waiting" || primary.text("shard_problem") == "members-lost"

@@ -5,12 +5,9 @@ use std::time::{Duration, Instant};
 
 use super::Line;
 use crate::base::{NodeId, SlotSet};
-use crate::tools::cluster::error::ToolError;
-use crate::tools::cluster::member::Member;
+use crate::tools::client::{Info, Member, ToolError, Topology, ranges};
+use crate::tools::cluster::Session;
 use crate::tools::cluster::operation::{Operation, RUN_AGAIN};
-use crate::tools::cluster::status::Info;
-use crate::tools::cluster::topology::Topology;
-use crate::tools::cluster::{Session, ranges};
 
 /// A target that can commit decides within this time.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,7 +1,6 @@
 use super::plan::{Kind, Strays, plan};
 use crate::base::{NodeId, Slot};
-use crate::tools::cluster::member;
-use crate::tools::cluster::topology::{Node, Topology};
+use crate::tools::client::{Node, Topology, member, ranges};
 
 fn id(letter: char) -> NodeId {
     letter.to_string().repeat(40).parse().expect("an id")
@@ -28,7 +27,7 @@ fn topology(lines: &[(char, u64, &str)]) -> Topology {
 
 fn shown(topology: &Topology, strays: &Strays) -> Vec<(Kind, NodeId, String)> {
     let repairs = plan(topology, strays).into_iter();
-    repairs.map(|repair| (repair.kind, repair.node, super::ranges::show(&repair.slots))).collect()
+    repairs.map(|repair| (repair.kind, repair.node, ranges::show(&repair.slots))).collect()
 }
 
 fn stray(node: char, slot: u16, keys: u64) -> (NodeId, std::collections::BTreeMap<Slot, u64>) {
@@ -73,11 +72,11 @@ fn of_two_owners_the_newer_counts_and_gets_all_keys() {
 }
 
 #[test]
-fn marks_without_a_move_are_closed_and_moves_go_on() {
+fn open_slots_without_a_move_are_closed_and_moves_go_on() {
     let b = id('b');
     let open = format!("0-8000 [7->-{b}] [9000-<-{}]", id('c'));
-    let marks = topology(&[('a', 1, &open), ('b', 2, "8001-16383"), ('c', 3, "")]);
+    let cluster = topology(&[('a', 1, &open), ('b', 2, "8001-16383"), ('c', 3, "")]);
     let strays = Strays::from([stray('b', 7, 5)]);
-    assert_eq!(shown(&marks, &strays), [(Kind::Close, id('a'), "9000".to_owned())]);
-    assert_eq!(marks.unfinished_moves().len(), 1);
+    assert_eq!(shown(&cluster, &strays), [(Kind::Close, id('a'), "9000".to_owned())]);
+    assert_eq!(cluster.unfinished_moves().len(), 1);
 }

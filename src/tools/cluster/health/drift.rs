@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Finding, list};
-use crate::tools::cluster::member::Member;
+use crate::tools::client::Member;
 use crate::tools::cluster::status::{Named, Probed, Status};
 
 /// Parts of the names of settings that are not compared.
@@ -92,7 +92,7 @@ pub(in crate::tools::cluster) fn examine(nodes: &[Subject<'_>]) -> Vec<Finding> 
 /// so this is a note and not a finding.
 pub(in crate::tools::cluster) fn mixed_products(nodes: &[Subject<'_>]) -> Option<String> {
     let products: BTreeSet<&str> = nodes.iter().filter_map(product).collect();
-    let versions = grouped(nodes.iter().filter_map(version));
+    let versions = by_value(nodes.iter().filter_map(version));
     (products.len() > 1).then(|| format!("versions differ between products: {}", show(&versions)))
 }
 
@@ -107,9 +107,9 @@ fn version((member, status): &Subject<'_>) -> Option<(String, String)> {
 
 fn versions(nodes: &[Subject<'_>]) -> Vec<Finding> {
     let differences = by_product(nodes).into_iter().filter_map(|nodes| {
-        let groups = grouped(nodes.iter().filter_map(version));
-        let what = format!("versions differ: {}", show(&groups));
-        (groups.len() > 1).then(|| Finding::warning(what, "complete the upgrade"))
+        let holders = by_value(nodes.iter().filter_map(version));
+        let what = format!("versions differ: {}", show(&holders));
+        (holders.len() > 1).then(|| Finding::warning(what, "complete the upgrade"))
     });
     differences.collect()
 }
@@ -131,12 +131,13 @@ fn settings(nodes: &[Subject<'_>], found: &mut Vec<Finding>) {
         }
         for nodes in if is_in(PRODUCT_SPECIFIC) { &apart } else { &together } {
             // A node that lacks the setting does not differ.
-            let groups = grouped(nodes.iter().filter_map(|(member, status)| {
+            let holders = by_value(nodes.iter().filter_map(|(member, status)| {
                 Some((member.name(), setting_value(name, status.setting(name)?)))
             }));
-            if groups.len() > 1 {
+            if holders.len() > 1 {
                 let is_secret = is_in(SECRET) || name.ends_with("key");
-                let values = if is_secret { show_masked("value", &groups) } else { show(&groups) };
+                let values =
+                    if is_secret { show_masked("value", &holders) } else { show(&holders) };
                 let remedy = "if that is not intended, use CONFIG SET and CONFIG REWRITE";
                 found.push(Finding::warning(format!("setting {name} differs: {values}"), remedy));
             }
@@ -164,12 +165,12 @@ fn definitions(
 ) {
     found.extend(not_checked(aspect, nodes));
     for name in names(nodes) {
-        let groups = grouped(nodes.iter().filter_map(|(node, named)| {
+        let holders = by_value(nodes.iter().filter_map(|(node, named)| {
             let definition = named.as_ref().ok()?.get(name).map_or(MISSING, String::as_str);
             Some((node.clone(), definition.to_owned()))
         }));
-        if groups.len() > 1 {
-            let what = format!("{noun} {name} differs: {}", show_masked("definition", &groups));
+        if holders.len() > 1 {
+            let what = format!("{noun} {name} differs: {}", show_masked("definition", &holders));
             found.push(Finding::warning(what, remedy));
         }
     }
@@ -197,29 +198,29 @@ fn not_checked(aspect: &str, nodes: &[(String, &Probed<Named>)]) -> Option<Findi
 }
 
 /// Each value with the nodes that have it, the most common value first.
-type Groups = Vec<(String, Vec<String>)>;
+type NodesByValue = Vec<(String, Vec<String>)>;
 
-fn grouped(values: impl Iterator<Item = (String, String)>) -> Groups {
-    let mut groups = Groups::new();
+fn by_value(values: impl Iterator<Item = (String, String)>) -> NodesByValue {
+    let mut holders = NodesByValue::new();
     for (node, value) in values {
-        match groups.iter_mut().find(|(known, _)| *known == value) {
+        match holders.iter_mut().find(|(known, _)| *known == value) {
             Some((_, nodes)) => nodes.push(node),
-            None => groups.push((value, vec![node])),
+            None => holders.push((value, vec![node])),
         }
     }
-    groups.sort_by_key(|(_, nodes)| std::cmp::Reverse(nodes.len()));
-    groups
+    holders.sort_by_key(|(_, nodes)| std::cmp::Reverse(nodes.len()));
+    holders
 }
 
-fn show(groups: &Groups) -> String {
-    let parts = groups.iter().map(|(value, nodes)| format!("{value} on {}", list(nodes)));
+fn show(holders: &NodesByValue) -> String {
+    let parts = holders.iter().map(|(value, nodes)| format!("{value} on {}", list(nodes)));
     parts.collect::<Vec<_>>().join("; ")
 }
 
 /// Like [`show`], with a number in place of each value.
-fn show_masked(noun: &str, groups: &Groups) -> String {
+fn show_masked(noun: &str, holders: &NodesByValue) -> String {
     let mut numbers = 1..;
-    let masked = groups.iter().map(|(value, nodes)| match value.as_str() {
+    let masked = holders.iter().map(|(value, nodes)| match value.as_str() {
         NOT_SET | MISSING => (value.clone(), nodes.clone()),
         _ => (format!("{noun} {}", numbers.next().unwrap_or(0)), nodes.clone()),
     });

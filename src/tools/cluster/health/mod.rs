@@ -12,9 +12,8 @@ mod topology;
 use serde::Serialize;
 
 pub(super) use self::replication::CONFLICT_REMEDY;
-use super::member::Member;
 use super::status::{Status, Statuses};
-use super::topology::Topology;
+use crate::tools::client::{Member, Topology};
 
 /// A problem and its remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

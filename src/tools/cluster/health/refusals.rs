@@ -4,7 +4,8 @@
 
 use super::Finding;
 use crate::state::conditions::Obstacle;
-use crate::tools::cluster::status::{Info, Status};
+use crate::tools::client::Info;
+use crate::tools::cluster::status::Status;
 
 /// The share of `maxmemory` from which a node that cannot evict gets a warning.
 const NEARLY_FULL_PERCENT: u64 = 90;

@@ -4,10 +4,9 @@
 use super::{Finding, list, refusals};
 use crate::base::{NodeId, SlotSet};
 use crate::state::conditions::Obstacle;
-use crate::tools::cluster::member::Member;
-use crate::tools::cluster::status::{GRACE, Info, Status, Statuses};
-use crate::tools::cluster::topology::Topology;
-use crate::tools::cluster::{promotion, ranges, show};
+use crate::tools::client::{Info, Member, Topology, ranges};
+use crate::tools::cluster::status::{GRACE, Status, Statuses};
+use crate::tools::cluster::{promotion, show};
 
 /// The remedy for slots that one shard's log owns while another shard claims them.
 pub(in crate::tools::cluster) const CONFLICT_REMEDY: &str = "if this lasts, send it CLUSTER \

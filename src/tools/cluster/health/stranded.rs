@@ -5,12 +5,9 @@ use std::time::Duration;
 
 use super::Finding;
 use crate::base::{Slot, SlotSet};
-use crate::tools::cluster::error::ToolError;
-use crate::tools::cluster::link::{Link, Login};
-use crate::tools::cluster::member::Member;
+use crate::tools::client::{Link, Login, Member, ToolError, Topology, discovery, ranges};
+use crate::tools::cluster::databases;
 use crate::tools::cluster::status::Statuses;
-use crate::tools::cluster::topology::Topology;
-use crate::tools::cluster::{databases, discovery, ranges};
 
 /// After a migration, a node deletes the keys in the background. Two counts this far apart show it.
 const RECOUNT_DELAY: Duration = Duration::from_secs(1);
@@ -33,7 +30,7 @@ pub(in crate::tools::cluster) fn find(
     };
     let primaries: Vec<&Member> = topology.primaries().filter(is_idle).collect();
     let results = discovery::in_parallel(&primaries, |primary| {
-        let mut counts = stranded(primary, login).map_err(|error| discovery::reason(&error))?;
+        let mut counts = stranded(primary, login).map_err(|error| error.reason())?;
         // `fix` leaves the keys of these slots alone, and they have a finding of their own.
         if let Some(Ok(info)) = statuses.get(&primary.id).map(|status| &status.info) {
             let conflicts = info.slots_in_conflict();

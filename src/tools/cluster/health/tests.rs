@@ -1,7 +1,6 @@
-use super::super::member;
-use super::super::status::{Info, Migration, Named, Status};
-use super::super::topology::{Node, Silent};
+use super::super::status::{Migration, Named, Status};
 use super::*;
+use crate::tools::client::{Info, Node, Silent, member};
 
 const A: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
 const B: &str = "bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb";

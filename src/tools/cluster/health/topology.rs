@@ -4,10 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Finding, list};
 use crate::base::{NodeId, Slot, SlotSet};
-use crate::tools::cluster::member::{Health, Mark, Member};
+use crate::tools::client::{Direction, Health, Member, Topology, ranges};
+use crate::tools::cluster::promotion;
 use crate::tools::cluster::status::Statuses;
-use crate::tools::cluster::topology::Topology;
-use crate::tools::cluster::{promotion, ranges};
 
 /// `statuses` only refine the remedies, and may be empty.
 pub(super) fn examine(topology: &Topology, statuses: &Statuses) -> Vec<Finding> {
@@ -121,9 +120,9 @@ fn open_slots(topology: &Topology, found: &mut Vec<Finding>) {
             found.push(Finding::error(what, "`fix` or the next slot move closes them"));
         }
         for open in stale.filter(|open| !arrived.contains(open.slot)) {
-            match open.mark {
-                Mark::To(_) => to.insert(open.slot),
-                Mark::From(_) => from.insert(open.slot),
+            match open.direction {
+                Direction::To(_) => to.insert(open.slot),
+                Direction::From(_) => from.insert(open.slot),
             }
         }
         for (slots, state) in [(to, "migrating"), (from, "importing")] {

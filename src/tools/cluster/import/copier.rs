@@ -4,15 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sha1::{Digest, Sha1};
 
-use super::endpoint::{Endpoint, Request, is_forbidden};
+use super::endpoint::{Endpoint, is_forbidden};
 use super::merge_state::{Decision, MergeState, Origin};
-use super::topology::Primary;
+use super::primaries::Primary;
 use super::values::{self, Reading};
 use crate::base::{KeyHasher, Rng};
 use crate::engine::unix_millis;
 use crate::resp::Value;
-use crate::tools::cluster::deliver::{KeyWrite, KeyWriter};
-use crate::tools::cluster::error::ToolError;
+use crate::tools::client::{Request, ToolError};
+use crate::tools::cluster::deliver::{
+    self, COMMAND_OVERHEAD, KeyWrite, KeyWriter, SIZE_SETTING_MIN,
+};
 use crate::tools::cluster::{Session, show};
 use crate::types::Limits;
 
@@ -28,11 +30,6 @@ return 1";
 
 /// Larger payloads are kept out of scripts, whose memory is limited.
 const SCRIPT_BYTES: usize = 32 << 20;
-/// The settings that limit the size of a command, and the lowest value that they accept.
-const SIZE_SETTINGS: [&str; 2] = ["proto-max-bulk-len", "client-query-buffer-limit"];
-const SIZE_SETTING_MIN: usize = 1 << 20;
-/// Room for the script and the other arguments of a write.
-const COMMAND_OVERHEAD: usize = 4096;
 /// A compare-and-set fails again only if the key is rewritten with an equal value every time.
 const MAX_ROUNDS: usize = 16;
 /// The most names that are kept for the report on keys that applications wrote.
@@ -262,14 +259,12 @@ impl<'a> Copier<'a> {
         let (mut done, mut again) = (Vec::new(), Vec::new());
         for (write, result) in writes.into_iter().zip(self.target.write(&requests)?) {
             match result {
-                Ok(replies) if replies == [Value::Int(0)] => again.push(write),
+                Ok(Value::Int(0)) => again.push(write),
                 Ok(_) => done.push(write),
                 Err(ToolError::Refused { answer, .. }) if answer.starts_with("BUSYKEY") => {
                     again.push(write);
                 }
-                Err(ToolError::Refused { answer, .. }) if is_unknown_format(&answer) => {
-                    special.push(write);
-                }
+                Err(error) if deliver::is_unknown_format(&error) => special.push(write),
                 Err(error) if is_script_forbidden(&error) => {
                     self.has_scripts = false;
                     again.push(write);
@@ -295,13 +290,10 @@ impl<'a> Copier<'a> {
 
     /// The largest write that is sent as one command. A node that refuses CONFIG has the defaults.
     fn command_limit(&mut self) -> usize {
-        let Endpoint { topology, connections, .. } = &mut self.target;
+        let Endpoint { primaries, router, .. } = &mut self.target;
         *self.command_limit.get_or_insert_with(|| {
-            let each =
-                topology.primaries.iter().flat_map(|it| SIZE_SETTINGS.map(|name| (it, name)));
-            let values =
-                each.filter_map(|(it, name)| connections.setting(&it.address, name).ok()?);
-            values.filter_map(|value| usize::try_from(value).ok()).fold(SCRIPT_BYTES, usize::min)
+            let nodes: Vec<_> = primaries.all.iter().map(|it| it.address.clone()).collect();
+            deliver::command_limit(&nodes, router.links(), SCRIPT_BYTES)
         })
     }
 
@@ -309,33 +301,30 @@ impl<'a> Copier<'a> {
         // Zero means that the key does not expire.
         let expiry = source.fingerprint.expiry().map_or(0, |at| self.target.to_remote(at).0.max(1));
         let expiry = expiry.to_string();
+        let restore: [&[u8]; 4] = [expiry.as_bytes(), &source.payload, b"ABSTTL", b"REPLACE"];
         if target.fingerprint.is_absent() {
-            let restore: &[&[u8]] =
-                &[b"RESTORE", key, expiry.as_bytes(), &source.payload, b"ABSTTL"];
-            return Request::new("RESTORE", key, &[restore]);
+            return Request::new("RESTORE", key, &restore[..3]);
         }
         if !self.has_scripts && source.fingerprint.is_absent() {
-            return Request::new("DEL", key, &[&[b"DEL", key]]);
+            return Request::new("DEL", key, &[]);
         }
         if !self.has_scripts {
-            let restore: &[&[u8]] =
-                &[b"RESTORE", key, expiry.as_bytes(), &source.payload, b"ABSTTL", b"REPLACE"];
-            return Request::new("RESTORE", key, &[restore]);
+            return Request::new("RESTORE", key, &restore);
         }
         let old = format!("{:x}", Sha1::digest(&target.payload));
         let old_expiry = target.raw_expiry.to_string();
         let head: [&[u8]; 4] = [b"EVAL", COMPARE_AND_SET, b"1", key];
         let tail = [old.as_bytes(), old_expiry.as_bytes(), expiry.as_bytes(), &source.payload];
-        Request::new("EVAL", key, &[&[head, tail].concat()])
+        Request::pipeline("EVAL", key, &[&[head, tail].concat()])
     }
 
     /// Writes values that are very large, or that the target needs in another format. For a key
     /// that exists, the comparison and this write are not atomic.
     fn write_special(&mut self, writes: &[&Write<'_>]) -> Result<(), ToolError> {
-        for primary in &mut self.target.topology.primaries {
+        for primary in &mut self.target.primaries.all {
             primary.written_offset = Primary::UNKNOWN_OFFSET;
         }
-        let entry = self.target.topology.primaries.first().map(|primary| &primary.address);
+        let entry = self.target.primaries.all.first().map(|primary| &primary.address);
         let topology = self.session.fetch_topology(entry)?;
         for replaces in [false, true] {
             let mut writer = KeyWriter::new(self.session, &topology, replaces)?;
@@ -353,10 +342,6 @@ impl<'a> Copier<'a> {
 
 fn is_script_forbidden(error: &ToolError) -> bool {
     is_forbidden(error) && matches!(error, ToolError::Refused { command, .. } if command == "EVAL")
-}
-
-fn is_unknown_format(error: &str) -> bool {
-    error.contains("DUMP payload version") || error.contains("Bad data format")
 }
 
 /// A key's name for a message.

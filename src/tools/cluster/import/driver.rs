@@ -1,7 +1,7 @@
 //! Keeping the target equal to the source through scans, notifications and topology changes.
 //!
 //! A key is up to date if it was compared after the listener of its primary had started, and again
-//! after each notification. Whatever breaks that chain marks slots as stale, and a scan of both
+//! after each notification. Whatever breaks that chain makes slots stale, and a scan of both
 //! sides compares their keys again.
 
 use std::collections::BTreeMap;
@@ -13,15 +13,14 @@ use super::fence::Fence;
 use super::libraries::LibraryCopier;
 use super::listener::Listener;
 use super::merge_state::Origin;
+use super::primaries::Primary;
 use super::replica;
 use super::target::TargetHealth;
-use super::topology::Primary;
 use crate::base::error::with_causes;
 use crate::base::{Slot, SlotSet};
 use crate::engine::unix_millis;
-use crate::tools::cluster::error::ToolError;
+use crate::tools::client::{ToolError, ranges};
 use crate::tools::cluster::interrupt::Interrupt;
-use crate::tools::cluster::ranges;
 use crate::tools::cluster::show::{self, Show};
 
 /// How long either side may be unavailable; a failover takes `cluster-node-timeout` and a little.
@@ -92,7 +91,7 @@ impl<'a> ImportDriver<'a> {
     pub(super) fn new(show: Show, copier: Copier<'a>) -> ImportDriver<'a> {
         ImportDriver {
             show,
-            health: TargetHealth::new(&copier.target.topology),
+            health: TargetHealth::new(&copier.target.primaries),
             copier,
             libraries: LibraryCopier::default(),
             change_source: ChangeSource::None,
@@ -216,7 +215,7 @@ impl<'a> ImportDriver<'a> {
         let changes = self.copier.target.refresh()?;
         changes.moved.iter().for_each(|slot| self.stale.insert(slot));
         let Copier { target, merge_state, .. } = &mut self.copier;
-        if let Some(reason) = self.health.update(&changes, &target.topology, merge_state) {
+        if let Some(reason) = self.health.update(&changes, &target.primaries, merge_state) {
             self.libraries.forget_target();
             self.lose_track(reason);
         }
@@ -231,17 +230,17 @@ impl<'a> ImportDriver<'a> {
     /// # Errors
     /// If a node does not answer, or refuses.
     pub(super) fn start_listeners(&mut self) -> Result<(), ToolError> {
-        let topology = &self.copier.source.topology;
+        let primaries = &self.copier.source.primaries;
         let count = self.listeners.len();
-        self.listeners.retain(|id, it| topology.primary(id).is_some() && !it.has_failed());
+        self.listeners.retain(|id, it| primaries.primary(id).is_some() && !it.has_failed());
         let lacks_one = |it: &&Primary| !self.listeners.contains_key(&it.id);
         let without_listener: Vec<Primary> =
-            topology.primaries.iter().filter(lacks_one).cloned().collect();
+            primaries.all.iter().filter(lacks_one).cloned().collect();
         if self.listeners.len() < count {
             self.lose_track("a connection on which the source reports changes was lost");
         }
         for Primary { id, address, .. } in without_listener {
-            let login = &self.copier.source.connections.login;
+            let login = self.copier.source.router.links().login();
             let listener = match self.change_source {
                 ChangeSource::None => return Ok(()),
                 ChangeSource::Tracking => Listener::track(&address, login)?,
@@ -272,7 +271,7 @@ impl<'a> ImportDriver<'a> {
     ) -> Result<(), ToolError> {
         let keys = self.side(side).keys();
         let bar = self.show.progress(label, keys);
-        for primary in self.side(side).topology.primaries.clone() {
+        for primary in self.side(side).primaries.all.clone() {
             let mut cursor = Some(b"0".to_vec());
             while let Some(current) = cursor {
                 let page = self.retry(|this| this.side(side).scan(&primary.id, &current))?;
@@ -292,9 +291,9 @@ impl<'a> ImportDriver<'a> {
     /// Those of a source primary's keys whose slots belong to another. Fails if a slot belongs to
     /// none, because waiting would not help.
     fn foreign_keys(&self, node: &Primary, keys: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, ToolError> {
-        let (topology, mut foreign) = (&self.copier.source.topology, Vec::new());
+        let (primaries, mut foreign) = (&self.copier.source.primaries, Vec::new());
         for key in keys {
-            match topology.owner(Slot::of(key)) {
+            match primaries.owner(Slot::of(key)) {
                 Some(owner) if owner.id == node.id => {}
                 Some(_) => foreign.push(key.clone()),
                 None => {
@@ -302,7 +301,7 @@ impl<'a> ImportDriver<'a> {
                         "{} of the source has keys that cannot be read, because the slots {} have \
                          no owner: run `redpoll cluster fix` on the source first",
                         node.address,
-                        ranges::show_short(&topology.unassigned())
+                        ranges::show_short(&primaries.unassigned())
                     )));
                 }
             }
@@ -320,7 +319,7 @@ impl<'a> ImportDriver<'a> {
         }
         // During a migration, the key may have been deleted since the scan.
         let command = ["CLUSTER", "GETKEYSINSLOT", &slot.to_string(), &COUNT.to_string()];
-        let reply = copier.source.connections.ask(&node.address, &command).ok();
+        let reply = copier.source.router.links().query(&node.address, &command).ok();
         let is_gone = reply.as_ref().and_then(|reply| reply.items()).is_some_and(|keys| {
             keys.len() < COUNT && keys.iter().all(|other| other.text() != Some(key))
         });

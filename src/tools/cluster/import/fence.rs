@@ -10,9 +10,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::endpoint::{Connections, Endpoint, is_transient};
-use crate::tools::cluster::address::Address;
-use crate::tools::cluster::error::ToolError;
+use super::endpoint::{Endpoint, is_transient};
+use crate::tools::client::{Address, Links, ToolError};
 
 /// The length of the renewed pause.
 pub(super) const LEASE: Duration = Duration::from_secs(10);
@@ -48,20 +47,19 @@ impl Fence {
     /// # Errors
     /// If a node does not answer. A refusal is only recorded.
     pub(super) fn apply(&mut self, source: &mut Endpoint) -> Result<(), ToolError> {
-        let connections = &mut source.connections;
-        for primary in &source.topology.primaries {
+        let links = source.router.links();
+        for primary in &source.primaries.all {
             let node = &primary.address;
             if primary.info.is_replica() {
                 self.refusal = Some(format!("{node} is a replica"));
                 continue;
             }
-            let writes = if self.is_final && permitted(self.reject(connections, node))? == Ok(true)
-            {
+            let writes = if self.is_final && permitted(self.reject(links, node))? == Ok(true) {
                 Writes::Rejected
             } else {
                 let length = if self.is_final { FINAL_PAUSE } else { LEASE };
                 let millis = length.as_millis().to_string();
-                match permitted(connections.ask(node, &["CLIENT", "PAUSE", &millis, "WRITE"]))? {
+                match permitted(links.query(node, &["CLIENT", "PAUSE", &millis, "WRITE"]))? {
                     Ok(_) => Writes::Paused,
                     Err(refusal) => {
                         self.refusal = Some(refusal);
@@ -75,20 +73,20 @@ impl Fence {
     }
 
     /// Makes a node reject writes. Returns false if its settings do not allow that.
-    fn reject(&mut self, to: &mut Connections, node: &Address) -> Result<bool, ToolError> {
+    fn reject(&mut self, to: &mut Links, node: &Address) -> Result<bool, ToolError> {
         let mut get = |name| to.setting(node, name);
         // A maximum lag of 0 turns the requirement off.
         let (Some(1..), Some(before)) = (get("min-replicas-max-lag")?, get(MIN_REPLICAS)?) else {
             return Ok(false);
         };
         self.settings.entry(node.clone()).or_insert(before.to_string());
-        to.ask(node, &["CONFIG", "SET", MIN_REPLICAS, UNREACHABLE_REPLICAS])?;
+        to.query(node, &["CONFIG", "SET", MIN_REPLICAS, UNREACHABLE_REPLICAS])?;
         Ok(true)
     }
 
     /// The state of the least protected primary.
     pub(super) fn writes(&self, source: &Endpoint) -> Writes {
-        let each = source.topology.primaries.iter().map(|it| self.nodes.get(&it.address).copied());
+        let each = source.primaries.all.iter().map(|it| self.nodes.get(&it.address).copied());
         each.min().flatten().unwrap_or(Writes::Accepted)
     }
 
@@ -112,12 +110,12 @@ impl Fence {
     /// writes get their error. A node that cannot be reached changes nothing about the result.
     pub(super) fn complete(&mut self, source: &mut Endpoint) {
         if self.writes(source) == Writes::Rejected {
-            for node in &source.topology.known {
-                let _ = self.reject(&mut source.connections, node);
+            for node in &source.primaries.known {
+                let _ = self.reject(source.router.links(), node);
             }
         }
         for (node, _) in self.nodes.iter().filter(|(_, writes)| **writes == Writes::Rejected) {
-            let _ = source.connections.ask(node, &["CLIENT", "UNPAUSE"]);
+            let _ = source.router.links().query(node, &["CLIENT", "UNPAUSE"]);
         }
     }
 
@@ -125,12 +123,12 @@ impl Fence {
     pub(super) fn release(&self, source: &mut Endpoint) -> Vec<Address> {
         let mut fenced = Vec::new();
         for (node, writes) in self.nodes.iter().filter(|(_, writes)| **writes != Writes::Accepted) {
-            let connections = &mut source.connections;
+            let links = source.router.links();
             // The setting comes first, so that the paused writes succeed.
             let before = self.settings.get(node).filter(|_| *writes == Writes::Rejected);
-            let is_restored = before
-                .map(|it| connections.ask(node, &["CONFIG", "SET", MIN_REPLICAS, it]).is_ok());
-            let is_unpaused = connections.ask(node, &["CLIENT", "UNPAUSE"]).is_ok();
+            let is_restored =
+                before.map(|it| links.query(node, &["CONFIG", "SET", MIN_REPLICAS, it]).is_ok());
+            let is_unpaused = links.query(node, &["CLIENT", "UNPAUSE"]).is_ok();
             let is_open = is_restored.unwrap_or(is_unpaused || !self.is_final);
             fenced.extend((!is_open).then(|| node.clone()));
         }

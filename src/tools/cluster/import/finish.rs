@@ -7,7 +7,7 @@ use super::driver::{ChangeSource, ImportDriver};
 use super::fence::{self, Fence, Writes};
 use super::report;
 use super::target::Checkpoint;
-use crate::tools::cluster::error::ToolError;
+use crate::tools::client::ToolError;
 use crate::tools::cluster::interrupt::Interrupt;
 use crate::tools::cluster::show;
 
@@ -166,8 +166,8 @@ fn wait_until_fenced_or_quiet(driver: &mut ImportDriver<'_>) -> Result<(), ToolE
 /// Waits until a failover of the target would lose no imported key; returns false if in vain.
 fn wait_for_replicas(driver: &mut ImportDriver<'_>) -> Result<bool, ToolError> {
     let (mut started, mut checkpoint) =
-        (Instant::now(), Checkpoint::of(&driver.copier.target.topology));
-    while !checkpoint.is_replicated(&driver.copier.target.topology) {
+        (Instant::now(), Checkpoint::of(&driver.copier.target.primaries));
+    while !checkpoint.is_replicated(&driver.copier.target.primaries) {
         if started.elapsed() > REPLICA_LIMIT {
             return Ok(false);
         }
@@ -176,7 +176,7 @@ fn wait_for_replicas(driver: &mut ImportDriver<'_>) -> Result<bool, ToolError> {
         if !driver.stale.is_empty() {
             driver.catch_up()?;
             (started, checkpoint) =
-                (Instant::now(), Checkpoint::of(&driver.copier.target.topology));
+                (Instant::now(), Checkpoint::of(&driver.copier.target.primaries));
         }
     }
     Ok(true)

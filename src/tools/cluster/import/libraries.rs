@@ -2,10 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::endpoint::{Connections, Endpoint, is_forbidden};
-use crate::resp::Value;
-use crate::tools::cluster::address::Address;
-use crate::tools::cluster::error::ToolError;
+use super::endpoint::{Endpoint, is_forbidden};
+use crate::tools::client::{Address, Links, ToolError, reply};
 
 /// The code of libraries, by name.
 type Libraries = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -71,25 +69,25 @@ impl LibraryCopier {
         if self.from_source.is_empty() {
             return Ok(());
         }
-        for primary in &target.topology.primaries {
+        for primary in &target.primaries.all {
             if self.given.get(&primary.id) != Some(&self.current) {
-                self.update(&mut target.connections, &primary.address, &primary.id)?;
+                self.update(target.router.links(), &primary.address, &primary.id)?;
                 self.given.insert(primary.id.clone(), self.current.clone());
             }
         }
         Ok(())
     }
 
-    fn update(&mut self, to: &mut Connections, node: &Address, id: &str) -> Result<(), ToolError> {
+    fn update(&mut self, to: &mut Links, node: &Address, id: &str) -> Result<(), ToolError> {
         let present = list(to, node)?;
         for (name, code) in &present {
             if !self.current.contains_key(name) && self.from_source.contains(code) {
                 self.sent += 1;
-                to.ask(node, &[b"FUNCTION".as_slice(), b"DELETE", name])?;
+                to.query(node, &[b"FUNCTION".as_slice(), b"DELETE", name])?;
             }
         }
-        let load = |to: &mut Connections, code: &[u8]| {
-            to.ask(node, &[b"FUNCTION".as_slice(), b"LOAD", b"REPLACE", code]).map(drop)
+        let load = |to: &mut Links, code: &[u8]| {
+            to.query(node, &[b"FUNCTION".as_slice(), b"LOAD", b"REPLACE", code]).map(drop)
         };
         let mut refused = Vec::new();
         for (name, code) in &self.current {
@@ -112,23 +110,19 @@ impl LibraryCopier {
 }
 
 fn list_all(side: &mut Endpoint) -> Result<Vec<Libraries>, ToolError> {
-    side.topology.primaries.iter().map(|it| list(&mut side.connections, &it.address)).collect()
+    side.primaries.all.iter().map(|it| list(side.router.links(), &it.address)).collect()
 }
 
-fn list(connections: &mut Connections, node: &Address) -> Result<Libraries, ToolError> {
-    let reply = match connections.ask(node, &["FUNCTION", "LIST", "WITHCODE"]) {
+fn list(links: &mut Links, node: &Address) -> Result<Libraries, ToolError> {
+    let reply = match links.query(node, &["FUNCTION", "LIST", "WITHCODE"]) {
         // Redis before 7 has no functions.
         Err(ToolError::Refused { answer, .. }) if answer.starts_with("ERR unknown command") => {
             return Ok(Libraries::new());
         }
         reply => reply?,
     };
-    let field = |library: &Value, name: &[u8]| {
-        let pair = library.items()?.chunks_exact(2).find(|pair| pair[0].text() == Some(name))?;
-        pair[1].text().map(<[u8]>::to_vec)
-    };
-    let each = |it: &Value| Some((field(it, b"library_name")?, field(it, b"library_code")?));
-    let libraries = reply.items().and_then(|libraries| libraries.iter().map(each).collect());
+    let owned = |(name, code): (&[u8], &[u8])| (name.to_vec(), code.to_vec());
+    let libraries = reply::libraries(&reply).map(|all| all.into_iter().map(owned).collect());
     let (node, command) = (node.clone(), "FUNCTION LIST".to_owned());
     libraries.ok_or(ToolError::Strange { node, command })
 }

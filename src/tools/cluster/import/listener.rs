@@ -1,7 +1,6 @@
 //! Listeners: a thread for each primary of the source that collects the names of changed keys.
 
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -9,9 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::resp::Value;
-use crate::tools::cluster::address::Address;
-use crate::tools::cluster::error::ToolError;
-use crate::tools::cluster::link::{Link, Login};
+use crate::tools::client::{Address, Link, Login, ToolError};
 
 /// The pause between two rounds of a listener's thread.
 const ROUND_PAUSE: Duration = Duration::from_millis(10);
@@ -32,7 +29,7 @@ pub(super) struct Pending {
 }
 
 impl Pending {
-    pub(super) fn mark_changed<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) {
+    pub(super) fn record_changed<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) {
         for key in keys {
             if self.all.is_none() && self.keys.insert(key.to_vec()) {
                 self.bytes += key.len() + NAME_OVERHEAD;
@@ -40,12 +37,12 @@ impl Pending {
             // One name is kept whatever its length: a key with a huge name would otherwise cause a
             // full scan on each of its changes.
             if self.bytes > PENDING_BYTES && self.keys.len() > 1 {
-                self.mark_all_changed("keys change faster than they are copied");
+                self.record_all_changed("keys change faster than they are copied");
             }
         }
     }
 
-    pub(super) fn mark_all_changed(&mut self, reason: &'static str) {
+    pub(super) fn record_all_changed(&mut self, reason: &'static str) {
         *self = Pending { all: Some(reason), ..Pending::default() };
     }
 }
@@ -128,18 +125,14 @@ impl Listener {
     }
 }
 
-pub(super) fn is_timeout(error: &ToolError) -> bool {
-    matches!(error, ToolError::Unreachable { cause, .. } if cause.kind() == ErrorKind::TimedOut)
-}
-
 fn receive_invalidations(link: &mut Link, pending: &Mutex<Pending>) -> Result<(), ToolError> {
     link.send(b"*1\r\n$4\r\nPING\r\n")?;
     while let Value::Push(push) = link.read()? {
         match &push[..] {
             [kind, keys] if kind.text() == Some(b"invalidate") => match keys.items() {
-                Some(keys) => pending.lock().mark_changed(keys.iter().filter_map(Value::text)),
+                Some(keys) => pending.lock().record_changed(keys.iter().filter_map(Value::text)),
                 // The message does not say which database.
-                None => pending.lock().mark_all_changed("a database of the source was flushed"),
+                None => pending.lock().record_all_changed("a database of the source was flushed"),
             },
             _ => {}
         }
@@ -155,9 +148,9 @@ mod tests {
     fn names_beyond_the_limit_are_replaced_by_a_full_comparison() {
         let half = |byte| vec![byte; PENDING_BYTES / 2 - NAME_OVERHEAD];
         let mut pending = Pending::default();
-        pending.mark_changed([half(1), half(2), half(2)].iter().map(Vec::as_slice));
+        pending.record_changed([half(1), half(2), half(2)].iter().map(Vec::as_slice));
         assert_eq!((pending.keys.len(), pending.all), (2, None));
-        pending.mark_changed([b"a".as_slice(), b"b"].into_iter());
+        pending.record_changed([b"a".as_slice(), b"b"].into_iter());
         assert!(pending.keys.is_empty() && pending.all.is_some());
     }
 }

@@ -13,11 +13,11 @@ mod finish;
 mod libraries;
 mod listener;
 mod merge_state;
+mod primaries;
 mod replica;
 mod report;
 mod snapshot;
 mod target;
-mod topology;
 mod values;
 
 use std::time::Duration;
@@ -28,11 +28,9 @@ use self::endpoint::{Endpoint, is_transient};
 use self::finish::Ending;
 use self::merge_state::MergeState;
 use super::Session;
-use super::address::{Address, Url};
-use super::error::ToolError;
 use super::interrupt::Interrupt;
-use super::link::Login;
 use super::tls::SourceTls;
+use crate::tools::client::{Address, Login, ToolError, Url};
 
 /// The pause between two steps of a live import.
 const FOLLOW_PAUSE: Duration = Duration::from_millis(10);
@@ -140,7 +138,7 @@ fn open_source(options: &Options) -> Result<Endpoint, ToolError> {
         }
         source => source?,
     };
-    let used = source.topology.databases();
+    let used = source.primaries.databases();
     if database.is_none() && used.keys().any(|database| *database != 0) {
         let used: Vec<String> = used.keys().map(u32::to_string).collect();
         return Err(ToolError::Usage(format!(
@@ -154,12 +152,12 @@ fn open_source(options: &Options) -> Result<Endpoint, ToolError> {
 
 /// Compares addresses, and run IDs because one node may have several addresses.
 fn refuse_overlap(source: &Endpoint, target: &Endpoint) -> Result<(), ToolError> {
-    let is_target = |theirs: &topology::Primary| {
+    let is_target = |theirs: &primaries::Primary| {
         let run_id = theirs.info.text("run_id");
-        target.topology.known.contains(&theirs.address)
-            || target.topology.primaries.iter().any(|ours| ours.info.text("run_id") == run_id)
+        target.primaries.known.contains(&theirs.address)
+            || target.primaries.all.iter().any(|ours| ours.info.text("run_id") == run_id)
     };
-    match source.topology.primaries.iter().any(is_target) {
+    match source.primaries.all.iter().any(is_target) {
         true => Err(ToolError::Usage("the source is part of the cluster itself".to_owned())),
         false => Ok(()),
     }

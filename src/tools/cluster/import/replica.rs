@@ -8,14 +8,12 @@ use std::time::{Duration, Instant};
 use indicatif::ProgressBar;
 use parking_lot::Mutex;
 
-use super::listener::{Listener, Pending, is_timeout};
+use super::listener::{Listener, Pending};
 use crate::commands::{Table, keys};
 use crate::resp::client::encode_command;
 use crate::resp::{Batch, Limits, Parser, RawRequest, Value};
-use crate::tools::cluster::address::Address;
-use crate::tools::cluster::error::ToolError;
-use crate::tools::cluster::link::{Link, Login};
-use crate::tools::cluster::{REPLY_LIMIT, snapshot};
+use crate::tools::client::{Address, Info, Link, Login, REPLY_LIMIT, ToolError};
+use crate::tools::cluster::snapshot;
 
 /// Commands that change keys without naming them.
 const WHOLE_DATABASE: [&str; 3] = ["flushall", "flushdb", "swapdb"];
@@ -103,7 +101,7 @@ impl Replica {
     /// nothing: the source could not be resharded.
     fn hide_version(&mut self) -> Result<(), ToolError> {
         let Some(id) = self.replication_id.take() else { return Ok(()) };
-        let mut stream = Link::open(&self.stream.address, &self.login, REPLY_LIMIT)?;
+        let mut stream = Link::open(self.stream.address(), &self.login, REPLY_LIMIT)?;
         let next = self.offset.saturating_add(1).to_string();
         stream.send(&encode_command(&["PSYNC", &id, &next]))?;
         // If the backlog is too short, the first connection still serves the import.
@@ -118,11 +116,10 @@ impl Replica {
     fn receive_stream(&mut self, pending: &Mutex<Pending>) -> Result<(), ToolError> {
         let mut control = match self.control.take() {
             Some(control) => control,
-            None => Link::open(&self.stream.address, &self.login, REPLY_LIMIT)?,
+            None => Link::open(self.stream.address(), &self.login, REPLY_LIMIT)?,
         };
-        let info = control.text("INFO replication")?;
-        let end = info.lines().find_map(|it| it.strip_prefix("master_repl_offset:")?.parse().ok());
-        let end: u64 = end.ok_or_else(|| control.strange("INFO replication"))?;
+        let end = Info::parse(&control.text("INFO replication")?).reported("master_repl_offset");
+        let end = end.ok_or_else(|| control.strange("INFO replication"))?;
         let mut received_at = Instant::now();
         loop {
             // Offset 0 keeps the link alive, and WAIT never counts the tool as having a write.
@@ -136,7 +133,7 @@ impl Replica {
                     self.parse(&bytes, &mut control, pending)?;
                     received_at = Instant::now();
                 }
-                Err(error) if is_timeout(&error) && received_at.elapsed() < REPLY_LIMIT => {}
+                Err(error) if error.is_timeout() && received_at.elapsed() < REPLY_LIMIT => {}
                 Err(error) => return Err(error),
             }
         }
@@ -155,7 +152,7 @@ impl Replica {
             parsed.map_err(|_| self.stream.strange("PSYNC"))?;
             let is_done = self.batch.is_empty();
             if !is_done {
-                mark_changed(self.batch.request(self.parser.input(), 0), control, pending)?;
+                record_changed(self.batch.request(self.parser.input(), 0), control, pending)?;
             }
             self.parser.consume(&mut self.batch);
             if is_done {
@@ -166,7 +163,7 @@ impl Replica {
 }
 
 /// Notes the keys of a command in any database: comparing a key that has not changed is harmless.
-fn mark_changed(
+fn record_changed(
     request: RawRequest<'_>,
     control: &mut Link,
     pending: &Mutex<Pending>,
@@ -174,20 +171,20 @@ fn mark_changed(
     let found = Table::get().find_named_in(request);
     match found.filter(|command| command.spec.arity.accepts(request.len())) {
         Some(command) if WHOLE_DATABASE.contains(&command.spec.name) => {
-            pending.lock().mark_all_changed("a database of the source was flushed or swapped");
+            pending.lock().record_all_changed("a database of the source was flushed or swapped");
         }
         Some(command) => {
             pending
                 .lock()
-                .mark_changed(keys::in_order(command, request).map(|index| request.arg(index)));
+                .record_changed(keys::in_order(command, request).map(|index| request.arg(index)));
         }
         None => {
             let mut question = vec![b"COMMAND".as_slice(), b"GETKEYS"];
             question.extend((0..request.len()).map(|index| request.arg(index)));
             match control.call(&question)?.items() {
-                Some(keys) => pending.lock().mark_changed(keys.iter().filter_map(Value::text)),
+                Some(keys) => pending.lock().record_changed(keys.iter().filter_map(Value::text)),
                 None => {
-                    pending.lock().mark_all_changed("the source ran a command that names no keys")
+                    pending.lock().record_all_changed("the source ran a command that names no keys")
                 }
             }
         }

@@ -11,7 +11,7 @@ use super::fence::{FINAL_PAUSE, Fence, Writes};
 use super::finish::Ending;
 use super::merge_state::Origin;
 use crate::engine::unix_millis;
-use crate::tools::cluster::error::ToolError;
+use crate::tools::client::ToolError;
 use crate::tools::cluster::show;
 
 pub(super) const HOW_TO_CONTINUE: &str = "to continue, run the import again with --replace \
@@ -47,7 +47,7 @@ struct Imported {
 impl Imported {
     fn new(driver: &ImportDriver<'_>, ending: &Ending) -> Imported {
         let (copier, now) = (&driver.copier, unix_millis());
-        let mut other_databases = copier.source.topology.databases();
+        let mut other_databases = copier.source.primaries.databases();
         other_databases.remove(&copier.source.database());
         let libraries = driver.libraries.conflicts.iter();
         let skipped = copier.skipped.iter();
@@ -56,7 +56,7 @@ impl Imported {
             verified: copier.merge_state.count(Origin::Copied, now),
             restless: ending.restless,
             libraries: driver.libraries.count(),
-            sources: copier.source.topology.primaries.len(),
+            sources: copier.source.primaries.all.len(),
             deleted: copier.deleted,
             changed_in_cluster: copier.merge_state.count(Origin::Changed, now),
             conflicts: copier.merge_state.count(Origin::Conflict, now),

@@ -5,13 +5,13 @@ use indicatif::ProgressBar;
 use super::driver::ImportDriver;
 use super::endpoint::{BATCH_KEYS, is_transient};
 use super::fingerprint::Fingerprint;
+use super::primaries::Primary;
 use super::replica;
-use super::topology::Primary;
 use super::values::{BATCH_BYTES, Reading};
 use crate::base::Slot;
 use crate::persist::rdb::file::{Record, Sink};
 use crate::persist::rdb::{Fault, Loaded, Object, dump};
-use crate::tools::cluster::error::ToolError;
+use crate::tools::client::ToolError;
 use crate::tools::cluster::snapshot;
 
 /// Copies the snapshots. After a broken connection or a failover, a scan copies the rest.
@@ -20,7 +20,7 @@ use crate::tools::cluster::snapshot;
 /// If a node refuses, or a snapshot cannot be decoded.
 pub(super) fn copy(driver: &mut ImportDriver<'_>) -> Result<(), ToolError> {
     let bar = driver.show.progress("copying", driver.copier.source.keys());
-    for primary in driver.copier.source.topology.primaries.clone() {
+    for primary in driver.copier.source.primaries.all.clone() {
         match copy_one(driver, &primary, &bar) {
             Err(error) if is_transient(&error) => driver.compare_all_again(),
             result => result?,
@@ -35,7 +35,7 @@ fn copy_one(
     bar: &ProgressBar,
 ) -> Result<(), ToolError> {
     let (listener, bytes) =
-        replica::start(&primary.address, &driver.copier.source.connections.login)?;
+        replica::start(&primary.address, driver.copier.source.router.links().login())?;
     let (keys, readings) = (Vec::new(), Vec::new());
     let mut sink = Batcher { driver, primary, bar, keys, readings, bytes: 0, failure: None };
     let read = snapshot::read(bytes, format!("the snapshot of {}", primary.address), &mut sink);

@@ -3,22 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::merge_state::MergeState;
-use super::topology::{Changes, Primary, Topology};
+use super::primaries::{Changes, Primaries, Primary};
 
 /// The replication offsets of the target's primaries at one moment, by node ID.
 pub(super) struct Checkpoint(BTreeMap<String, u64>);
 
 impl Checkpoint {
-    pub(super) fn of(topology: &Topology) -> Checkpoint {
+    pub(super) fn of(primaries: &Primaries) -> Checkpoint {
         let offset = |it: &Primary| (it.id.clone(), it.info.number("master_repl_offset"));
-        Checkpoint(topology.primaries.iter().map(offset).collect())
+        Checkpoint(primaries.all.iter().map(offset).collect())
     }
 
     /// Whether all replicas have the writes that were made before this checkpoint.
-    pub(super) fn is_replicated(&self, now: &Topology) -> bool {
-        now.primaries.iter().all(|primary| {
+    pub(super) fn is_replicated(&self, now: &Primaries) -> bool {
+        now.all.iter().all(|primary| {
             let offset = self.0.get(&primary.id).copied().unwrap_or(0);
-            primary.info.replicas_at(offset) >= primary.replicas.len()
+            primary.replicas_at(offset) >= primary.replicas.len()
         })
     }
 }
@@ -26,7 +26,7 @@ impl Checkpoint {
 /// The import's knowledge of which of its writes the target may have lost.
 pub(super) struct TargetHealth {
     checkpoint: Checkpoint,
-    /// The nodes that have all writes that the merge state's journal no longer covers.
+    /// The nodes that have all writes whose overwritten values the merge state has dropped.
     up_to_date: BTreeSet<String>,
     /// Set, with the reason, if the target may have lost keys that the merge state cannot identify.
     pub possible_loss: Option<String>,
@@ -35,8 +35,8 @@ pub(super) struct TargetHealth {
 }
 
 impl TargetHealth {
-    pub(super) fn new(topology: &Topology) -> TargetHealth {
-        let (checkpoint, up_to_date) = (Checkpoint::of(topology), node_ids(topology));
+    pub(super) fn new(primaries: &Primaries) -> TargetHealth {
+        let (checkpoint, up_to_date) = (Checkpoint::of(primaries), node_ids(primaries));
         TargetHealth { checkpoint, up_to_date, possible_loss: None, has_evicted: false }
     }
 
@@ -44,7 +44,7 @@ impl TargetHealth {
     pub(super) fn update(
         &mut self,
         changes: &Changes,
-        now: &Topology,
+        now: &Primaries,
         merge_state: &mut MergeState,
     ) -> Option<&'static str> {
         if changes.has_evicted {
@@ -57,7 +57,7 @@ impl TargetHealth {
         if let Some((node, ..)) = changes.restarted.first() {
             self.possible_loss = Some(format!("{node} has restarted"));
         }
-        let mut owners = now.primaries.iter().filter(|primary| !primary.slots.is_empty());
+        let mut owners = now.all.iter().filter(|primary| !primary.slots.is_empty());
         if changes.may_lack_writes || !changes.restarted.is_empty() {
             let are_up_to_date = owners.all(|primary| self.up_to_date.contains(&primary.id));
             if !merge_state.target_failed_over() || !are_up_to_date {
@@ -82,7 +82,7 @@ impl TargetHealth {
     }
 }
 
-fn node_ids(topology: &Topology) -> BTreeSet<String> {
-    let shards = topology.primaries.iter();
+fn node_ids(primaries: &Primaries) -> BTreeSet<String> {
+    let shards = primaries.all.iter();
     shards.flat_map(|primary| primary.replicas.iter().chain([&primary.id])).cloned().collect()
 }

@@ -2,13 +2,14 @@
 
 use bytes::Bytes;
 
-use super::endpoint::{Endpoint, Request, is_transient};
+use super::endpoint::{Endpoint, is_transient};
 use super::fingerprint::Fingerprint;
 use crate::base::Millis;
 use crate::engine::unix_millis;
 use crate::persist::rdb::{Loaded, dump};
 use crate::resp::Value;
-use crate::tools::cluster::error::ToolError;
+use crate::tools::client::reply::lossy;
+use crate::tools::client::{Reply, Request, ToolError};
 use crate::types::Limits;
 
 /// The bytes of values that are read together. A larger value is read by itself.
@@ -44,10 +45,10 @@ impl Reading {
 /// # Errors
 /// If a node does not answer.
 pub(super) fn sizes(side: &mut Endpoint, keys: &[Vec<u8>]) -> Result<Vec<u64>, ToolError> {
-    let request = |key: &Vec<u8>| Request::new("MEMORY", key, &[&[b"MEMORY", b"USAGE", key]]);
-    let results = side.call(&keys.iter().map(request).collect::<Vec<_>>())?;
-    let size = |result: Result<Vec<Value>, ToolError>| match result {
-        Ok(replies) => Ok(replies.first().and_then(Value::as_int).map_or(0, i64::unsigned_abs)),
+    let request = |key: &Vec<u8>| Request::pipeline("MEMORY", key, &[&[b"MEMORY", b"USAGE", key]]);
+    let results = side.router.try_run(&keys.iter().map(request).collect::<Vec<_>>())?;
+    let size = |result: Reply| match result {
+        Ok(reply) => Ok(reply.as_int().map_or(0, i64::unsigned_abs)),
         Err(error) if is_transient(&error) => Err(error),
         Err(_) => Ok(UNKNOWN_SIZE),
     };
@@ -77,14 +78,13 @@ pub(super) fn unsupported(
     keys: &[Vec<u8>],
 ) -> Result<Vec<(Vec<u8>, String)>, ToolError> {
     const SUPPORTED: [&str; 7] = ["none", "string", "list", "set", "zset", "hash", "stream"];
-    let request = |key: &Vec<u8>| Request::new("TYPE", key, &[&[b"TYPE", key]]);
-    let results = side.call(&keys.iter().map(request).collect::<Vec<_>>())?;
+    let request = |key: &Vec<u8>| Request::new("TYPE", key, &[]);
+    let results = side.router.try_run(&keys.iter().map(request).collect::<Vec<_>>())?;
     let mut found = Vec::new();
-    for (key, replies) in keys.iter().zip(results) {
-        let replies = replies?;
-        let name = String::from_utf8_lossy(replies[0].text().unwrap_or_default());
+    for (key, reply) in keys.iter().zip(results) {
+        let name = lossy(&reply?);
         if !SUPPORTED.contains(&&*name) {
-            found.push((key.clone(), name.into_owned()));
+            found.push((key.clone(), name));
         }
     }
     Ok(found)
@@ -104,16 +104,15 @@ pub(super) fn read<K: AsRef<[u8]>>(
     let expiry: &[u8] = if is_absolute { b"PEXPIRETIME" } else { b"PTTL" };
     let request = |key: &K| {
         let key = key.as_ref();
-        Request::new("DUMP", key, &[&[b"DUMP", key], &[expiry, key]])
+        Request::pipeline("DUMP", key, &[&[b"DUMP", key], &[expiry, key]])
     };
     let sent_at = unix_millis();
-    let results = side.call(&keys.iter().map(request).collect::<Vec<_>>())?;
-    let reading = |replies: Vec<Value>| {
-        let (Value::Bulk(payload), Some(raw_expiry @ -1..)) = (&replies[0], replies[1].as_int())
-        else {
+    let results = side.router.try_run(&keys.iter().map(request).collect::<Vec<_>>())?;
+    let reading = |reply: Value| {
+        let Some([Value::Bulk(payload), Value::Int(raw_expiry @ -1..)]) = reply.items() else {
             return Reading::absent();
         };
-        let expiry = u64::try_from(raw_expiry).ok().map(Millis);
+        let expiry = u64::try_from(*raw_expiry).ok().map(Millis);
         let expiry = expiry.map(|it| if is_absolute { side.to_local(it) } else { sent_at + it });
         let value = dump::read(payload, limits).ok();
         Reading {
@@ -122,12 +121,12 @@ pub(super) fn read<K: AsRef<[u8]>>(
                 Some(value) => Fingerprint::of(value, expiry),
                 None => Fingerprint::of_payload(payload, expiry),
             },
-            raw_expiry,
+            raw_expiry: *raw_expiry,
             is_stream: matches!(value, Some(Loaded::Stream(_))),
             is_decoded: value.is_some(),
         }
     };
-    results.into_iter().map(|replies| replies.map(reading)).collect()
+    results.into_iter().map(|reply| reply.map(reading)).collect()
 }
 
 #[cfg(test)]

@@ -6,81 +6,17 @@ use std::time::Duration;
 use super::endpoints::Endpoints;
 use super::progress::StepProgress;
 use crate::base::{NodeId, Slot, SlotSet};
-use crate::resp::Value;
-use crate::tools::cluster::address::Address;
+use crate::tools::client::{
+    Address, Job, Link, Links, Poll, ToolError, Topology, discovery, ranges, split_args, wait_for,
+};
 use crate::tools::cluster::balance::{Move, Reason};
-use crate::tools::cluster::error::ToolError;
-use crate::tools::cluster::link::{Link, Links, split_args};
-use crate::tools::cluster::topology::Topology;
-use crate::tools::cluster::wait::{Poll, wait_for};
-use crate::tools::cluster::{Session, discovery, ranges, show};
+use crate::tools::cluster::{Session, show};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long after the end of a migration the target may take to report the slots as its own.
 const OWNERSHIP_LIMIT: Duration = Duration::from_secs(15);
 /// How long the target may take to record why a migration has failed.
 const CAUSE_LIMIT: Duration = Duration::from_secs(2);
-
-/// The fields of a migration in CLUSTER GETSLOTMIGRATIONS.
-pub(in crate::tools::cluster) struct Job(Vec<(String, Value)>);
-
-impl Job {
-    /// All jobs that a node remembers, newest first.
-    ///
-    /// # Errors
-    /// If it does not answer, or lacks the command.
-    pub(in crate::tools::cluster) fn list(link: &mut Link) -> Result<Vec<Job>, ToolError> {
-        let reply = link.ask(&["CLUSTER", "GETSLOTMIGRATIONS"])?;
-        let jobs = reply.items().unwrap_or_default().iter();
-        Ok(jobs.map(Job::read).collect())
-    }
-
-    fn read(value: &Value) -> Job {
-        let name = |name: &Value| String::from_utf8_lossy(name.text().unwrap_or(b"")).into_owned();
-        Job(match value {
-            Value::Map(pairs) => {
-                pairs.iter().map(|(key, value)| (name(key), value.clone())).collect()
-            }
-            other => {
-                let pairs = other.items().unwrap_or_default().chunks_exact(2);
-                pairs.map(|pair| (name(&pair[0]), pair[1].clone())).collect()
-            }
-        })
-    }
-
-    pub(in crate::tools::cluster) fn text(&self, field: &str) -> String {
-        let found = self.0.iter().find(|(name, _)| name == field);
-        let text = found.and_then(|(_, value)| value.text());
-        String::from_utf8_lossy(text.unwrap_or_default()).into_owned()
-    }
-
-    /// `None` if the server does not report the field.
-    pub(in crate::tools::cluster) fn number(&self, field: &str) -> Option<u64> {
-        let value = &self.0.iter().find(|(name, _)| name == field)?.1;
-        u64::try_from(value.as_int()?).ok()
-    }
-
-    pub(in crate::tools::cluster) fn is_export(&self) -> bool {
-        self.text("operation").eq_ignore_ascii_case("export")
-    }
-
-    pub(in crate::tools::cluster) fn is_over(&self) -> bool {
-        matches!(self.text("state").as_str(), "success" | "failed" | "cancelled")
-    }
-
-    pub(in crate::tools::cluster) fn is_paused(&self) -> bool {
-        self.number("halted") == Some(1)
-    }
-
-    fn slots(&self) -> SlotSet {
-        ranges::parse(&self.text("slot_ranges").replace(' ', ",")).unwrap_or_default()
-    }
-
-    fn has_any(&self, slots: &[Slot]) -> bool {
-        let own = self.slots();
-        slots.iter().any(|slot| own.contains(*slot))
-    }
-}
 
 /// Whether a node supports atomic slot migration.
 ///
@@ -145,7 +81,7 @@ pub(super) fn migrate(
             return Ok(Poll::Done(true));
         }
         let jobs = Job::list(links.to(from)?)?;
-        match jobs.iter().find(|job| job.is_export() && job.has_any(&ends.slots)) {
+        match jobs.iter().find(|job| exports_any(job, &ends.slots)) {
             Some(job) if !job.is_over() => {
                 polls_while_running += 1;
                 let number = |field| job.number(field).unwrap_or(0);
@@ -198,7 +134,12 @@ fn cause(links: &mut Links, job: &Job, target: &Address) -> String {
 /// A migration of some of these slots that has not ended.
 fn running(links: &mut Links, at: &Address, slots: &[Slot]) -> Result<Option<Job>, ToolError> {
     let jobs = Job::list(links.to(at)?)?.into_iter();
-    Ok(jobs.into_iter().find(|job| job.is_export() && !job.is_over() && job.has_any(slots)))
+    Ok(jobs.into_iter().find(|job| !job.is_over() && exports_any(job, slots)))
+}
+
+fn exports_any(job: &Job, slots: &[Slot]) -> bool {
+    let own = job.slots();
+    job.is_export() && slots.iter().any(|slot| own.contains(*slot))
 }
 
 fn owns(links: &mut Links, at: &Address, id: NodeId, slots: &SlotSet) -> Result<bool, ToolError> {

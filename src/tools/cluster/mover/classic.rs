@@ -11,9 +11,7 @@ use super::pace::Pace;
 use super::progress::StepProgress;
 use crate::base::{NodeId, Slot};
 use crate::resp::Value;
-use crate::tools::cluster::address::Address;
-use crate::tools::cluster::error::ToolError;
-use crate::tools::cluster::link::{Argv, Links, split_args};
+use crate::tools::client::{Address, Argv, Links, ToolError, split_args};
 use crate::tools::cluster::{databases, show};
 
 /// Names of keys.
@@ -194,7 +192,7 @@ impl KeyMover<'_> {
         if replace {
             command.push("REPLACE");
         }
-        let login = &self.links.login;
+        let login = self.links.login();
         match (login.user.as_deref(), login.password.as_deref()) {
             (Some(user), Some(password)) => command.extend(["AUTH2", user, password]),
             (None, Some(password)) => command.extend(["AUTH", password]),

@@ -3,11 +3,9 @@
 //! A primary that loses its last slot becomes a replica of the slot's new owner, and so do its
 //! replicas. If they cannot be members there, they could be promoted without shard votes.
 
+use crate::tools::client::{Info, Member, ToolError, Topology};
 use crate::tools::cluster::balance::Move;
-use crate::tools::cluster::error::ToolError;
-use crate::tools::cluster::member::Member;
-use crate::tools::cluster::status::{self, Info};
-use crate::tools::cluster::topology::Topology;
+use crate::tools::cluster::status;
 use crate::tools::cluster::{Session, show};
 
 const NO_FAILOVER: &str = "cluster-replica-no-failover";

@@ -3,12 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::base::{NodeId, Slot};
-use crate::tools::cluster::address::Address;
-use crate::tools::cluster::discovery;
-use crate::tools::cluster::error::ToolError;
-use crate::tools::cluster::link::Links;
-use crate::tools::cluster::member::{Health, Member};
-use crate::tools::cluster::topology::{Node, Topology};
+use crate::tools::client::{Address, Health, Links, Member, Node, ToolError, Topology, discovery};
 
 /// One end of a move.
 #[derive(Clone, Debug)]

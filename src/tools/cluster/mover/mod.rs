@@ -18,23 +18,19 @@ use std::time::{Duration, Instant};
 use clap::ValueEnum;
 use parking_lot::Mutex;
 
-pub(super) use self::atomic::{Job, describe, travelling};
+pub(super) use self::atomic::{describe, travelling};
 use self::classic::KeyMover;
 use self::endpoints::Replicas;
 use self::outcome::{Evictions, Outcome, still_running};
 use self::pace::Pace;
 use self::progress::{Progress, StepProgress};
 use self::steps::Step;
-use super::address::Address;
 use super::balance::{Move, Reason};
-use super::error::ToolError;
 use super::interrupt::Interrupt;
-use super::link::Links;
-use super::member::Member;
-use super::topology::Topology;
-use super::{Session, databases, ranges, show};
+use super::{Session, databases, show};
 use crate::base::error::with_causes;
 use crate::base::{NodeId, SlotSet};
+use crate::tools::client::{Address, Links, Member, ToolError, Topology, ranges};
 use crate::tools::threads::map_concurrently;
 
 /// How long a step is retried while it makes no progress. A failover needs the
@@ -63,7 +59,7 @@ pub(super) struct MoveOptions {
     /// If both nodes have a key with different values, keep the source's value.
     #[arg(long, alias = "cluster-replace", help_heading = "Moving slots")]
     replace: bool,
-    /// How many groups of slots move concurrently.
+    /// How many sets of slots move concurrently.
     #[arg(long, value_name = "COUNT", default_value_t = 4, help_heading = "Moving slots")]
     parallel: usize,
     /// Atomic slot migration, or key by key (classic). Auto is atomic if both nodes support it.

@@ -6,13 +6,11 @@ use std::time::Duration;
 use super::atomic::travelling;
 use super::endpoints::Replicas;
 use crate::base::{NodeId, SlotSet};
-use crate::tools::cluster::address::Address;
+use crate::tools::client::{
+    Address, Info, Member, Node, Poll, ToolError, Topology, ranges, wait_for,
+};
 use crate::tools::cluster::balance::{Move, by_pair};
-use crate::tools::cluster::error::ToolError;
-use crate::tools::cluster::member::Member;
-use crate::tools::cluster::topology::{Node, Topology};
-use crate::tools::cluster::wait::{Poll, wait_for};
-use crate::tools::cluster::{Session, ranges, show};
+use crate::tools::cluster::{Session, show};
 
 /// How long gossip may bring no news to the primaries. It needs a second or two.
 const AGREEMENT_LIMIT: Duration = Duration::from_secs(60);
@@ -134,7 +132,7 @@ impl Evictions {
 }
 
 fn evicted_keys(session: &Session, node: &Address) -> Option<u64> {
-    session.link(node).ok()?.info_number("stats", "evicted_keys").ok()?
+    Info::section(&mut session.link(node).ok()?, "stats").ok()?.reported("evicted_keys")
 }
 
 /// The sentence about atomic migrations that outlive the tool.

@@ -4,11 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::{MoveOptions, Protocol, atomic};
 use crate::base::{NodeId, Slot};
+use crate::tools::client::{Links, ToolError, Topology};
 use crate::tools::cluster::balance::{Move, Reason, by_pair};
 use crate::tools::cluster::databases;
-use crate::tools::cluster::error::ToolError;
-use crate::tools::cluster::link::Links;
-use crate::tools::cluster::topology::Topology;
 
 /// The most slots, and about the most keys, that a key-by-key step opens together. Clients are
 /// redirected with ASK while a slot is open.

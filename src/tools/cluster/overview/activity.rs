@@ -6,14 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::collector::Subject;
 use super::model::{Failover, HotKey, LoggedCommand, Migration, Section};
 use super::query::{CLIENT_NAME, Query, Refusal, is_overhead};
-use super::readings::{number, numbered, property, unsigned};
 use super::{printable, ranges_of, rounded};
 use crate::base::SlotSet;
 use crate::resp::Value;
-use crate::tools::cluster::address::Address;
-use crate::tools::cluster::member::Mark;
-use crate::tools::cluster::status::{field, lossy};
-use crate::tools::cluster::{ranges, show};
+use crate::tools::client::reply::{field, lossy, number, unsigned};
+use crate::tools::client::{Address, Direction, Job, property};
+use crate::tools::cluster::show;
 
 /// The length of each list.
 const ITEMS_MAX: usize = 20;
@@ -58,7 +56,7 @@ pub(super) fn migrations(subjects: &[Subject<'_>], now: u64) -> Section<Migratio
     let lists =
         replies(subjects, Query::Migrations).chain(replies(subjects, Query::MigrationTasks));
     for (source, list) in lists {
-        let jobs = list.items().unwrap_or_default().iter().filter_map(atomic_migration);
+        let jobs = Job::all(list).filter(Job::is_export).map(|job| atomic_migration(&job));
         let recent = jobs.filter(|(end, _)| end.is_none_or(|end| end >= now - ENDED_FOR_MILLIS));
         all.extend(
             recent.map(|(end, job)| {
@@ -70,7 +68,7 @@ pub(super) fn migrations(subjects: &[Subject<'_>], now: u64) -> Section<Migratio
         let me = source.readings().and_then(|readings| readings.me.as_ref());
         let mut by_target: BTreeMap<String, SlotSet> = BTreeMap::new();
         for open in me.iter().filter(|me| me.is_primary()).flat_map(|me| &me.open) {
-            if let Mark::To(target) = open.mark {
+            if let Direction::To(target) = open.direction {
                 by_target.entry(target.to_string()).or_default().insert(open.slot);
             }
         }
@@ -92,33 +90,24 @@ pub(super) fn migrations(subjects: &[Subject<'_>], now: u64) -> Section<Migratio
 
 /// An outgoing migration in the form of Valkey or of Redis 8.4, with the time of its end. `to` is
 /// the target's ID.
-fn atomic_migration(job: &Value) -> Option<(Option<u64>, Migration)> {
-    let text = |names: &[&str]| {
-        names.iter().find_map(|name| field(job, name)).map(lossy).unwrap_or_default()
-    };
-    if !matches!(text(&["operation"]).to_lowercase().as_str(), "export" | "migrate") {
-        return None;
-    }
-    let state = text(&["state"]);
-    let is_running =
-        !matches!(&*state, "success" | "completed" | "failed" | "cancelled" | "canceled");
-    let updated = number(job, "last_update_time").map(|seconds| seconds.saturating_mul(1000));
-    let end = (!is_running).then(|| updated.or_else(|| number(job, "end_time")).unwrap_or(0));
-    let slots = ranges::parse(&text(&["slot_ranges", "slots"]).replace(' ', ","));
-    let progress = |name| number(job, name).filter(|_| is_running);
+fn atomic_migration(job: &Job) -> (Option<u64>, Migration) {
+    let (state, is_running) = (job.text("state"), !job.is_over());
+    let updated = job.number("last_update_time").map(|seconds| seconds.saturating_mul(1000));
+    let end = (!is_running).then(|| updated.or_else(|| job.number("end_time")).unwrap_or(0));
+    let progress = |name| job.number(name).filter(|_| is_running);
     let done = progress("bytes_done").zip(progress("bytes_total").filter(|total| *total > 0));
     let migration = Migration {
         from: String::new(),
-        to: text(&["target_node", "dest"]),
-        ranges: ranges_of(&slots.unwrap_or_default()),
+        to: job.text("target_node"),
+        ranges: ranges_of(&job.slots()),
         is_running,
         state: if progress("halted") == Some(1) { "paused".to_owned() } else { printable(&state) },
         percent: done.map(|(done, total)| rounded(100.0 * done.min(total) as f64 / total as f64)),
         bytes_per_second: progress("bytes_per_second").filter(|rate| *rate > 0),
         seconds_left: progress("seconds_left").filter(|left| *left > 0),
-        message: Some(printable(&text(&["message", "last_error"]))).filter(|it| !it.is_empty()),
+        message: Some(printable(&job.text("message"))).filter(|it| !it.is_empty()),
     };
-    Some((end, migration))
+    (end, migration)
 }
 
 /// The failovers that the nodes remember, and those that the collector has seen.
@@ -143,7 +132,7 @@ impl FailoverLog {
                 let from = address(property(line, "from_host")?, property(line, "from_port")?);
                 Some(Failover { time, from, to: subject.name() })
             };
-            self.known.extend(numbered(info, "promotion").filter_map(recorded));
+            self.known.extend(info.numbered("promotion").filter_map(recorded));
             if !info.text("total_promotions").is_empty() {
                 continue;
             }

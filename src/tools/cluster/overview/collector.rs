@@ -12,9 +12,7 @@ use super::query::Query;
 use super::readings::Readings;
 use super::{printable, shards, usage};
 use crate::engine::unix_millis;
-use crate::tools::cluster::address::Address;
-use crate::tools::cluster::link::Login;
-use crate::tools::cluster::member::Member;
+use crate::tools::client::{Address, Login, Member};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How long a round waits for connections and replies.
@@ -26,7 +24,7 @@ pub(super) const NODES_MAX: usize = 100;
 const DIALS_MAX: usize = 32;
 
 /// Collects overviews as one user.
-pub struct Collector {
+pub(in crate::tools) struct Collector {
     login: Login,
     trusts_replicas: bool,
     /// If false, the collector connects only to the entry node.
@@ -95,7 +93,7 @@ impl Collector {
     }
 
     /// Publishes an overview every second, until `publish` returns `false`.
-    pub fn run(mut self, mut publish: impl FnMut(Overview) -> bool) {
+    pub(in crate::tools) fn run(mut self, mut publish: impl FnMut(Overview) -> bool) {
         loop {
             let round = Instant::now();
             self.query_all(round);
@@ -212,7 +210,7 @@ impl Collector {
             self.history.pop_front();
         }
         let failovers = self.failovers.update(&subjects, time);
-        let shards = shards::group(&subjects, self.mode, &failovers);
+        let shards = shards::assemble(&subjects, self.mode, &failovers);
         let is_partial = excused.is_some() || !self.may_dial_peers;
         let findings = match self.mode != Mode::Cluster || self.view.is_empty() || is_partial {
             true => super::findings::of_nodes(&subjects, &shards),

@@ -12,13 +12,10 @@ use super::model::{Finding, Level, Section, Shard};
 use super::query::Query;
 use super::{printable, shards};
 use crate::base::NodeId;
-use crate::tools::cluster::address::Address;
-use crate::tools::cluster::discovery::ADDRESS_REUSED;
+use crate::tools::client::discovery::ADDRESS_REUSED;
+use crate::tools::client::{Address, Info, Login, Member, Node, Silent, Topology};
 use crate::tools::cluster::health::{self, stranded};
-use crate::tools::cluster::link::Login;
-use crate::tools::cluster::member::{Health, Member};
-use crate::tools::cluster::status::{GRACE, Info, Named, Probed, Status, Statuses};
-use crate::tools::cluster::topology::{Node, Silent, Topology};
+use crate::tools::cluster::status::{GRACE, Named, Probed, Status, Statuses};
 
 const INSPECTION_INTERVAL: Duration = Duration::from_secs(60);
 /// The search for stranded keys sends a command for each slot to each primary with surplus keys.
@@ -178,11 +175,8 @@ fn topology(subjects: &[Subject<'_>], view: &[Member]) -> Option<Topology> {
     for subject in subjects {
         let seen = view.iter().find(|member| member.id.to_string() == subject.listed.id)?;
         let readings = subject.readings();
-        let (me, others): (Vec<Member>, _) =
-            readings.and_then(|it| it.view()).into_iter().flatten().partition(|it| it.is_myself);
-        if let Some(mut me) = me.into_iter().next() {
-            (me.address, me.health) = (seen.address.clone(), Health::Fine);
-            topology.nodes.push(Node { me, others });
+        if let Some(node) = readings.and_then(|it| Node::new(it.view()?, &seen.address)) {
+            topology.nodes.push(node);
             continue;
         }
         let refusal = readings.and_then(|readings| readings.refusal(Query::Nodes));

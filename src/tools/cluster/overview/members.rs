@@ -4,11 +4,8 @@
 
 use std::time::{Duration, Instant};
 
-use super::readings::{numbered, property};
 use crate::base::SlotSet;
-use crate::tools::cluster::address::Address;
-use crate::tools::cluster::member::{Health, Member};
-use crate::tools::cluster::status::Info;
+use crate::tools::client::{Address, Health, Info, Member, property};
 
 /// How long a standalone replica stays listed after it has left its primary.
 const DEPARTED_FOR: Duration = Duration::from_secs(300);
@@ -114,7 +111,7 @@ pub(super) fn of_standalone(
             ..Listed::new(address, now)
         })
     };
-    let connected = numbered(info, "slave").filter_map(replica).filter(|it| it.address.port != 0);
+    let connected = info.numbered("slave").filter_map(replica).filter(|it| it.address.port != 0);
     let is_recent = |one: &&Listed| one.is_replica && now - one.listed_at < DEPARTED_FOR;
     let departed = known.iter().filter(is_recent).map(|one| Listed {
         may_dial: false,
@@ -141,5 +138,5 @@ pub(super) fn of_sentinel(entry: Listed, info: &Info) -> Vec<Listed> {
             ..Listed::new(property(line, "address")?.parse().ok()?, now)
         })
     };
-    [entry].into_iter().chain(numbered(info, "master").filter_map(primary)).collect()
+    [entry].into_iter().chain(info.numbered("master").filter_map(primary)).collect()
 }

@@ -17,19 +17,17 @@ mod usage;
 
 use std::process::ExitCode;
 
-pub use self::collector::Collector;
-use super::address::{Address, DEFAULT_PORT};
+pub(in crate::tools) use self::collector::Collector;
 use super::connection::ConnectionOptions;
-use super::error::ToolError;
-use super::link::{Login, OwnNode};
 use super::show;
 use crate::base::SlotSet;
 use crate::cluster::nodes_conf;
 use crate::server::ConsoleAccess;
+use crate::tools::client::{Address, DEFAULT_PORT, Login, OwnNode, ToolError};
 
 /// The options that name the nodes to watch, and the login.
 #[derive(clap::Args)]
-pub struct Target {
+pub(in crate::tools) struct Target {
     /// Any node, as HOST:PORT.
     node: Option<Address>,
     /// Send the password to the replicas of a standalone primary, too. Every client that may
@@ -45,7 +43,7 @@ impl Target {
     ///
     /// # Errors
     /// The exit code, after the reason has been printed.
-    pub fn connect(&self) -> Result<Collector, ExitCode> {
+    pub(in crate::tools) fn connect(&self) -> Result<Collector, ExitCode> {
         self.try_connect().map_err(|error| {
             show::failure(&error);
             ExitCode::from(error.exit_code())

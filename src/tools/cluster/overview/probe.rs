@@ -6,18 +6,13 @@ use std::io::ErrorKind;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use bytes::BytesMut;
-
 use super::query::{CLIENT_NAME, Query, Refusal};
 use super::readings::{Exchange, Readings, SlotReading};
 use crate::base::Slot;
 use crate::resp::Value;
-use crate::resp::client::ReplyDecoder;
-use crate::tools::cluster::address::Address;
-use crate::tools::cluster::discovery::{self, REPLY_TIMEOUT};
-use crate::tools::cluster::error::ToolError;
-use crate::tools::cluster::link::{Link, Login};
-use crate::tools::cluster::status::{self, lossy};
+use crate::tools::client::discovery::REPLY_TIMEOUT;
+use crate::tools::client::reply::{field, lossy};
+use crate::tools::client::{Address, Link, Login, ToolError};
 
 /// Each refused command or login is an entry in the node's ACL log, so they are repeated rarely.
 const DENIED_RETRY: Duration = Duration::from_secs(300);
@@ -61,8 +56,6 @@ type Commands = Vec<(Option<Slot>, Vec<u8>)>;
 
 struct Connection {
     link: Link,
-    decoder: ReplyDecoder,
-    received: BytesMut,
     asked_at: BTreeMap<Query, Instant>,
     /// The queries whose replies are outstanding, each with the slot that it is about.
     pending: VecDeque<(Query, Option<Slot>)>,
@@ -165,7 +158,7 @@ impl Probe {
             ToolError::Refused { command, .. } if command == "AUTH" => (true, LOGIN_RETRY),
             other => (matches!(other, ToolError::Refused { .. }), SLOW_AFTER),
         };
-        self.failure = Some(Failure { why: discovery::reason(error), is_refusal, is_tls_refusal });
+        self.failure = Some(Failure { why: error.reason(), is_refusal, is_tls_refusal });
         self.readings = Readings::default();
         self.state = State::Closed { retry_at: Some(Instant::now() + delay) };
     }
@@ -174,10 +167,10 @@ impl Probe {
 /// Connects and logs in. Returns the link and the reply to HELLO.
 pub(super) fn connect(address: &Address, login: &Login) -> Result<(Link, Value), ToolError> {
     let mut link = Link::open(address, login, REPLY_TIMEOUT)?;
-    let hello = status::query(&mut link, &format!("HELLO 2 SETNAME {CLIENT_NAME}"))?;
-    if status::field(&hello, "mode").is_some_and(|mode| lossy(mode) == "cluster") {
+    let hello = link.query(&["HELLO", "2", "SETNAME", CLIENT_NAME])?;
+    if field(&hello, "mode").is_some_and(|mode| lossy(mode) == "cluster") {
         // The addresses for clients may be unreachable from here. Redis and Valkey refuse this.
-        link.call(&["CLIENT", "INTERNAL-ADDRESSES", "ON"])?;
+        link.use_internal_addresses()?;
     }
     Ok((link, hello))
 }
@@ -186,8 +179,6 @@ impl Connection {
     fn new(link: Link, exchange: Exchange) -> Connection {
         Connection {
             link,
-            decoder: ReplyDecoder::new(),
-            received: BytesMut::new(),
             asked_at: BTreeMap::new(),
             pending: VecDeque::new(),
             after_trial: BTreeMap::new(),
@@ -236,7 +227,7 @@ impl Connection {
         self.send(&bytes).map(|()| true)
     }
 
-    /// Marks the commands as pending, and returns the bytes to send.
+    /// Records the commands as pending, and returns the bytes to send.
     fn expect_replies(&mut self, query: Query, commands: Commands) -> Vec<u8> {
         self.pending.extend(commands.iter().map(|(slot, _)| (query, *slot)));
         commands.into_iter().flat_map(|(_, command)| command).collect()
@@ -252,23 +243,17 @@ impl Connection {
         let late =
             || ToolError::Failed(format!("it has not replied for {} s", REPLY_TIMEOUT.as_secs()));
         while !self.pending.is_empty() {
-            let decoded = self.decoder.decode(&mut self.received);
-            if let Some(reply) = decoded.map_err(|error| ToolError::Failed(error.to_string()))? {
+            if let Some(reply) = self.link.decode()? {
                 self.record(readings, reply)?;
                 continue;
             }
             let wait = deadline.saturating_duration_since(Instant::now());
             self.link.limit_waits(wait.max(SHORT_WAIT))?;
             let waited = self.exchange.sent_at.elapsed();
-            match self.link.stream() {
+            match self.link.receive() {
                 Ok(_) if waited > 2 * REPLY_TIMEOUT => return Err(late()),
-                Ok(bytes) => {
-                    self.bytes_received += bytes.len() as u64;
-                    self.received.extend_from_slice(&bytes);
-                }
-                Err(ToolError::Unreachable { cause, .. })
-                    if cause.kind() == ErrorKind::TimedOut =>
-                {
+                Ok(count) => self.bytes_received += count as u64,
+                Err(error) if error.is_timeout() => {
                     return if waited > REPLY_TIMEOUT { Err(late()) } else { Ok(()) };
                 }
                 Err(error) => return Err(error),
@@ -277,7 +262,8 @@ impl Connection {
                 return Err(ToolError::Failed("its replies are too large".to_owned()));
             }
         }
-        (self.received, self.pending) = (BytesMut::new(), VecDeque::new());
+        self.link.free_buffer();
+        self.pending = VecDeque::new();
         Ok(())
     }
 

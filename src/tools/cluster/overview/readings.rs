@@ -7,8 +7,8 @@ use super::model::Mode;
 use super::query::{Query, Refusal, is_overhead};
 use crate::base::Slot;
 use crate::resp::Value;
-use crate::tools::cluster::member::{self, Member};
-use crate::tools::cluster::status::{Info, field, lossy};
+use crate::tools::client::reply::{field, lossy, number, unsigned};
+use crate::tools::client::{Info, Member, member};
 
 /// The replies on one connection. They are discarded with it.
 #[derive(Default)]
@@ -141,13 +141,12 @@ impl Readings {
     }
 
     fn read_info(&mut self, reply: Option<&Value>, exchange: Exchange) {
-        let Some(text) = reply.map(lossy) else {
+        let Some(reply) = reply else {
             (self.info, self.counters, self.rates) = (None, None, None);
             return;
         };
-        let cluster = self.reply(Query::ClusterInfo).map(lossy).unwrap_or_default();
-        let info = Info::parse(&format!("{text}\n{cluster}"));
-        let now = Counters::read(&text, &info, exchange);
+        let info = Info::of([reply].into_iter().chain(self.reply(Query::ClusterInfo)));
+        let now = Counters::read(&info, exchange);
         let before = self.counters.replace((exchange.sent_at, now));
         self.rates = before.and_then(|(at, before)| {
             let seconds = exchange.sent_at.duration_since(at).as_secs_f64();
@@ -201,13 +200,10 @@ impl Readings {
 }
 
 impl Counters {
-    fn read(text: &str, info: &Info, exchange: Exchange) -> Counters {
+    fn read(info: &Info, exchange: Exchange) -> Counters {
         let number = |name| info.text(name).parse::<f64>().ok().filter(|it| it.is_finite());
         let number = |name| number(name).unwrap_or(0.0);
-        let errors = |code: &str| {
-            let count = property(info.text(&format!("errorstat_{code}")), "count");
-            count.and_then(|count| count.parse::<u64>().ok()).unwrap_or(0) as f64
-        };
+        let errors = |code: &str| info.count(&format!("errorstat_{code}"), "count") as f64;
         let mut counters = Counters {
             errors: number("total_error_replies") - errors("MOVED") - errors("ASK"),
             refusals: REFUSAL_CODES.map(errors),
@@ -219,11 +215,9 @@ impl Counters {
             misses: number("keyspace_misses"),
             ..Counters::default()
         };
-        let lines = text.lines().filter_map(|line| line.strip_prefix("cmdstat_")?.split_once(':'));
-        for (_, fields) in lines.filter(|(command, _)| !is_overhead(command)) {
-            let count = |name| property(fields, name)?.parse::<u64>().ok();
-            counters.commands += count("calls").unwrap_or(0) as f64;
-            counters.micros += count("usec").unwrap_or(0) as f64;
+        for (field, _) in info.names("cmdstat_").filter(|(_, command)| !is_overhead(command)) {
+            counters.commands += info.count(field, "calls") as f64;
+            counters.micros += info.count(field, "usec") as f64;
         }
         counters
     }
@@ -264,26 +258,6 @@ impl SlotReading {
             ["key-count", "memory-bytes", "cpu-usec"].map(|name| number(fields, name));
         Some(SlotReading { slot, keys, bytes, micros, load: None })
     }
-}
-
-/// A value in an INFO line of the form `a=1,b=2`.
-pub(super) fn property<'a>(line: &'a str, name: &str) -> Option<&'a str> {
-    line.split(',').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
-}
-
-/// The values of the INFO fields `prefix0`, `prefix1` and so on.
-pub(super) fn numbered<'a>(info: &'a Info, prefix: &'a str) -> impl Iterator<Item = &'a str> {
-    let lines = (0_usize..).map(move |index| info.text(&format!("{prefix}{index}")));
-    lines.take_while(|line| !line.is_empty())
-}
-
-pub(super) fn unsigned(value: &Value) -> Option<u64> {
-    u64::try_from(value.as_int()?).ok()
-}
-
-/// A number by its name, in a flat array of names and values.
-pub(super) fn number(pairs: &Value, name: &str) -> Option<u64> {
-    unsigned(field(pairs, name)?)
 }
 
 fn own_line(nodes: &Value) -> Option<Member> {

@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 use super::collector::Subject;
 use super::model::{Failover, Level, Mode, Node, Shard};
 use super::query::{Query, Refusal};
-use super::readings::{REFUSAL_CODES, property};
+use super::readings::REFUSAL_CODES;
 use super::{printable, ranges_of, rounded};
 use crate::state::conditions::Obstacle;
+use crate::tools::client::discovery::ADDRESS_REUSED;
+use crate::tools::client::{Info, property};
 use crate::tools::cluster::check::guarantee;
-use crate::tools::cluster::discovery::ADDRESS_REUSED;
 use crate::tools::cluster::health::{Finding, refusals};
-use crate::tools::cluster::status::Info;
 
 pub(super) const DOWN: &str = "down";
 
 /// The shards in the order of their first slots. Nodes without slots come last.
-pub(super) fn group(subjects: &[Subject<'_>], mode: Mode, failovers: &[Failover]) -> Vec<Shard> {
+pub(super) fn assemble(subjects: &[Subject<'_>], mode: Mode, failovers: &[Failover]) -> Vec<Shard> {
     let by_id: BTreeMap<&str, Subject<'_>> =
         subjects.iter().map(|subject| (subject.listed.id.as_str(), *subject)).collect();
     let primary_of = |subject: Subject<'_>| by_id.get(subject.listed.primary.as_deref()?).copied();

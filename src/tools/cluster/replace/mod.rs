@@ -10,18 +10,15 @@ use serde::Serialize;
 
 use self::plan::{Plan, PlanInputs};
 use self::verify::Baseline;
-use super::address::Address;
-use super::error::ToolError;
 use super::failover::{self, Mode};
-use super::link::Link;
-use super::member::Member;
 use super::new_node::{self, Copied, CopyOptions, NewNode};
 use super::operation::{Operation, RUN_AGAIN};
-use super::status::{self, Info};
-use super::topology::{Node, Topology};
-use super::{Session, discovery, leave, membership, show, sync};
+use super::{Session, leave, membership, show, sync};
 use crate::base::NodeId;
 use crate::resp::Value;
+use crate::tools::client::{
+    Address, Info, Link, Member, Node, ToolError, Topology, discovery, reply,
+};
 
 #[derive(clap::Args)]
 #[command(override_usage = "redpoll cluster replace-node [OPTIONS] [NODE] OLD NEW")]
@@ -242,7 +239,7 @@ fn gather<'a>(
         let (mut shard, mut promoted) = (Vec::new(), Vec::new());
         for primary in topology.primaries() {
             let mut link = session.link(&primary.address)?;
-            let shards = status::query(&mut link, "CLUSTER SHARDS");
+            let shards = link.query(&["CLUSTER", "SHARDS"]);
             shard.extend(shards.iter().flat_map(|shards| shard_of(shards, old.id)));
             if Info::read(&mut link)?.number("second_repl_offset") > 0 {
                 promoted.push(primary.id);
@@ -263,8 +260,8 @@ fn gather<'a>(
 /// The nodes that a reply to CLUSTER SHARDS lists in the shard of `id`.
 fn shard_of(shards: &Value, id: NodeId) -> Vec<NodeId> {
     let members = |shard: &Value| -> Option<Vec<NodeId>> {
-        let nodes = status::field(shard, "nodes")?.items()?.iter();
-        nodes.map(|node| status::lossy(status::field(node, "id")?).parse().ok()).collect()
+        let nodes = reply::field(shard, "nodes")?.items()?.iter();
+        nodes.map(|node| reply::lossy(reply::field(node, "id")?).parse().ok()).collect()
     };
     let mut shards = shards.items().unwrap_or_default().iter().filter_map(members);
     shards.find(|members| members.contains(&id)).unwrap_or_default()

@@ -2,9 +2,7 @@
 //! interrupted replacement resumes where it stopped.
 
 use crate::base::NodeId;
-use crate::tools::cluster::error::ToolError;
-use crate::tools::cluster::member::{Mark, Member};
-use crate::tools::cluster::topology::Topology;
+use crate::tools::client::{Direction, Member, ToolError, Topology};
 use crate::tools::cluster::{failover, join, leave, promotion};
 
 /// What the driver found out beyond the topology.
@@ -92,7 +90,7 @@ fn check_quiet(topology: &Topology, old: &Member) -> Result<(), ToolError> {
     }
     let is_involved = |primary: &Member| {
         primary.open.iter().any(|open| {
-            let (Mark::To(other) | Mark::From(other)) = open.mark;
+            let (Direction::To(other) | Direction::From(other)) = open.direction;
             [primary.id, other].contains(&old.id)
         })
     };

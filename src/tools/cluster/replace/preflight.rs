@@ -2,10 +2,9 @@
 
 use super::Replacement;
 use super::plan::Plan;
-use crate::tools::cluster::error::ToolError;
+use crate::tools::client::{ToolError, Topology};
 use crate::tools::cluster::new_node::NewNode;
 use crate::tools::cluster::status::Status;
-use crate::tools::cluster::topology::Topology;
 use crate::tools::cluster::{Session, failover, membership, promotion, show};
 
 impl Replacement<'_> {

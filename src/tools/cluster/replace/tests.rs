@@ -1,7 +1,6 @@
 use super::plan::{Plan, PlanInputs, new_primary, plan};
 use crate::base::NodeId;
-use crate::tools::cluster::member::{self, Member};
-use crate::tools::cluster::topology::{Node, Silent, Topology};
+use crate::tools::client::{Member, Node, Silent, Topology, member};
 
 fn id(letter: char) -> NodeId {
     letter.to_string().repeat(40).parse().expect("an ID")

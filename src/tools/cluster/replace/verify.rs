@@ -3,12 +3,9 @@
 
 use std::time::{Duration, Instant};
 
-use crate::tools::cluster::error::ToolError;
-use crate::tools::cluster::member::Member;
+use crate::tools::client::{Info, Member, Poll, ToolError, Topology};
 use crate::tools::cluster::operation::Operation;
-use crate::tools::cluster::status::{Info, Status};
-use crate::tools::cluster::topology::Topology;
-use crate::tools::cluster::wait::Poll;
+use crate::tools::cluster::status::Status;
 use crate::tools::cluster::{health, show};
 
 /// How long a difference may last without shrinking. Nodes delete some keys in the background.

@@ -1,6 +1,6 @@
 //! `restore`: writes the keys and functions of a verified backup into a cluster of any shape.
 
-mod journal;
+mod offsets;
 mod pass;
 mod target;
 
@@ -9,14 +9,12 @@ use std::path::Path;
 
 use serde_json::json;
 
-use self::journal::{Journal, Unwritten};
+use self::offsets::{Unwritten, WriteOffsets};
 use self::pass::{Counts, Mode, Pass, Selection};
 use self::target::Target;
 use super::verify::{Unsupported, Verified, verify};
-use crate::tools::cluster::address::Address;
-use crate::tools::cluster::deliver::router::is_temporary;
+use crate::tools::client::{Address, ToolError};
 use crate::tools::cluster::deliver::{Delivered, KeyWriter};
-use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::interrupt::Interrupt;
 use crate::tools::cluster::{Session, databases, functions, show};
 
@@ -181,13 +179,13 @@ impl<'a> Restore<'a> {
             .on_exit(format!("the restore is incomplete; {}", continuation(self.options)));
         self.writer.absolute_expiry = true;
         self.writer.accepts_equal_keys = self.options.resume;
-        let (mut journal, mut unwritten) = (Journal::new(before.shards()), Unwritten::all());
-        let mut is_journal_complete = true;
+        let (mut offsets, mut unwritten) = (WriteOffsets::new(before.shards()), Unwritten::all());
+        let mut are_offsets_complete = true;
         for pass in 0..PASSES_MAX {
             self.writer.done = Delivered::default();
             self.writer.record_checkpoints(before.has_info());
             let has_libraries = self.load_libraries(&before)?;
-            let counts = self.pass(Mode::Write(&unwritten, &mut journal))?;
+            let counts = self.pass(Mode::Write(&unwritten, &mut offsets))?;
             self.add_pass(pass == 0, counts);
             let written = Target::observe(self.session, &before.topology)?;
             self.lagging_replicas = written.await_replicas(self.session);
@@ -201,9 +199,9 @@ impl<'a> Restore<'a> {
             self.session.show.say(
                 "the cluster's primaries have changed; repeating the writes that they may lack",
             );
-            is_journal_complete &= self.has_info && !after.has_moved_slots_since(&before);
-            unwritten = match is_journal_complete {
-                true => journal.take_lost(|slots| after.lineage(slots, &before)),
+            are_offsets_complete &= self.has_info && !after.has_moved_slots_since(&before);
+            unwritten = match are_offsets_complete {
+                true => offsets.take_lost(|slots| after.lineage(slots, &before)),
                 false => Unwritten::all(),
             };
             (before, self.writer.accepts_equal_keys) = (after, true);
@@ -261,7 +259,7 @@ impl<'a> Restore<'a> {
                 Ok(())
             });
             match loaded {
-                Err(error) if is_temporary(&error) => return Ok(false),
+                Err(error) if error.is_temporary() => return Ok(false),
                 loaded => loaded?,
             }
         }

@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 
 use indicatif::ProgressBar;
 
-use super::journal::{Journal, Unwritten};
+use super::offsets::{Unwritten, WriteOffsets};
 use crate::base::{Millis, Slot, SlotSet};
 use crate::engine::unix_millis;
 use crate::persist::rdb::file::{Record, Sink};
 use crate::persist::rdb::{Fault, Loaded, Object, dump};
+use crate::tools::client::ToolError;
 use crate::tools::cluster::backup::open;
 use crate::tools::cluster::backup::verify::{Verified, fingerprint};
 use crate::tools::cluster::deliver::{KeyWrite, KeyWriter, payload};
-use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::interrupt::Interrupt;
 use crate::tools::cluster::snapshot;
 use crate::types::Collection;
@@ -48,8 +48,8 @@ pub(super) struct Counts {
 }
 
 pub(super) enum Mode<'a> {
-    /// Writes these keys, and records the writes in the journal.
-    Write(&'a Unwritten, &'a mut Journal),
+    /// Writes these keys, and records the offsets of the writes.
+    Write(&'a Unwritten, &'a mut WriteOffsets),
     Check,
 }
 
@@ -153,11 +153,11 @@ impl<'a> Pass<'a> {
 
     fn record_checkpoints(&mut self) {
         let checkpoints = self.writer.take_checkpoints();
-        if let Mode::Write(_, journal) = &mut self.mode
+        if let Mode::Write(_, offsets) = &mut self.mode
             && !checkpoints.is_empty()
         {
             let positions = (self.batch_start, self.position);
-            checkpoints.iter().for_each(|checkpoint| journal.record(positions, checkpoint));
+            checkpoints.iter().for_each(|checkpoint| offsets.record(positions, checkpoint));
             self.batch_start = self.position;
         }
     }

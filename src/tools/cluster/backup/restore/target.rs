@@ -3,17 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::journal::Lineage;
+use super::offsets::Lineage;
 use crate::base::error::with_causes;
 use crate::base::{NodeId, SlotSet};
+use crate::tools::client::{
+    Address, Health, Info, Poll, STALL_LIMIT, ToolError, Topology, wait_for,
+};
 use crate::tools::cluster::Session;
-use crate::tools::cluster::address::Address;
-use crate::tools::cluster::backup::{info_field, info_number, refetch_topology};
-use crate::tools::cluster::deliver::router::{STALL_LIMIT, is_temporary};
-use crate::tools::cluster::error::ToolError;
-use crate::tools::cluster::member::Health;
-use crate::tools::cluster::topology::Topology;
-use crate::tools::cluster::wait::{Poll, wait_for};
+use crate::tools::cluster::backup::refetch_topology;
 
 /// A replica whose offset does not advance for so long is reported instead of awaited.
 const REPLICA_STALL_LIMIT: Duration = Duration::from_secs(10);
@@ -44,7 +41,7 @@ impl Target {
             let reason = match Target::try_observe(session, earlier) {
                 Ok(target) => return Ok(Poll::Done(target)),
                 Err(ToolError::Unhealthy(reason)) => reason,
-                Err(error) if is_temporary(&error) => with_causes(&error),
+                Err(error) if error.is_temporary() => with_causes(&error),
                 Err(error) => return Err(error),
             };
             Ok(Poll::Pending { progress: 0, reason })
@@ -74,12 +71,12 @@ impl Target {
         let mut primaries = BTreeMap::new();
         for member in topology.primaries() {
             let info = info(session, &member.address)?;
-            let field = |name| info_field(&info, name).map(str::to_owned);
+            let field = |name| Some(info.text(name).to_owned()).filter(|it| !it.is_empty());
             let primary = Primary {
                 incarnation: ["run_id", "master_replid"].map(field),
-                previous: field("master_replid2").zip(info_number(&info, "second_repl_offset")),
-                offset: info_number(&info, "master_repl_offset").unwrap_or(0),
-                evicted_keys: info_number(&info, "evicted_keys").unwrap_or(0),
+                previous: field("master_replid2").zip(info.reported("second_repl_offset")),
+                offset: info.number("master_repl_offset"),
+                evicted_keys: info.number("evicted_keys"),
             };
             primaries.insert(member.id, primary);
         }
@@ -153,9 +150,9 @@ impl Target {
             };
             let poll = || {
                 let info = info(session, &replica.address)?;
-                let is_linked = info_field(&info, "master_link_status") != Some("down");
-                let offset = info_number(&info, "master_repl_offset").unwrap_or(0);
-                let loaded = info_number(&info, "master_sync_read_bytes").unwrap_or(0);
+                let is_linked = info.text("master_link_status") != "down";
+                let offset = info.number("master_repl_offset");
+                let loaded = info.number("master_sync_read_bytes");
                 if is_linked && offset >= primary.offset {
                     return Ok(Poll::Done(()));
                 }
@@ -170,10 +167,10 @@ impl Target {
     }
 }
 
-fn info(session: &Session, node: &Address) -> Result<String, ToolError> {
+fn info(session: &Session, node: &Address) -> Result<Info, ToolError> {
     let mut link = session.link(node)?;
     match link.text("INFO") {
-        Err(error @ ToolError::Refused { .. }) if !is_temporary(&error) => Ok(String::new()),
-        info => info,
+        Err(error @ ToolError::Refused { .. }) if !error.is_temporary() => Ok(Info::default()),
+        text => Ok(Info::parse(&text?)),
     }
 }

@@ -14,12 +14,12 @@ use crate::base::Millis;
 /// Clocks differ a little, and MIGRATE shifts an expiry time by its time in transit.
 const SLACK: Millis = Millis(2000);
 /// The most values that are remembered for a failover of the target.
-const JOURNAL_LIMIT: usize = 1 << 20;
+const OVERWRITTEN_MAX: usize = 1 << 20;
 
 /// A hash of a key's name.
 type KeyId = u128;
 /// Values that the import has overwritten in the target.
-type Journal = BTreeMap<KeyId, Vec<Fingerprint>>;
+type Overwritten = BTreeMap<KeyId, Vec<Fingerprint>>;
 
 /// The origin of a key's value in the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,12 +66,12 @@ pub(super) struct MergeState {
     attempts: BTreeMap<KeyId, Fingerprint>,
     /// Values that a promoted replica of the target may still have: those overwritten since the
     /// last checkpoint, and those overwritten before it that replicas have not confirmed.
-    recent: Journal,
-    unconfirmed: Journal,
-    journaled: usize,
+    recent: Overwritten,
+    unconfirmed: Overwritten,
+    overwritten_count: usize,
     has_overflowed: bool,
-    /// The journal at the last failover of the target.
-    rolled_back: Journal,
+    /// The overwritten values at the last failover of the target.
+    rolled_back: Overwritten,
     scan: u32,
     /// Whether keys that existed before the import are deleted if the source lacks them.
     deletes_extra: bool,
@@ -137,7 +137,7 @@ impl MergeState {
         }
         if is_untouched || is_rolled_back {
             self.attempts.insert(id, source.clone());
-            self.journal(id, target.clone());
+            self.record_overwritten(id, target.clone());
             return if is_untouched { Decision::Write } else { Decision::Rewrite };
         }
         if origin == Origin::Copied && last.is_absent() && source.is_absent() {
@@ -167,10 +167,10 @@ impl MergeState {
         }
     }
 
-    fn journal(&mut self, id: KeyId, overwritten: Fingerprint) {
-        if self.journaled < JOURNAL_LIMIT {
+    fn record_overwritten(&mut self, id: KeyId, overwritten: Fingerprint) {
+        if self.overwritten_count < OVERWRITTEN_MAX {
             self.recent.entry(id).or_default().push(overwritten);
-            self.journaled += 1;
+            self.overwritten_count += 1;
         } else {
             self.has_overflowed = true;
         }
@@ -179,8 +179,8 @@ impl MergeState {
     /// Starts a new checkpoint. All replicas of the target have the writes before the previous one.
     pub(super) fn checkpoint(&mut self) {
         self.unconfirmed = std::mem::take(&mut self.recent);
-        self.journaled = self.unconfirmed.values().map(Vec::len).sum();
-        self.has_overflowed &= self.journaled > 0;
+        self.overwritten_count = self.unconfirmed.values().map(Vec::len).sum();
+        self.has_overflowed &= self.overwritten_count > 0;
     }
 
     /// Records a failover of the target, which may have lost the import's latest writes. Returns

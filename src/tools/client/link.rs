@@ -1,6 +1,5 @@
 //! Connections to nodes: single commands, pipelines and replication streams.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, ErrorKind, Read, Write};
 use std::sync::Arc;
@@ -10,6 +9,8 @@ use bytes::BytesMut;
 
 use super::address::Address;
 use super::error::ToolError;
+use super::info::Info;
+use super::reply::lossy;
 use super::wait::{Poll, wait_for};
 use super::{member, tls};
 use crate::resp::Value;
@@ -17,6 +18,8 @@ use crate::resp::client::{ReplyDecoder, encode_command};
 use crate::server::net::Socket;
 use crate::server::net::tls::Client;
 
+/// How long a busy node may take to reply before it counts as unreachable.
+pub const REPLY_LIMIT: Duration = Duration::from_secs(60);
 /// How long a node may take to accept a connection.
 const DIAL_LIMIT: Duration = Duration::from_secs(5);
 /// How long a node that is loading its dataset may report no progress.
@@ -24,16 +27,16 @@ const LOADING_LIMIT: Duration = Duration::from_secs(600);
 const INTERNAL_ADDRESSES: [&str; 3] = ["CLIENT", "INTERNAL-ADDRESSES", "ON"];
 
 /// A command and its arguments.
-pub(super) type Argv = Vec<Vec<u8>>;
+pub type Argv = Vec<Vec<u8>>;
 
 /// The arguments of a command that is written as one line.
-pub(super) fn split_args(line: &str) -> Argv {
+pub fn split_args(line: &str) -> Argv {
     line.split_ascii_whitespace().map(|arg| arg.as_bytes().to_vec()).collect()
 }
 
 /// The credentials for AUTH, and the TLS configuration.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Login {
+pub struct Login {
     pub user: Option<String>,
     pub password: Option<String>,
     /// `None` connects without TLS.
@@ -43,7 +46,7 @@ pub(super) struct Login {
 
 /// The node in whose process the console's collector runs. It is not dialled.
 #[derive(Clone)]
-pub(super) struct OwnNode {
+pub struct OwnNode {
     pub address: Address,
     pub connect: Arc<dyn Fn() -> io::Result<Socket> + Send + Sync>,
 }
@@ -65,9 +68,9 @@ impl Login {
 }
 
 /// One connection.
-pub(super) struct Link {
-    pub(super) address: Address,
-    pub(super) tls: Option<Arc<Client>>,
+pub struct Link {
+    address: Address,
+    tls: Option<Arc<Client>>,
     stream: Socket,
     /// Whether the node has sent a reply, and so speaks the expected protocol.
     has_replied: bool,
@@ -84,11 +87,7 @@ impl Link {
     ///
     /// # Errors
     /// If the node cannot be reached, or the password is refused.
-    pub(super) fn open(
-        address: &Address,
-        login: &Login,
-        limit: Duration,
-    ) -> Result<Link, ToolError> {
+    pub fn open(address: &Address, login: &Login, limit: Duration) -> Result<Link, ToolError> {
         let unreachable = |cause| ToolError::Unreachable { node: address.clone(), cause };
         let own_node = login.own_node.as_ref().filter(|own| own.address == *address);
         let stream = match own_node {
@@ -122,11 +121,19 @@ impl Link {
         Ok(link)
     }
 
+    pub fn address(&self) -> &Address {
+        &self.address
+    }
+
+    pub fn tls(&self) -> Option<&Arc<Client>> {
+        self.tls.as_ref()
+    }
+
     /// How long each read and write may take from now on.
     ///
     /// # Errors
     /// If the socket rejects the limit.
-    pub(super) fn limit_waits(&self, limit: Duration) -> Result<(), ToolError> {
+    pub fn limit_waits(&self, limit: Duration) -> Result<(), ToolError> {
         self.stream.set_timeout(Some(limit)).map_err(|cause| self.broken(cause))
     }
 
@@ -134,7 +141,7 @@ impl Link {
     ///
     /// # Errors
     /// If the connection breaks.
-    pub(super) fn call<A: AsRef<[u8]>>(&mut self, command: &[A]) -> Result<Value, ToolError> {
+    pub fn call<A: AsRef<[u8]>>(&mut self, command: &[A]) -> Result<Value, ToolError> {
         self.send(&encode_command(command))?;
         self.read_reply_to(command)
     }
@@ -153,7 +160,7 @@ impl Link {
     ///
     /// # Errors
     /// As [`Link::ask`].
-    pub(super) fn select(&mut self, database: u32) -> Result<(), ToolError> {
+    pub fn select(&mut self, database: u32) -> Result<(), ToolError> {
         if database != self.database {
             self.ask(&["SELECT", &database.to_string()])?;
             self.database = database;
@@ -165,7 +172,7 @@ impl Link {
     ///
     /// # Errors
     /// If the connection breaks.
-    pub(super) fn call_all(&mut self, commands: &[Argv]) -> Result<Vec<Value>, ToolError> {
+    pub fn call_all(&mut self, commands: &[Argv]) -> Result<Vec<Value>, ToolError> {
         /// This many replies fit into the socket buffers, so neither side blocks the other.
         const TOGETHER: usize = 1024;
         let mut replies = Vec::with_capacity(commands.len());
@@ -183,7 +190,7 @@ impl Link {
     ///
     /// # Errors
     /// If the connection breaks, or the node refuses a command.
-    pub(super) fn ask_all(&mut self, commands: &[Argv]) -> Result<Vec<Value>, ToolError> {
+    pub fn ask_all(&mut self, commands: &[Argv]) -> Result<Vec<Value>, ToolError> {
         let replies = self.call_all(commands)?;
         let mut pairs = commands.iter().zip(&replies);
         let refusal =
@@ -195,15 +202,15 @@ impl Link {
     ///
     /// # Errors
     /// If the connection breaks, or the node refuses.
-    pub(super) fn ask<A: AsRef<[u8]>>(&mut self, command: &[A]) -> Result<Value, ToolError> {
+    pub fn ask<A: AsRef<[u8]>>(&mut self, command: &[A]) -> Result<Value, ToolError> {
         let what = format!("{} to load its dataset", self.address);
         wait_for(&what, LOADING_LIMIT, || {
             let reply = self.call(command)?;
             match reply.error() {
                 None => Ok(Poll::Done(reply)),
                 Some(text) if text.starts_with(b"LOADING ") => {
-                    let progress = self.info_number("persistence", "loading_loaded_bytes")?;
-                    let progress = progress.unwrap_or(0);
+                    let progress =
+                        Info::section(self, "persistence")?.number("loading_loaded_bytes");
                     Ok(Poll::Pending { progress, reason: format!("it has read {progress} bytes") })
                 }
                 Some(text) => Err(self.refusal(command, text)),
@@ -211,25 +218,32 @@ impl Link {
         })
     }
 
-    /// A numeric field of INFO; `None` if the node lacks it or refuses the command.
+    /// The reply to a command that must succeed. Does not wait for a node that is loading.
     ///
     /// # Errors
-    /// If the connection breaks.
-    pub(super) fn info_number(
-        &mut self,
-        section: &str,
-        field: &str,
-    ) -> Result<Option<u64>, ToolError> {
-        let reply = self.call(&["INFO", section])?;
-        let info = String::from_utf8_lossy(reply.text().unwrap_or_default());
-        Ok(info.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':')?.parse().ok()))
+    /// If the connection breaks, or the node refuses.
+    pub fn query<A: AsRef<[u8]>>(&mut self, command: &[A]) -> Result<Value, ToolError> {
+        let reply = self.call(command)?;
+        match reply.error() {
+            Some(error) => Err(self.refusal(command, error)),
+            None => Ok(reply),
+        }
+    }
+
+    /// The value of a setting; empty if the node has no such setting.
+    ///
+    /// # Errors
+    /// As [`Link::query`].
+    pub fn setting(&mut self, name: &str) -> Result<String, ToolError> {
+        let reply = self.query(&["CONFIG", "GET", name])?;
+        Ok(reply.items().and_then(|pair| pair.get(1)).map(lossy).unwrap_or_default())
     }
 
     /// [`Link::ask`] for a command whose answer is text.
     ///
     /// # Errors
     /// As [`Link::ask`], and if the answer is none.
-    pub(super) fn text(&mut self, line: &str) -> Result<String, ToolError> {
+    pub fn text(&mut self, line: &str) -> Result<String, ToolError> {
         let reply = self.ask(&split_args(line))?;
         match reply.text() {
             Some(text) => Ok(String::from_utf8_lossy(text).into_owned()),
@@ -242,7 +256,7 @@ impl Link {
     ///
     /// # Errors
     /// If the connection breaks.
-    pub(super) fn use_internal_addresses(&mut self) -> Result<(), ToolError> {
+    pub fn use_internal_addresses(&mut self) -> Result<(), ToolError> {
         self.call(&INTERNAL_ADDRESSES).map(drop)
     }
 
@@ -250,10 +264,7 @@ impl Link {
     ///
     /// # Errors
     /// If the connection breaks.
-    pub(super) fn call_with_internal_addresses(
-        &mut self,
-        command: &[&str],
-    ) -> Result<Value, ToolError> {
+    pub fn call_with_internal_addresses(&mut self, command: &[&str]) -> Result<Value, ToolError> {
         self.send(&[encode_command(&INTERNAL_ADDRESSES), encode_command(command)].concat())?;
         let first = self.read_reply_to(command)?;
         // A node that refuses the connection, as in protected mode, sends one error and closes it.
@@ -264,14 +275,14 @@ impl Link {
     }
 
     /// Accepts the hostnames in this node's reply to CLUSTER NODES in the nodes' certificates.
-    pub(super) fn learn_hostnames(&self, nodes: &str) {
+    pub fn learn_hostnames(&self, nodes: &str) {
         if let Some(client) = &self.tls {
             member::hostnames(nodes).for_each(|(at, name)| client.learn_hostname(&at.host, name));
         }
     }
 
     /// The error for a command that this node refused.
-    pub(super) fn refusal<A: AsRef<[u8]>>(&self, command: &[A], answer: &[u8]) -> ToolError {
+    pub fn refusal<A: AsRef<[u8]>>(&self, command: &[A], answer: &[u8]) -> ToolError {
         // A node that does not know AUTH or MIGRATE repeats the arguments, with the password.
         let answer = String::from_utf8_lossy(answer);
         let answer = answer.split(", with args beginning with").next().unwrap_or_default();
@@ -282,7 +293,7 @@ impl Link {
         }
     }
 
-    pub(super) fn strange(&self, command: &str) -> ToolError {
+    pub fn strange(&self, command: &str) -> ToolError {
         let command = name(&split_args(command));
         ToolError::Strange { node: self.address.clone(), command }
     }
@@ -291,7 +302,7 @@ impl Link {
     ///
     /// # Errors
     /// If the connection breaks.
-    pub(super) fn send(&mut self, bytes: &[u8]) -> Result<(), ToolError> {
+    pub fn send(&mut self, bytes: &[u8]) -> Result<(), ToolError> {
         let started = Instant::now();
         self.stream.write_all(bytes).map_err(|cause| match cause.kind() {
             ErrorKind::WouldBlock => self.broken(timed_out("it to read", started.elapsed())),
@@ -303,7 +314,7 @@ impl Link {
     ///
     /// # Errors
     /// If the connection breaks, or none comes within its limit.
-    pub(super) fn read(&mut self) -> Result<Value, ToolError> {
+    pub fn read(&mut self) -> Result<Value, ToolError> {
         loop {
             if let Some(reply) = self.decode()? {
                 return Ok(reply);
@@ -312,7 +323,28 @@ impl Link {
         }
     }
 
-    fn decode(&mut self) -> Result<Option<Value>, ToolError> {
+    /// Reads `count` replies, as of a transaction. Returns the first error among them, also from
+    /// inside the reply to EXEC, or else the last reply.
+    ///
+    /// # Errors
+    /// As [`Link::read`].
+    pub fn read_last(&mut self, count: usize) -> Result<Value, ToolError> {
+        let mut reply = Value::Null;
+        for _ in 0..count {
+            let next = self.read()?;
+            if reply.error().is_none() {
+                reply = next;
+            }
+        }
+        let inner = reply.items().unwrap_or_default().iter().find(|item| item.error().is_some());
+        Ok(inner.cloned().unwrap_or(reply))
+    }
+
+    /// The next reply, if it has been [received](Link::receive) completely.
+    ///
+    /// # Errors
+    /// If the node violates the protocol.
+    pub fn decode(&mut self) -> Result<Option<Value>, ToolError> {
         let decoded = self.decoder.decode(&mut self.received);
         self.has_replied |= matches!(decoded, Ok(Some(_)));
         decoded.map_err(|error| self.broken(io::Error::other(error)))
@@ -322,7 +354,7 @@ impl Link {
     ///
     /// # Errors
     /// As [`Link::read`].
-    pub(super) fn stream(&mut self) -> Result<BytesMut, ToolError> {
+    pub fn stream(&mut self) -> Result<BytesMut, ToolError> {
         if self.received.is_empty() {
             self.receive()?;
         }
@@ -330,7 +362,7 @@ impl Link {
     }
 
     /// Gives back the end of what [`Link::stream`] has just returned.
-    pub(super) fn unread(&mut self, rest: BytesMut) {
+    pub fn unread(&mut self, rest: BytesMut) {
         self.received = rest;
     }
 
@@ -338,7 +370,7 @@ impl Link {
     ///
     /// # Errors
     /// As [`Link::read`].
-    pub(super) fn line(&mut self) -> Result<String, ToolError> {
+    pub fn line(&mut self) -> Result<String, ToolError> {
         loop {
             while let Some(end) = self.received.iter().position(|byte| *byte == b'\n') {
                 let line = self.received.split_to(end + 1);
@@ -351,7 +383,16 @@ impl Link {
         }
     }
 
-    fn receive(&mut self) -> Result<(), ToolError> {
+    /// Frees the input buffer. No reply may be outstanding.
+    pub fn free_buffer(&mut self) {
+        self.received = BytesMut::new();
+    }
+
+    /// Waits for more bytes, and returns their number.
+    ///
+    /// # Errors
+    /// As [`Link::read`].
+    pub fn receive(&mut self) -> Result<usize, ToolError> {
         let mut chunk = [0; 16 * 1024];
         let started = Instant::now();
         let count = loop {
@@ -371,7 +412,7 @@ impl Link {
         };
         let count = count.map_err(|cause| self.broken(cause))?;
         self.received.extend_from_slice(&chunk[..count]);
-        Ok(())
+        Ok(count)
     }
 
     fn awaited(&self) -> String {
@@ -401,69 +442,6 @@ fn name<A: AsRef<[u8]>>(command: &[A]) -> String {
     let count = CONTAINERS.iter().find(named).map_or(1, |(_, count)| *count);
     let args = command.iter().take(count);
     args.map(|arg| String::from_utf8_lossy(arg.as_ref())).collect::<Vec<_>>().join(" ")
-}
-
-/// The connections of one thread, opened when they are needed.
-pub(super) struct Links {
-    pub(super) login: Login,
-    limit: Duration,
-    open: BTreeMap<Address, Link>,
-    /// The results of [`Links::migrate_port`], by source and target.
-    migrate_ports: BTreeMap<(Address, Address), u16>,
-}
-
-impl Links {
-    pub(super) fn new(login: Login, limit: Duration) -> Links {
-        Links { login, limit, open: BTreeMap::new(), migrate_ports: BTreeMap::new() }
-    }
-
-    /// The connection to a node. One that has broken is to be [dropped](Links::forget).
-    ///
-    /// # Errors
-    /// As [`Link::open`].
-    pub(super) fn to(&mut self, address: &Address) -> Result<&mut Link, ToolError> {
-        if !self.open.contains_key(address) {
-            let link = Link::open(address, &self.login, self.limit)?;
-            self.open.insert(address.clone(), link);
-        }
-        Ok(self.open.get_mut(address).expect("it is open"))
-    }
-
-    /// The port of `to` that a MIGRATE on `from` must name. MIGRATE uses TLS under `tls-cluster`,
-    /// which may differ from the tool's own connections. If a node refuses CONFIG GET, it is the
-    /// port that the tool uses.
-    ///
-    /// # Errors
-    /// If a connection breaks.
-    pub(super) fn migrate_port(&mut self, from: &Address, to: &Address) -> Result<u16, ToolError> {
-        let route = (from.clone(), to.clone());
-        if let Some(port) = self.migrate_ports.get(&route) {
-            return Ok(*port);
-        }
-        let names: &[&str] = match (self.setting(from, "tls-cluster")?.as_str(), &self.login.tls) {
-            ("yes", None) => &["cluster-announce-tls-port", "tls-port"],
-            ("no", Some(_)) => &["cluster-announce-port", "port"],
-            _ => &[],
-        };
-        let mut ports = Vec::new();
-        for name in names {
-            ports.extend(self.setting(to, name)?.parse::<u16>().ok().filter(|port| *port != 0));
-        }
-        Ok(*self.migrate_ports.entry(route).or_insert(ports.first().copied().unwrap_or(to.port)))
-    }
-
-    /// The value of a node's setting; empty if the node does not reveal it.
-    fn setting(&mut self, address: &Address, name: &str) -> Result<String, ToolError> {
-        let reply = self.to(address)?.call(&["CONFIG", "GET", name])?;
-        let value = reply.items().and_then(|pair| pair.get(1)?.text());
-        Ok(String::from_utf8_lossy(value.unwrap_or_default()).into_owned())
-    }
-
-    /// Closes all connections, because one is broken or has an unread reply.
-    pub(super) fn forget(&mut self) {
-        self.open.clear();
-        self.migrate_ports.clear();
-    }
 }
 
 #[cfg(test)]

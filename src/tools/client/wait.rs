@@ -7,7 +7,7 @@ use super::error::ToolError;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The state of the awaited work.
-pub(super) enum Poll<T> {
+pub enum Poll<T> {
     Done(T),
     Pending {
         /// Any number that changes when the work advances, such as an offset.
@@ -22,7 +22,7 @@ pub(super) enum Poll<T> {
 /// # Errors
 /// The error of `poll`, or [`ToolError::Stalled`] with the last reason if `progress` has not
 /// changed for `stall_limit`.
-pub(super) fn wait_for<T>(
+pub fn wait_for<T>(
     what: &str,
     stall_limit: Duration,
     mut poll: impl FnMut() -> Result<Poll<T>, ToolError>,

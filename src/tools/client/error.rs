@@ -1,13 +1,13 @@
 //! The tool's errors and exit codes.
 
-use std::io;
+use std::io::{self, ErrorKind};
 
 use super::address::Address;
 use crate::base::error::with_causes;
 
 /// Why a command of the tool failed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ToolError {
+pub enum ToolError {
     #[error("{node} cannot be reached")]
     Unreachable {
         node: Address,
@@ -44,7 +44,7 @@ pub(super) enum ToolError {
 }
 
 /// The exit codes, which `redpoll cluster --help` lists.
-pub(super) const EXIT_CODES: &str = "\
+pub const EXIT_CODES: &str = "\
 Exit codes:
   0    done, or nothing to do
   1    a node refused something or could not be reached
@@ -63,12 +63,12 @@ const CANCELLED: &str = "cancelled";
 
 impl ToolError {
     /// Adds what the command had changed before it failed, and how to continue.
-    pub(super) fn after(self, changes: impl Into<String>) -> ToolError {
+    pub fn after(self, changes: impl Into<String>) -> ToolError {
         ToolError::Partial { error: Box::new(self), changes: changes.into() }
     }
 
     /// Whether a node has reached its `maxmemory`.
-    pub(super) fn is_out_of_memory(&self) -> bool {
+    pub fn is_out_of_memory(&self) -> bool {
         matches!(
             self,
             ToolError::Refused { answer: text, .. } | ToolError::Migration { why: text, .. }
@@ -77,11 +77,11 @@ impl ToolError {
     }
 
     /// Whether an operator has cancelled a migration.
-    pub(super) fn is_cancelled(&self) -> bool {
+    pub fn is_cancelled(&self) -> bool {
         matches!(self, ToolError::Migration { state, .. } if state == CANCELLED)
     }
 
-    pub(super) fn exit_code(&self) -> u8 {
+    pub fn exit_code(&self) -> u8 {
         match self {
             ToolError::Usage(_) => 2,
             ToolError::Unhealthy(_) => 3,
@@ -93,7 +93,7 @@ impl ToolError {
     }
 
     /// Advice for errors whose remedy is not obvious.
-    pub(super) fn hint(&self) -> Option<&'static str> {
+    pub fn hint(&self) -> Option<&'static str> {
         match self {
             ToolError::Refused { answer, .. } if answer.starts_with("NOAUTH") => {
                 Some("give the password with -a, --askpass or the variable REDISCLI_AUTH")
@@ -108,8 +108,49 @@ impl ToolError {
         }
     }
 
+    /// The error's text without the node's address, for a sentence that already names the node.
+    pub fn reason(&self) -> String {
+        match self {
+            ToolError::Unreachable { cause, .. } => cause.to_string(),
+            ToolError::Refused { command, answer, .. } => format!("refused {command}: {answer}"),
+            other => with_causes(other),
+        }
+    }
+
+    pub fn is_timeout(&self) -> bool {
+        matches!(self, ToolError::Unreachable { cause, .. } if cause.kind() == ErrorKind::TimedOut)
+    }
+
+    /// Whether a node closed an established connection.
+    pub(super) fn is_closed(&self) -> bool {
+        use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+        let ToolError::Unreachable { cause, .. } = self else { return false };
+        matches!(cause.kind(), BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof)
+    }
+
+    /// Whether the same command on keys may succeed later, on this node or another.
+    pub fn is_temporary(&self) -> bool {
+        const CODES: [&str; 8] = [
+            "BUSY",
+            "CLUSTERDOWN",
+            "LOADING",
+            "MASTERDOWN",
+            "NOMASTERLINK",
+            "NOREPLICAS",
+            "READONLY",
+            "TRYAGAIN",
+        ];
+        match self {
+            ToolError::Unreachable { .. } => true,
+            ToolError::Refused { answer, .. } => {
+                answer.split(' ').next().is_some_and(|code| CODES.contains(&code))
+            }
+            _ => false,
+        }
+    }
+
     /// Whether the error is transient, as during a failover, so that a retry may succeed.
-    pub(super) fn is_transient(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         /// Replies during a role change, or while a replica is slow.
         const PASSING: [&str; 21] = [
             "LOADING",

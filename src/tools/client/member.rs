@@ -5,7 +5,7 @@ use crate::base::{NodeId, Slot, SlotSet};
 
 /// One line of CLUSTER NODES: a node as the answering node sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Member {
+pub struct Member {
     pub id: NodeId,
     pub address: Address,
     pub bus_port: Option<u16>,
@@ -22,7 +22,7 @@ pub(super) struct Member {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Health {
+pub enum Health {
     Fine,
     /// PFAIL: the answering node has not heard from it for the node timeout.
     Suspected,
@@ -36,14 +36,14 @@ pub(super) enum Health {
 
 /// An *open* slot, as redis-cli calls it: one in MIGRATING or IMPORTING state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct OpenSlot {
+pub struct OpenSlot {
     pub slot: Slot,
-    pub mark: Mark,
+    pub direction: Direction,
 }
 
 /// The state of an open slot, with the other node of its migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Mark {
+pub enum Direction {
     /// Migrating to this node.
     To(NodeId),
     /// Importing from this node.
@@ -51,30 +51,30 @@ pub(super) enum Mark {
 }
 
 impl Member {
-    pub(super) fn is_primary(&self) -> bool {
+    pub fn is_primary(&self) -> bool {
         !self.is_replica
     }
 
-    pub(super) fn has_address(&self) -> bool {
+    pub fn has_address(&self) -> bool {
         !self.address.host.is_empty() && self.address.port != 0
     }
 
     /// The node's name in messages: its address, or its ID if it has no address.
-    pub(super) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         if self.has_address() { self.address.to_string() } else { self.id.to_string() }
     }
 }
 
 /// Parses a reply to CLUSTER NODES. Returns `None` if a line is malformed, because a skipped line
 /// could hide the owner of some slots.
-pub(super) fn parse(text: &str) -> Option<Vec<Member>> {
+pub fn parse(text: &str) -> Option<Vec<Member>> {
     let members: Option<Vec<Member>> =
         text.lines().filter(|line| !line.trim().is_empty()).map(parse_line).collect();
     members.filter(|members| members.iter().any(|member| member.is_myself))
 }
 
 /// The addresses in a reply to CLUSTER NODES that have a hostname, each with that name.
-pub(super) fn hostnames(text: &str) -> impl Iterator<Item = (Address, &str)> {
+pub fn hostnames(text: &str) -> impl Iterator<Item = (Address, &str)> {
     text.lines().filter_map(|line| {
         let endpoint = line.split(' ').nth(1)?;
         let hostname = endpoint.split(',').nth(1).filter(|name| !name.is_empty())?;
@@ -83,7 +83,7 @@ pub(super) fn hostnames(text: &str) -> impl Iterator<Item = (Address, &str)> {
 }
 
 /// When the node that sent this reply to CLUSTER NODES last heard from `id`, as a Unix time.
-pub(super) fn last_pong_millis(text: &str, id: NodeId) -> Option<u64> {
+pub fn last_pong_millis(text: &str, id: NodeId) -> Option<u64> {
     let id = id.to_string();
     let fields = text.lines().find(|line| line.starts_with(&id))?.split_ascii_whitespace().rev();
     let mut fields = fields.skip_while(|field| !matches!(*field, "connected" | "disconnected"));
@@ -144,11 +144,11 @@ fn parse_endpoint(text: &str) -> Option<(Address, Option<u16>)> {
 fn parse_slots(member: &mut Member, text: &str) -> Option<()> {
     let slot = |text: &str| text.parse().ok().and_then(Slot::new);
     if let Some(open) = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')) {
-        let open = |arrow: &str, mark: fn(NodeId) -> Mark| {
+        let open = |arrow: &str, direction: fn(NodeId) -> Direction| {
             let (number, id) = open.split_once(arrow)?;
-            Some(OpenSlot { slot: slot(number)?, mark: mark(id.parse().ok()?) })
+            Some(OpenSlot { slot: slot(number)?, direction: direction(id.parse().ok()?) })
         };
-        member.open.extend(open("->-", Mark::To).or_else(|| open("-<-", Mark::From)));
+        member.open.extend(open("->-", Direction::To).or_else(|| open("-<-", Direction::From)));
         return Some(());
     }
     let (first, last) = text.split_once('-').unwrap_or((text, text));
@@ -183,8 +183,8 @@ e7d1eecce10fd6bb5eb35b9f99a514335d9ba9ca :30001@31001 myself,master - 0 0 1 conn
         assert_eq!(suspected.slots.len(), 5463);
         assert_eq!(last_pong_millis(TEXT, suspected.id), Some(1_426_238_316_232));
         assert!(myself.is_myself && myself.address.host.is_empty());
-        assert_eq!(myself.open[0].mark, Mark::To(suspected.id));
-        assert!(matches!(myself.open[1].mark, Mark::From(_)));
+        assert_eq!(myself.open[0].direction, Direction::To(suspected.id));
+        assert!(matches!(myself.open[1].direction, Direction::From(_)));
     }
 
     #[test]

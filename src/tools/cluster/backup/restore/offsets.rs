@@ -8,8 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use crate::base::{Slot, SlotSet};
-use crate::tools::cluster::backup::{info_field, info_number};
-use crate::tools::cluster::deliver::router::Checkpoint;
+use crate::tools::client::Checkpoint;
 
 /// When a replication stream has so many spans, the older ones are merged.
 const SPANS_MAX: usize = 4096;
@@ -62,26 +61,25 @@ impl Unwritten {
 }
 
 /// The acknowledged writes, while no slot changes its shard.
-pub(super) struct Journal {
+pub(super) struct WriteOffsets {
     /// The slots of each shard.
     shards: Vec<SlotSet>,
     /// The spans by shard and replication ID. The ID is `None` if the node did not report it.
     streams: BTreeMap<(usize, Option<String>), Vec<Span>>,
 }
 
-impl Journal {
-    pub(super) fn new(shards: Vec<SlotSet>) -> Journal {
-        Journal { shards, streams: BTreeMap::new() }
+impl WriteOffsets {
+    pub(super) fn new(shards: Vec<SlotSet>) -> WriteOffsets {
+        WriteOffsets { shards, streams: BTreeMap::new() }
     }
 
     /// Records that a node has acknowledged its keys among these positions.
     pub(super) fn record(&mut self, (first, last): (u64, u64), checkpoint: &Checkpoint) {
-        let Checkpoint { slot, info } = checkpoint;
+        let Checkpoint { slot, info, .. } = checkpoint;
         let Some(shard) = self.shards.iter().position(|it| it.contains(*slot)) else { return };
         // A node that has been demoted in the meantime reports the stream of its successor.
-        let offset = info_number(info, "master_repl_offset")
-            .filter(|_| info_field(info, "role") == Some("master"));
-        let id = offset.and(info_field(info, "master_replid")).map(str::to_owned);
+        let offset = info.reported("master_repl_offset").filter(|_| info.text("role") == "master");
+        let id = offset.map(|_| info.text("master_replid").to_owned()).filter(|id| !id.is_empty());
         let spans = self.streams.entry((shard, id)).or_default();
         spans.push(Span { first, last, offset: offset.unwrap_or(0) });
         if spans.len() >= SPANS_MAX {

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use super::address::Address;
 use super::error::ToolError;
-use super::member::{Health, Mark, Member, OpenSlot};
+use super::member::{Direction, Health, Member, OpenSlot};
 use crate::base::{NodeId, Slot, SlotSet};
 
 /// The replies of all nodes to CLUSTER NODES.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Topology {
+pub struct Topology {
     /// The nodes that answered, sorted by address.
     pub nodes: Vec<Node>,
     /// The nodes that their peers know but that did not answer.
@@ -18,7 +18,7 @@ pub(super) struct Topology {
 
 /// A node that answered.
 #[derive(Clone, Debug)]
-pub(super) struct Node {
+pub struct Node {
     /// Its own line; the address is the one at which it answered.
     pub me: Member,
     pub others: Vec<Member>,
@@ -26,7 +26,7 @@ pub(super) struct Node {
 
 /// A *silent* node: one that its peers list, but that did not answer the tool.
 #[derive(Clone, Debug)]
-pub(super) struct Silent {
+pub struct Silent {
     /// As another node sees it.
     pub seen: Member,
     pub why: String,
@@ -36,24 +36,24 @@ pub(super) struct Silent {
 
 /// A slot whose key-by-key migration has started and not finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct UnfinishedMove {
+pub struct UnfinishedMove {
     pub slot: Slot,
     pub from: NodeId,
     pub to: NodeId,
 }
 
 impl Topology {
-    pub(super) fn node(&self, id: NodeId) -> Option<&Node> {
+    pub fn node(&self, id: NodeId) -> Option<&Node> {
         self.nodes.iter().find(|node| node.me.id == id)
     }
 
     /// Whether a peer has a working bus link to the node, which may not answer the tool.
-    pub(super) fn is_reached(&self, id: NodeId) -> bool {
+    pub fn is_reached(&self, id: NodeId) -> bool {
         self.nodes.iter().any(|node| node.me.id != id && node.sees(id))
     }
 
     /// Pairs of answering nodes of which the first does not know the second.
-    pub(super) fn unacquainted_pairs(&self) -> Vec<(&Member, &Member)> {
+    pub fn unacquainted_pairs(&self) -> Vec<(&Member, &Member)> {
         let pairs = self.nodes.iter().flat_map(|node| {
             let is_unknown = |other: &&Node| {
                 node.me.id != other.me.id && !node.others.iter().any(|seen| seen.id == other.me.id)
@@ -65,34 +65,34 @@ impl Topology {
     }
 
     /// The primaries that answered.
-    pub(super) fn primaries(&self) -> impl Iterator<Item = &Member> {
+    pub fn primaries(&self) -> impl Iterator<Item = &Member> {
         self.nodes.iter().map(|node| &node.me).filter(|me| me.is_primary())
     }
 
     /// A primary's replicas that answered.
-    pub(super) fn replicas(&self, primary: NodeId) -> impl Iterator<Item = &Member> {
+    pub fn replicas(&self, primary: NodeId) -> impl Iterator<Item = &Member> {
         self.nodes.iter().map(|node| &node.me).filter(move |me| me.primary == Some(primary))
     }
 
     /// All nodes, including the silent ones.
-    pub(super) fn all_members(&self) -> impl Iterator<Item = &Member> {
+    pub fn all_members(&self) -> impl Iterator<Item = &Member> {
         self.nodes.iter().map(|node| &node.me).chain(self.silent.iter().map(|one| &one.seen))
     }
 
-    pub(super) fn member(&self, id: NodeId) -> Option<&Member> {
+    pub fn member(&self, id: NodeId) -> Option<&Member> {
         self.all_members().find(|member| member.id == id)
     }
 
-    pub(super) fn silent(&self, id: NodeId) -> Option<&Silent> {
+    pub fn silent(&self, id: NodeId) -> Option<&Silent> {
         self.silent.iter().find(|silent| silent.seen.id == id)
     }
 
-    pub(super) fn name(&self, id: NodeId) -> String {
+    pub fn name(&self, id: NodeId) -> String {
         self.member(id).map_or_else(|| id.to_string(), Member::name)
     }
 
     /// The owner of each slot. Of several claims, the one with the highest config epoch wins.
-    pub(super) fn owners(&self) -> Vec<Option<NodeId>> {
+    pub fn owners(&self) -> Vec<Option<NodeId>> {
         let mut owners: Vec<Option<(u64, NodeId)>> = vec![None; Slot::COUNT];
         // A primary that does not answer keeps its slots until another node takes them.
         for member in self.all_members().filter(|member| member.is_primary()) {
@@ -104,28 +104,40 @@ impl Topology {
         owners.into_iter().map(|owner| owner.map(|(_, id)| id)).collect()
     }
 
+    /// The slots that have an owner in the view of at least one node. Nodes are asked one after
+    /// another, so a slot that is changing its owner may be missing from all claims of the nodes
+    /// themselves.
+    pub fn assigned_slots(&self) -> SlotSet {
+        let mut bytes = [0; SlotSet::BYTES];
+        let members = self.nodes.iter().flat_map(|node| node.others.iter().chain([&node.me]));
+        for member in members.filter(|member| !member.slots.is_empty()) {
+            bytes.iter_mut().zip(member.slots.as_bytes()).for_each(|(all, own)| *all |= own);
+        }
+        SlotSet::from_bytes(&bytes)
+    }
+
     /// The slots without an owner.
-    pub(super) fn uncovered(&self) -> SlotSet {
+    pub fn uncovered(&self) -> SlotSet {
         let owners = self.owners();
         Slot::all().filter(|slot| owners[slot.index()].is_none()).collect()
     }
 
     /// The primary of the node's shard: the node itself, or the one it now replicates from.
-    pub(super) fn primary_of(&self, id: NodeId) -> Option<&Member> {
+    pub fn primary_of(&self, id: NodeId) -> Option<&Member> {
         let member = self.member(id)?;
         if member.is_primary() { Some(member) } else { self.member(member.primary?) }
     }
 
     /// The unfinished key-by-key migrations that can be resumed as they are.
-    pub(super) fn unfinished_moves(&self) -> Vec<UnfinishedMove> {
+    pub fn unfinished_moves(&self) -> Vec<UnfinishedMove> {
         let owners = self.owners();
         let mut unfinished: BTreeMap<Slot, Option<UnfinishedMove>> = BTreeMap::new();
         for me in self.primaries() {
             for open in &me.open {
                 let owner = owners[open.slot.index()];
-                let one = match open.mark {
-                    Mark::To(to) if owner == Some(me.id) => Some((me.id, to)),
-                    Mark::From(from) if owner == Some(from) => Some((from, me.id)),
+                let one = match open.direction {
+                    Direction::To(to) if owner == Some(me.id) => Some((me.id, to)),
+                    Direction::From(from) if owner == Some(from) => Some((from, me.id)),
                     _ => None,
                 };
                 let one = one.filter(|(_, to)| self.primaries().any(|known| known.id == *to));
@@ -141,11 +153,11 @@ impl Topology {
         unfinished.into_values().flatten().collect()
     }
 
-    /// The slots that a node still marks as migrating, although their target already owns them.
-    pub(super) fn arrived(&self, source: &Member) -> SlotSet {
-        let has_arrived = |open: &&OpenSlot| match open.mark {
-            Mark::To(to) => self.node(to).is_some_and(|it| it.me.slots.contains(open.slot)),
-            Mark::From(_) => false,
+    /// The slots that a node still has as MIGRATING, although their target already owns them.
+    pub fn arrived(&self, source: &Member) -> SlotSet {
+        let has_arrived = |open: &&OpenSlot| match open.direction {
+            Direction::To(to) => self.node(to).is_some_and(|it| it.me.slots.contains(open.slot)),
+            Direction::From(_) => false,
         };
         let slots = source.open.iter().filter(has_arrived).map(|open| open.slot);
         slots.filter(|slot| !source.slots.contains(*slot)).collect()
@@ -155,7 +167,7 @@ impl Topology {
     ///
     /// # Errors
     /// If there is none, or several.
-    pub(super) fn find(&self, text: &str) -> Result<&Member, ToolError> {
+    pub fn find(&self, text: &str) -> Result<&Member, ToolError> {
         let address: Option<Address> = text.parse().ok();
         let is_meant = |member: &&Member| match &address {
             Some(address) => member.address == *address,
@@ -183,7 +195,7 @@ impl Topology {
     }
 
     /// Whether all answering nodes agree on the owners of the slots.
-    pub(super) fn agrees(&self) -> bool {
+    pub fn agrees(&self) -> bool {
         let mut claims = self.nodes.iter().map(Node::claims);
         let first = claims.next();
         claims.all(|claim| Some(claim) == first)
@@ -191,20 +203,28 @@ impl Topology {
 }
 
 impl Node {
+    /// The node that sent these lines of CLUSTER NODES from `address`.
+    pub fn new(lines: Vec<Member>, address: &Address) -> Option<Node> {
+        let (me, others): (Vec<Member>, _) = lines.into_iter().partition(|it| it.is_myself);
+        let me =
+            Member { address: address.clone(), health: Health::Fine, ..me.into_iter().next()? };
+        Some(Node { me, others })
+    }
+
     /// This node's line about `id`, which may be its own.
-    pub(super) fn view_of(&self, id: NodeId) -> Option<&Member> {
+    pub fn view_of(&self, id: NodeId) -> Option<&Member> {
         std::iter::once(&self.me).chain(&self.others).find(|member| member.id == id)
     }
 
     /// The slots of each owner, as this node sees them.
-    pub(super) fn claims(&self) -> BTreeMap<NodeId, &SlotSet> {
+    pub fn claims(&self) -> BTreeMap<NodeId, &SlotSet> {
         let all = std::iter::once(&self.me).chain(&self.others);
         let owners = all.filter(|member| !member.slots.is_empty());
         owners.map(|member| (member.id, &member.slots)).collect()
     }
 
     /// Whether this node has a bus link to `id`, and does not flag it as failing.
-    pub(super) fn sees(&self, id: NodeId) -> bool {
+    pub fn sees(&self, id: NodeId) -> bool {
         self.me.id == id
             || self
                 .others

@@ -8,21 +8,21 @@ use super::address::Address;
 use super::error::ToolError;
 use super::link::{Link, Login};
 use super::member::{self, Health, Member};
+use super::reply::lossy;
 use super::topology::{Node, Silent, Topology};
-use crate::base::NodeId;
-use crate::base::error::with_causes;
+use crate::base::{NodeId, SlotSet};
 use crate::tools::threads::map_concurrently;
 
 /// The reply timeout for the entry node, without which nothing can be inspected.
 const ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The reply timeout for the other nodes.
-pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+pub const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The reply timeout for a node that its peers already flag as PFAIL or FAIL.
 const FAILING_TIMEOUT: Duration = Duration::from_secs(1);
 /// How the reason for a node's silence starts if another node has its address.
-pub(super) const ADDRESS_REUSED: &str = "another node answers there";
+pub const ADDRESS_REUSED: &str = "another node answers there";
 /// The reason if a peer has dropped the address, which it does when another node answers there.
-pub(super) const NO_ADDRESS: &str = "no node knows its address";
+pub const NO_ADDRESS: &str = "no node knows its address";
 const MAX_THREADS: usize = 32;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -31,7 +31,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 ///
 /// # Errors
 /// If the entry node does not answer. Other nodes that do not answer are listed as silent.
-pub(super) fn fetch_topology(entry: &Address, login: &Login) -> Result<Topology, ToolError> {
+pub fn fetch_topology(entry: &Address, login: &Login) -> Result<Topology, ToolError> {
     let first = ask_at(entry, login)?;
     let mut topology = Topology { nodes: vec![first], silent: Vec::new() };
     let mut tried: BTreeSet<(NodeId, Address)> = BTreeSet::new();
@@ -51,8 +51,43 @@ pub(super) fn fetch_topology(entry: &Address, login: &Login) -> Result<Topology,
     Ok(completed(topology))
 }
 
+/// Asks only `entry` and the primaries, one after another with `ask`, and lists no silent nodes.
+/// Each slot is left only in the own line of its owner.
+///
+/// # Errors
+/// If `entry` does not answer, or a slot has an owner that does not.
+pub fn fetch_primaries(
+    entry: &Address,
+    mut ask: impl FnMut(&Address) -> Result<Node, ToolError>,
+) -> Result<Topology, ToolError> {
+    let (mut topology, mut unread) = (Topology::default(), vec![ask(entry)?]);
+    let (mut unclaimed, mut asked, mut failure) = (SlotSet::empty(), BTreeSet::new(), None);
+    while let Some(mut node) = unread.pop() {
+        asked.insert(node.me.id);
+        node.others.retain(|it| !matches!(it.health, Health::Unknown | Health::Handshake));
+        for other in &node.others {
+            other.slots.without(&unclaimed).iter().for_each(|slot| unclaimed.insert(slot));
+            // A node that is marked as failed may take long to refuse a connection.
+            if other.is_primary() && other.health != Health::Failed && asked.insert(other.id) {
+                unread.extend(ask(&other.address).map_err(|error| failure = Some(error)));
+            }
+        }
+        if topology.node(node.me.id).is_none() {
+            topology.nodes.push(node);
+        }
+    }
+    let owners = topology.owners();
+    for Node { me, .. } in &mut topology.nodes {
+        me.slots = me.slots.iter().filter(|slot| owners[slot.index()] == Some(me.id)).collect();
+        unclaimed = unclaimed.without(&me.slots);
+    }
+    let Some(slot) = unclaimed.iter().next() else { return Ok(completed(topology)) };
+    let unserved = format!("slot {slot} of the cluster of {entry} is not served");
+    Err(failure.unwrap_or(ToolError::Unhealthy(unserved)))
+}
+
 /// Queries the nodes that answered before again. Silent nodes cost no further timeout.
-pub(super) fn refresh(known: &Topology, login: &Login) -> Topology {
+pub fn refresh(known: &Topology, login: &Login) -> Topology {
     let members: Vec<Member> = known.nodes.iter().map(|node| node.me.clone()).collect();
     let mut topology = Topology { nodes: Vec::new(), silent: known.silent.clone() };
     ask_all(&members, login, &mut topology);
@@ -88,7 +123,7 @@ fn completed(mut topology: Topology) -> Topology {
 }
 
 /// Maps `items` on several threads, so that nodes that time out do so at the same time.
-pub(super) fn in_parallel<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
+pub fn in_parallel<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
     items.chunks(MAX_THREADS).flat_map(|part| map_concurrently(part, &work)).collect()
 }
 
@@ -98,7 +133,7 @@ fn ask_all(members: &[Member], login: &Login, topology: &mut Topology) {
             Ok(node) => topology.nodes.push(node),
             Err(error) => {
                 let refused = matches!(error, ToolError::Refused { .. });
-                topology.silent.push(Silent { seen: seen.clone(), why: reason(&error), refused });
+                topology.silent.push(Silent { seen: seen.clone(), why: error.reason(), refused });
             }
         }
     }
@@ -112,15 +147,6 @@ fn announced_address(nodes: &[Node], login: &Login) -> Option<Address> {
     let seen = seen.find(|seen| seen.id == first.me.id && seen.health == Health::Fine)?;
     (seen.address != first.me.address && ask_known(seen, login).is_ok())
         .then(|| seen.address.clone())
-}
-
-/// The text of an error without the node's address, for a sentence that already names the node.
-pub(super) fn reason(error: &ToolError) -> String {
-    match error {
-        ToolError::Unreachable { cause, .. } => cause.to_string(),
-        ToolError::Refused { command, answer, .. } => format!("refused {command}: {answer}"),
-        other => with_causes(other),
-    }
 }
 
 fn ask_known(seen: &Member, login: &Login) -> Result<Node, ToolError> {
@@ -142,7 +168,7 @@ fn ask_known(seen: &Member, login: &Login) -> Result<Node, ToolError> {
 ///
 /// # Errors
 /// As [`ask`].
-pub(super) fn ask_at(address: &Address, login: &Login) -> Result<Node, ToolError> {
+pub fn ask_at(address: &Address, login: &Login) -> Result<Node, ToolError> {
     ask(&mut Link::open(address, login, ENTRY_TIMEOUT)?)
 }
 
@@ -150,20 +176,16 @@ pub(super) fn ask_at(address: &Address, login: &Login) -> Result<Node, ToolError
 ///
 /// # Errors
 /// If the node does not answer, or is not in cluster mode.
-pub(super) fn ask(link: &mut Link) -> Result<Node, ToolError> {
+pub fn ask(link: &mut Link) -> Result<Node, ToolError> {
     const COMMAND: [&str; 2] = ["CLUSTER", "NODES"];
     let reply = link.call_with_internal_addresses(&COMMAND)?;
     if let Some(error) = reply.error() {
         return Err(link.refusal(&COMMAND, error));
     }
-    let text = String::from_utf8_lossy(reply.text().unwrap_or_default());
+    let text = lossy(&reply);
     link.learn_hostnames(&text);
-    let members = member::parse(&text);
-    let (me, others): (Vec<Member>, _) =
-        members.into_iter().flatten().partition(|member| member.is_myself);
-    let mut me = me.into_iter().next().ok_or_else(|| link.strange("CLUSTER NODES"))?;
-    (me.address, me.health) = (link.address.clone(), Health::Fine);
-    Ok(Node { me, others })
+    let node = member::parse(&text).and_then(|lines| Node::new(lines, link.address()));
+    node.ok_or_else(|| link.strange("CLUSTER NODES"))
 }
 
 /// The topology as soon as `holds` is true, or as it is after a few seconds: gossip may still be
@@ -171,7 +193,7 @@ pub(super) fn ask(link: &mut Link) -> Result<Node, ToolError> {
 ///
 /// # Errors
 /// If the entry node does not answer.
-pub(super) fn settled(
+pub fn settled(
     entry: &Address,
     login: &Login,
     holds: impl Fn(&Topology) -> bool,

@@ -6,22 +6,22 @@ use std::str::FromStr;
 
 use super::link::Login;
 
-pub(super) const DEFAULT_PORT: u16 = 6379;
+pub const DEFAULT_PORT: u16 = 6379;
 
 /// The host and port on which a node accepts clients.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Address {
+pub struct Address {
     pub host: String,
     pub port: u16,
 }
 
 impl Address {
-    pub(super) fn new(host: impl Into<String>, port: u16) -> Address {
+    pub fn new(host: impl Into<String>, port: u16) -> Address {
         Address { host: host.into(), port }
     }
 
     /// The IP addresses that the host resolves to. IPv4 comes first: most nodes listen on it.
-    pub(super) fn places(&self) -> Vec<Address> {
+    pub fn places(&self) -> Vec<Address> {
         let found = (self.host.as_str(), self.port).to_socket_addrs();
         let mut found: Vec<_> = found.into_iter().flatten().collect();
         found.sort_by_key(std::net::SocketAddr::is_ipv6);
@@ -63,7 +63,7 @@ impl fmt::Display for Address {
 /// with `valkey://`, or `HOST:PORT`. `rediss://` and `valkeys://` select TLS. Errors never contain
 /// the password.
 #[derive(Clone, Debug)]
-pub(super) struct Url {
+pub struct Url {
     pub address: Address,
     pub login: Login,
     pub database: Option<u32>,

@@ -4,7 +4,7 @@ use crate::base::{Slot, SlotSet};
 use crate::cluster::nodes_conf;
 
 /// The ranges of a set, as text; `none` if it is empty.
-pub(super) fn show(slots: &SlotSet) -> String {
+pub fn show(slots: &SlotSet) -> String {
     let runs = nodes_conf::ranges(slots);
     let shown = runs.iter().map(|(first, last)| match first == last {
         true => first.to_string(),
@@ -15,7 +15,7 @@ pub(super) fn show(slots: &SlotSet) -> String {
 }
 
 /// [`show`] for one line: the slots that do not fit are only counted.
-pub(super) fn show_short(slots: &SlotSet) -> String {
+pub fn show_short(slots: &SlotSet) -> String {
     /// Ranges that fit into a line.
     const RUNS: usize = 6;
     let runs = nodes_conf::ranges(slots);
@@ -28,7 +28,7 @@ pub(super) fn show_short(slots: &SlotSet) -> String {
 }
 
 /// Reads what [`show`] writes.
-pub(super) fn parse(text: &str) -> Result<SlotSet, String> {
+pub fn parse(text: &str) -> Result<SlotSet, String> {
     let wrong = |part: &str| format!("{part:?} is not a slot or range of slots from 0 to 16383");
     let mut slots = SlotSet::empty();
     for part in text.split(',') {
@@ -45,7 +45,7 @@ pub(super) fn parse(text: &str) -> Result<SlotSet, String> {
 }
 
 /// The ranges as command arguments: the first and last slot of each.
-pub(super) fn to_args(slots: &SlotSet) -> Vec<Vec<u8>> {
+pub fn to_args(slots: &SlotSet) -> Vec<Vec<u8>> {
     let runs = nodes_conf::ranges(slots).into_iter();
     runs.flat_map(|(first, last)| [first, last]).map(|slot| slot.to_string().into_bytes()).collect()
 }

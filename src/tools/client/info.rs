@@ -1,0 +1,219 @@
+//! The fields of INFO and CLUSTER INFO, and what they say about a node.
+
+use std::collections::BTreeMap;
+
+use super::reply::lossy;
+use super::{Address, Link, Login, ToolError, Topology, discovery, ranges};
+use crate::base::{NodeId, SlotSet};
+use crate::resp::Value;
+
+/// A node's fields by name.
+#[derive(Clone, Debug, Default)]
+pub struct Info(BTreeMap<String, String>);
+
+/// A value in a field of the form `a=1,b=2`.
+pub fn property<'a>(line: &'a str, name: &str) -> Option<&'a str> {
+    line.split(',').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
+}
+
+impl Info {
+    pub fn parse(text: &str) -> Info {
+        let fields = text.lines().filter_map(|line| line.trim_end().split_once(':'));
+        Info(fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+    }
+
+    /// The fields of all these replies. An error reply has none.
+    pub fn of<'a>(replies: impl IntoIterator<Item = &'a Value>) -> Info {
+        Info(replies.into_iter().flat_map(|reply| Info::parse(&lossy(reply)).0).collect())
+    }
+
+    /// The default sections of INFO, and CLUSTER INFO, which Redis refuses while it loads.
+    ///
+    /// # Errors
+    /// If the node does not answer or refuses INFO.
+    pub fn read(link: &mut Link) -> Result<Info, ToolError> {
+        Ok(Info::of([&link.query(&["INFO"])?, &link.call(&["CLUSTER", "INFO"])?]))
+    }
+
+    /// One section of INFO; empty if the node refuses the command.
+    ///
+    /// # Errors
+    /// If the node does not answer.
+    pub fn section(link: &mut Link, name: &str) -> Result<Info, ToolError> {
+        Ok(Info::of([&link.call(&["INFO", name])?]))
+    }
+
+    /// [`Info::read`] on a new connection with a short timeout.
+    pub fn fetch(address: &Address, login: &Login) -> Result<Info, String> {
+        let link = Link::open(address, login, discovery::REPLY_TIMEOUT);
+        link.and_then(|mut link| Info::read(&mut link)).map_err(|error| error.reason())
+    }
+
+    /// A field's value; empty if the node does not report the field.
+    pub fn text(&self, name: &str) -> &str {
+        self.0.get(name).map_or("", String::as_str)
+    }
+
+    /// A field's value; 0 if it is missing or negative.
+    pub fn number(&self, name: &str) -> u64 {
+        self.reported(name).unwrap_or(0)
+    }
+
+    /// A field's value; `None` if it is missing or negative.
+    pub fn reported(&self, name: &str) -> Option<u64> {
+        self.text(name).parse().ok()
+    }
+
+    /// A numeric [`property`] of a field; 0 if it is missing.
+    pub fn count(&self, field: &str, name: &str) -> u64 {
+        property(self.text(field), name).and_then(|count| count.parse().ok()).unwrap_or(0)
+    }
+
+    /// The names of the fields that start with `prefix`, each also without it.
+    pub fn names(&self, prefix: &str) -> impl Iterator<Item = (&str, &str)> {
+        self.0.keys().filter_map(move |name| Some((name.as_str(), name.strip_prefix(prefix)?)))
+    }
+
+    /// The values of the fields `prefix0`, `prefix1` and so on.
+    pub fn numbered(&self, prefix: &str) -> impl Iterator<Item = &str> {
+        let lines = (0_usize..).map(move |index| self.text(&format!("{prefix}{index}")));
+        lines.take_while(|line| !line.is_empty())
+    }
+
+    /// The number of keys in each database that the node lists.
+    pub fn databases(&self) -> BTreeMap<u32, u64> {
+        let keys =
+            |(name, number): (_, &str)| Some((number.parse().ok()?, self.count(name, "keys")));
+        self.names("db").filter_map(keys).collect()
+    }
+
+    /// The product's name and version.
+    pub fn product(&self) -> (&'static str, &str) {
+        let version = |name| (name, self.text(&format!("{name}_version")));
+        let mut versions = ["redpoll", "valkey"].into_iter().map(version);
+        versions.find(|(_, version)| !version.is_empty()).unwrap_or_else(|| version("redis"))
+    }
+
+    /// The number of keys in all databases.
+    pub fn keys(&self) -> u64 {
+        self.keyspace_total("keys")
+    }
+
+    /// The number of keys with a TTL.
+    pub fn volatile_keys(&self) -> u64 {
+        self.keyspace_total("expires")
+    }
+
+    /// The number of keys without a TTL.
+    pub fn persistent_keys(&self) -> u64 {
+        self.keys().saturating_sub(self.volatile_keys())
+    }
+
+    fn keyspace_total(&self, name: &str) -> u64 {
+        self.names("db").map(|(field, _)| self.count(field, name)).fold(0, u64::saturating_add)
+    }
+
+    pub fn is_replica(&self) -> bool {
+        self.text("role") == "slave"
+    }
+
+    pub fn is_linked(&self) -> bool {
+        self.text("master_link_status") == "up"
+    }
+
+    pub fn is_loading(&self) -> bool {
+        self.number("loading") == 1
+    }
+
+    /// The replication offset that the node has applied.
+    pub fn offset(&self) -> u64 {
+        self.number(if self.is_replica() { "slave_repl_offset" } else { "master_repl_offset" })
+    }
+
+    /// Whether this replica's link has not been up since it started or got its primary.
+    pub fn never_synced(&self) -> bool {
+        self.text("master_link_down_since_seconds") == "-1"
+    }
+
+    /// Whether this replica has a complete, though possibly outdated, copy of its primary's data.
+    pub fn has_copy(&self) -> bool {
+        let was_flushed =
+            self.keys() == 0 && (self.offset() <= 1 || self.number("master_sync_in_progress") == 1);
+        self.is_linked() || !(self.never_synced() || self.is_loading() || was_flushed)
+    }
+
+    /// Whether this member of a shard with `min-replicas-to-ack` has all that it acknowledged.
+    pub fn is_intact(&self) -> bool {
+        self.number("shard_whole") == 1
+    }
+
+    /// Whether a node is on the member list of this node's shard (`min-replicas-to-ack`).
+    pub fn lists_member(&self, id: NodeId) -> bool {
+        self.members().any(|member| member == id)
+    }
+
+    pub fn members(&self) -> impl Iterator<Item = NodeId> {
+        self.text("shard_members").split(',').filter_map(|id| id.parse().ok())
+    }
+
+    /// Whether so many members of this primary's shard are gone that the rest can neither
+    /// acknowledge a write nor agree on a new member list.
+    pub fn lacks_members(&self, topology: &Topology) -> bool {
+        let answering = self.members().filter(|id| topology.node(*id).is_some()).count();
+        self.members().next().is_some() && answering as u64 <= self.number("shard_acks_needed")
+    }
+
+    /// The slots that this primary has released, with the target whose decision they wait for.
+    pub fn released_slots(&self) -> Vec<(NodeId, SlotSet)> {
+        let transfer = |text: &str| {
+            let (target, slots) = text.split_once('=')?;
+            Some((target.parse().ok()?, ranges::parse(&slots.replace('+', ",")).ok()?))
+        };
+        self.text("cluster_slots_released").split(',').filter_map(transfer).collect()
+    }
+
+    /// The slots that this primary's log owns although another shard claims them.
+    pub fn slots_in_conflict(&self) -> SlotSet {
+        self.slots("cluster_slots_in_conflict")
+    }
+
+    /// This primary's slots that are MIGRATING to a shard of which it knows no primary.
+    pub fn slots_without_target(&self) -> SlotSet {
+        self.slots("cluster_slots_without_target")
+    }
+
+    fn slots(&self, field: &str) -> SlotSet {
+        let text = self.text(field).replace('+', ",");
+        ranges::parse(&text).unwrap_or_else(|_| SlotSet::empty())
+    }
+
+    /// Whether CLUSTER FORGET makes this primary replace a member without the member's help.
+    /// Release 52ac145 does not.
+    pub fn replaces_lost_members(&self) -> bool {
+        !self.text("shard_protocol").is_empty()
+    }
+
+    /// Whether this primary's shard has more members than it needs to acknowledge a write.
+    pub fn has_spare_member(&self) -> bool {
+        self.members().count() as u64 > self.number("shard_acks_needed").saturating_add(1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_replica_that_completed_a_sync_has_the_data() {
+        let replica =
+            |fields: &str| Info::parse(&format!("role:slave {fields}").replace(' ', "\n"));
+        let lost_link = "master_link_down_since_seconds:9 slave_repl_offset:70";
+        assert!(replica("master_link_status:up").has_copy());
+        assert!(replica(lost_link).has_copy(), "the shard is empty");
+        assert!(replica(&format!("{lost_link} master_sync_in_progress:1 db0:keys=1")).has_copy());
+        assert!(!replica(&format!("{lost_link} master_sync_in_progress:1")).has_copy());
+        assert!(!replica(&format!("{lost_link} loading:1 db0:keys=1")).has_copy());
+        assert!(!replica("master_link_down_since_seconds:9 slave_repl_offset:1").has_copy());
+        assert!(!replica("master_link_down_since_seconds:-1 db0:keys=5,expires=0").has_copy());
+    }
+}
