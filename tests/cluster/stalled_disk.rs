@@ -5,8 +5,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use support::{
-    TestCluster, TestServer, Value, encode, eventually, nodes_seen_by, run_to_end,
-    set_node_timeout, wait_until_up,
+    TestCluster, TestServer, Value, encode, eventually, nodes_seen_by, preload, set_node_timeout,
+    wait_until_up,
 };
 
 /// The duration of the stall: more than twice the node timeout.
@@ -28,18 +28,9 @@ int fsync(int fd) { stand_still(); return syscall(SYS_fsync, fd); }
 int fdatasync(int fd) { stand_still(); return syscall(SYS_fdatasync, fd); }
 "#;
 
-fn build(directory: &Path) -> String {
-    let (source, library) = (directory.join("syncs.c"), directory.join("syncs.so"));
-    fs::write(&source, SYNCS).expect("writable");
-    let [source, library] = [source, library].map(|path| path.display().to_string());
-    let (built, output) = run_to_end("cc", &["-shared", "-fPIC", "-o", &library, &source]);
-    assert!(built, "{output}");
-    library
-}
-
 /// Three primaries and a replica of the first, on one disk.
 fn cluster(directory: &Path, still: &Path) -> TestCluster {
-    let preload = format!("LD_PRELOAD={}", build(directory));
+    let preload = preload(directory, SYNCS);
     let names = format!("DISK_STANDS_STILL={}", still.display());
     let directives = [
         "--cluster-enabled",

@@ -7,15 +7,15 @@ use std::os::unix::net::UnixDatagram;
 use support::Kind::Redpoll;
 use support::{
     Client, DEFAULT_TIMEOUT, TestCluster, TestServer, eventually, free_port, may_unshare,
-    nodes_seen_by,
+    nodes_seen_by, set_node_timeout, wait_until_up,
 };
 
-fn start(directives: &str) -> TestServer {
+pub fn start(directives: &str) -> TestServer {
     TestServer::start(&directives.split_whitespace().collect::<Vec<_>>())
 }
 
 #[track_caller]
-fn ok(client: &mut Client, command: &str) {
+pub fn ok(client: &mut Client, command: &str) {
     let reply = client.run(command);
     assert!(reply.is_ok(), "{command}: {reply}");
 }
@@ -207,4 +207,70 @@ fn a_forgotten_node_is_blacklisted_for_the_configured_time() {
         eventually("the blacklist applies", || client.run(&forget).is_ok() == is_blacklisted);
         assert!(began.elapsed().as_secs() < 59, "the default applied");
     }
+}
+
+#[test]
+fn a_bus_link_is_dropped_at_its_buffer_limit() {
+    let cluster = TestCluster::start(2);
+    let (mut client, message) = (cluster.nodes[0].client(), "x".repeat(1 << 20));
+    ok(&mut client, "CONFIG SET cluster-link-sendbuf-limit 2mb");
+    cluster.nodes[1].pause();
+    (0..30).for_each(|_| drop(client.call(&["PUBLISH", "channel", &message])));
+    eventually("the link is dropped", || {
+        !client.run("CLUSTER INFO").text().contains("buffer_limit_exceeded:0")
+    });
+    cluster.nodes[1].resume();
+}
+
+#[test]
+fn a_node_remembers_the_configured_number_of_migrations() {
+    let cluster = TestCluster::start(2);
+    let [mut source, mut target] = [0, 1].map(|index| cluster.nodes[index].client());
+    ok(&mut source, "CONFIG SET cluster-slot-migration-log-max-len 1");
+    let id = target.run("CLUSTER MYID").text();
+    for (slot, key) in [(0, "{06S}"), (1, "{Qi}")] {
+        ok(&mut source, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {id}"));
+        eventually("the slot has moved", || source.call(&["GET", key]).is_error_of("MOVED"));
+    }
+    eventually("the source forgets the first migration", || {
+        source.run("CLUSTER GETSLOTMIGRATIONS").items().len() == 1
+    });
+    assert_eq!(target.run("CLUSTER GETSLOTMIGRATIONS").items().len(), 2);
+}
+
+#[test]
+fn a_replica_migrates_only_above_the_barrier() {
+    let cluster = TestCluster::start(2);
+    let mut replicas = TestCluster::unjoined(&[Redpoll; 3]).nodes;
+    for (replica, primary) in replicas.iter().zip([0, 0, 1].map(|index| &cluster.nodes[index])) {
+        let replicate =
+            format!("CLUSTER REPLICATE {}", primary.client().run("CLUSTER MYID").text());
+        ok(&mut replica.client(), &format!("CLUSTER MEET 127.0.0.1 {}", primary.port()));
+        eventually("the replica joins", || replica.client().run(&replicate).is_ok());
+    }
+    let all: Vec<_> = cluster.nodes.iter().chain(&replicas).collect();
+    wait_until_up(&all);
+    eventually("all nodes know the replicas", || {
+        let replicas = |node| nodes_seen_by(node).iter().filter(|it| it.has_flag("slave")).count();
+        all.iter().all(|node| replicas(node) == 3)
+    });
+    support::forbid_elections(&replicas);
+    set_node_timeout(3000, all);
+    let mut lost = replicas.pop().expect("the second primary's replica");
+    lost.kill();
+    let configure = |settings: &str| {
+        replicas.iter().for_each(|it| ok(&mut it.client(), &format!("CONFIG SET {settings}")));
+    };
+    configure("cluster-migration-barrier 2 cluster-allow-replica-migration yes");
+    eventually("the second primary is orphaned", || {
+        let knows = |node| nodes_seen_by(node).iter().any(|it| it.has_flag("fail"));
+        replicas.iter().all(knows)
+    });
+    let orphan = format!("master_port:{}\r\n", cluster.nodes[1].port());
+    let has_moved =
+        || replicas.iter().any(|it| it.client().run("INFO replication").text().contains(&orphan));
+    // A replica moves after five seconds.
+    assert!(!support::until(std::time::Duration::from_secs(8), has_moved));
+    configure("cluster-migration-barrier 1");
+    eventually("a replica moves", has_moved);
 }

@@ -4,6 +4,7 @@
 
 mod effects;
 mod extremes;
+mod kernel;
 mod listening;
 mod users;
 

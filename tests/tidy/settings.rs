@@ -8,18 +8,7 @@ use crate::source::{Source, words};
 use crate::{repository_files, root};
 
 /// Settings that no test sets. The list may only shrink.
-const UNTESTED: &[&str] = &[
-    "active_defrag_cycle_us",
-    "active_defrag_max_scan_fields",
-    "aof_rewrite_incremental_fsync",
-    "cluster_link_sendbuf_limit",
-    "cluster_migration_barrier",
-    "cluster_slot_migration_log_max_len",
-    "rdb_save_incremental_fsync",
-    "slot_migration_max_failover_repl_bytes",
-    "tcp_backlog",
-    "tcp_keepalive",
-];
+const UNTESTED: &[&str] = &["slot_migration_max_failover_repl_bytes"];
 
 /// Tests that name settings without looking at their effects.
 const NOT_EFFECTS: &[&str] = &["src/config/", "tests/config/extremes.rs", "tests/tidy/"];

@@ -36,7 +36,7 @@ pub use dataset::{digest, portable_digest};
 pub use oracle::Oracle;
 pub use outcome::{run_alone, skip};
 pub use ports::free_port;
-pub use process::{program_exists, redis_cli, run_to_end};
+pub use process::{preload, program_exists, redis_cli, run_to_end};
 pub use program::{Program, binary, may_unshare};
 pub use sentinel::TestSentinel;
 pub use server::{Kind, TestServer, is_usual_reference, reference, start_oracle};

@@ -16,6 +16,21 @@ pub fn run_to_end(program: &str, args: &[&str]) -> (bool, String) {
     (output.status.success(), text)
 }
 
+/// Compiles C code into a library in `directory`. Returns the argument of `env` that preloads it.
+///
+/// # Panics
+/// If it does not compile.
+#[must_use]
+#[track_caller]
+pub fn preload(directory: &std::path::Path, code: &str) -> String {
+    let [source, library] =
+        ["preload.c", "preload.so"].map(|name| directory.join(name).display().to_string());
+    std::fs::write(&source, code).expect("writable");
+    let (built, output) = run_to_end("cc", &["-shared", "-fPIC", "-o", &library, &source]);
+    assert!(built, "{output}");
+    format!("LD_PRELOAD={library}")
+}
+
 /// Runs stock `redis-cli`, over TLS if that is enabled; returns whether it succeeded, and all it
 /// printed.
 ///
