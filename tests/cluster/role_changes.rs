@@ -1,7 +1,7 @@
 //! What a shard logs in a manual failover, and how it reacts to a changed `min-replicas-to-ack`.
 
 use support::Kind::Redpoll;
-use support::{TestCluster, eventually};
+use support::{TestCluster, Value, eventually};
 
 use crate::cluster::loading::{replica_of, shows};
 use crate::cluster::migration::expect_ok;
@@ -29,18 +29,18 @@ fn replicate_no_one_makes_a_replica_an_empty_primary_of_its_own_shard() {
     let cluster = TestCluster::start(1);
     let (primary, replica) = (&cluster.nodes[0], &replica_of(&cluster, 0, Redpoll));
     expect_ok(primary, "SET k v");
-    eventually("the replica has the key", || replica.client().run("DBSIZE").int() == 1);
+    eventually("the replica has the key", || replica.client().run("DBSIZE") == Value::Int(1));
     assert!(replica.client().run("CLUSTER REPLICATE NO TWO").is_error());
     expect_ok(primary, "CLUSTER REPLICATE NO ONE");
     expect_ok(replica, "CLUSTER REPLICATE NO ONE");
     eventually("it is a primary", || shows(replica, "role:master"));
-    eventually("it is empty", || replica.client().run("DBSIZE").int() == 0);
+    eventually("it is empty", || replica.client().run("DBSIZE") == Value::Int(0));
     eventually("it has a shard", || primary.client().run("CLUSTER SHARDS").items().len() == 2);
     assert!(replica.client().run("GET k").is_error_of("MOVED"));
     assert_eq!(primary.client().run("GET k").text(), "v");
     let id = primary.client().run("CLUSTER MYID").text();
     expect_ok(replica, &format!("CLUSTER REPLICATE {id}"));
-    eventually("it has the key again", || replica.client().run("DBSIZE").int() == 1);
+    eventually("it has the key again", || replica.client().run("DBSIZE") == Value::Int(1));
 }
 
 #[test]

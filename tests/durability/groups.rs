@@ -1,6 +1,6 @@
 //! Nodes that join, leave and replace each other in shards of real nodes.
 
-use support::{TestServer, eventually};
+use support::{TestServer, Value, eventually};
 
 use super::cluster::{Cluster, info, member_directives, voter_directives};
 
@@ -92,7 +92,7 @@ fn member_becomes_an_empty_primary_only_when_its_primary_confirms() {
 
     eventually_ok(replica, leave);
     wait_for(replica, "role", "master");
-    eventually("it is empty", || replica.client().run("DBSIZE").int() == 0);
+    eventually("it is empty", || replica.client().run("DBSIZE") == Value::Int(0));
     assert_ne!(info(replica, "shard_group"), group);
     // The primary may have replaced this member by now, and adds only a promotable replica.
     eventually_ok(replica, "CONFIG SET cluster-replica-no-failover no");
@@ -197,6 +197,6 @@ fn replica_that_is_reset_drops_its_keys_and_is_unassigned() {
     let replica = &cluster.shard[1];
     assert_eq!(replica.client().run("DBSIZE").int(), 1);
     eventually_ok(replica, "CLUSTER RESET");
-    eventually("the keys are gone", || replica.client().run("DBSIZE").int() == 0);
+    eventually("the keys are gone", || replica.client().run("DBSIZE") == Value::Int(0));
     wait_for(replica, "shard_problem", "unassigned");
 }
