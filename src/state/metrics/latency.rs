@@ -30,15 +30,17 @@ impl LatencyMonitor {
         let mut events = self.0.lock();
         let spikes = events.entry(event).or_default();
         spikes.max_millis = spikes.max_millis.max(millis);
-        match spikes.samples.back_mut() {
-            Some((second, worst)) if *second == unix_seconds => *worst = (*worst).max(millis),
-            _ => {
-                if spikes.samples.len() == HISTORY_LEN {
-                    spikes.samples.pop_front();
-                }
-                spikes.samples.push_back((unix_seconds, millis));
-            }
+        let samples = &mut spikes.samples;
+        if let Some((_, worst)) = samples.iter_mut().rfind(|(second, _)| *second == unix_seconds) {
+            *worst = (*worst).max(millis);
+            return;
         }
+        if samples.len() == HISTORY_LEN {
+            samples.pop_front();
+        }
+        // Another thread may have recorded an event that started later.
+        let at = samples.partition_point(|(second, _)| *second < unix_seconds);
+        samples.insert(at, (unix_seconds, millis));
     }
 
     /// Every event with its spikes, by name.
@@ -87,5 +89,18 @@ mod tests {
         assert_eq!(spikes.max_millis, 9);
         assert_eq!(monitor.reset(Some(b"other")), 0);
         assert_eq!(monitor.reset(None), 1);
+    }
+
+    #[test]
+    fn samples_that_arrive_late_are_kept_in_the_order_of_time() {
+        let monitor = LatencyMonitor::default();
+        for (second, millis) in [(12, 5), (10, 9), (12, 2), (11, 1), (10, 20)] {
+            monitor.record("command", second, millis);
+        }
+        let samples = || monitor.get(b"command").expect("recorded").samples;
+        assert_eq!(samples(), [(10, 20), (11, 1), (12, 5)]);
+        (20..500).for_each(|second| monitor.record("command", second, 1));
+        monitor.record("command", 3, 7); // the clock was set back
+        assert_eq!((samples().len(), samples()[0]), (HISTORY_LEN, (3, 7)));
     }
 }
