@@ -237,6 +237,8 @@ fn evictions_in_batches_are_logged_in_each_key_s_order() {
     }
     assert!(deletions > 1000 && deletions == evicted(&primary), "{deletions}");
     assert_eq!(primary.server.keyspace.counts(0).0, keys.len());
+    // The writers' last batches may exceed the limit together, and EXISTS would then evict.
+    primary.server.settings.store(Settings::default().into());
     let exists = [vec!["EXISTS".to_owned()], keys.iter().cloned().collect()].concat();
     assert_eq!(show(&primary.another(3).run(&exists)), format!(":{}", keys.len()));
 }
