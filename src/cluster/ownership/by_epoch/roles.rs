@@ -64,11 +64,10 @@ pub fn accept_update(cx: &mut Context, subject: NodeId, config_epoch: ConfigEpoc
 /// Whether a header that names `primary` is older than its sender's promotion.
 pub fn predates_promotion(cx: &Context, node: &Node, primary: NodeId, header: &Header) -> bool {
     // Two links connect two nodes, so a header from before a promotion can arrive after
-    // the claim. It would take the slots away again, and send replicas back to a node that has
-    // failed, or that follows the sender since a planned failover.
-    let is_replaced = |old: &Node| {
-        (old.has(NodeFlags::FAIL) || old.primary == Some(node.id)) && old.slot_count == 0
-    };
+    // the claim. It would take the slots away again, and send replicas back to the old primary.
+    let had_the_slots = || !header.slots.intersection(&node.slots).is_empty();
+    let is_replaced =
+        |old: &Node| old.slot_count == 0 && (old.has(NodeFlags::FAIL) || had_the_slots());
     node.is_voter()
         && header.config_epoch < node.config_epoch
         && cx.table.get(primary).is_some_and(is_replaced)

@@ -92,17 +92,39 @@ fn a_primary_without_replicas_answers_pings_while_it_loads() {
     assert_eq!(fixture.sent_to('c').len(), 1);
 }
 
-#[test]
-fn header_from_before_a_promotion_is_ignored_after_the_claim() {
-    let mut fixture = siblings();
-    fixture.receive(fixture.header_of('c'), Body::Fail(id('b')));
+/// Promotes e, and returns a header that it has sent before.
+fn promote_sibling(fixture: &mut Fixture) -> Header {
     let stale = fixture.header_of('e');
     let config_epoch = ConfigEpoch(6);
     let flags = NodeFlags::PRIMARY | NodeFlags::MYSELF;
     let claim = Header { primary: None, flags, config_epoch, ..stale.clone() };
-    for header in [claim, stale] {
-        fixture.receive(header, news(HeartbeatKind::Ping, None));
-        assert_eq!(fixture.owner(100), Some(id('e')));
+    fixture.receive(claim, news(HeartbeatKind::Ping, None));
+    stale
+}
+
+#[test]
+fn header_from_before_a_promotion_is_ignored_after_the_claim() {
+    for old_primary in ["has failed", "is a replica", "has not been heard"] {
+        let mut fixture = siblings();
+        if old_primary == "has failed" {
+            fixture.receive(fixture.header_of('c'), Body::Fail(id('b')));
+        }
+        let stale = promote_sibling(&mut fixture);
+        if old_primary == "is a replica" {
+            let (primary, flags) = (Some(id('e')), NodeFlags::REPLICA | NodeFlags::MYSELF);
+            let demoted = Header { primary, flags, ..fixture.header_of('b') };
+            fixture.receive(demoted, news(HeartbeatKind::Ping, None));
+        }
+        fixture.receive(stale, news(HeartbeatKind::Ping, None));
+        assert_eq!(fixture.owner(100), Some(id('e')), "the old primary {old_primary}");
         assert_eq!(fixture.machine.table().me().primary, Some(id('e')));
     }
+}
+
+#[test]
+fn primary_that_has_dropped_its_slots_may_replicate_an_empty_node_with_a_lower_epoch() {
+    let mut fixture = siblings();
+    let header = Header { slots: slots(0..0), ..promote_sibling(&mut fixture) };
+    fixture.receive(header, news(HeartbeatKind::Ping, None));
+    assert!(fixture.has('e', NodeFlags::REPLICA) && fixture.owner(100).is_none());
 }
