@@ -39,6 +39,25 @@ fn replica_reports_a_primary_without_the_guarantee() {
 }
 
 #[test]
+fn member_that_is_absent_after_a_restart_is_no_problem_and_blocks_no_read() {
+    // The absent member is never marked FAIL, which would hide it.
+    let patient = ["--cluster-node-timeout", "600000"];
+    let more = [&patient[..], &["--appendonly", "yes", "--linearizable-reads", "yes"]].concat();
+    let voter = || start([voter_directives(), patient.map(String::from).into()].concat());
+    let shard = (0..3).map(|_| start(member_directives(&more))).collect();
+    let mut cluster = Cluster::join(shard, vec![voter(), voter()]);
+    cluster.wait_until_guaranteed();
+    cluster.shard.iter().for_each(|node| wait_for(node, "shard_protocol", "2"));
+    eventually_ok(&cluster.shard[0], "SET {b}key old");
+    cluster.shard.iter_mut().rev().for_each(TestServer::stop);
+    cluster.shard[..2].iter_mut().for_each(TestServer::restart);
+    let primary = &cluster.shard[0];
+    eventually_ok(primary, "SET {b}key value");
+    assert_eq!(primary.client().run("GET {b}key").text(), "value");
+    cluster.shard[..2].iter().for_each(|node| wait_for(node, "shard_problem", "none"));
+}
+
+#[test]
 fn node_without_slots_and_replicas_is_unassigned() {
     let nodes = TestCluster::unjoined(&[Kind::Redpoll; 2]).nodes;
     let (node, replica) = (&nodes[0], &nodes[1]);

@@ -268,6 +268,7 @@ pub fn copy_flags(cx: &mut Context, sender: NodeId, header: &Header, heartbeat: 
     let me = cx.my_id();
     let Some(node) = cx.table.get_mut(sender) else { return };
     let before = node.flags;
+    node.has_sent_heartbeat = true;
     node.flags.set(NodeFlags::NOFAILOVER, header.flags.contains(NodeFlags::NOFAILOVER));
     // Redis 7.0 sets the flag too, but only along with its hostname.
     let only_hostname = matches!(heartbeat.extensions[..], [Extension::Hostname(_)]);

@@ -78,7 +78,7 @@ impl Bridge {
         let shard = || cx.table.iter().filter(in_shard).filter(able);
         let peers = shard().filter(|node| node.has(NodeFlags::SHARD_MESSAGES));
         let non_members = shard().filter(|node| {
-            node.is_replica() && !node.has(NodeFlags::SHARD_MESSAGES | NodeFlags::FAIL)
+            node.is_replica() && !node.has(NodeFlags::FAIL) && !needs_shard_votes(cx, node)
         });
         // The shard ID also covers replicas that have not learned of a new primary yet.
         // A failover without the guarantee can leave two primaries with one shard ID. The other one
@@ -198,6 +198,16 @@ pub fn await_member_tick(cx: &mut Context) {
     if is_replica_with_setting(cx) {
         cx.standing.member.eligibility = LeaderEligibility::Ineligible;
     }
+}
+
+/// Whether a replica campaigns only with shard votes. Its heartbeats say so. After a restart, the
+/// member list decides until the first one arrives, and a node without that list assumes it.
+fn needs_shard_votes(cx: &Context, replica: &Node) -> bool {
+    if replica.has_sent_heartbeat {
+        return replica.has(NodeFlags::SHARD_MESSAGES);
+    }
+    let lacks_list = cx.standing.member.report.as_ref().is_none_or(|it| it.listed.is_empty());
+    cx.shard_hard_state().requires_quorum && (lacks_list || cx.is_shard_member(replica.id))
 }
 
 fn is_replica_with_setting(cx: &Context) -> bool {

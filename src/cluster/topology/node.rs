@@ -91,6 +91,8 @@ pub struct Node {
     pub unanswered: Vec<Millis>,
     /// When its last valid frame of any type arrived.
     pub data_received: Millis,
+    /// A heartbeat has arrived since this node started, so the local flags are known.
+    pub has_sent_heartbeat: bool,
     /// The latest lease that this node granted for that node's slots.
     pub lease_grant: Option<LeaseGrant>,
     /// Its latest frame claimed slots as a primary, whether or not the claim is valid.
@@ -136,6 +138,7 @@ impl Node {
             unanswered: Vec::new(),
             lease_granted_at: Millis::ZERO,
             data_received: Millis::ZERO,
+            has_sent_heartbeat: false,
             lease_grant: None,
             claims_slots: false,
             healthy_at: None,

@@ -72,8 +72,7 @@ impl Member {
             _ if self.environment.is_primary && self.environment.wanted == 0 => "ending",
             _ if self.environment.authority == FailoverAuthority::IgnoresVotes => "acknowledged",
             // One electable non-member is enough, even if the other replicas can be members.
-            _ if !self.non_member_replicas().is_empty() => "acknowledged",
-            _ if !self.environment.non_members.is_empty() => "starting",
+            _ if !self.environment.non_members.is_empty() => "acknowledged",
             _ if !self.hard_state.requires_quorum => "starting",
             _ if lists.is_some_and(|lists| lists.current.members.is_empty()) => "starting",
             (State::Leader(_), _) if self.quorum_offset().is_none() && !self.is_stalled() => {
@@ -134,8 +133,8 @@ impl Member {
         }
         if environment.authority == FailoverAuthority::IgnoresVotes {
             Some(Problem::SentinelsUnsupported)
-        } else if !self.non_member_replicas().is_empty() {
-            Some(Problem::NonMemberReplica(self.non_member_replicas()))
+        } else if !environment.non_members.is_empty() {
+            Some(Problem::NonMemberReplica(environment.non_members.clone()))
         } else if environment.is_primary && self.has_too_few_replicas() {
             Some(match environment.is_unassigned {
                 true => Problem::Unassigned,
@@ -151,14 +150,6 @@ impl Member {
         }
     }
 
-    /// The replicas that are known not to be members. After a restart, the environment also names
-    /// the members that have not sent a heartbeat yet.
-    fn non_member_replicas(&self) -> Vec<NodeId> {
-        let lacks_list = self.hard_state.requires_quorum && self.entry.is_none();
-        let replicas = self.environment.non_members.iter().copied();
-        replicas.filter(|id| !lacks_list && !self.lists(*id)).collect()
-    }
-
     /// Why the guarantee has not started on this node.
     fn starting_problem(&self) -> Problem {
         let is_linked = self.environment.has_primary && self.upstream.has_linked();
@@ -166,9 +157,7 @@ impl Member {
         if is_cluster && is_replica && !self.upstream.has_linked() && !self.is_intact {
             Problem::Recovering // only its primary can tell it whether the guarantee is on
         } else if self.hard_state.requires_quorum || !is_linked {
-            let mut awaited: BTreeSet<NodeId> = self.pending_replicas().into_iter().collect();
-            awaited.extend(&self.environment.non_members);
-            Problem::Starting(awaited.into_iter().collect())
+            Problem::Starting(self.pending_replicas())
         } else if self.upstream == Upstream::LinkedAsNonMember {
             Problem::PriorityZero
         } else {

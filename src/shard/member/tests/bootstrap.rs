@@ -4,7 +4,6 @@
 
 use super::super::{Input, LeaderEligibility};
 use super::world::{Without, World, id};
-use crate::shard::Problem;
 
 const ALL: usize = usize::MAX;
 const P: usize = 0;
@@ -50,23 +49,6 @@ fn guarantee_waits_while_a_replica_is_electable_without_shard_votes() {
     assert_eq!(guarantee(&world, P), "starting", "B has nothing of this term");
     follow(&mut world, &[A, B]);
     assert_eq!([guarantee(&world, P), guarantee(&world, A)], ["kept"; 2]);
-}
-
-#[test]
-fn member_that_has_not_been_heard_from_is_awaited_and_not_called_a_non_member() {
-    let mut world = shard_without_guarantee();
-    follow(&mut world, &[A, B]);
-    let problem = |world: &mut World, node: usize, replica: usize| {
-        let member = &mut world.nodes[node].member;
-        member.environment.non_members = vec![id(replica)];
-        member.report().and_then(|report| report.problem)
-    };
-    for node in [P, A] {
-        assert_eq!(problem(&mut world, node, B), Some(Problem::Starting(vec![id(B)])));
-        assert_eq!(problem(&mut world, node, 3), Some(Problem::NonMemberReplica(vec![id(3)])));
-    }
-    world.nodes[A].member.entry = None; // as after a restart without data
-    assert_eq!(problem(&mut world, A, B), Some(Problem::Starting(vec![id(B)])));
 }
 
 #[test]
