@@ -5,6 +5,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use crate::base::Millis;
 
 const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+/// Readings of the two clocks count as simultaneous if they are at most this far apart.
+const SKEW_MAX: Duration = Duration::from_micros(100);
+const RESYNC_ATTEMPTS: usize = 4;
 
 /// A clock that derives Unix time from the monotonic clock between readings of the system clock.
 #[derive(Clone, Debug)]
@@ -30,8 +33,14 @@ impl Clock {
 
     /// Reads the system clock again, so that its adjustments take effect within one tick.
     pub fn resync(&mut self) {
-        self.base = now();
-        self.unix_at_base = unix_time();
+        // A preemption between the two readings would put this clock ahead by its duration.
+        for _ in 0..RESYNC_ATTEMPTS {
+            self.base = now();
+            self.unix_at_base = unix_time();
+            if now().saturating_duration_since(self.base) <= SKEW_MAX {
+                break;
+            }
+        }
     }
 
     /// A monotonic reading, about 20 ns.

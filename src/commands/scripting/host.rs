@@ -201,7 +201,8 @@ impl<'r, 'a> Run<'r, 'a> {
             self.waited += suspended;
             // So far the batch has not shown its time, so the script can begin after the wait.
             if !self.has_called && self.cx.execution.is_none() {
-                self.cx.set_time(self.cx.unix_micros + suspended.as_micros() as u64);
+                let now = (self.cx.read_unix_clock)().as_micros() as u64;
+                self.cx.set_time(now.max(self.cx.unix_micros));
             }
         }
         result.map_err(|error| match error {
