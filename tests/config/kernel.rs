@@ -92,10 +92,10 @@ fn defragmentation_pauses_more_often_with_small_steps_and_cycles() {
         assert!(!client.call(&["EVAL", thin, "1", "{a}"]).is_error());
         let before = defrag_waits(&server);
         ok(&mut client, "CONFIG SET activedefrag yes");
-        eventually("a pass has ended", || {
-            let info = client.run("INFO everything").text();
-            info.contains("active_defrag_running:0") && !info.contains("defrag_key_hits:0")
-        });
+        // One INFO could read one of the fields before the pass, and the other during it.
+        let mut shows = |text: &str| client.run("INFO everything").text().contains(text);
+        eventually("a pass has begun", || !shows("defrag_key_hits:0"));
+        eventually("it has ended", || shows("active_defrag_running:0"));
         defrag_waits(&server) - before
     };
     let (both_small, large_steps, long_cycles) =

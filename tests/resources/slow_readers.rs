@@ -7,8 +7,9 @@ use crate::replication::nodes::{expect_ok, number};
 
 const KEYS: i64 = 1000;
 
-fn nearly_full() -> TestServer {
-    let server = TestServer::start(&["--maxmemory-policy", "allkeys-lru", "--worker-threads", "2"]);
+fn nearly_full(workers: &str) -> TestServer {
+    let server =
+        TestServer::start(&["--maxmemory-policy", "allkeys-lru", "--worker-threads", workers]);
     let (mut client, value) = (server.client(), "v".repeat(5000));
     (0..KEYS).for_each(|key| assert!(client.call(&["SET", &key.to_string(), &value]).is_ok()));
     let limit = number(&server, "used_memory") + 4 * MIB as i64;
@@ -18,7 +19,8 @@ fn nearly_full() -> TestServer {
 
 #[test]
 fn stalled_monitor_is_closed_and_evicts_no_keys() {
-    let server = nearly_full();
+    // Lines count toward `maxmemory` while they wait in the mailbox for another, stalled worker.
+    let server = nearly_full("1");
     let (mut monitor, mut client, text) = (server.client(), server.client(), "x".repeat(100_000));
     assert!(monitor.run("MONITOR").is_ok());
     eventually("the monitor is closed", || {
@@ -32,7 +34,7 @@ fn stalled_monitor_is_closed_and_evicts_no_keys() {
 #[test]
 fn slow_readers_get_backpressure_and_evict_no_keys() {
     const REQUESTS: usize = 200;
-    let server = nearly_full();
+    let server = nearly_full("2");
     let mget: Vec<_> =
         ["MGET".to_owned()].into_iter().chain((0..40).map(|it| it.to_string())).collect();
     let mut readers: Vec<_> = (0..4).map(|_| server.client()).collect();

@@ -24,6 +24,10 @@ fn count(source: &TestServer, stop: &AtomicBool) -> i64 {
     last
 }
 
+fn wait_for_first_write(source: &TestServer) {
+    eventually("the writer has begun", || source.client().run("EXISTS counter").int() == 1);
+}
+
 #[test]
 fn paused_writes_fail_and_acknowledged_writes_arrive() {
     for (kind, mode) in [(source_kind(), "--as-replica"), (Kind::Redpoll, "--live")] {
@@ -32,6 +36,7 @@ fn paused_writes_fail_and_acknowledged_writes_arrive() {
         std::thread::scope(|scope| {
             let _end = StopOnDrop(&stop);
             let writer = scope.spawn(|| count(&source, &stop));
+            wait_for_first_write(&source);
             let mut import = Import::start(&cluster.nodes[0], &source, &["--cut-over", mode]);
             if mode == "--live" {
                 import.wait_for("in step", 1);
@@ -70,6 +75,7 @@ fn a_source_that_cannot_be_paused_is_followed_until_it_is_quiet() {
     std::thread::scope(|scope| {
         let end = StopOnDrop(&stop);
         let writer = scope.spawn(|| count(&source, &stop));
+        wait_for_first_write(&source);
         let options = [&LOGIN[..], &["--cut-over"]].concat();
         let mut import = Import::start(&cluster.nodes[0], &source, &options);
         import.wait_for("writes cannot be paused", 1);
@@ -89,6 +95,7 @@ fn without_a_cut_over_a_busy_source_gets_a_warning_and_no_ok() {
     std::thread::scope(|scope| {
         let _end = StopOnDrop(&stop);
         scope.spawn(|| count(&source, &stop));
+        wait_for_first_write(&source);
         let output = Import::live(&cluster.nodes[0], &source, &[]).interrupt(0);
         assert!(output.contains("still being written to") && !output.contains("[OK]"), "{output}");
     });

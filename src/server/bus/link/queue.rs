@@ -166,19 +166,17 @@ mod tests {
         tokio::task::LocalSet::new()
             .run_until(async {
                 let writer = tokio::task::spawn_local(sending.run(near, events));
+                let start = Instant::now();
                 let frame = Bytes::from(vec![1; MEGABYTE]);
-                assert!(!queue.needs_backpressure(0, Instant::now()));
+                assert!(!queue.needs_backpressure(0, start));
                 (0..6).for_each(|_| assert!(queue.push(frame.clone())));
-                assert!(
-                    queue.needs_backpressure(0, Instant::now()),
-                    "the queue is over the threshold"
-                );
+                assert!(queue.needs_backpressure(0, start), "the queue is over the threshold");
                 let mut read = vec![0; 4 * MEGABYTE];
                 far.read_exact(&mut read).await.expect("it is open");
                 assert!(matches!(received.recv().await, Some(Event::Drained)));
-                assert!(!queue.needs_backpressure(0, Instant::now()));
+                assert!(!queue.needs_backpressure(0, start));
                 assert!(
-                    queue.needs_backpressure(MEGABYTE as u64, Instant::now()),
+                    queue.needs_backpressure(MEGABYTE as u64, start),
                     "a lower link limit lowers the threshold"
                 );
                 (0..6).for_each(|_| assert!(queue.push(frame.clone())));
