@@ -2,15 +2,15 @@
 //! in the same order.
 //!
 //! A line is `name: COMMAND` to send on the named connection, `name:` to read from it,
-//! `name: close`, or `sleep SECONDS`. `$name` is the id of a connection. The scenario continues
-//! after a short time if a command blocks. The prefix `[7.0]` or `[8.8]` limits a line to one
-//! oracle.
+//! `name: close`, `sleep SECONDS`, or `outlive KEY` to wait for a key's expiry time. `$name` is the
+//! id of a connection. The scenario continues after a short time if a command blocks. The prefix
+//! `[7.0]` or `[8.8]` limits a line to one oracle.
 
 use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
 
-use support::{Client, Oracle, TestServer, Value, encode, until};
+use support::{Client, DEFAULT_TIMEOUT, Oracle, TestServer, Value, encode, eventually, until};
 
 use crate::differential::pair::Pair;
 
@@ -23,7 +23,7 @@ const SCENARIOS: &[(&str, &str)] = &[
     ("clients", include_str!("clients.txt")),
 ];
 
-/// A command that has no reply after this time counts as blocked.
+/// A command that has no reply this long after the server has read it counts as blocked.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(300);
 
 #[test]
@@ -69,8 +69,55 @@ fn difference(oracle: Oracle, reference: &Transcript, subject: &Transcript) -> O
     None
 }
 
+/// Connections to every worker of a server.
+struct Barrier(Vec<Client>);
+
+impl Barrier {
+    fn new(server: &TestServer) -> Barrier {
+        let mut clients = vec![server.client()];
+        let info = clients[0].run("INFO server").text();
+        let workers = info.lines().find_map(|line| line.strip_prefix("worker_threads:"));
+        let workers: usize = workers.map_or(1, |count| count.parse().expect("a number"));
+        // A connection goes to the worker with the fewest, and a closed one may still count.
+        clients.resize_with(2 * workers, || server.client());
+        Barrier(clients)
+    }
+
+    /// Waits until the server has handled all input so far. A worker needs one turn to run a
+    /// request, one to read the mail that this causes, and one to write.
+    fn wait(&mut self) {
+        for _ in 0..3 {
+            for client in &mut self.0 {
+                // MONITOR does not show an unknown command.
+                client.send(b"BARRIER\r\n").expect("the server reads");
+            }
+            for client in &mut self.0 {
+                client.read().expect("a reply");
+            }
+        }
+    }
+}
+
+/// Whether a command never blocks in a scenario, but may wait for a thread that is no worker.
+fn is_administrative(command: &str) -> bool {
+    ["CONFIG ", "CLIENT ", "FLUSHALL"].iter().any(|name| command.starts_with(*name))
+        && !command.starts_with("CLIENT REPLY")
+}
+
+/// Waits until the server's clock has passed a key's expiry time, without deleting the key.
+fn outlive(server: &TestServer, key: &str) {
+    let mut client = server.client();
+    let expiry = client.call(&["PEXPIRETIME", key]).int();
+    eventually("the key has expired", || {
+        let time = client.run("TIME").items();
+        let [seconds, micros] = [0, 1].map(|at| time[at].text().parse::<i64>().expect("a number"));
+        seconds * 1000 + micros / 1000 > expiry
+    });
+}
+
 struct Stage<'a> {
     server: &'a TestServer,
+    barrier: Barrier,
     clients: BTreeMap<String, (Client, i64)>,
     transcript: Transcript,
 }
@@ -78,7 +125,8 @@ struct Stage<'a> {
 impl Stage<'_> {
     fn play(server: &TestServer, story: &str) -> Transcript {
         let (clients, reported) = (BTreeMap::new(), Transcript::new());
-        let mut stage = Stage { server, clients, transcript: reported };
+        let mut stage =
+            Stage { server, barrier: Barrier::new(server), clients, transcript: reported };
         let lines = story.lines().map(str::trim);
         for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
             match (line.strip_prefix("sleep "), line.split_once(':')) {
@@ -87,8 +135,9 @@ impl Stage<'_> {
                     until(Duration::from_secs_f64(seconds), || false);
                 }
                 (None, Some((name, command))) => stage.act(name, command.trim(), line),
-                (None, None) => panic!("no line of a story: {line}"),
+                (None, None) => outlive(server, line.strip_prefix("outlive ").expect(line)),
             }
+            stage.barrier.wait();
             stage.listen(line, Duration::from_millis(1));
         }
         stage.listen("the end", REPLY_TIMEOUT);
@@ -111,7 +160,9 @@ impl Stage<'_> {
         if !args.is_empty() && client.send(&encode(&args)).is_err() {
             return;
         }
-        client.set_read_limit(REPLY_TIMEOUT);
+        self.barrier.wait();
+        let limit = if is_administrative(command) { DEFAULT_TIMEOUT } else { REPLY_TIMEOUT };
+        client.set_read_limit(limit);
         if let Some(what) = read(client) {
             self.transcript.entry(name.to_string()).or_default().push((line.to_string(), what));
         }
