@@ -1,5 +1,7 @@
 //! Atomic slot migration.
 
+use std::io::{BufRead, BufReader, Write};
+use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use support::Kind::{Redpoll, Valkey91};
@@ -332,5 +334,58 @@ fn slots_move_to_valkey_and_back() {
         eventually("the slots are there", || to.client().run("LLEN {b}499") == Value::Int(3));
         assert_eq!(to.client().run("DBSIZE"), Value::Int(500));
         eventually("nothing is left", || from.client().run("DBSIZE") == Value::Int(0));
+    }
+}
+
+/// Starts a migration of slot 3300 whose target announces a port of this test. Returns the source,
+/// the target, and the source's connection, which has a small receive buffer.
+fn intercept_migration() -> (TestServer, TestServer, TcpStream) {
+    let (port, bus) = (support::free_port(), support::free_port());
+    let listener = TcpListener::bind(("127.0.0.1", port)).expect("a free port");
+    socket2::SockRef::from(&listener).set_recv_buffer_size(256 << 10).expect("a buffer size");
+    let directives = format!(
+        "--cluster-enabled yes --cluster-node-timeout 30000 --cluster-announce-port {port}
+        --cluster-port {bus} --cluster-announce-bus-port {bus}"
+    );
+    let target = TestServer::start(&directives.split_whitespace().collect::<Vec<_>>());
+    let source = TestCluster::start(1).nodes.remove(0);
+    expect_ok(&target, &format!("CLUSTER MEET 127.0.0.1 {}", source.port()));
+    wait_until_up(&[&source, &target]);
+    expect_ok(&source, "CONFIG SET repl-timeout 3600");
+    expect_ok(&source, "CONFIG SET cluster-slot-migration-write-pause-timeout 3600000");
+    migrate(&source, "3300 3300", &target);
+    let (mut link, _) = listener.accept().expect("the source connects");
+    link.set_read_timeout(Some(support::DEFAULT_TIMEOUT)).expect("a timeout");
+    link.write_all(b"+OK\r\n").expect("the source reads");
+    (source, target, link)
+}
+
+#[test]
+fn writes_pause_only_when_the_backlog_is_within_its_limit() {
+    let _plain = support::tls::disable();
+    // The sockets cannot hold a value, so the source is still sending it when its key arrives.
+    let value = "x".repeat(24 << 20);
+    for (limit, is_within) in [(-1, true), (25 << 20, true), (23 << 20, false)] {
+        let (source, _target, link) = intercept_migration();
+        expect_ok(&source, &format!("CONFIG SET slot-migration-max-failover-repl-bytes {limit}"));
+        let mut lines = BufReader::new(&link).lines();
+        let mut read_through =
+            |wanted: &str| assert!(lines.any(|line| line.expect("the source sends") == wanted));
+        read_through("SNAPSHOT-EOF");
+        assert!(source.client().call(&["SET", "{b}first", &value]).is_ok());
+        read_through("{b}first");
+        assert!(source.client().call(&["SET", "{b}backlog", &value]).is_ok());
+        let request = support::encode(&["CLUSTER", "SYNCSLOTS", "REQUEST-PAUSE"]);
+        (&link).write_all(&request).expect("the source reads");
+        await_state(&source, "waiting-to-pause");
+
+        // The source measures its backlog between the two values.
+        read_through("{b}backlog");
+        if !is_within {
+            expect_ok(&source, "SET {b}last 1");
+            assert_eq!(job(&source, "state"), "waiting-to-pause");
+            read_through("{b}last");
+        }
+        await_state(&source, "failover-paused");
     }
 }

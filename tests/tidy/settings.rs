@@ -7,9 +7,6 @@ use std::fs;
 use crate::source::{Source, words};
 use crate::{repository_files, root};
 
-/// Settings that no test sets. The list may only shrink.
-const UNTESTED: &[&str] = &["slot_migration_max_failover_repl_bytes"];
-
 /// Tests that name settings without looking at their effects.
 const NOT_EFFECTS: &[&str] = &["src/config/", "tests/config/extremes.rs", "tests/tidy/"];
 
@@ -54,5 +51,5 @@ fn every_setting_with_an_effect_is_read_and_tested() {
     settings.retain(|(field, name)| !tested.contains(field) && !tested.contains(name));
     let mut untested: Vec<&str> = settings.iter().map(|(field, _)| field.as_str()).collect();
     untested.sort_unstable();
-    assert_eq!(untested, UNTESTED, "the settings that no test names");
+    assert!(untested.is_empty(), "no test names these settings: {untested:?}");
 }
