@@ -102,13 +102,15 @@ impl Bus {
         }
         let silent_for = now.since(node.data_received);
         let waiting_for = node.ping_sent.map(|sent| now.since(sent));
+        // The connection may be dead although the node is alive. Frames on its other link excuse a
+        // late PONG, unless the node is flagged as failing: only a PONG clears that flag.
         let link = node.outbound.and_then(|link| Some((link, self.links.get(&link)?.created)));
         if let Some((link, created)) = link
             && now.since(created) > timeout
             && waiting_for.is_some_and(|waiting| waiting > half)
-            && silent_for > half
+            && (silent_for > half || node.has(NodeFlags::FAILING))
         {
-            self.close_link(cx, link); // the connection may be dead although the node is alive
+            self.close_link(cx, link);
         }
         let Some(node) = cx.table.get(id) else { return };
         if node.outbound.is_some()

@@ -114,6 +114,23 @@ fn a_silent_link_is_reopened_before_its_node_is_marked_pfail() {
 }
 
 #[test]
+fn a_link_without_pongs_is_reopened_if_its_node_is_marked_fail_although_it_sends_pings() {
+    for has_failed in [false, true] {
+        let mut fixture = Fixture::new();
+        let (link, _) = fixture.links[&id('b')];
+        if has_failed {
+            fixture.receive(fixture.header_of('b'), Body::Fail(id('b')));
+        }
+        for _ in 0..30 {
+            fixture.advance_clock(Millis(100), "cde");
+            fixture.ping_from('b', vec![]);
+        }
+        let closed = |action: &Action| matches!(action, Action::CloseLink(it) if *it == link);
+        assert_eq!(fixture.actions.iter().any(closed), has_failed);
+    }
+}
+
+#[test]
 fn a_paused_node_does_not_count_its_pause_as_its_peers_silence() {
     let mut fixture = Fixture::new();
     fixture.advance_clock(Millis(300), "");
