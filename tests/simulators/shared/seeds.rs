@@ -10,7 +10,7 @@ const DEFAULT_SEEDS: u64 = 300;
 pub fn run<T>(recorded: &str, test: impl Fn(u64) -> T) -> Vec<T> {
     if std::env::var_os("REDPOLL_SIM_LOG").is_some() {
         let log = tracing_subscriber::fmt().with_max_level(tracing::Level::DEBUG);
-        drop(log.without_time().with_target(false).with_test_writer().try_init());
+        drop(log.without_time().with_ansi(false).with_target(false).with_test_writer().try_init());
     }
     let (mut results, mut failed) = (Vec::new(), Vec::new());
     for seed in selected(recorded) {

@@ -126,7 +126,8 @@ impl ByEpoch {
         let me = cx.table.me();
         let emptied =
             !lost.is_empty() && cx.table.get(my_primary).is_some_and(|node| node.slot_count == 0);
-        let taken_over = claims.len() == lost.len();
+        // A promoted sibling may also claim slots that this node did not know its shard to have.
+        let taken_over = claims.len() == lost.len() || is_failover(cx, winner, my_primary);
         let follows = if cx.keeps_slots_in_log() {
             !lost.is_empty() && is_failover(cx, winner, my_primary)
         } else {

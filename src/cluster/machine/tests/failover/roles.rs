@@ -128,3 +128,17 @@ fn primary_that_has_dropped_its_slots_may_replicate_an_empty_node_with_a_lower_e
     fixture.receive(header, news(HeartbeatKind::Ping, None));
     assert!(fixture.has('e', NodeFlags::REPLICA) && fixture.owner(100).is_none());
 }
+
+#[test]
+fn replica_that_may_not_migrate_follows_a_sibling_that_claims_further_slots() {
+    let mut fixture = siblings();
+    fixture.machine.cx.settings.allow_replica_migration = false;
+    let shard = "9".repeat(40).parse().ok();
+    let primary = Header { message_flags: MessageFlags::EXT_DATA, ..fixture.header_of('b') };
+    fixture.receive(primary, news(HeartbeatKind::Ping, shard));
+    let (config_epoch, slots) = (ConfigEpoch(6), slots(100..210));
+    let flags = NodeFlags::PRIMARY | NodeFlags::MYSELF;
+    let claim = Header { primary: None, flags, config_epoch, slots, ..fixture.header_of('e') };
+    fixture.receive(claim, news(HeartbeatKind::Ping, None));
+    assert_eq!(fixture.machine.table().me().primary, Some(id('e')));
+}
