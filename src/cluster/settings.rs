@@ -132,22 +132,6 @@ impl Settings {
         self.keeps_bus_port.then_some(self.bus_port)
     }
 
-    /// The announced port if one is set, otherwise the real port.
-    #[must_use]
-    pub fn public_port(&self) -> u16 {
-        if self.announce_port == 0 { self.port } else { self.announce_port }
-    }
-
-    #[must_use]
-    pub fn public_tls_port(&self) -> u16 {
-        if self.announce_tls_port == 0 { self.tls_port } else { self.announce_tls_port }
-    }
-
-    #[must_use]
-    pub fn public_bus_port(&self) -> u16 {
-        if self.announce_bus_port == 0 { self.bus_port } else { self.announce_bus_port }
-    }
-
     /// The age of a node's last PONG, received directly or through gossip, at which it is pinged.
     pub(super) fn effective_ping_interval(&self) -> Millis {
         match self.ping_interval {

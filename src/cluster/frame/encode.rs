@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Body, Frame, GOSSIP_LEN, GossipEntry, HEADER_LEN, Header, Heartbeat, IP_LEN};
+use super::{Body, Frame, GOSSIP_LEN, GossipEntry, HEADER_LEN, IP_LEN};
 
 impl Frame {
     /// Encodes the frame in its wire format. O(length).
@@ -17,7 +17,7 @@ impl Frame {
             _ => (0, 0),
         };
         let mut out = Vec::with_capacity(HEADER_LEN + gossip * GOSSIP_LEN + 128);
-        put_header(&mut out, &self.header, self.body.wire_type(), gossip, extensions);
+        put_header(&mut out, self, gossip, extensions);
         put_body(&mut out, &self.body);
         let len = u32::try_from(out.len()).expect("a frame is far below 4 GiB");
         out[4..8].copy_from_slice(&len.to_be_bytes());
@@ -25,20 +25,15 @@ impl Frame {
     }
 }
 
-fn put_header(
-    out: &mut Vec<u8>,
-    header: &Header,
-    wire_type: u16,
-    gossip: usize,
-    extensions: usize,
-) {
+fn put_header(out: &mut Vec<u8>, frame: &Frame, gossip: usize, extensions: usize) {
+    let Frame { header, body } = frame;
     let gossip = u16::try_from(gossip).expect("gossip entries are bounded by the node table");
     let extensions = u16::try_from(extensions).expect("extensions are bounded by the blacklist");
     out.extend_from_slice(b"RCmb");
     out.extend_from_slice(&[0; 4]); // the length, known at the end
     out.extend_from_slice(&1u16.to_be_bytes());
     out.extend_from_slice(&header.port.to_be_bytes());
-    out.extend_from_slice(&wire_type.to_be_bytes());
+    out.extend_from_slice(&body.wire_type().to_be_bytes());
     out.extend_from_slice(&gossip.to_be_bytes());
     out.extend_from_slice(&header.current_epoch.0.to_be_bytes());
     out.extend_from_slice(&header.config_epoch.0.to_be_bytes());
@@ -63,7 +58,10 @@ fn put_header(
 
 fn put_body(out: &mut Vec<u8>, body: &Body) {
     match body {
-        Body::Heartbeat(heartbeat) => put_heartbeat(out, heartbeat),
+        Body::Heartbeat(heartbeat) => {
+            heartbeat.gossip.iter().for_each(|entry| put_gossip(out, entry));
+            heartbeat.extensions.iter().for_each(|extension| extension.encode(out));
+        }
         Body::Fail(node) => out.extend_from_slice(&node.to_text()),
         Body::Publish(message) | Body::PublishShard(message) => {
             for part in [&message.channel, &message.payload] {
@@ -83,15 +81,6 @@ fn put_body(out: &mut Vec<u8>, body: &Body) {
         }
         Body::Transfer(message) => out.extend_from_slice(message.to_string().as_bytes()),
         Body::AuthRequest | Body::AuthAck | Body::MfStart | Body::Module | Body::Unknown(_) => {}
-    }
-}
-
-fn put_heartbeat(out: &mut Vec<u8>, heartbeat: &Heartbeat) {
-    for entry in &heartbeat.gossip {
-        put_gossip(out, entry);
-    }
-    for extension in &heartbeat.extensions {
-        extension.encode(out);
     }
 }
 

@@ -51,6 +51,11 @@ impl NodeFlags {
         ("nofailover", NodeFlags::NOFAILOVER),
     ];
 
+    /// The role flag for a new node with these flags. It is a primary unless they say otherwise.
+    pub(in crate::cluster) fn role(self) -> NodeFlags {
+        if self.contains(NodeFlags::REPLICA) { NodeFlags::REPLICA } else { NodeFlags::PRIMARY }
+    }
+
     /// The comma-separated list of CLUSTER NODES; `noflags` if no named flag is set.
     #[must_use]
     pub fn to_text(self) -> String {

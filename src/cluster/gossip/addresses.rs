@@ -11,13 +11,8 @@ use crate::base::NodeId;
 use crate::cluster::context::Context;
 use crate::cluster::frame::{Header, HeartbeatKind, NodeFlags};
 use crate::cluster::io::Action;
-use crate::cluster::link::{Direction, LinkId, Opened};
+use crate::cluster::link::{Direction, LinkId};
 use crate::cluster::topology::{Address, Node};
-
-/// Whether both addresses have the same IP and bus port.
-fn is_same_place(one: &Address, other: &Address) -> bool {
-    (&one.ip, one.bus_port) == (&other.ip, other.bus_port)
-}
 
 /// Whether `ip` is a loopback address.
 fn is_loopback(ip: &str) -> bool {
@@ -33,26 +28,24 @@ impl Bus {
         if !settings.announce_ip.is_empty() {
             address.ip.clone_from(&settings.announce_ip);
         }
-        address.port = settings.public_port();
-        address.tls_port = settings.public_tls_port();
-        address.bus_port = settings.public_bus_port();
-        let (hostname, nodename) =
-            (settings.announce_hostname.clone(), settings.announce_human_nodename.clone());
-        let no_failover = settings.replica_no_failover;
+        let public = |announced: u16, real: u16| if announced == 0 { real } else { announced };
+        address.port = public(settings.announce_port, settings.port);
+        address.tls_port = public(settings.announce_tls_port, settings.tls_port);
+        address.bus_port = public(settings.announce_bus_port, settings.bus_port);
         let me = cx.table.me_mut();
         let announced = std::mem::replace(&mut me.announcement, settings.announcement.clone());
         let before = (me.address.clone(), me.hostname.clone(), me.nodename.clone(), me.flags);
-        me.flags.set(NodeFlags::NOFAILOVER, no_failover);
-        (me.address, me.hostname, me.nodename) = (address, hostname, nodename);
+        me.flags.set(NodeFlags::NOFAILOVER, settings.replica_no_failover);
+        me.address = address;
+        me.hostname.clone_from(&settings.announce_hostname);
+        me.nodename.clone_from(&settings.announce_human_nodename);
         let after = (&me.address, &me.hostname, &me.nodename, me.flags);
         if after == (&before.0, &before.1, &before.2, before.3) && announced == me.announcement {
             return;
         }
         cx.save();
         // Peers accept a new address only from a PING.
-        let links = cx.table.iter().filter_map(|node| Some((node.id, node.outbound?)));
-        let links: Vec<(NodeId, LinkId)> = links.collect();
-        links.into_iter().for_each(|(id, link)| self.greet(cx, id, link));
+        cx.table.ids().into_iter().for_each(|id| self.greet_node(cx, id));
     }
 
     /// The sender's address: the ports in its header, with its announced IP or else the link's peer
@@ -96,20 +89,15 @@ impl Bus {
     }
 
     /// Handles a PING whose sender address differs from the stored one.
-    pub fn update_address(
-        &mut self,
-        cx: &mut Context,
-        link: LinkId,
-        sender: NodeId,
-        header: &Header,
-    ) {
+    pub fn update_address(&mut self, cx: &mut Context, link: LinkId, header: &Header) {
+        let sender = header.sender;
         let Some(address) = self.address_of(link, header) else { return };
         let Some(node) = cx.table.get(sender) else { return };
         if node.is_handshake() || node.outbound == Some(link) || address == node.address {
             return;
         }
         let is_announced = !header.ip.is_empty();
-        if is_announced || node.has(NodeFlags::NOADDR) || is_same_place(&node.address, &address) {
+        if is_announced || node.has(NodeFlags::NOADDR) || node.address.is_same_bus(&address) {
             self.move_node(cx, sender, address);
         } else {
             // The node still answers at the known IP, so new client ports apply there.
@@ -125,7 +113,7 @@ impl Bus {
     /// Stores a node's new address. If its bus address changed, the cron reconnects.
     pub(super) fn move_node(&mut self, cx: &mut Context, id: NodeId, address: Address) {
         let Some(node) = cx.table.get(id) else { return };
-        if !is_same_place(&node.address, &address) {
+        if !node.address.is_same_bus(&address) {
             self.close_outbound(cx, id);
         }
         store_address(cx, id, address);
@@ -135,7 +123,7 @@ impl Bus {
     pub(super) fn probe_address(&mut self, cx: &mut Context, id: NodeId, address: Address) {
         let is_taken = cx.table.iter().any(|node| {
             let answers = node.outbound.is_some() && !node.has(NodeFlags::FAILING);
-            node.id != id && (node.is_me() || answers) && is_same_place(&node.address, &address)
+            node.id != id && (node.is_me() || answers) && node.address.is_same_bus(&address)
         });
         if is_taken || self.probes.values().any(|probe| probe.node == id) {
             return;
@@ -147,34 +135,13 @@ impl Bus {
         cx.emit(Action::Connect { node: attempt, ip, bus_port });
     }
 
-    /// Sends a PING on a probe's new link, to identify the peer. Returns false if `attempt` is not
-    /// a probe.
-    pub(super) fn probe_connected(
-        &mut self,
-        cx: &mut Context,
-        attempt: NodeId,
-        opened: &Opened,
-    ) -> bool {
-        let Some(probe) = self.probes.get_mut(&attempt) else { return false };
-        probe.link = Some(opened.link);
-        let Opened { link, peer_ip, local_ip, is_tls, .. } = opened.clone();
-        self.open_link(cx, Direction::Outbound, None, link, (peer_ip, local_ip), is_tls);
-        self.send_heartbeat(cx, opened.link, HeartbeatKind::Ping);
-        true
-    }
-
     /// Ends probes that have timed out.
     pub fn expire_probes(&mut self, cx: &mut Context) {
         let timeout = cx.settings.handshake_timeout();
         let late = |probe: &AddressProbe| cx.now.since(probe.since) > timeout;
-        let late: Vec<(NodeId, Option<LinkId>)> =
-            self.probes.iter().filter(|(_, it)| late(it)).map(|(id, it)| (*id, it.link)).collect();
-        for (attempt, link) in late {
-            self.probes.remove(&attempt);
-            if let Some(link) = link {
-                self.close_link(cx, link);
-            }
-        }
+        let links = Vec::from_iter(self.probes.values().filter(|it| late(it)).map(|it| it.link));
+        self.probes.retain(|_, probe| !late(probe));
+        links.into_iter().flatten().for_each(|link| self.close_link(cx, link));
     }
 
     /// Handles the first frame on a probe's link. Returns whether the expected node answered; the
@@ -228,7 +195,7 @@ fn store_address(cx: &mut Context, id: NodeId, address: Address) {
     info!(node = %id, ip = address.ip, bus_port = address.bus_port, "node address updated");
     // A change of only the other kind of client port leaves the replication link alone.
     let tls = cx.settings.tls_replication;
-    let has_moved = !is_same_place(&node.address, &address)
+    let has_moved = !node.address.is_same_bus(&address)
         || node.address.client_port(tls) != address.client_port(tls);
     node.address = address;
     node.flags -= NodeFlags::NOADDR;

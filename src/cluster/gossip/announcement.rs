@@ -45,17 +45,12 @@ pub fn classify_peer(cx: &mut Context, bus: &mut Bus, sender: NodeId, extensions
 
 /// Applies the announcement in a heartbeat. Values that it lacks are cleared, unless the sender
 /// has left them out because it has just started, and does not know this node's abilities.
-pub fn read_announcement(
-    cx: &mut Context,
-    sender: NodeId,
-    header: &Header,
-    extensions: &[Extension],
-) {
+pub fn read_announcement(cx: &mut Context, header: &Header, extensions: &[Extension]) {
     let announcement = Announcement::from_extensions(extensions);
     let flags = header.message_flags;
     let is_left_out = flags.contains(MessageFlags::ANNOUNCEMENT_WITHHELD)
         || (flags.contains(MessageFlags::EXT_DATA) && !has_shard_id(extensions));
-    let Some(node) = cx.table.get_mut(sender) else { return };
+    let Some(node) = cx.table.get_mut(header.sender) else { return };
     if node.announcement != announcement && !(announcement.is_empty() && is_left_out) {
         node.announcement = announcement;
         cx.save();

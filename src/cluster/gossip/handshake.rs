@@ -5,7 +5,7 @@
 
 use tracing::{debug, info};
 
-use super::{Bus, NODES_MAX};
+use super::{Bus, Incoming, NODES_MAX};
 use crate::base::NodeId;
 use crate::cluster::context::Context;
 use crate::cluster::frame::{Header, HeartbeatKind, NodeFlags};
@@ -49,13 +49,8 @@ impl Bus {
 
     /// On an outbound link, checks that the peer is the expected node, and completes a handshake or
     /// an address probe.
-    pub fn settle_handshake(
-        &mut self,
-        cx: &mut Context,
-        link_id: LinkId,
-        sender: Option<NodeId>,
-        header: &Header,
-    ) -> PeerCheck {
+    pub fn settle_handshake(&mut self, cx: &mut Context, incoming: Incoming<'_>) -> PeerCheck {
+        let Incoming { link: link_id, header, .. } = incoming;
         if let Some(is_found) = self.finish_probe(cx, link_id, header) {
             return if is_found { PeerCheck::Passed } else { PeerCheck::Stop };
         }
@@ -66,7 +61,7 @@ impl Bus {
         let Some(node) = link.node.and_then(|id| cx.table.get(id)) else { return PeerCheck::Stop };
         let node_id = node.id;
         if node.is_handshake() {
-            return self.complete_handshake(cx, link_id, node_id, sender, header);
+            return self.complete_handshake(cx, node_id, incoming);
         }
         if node_id == header.sender {
             return PeerCheck::Passed;
@@ -89,11 +84,10 @@ impl Bus {
     fn complete_handshake(
         &mut self,
         cx: &mut Context,
-        link_id: LinkId,
         temporary: NodeId,
-        sender: Option<NodeId>,
-        header: &Header,
+        incoming: Incoming<'_>,
     ) -> PeerCheck {
+        let Incoming { link: link_id, sender, header, .. } = incoming;
         // This node met itself, or the peer answered with the temporary ID of a handshake.
         if cx.table.get(header.sender).is_some_and(|node| node.is_me() || node.is_handshake()) {
             self.remove_node(cx, temporary);
@@ -116,10 +110,8 @@ impl Bus {
         node.data_received = cx.now;
         node.met_at = node.has(NodeFlags::MEET).then_some(cx.now);
         node.flags -= NodeFlags::HANDSHAKE | NodeFlags::MEET;
-        let role = header.flags & (NodeFlags::PRIMARY | NodeFlags::REPLICA);
         // For a replica, `update_role` records the primary afterwards.
-        node.flags |=
-            if role.contains(NodeFlags::REPLICA) { NodeFlags::REPLICA } else { NodeFlags::PRIMARY };
+        node.flags |= header.flags.role();
         cx.save();
         cx.refresh_state();
         PeerCheck::Joined
@@ -128,11 +120,7 @@ impl Bus {
 
 /// Starts a handshake with an address unless one is under way.
 pub fn start_handshake(cx: &mut Context, address: Address, flags: NodeFlags) {
-    let under_way = cx.table.iter().any(|node| {
-        node.is_handshake()
-            && node.address.ip == address.ip
-            && node.address.bus_port == address.bus_port
-    });
+    let under_way = cx.table.iter().any(|it| it.is_handshake() && it.address.is_same_bus(&address));
     if under_way || cx.table.node_count() >= NODES_MAX {
         return;
     }

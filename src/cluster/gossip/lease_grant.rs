@@ -12,11 +12,8 @@ use crate::cluster::topology::{LeaseGrant, Node};
 
 /// Whether a node other than `claimant` holds an unexpired grant for the slots of `owner`.
 pub fn is_leased_to_other(cx: &Context, owner: &Node, claimant: NodeId) -> bool {
-    let is_running =
-        |lease_grant: LeaseGrant| cx.now.since(lease_grant.at) < cx.settings.lease_duration();
-    owner
-        .lease_grant
-        .is_some_and(|lease_grant| lease_grant.to != claimant && is_running(lease_grant))
+    let other = owner.lease_grant.filter(|grant| grant.to != claimant);
+    other.is_some_and(|grant| cx.now.since(grant.at) < cx.settings.lease_duration())
 }
 
 /// Whether a PONG to `node` may count as a lease grant.
@@ -47,11 +44,8 @@ pub fn grant_lease(cx: &mut Context, owner: NodeId, to: NodeId) {
 pub fn transfer_lease_grant(cx: &mut Context, owner: NodeId, new_primary: NodeId) {
     let lease_grant = cx.table.get(owner).and_then(|owner| owner.lease_grant);
     if let Some(new_primary) = cx.table.get_mut(new_primary) {
-        new_primary.lease_grant = new_primary
-            .lease_grant
-            .into_iter()
-            .chain(lease_grant)
-            .max_by_key(|lease_grant| lease_grant.at);
+        let grants = new_primary.lease_grant.into_iter().chain(lease_grant);
+        new_primary.lease_grant = grants.max_by_key(|grant| grant.at);
     }
 }
 

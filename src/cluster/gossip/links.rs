@@ -6,6 +6,7 @@
 use super::{Bus, BusLink};
 use crate::base::NodeId;
 use crate::cluster::context::Context;
+use crate::cluster::frame::HeartbeatKind;
 use crate::cluster::io::Action;
 use crate::cluster::link::{Direction, LinkBuffers, LinkId, Opened};
 use crate::resp::Value;
@@ -17,10 +18,13 @@ fn key(name: &str) -> Value {
 impl Bus {
     /// Handles a successful connection attempt. Returns the link if it is now the node's own.
     pub fn connected(&mut self, cx: &mut Context, id: NodeId, opened: Opened) -> Option<LinkId> {
-        if self.probe_connected(cx, id, &opened) {
+        let (link, ips) = (opened.link, (opened.peer_ip, opened.local_ip));
+        if let Some(probe) = self.probes.get_mut(&id) {
+            probe.link = Some(link);
+            self.open_link(cx, Direction::Outbound, None, link, ips, opened.is_tls);
+            self.send_heartbeat(cx, link, HeartbeatKind::Ping); // the answer identifies the peer
             return None;
         }
-        let link = opened.link;
         let Some(node) = cx.table.get_mut(id) else {
             cx.emit(Action::CloseLink(link)); // the node was removed while connecting
             return None;
@@ -39,7 +43,6 @@ impl Bus {
             self.forget_link(cx, old);
             cx.emit(Action::ReplaceLink { old, new: link });
         }
-        let ips = (opened.peer_ip, opened.local_ip);
         self.open_link(cx, Direction::Outbound, Some(id), link, ips, opened.is_tls);
         self.greet(cx, id, link);
         Some(link)

@@ -21,6 +21,7 @@ use tracing::{debug, info};
 
 pub use self::handshake::PeerCheck;
 pub use self::primary_identity::IdentityCheck;
+pub use self::receive::Incoming;
 use super::context::Context;
 use super::frame::NodeFlags;
 use super::link::{Direction, LinkBuffers, LinkId};

@@ -54,15 +54,9 @@ impl Bus {
 
     /// Samples a few random nodes and pings the one whose last PONG is oldest.
     pub fn ping_at_random(&mut self, cx: &mut Context) {
-        let mut oldest: Option<(Millis, NodeId)> = None;
-        for _ in 0..RANDOM_PING_DRAWS {
-            let node = cx.table.at(cx.rng.index(cx.table.node_count()));
-            if !can_be_pinged(node) {
-                continue;
-            }
-            let drawn = (node.pong_received, node.id);
-            oldest = Some(oldest.map_or(drawn, |oldest| oldest.min(drawn)));
-        }
+        let count = cx.table.node_count();
+        let drawn = (0..RANDOM_PING_DRAWS).map(|_| cx.table.at(cx.rng.index(count)));
+        let oldest = drawn.filter(|it| can_be_pinged(it)).map(|it| (it.pong_received, it.id)).min();
         if let Some((_, id)) = oldest {
             self.ping(cx, id);
         }

@@ -24,6 +24,16 @@ fn has_address(entry: &GossipEntry) -> bool {
     !entry.flags.contains(NodeFlags::NOADDR) && !entry.ip.is_empty() && entry.bus_port != 0
 }
 
+/// A heartbeat that has arrived.
+#[derive(Clone, Copy, Debug)]
+pub struct Incoming<'a> {
+    pub link: LinkId,
+    /// The header's sender, if it was a known node when the frame arrived.
+    pub sender: Option<NodeId>,
+    pub header: &'a Header,
+    pub heartbeat: &'a Heartbeat,
+}
+
 impl Bus {
     /// Decodes a frame and identifies its sender, if that is a known node.
     pub fn accept(
@@ -50,16 +60,10 @@ impl Bus {
     }
 
     /// Replies to a PING or MEET.
-    pub fn answer(
-        &mut self,
-        cx: &mut Context,
-        link: LinkId,
-        sender: Option<NodeId>,
-        header: &Header,
-        kind: HeartbeatKind,
-    ) {
-        self.learn_own_ip(cx, link, kind);
-        if kind == HeartbeatKind::Meet && sender.is_none() {
+    pub fn answer(&mut self, cx: &mut Context, incoming: Incoming<'_>) {
+        let Incoming { link, sender, header, heartbeat } = incoming;
+        self.learn_own_ip(cx, link, heartbeat.kind);
+        if heartbeat.kind == HeartbeatKind::Meet && sender.is_none() {
             self.met(cx, link, header);
         }
         self.send_heartbeat(cx, link, HeartbeatKind::Pong);
@@ -105,15 +109,10 @@ impl Bus {
 
     /// Applies a heartbeat's extensions. A hostname or node name that is no longer sent is cleared.
     /// Returns whether the sender's shard ID has changed.
-    pub fn read_extensions(
-        &mut self,
-        cx: &mut Context,
-        sender: NodeId,
-        header: &Header,
-        extensions: &[Extension],
-    ) -> bool {
+    pub fn read_extensions(&mut self, cx: &mut Context, incoming: Incoming<'_>) -> bool {
+        let Incoming { header, heartbeat, .. } = incoming;
         let (mut hostname, mut nodename, mut shard) = (String::new(), String::new(), None);
-        for extension in extensions {
+        for extension in &heartbeat.extensions {
             match extension {
                 Extension::Hostname(name) => hostname.clone_from(name),
                 Extension::Nodename(name) => nodename.clone_from(name),
@@ -130,7 +129,7 @@ impl Bus {
         let primary = header.primary.and_then(|id| cx.table.get(id));
         // Prefer the primary's shard ID, because the replica may not have learned it yet.
         let shard = primary.and_then(|primary| primary.shard).or(shard);
-        let Some(node) = cx.table.get_mut(sender) else { return false };
+        let Some(node) = cx.table.get_mut(header.sender) else { return false };
         let shard = shard.or(node.shard);
         let (is_renamed, is_moved) = (node.hostname != hostname, node.shard != shard);
         if is_renamed || is_moved || node.nodename != nodename {
@@ -146,13 +145,8 @@ impl Bus {
     }
 
     /// `tls` is the kind of the link that carried the entries.
-    pub fn apply_gossip(
-        &mut self,
-        cx: &mut Context,
-        sender: NodeId,
-        gossip: &[GossipEntry],
-        tls: bool,
-    ) {
+    pub fn apply_gossip(&mut self, cx: &mut Context, incoming: Incoming<'_>, tls: bool) {
+        let (sender, gossip) = (incoming.header.sender, &incoming.heartbeat.gossip);
         let me = cx.my_id();
         let is_voter = cx.table.get(sender).is_some_and(Node::is_voter);
         let is_failing = |entry: &GossipEntry| entry.flags.intersects(NodeFlags::FAILING);
@@ -209,7 +203,7 @@ impl Bus {
             return;
         }
         let address = address_in(entry, tls);
-        if (&node.address.ip, node.address.bus_port) != (&address.ip, address.bus_port) {
+        if !node.address.is_same_bus(&address) {
             self.probe_address(cx, entry.node, address);
         }
     }
@@ -226,11 +220,7 @@ impl Bus {
         // Ignore gossiped failure flags: this node's own pings will detect a failure. A replica's
         // own frames will name its primary.
         let mut flags = entry.flags & (NodeFlags::NOFAILOVER | NodeFlags::MIGRATE_TO);
-        flags |= if entry.flags.contains(NodeFlags::REPLICA) {
-            NodeFlags::REPLICA
-        } else {
-            NodeFlags::PRIMARY
-        };
+        flags |= entry.flags.role();
         let mut node = Node::new(entry.node, flags, cx.now);
         node.address = address_in(entry, tls);
         info!(node = %node.id, ip = node.address.ip, "node discovered through gossip");
@@ -281,8 +271,7 @@ pub fn copy_flags(cx: &mut Context, sender: NodeId, header: &Header, heartbeat: 
     );
     let changed = node.flags.symmetric_difference(before);
     // The view counts only this node's own replicas as receivers of CLUSTER SETSLOT.
-    let may_listen = changed.contains(NodeFlags::EXTENSIONS) && node.primary == Some(me);
-    if may_listen {
+    if changed.contains(NodeFlags::EXTENSIONS) && node.primary == Some(me) {
         cx.refresh_view();
     }
     if changed.contains(NodeFlags::NOFAILOVER) {

@@ -40,26 +40,27 @@ fn gossip_entry(node: &Node) -> GossipEntry {
 }
 
 impl Bus {
-    fn send_frame(&mut self, cx: &mut Context, link: LinkId, mut frame: Frame) {
+    /// Sends a frame on each link. It is encoded once for plain links and once for TLS links.
+    fn send_frame(&mut self, cx: &mut Context, links: &[LinkId], mut frame: Frame) {
         if self.is_silent() && !matches!(frame.body, Body::AuthAck) {
             return;
         }
-        let wire_type = usize::from(frame.body.wire_type());
-        self.stats.sent[wire_type] += 1;
-        if self.is_tls(link) {
-            frame.swap_ports();
-        }
-        let send = Action::Send { link, frame: frame.encode() };
-        if is_about_votes(&frame.body) {
-            cx.defer_until_saved(send);
-        } else {
-            cx.emit(send);
+        self.stats.sent[usize::from(frame.body.wire_type())] += links.len() as u64;
+        let (mut encoded, mut is_for_tls) = ([None, None], false);
+        for &link in links {
+            let tls = self.is_tls(link);
+            if std::mem::replace(&mut is_for_tls, tls) != tls {
+                frame.swap_ports();
+            }
+            let bytes = encoded[usize::from(tls)].get_or_insert_with(|| frame.encode());
+            let send = Action::Send { link, frame: bytes.clone() };
+            if is_about_votes(&frame.body) { cx.defer_until_saved(send) } else { cx.emit(send) }
         }
     }
 
     pub fn send(&mut self, cx: &mut Context, link: LinkId, body: Body) {
         let frame = frame(cx, body);
-        self.send_frame(cx, link, frame);
+        self.send_frame(cx, &[link], frame);
     }
 
     /// Sends a frame on the outbound link to `id`. Does nothing if there is no such link.
@@ -81,29 +82,9 @@ impl Bus {
         body: Body,
         message_flags: MessageFlags,
     ) {
-        if self.is_silent() {
-            return;
-        }
-        let links = links_to(cx, wanted);
-        let mut frame = frame(cx, body);
+        let (links, mut frame) = (links_to(cx, wanted), frame(cx, body));
         frame.header.message_flags |= message_flags;
-        let mut encoded = [None, None];
-        self.stats.sent[usize::from(frame.body.wire_type())] += links.len() as u64;
-        for link in links {
-            let tls = self.is_tls(link);
-            let bytes = encoded[usize::from(tls)].get_or_insert_with(|| {
-                let mut frame = frame.clone();
-                if tls {
-                    frame.swap_ports();
-                }
-                frame.encode()
-            });
-            let send = Action::Send { link, frame: bytes.clone() };
-            match is_about_votes(&frame.body) {
-                true => cx.defer_until_saved(send),
-                false => cx.emit(send),
-            }
-        }
+        self.send_frame(cx, &links, frame);
     }
 
     /// Sends a PONG to the nodes that match `wanted`, so that they learn of a change before the
@@ -119,13 +100,12 @@ impl Bus {
             tracing::warn!("a published message is too long for the cluster bus: not forwarded");
             return;
         }
-        let none = MessageFlags::empty();
         if shard {
             let mine = cx.table.primary_of(cx.table.me()).id;
             let in_my_shard = |node: &Node| node.id == mine || node.primary == Some(mine);
-            self.send_to_all(cx, in_my_shard, Body::PublishShard(message), none);
+            self.send_to_all(cx, in_my_shard, Body::PublishShard(message), MessageFlags::empty());
         } else {
-            self.send_to_all(cx, |_| true, Body::Publish(message), none);
+            self.broadcast(cx, Body::Publish(message));
         }
     }
 
@@ -155,13 +135,8 @@ impl Bus {
         kind: HeartbeatKind,
         mut header: Header,
     ) {
-        let Some((direction, peer)) = self.links.get(&link).map(|link| (link.direction, link.node))
-        else {
-            return;
-        };
-        if self.is_silent() {
-            return;
-        }
+        let Some(known) = self.links.get(&link).filter(|_| !self.is_silent) else { return };
+        let (direction, peer) = (known.direction, known.node);
         if kind != HeartbeatKind::Pong
             && direction == Direction::Outbound
             && let Some(node) = peer.and_then(|peer| cx.table.get_mut(peer))
@@ -178,7 +153,7 @@ impl Bus {
         announcement::add_announcement(cx, peer, &mut header, &mut extensions);
         header.message_flags |= MessageFlags::EXT_DATA; // also advertises extension support
         let body = Body::Heartbeat(Heartbeat { kind, gossip, extensions });
-        self.send_frame(cx, link, Frame { header, body });
+        self.send_frame(cx, &[link], Frame { header, body });
     }
 
     /// The gossip entries for a heartbeat: a random sample of nodes, plus all nodes marked PFAIL.
@@ -233,10 +208,7 @@ impl Bus {
         if !me.hostname.is_empty() {
             extensions.push(Extension::Hostname(me.hostname.clone()));
         }
-        let reads_all = peer
-            .and_then(|peer| cx.table.get(peer))
-            .is_some_and(|node| node.has(NodeFlags::EXTENSIONS));
-        if reads_all {
+        if peer.and_then(|id| cx.table.get(id)).is_some_and(|it| it.has(NodeFlags::EXTENSIONS)) {
             if !me.nodename.is_empty() {
                 extensions.push(Extension::Nodename(me.nodename.clone()));
             }
@@ -258,16 +230,11 @@ impl Bus {
     pub fn end_silence(&mut self, cx: &mut Context) {
         self.is_silent = false;
         for id in cx.table.ids() {
-            let Some(node) = cx.table.get(id).filter(|node| !node.is_handshake()) else {
-                continue;
-            };
-            let (inbound, outbound) = (node.inbound, node.outbound);
-            if let Some(link) = inbound {
+            let Some(node) = cx.table.joined(id) else { continue };
+            if let Some(link) = node.inbound {
                 self.send_heartbeat(cx, link, HeartbeatKind::Pong);
             }
-            if let Some(link) = outbound {
-                self.greet(cx, id, link);
-            }
+            self.greet_node(cx, id);
         }
     }
 

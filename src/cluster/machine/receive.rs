@@ -6,8 +6,8 @@ use tracing::info;
 use super::Machine;
 use crate::base::{ConfigEpoch, NodeId, SlotSet};
 use crate::cluster::failover::{manual, voter};
-use crate::cluster::frame::{Body, Header, Heartbeat, HeartbeatKind, MessageFlags};
-use crate::cluster::gossip::{PeerCheck, announcement, failure, introduction, receive};
+use crate::cluster::frame::{Body, Header, HeartbeatKind, MessageFlags};
+use crate::cluster::gossip::{Incoming, PeerCheck, announcement, failure, introduction, receive};
 use crate::cluster::io::Action;
 use crate::cluster::link::LinkId;
 use crate::cluster::migration::export;
@@ -20,8 +20,8 @@ impl Machine {
             self.on_header(sender, &frame.header);
         }
         match (sender, frame.body) {
-            (_, Body::Heartbeat(heartbeat)) => {
-                self.heartbeat(link, sender, &frame.header, &heartbeat);
+            (_, Body::Heartbeat(ref heartbeat)) => {
+                self.heartbeat(Incoming { link, sender, header: &frame.header, heartbeat });
             }
             (_, Body::ShardMessage(message)) => self.receive_shard_message(link, sender, message),
             (None, _) => {} // an unknown node may send only heartbeats
@@ -56,13 +56,8 @@ impl Machine {
         }
     }
 
-    fn heartbeat(
-        &mut self,
-        link: LinkId,
-        sender: Option<NodeId>,
-        header: &Header,
-        heartbeat: &Heartbeat,
-    ) {
+    fn heartbeat(&mut self, incoming: Incoming<'_>) {
+        let Incoming { link, sender, header, heartbeat } = incoming;
         let tls = self.bus.is_tls(link);
         let extensions = &heartbeat.extensions;
         let is_pong = heartbeat.kind == HeartbeatKind::Pong;
@@ -71,9 +66,9 @@ impl Machine {
             announcement::classify_peer(&mut self.cx, &mut self.bus, sender, extensions);
         }
         if !is_pong {
-            self.bus.answer(&mut self.cx, link, sender, header, heartbeat.kind);
+            self.bus.answer(&mut self.cx, incoming);
         }
-        match self.bus.settle_handshake(&mut self.cx, link, sender, header) {
+        match self.bus.settle_handshake(&mut self.cx, incoming) {
             PeerCheck::Stop => return,
             PeerCheck::Passed => {}
             PeerCheck::Joined => {
@@ -86,7 +81,7 @@ impl Machine {
         let Some(sender) = sender else { return };
         receive::copy_flags(&mut self.cx, sender, header, heartbeat);
         if heartbeat.kind == HeartbeatKind::Ping {
-            self.bus.update_address(&mut self.cx, link, sender, header);
+            self.bus.update_address(&mut self.cx, link, header);
         }
         if is_pong && self.cx.table.get(sender).is_some_and(|node| node.outbound == Some(link)) {
             receive::answered(&mut self.cx, sender, &heartbeat.gossip);
@@ -95,9 +90,9 @@ impl Machine {
         self.update_role(sender, header);
         self.update_claims(sender, header);
         by_epoch::resolve_collision(&mut self.cx, sender, header);
-        self.bus.apply_gossip(&mut self.cx, sender, &heartbeat.gossip, tls);
+        self.bus.apply_gossip(&mut self.cx, incoming, tls);
         if self.cx.table.get(sender).is_some() {
-            if self.bus.read_extensions(&mut self.cx, sender, header, extensions) {
+            if self.bus.read_extensions(&mut self.cx, incoming) {
                 self.bridge.share_shard(
                     &mut self.cx,
                     &mut self.bus,
@@ -106,7 +101,7 @@ impl Machine {
                     sender,
                 );
             }
-            announcement::read_announcement(&mut self.cx, sender, header, extensions);
+            announcement::read_announcement(&mut self.cx, header, extensions);
             announcement::classify_peer(&mut self.cx, &mut self.bus, sender, extensions);
         }
     }

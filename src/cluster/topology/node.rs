@@ -30,6 +30,11 @@ impl Address {
         Address { ip, port, tls_port, bus_port }
     }
 
+    /// Whether both addresses have the same IP and bus port.
+    pub(in crate::cluster) fn is_same_bus(&self, other: &Address) -> bool {
+        (&self.ip, self.bus_port) == (&other.ip, other.bus_port)
+    }
+
     /// The two client ports in the order of [`Address::from_wire`].
     #[must_use]
     pub fn wire_ports(&self, tls: bool) -> (u16, u16) {
