@@ -142,13 +142,18 @@ impl Jobs {
         self.running().any(|job| job.id == id)
     }
 
+    /// Whether a running job has this slot.
+    pub(super) fn is_moving(&self, slot: Slot) -> bool {
+        self.running().any(|job| job.slots.contains(slot))
+    }
+
     pub(super) fn get_mut(&mut self, id: JobId) -> Option<&mut Job> {
         self.list.iter_mut().find(|job| job.id == id && !job.stage.is_over())
     }
 
     /// The running import on a client's connection.
-    pub(super) fn by_client(&self, client: u64) -> Option<&Job> {
-        self.running().find(|job| job.side == Side::Import { client })
+    pub(super) fn by_client(&mut self, client: u64) -> Option<&mut Job> {
+        self.list.iter_mut().find(|job| job.side == Side::Import { client } && !job.stage.is_over())
     }
 
     pub(super) fn rewind(&mut self, now: Millis) {
@@ -166,10 +171,8 @@ impl Jobs {
         let mut paused = PausedSlots::default();
         for job in self.running() {
             match job.stage {
-                Stage::Paused => job.slots.iter().for_each(|slot| paused.writes.insert(slot)),
-                Stage::Granted | Stage::TakingBack => {
-                    job.slots.iter().for_each(|slot| paused.all.insert(slot))
-                }
+                Stage::Paused => paused.writes = paused.writes.union(&job.slots),
+                Stage::Granted | Stage::TakingBack => paused.all = paused.all.union(&job.slots),
                 _ => {}
             }
         }
@@ -279,8 +282,7 @@ impl Jobs {
 
     /// Records that data has arrived on an import connection, which shows that its source is alive.
     pub(super) fn on_import_data(&mut self, client: u64, at: Millis) {
-        let Some(id) = self.by_client(client).map(|job| job.id) else { return };
-        if let Some(job) = self.get_mut(id) {
+        if let Some(job) = self.by_client(client) {
             job.last_received = job.last_received.max(at);
         }
     }
@@ -305,8 +307,7 @@ impl Jobs {
         }
         self.keepalive_sent = cx.now;
         let is_begun = |job: &&Job| job.is_import() && job.stage != Stage::WaitingForAck;
-        let imports: Vec<Job> = self.running().filter(is_begun).cloned().collect();
-        for job in imports {
+        for job in self.running().filter(is_begun).cloned() {
             if let Side::Import { client } = job.side {
                 cx.order(Order::SendToSource { client, message: TargetMessage::Ack });
             }

@@ -100,14 +100,7 @@ impl Machine {
             Admin::Replicas(node) => {
                 self.report().replicas_reply(node, Audience::internal(caller.tls))
             }
-            Admin::Migration(command) => migration::run(
-                &mut self.cx,
-                &self.bus,
-                &mut self.jobs,
-                &mut self.log,
-                &mut self.tasks,
-                command,
-            ),
+            Admin::Migration(command) => migration::run(&mut self.parts(), command),
         }
     }
 

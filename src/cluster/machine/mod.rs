@@ -64,7 +64,7 @@ use super::gossip::{Bus, IdentityCheck};
 use super::io::{Action, Input};
 use super::jobs::Jobs;
 use super::link::{Direction, Opened};
-use super::migration::{self, Tasks, grant, import};
+use super::migration::{self, Parts, Tasks, export, grant, import};
 use super::ownership::{ByEpoch, ByLog};
 pub use super::settings::CRON_PERIOD;
 use super::settings::Settings;
@@ -182,16 +182,14 @@ impl Machine {
                 self.cx.persisted.on_promoted();
                 self.announce_claims();
             }
-            Input::Migration { job, event } => migration::on_event(
-                &mut self.cx,
-                &mut self.jobs,
-                &mut self.log,
-                &mut self.tasks,
-                job,
-                event,
-            ),
+            Input::Migration { job, event } => export::on_event(&mut self.parts(), job, event),
         }
         self.finish(out);
+    }
+
+    fn parts(&mut self) -> Parts<'_> {
+        let Machine { cx, bus, jobs, log, tasks, lease, .. } = self;
+        Parts { cx, bus, jobs, log, tasks, lease }
     }
 
     fn reconfigure(&mut self, settings: Settings) {
@@ -207,9 +205,9 @@ impl Machine {
     /// Ends a step: updates the cluster state, then emits `Persist`, the view and all other
     /// actions.
     fn finish(&mut self, out: &mut Vec<Action>) {
-        self.log.advance_commands(&mut self.cx, &self.bus);
+        self.log.advance_commands(&mut self.cx);
         if self.cx.is_view_stale() {
-            migration::review(&mut self.cx, &mut self.bus, &mut self.jobs, &mut self.log);
+            migration::review(&mut self.parts());
         }
         if self.cx.take_stale_state() {
             self.health.update(&mut self.cx, &self.lease, &self.wait);
@@ -305,7 +303,7 @@ impl Machine {
         self.cx.check();
         self.bus.check(&self.cx);
         self.jobs.check(&self.cx);
-        self.log.check(&self.cx);
+        self.log.check(&self.cx, &self.bus);
         self.bridge.check(&self.cx);
         self.lease.check(&self.cx);
         self.manual.check(&self.cx);

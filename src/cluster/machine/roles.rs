@@ -56,10 +56,8 @@ impl Machine {
         info!(old_primary = %old, epoch, offset, "promoted to primary");
         self.cx.defer_takeover();
         let slots = self.cx.table.get(old).map(|node| node.slots.clone()).unwrap_or_default();
-        let mut granted = std::mem::take(&mut self.cx.table.granted);
-        import::take_granted_imports(&mut self.cx)
-            .into_iter()
-            .for_each(|slot| granted.insert(slot));
+        let granted = std::mem::take(&mut self.cx.table.granted);
+        let granted = granted.union(&import::take_granted_imports(&mut self.cx));
         let migrating = self.cx.table.migrating.clone();
         self.stop_replicating();
         slots.iter().chain(granted.iter()).for_each(|slot| self.cx.table.assign(slot, me));

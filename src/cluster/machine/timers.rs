@@ -94,14 +94,7 @@ impl Machine {
 
     /// The periodic work of migrations and ownership transfers.
     fn tick_slots(&mut self) {
-        migration::tick(
-            &mut self.cx,
-            &mut self.bus,
-            &mut self.jobs,
-            &mut self.log,
-            &self.lease,
-            &self.tasks,
-        );
+        migration::tick(&mut self.parts());
         if self.log.tick(&mut self.cx, &mut self.bus, &mut self.jobs) {
             if let Some(primary) = self.log.shard_to_join(&self.cx, &self.jobs) {
                 self.become_replica_of(primary);

@@ -3,32 +3,25 @@
 use tracing::warn;
 
 use super::command::Block;
-use super::grant;
-use crate::base::{JobId, NodeId, SlotSet};
+use super::{Parts, grant};
+use crate::base::{JobId, NodeId, Slot, SlotSet};
 use crate::cluster::context::Context;
-use crate::cluster::error::{AdminError, JobError};
-use crate::cluster::failover::Lease;
-use crate::cluster::gossip::Bus;
-use crate::cluster::io::{ExportCommand, ExportEvent, Order, Route, Stage};
+use crate::cluster::error::JobError;
+use crate::cluster::io::{ExportCommand, ExportEvent, Order, Route, Stage, all_of};
 use crate::cluster::jobs::{Job, Jobs, Side};
 use crate::cluster::ownership::ByLog;
 use crate::cluster::ownership::by_log::twins;
-use crate::resp::Value;
 
 /// CLUSTER MIGRATESLOTS. Validates all blocks before it starts the first export.
-pub(super) fn migrate_slots(
-    cx: &mut Context,
-    jobs: &mut Jobs,
-    log: &ByLog,
-    blocks: &[Block],
-) -> Result<Value, AdminError> {
+pub(super) fn migrate_slots(parts: &mut Parts<'_>, blocks: &[Block]) -> Result<(), JobError> {
+    let Parts { cx, jobs, .. } = parts;
     may_migrate(cx)?;
     let mut targets = Vec::with_capacity(blocks.len());
     let mut seen = SlotSet::empty();
     for block in blocks {
-        check_block(cx, jobs, log, &block.slots)?;
+        check_block(cx, jobs, &block.slots)?;
         if block.slots.iter().any(|slot| seen.contains(slot)) {
-            return Err(JobError::BlocksOverlap.into());
+            return Err(JobError::BlocksOverlap);
         }
         block.slots.iter().for_each(|slot| seen.insert(slot));
         targets.push(target_of(cx, &block.target)?);
@@ -36,7 +29,7 @@ pub(super) fn migrate_slots(
     for (block, target) in blocks.iter().zip(targets) {
         begin_export(cx, jobs, block, target);
     }
-    Ok(Value::ok())
+    Ok(())
 }
 
 /// Checks that this node can take part in an atomic slot migration now.
@@ -54,33 +47,28 @@ pub(super) fn may_migrate(cx: &Context) -> Result<(), JobError> {
     }
 }
 
-fn check_block(cx: &Context, jobs: &Jobs, log: &ByLog, slots: &SlotSet) -> Result<(), JobError> {
-    let mut owner = None;
-    for slot in slots.iter() {
-        let found = cx.table.owner_id(slot).ok_or(JobError::NotServed(slot))?;
-        if *owner.get_or_insert(found) != found {
-            return Err(JobError::SeveralShards);
-        }
-    }
-    if owner != Some(cx.my_id()) {
+/// The node that owns all the slots, if there are any. The error is the first slot without an
+/// owner, or `None` if a second owner comes first.
+pub(super) fn one_owner(cx: &Context, slots: &SlotSet) -> Result<Option<NodeId>, Option<Slot>> {
+    slots.iter().try_fold(None, |owner, slot| {
+        let found = cx.table.owner_id(slot).ok_or(Some(slot))?;
+        if owner.is_none_or(|owner| owner == found) { Ok(Some(found)) } else { Err(None) }
+    })
+}
+
+fn check_block(cx: &Context, jobs: &Jobs, slots: &SlotSet) -> Result<(), JobError> {
+    let error = |slot: Option<Slot>| slot.map_or(JobError::SeveralShards, JobError::NotServed);
+    if one_owner(cx, slots).map_err(error)? != Some(cx.my_id()) {
         return Err(JobError::NotMine);
     }
-    let unowned = log.owned().map(|owned| slots.without(owned));
-    if let Some(slot) = unowned.and_then(|slots| slots.iter().next()) {
-        return Err(JobError::AlreadyMigrating(slot));
-    }
-    let is_going = |slot| jobs.running().any(|job| job.slots.contains(slot));
-    match slots.iter().find(|slot| is_going(*slot)) {
-        Some(slot) => Err(JobError::AlreadyMigrating(slot)),
-        None => Ok(()),
-    }
+    let unowned = cx.slot_state().and_then(|state| slots.without(&state.owned).iter().next());
+    let moving = unowned.or_else(|| slots.iter().find(|slot| jobs.is_moving(*slot)));
+    moving.map_or(Ok(()), |slot| Err(JobError::AlreadyMigrating(slot)))
 }
 
 fn target_of(cx: &Context, name: &str) -> Result<NodeId, JobError> {
     let id: NodeId = name.parse().map_err(|_| JobError::InvalidNode(name.to_owned()))?;
-    if cx.table.get(id).is_none_or(|node| node.is_handshake()) {
-        return Err(JobError::UnknownNode(name.to_owned()));
-    }
+    cx.table.joined(id).ok_or_else(|| JobError::UnknownNode(name.to_owned()))?;
     if twins::is_twin(cx, id) {
         return Err(JobError::SameShardId);
     }
@@ -90,26 +78,24 @@ fn target_of(cx: &Context, name: &str) -> Result<NodeId, JobError> {
 fn begin_export(cx: &mut Context, jobs: &mut Jobs, block: &Block, target: NodeId) {
     let id = block.name.unwrap_or_else(|| JobId::random(&mut cx.rng));
     let (source, now) = (cx.my_id(), cx.now);
-    let address = cx.table.get(target).expect("the target was validated").address.clone();
-    let route = Route {
-        me: source,
-        ranges: block.ranges.clone(),
-        slots: block.slots.clone(),
-        port: address.client_port(cx.settings.tls_replication),
-        host: address.ip,
-    };
+    let route = route_to(cx, target, block.ranges.clone()).expect("the target was validated");
     jobs.add(cx, Job::new(id, Side::Export, (source, target), block.ranges.clone(), now));
     cx.order(Order::Export(id, ExportCommand::Begin(Box::new(route))));
 }
 
-/// Handles an event from the connection of an export.
-pub(super) fn on_event(
-    cx: &mut Context,
-    jobs: &mut Jobs,
-    log: &mut ByLog,
-    id: JobId,
-    event: ExportEvent,
-) {
+/// The route between this node and `other`, if that is a known node.
+pub(super) fn route_to(cx: &Context, other: NodeId, ranges: Vec<(Slot, Slot)>) -> Option<Route> {
+    let address = &cx.table.get(other)?.address;
+    let (host, port) = (address.ip.clone(), address.client_port(cx.settings.tls_replication));
+    Some(Route { me: cx.my_id(), slots: all_of(&ranges), ranges, host, port })
+}
+
+/// Handles an event from the connection of an export, or from a task's request for one.
+pub fn on_event(parts: &mut Parts<'_>, id: JobId, event: ExportEvent) {
+    let Parts { cx, jobs, log, tasks, .. } = parts;
+    if tasks.on_event(cx, id, &event) {
+        return;
+    }
     let now = cx.now;
     let Some(job) = jobs.get_mut(id) else { return };
     let stage = job.stage;
@@ -136,14 +122,14 @@ pub(super) fn on_event(
         ExportEvent::WantsSlots if stage == Stage::Paused => grant::grant_slots(cx, jobs, log, id),
         ExportEvent::NearlyCaughtUp => {} // the job has left that stage
         ExportEvent::WantsPause | ExportEvent::WantsSlots => {
-            log.end_job(cx, jobs, id, Stage::Failed, "Unexpected state machine transition");
+            log.fail_job(cx, jobs, id, "Unexpected state machine transition");
         }
         ExportEvent::Refused(_) if stage == Stage::TakingBack => {}
-        ExportEvent::Refused(reason) => log.end_job(cx, jobs, id, Stage::Failed, &reason),
+        ExportEvent::Refused(reason) => log.fail_job(cx, jobs, id, &reason),
         ExportEvent::Lost(_) if stage.is_granted() => {
             warn!(job = %id, "connection to migration target lost after the grant");
         }
-        ExportEvent::Lost(reason) => log.end_job(cx, jobs, id, Stage::Failed, &reason),
+        ExportEvent::Lost(reason) => log.fail_job(cx, jobs, id, &reason),
     }
 }
 
@@ -164,7 +150,7 @@ pub fn yield_to_manual_failover(cx: &mut Context, jobs: &mut Jobs, log: &mut ByL
         return false;
     }
     for id in jobs.ids(|job| job.stage == Stage::Paused) {
-        log.end_job(cx, jobs, id, Stage::Failed, "A failover occurred during slot export");
+        log.fail_job(cx, jobs, id, "A failover occurred during slot export");
     }
     true
 }
@@ -176,7 +162,7 @@ pub(super) fn review(cx: &mut Context, jobs: &mut Jobs, log: &mut ByLog, id: Job
     if job.awaits_decision() {
         if cx.table.me().is_replica() {
             let message = "A failover occurred: the new primary completes or aborts the export";
-            log.end_job(cx, jobs, id, Stage::Failed, message);
+            log.fail_job(cx, jobs, id, message);
         }
         return;
     }
@@ -185,24 +171,16 @@ pub(super) fn review(cx: &mut Context, jobs: &mut Jobs, log: &mut ByLog, id: Job
         return;
     }
     let owner = slots.iter().next().and_then(|slot| cx.table.owner_id(slot));
-    let is_there = owner.is_some_and(|owner| {
-        owned_by(owner) && (owner == target || cx.table.shares_shard(owner, target))
-    });
+    let is_there = owner.is_some_and(|it| owned_by(it) && cx.table.is_in_shard_of(it, target));
     if is_given && is_there {
         log.end_job(cx, jobs, id, Stage::Success, "");
     } else {
-        log.end_job(cx, jobs, id, Stage::Failed, "Slots are no longer owned by myself");
+        log.fail_job(cx, jobs, id, "Slots are no longer owned by myself");
     }
 }
 
-pub(super) fn tick(
-    cx: &mut Context,
-    bus: &mut Bus,
-    jobs: &mut Jobs,
-    log: &mut ByLog,
-    lease: &Lease,
-    id: JobId,
-) {
+pub(super) fn tick(parts: &mut Parts<'_>, id: JobId) {
+    let Parts { cx, bus, jobs, log, lease, .. } = parts;
     let (now, settings) = (cx.now, &cx.settings);
     let (timeout, pause_max) = (settings.job_timeout, settings.job_pause_max);
     let Some(job) = jobs.get_mut(id) else { return };
@@ -212,23 +190,18 @@ pub(super) fn tick(
         Stage::Granted | Stage::Unsettled => grant::tick(cx, bus, jobs, lease, id),
         Stage::TakingBack => {}
         Stage::Paused if waited > pause_max => {
-            log.end_job(cx, jobs, id, Stage::Failed, "Unpaused before failover completed");
+            log.fail_job(cx, jobs, id, "Unpaused before failover completed");
         }
         _ if silent > timeout => {
-            let message = "Timed out after too long with no interaction";
-            log.end_job(cx, jobs, id, Stage::Failed, message);
+            log.fail_job(cx, jobs, id, "Timed out after too long with no interaction");
         }
         _ => {}
     }
 }
 
 /// Cancels the named exports, or all if `names` is empty.
-pub(super) fn cancel_jobs(
-    cx: &mut Context,
-    jobs: &mut Jobs,
-    log: &mut ByLog,
-    names: &[String],
-) -> Result<Value, AdminError> {
+pub(super) fn cancel_jobs(parts: &mut Parts<'_>, names: &[String]) -> Result<(), JobError> {
+    let Parts { cx, jobs, log, .. } = parts;
     for id in exports_named(jobs, names)? {
         if jobs.get_mut(id).is_some_and(|job| job.awaits_decision()) {
             log.ask_soon(jobs, id);
@@ -242,23 +215,19 @@ pub(super) fn cancel_jobs(
             Some(_) => log.end_job(cx, jobs, id, Stage::Cancelled, ""),
         }
     }
-    Ok(Value::ok())
+    Ok(())
 }
 
 /// Pauses or resumes exports.
-pub(super) fn pause_jobs(
-    cx: &mut Context,
-    jobs: &mut Jobs,
-    names: &[String],
-    on: bool,
-) -> Result<Value, AdminError> {
+pub(super) fn pause(parts: &mut Parts<'_>, names: &[String], on: bool) -> Result<(), JobError> {
+    let Parts { cx, jobs, .. } = parts;
     for id in exports_named(jobs, names)? {
         if let Some(job) = jobs.get_mut(id) {
             job.is_paused = on;
         }
         cx.order(Order::Export(id, ExportCommand::Pause(on)));
     }
-    Ok(Value::ok())
+    Ok(())
 }
 
 fn exports_named(jobs: &Jobs, names: &[String]) -> Result<Vec<JobId>, JobError> {

@@ -21,7 +21,7 @@ use crate::cluster::topology::Node;
 
 pub(super) fn grant_slots(cx: &mut Context, jobs: &mut Jobs, log: &mut ByLog, id: JobId) {
     if cx.is_stepping_down() {
-        log.end_job(cx, jobs, id, Stage::Failed, "A failover occurred during slot export");
+        log.fail_job(cx, jobs, id, "A failover occurred during slot export");
         return;
     }
     if log.decides(cx) {
@@ -41,7 +41,7 @@ pub(super) fn grant_slots(cx: &mut Context, jobs: &mut Jobs, log: &mut ByLog, id
 pub fn withdraw_grants(cx: &mut Context, jobs: &mut Jobs, log: &mut ByLog, dropped: &[Action]) {
     for action in dropped {
         if let Action::Migration(Order::Export(id, ExportCommand::Grant(_))) = action {
-            log.end_job(cx, jobs, *id, Stage::Failed, "Error saving the cluster node config");
+            log.fail_job(cx, jobs, *id, "Error saving the cluster node config");
         }
     }
 }
@@ -103,6 +103,6 @@ pub(super) fn take_back(cx: &mut Context, jobs: &mut Jobs, id: JobId) {
 pub fn claim_taken_back(cx: &mut Context, jobs: &mut Jobs, log: &mut ByLog) {
     for id in jobs.ids(|job| job.stage == Stage::TakingBack) {
         let message = "The target was granted the slots and did not take them";
-        log.end_job(cx, jobs, id, Stage::Failed, message);
+        log.fail_job(cx, jobs, id, message);
     }
 }

@@ -3,17 +3,15 @@
 use tracing::{info, warn};
 
 use super::command::SourceMessage;
-use super::export;
-use super::task::Tasks;
-use crate::base::{ConfigEpoch, Epoch, JobId, NodeId, Slot, SlotSet};
+use super::{Parts, export};
+use crate::base::{Epoch, JobId, Slot, SlotSet};
 use crate::cluster::context::Context;
-use crate::cluster::error::{AdminError, JobError};
+use crate::cluster::error::JobError;
 use crate::cluster::io::{ImportEvent, Order, Stage, TargetMessage};
 use crate::cluster::jobs::{self, Job, Jobs, Side};
 use crate::cluster::ownership::ByLog;
 use crate::cluster::ownership::by_log::{self, target, twins};
 use crate::cluster::topology::{ImportState, slots_of};
-use crate::resp::Value;
 
 const FAILED_OVER: &str = "A failover occurred during slot import";
 const GRANT_LATE: &str = "The source's grant took more than half of cluster-node-timeout: check \
@@ -25,55 +23,40 @@ const GRANT_WHILE_DOWN: &str = "The target saw the cluster as down when the slot
 
 /// Starts an import at the request of a source. The reply waits until the import state is
 /// persisted, so that a restart does not mistake the imported keys for this node's own.
-pub(super) fn establish(
-    cx: &mut Context,
-    jobs: &mut Jobs,
-    log: &mut ByLog,
-    client: u64,
-    (id, source): (JobId, NodeId),
-    slots: SlotSet,
-    ranges: Vec<(Slot, Slot)>,
-) -> Result<Value, AdminError> {
+pub(super) fn establish(parts: &mut Parts<'_>, job: Job, slots: SlotSet) -> Result<(), JobError> {
+    let Parts { cx, jobs, log, .. } = parts;
     export::may_migrate(cx)?;
-    let me = cx.my_id();
-    if source == me {
-        return Err(JobError::FromMyself.into());
+    let (id, source) = (job.id, job.source);
+    if source == cx.my_id() {
+        return Err(JobError::FromMyself);
     }
-    if cx.table.get(source).is_none_or(|node| node.is_handshake()) {
-        return Err(JobError::UnknownSource.into());
-    }
+    cx.table.joined(source).ok_or(JobError::UnknownSource)?;
     if twins::is_twin(cx, source) {
-        return Err(JobError::SameShardId.into());
+        return Err(JobError::SameShardId);
     }
     if slots.iter().any(|slot| cx.table.owner_id(slot) != Some(source)) {
-        return Err(JobError::OtherOwner.into());
+        return Err(JobError::OtherOwner);
     }
     if let Some(slot) = slots.intersection(&by_log::held_slots(cx)).iter().next() {
-        return Err(JobError::StillHeld(slot).into());
+        return Err(JobError::StillHeld(slot));
     }
     let arriving = slots_of(&cx.table.arriving);
     let is_named = jobs.is_running(id);
     if is_named || slots.iter().any(|slot| arriving.contains(slot)) {
-        return Err(JobError::AlreadyImporting.into());
+        return Err(JobError::AlreadyImporting);
     }
-    jobs.add(cx, Job::new(id, Side::Import { client }, (source, me), ranges, cx.now));
+    jobs.add(cx, job);
     let record = ImportEvent::Establish { job: id, source, slots: slots.clone() };
     jobs::propagate_import_event(cx, &record, "");
     log.log_import(cx, &slots);
     cx.table.arriving.insert(id, ImportState { peer: source, slots, granted: None });
     cx.save_durably();
-    Ok(Value::ok())
+    Ok(())
 }
 
 /// Asks the source to pause its writes, once this shard may take slots.
-fn request_pause(
-    cx: &mut Context,
-    jobs: &mut Jobs,
-    log: &ByLog,
-    tasks: &Tasks,
-    id: JobId,
-    client: u64,
-) {
+fn request_pause(parts: &mut Parts<'_>, id: JobId, client: u64) {
+    let Parts { cx, jobs, log, tasks, .. } = parts;
     if !log.may_take_slots(cx) {
         return;
     }
@@ -85,54 +68,36 @@ fn request_pause(
 }
 
 /// Handles a control message from the source, or the loss of its connection.
-pub(super) fn on_source_message(
-    cx: &mut Context,
-    jobs: &mut Jobs,
-    log: &mut ByLog,
-    tasks: &Tasks,
-    client: u64,
-    message: SourceMessage,
-) {
-    let now = cx.now;
+pub(super) fn on_source_message(parts: &mut Parts<'_>, client: u64, message: SourceMessage) {
+    let Parts { cx, jobs, log, .. } = parts;
     let Some(job) = jobs.by_client(client) else { return };
     let (id, stage, source) = (job.id, job.stage, job.source);
-    if let Some(job) = jobs.get_mut(id) {
-        job.last_received = now;
-    }
+    job.last_received = cx.now;
     match (message, stage) {
         (SourceMessage::Ack, Stage::WaitingForAck) => {
             jobs.enter_stage(cx, id, Stage::ReceivingSnapshot)
         }
         _ if stage.is_granted() => {} // the outcome no longer depends on the source
-        (SourceMessage::Epoch(epoch), _) => on_source_epoch(cx, jobs, id, epoch),
-        (SourceMessage::Ack, _) => {}
+        (SourceMessage::Epoch(epoch), _) if cx.is_plausible_epoch(epoch.0) => {
+            job.granted_in = epoch
+        }
+        (SourceMessage::Ack | SourceMessage::Epoch(_), _) => {}
         (SourceMessage::SnapshotEof, Stage::WaitingForAck | Stage::ReceivingSnapshot) => {
             jobs.enter_stage(cx, id, Stage::WaitingForGuarantee);
-            request_pause(cx, jobs, log, tasks, id, client);
+            request_pause(parts, id, client);
         }
         (SourceMessage::Paused, Stage::WaitingForPaused) => {
             jobs.enter_stage(cx, id, Stage::Requested);
             log.expect_question(cx, source);
-            if let Some(id) = log.id() {
+            if let Some(id) = cx.slot_state().map(|state| state.id) {
                 cx.order(Order::SendToSource { client, message: TargetMessage::SlotLog(id) });
             }
             cx.order(Order::SendToSource { client, message: TargetMessage::RequestFailover });
         }
-        (SourceMessage::Transfer(transfer), Stage::Requested) => {
-            if let Some(job) = jobs.get_mut(id) {
-                job.transfer = Some(transfer);
-            }
-        }
+        (SourceMessage::Transfer(transfer), Stage::Requested) => job.transfer = Some(transfer),
         (SourceMessage::Granted, Stage::Requested) => take_granted(cx, jobs, log, id),
-        (SourceMessage::Broken(reason), _) => log.end_job(cx, jobs, id, Stage::Failed, &reason),
-        _ => log.end_job(cx, jobs, id, Stage::Failed, "Unexpected state machine transition"),
-    }
-}
-
-fn on_source_epoch(cx: &Context, jobs: &mut Jobs, id: JobId, epoch: ConfigEpoch) {
-    let is_plausible = cx.is_plausible_epoch(epoch.0);
-    if let Some(job) = jobs.get_mut(id).filter(|_| is_plausible) {
-        job.granted_in = epoch;
+        (SourceMessage::Broken(reason), _) => log.fail_job(cx, jobs, id, &reason),
+        _ => log.fail_job(cx, jobs, id, "Unexpected state machine transition"),
     }
 }
 
@@ -152,7 +117,7 @@ fn take_granted(cx: &mut Context, jobs: &mut Jobs, log: &mut ByLog, id: JobId) {
     ];
     if let Some((_, reason)) = refusals.into_iter().find(|(applies, _)| *applies) {
         warn!(job = %id, reason, "slot migration: granted slots were not taken");
-        return log.end_job(cx, jobs, id, Stage::Failed, reason);
+        return log.fail_job(cx, jobs, id, reason);
     }
     if is_transfer || log.decides(cx) {
         return log.acquire_import(cx, jobs, id);
@@ -202,18 +167,19 @@ pub(super) fn review(cx: &mut Context, jobs: &mut Jobs, log: &mut ByLog, id: Job
     if stage == Stage::Granted {
         let owner = cx.table.served_by();
         if slots.iter().any(|slot| cx.table.owner_id(slot) != Some(owner)) {
-            log.end_job(cx, jobs, id, Stage::Failed, "The source has taken the slots back");
+            log.fail_job(cx, jobs, id, "The source has taken the slots back");
         }
     } else if cx.table.me().is_replica() {
-        log.end_job(cx, jobs, id, Stage::Failed, FAILED_OVER);
+        log.fail_job(cx, jobs, id, FAILED_OVER);
     } else if stage != Stage::Acquiring
         && slots.iter().any(|slot| cx.table.owner_id(slot) != Some(source))
     {
-        log.end_job(cx, jobs, id, Stage::Failed, "Slots are no longer owned by source node");
+        log.fail_job(cx, jobs, id, "Slots are no longer owned by source node");
     }
 }
 
-pub(super) fn tick(cx: &mut Context, jobs: &mut Jobs, log: &mut ByLog, tasks: &Tasks, id: JobId) {
+pub(super) fn tick(parts: &mut Parts<'_>, id: JobId) {
+    let Parts { cx, jobs, log, .. } = parts;
     let (now, timeout) = (cx.now, cx.settings.job_timeout);
     let guarantee_timeout = cx.settings.grant_timeout();
     let problem = target::write_problem(cx);
@@ -224,16 +190,14 @@ pub(super) fn tick(cx: &mut Context, jobs: &mut Jobs, log: &mut ByLog, tasks: &T
     }
     let is_stalled = is_copying && now.since(job.last_writable) > guarantee_timeout;
     if !job.stage.is_granted() && now.since(job.last_received) > timeout {
-        log.end_job(cx, jobs, id, Stage::Failed, "Timed out after too long with no interaction");
+        log.fail_job(cx, jobs, id, "Timed out after too long with no interaction");
     } else if let Some(reason) = problem.filter(|_| is_stalled) {
         let message = format!("The target's shard cannot acknowledge writes: {reason}");
-        log.end_job(cx, jobs, id, Stage::Failed, &message);
+        log.fail_job(cx, jobs, id, &message);
     } else if let (Stage::WaitingForGuarantee, Side::Import { client }) = (job.stage, job.side) {
         match now.since(job.since) > guarantee_timeout {
-            true => {
-                log.end_job(cx, jobs, id, Stage::Failed, &JobError::GuaranteeStarting.to_string())
-            }
-            false => request_pause(cx, jobs, log, tasks, id, client),
+            true => log.fail_job(cx, jobs, id, &JobError::GuaranteeStarting.to_string()),
+            false => request_pause(parts, id, client),
         }
     }
 }
@@ -278,20 +242,14 @@ pub(super) fn apply_import_event(cx: &mut Context, record: ImportEvent) {
 
 /// Removes and returns the imported slots that this replica claims on promotion, in addition to
 /// its primary's: those that the source has granted and not taken back.
-pub fn take_granted_imports(cx: &mut Context) -> Vec<Slot> {
+pub fn take_granted_imports(cx: &mut Context) -> SlotSet {
     let is_granted = |import: &ImportState| {
         let source = cx.table.get(import.peer);
         import.granted.is_some() && source.map(|node| node.config_epoch) <= import.granted
     };
-    let granted: Vec<JobId> = cx
-        .table
-        .arriving
-        .iter()
-        .filter(|(_, import)| is_granted(import))
-        .map(|(id, _)| *id)
-        .collect();
-    let taken = granted.iter().filter_map(|id| cx.table.arriving.remove(id));
-    taken.flat_map(|import| import.slots.iter().collect::<Vec<_>>()).collect()
+    let (granted, open) = cx.table.arriving.clone().into_iter().partition(|it| is_granted(&it.1));
+    cx.table.arriving = open;
+    slots_of(&granted)
 }
 
 /// Drops the keys of imports that have no running job: the job has ended, or this node knows it

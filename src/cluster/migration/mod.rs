@@ -37,14 +37,25 @@ pub use super::io::{
     ExportCommand, ExportEvent, ImportEvent, Order, PausedSlots, Progress, Route, Stage,
     TargetMessage, all_of,
 };
-use super::jobs::{Job, Jobs};
+use super::jobs::{Job, Jobs, Side};
 use super::ownership::ByLog;
 use crate::base::JobId;
 use crate::resp::Value;
 
+/// The components that the machine lends to a step of a migration.
+pub struct Parts<'a> {
+    pub cx: &'a mut Context,
+    pub bus: &'a mut Bus,
+    pub jobs: &'a mut Jobs,
+    pub log: &'a mut ByLog,
+    pub tasks: &'a mut Tasks,
+    pub lease: &'a Lease,
+}
+
 /// Updates the jobs after a change of slot ownership or role. Must be called before the change
 /// is published to the data plane.
-pub fn review(cx: &mut Context, bus: &mut Bus, jobs: &mut Jobs, log: &mut ByLog) {
+pub fn review(parts: &mut Parts<'_>) {
+    let Parts { cx, bus, jobs, log, .. } = parts;
     log.follow(cx, bus, jobs);
     let running: Vec<(JobId, bool)> = jobs.running().map(|job| (job.id, job.is_import())).collect();
     for (id, is_import) in running {
@@ -58,21 +69,10 @@ pub fn review(cx: &mut Context, bus: &mut Bus, jobs: &mut Jobs, log: &mut ByLog)
 }
 
 /// Periodic work: the timeouts of the running jobs.
-pub fn tick(
-    cx: &mut Context,
-    bus: &mut Bus,
-    jobs: &mut Jobs,
-    log: &mut ByLog,
-    lease: &Lease,
-    tasks: &Tasks,
-) {
-    let running: Vec<(JobId, bool)> = jobs.running().map(|job| (job.id, job.is_import())).collect();
+pub fn tick(parts: &mut Parts<'_>) {
+    let running = Vec::from_iter(parts.jobs.running().map(|job| (job.id, job.is_import())));
     for (id, is_import) in running {
-        if is_import {
-            import::tick(cx, jobs, log, tasks, id)
-        } else {
-            export::tick(cx, bus, jobs, log, lease, id)
-        }
+        if is_import { import::tick(parts, id) } else { export::tick(parts, id) }
     }
 }
 
@@ -80,62 +80,38 @@ pub fn tick(
 ///
 /// # Errors
 /// If the request is invalid in the node's current state.
-pub fn run(
-    cx: &mut Context,
-    bus: &Bus,
-    jobs: &mut Jobs,
-    log: &mut ByLog,
-    tasks: &mut Tasks,
-    command: &Command,
-) -> Result<Value, AdminError> {
+pub fn run(parts: &mut Parts<'_>, command: &Command) -> Result<Value, AdminError> {
+    let Parts { cx, jobs, log, tasks, .. } = parts;
     match command {
-        Command::Migrate(blocks) => export::migrate_slots(cx, jobs, log, blocks),
-        Command::Report => Ok(report::report_jobs(cx, jobs)),
-        Command::Import(slots) => tasks.import_slots(cx, jobs, slots),
-        Command::CancelImports(name) => Ok(tasks.cancel(cx, jobs, log, name.as_deref())),
-        Command::ReportImports(name) => Ok(tasks.report(cx, jobs, name.as_deref())),
-        Command::GiveUp(names) if log.has_release(names) => log.give_up_transfers(cx, jobs, names),
-        Command::Cancel(names) | Command::GiveUp(names) => {
-            export::cancel_jobs(cx, jobs, log, names)
+        Command::Report => return Ok(report::report_jobs(cx, jobs)),
+        Command::Import(slots) => return tasks.import_slots(cx, jobs, slots),
+        Command::ReportImports(name) => return Ok(tasks.report(cx, jobs, name.as_deref())),
+        Command::CancelImports(name) => {
+            let cancelled = tasks.cancel(cx.now, name.as_deref());
+            cancelled.iter().for_each(|id| log.fail_job(cx, jobs, *id, "Cancelled by an operator"));
+            return Ok(Value::Int(cancelled.len() as i64));
         }
-        Command::KeysCounted { slot, is_empty } => {
-            log.on_keys_counted(cx, bus, jobs, *slot, *is_empty);
-            Ok(Value::ok())
-        }
-        Command::Pause { jobs: names, on } => export::pause_jobs(cx, jobs, names, *on),
+        Command::Migrate(blocks) => export::migrate_slots(parts, blocks)?,
+        Command::GiveUp(names) if log.has_release(names) => log.give_up(cx, jobs, names)?,
+        Command::Cancel(names) | Command::GiveUp(names) => export::cancel_jobs(parts, names)?,
+        Command::KeysCounted { slot, is_empty } => log.on_keys_counted(cx, jobs, *slot, *is_empty),
+        Command::Pause { jobs: names, on } => export::pause(parts, names, *on)?,
         Command::Establish { client, job, source, slots, ranges } => {
-            let (slots, ranges) = (slots.clone(), ranges.clone());
-            import::establish(cx, jobs, log, *client, (*job, *source), slots, ranges)
+            let (side, nodes) = (Side::Import { client: *client }, (*source, cx.my_id()));
+            let job = Job::new(*job, side, nodes, ranges.clone(), cx.now);
+            import::establish(parts, job, slots.clone())?;
         }
         Command::FromSource { client, message } => {
-            import::on_source_message(cx, jobs, log, tasks, *client, message.clone());
-            Ok(Value::ok())
+            import::on_source_message(parts, *client, message.clone())
         }
-        Command::Replicated(record) => {
-            import::apply_import_event(cx, record.clone());
-            Ok(Value::ok())
-        }
+        Command::Replicated(record) => import::apply_import_event(cx, record.clone()),
         Command::Flushed => {
             let is_open =
                 |job: &Job| !(job.is_logged || job.is_import() && job.stage == Stage::Granted);
             for id in jobs.ids(is_open) {
-                log.end_job(cx, jobs, id, Stage::Failed, "Data was flushed");
+                log.fail_job(cx, jobs, id, "Data was flushed");
             }
-            Ok(Value::ok())
         }
     }
-}
-
-/// Handles an event from the connection of an export, or from a task's request for one.
-pub fn on_event(
-    cx: &mut Context,
-    jobs: &mut Jobs,
-    log: &mut ByLog,
-    tasks: &mut Tasks,
-    id: JobId,
-    event: ExportEvent,
-) {
-    if !tasks.on_event(cx, id, &event) {
-        export::on_event(cx, jobs, log, id, event);
-    }
+    Ok(Value::ok())
 }

@@ -6,12 +6,12 @@
 
 use std::collections::VecDeque;
 
+use super::export;
 use crate::base::{JobId, Millis, NodeId, Slot, SlotSet};
 use crate::cluster::context::Context;
 use crate::cluster::error::{AdminError, JobError};
-use crate::cluster::io::{ExportEvent, Order, Route, Stage};
+use crate::cluster::io::{ExportEvent, Order, Stage};
 use crate::cluster::jobs::{Job, Jobs, Side};
-use crate::cluster::ownership::ByLog;
 use crate::cluster::topology::nodes_conf::ranges;
 use crate::resp::Value;
 
@@ -99,8 +99,7 @@ impl Tasks {
     /// Updates the tasks from their jobs' outcomes, and starts the attempts that are due.
     pub fn tick(&mut self, cx: &mut Context, jobs: &Jobs) {
         let (now, me) = (cx.now, cx.my_id());
-        for at in 0..self.list.len() {
-            let task = &self.list[at];
+        for task in &mut self.list {
             let job = jobs.iter().find(|job| job.id == task.id && job.is_import());
             let is_running = job.is_some_and(|job| !job.stage.is_over());
             if task.ended.is_some() || is_running {
@@ -110,7 +109,6 @@ impl Tasks {
             let failure = failure.map(|job| job.message.clone());
             let is_late = task.is_asked && now.since(task.asks_at) > START_TIMEOUT;
             let owner = one_owner(cx, &task.slots);
-            let task = &mut self.list[at];
             if owner == Ok(me) {
                 task.ended = Some(now);
             } else if let Some(reason) = failure {
@@ -121,8 +119,8 @@ impl Tasks {
                 match owner {
                     Ok(owner) => {
                         (task.source, task.is_asked, task.asks_at) = (owner, true, now);
-                        let (id, slots) = (task.id, task.slots.clone());
-                        ask_owner(cx, id, owner, slots);
+                        let route = export::route_to(cx, owner, ranges(&task.slots));
+                        cx.order(Order::RequestExport(task.id, Box::new(route.expect("an owner"))));
                     }
                     Err(error) => task.fail(now, error.to_string()),
                 }
@@ -146,15 +144,8 @@ impl Tasks {
         true
     }
 
-    /// CLUSTER MIGRATION CANCEL. Returns the number of cancelled tasks.
-    pub(super) fn cancel(
-        &mut self,
-        cx: &mut Context,
-        jobs: &mut Jobs,
-        log: &mut ByLog,
-        name: Option<&str>,
-    ) -> Value {
-        let now = cx.now;
+    /// CLUSTER MIGRATION CANCEL. Returns the cancelled tasks, whose jobs the caller must end.
+    pub(super) fn cancel(&mut self, now: Millis, name: Option<&str>) -> Vec<JobId> {
         let mut cancelled = Vec::new();
         for task in self.list.iter_mut().filter(|task| task.ended.is_none()) {
             if name.is_none_or(|name| task.id.to_string() == name) {
@@ -162,10 +153,7 @@ impl Tasks {
                 cancelled.push(task.id);
             }
         }
-        for id in &cancelled {
-            log.end_job(cx, jobs, *id, Stage::Failed, "Cancelled by an operator");
-        }
-        Value::Int(cancelled.len() as i64)
+        cancelled
     }
 
     /// CLUSTER MIGRATION STATUS: this node's import tasks and exports.
@@ -286,24 +274,6 @@ impl TaskStatus<'_> {
 }
 
 fn one_owner(cx: &Context, slots: &SlotSet) -> Result<NodeId, JobError> {
-    let mut owner = None;
-    for slot in slots.iter() {
-        let found = cx.table.owner_id(slot).ok_or(JobError::NoOwner(slot))?;
-        if *owner.get_or_insert(found) != found {
-            return Err(JobError::SeveralSources);
-        }
-    }
-    owner.ok_or(JobError::NoRanges)
-}
-
-fn ask_owner(cx: &mut Context, id: JobId, owner: NodeId, slots: SlotSet) {
-    let Some(node) = cx.table.get(owner) else { return };
-    let route = Route {
-        me: cx.my_id(),
-        ranges: ranges(&slots),
-        slots,
-        host: node.address.ip.clone(),
-        port: node.address.client_port(cx.settings.tls_replication),
-    };
-    cx.order(Order::RequestExport(id, Box::new(route)));
+    let error = |slot: Option<Slot>| slot.map_or(JobError::SeveralSources, JobError::NoOwner);
+    export::one_owner(cx, slots).map_err(error)?.ok_or(JobError::NoRanges)
 }

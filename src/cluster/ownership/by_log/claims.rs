@@ -42,18 +42,15 @@ fn acquisitions(state: &SlotState) -> impl Iterator<Item = &Acquisition> {
 
 impl ByLog {
     /// Updates the slot map from the log, and starts to claim what is missing.
-    pub(super) fn follow_ownership(
-        &mut self,
-        cx: &mut Context,
-        bus: &mut Bus,
-        jobs: &Jobs,
-        state: &SlotState,
-    ) {
+    pub(super) fn follow_ownership(&mut self, cx: &mut Context, bus: &mut Bus, jobs: &Jobs) {
+        let Some(state) = &cx.slot_state().cloned() else { return };
         let stale = cx.table.me().slots.without(&state.owned).without(&state.released());
         if !stale.is_empty() {
             info!(slots = %ranges_for_log(&stale), "dropping claims that the shard's log lacks");
             stale.iter().for_each(|slot| cx.table.unassign(slot));
-            announce_dropped_claims(cx, bus);
+            cx.save_soon();
+            cx.refresh_state();
+            bus.send_pongs(cx, |_| true);
         }
         copy_open_slots(cx, state);
         let is_claiming =
@@ -141,7 +138,8 @@ impl ByLog {
     /// Claims the slots that are claimable. Call it after a commit. The claim
     /// waits for a later commit if entries that gain slots have been appended since.
     pub(super) fn claim_owned(&mut self, cx: &mut Context, jobs: &Jobs, state: &SlotState) {
-        let slots = self.claimable(cx, jobs, state).without(&self.uncommitted_gains());
+        let claimable = self.claimable(cx, jobs, state);
+        let slots = self.gains.iter().fold(claimable, |slots, (_, gain)| slots.without(gain));
         let epochs = acquisitions(state).chain(&state.unconfirmed).map(|it| it.epoch);
         if let Some(epoch) = epochs.max().filter(|_| !slots.is_empty()) {
             // The source may have just raised its epoch, without announcing it to any other node.
@@ -268,12 +266,6 @@ pub(super) fn live_claimant(cx: &Context, slots: &SlotSet) -> Option<NodeId> {
         !cx.table.is_in_shard_of(node.id, cx.my_id()) && !node.has(NodeFlags::FAILING)
     };
     slots.iter().filter_map(|slot| cx.table.claimant_of(slot)).find(is_live).map(|node| node.id)
-}
-
-fn announce_dropped_claims(cx: &mut Context, bus: &mut Bus) {
-    cx.save_soon();
-    cx.refresh_state();
-    bus.send_pongs(cx, |_| true);
 }
 
 /// Sets the MIGRATING and IMPORTING states of the slot map to those of the log.

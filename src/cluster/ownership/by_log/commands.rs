@@ -9,11 +9,9 @@ use crate::base::{ConfigEpoch, Millis, NodeId, Slot, SlotSet};
 use crate::cluster::context::Context;
 use crate::cluster::error::{AdminError, JobError};
 use crate::cluster::frame::TransferMessage;
-use crate::cluster::gossip::Bus;
 use crate::cluster::ownership::by_log;
 use crate::cluster::topology::Change;
-use crate::resp::Value;
-use crate::shard::slots::{Acquisition, OpenSlot, SlotEntry, SlotState, TransferId};
+use crate::shard::slots::{Acquisition, OpenSlot, SlotEntry, TransferId};
 
 /// The bounds of how long a command waits, which is the node timeout otherwise.
 const TIMEOUT_MIN: Millis = Millis::from_secs(3);
@@ -23,6 +21,9 @@ const REQUEST_INTERVAL: Millis = Millis(200);
 
 /// The deferred reply to the command with this number: `OK`, or an error.
 pub type CommandReply = (u64, Result<(), AdminError>);
+
+/// The node that was last asked for a slot, and when.
+type Asked = Option<(NodeId, Millis)>;
 
 /// What a command waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +35,7 @@ enum Wait {
     /// SETSLOT IMPORTING: the start of the guarantee.
     Guarantee { slot: Slot, source: NodeId },
     /// SETSLOT NODE at the target: the slot's owner, which was last asked then.
-    Source { slot: Slot, asked: Option<(NodeId, Millis)> },
+    Source { slot: Slot, asked: Asked },
     /// SETSLOT NODE at the source: the slot's departure from the log.
     Departure { slot: Slot, to: NodeId },
 }
@@ -121,21 +122,15 @@ impl ByLog {
         cx: &mut Context,
         entry: SlotEntry,
         step: Option<Step>,
-    ) -> Value {
+    ) {
         let number = self.defer_reply(cx, Wait::Commit);
-        self.append_for(cx, &[number], entry, step.into_iter().collect());
-        Value::ok()
+        self.append_for(cx, &[number], entry, step.as_slice());
     }
 
-    fn append_for(
-        &mut self,
-        cx: &mut Context,
-        numbers: &[u64],
-        entry: SlotEntry,
-        steps: Vec<Step>,
-    ) {
+    fn append_for(&mut self, cx: &mut Context, numbers: &[u64], entry: SlotEntry, steps: &[Step]) {
         numbers.iter().for_each(|number| self.commands.set(*number, Wait::Commit));
-        self.append(cx, entry, steps.into_iter().chain(numbers.iter().copied().map(Step::Reply)));
+        let replies = numbers.iter().copied().map(Step::Reply);
+        self.append(cx, entry, steps.iter().cloned().chain(replies));
     }
 
     /// Whether a command that concerns these slots must go through the log.
@@ -236,7 +231,7 @@ impl ByLog {
     }
 
     /// Advances the commands that wait for something other than a commit. Called in every step.
-    pub fn advance_commands(&mut self, cx: &mut Context, bus: &Bus) {
+    pub fn advance_commands(&mut self, cx: &mut Context) {
         if self.commands.waiting.is_empty() {
             return;
         }
@@ -255,7 +250,7 @@ impl ByLog {
                 }
                 (Wait::Guarantee { slot, source }, Some(_)) => {
                     let entry = SlotEntry::SetOpen(slot, Some(OpenSlot::Importing(source)));
-                    self.append_for(cx, &[number], entry, Vec::new());
+                    self.append_for(cx, &[number], entry, &[]);
                 }
                 (Wait::Guarantee { slot, source }, None)
                     if cx.slot_state().is_none() && self.may_import_from(cx, source) =>
@@ -264,11 +259,11 @@ impl ByLog {
                     cx.save();
                     self.commands.reply(number, Ok(()));
                 }
-                (Wait::Source { slot, asked }, Some((_, state))) => {
-                    self.obtain_slot(cx, bus, number, &state, slot, asked);
+                (Wait::Source { slot, asked }, Some(_)) => {
+                    self.obtain_slot(cx, number, slot, asked)
                 }
-                (Wait::Departure { slot, to }, Some((_, state))) => {
-                    self.surrender_slot(cx, number, &state, slot, to);
+                (Wait::Departure { slot, to }, Some(_)) => {
+                    self.surrender_slot(cx, number, slot, to)
                 }
                 _ => {}
             }
@@ -277,17 +272,10 @@ impl ByLog {
 
     /// SETSLOT NODE at the target. An owner that keeps its slots in the log must release the slot,
     /// even if it has failed: its successor may still have keys there.
-    fn obtain_slot(
-        &mut self,
-        cx: &mut Context,
-        bus: &Bus,
-        number: u64,
-        state: &SlotState,
-        slot: Slot,
-        asked: Option<(NodeId, Millis)>,
-    ) {
+    fn obtain_slot(&mut self, cx: &mut Context, number: u64, slot: Slot, asked: Asked) {
+        let Some(state) = cx.slot_state() else { return };
         let (slots, bump) = (SlotSet::from_iter([slot]), state.open.contains_key(&slot));
-        let assign = vec![Step::Assign { slots: slots.clone(), bump }];
+        let assign = &[Step::Assign { slots: slots.clone(), bump }];
         // A slot has no owner in the slot map for a moment when its shard fails over.
         let named = || cx.table.get(*cx.table.importing.get(&slot)?);
         let owner = cx.table.owner(slot).or_else(named).filter(|_| !state.owned.contains(slot));
@@ -308,7 +296,7 @@ impl ByLog {
                 let asked = Some((source, cx.now));
                 self.commands.set(number, Wait::Source { slot, asked });
                 let request = TransferMessage::Request { slot, target: state.id };
-                peers::send_transfer_message(cx, bus, source, request);
+                peers::send_message(cx, source, request);
             }
             Some(true) | None => {}
         }
@@ -316,19 +304,13 @@ impl ByLog {
 
     /// SETSLOT NODE at the source. If another shard claims the slot already, the operator has
     /// settled that conflict, and the keys here are deleted.
-    fn surrender_slot(
-        &mut self,
-        cx: &mut Context,
-        number: u64,
-        state: &SlotState,
-        slot: Slot,
-        to: NodeId,
-    ) {
+    fn surrender_slot(&mut self, cx: &mut Context, number: u64, slot: Slot, to: NodeId) {
+        let Some(state) = cx.slot_state() else { return };
         if state.released().contains(slot) || self.counting.contains_key(&slot) {
             return;
         }
         if !state.owned.contains(slot) {
-            self.append_for(cx, &[number], SlotEntry::Barrier, Vec::new());
+            self.append_for(cx, &[number], SlotEntry::Barrier, &[]);
         } else if cx.table.owner_id(slot).is_some_and(|owner| owner == to) {
             self.give_away(cx, slot, to);
         } else {
@@ -356,14 +338,14 @@ impl ByLog {
         let Some((_, state)) = self.leading(cx) else { return };
         let numbers = self.commands.requests(slot, from);
         if numbers.is_empty() || !cx.is_plausible_epoch(epoch.0) {
-            return self.on_question(cx, &state, from, id);
+            return self.on_question(cx, from, id);
         }
         let slots = SlotSet::from_iter([slot]);
         let acquisition = Acquisition { job: None, slots, source: from, epoch };
         // The commands ask again if an earlier `Abort` has decided the transfer.
         let is_undecided = state.is_undecided(id) && self.is_current();
         let numbers = if is_undecided { &numbers[..] } else { &[] };
-        let steps = vec![Step::Claim, Step::Answer(from, id)];
+        let steps = &[Step::Claim, Step::Answer(from, id)];
         self.append_for(cx, numbers, SlotEntry::Acquire(id, acquisition), steps);
     }
 
@@ -372,7 +354,7 @@ impl ByLog {
         let numbers = self.commands.requests(slot, from);
         if !numbers.is_empty() && cx.table.owner_id(slot).is_none_or(|owner| owner == from) {
             let slots = SlotSet::from_iter([slot]);
-            let assign = vec![Step::Assign { slots: slots.clone(), bump: true }];
+            let assign = &[Step::Assign { slots: slots.clone(), bump: true }];
             self.append_for(cx, &numbers, SlotEntry::Add(slots), assign);
         }
     }

@@ -8,10 +8,9 @@ use super::{ByLog, Step, peers, twins};
 use crate::base::{NodeId, Slot, SlotSet};
 use crate::cluster::context::Context;
 use crate::cluster::frame::TransferMessage;
-use crate::cluster::gossip::Bus;
 use crate::cluster::io::Order;
 use crate::cluster::jobs::Jobs;
-use crate::shard::slots::{Release, SlotEntry, SlotLogId, SlotState};
+use crate::shard::slots::{Release, SlotEntry, SlotLogId};
 
 /// What the source does with a slot if it is empty.
 #[derive(Clone, Copy, Debug)]
@@ -24,16 +23,10 @@ pub(super) enum Purpose {
 
 impl ByLog {
     /// Handles a target's request for a slot. The target repeats it until it has an answer.
-    pub(super) fn on_slot_request(
-        &mut self,
-        cx: &mut Context,
-        jobs: &Jobs,
-        state: &SlotState,
-        slot: Slot,
-        (from, target): (NodeId, SlotLogId),
-    ) {
-        let is_moving = jobs.running().any(|job| job.slots.contains(slot));
-        if target == state.id || is_moving || twins::is_twin(cx, from) {
+    pub(super) fn on_request(&mut self, cx: &mut Context, slot: Slot, sender: (NodeId, SlotLogId)) {
+        let Some(state) = cx.slot_state() else { return };
+        let (from, target) = sender;
+        if target == state.id || twins::is_twin(cx, from) {
             return;
         }
         if state.owned.contains(slot) {
@@ -53,19 +46,12 @@ impl ByLog {
     }
 
     /// Takes the result of [`Order::CountKeys`].
-    pub fn on_keys_counted(
-        &mut self,
-        cx: &mut Context,
-        bus: &Bus,
-        jobs: &Jobs,
-        slot: Slot,
-        is_empty: bool,
-    ) {
+    pub fn on_keys_counted(&mut self, cx: &mut Context, jobs: &Jobs, slot: Slot, is_empty: bool) {
         let Some(purpose) = self.counting.remove(&slot) else { return };
         cx.refresh_view();
         let may_append = !cx.is_stepping_down() && self.is_current();
         let Some((term, state)) = self.leading(cx).filter(|_| may_append) else { return };
-        if !state.owned.contains(slot) || jobs.running().any(|job| job.slots.contains(slot)) {
+        if !state.owned.contains(slot) || jobs.is_moving(slot) {
             return;
         }
         let slots = SlotSet::from_iter([slot]);
@@ -76,7 +62,7 @@ impl ByLog {
                 self.release(cx, state.next_transfer(term), release);
             }
             Purpose::Release(target, _) => {
-                peers::send_transfer_message(cx, bus, target, TransferMessage::NotEmpty { slot });
+                peers::send_message(cx, target, TransferMessage::NotEmpty { slot });
             }
             Purpose::GiveAway(owner) if is_empty => self.give_away(cx, slot, owner),
             Purpose::GiveAway(_) => self.on_slot_has_keys(slot),

@@ -36,6 +36,7 @@ use crate::base::{JobId, Millis, NodeId, Slot, SlotSet};
 use crate::cluster::context::Context;
 use crate::cluster::frame::TransferMessage;
 use crate::cluster::gossip::Bus;
+use crate::cluster::io::Stage;
 use crate::cluster::jobs::Jobs;
 use crate::cluster::topology::nodes_conf::ranges;
 use crate::shard::slots::{
@@ -127,10 +128,6 @@ impl ByLog {
         self.status.handled == self.issued
     }
 
-    fn uncommitted_gains(&self) -> SlotSet {
-        self.gains.iter().fold(SlotSet::empty(), |all, (_, slots)| all.union(slots))
-    }
-
     fn is_waiting_for(&self, is_wanted: impl Fn(&Step) -> bool) -> bool {
         self.waiting.iter().any(|(_, step)| is_wanted(step))
     }
@@ -191,8 +188,15 @@ impl ByLog {
             self.end_leadership(cx);
         }
         if id(&before) != id(&status) {
-            self.forget_releases(cx, jobs);
-            before.state.iter().for_each(|state| self.end_acquiring_imports(cx, jobs, state));
+            // The log no longer has its transfers, so gossip and timeouts decide about the exports.
+            self.open.clear();
+            jobs.detach_from_log(cx);
+            // The last state of the log may have reported its decisions about imports already.
+            if let Some(state) = before.state.filter(|_| cx.table.me().is_primary()) {
+                for id in jobs.ids(|job| job.stage == Stage::Acquiring) {
+                    self.end_import(cx, jobs, &state, id);
+                }
+            }
             bus.send_pongs(cx, |_| true); // with the new SLOT_LOG flag
         }
         if let Some((_, state)) = self.leading(cx).filter(|_| is_new_term) {
@@ -227,9 +231,9 @@ impl ByLog {
     fn perform_step(&mut self, cx: &mut Context, bus: &mut Bus, jobs: &mut Jobs, step: Step) {
         let Some((_, state)) = self.leading(cx) else { return };
         match step {
-            Step::Grant(id, job) => self.grant_released(cx, bus, jobs, &state, id, job),
-            Step::Ask(id) => self.ask_for_decision(cx, bus, &state, id),
-            Step::Answer(node, id) => self.report_decision(cx, bus, &state, node, id),
+            Step::Grant(id, job) => self.grant_released(cx, jobs, &state, id, job),
+            Step::Ask(id) => self.ask_for_decision(cx, id),
+            Step::Answer(node, id) => self.report_decision(cx, node, id),
             Step::EndImport(job) => self.end_import(cx, jobs, &state, job),
             Step::Claim => self.claim_owned(cx, jobs, &state),
             Step::Assign { slots, bump } => {
@@ -237,7 +241,7 @@ impl ByLog {
             }
             Step::Announce => bus.send_pongs(cx, |_| true),
             Step::NewShardId => self.take_new_shard_id(cx, bus),
-            Step::Send(node, message) => peers::send_transfer_message(cx, bus, node, message),
+            Step::Send(node, message) => peers::send_message(cx, node, message),
             Step::Reply(number) => self.commands.on_committed(number),
         }
     }
@@ -255,7 +259,7 @@ impl ByLog {
         match self.leading(cx) {
             Some((_, state)) => {
                 self.track_releases(cx, jobs, &state);
-                self.follow_ownership(cx, bus, jobs, &state);
+                self.follow_ownership(cx, bus, jobs);
             }
             None => self.begin_slot_log(cx, jobs),
         }
@@ -289,8 +293,8 @@ impl ByLog {
         let Some((_, state)) = self.leading(cx).filter(|_| self.is_current()) else {
             return false;
         };
-        self.tick_releases(cx, bus, jobs, &state);
-        self.tick_decisions(cx, bus, jobs, &state);
+        self.tick_releases(cx, jobs, &state);
+        self.tick_decisions(cx, jobs, &state);
         self.tick_ownership(cx, bus, &state);
         true
     }
@@ -335,17 +339,9 @@ impl ByLog {
         self.status.state.is_some() || lacks_slot_state(cx)
     }
 
-    pub fn id(&self) -> Option<SlotLogId> {
-        self.status.state.as_ref().map(|state| state.id)
-    }
-
-    /// The slots that the log owns, if it records slots.
-    pub fn owned(&self) -> Option<&SlotSet> {
-        self.status.state.as_ref().map(|state| &state.owned)
-    }
-
     /// Asserts the invariants.
-    pub fn check(&self, cx: &Context) {
+    pub fn check(&self, cx: &Context, bus: &Bus) {
+        assert!(!bus.is_silent() || self.leading(cx).is_none(), "a leader has loaded its data");
         let published = cx.slot_state().map(Arc::as_ptr);
         assert_eq!(published, self.status.state.as_ref().map(Arc::as_ptr));
         let tickets = self.waiting.iter().map(|(ticket, _)| *ticket);

@@ -7,7 +7,7 @@ use super::{ByLog, Step};
 use crate::base::NodeId;
 use crate::cluster::context::Context;
 use crate::cluster::frame::{Body, Frame, Header, MessageFlags, TransferMessage};
-use crate::cluster::gossip::{Bus, send};
+use crate::cluster::gossip::send;
 use crate::cluster::io::Action;
 use crate::cluster::jobs::Jobs;
 use crate::cluster::topology::Node;
@@ -55,37 +55,32 @@ impl ByLog {
         let Some((term, state)) = self.leading(cx).filter(|_| !is_busy) else { return };
         match message {
             TransferMessage::Ask { id, target } if target == state.id => {
-                self.on_question(cx, &state, from, id);
+                self.on_question(cx, from, id);
             }
             TransferMessage::Decided { id, target, is_acquired } if id.source == state.id => {
-                self.on_decision(cx, jobs, (term, &state), (from, target), id, is_acquired);
+                self.on_decision(cx, jobs, (from, target), id, is_acquired);
             }
             TransferMessage::AskClosed { source } if source == state.id => {
                 let lowest = state.lowest_open(term);
                 self.after_barrier(cx, Step::Send(from, TransferMessage::Closed { lowest }));
             }
             TransferMessage::Closed { lowest } => self.on_closed(cx, &state, lowest),
-            TransferMessage::Request { slot, target } => {
-                self.on_slot_request(cx, jobs, &state, slot, (from, target));
+            TransferMessage::Request { slot, target } if !jobs.is_moving(slot) => {
+                self.on_request(cx, slot, (from, target));
             }
             TransferMessage::Grant { id, target, slot, epoch } if target == state.id => {
                 self.on_slot_grant(cx, from, id, slot, epoch);
             }
             TransferMessage::Unowned { slot } => self.on_slot_unowned(cx, from, slot),
             TransferMessage::NotEmpty { slot } => self.on_slot_not_empty(from, slot),
-            _ => {} // meant for another shard
+            _ => {} // meant for another shard, or about a slot that a job is moving
         }
     }
 }
 
-pub(super) fn send_transfer_message(
-    cx: &mut Context,
-    bus: &Bus,
-    to: NodeId,
-    message: TransferMessage,
-) {
-    let link = cx.table.get(to).and_then(|node| node.outbound);
-    if let Some(link) = link.filter(|_| !bus.is_silent()) {
+/// Only a leader sends transfer messages. It has loaded its data, so its bus is not silent.
+pub(super) fn send_message(cx: &mut Context, to: NodeId, message: TransferMessage) {
+    if let Some(link) = cx.table.get(to).and_then(|node| node.outbound) {
         let frame = Frame { header: send::header(cx), body: Body::Transfer(message) };
         cx.emit(Action::Send { link, frame: frame.encode() });
     }

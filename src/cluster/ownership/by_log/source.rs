@@ -11,15 +11,12 @@ use tracing::{info, warn};
 use super::{ByLog, Step, claims, peers};
 use crate::base::{JobId, Millis, NodeId, SlotSet};
 use crate::cluster::context::Context;
-use crate::cluster::error::{AdminError, JobError};
+use crate::cluster::error::JobError;
 use crate::cluster::frame::TransferMessage;
-use crate::cluster::gossip::Bus;
 use crate::cluster::io::{ExportCommand, Order, Stage};
 use crate::cluster::jobs::{Job, Jobs, Side};
 use crate::cluster::ownership::ranges_for_log;
 use crate::cluster::topology::nodes_conf::ranges;
-use crate::resp::Value;
-use crate::shard::Term;
 use crate::shard::slots::{Release, SlotEntry, SlotLogId, SlotState, TransferId};
 
 /// The interval at which the source repeats its question for the decision.
@@ -67,7 +64,7 @@ impl ByLog {
         let Some(job) = jobs.get_mut(id) else { return };
         let Some((term, state)) = leading.filter(|it| job.slots.without(&it.1.owned).is_empty())
         else {
-            return self.end_job(cx, jobs, id, Stage::Failed, NOT_RELEASED);
+            return self.fail_job(cx, jobs, id, NOT_RELEASED);
         };
         let transfer = state.next_transfer(term);
         (job.transfer, job.is_logged) = (Some(transfer), true);
@@ -89,7 +86,6 @@ impl ByLog {
     pub(super) fn grant_released(
         &mut self,
         cx: &mut Context,
-        bus: &Bus,
         jobs: &mut Jobs,
         state: &SlotState,
         id: TransferId,
@@ -105,7 +101,7 @@ impl ByLog {
         let Some(name) = job else {
             if let Some((slot, target)) = release.slots.iter().next().zip(release.target_log) {
                 let grant = TransferMessage::Grant { id, target, slot, epoch };
-                peers::send_transfer_message(cx, bus, release.target, grant);
+                peers::send_message(cx, release.target, grant);
             }
             return;
         };
@@ -137,7 +133,7 @@ impl ByLog {
         };
         for id in jobs.given().filter(is_dropped).map(|job| job.id).collect::<Vec<JobId>>() {
             jobs.get_mut(id).into_iter().for_each(|job| job.transfer = None);
-            self.end_job(cx, jobs, id, Stage::Failed, NOT_RELEASED);
+            self.fail_job(cx, jobs, id, NOT_RELEASED);
         }
         for (id, release) in &state.releases {
             let open = || OpenTransfer::new(release, cx.now, Millis::ZERO);
@@ -159,20 +155,7 @@ impl ByLog {
         }
     }
 
-    /// The log no longer has its transfers, because the guarantee has ended. Gossip and timeouts
-    /// decide about the granted exports.
-    pub(super) fn forget_releases(&mut self, cx: &mut Context, jobs: &mut Jobs) {
-        self.open.clear();
-        jobs.detach_from_log(cx);
-    }
-
-    pub(super) fn tick_releases(
-        &mut self,
-        cx: &mut Context,
-        bus: &Bus,
-        jobs: &mut Jobs,
-        state: &SlotState,
-    ) {
+    pub(super) fn tick_releases(&mut self, cx: &mut Context, jobs: &mut Jobs, state: &SlotState) {
         let (now, timeout) = (cx.now, cx.settings.grant_timeout());
         for (id, release) in state.releases.iter().filter(|(_, it)| it.target_log.is_some()) {
             let Some(open) = self.open.get_mut(id) else { continue };
@@ -187,7 +170,7 @@ impl ByLog {
                 release.job.into_iter().for_each(|job| jobs.enter_stage(cx, job, Stage::Unsettled));
             }
             if is_due && is_committed {
-                self.ask_for_decision(cx, bus, state, *id);
+                self.ask_for_decision(cx, *id);
             } else if is_due {
                 self.after_barrier(cx, Step::Ask(*id));
             }
@@ -196,13 +179,8 @@ impl ByLog {
 
     /// Asks for the decision about a committed `Release`. Gossip may not know the target's current
     /// primary, so every primary that keeps slots in its log gets the question.
-    pub(super) fn ask_for_decision(
-        &mut self,
-        cx: &mut Context,
-        bus: &Bus,
-        state: &SlotState,
-        id: TransferId,
-    ) {
+    pub(super) fn ask_for_decision(&mut self, cx: &mut Context, id: TransferId) {
+        let Some(state) = cx.slot_state() else { return };
         let target = state.releases.get(&id).and_then(|release| release.target_log);
         let Some((target, open)) = target.zip(self.open.get_mut(&id)) else { return };
         (open.is_committed, open.asked_at) = (true, cx.now);
@@ -211,7 +189,7 @@ impl ByLog {
         let asked: Vec<_> =
             primaries.filter(|node| self.has_slot_log(*node) == Some(true)).collect();
         for node in asked {
-            peers::send_transfer_message(cx, bus, node, TransferMessage::Ask { id, target });
+            peers::send_message(cx, node, TransferMessage::Ask { id, target });
         }
     }
 
@@ -220,11 +198,11 @@ impl ByLog {
         &mut self,
         cx: &mut Context,
         jobs: &mut Jobs,
-        (term, state): (Term, &SlotState),
         (from, target): (NodeId, SlotLogId),
         id: TransferId,
         is_acquired: bool,
     ) {
+        let Some((term, state)) = self.leading(cx) else { return };
         let Some(release) = state.releases.get(&id).filter(|it| it.target_log == Some(target))
         else {
             return;
@@ -284,12 +262,12 @@ impl ByLog {
 
     /// CLUSTER CANCELSLOTMIGRATIONS GIVE-UP-DATA: closes the named transfers, or all, without the
     /// target's decision. Slots that a live node has claimed stay with it; the others return.
-    pub fn give_up_transfers(
+    pub fn give_up(
         &mut self,
         cx: &mut Context,
         jobs: &mut Jobs,
         names: &[String],
-    ) -> Result<Value, AdminError> {
+    ) -> Result<(), JobError> {
         let (_, state) = self.leading(cx).ok_or(JobError::NotLeader)?;
         for (id, release) in state.releases.iter().filter(|(_, release)| is_named(release, names)) {
             let slots = ranges_for_log(&release.slots);
@@ -306,7 +284,8 @@ impl ByLog {
                 self.end_released_job(cx, jobs, release, Stage::Cancelled, "");
             }
         }
-        Ok(self.reply_after_commit(cx, SlotEntry::Barrier, None))
+        self.reply_after_commit(cx, SlotEntry::Barrier, None);
+        Ok(())
     }
 
     /// Ends a job with the final `stage`, and closes its transfer if gossip or a timeout has
@@ -322,6 +301,10 @@ impl ByLog {
         if let Some(transfer) = jobs.end(cx, id, stage, message) {
             self.close_inferred(cx, transfer, stage);
         }
+    }
+
+    pub fn fail_job(&mut self, cx: &mut Context, jobs: &mut Jobs, id: JobId, message: &str) {
+        self.end_job(cx, jobs, id, Stage::Failed, message);
     }
 
     /// Whether the log has an open transfer of one of the named jobs, or any if `names` is empty.

@@ -9,7 +9,6 @@ use super::{ByLog, Step, peers};
 use crate::base::{JobId, Millis, NodeId, SlotSet};
 use crate::cluster::context::Context;
 use crate::cluster::frame::{NodeFlags, TransferMessage};
-use crate::cluster::gossip::Bus;
 use crate::cluster::io::Stage;
 use crate::cluster::jobs::{Job, Jobs};
 use crate::cluster::ownership::by_log;
@@ -81,13 +80,7 @@ impl ByLog {
     pub fn acquire_import(&mut self, cx: &mut Context, jobs: &mut Jobs, id: JobId) {
         let is_leading = self.leading(cx).is_some();
         let Some(job) = jobs.get_mut(id).filter(|_| is_leading) else {
-            return self.end_job(
-                cx,
-                jobs,
-                id,
-                Stage::Failed,
-                "The shard's log could not acquire the slots",
-            );
+            return self.fail_job(cx, jobs, id, "The shard's log could not acquire the slots");
         };
         (job.is_logged, job.is_outside_guarantee) = (true, job.transfer.is_none());
         let Job { slots, source, transfer, granted_in, .. } = job.clone();
@@ -122,13 +115,7 @@ impl ByLog {
         };
         let is_late = transfer.is_none() && cx.now.since(since) > cx.settings.half_timeout();
         if is_late || !slots.without(&state.owned).is_empty() {
-            return self.end_job(
-                cx,
-                jobs,
-                id,
-                Stage::Failed,
-                if is_late { COMMIT_LATE } else { ABORTED },
-            );
+            return self.fail_job(cx, jobs, id, if is_late { COMMIT_LATE } else { ABORTED });
         }
         self.claim_owned(cx, jobs, state);
         let is_claimed = slots.without(&cx.table.me().slots).is_empty();
@@ -139,33 +126,14 @@ impl ByLog {
             // A missing claim follows when the source has learned of the decision.
             self.end_job(cx, jobs, id, Stage::Success, "");
         } else {
-            self.end_job(cx, jobs, id, Stage::Failed, "The source has taken the slots back");
-        }
-    }
-
-    /// Ends the imports that wait for a commit, because the guarantee has ended. `state` is the
-    /// last state of the log, which may have reported its decisions already.
-    pub(super) fn end_acquiring_imports(
-        &mut self,
-        cx: &mut Context,
-        jobs: &mut Jobs,
-        state: &SlotState,
-    ) {
-        let is_primary = cx.table.me().is_primary();
-        for id in acquiring_imports(jobs).into_iter().filter(|_| is_primary) {
-            self.end_import(cx, jobs, state, id);
+            self.fail_job(cx, jobs, id, "The source has taken the slots back");
         }
     }
 
     /// Handles a source's question for a decision. If there is one already, the `Abort` changes
     /// nothing, and its commit shows that the decision is committed.
-    pub(super) fn on_question(
-        &mut self,
-        cx: &mut Context,
-        state: &SlotState,
-        from: NodeId,
-        id: TransferId,
-    ) {
+    pub(super) fn on_question(&mut self, cx: &mut Context, from: NodeId, id: TransferId) {
+        let Some(state) = cx.slot_state() else { return };
         let may_decide = state.is_undecided(id) && state.decisions.len() < DECISIONS_MAX;
         let answer = Step::Answer(from, id);
         if (may_decide || state.decisions.contains_key(&id))
@@ -175,24 +143,13 @@ impl ByLog {
         }
     }
 
-    pub(super) fn report_decision(
-        &mut self,
-        cx: &mut Context,
-        bus: &Bus,
-        state: &SlotState,
-        to: NodeId,
-        id: TransferId,
-    ) {
+    pub(super) fn report_decision(&mut self, cx: &mut Context, to: NodeId, id: TransferId) {
+        let Some(state) = cx.slot_state() else { return };
         let Some(decision) = state.decisions.get(&id) else { return };
         let is_acquired = matches!(decision, Decision::Acquired(_));
         (self.pruned_at, self.decided_at) = (cx.now, cx.now);
         self.askers.retain(|source, _| !cx.table.is_in_shard_of(*source, to));
-        peers::send_transfer_message(
-            cx,
-            bus,
-            to,
-            TransferMessage::Decided { id, target: state.id, is_acquired },
-        );
+        peers::send_message(cx, to, TransferMessage::Decided { id, target: state.id, is_acquired });
     }
 
     /// Discards the decisions about the transfers that a source has closed.
@@ -202,15 +159,9 @@ impl ByLog {
         }
     }
 
-    pub(super) fn tick_decisions(
-        &mut self,
-        cx: &mut Context,
-        bus: &Bus,
-        jobs: &Jobs,
-        state: &SlotState,
-    ) {
+    pub(super) fn tick_decisions(&mut self, cx: &mut Context, jobs: &Jobs, state: &SlotState) {
         // An import that was acquiring its slots when this node was elected again.
-        for id in acquiring_imports(jobs) {
+        for id in jobs.ids(|job| job.stage == Stage::Acquiring) {
             self.after_barrier(cx, Step::EndImport(id));
         }
         if cx.now.since(self.pruned_at) < PRUNE_INTERVAL {
@@ -224,19 +175,10 @@ impl ByLog {
         for (source, node) in sources {
             let primary = cx.table.shard_primary(node);
             if let Some(primary) = primary.filter(|node| self.has_slot_log(*node) == Some(true)) {
-                peers::send_transfer_message(
-                    cx,
-                    bus,
-                    primary,
-                    TransferMessage::AskClosed { source },
-                );
+                peers::send_message(cx, primary, TransferMessage::AskClosed { source });
             }
         }
     }
-}
-
-fn acquiring_imports(jobs: &Jobs) -> Vec<JobId> {
-    jobs.ids(|job| job.stage == Stage::Acquiring)
 }
 
 /// What keeps this shard from acknowledging writes, and so from ending an import's snapshot.
