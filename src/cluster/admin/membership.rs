@@ -8,23 +8,21 @@ use crate::cluster::error::AdminError;
 use crate::cluster::frame::NodeFlags;
 use crate::cluster::gossip::{Bus, handshake};
 use crate::cluster::topology::Address;
-use crate::resp::Value;
 use crate::shard;
 
-pub fn meet(cx: &mut Context, ip: &str, port: u16, bus_port: u16) -> Value {
+pub fn meet(cx: &mut Context, ip: &str, port: u16, bus_port: u16) {
     let address = Address::from_wire(ip.to_owned(), port, 0, bus_port, cx.settings.tls_bus);
     handshake::start_handshake(cx, address, NodeFlags::MEET);
-    Value::ok()
 }
 
-pub fn forget(cx: &mut Context, bus: &mut Bus, name: &str) -> Result<Value, AdminError> {
+pub fn forget(cx: &mut Context, bus: &mut Bus, name: &str) -> Result<(), AdminError> {
     let id = match resolve(cx, name) {
         Ok(id) => id,
         // A peer that got the FORGET first has already propagated it to this node.
         Err(error) => match name.parse::<NodeId>() {
             Ok(id) if bus.is_banned(id) || cx.is_shard_member(id) => {
                 cx.declare_lost(id);
-                return Ok(Value::ok());
+                return Ok(());
             }
             _ => return Err(error),
         },
@@ -38,21 +36,21 @@ pub fn forget(cx: &mut Context, bus: &mut Bus, name: &str) -> Result<Value, Admi
     bus.ban(id, cx.now + cx.settings.blacklist_ttl);
     cx.declare_lost(id);
     bus.remove_node(cx, id);
-    Ok(Value::ok())
+    Ok(())
 }
 
 /// CLUSTER FAILOVER GIVE-UP-DATA: forces a failover to this node, although other members may
 /// have acknowledged writes that it lacks.
-pub fn give_up_data(cx: &mut Context) -> Result<Value, AdminError> {
+pub fn give_up_data(cx: &mut Context) -> Result<(), AdminError> {
     if cx.is_guarantee_off() {
         return Err(AdminError::NoGuarantee);
     }
     warn!("GIVE-UP-DATA: forcing a failover, acknowledged writes may be lost");
     cx.send_to_member(shard::Input::ForceLead);
-    Ok(Value::ok())
+    Ok(())
 }
 
-pub fn set_config_epoch(cx: &mut Context, epoch: u64) -> Result<Value, AdminError> {
+pub fn set_config_epoch(cx: &mut Context, epoch: u64) -> Result<(), AdminError> {
     if cx.table.node_count() > 1 {
         return Err(AdminError::EpochWithOthers);
     }
@@ -63,7 +61,7 @@ pub fn set_config_epoch(cx: &mut Context, epoch: u64) -> Result<Value, AdminErro
     cx.table.me_mut().config_epoch = ConfigEpoch(epoch);
     let current = cx.current_epoch().max(Epoch(epoch));
     cx.raise_epoch(current);
-    Ok(Value::ok())
+    Ok(())
 }
 
 /// Resolves a node ID that an operator gave.

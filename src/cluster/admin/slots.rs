@@ -30,55 +30,46 @@ fn check_slots(
     Ok(seen)
 }
 
-pub fn add_slots(cx: &mut Context, log: &mut ByLog, slots: &[Slot]) -> Result<Value, AdminError> {
+pub fn add_slots(cx: &mut Context, log: &mut ByLog, slots: &[Slot]) -> Result<(), AdminError> {
     let slots =
         check_slots(slots, |slot| cx.table.owner_id(slot).map(|_| AdminError::SlotBusy(slot)))?;
     if log.add_slots(cx, &slots)? {
         info!(slots = slots.len(), ranges = %ranges_for_log(&slots),
                 "slots added by an operator");
-        return Ok(Value::ok());
+        return Ok(());
     }
     let me = cx.my_id();
     for slot in slots.iter() {
         cx.table.assign(slot, me);
         cx.table.importing.remove(&slot);
     }
-    Ok(slots_changed(cx, "added", &slots))
+    slots_changed(cx, "added", &slots);
+    Ok(())
 }
 
-pub fn del_slots(cx: &mut Context, log: &mut ByLog, slots: &[Slot]) -> Result<Value, AdminError> {
+pub fn del_slots(cx: &mut Context, log: &mut ByLog, slots: &[Slot]) -> Result<(), AdminError> {
     let slots = check_slots(slots, |slot| match cx.table.owner_id(slot) {
         Some(_) => None,
         None => Some(AdminError::SlotUnassigned(slot)),
     })?;
     log.remove_slots(cx, &slots)?;
     slots.iter().for_each(|slot| cx.table.unassign(slot));
-    Ok(slots_changed(cx, "deleted", &slots))
+    slots_changed(cx, "deleted", &slots);
+    Ok(())
 }
 
-pub fn flush_slots(
-    cx: &mut Context,
-    log: &mut ByLog,
-    caller: AdminContext<'_>,
-) -> Result<Value, AdminError> {
-    if !caller.keys.is_empty() {
-        return Err(AdminError::FlushWithKeys);
-    }
+pub fn flush_slots(cx: &mut Context, log: &mut ByLog) -> Result<(), AdminError> {
     let slots = cx.table.me().slots.clone();
     log.remove_slots(cx, &Slot::all().collect())?;
     cx.table.unassign_all(cx.my_id());
-    Ok(slots_changed(cx, "flushed", &slots))
+    slots_changed(cx, "flushed", &slots);
+    Ok(())
 }
 
-fn slots_changed(cx: &mut Context, verb: &str, slots: &SlotSet) -> Value {
+fn slots_changed(cx: &mut Context, verb: &str, slots: &SlotSet) {
     info!(slots = slots.len(), ranges = %ranges_for_log(slots), "slots {verb} by an operator");
-    save_slots(cx)
-}
-
-fn save_slots(cx: &mut Context) -> Value {
     cx.save();
     cx.refresh_state();
-    Value::ok()
 }
 
 /// Returns the node to replicate from, if this node has given its last slot to it.
@@ -103,7 +94,8 @@ pub fn set_slot(
         Change::Give(to) => primary = give_slot(cx, slot, to, caller).then_some(to),
     }
     debug!(command = action.to_args(slot).join(" "), "slot migration state changed");
-    save_slots(cx);
+    cx.save();
+    cx.refresh_state();
     Ok(primary)
 }
 

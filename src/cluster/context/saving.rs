@@ -153,13 +153,9 @@ impl Context {
 
     /// The claim that this node currently announces.
     pub fn claim(&self) -> Claim {
-        match &self.persisted.pending_claim {
-            Some(pending_claim) => pending_claim.previous.clone(),
-            None => self.own_claim(),
+        if let Some(pending_claim) = &self.persisted.pending_claim {
+            return pending_claim.previous.clone();
         }
-    }
-
-    fn own_claim(&self) -> Claim {
         let me = self.table.me();
         let primary = self.table.primary_of(me);
         Claim {

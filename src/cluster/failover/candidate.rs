@@ -113,19 +113,9 @@ impl Candidacy {
         }
         let since = self.since.expect("begun above");
         let election_delay = if is_manual { Millis::ZERO } else { election_delay(cx, primary) };
-        cx.now.since(since) >= election_delay + Millis(self.jitter)
-            && self.take_next_step(cx, bus, manual, primary)
-    }
-
-    /// Obtains the shard votes first, then requests failover votes or, for TAKEOVER, skips them.
-    fn take_next_step(
-        &mut self,
-        cx: &mut Context,
-        bus: &mut Bus,
-        manual: &ManualFailover,
-        primary: NodeId,
-    ) -> bool {
-        if !shard_bridge::ensure_shard_votes(cx, manual.can_start()) {
+        let is_due = cx.now.since(since) >= election_delay + Millis(self.jitter);
+        // The shard votes come first, then the failover votes, which a TAKEOVER skips.
+        if !is_due || !shard_bridge::ensure_shard_votes(cx, is_manual) {
             return false;
         }
         let has_slots = cx.table.get(primary).is_some_and(|node| node.slot_count > 0);
@@ -135,7 +125,7 @@ impl Candidacy {
             // There are no clients to route, so the shard votes suffice.
             cx.bump_own_epoch();
         } else {
-            self.request_votes(cx, bus, primary, manual.can_start());
+            self.request_votes(cx, bus, primary, is_manual);
             return false;
         }
         true
@@ -226,9 +216,9 @@ impl Candidacy {
         bridge: &Bridge,
         lease: &mut Lease,
         manual: &ManualFailover,
-        voter: NodeId,
         header: &Header,
     ) -> bool {
+        let voter = header.sender;
         let counts = cx.table.get(voter).is_some_and(Node::is_voter);
         let (epoch, validity) = (header.current_epoch, vote_validity(cx));
         let Some(attempt) = self.attempts.get_mut(&epoch).filter(|_| counts) else {

@@ -15,6 +15,7 @@ use tracing::{info, warn};
 use crate::base::{Millis, NodeId};
 use crate::cluster::context::Context;
 use crate::cluster::frame::NodeFlags;
+use crate::cluster::topology::Node;
 
 /// The time for one attempt: a manual failover has timed out on both nodes by then.
 const ATTEMPT: Millis = Millis(5_300);
@@ -151,22 +152,14 @@ impl Handover {
     }
 }
 
-/// This node's replicas that are reachable and allowed to fail over.
-fn possible_successors(cx: &Context) -> Vec<NodeId> {
-    let replicas = cx.table.iter().filter(|node| node.primary == Some(cx.my_id()));
-    replicas
-        .filter(|node| node.outbound.is_some())
-        .filter(|node| !node.has(NodeFlags::FAILING | NodeFlags::NOFAILOVER))
-        .map(|node| node.id)
-        .collect()
-}
-
 /// The bus's part of an [`Observation`].
 pub fn observe(cx: &Context) -> Observation {
     let flagged = |flag: NodeFlags| cx.table.iter().filter(move |node| node.has(flag));
     let primaries = flagged(NodeFlags::PRIMARY).filter(|node| !node.has(NodeFlags::FAIL));
+    let is_out = |node: &Node| node.has(NodeFlags::FAILING | NodeFlags::NOFAILOVER);
+    let able = cx.table.replicas_of(cx.my_id()).filter(|it| it.outbound.is_some() && !is_out(it));
     Observation {
-        successors: possible_successors(cx),
+        successors: able.map(|node| node.id).collect(),
         unwilling: flagged(NodeFlags::NOFAILOVER).map(|node| node.id).collect(),
         primaries: primaries.map(|node| node.id).collect(),
         ..Observation::default()

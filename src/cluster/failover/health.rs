@@ -12,7 +12,7 @@ use super::lease::Lease;
 use crate::base::{Millis, Slot};
 use crate::cluster::context::Context;
 use crate::cluster::frame::NodeFlags;
-use crate::cluster::topology::{State, Why};
+use crate::cluster::topology::{Node, State, Why};
 
 /// How long a primary stays down after it started: others may have taken over while it was away.
 const START_DELAY: Millis = Millis(2000);
@@ -57,12 +57,8 @@ impl Health {
         if is_primary && starting && cx.now.since(first) < START_DELAY {
             return State::Down(Why::Starting);
         }
-        let voters = cx.table.iter().filter(|node| node.is_voter());
-        let (mut size, mut reachable) = (0, 0);
-        for node in voters {
-            size += 1;
-            reachable += usize::from(!node.has(NodeFlags::FAILING));
-        }
+        let is_reachable = |node: &&Node| node.is_voter() && !node.has(NodeFlags::FAILING);
+        let (size, reachable) = (cx.table.size(), cx.table.iter().filter(is_reachable).count());
         if reachable < size / 2 + 1 {
             self.minority_at = Some(cx.now);
             // Without any primaries, the problem is coverage rather than a lost majority.

@@ -56,16 +56,10 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// Handles a replica's vote request.
-pub fn on_request(
-    cx: &mut Context,
-    bus: &mut Bus,
-    lease: &Lease,
-    wait: &TakeoverWait,
-    candidate: NodeId,
-    header: &Header,
-) {
-    match check_vote_request(cx, lease, wait, candidate, header) {
+/// Acts on the verdict about a replica's vote request.
+pub fn answer(cx: &mut Context, bus: &mut Bus, header: &Header, verdict: Result<NodeId, Refusal>) {
+    let candidate = header.sender;
+    match verdict {
         Ok(primary) => grant(cx, bus, candidate, primary),
         Err(refusal) => {
             let epoch = header.current_epoch.0;

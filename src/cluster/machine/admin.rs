@@ -54,57 +54,46 @@ impl Machine {
         answer
     }
 
-    fn run_admin(
-        &mut self,
-        command: &Admin,
-        caller: AdminContext<'_>,
-    ) -> Result<Value, AdminError> {
-        match command {
-            Admin::AddSlots(slots) => slots::add_slots(&mut self.cx, &mut self.log, slots),
-            Admin::DelSlots(slots) => slots::del_slots(&mut self.cx, &mut self.log, slots),
-            Admin::FlushSlots => slots::flush_slots(&mut self.cx, &mut self.log, caller),
+    fn run_admin(&mut self, admin: &Admin, caller: AdminContext<'_>) -> Result<Value, AdminError> {
+        let Machine { cx, bus, jobs, log, .. } = self;
+        let audience = Audience::internal(caller.tls);
+        match admin {
+            Admin::BumpEpoch => return Ok(slots::bump_epoch_answer(cx)),
+            Admin::CountFailureReports(node) => {
+                let reports = failure::live_reports(cx, membership::resolve(cx, node)?);
+                return Ok(Value::Int(i64::try_from(reports).unwrap_or(i64::MAX)));
+            }
+            Admin::Report(topic) => return Ok(self.report().reply(*topic, audience)),
+            Admin::Links => return Ok(bus.report_links(cx)),
+            Admin::Replicas(node) => return self.report().replicas_reply(node, audience),
+            Admin::Migration(command) => return migration::run(&mut self.parts(), command),
+
+            Admin::AddSlots(slots) => slots::add_slots(cx, log, slots)?,
+            Admin::DelSlots(slots) => slots::del_slots(cx, log, slots)?,
+            Admin::FlushSlots if !caller.keys.is_empty() => return Err(AdminError::FlushWithKeys),
+            Admin::FlushSlots => slots::flush_slots(cx, log)?,
             Admin::SetSlot(slot, action) => {
-                if let Some(primary) =
-                    slots::set_slot(&mut self.cx, &self.jobs, &mut self.log, *slot, action, caller)?
-                {
+                if let Some(primary) = slots::set_slot(cx, jobs, log, *slot, action, caller)? {
                     self.become_replica_of(primary);
                 }
-                Ok(Value::ok())
             }
             Admin::ReplicatedSetSlot(slot, action) => {
-                open_slots::apply_replicated_set_slot(&mut self.cx, *slot, action);
-                Ok(Value::ok())
+                open_slots::apply_replicated_set_slot(cx, *slot, action)
             }
-            Admin::BumpEpoch => Ok(slots::bump_epoch_answer(&mut self.cx)),
-            Admin::SetConfigEpoch(epoch) => membership::set_config_epoch(&mut self.cx, *epoch),
-            Admin::Meet { ip, port, bus_port } => {
-                Ok(membership::meet(&mut self.cx, ip, *port, *bus_port))
-            }
-            Admin::Forget(node) => membership::forget(&mut self.cx, &mut self.bus, node),
-            Admin::Replicate(node) => self.replicate(node, caller),
-            Admin::ReplicateNoOne => self.replicate_no_one(),
-            Admin::Failover(kind) => self.fail_over(*kind),
-            Admin::GiveUpData => membership::give_up_data(&mut self.cx),
-            Admin::Reset { hard } => self.reset(*hard, caller),
-            Admin::SaveConfig => {
-                self.cx.save_durably();
-                Ok(Value::ok())
-            }
-            Admin::CountFailureReports(node) => {
-                let id = membership::resolve(&self.cx, node)?;
-                let reports = failure::live_reports(&mut self.cx, id);
-                Ok(Value::Int(i64::try_from(reports).unwrap_or(i64::MAX)))
-            }
-            Admin::Report(topic) => Ok(self.report().reply(*topic, Audience::internal(caller.tls))),
-            Admin::Links => Ok(self.bus.report_links(&self.cx)),
-            Admin::Replicas(node) => {
-                self.report().replicas_reply(node, Audience::internal(caller.tls))
-            }
-            Admin::Migration(command) => migration::run(&mut self.parts(), command),
+            Admin::SetConfigEpoch(epoch) => membership::set_config_epoch(cx, *epoch)?,
+            Admin::Meet { ip, port, bus_port } => membership::meet(cx, ip, *port, *bus_port),
+            Admin::Forget(node) => membership::forget(cx, bus, node)?,
+            Admin::Replicate(node) => self.replicate(node, caller)?,
+            Admin::ReplicateNoOne => self.replicate_no_one()?,
+            Admin::Failover(kind) => self.fail_over(*kind)?,
+            Admin::GiveUpData => membership::give_up_data(cx)?,
+            Admin::Reset { hard } => self.reset(*hard, caller)?,
+            Admin::SaveConfig => cx.save_durably(),
         }
+        Ok(Value::ok())
     }
 
-    fn replicate(&mut self, name: &str, caller: AdminContext<'_>) -> Result<Value, AdminError> {
+    fn replicate(&mut self, name: &str, caller: AdminContext<'_>) -> Result<(), AdminError> {
         let id = membership::resolve(&self.cx, name)?;
         if id == self.cx.my_id() {
             return Err(AdminError::ReplicateMyself);
@@ -129,16 +118,16 @@ impl Machine {
             self.move_to(id, Reason::Operator);
             self.cx.save_durably();
         }
-        Ok(Value::ok())
+        Ok(())
     }
 
     /// CLUSTER REPLICATE NO ONE. A member of a group first waits for its release.
-    fn replicate_no_one(&mut self) -> Result<Value, AdminError> {
+    fn replicate_no_one(&mut self) -> Result<(), AdminError> {
         if self.bridge.is_departing() {
             return Err(AdminError::AlreadyLeaving);
         }
         if self.cx.table.me().is_primary() {
-            return Ok(Value::ok());
+            return Ok(());
         }
         if self.cx.shard_hard_state().group.current.is_some() {
             self.bridge.await_release(&mut self.cx, &self.log, None, Reason::Operator);
@@ -146,10 +135,10 @@ impl Machine {
             self.leave_for_own_shard();
             self.cx.save_durably();
         }
-        Ok(Value::ok())
+        Ok(())
     }
 
-    fn fail_over(&mut self, kind: Failover) -> Result<Value, AdminError> {
+    fn fail_over(&mut self, kind: Failover) -> Result<(), AdminError> {
         let me = self.cx.table.me();
         if me.is_primary() {
             return Err(AdminError::FailoverOnPrimary);
@@ -173,10 +162,10 @@ impl Machine {
                 self.begin_failover(id, false);
             }
         }
-        Ok(Value::ok())
+        Ok(())
     }
 
-    fn reset(&mut self, hard: bool, caller: AdminContext<'_>) -> Result<Value, AdminError> {
+    fn reset(&mut self, hard: bool, caller: AdminContext<'_>) -> Result<(), AdminError> {
         if self.cx.table.me().is_primary() && !caller.keys.is_empty() {
             return Err(AdminError::ResetWithKeys);
         }
@@ -201,11 +190,11 @@ impl Machine {
             info!(node = %self.cx.my_id(), "hard reset: this node has a new ID");
         }
         self.bridge.cancel_move();
-        self.bridge.leave_group(&mut self.cx, &mut self.bus, &mut self.jobs, &mut self.log);
+        self.leave_group();
         self.bridge.tick_member_now(&mut self.cx, &self.log);
         self.cx.save_durably();
         self.cx.refresh_state();
-        Ok(Value::ok())
+        Ok(())
     }
 
     /// The save, if any, that the reply to the latest admin command must wait for. If that save

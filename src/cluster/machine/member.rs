@@ -71,7 +71,9 @@ impl Machine {
         self.bridge.apply_output(&mut self.cx, &mut self.bus, output);
         if let Some(status) = slots {
             self.log.on_status(&mut self.cx, &mut self.bus, &mut self.jobs, status);
-            self.bridge.review_shard(&mut self.cx, &mut self.bus, &mut self.jobs, &mut self.log);
+            if let Some(primary) = self.bridge.on_slot_status(&self.cx) {
+                self.on_shard_id(primary);
+            }
         }
         if let Some(leader) = leader {
             self.follow_leader(leader);

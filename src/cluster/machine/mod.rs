@@ -142,44 +142,30 @@ impl Machine {
     /// Processes one input and appends the resulting actions to `out`.
     pub fn step(&mut self, now: Millis, input: Input, out: &mut Vec<Action>) {
         self.begin(now);
+        let Machine { cx, bus, .. } = self;
         match input {
             Input::Tick => self.run_due(),
             Input::Connected { node, opened } => self.on_connected(node, opened),
-            Input::ConnectFailed { node } => self.bus.connect_failed(&mut self.cx, node),
+            Input::ConnectFailed { node } => bus.connect_failed(cx, node),
             Input::Accepted { link, peer_ip, local_ip, is_tls } => {
                 let ips = (peer_ip, local_ip);
-                self.bus.open_link(&self.cx, Direction::Inbound, None, link, ips, is_tls);
+                bus.open_link(cx, Direction::Inbound, None, link, ips, is_tls);
             }
-            Input::Outdated { link } => self.bus.reconnect(&mut self.cx, link),
-            Input::Closed { link } => self.bus.forget_link(&mut self.cx, link),
-            Input::Received { link, frame } => {
-                self.receive(link, &frame);
-                // The candidate logic scans the whole table, so a large cluster does not run it for
-                // every heartbeat.
-                if self.cx.is_state_stale() || !self.cx.table.is_large() {
-                    self.campaign();
-                }
-                self.lease.check_confirmation(&mut self.cx);
-                if self.lease.is_expired() {
-                    self.lease.renew(&mut self.cx, &mut self.bus);
-                }
-            }
-            Input::Buffers { link, buffers } => self.bus.set_buffers(link, buffers),
+            Input::Outdated { link } => bus.reconnect(cx, link),
+            Input::Closed { link } => bus.forget_link(cx, link),
+            Input::Received { link, frame } => self.on_frame(link, &frame),
+            Input::Buffers { link, buffers } => bus.set_buffers(link, buffers),
             Input::Settings(settings) => self.reconfigure(*settings),
-            Input::Publish { message, shard } => self.bus.publish(&mut self.cx, message, shard),
+            Input::Publish { message, shard } => bus.publish(cx, message, shard),
             Input::Loaded { slots } => self.on_loaded(&slots),
             Input::Member(output) => self.on_member_output(*output),
-            Input::ConfirmPrimary(expected) => {
-                self.identity.start(&mut self.cx, &mut self.bus, expected)
-            }
+            Input::ConfirmPrimary(expected) => self.identity.start(cx, bus, expected),
             Input::LeadershipTransfer => self.on_leadership_transfer(),
             Input::Replication { offset, data_age } => self.record_replication(offset, data_age),
-            Input::WritesPaused { offset } => {
-                self.manual.on_writes_paused(&mut self.cx, &mut self.bus, offset)
-            }
+            Input::WritesPaused { offset } => self.manual.on_writes_paused(cx, bus, offset),
             Input::Saved { number, is_done } => self.on_saved(number, is_done),
             Input::Promoted => {
-                self.cx.persisted.on_promoted();
+                cx.persisted.on_promoted();
                 self.announce_claims();
             }
             Input::Migration { job, event } => export::on_event(&mut self.parts(), job, event),

@@ -14,28 +14,46 @@ use crate::cluster::migration::export;
 use crate::cluster::ownership::by_epoch::{self, open_slots, roles};
 
 impl Machine {
-    pub(super) fn receive(&mut self, link: LinkId, bytes: &Bytes) {
+    pub(super) fn on_frame(&mut self, link: LinkId, frame: &Bytes) {
+        self.receive(link, frame);
+        // The candidate logic scans the whole table, so a large cluster does not run it for
+        // every heartbeat.
+        if self.cx.is_state_stale() || !self.cx.table.is_large() {
+            self.campaign();
+        }
+        self.lease.check_confirmation(&mut self.cx);
+        if self.lease.is_expired() {
+            self.lease.renew(&mut self.cx, &mut self.bus);
+        }
+    }
+
+    fn receive(&mut self, link: LinkId, bytes: &Bytes) {
         let Some((sender, frame)) = self.bus.accept(&mut self.cx, link, bytes) else { return };
         if let Some(sender) = sender {
             self.on_header(sender, &frame.header);
         }
+        let Machine { cx, bus, jobs, log, candidacy, lease, wait, .. } = self;
         match (sender, frame.body) {
             (_, Body::Heartbeat(ref heartbeat)) => {
                 self.heartbeat(Incoming { link, sender, header: &frame.header, heartbeat });
             }
             (_, Body::ShardMessage(message)) => self.receive_shard_message(link, sender, message),
             (None, _) => {} // an unknown node may send only heartbeats
-            (Some(sender), Body::Fail(node)) => {
-                failure::on_fail_message(&mut self.cx, sender, node)
-            }
-            (Some(_), Body::Publish(message)) => {
-                self.cx.emit(Action::Deliver { message, shard: false });
-            }
+            (Some(sender), Body::Fail(node)) => failure::on_fail_message(cx, sender, node),
+            (Some(_), Body::Publish(message)) => cx.emit(Action::Deliver { message, shard: false }),
             (Some(_), Body::PublishShard(message)) => {
-                self.cx.emit(Action::Deliver { message, shard: true });
+                cx.emit(Action::Deliver { message, shard: true })
             }
-            (Some(sender), Body::AuthRequest) => self.on_vote_request(sender, &frame.header),
-            (Some(sender), Body::AuthAck) => self.on_vote(sender, &frame.header),
+            (Some(sender), Body::AuthRequest) => {
+                candidacy.record_rival_request(cx, &frame.header);
+                let verdict = voter::check_vote_request(cx, lease, wait, sender, &frame.header);
+                voter::answer(cx, bus, &frame.header, verdict);
+            }
+            (Some(_), Body::AuthAck) => {
+                if candidacy.on_vote(cx, &self.bridge, lease, &self.manual, &frame.header) {
+                    self.promote();
+                }
+            }
             (Some(_), Body::Update { config_epoch, node, slots }) => {
                 self.on_update(node, config_epoch, &slots);
             }
@@ -43,15 +61,13 @@ impl Machine {
                 self.handover_requested(sender);
             }
             (Some(sender), Body::MfStart) => {
-                if manual::is_own_replica(&self.cx, sender)
-                    && export::yield_to_manual_failover(&mut self.cx, &mut self.jobs, &mut self.log)
+                if manual::is_own_replica(cx, sender)
+                    && export::yield_to_manual_failover(cx, jobs, log)
                 {
-                    self.manual.step_down(&mut self.cx, sender, link);
+                    self.manual.step_down(cx, sender, link);
                 }
             }
-            (Some(sender), Body::Transfer(message)) => {
-                self.log.receive(&mut self.cx, &mut self.jobs, sender, message)
-            }
+            (Some(sender), Body::Transfer(message)) => log.receive(cx, jobs, sender, message),
             (Some(_), Body::Module | Body::Unknown(_)) => {}
         }
     }
@@ -93,13 +109,7 @@ impl Machine {
         self.bus.apply_gossip(&mut self.cx, incoming, tls);
         if self.cx.table.get(sender).is_some() {
             if self.bus.read_extensions(&mut self.cx, incoming) {
-                self.bridge.share_shard(
-                    &mut self.cx,
-                    &mut self.bus,
-                    &mut self.jobs,
-                    &mut self.log,
-                    sender,
-                );
+                self.on_shard_id(sender);
             }
             announcement::read_announcement(&mut self.cx, header, extensions);
             announcement::classify_peer(&mut self.cx, &mut self.bus, sender, extensions);
@@ -184,24 +194,6 @@ impl Machine {
         if is_able && self.cx.table.me().primary == Some(sender) && !self.manual.is_running() {
             info!(primary = %sender, "the primary is shutting down and asks for a failover");
             self.begin_failover(sender, false);
-        }
-    }
-
-    fn on_vote_request(&mut self, from: NodeId, header: &Header) {
-        self.candidacy.record_rival_request(&self.cx, header);
-        voter::on_request(&mut self.cx, &mut self.bus, &self.lease, &self.wait, from, header);
-    }
-
-    fn on_vote(&mut self, from: NodeId, header: &Header) {
-        if self.candidacy.on_vote(
-            &mut self.cx,
-            &self.bridge,
-            &mut self.lease,
-            &self.manual,
-            from,
-            header,
-        ) {
-            self.promote();
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::cluster::io::Action;
 use crate::cluster::migration::import;
 use crate::cluster::ownership::by_epoch::open_slots;
 use crate::cluster::shard_bridge::leaving;
-use crate::shard::Reason;
+use crate::shard::{self, HardState, Reason};
 
 impl Machine {
     /// Makes this node a replica of `primary` at once, whatever its role was. Only
@@ -100,15 +100,39 @@ impl Machine {
         }
     }
 
+    /// Leaves the group without a release.
+    pub(super) fn leave_group(&mut self) {
+        self.bridge.leave_group(&mut self.cx);
+        self.log.forget_slot_state(&mut self.cx, &mut self.bus, &mut self.jobs);
+        self.cx.send_to_member(shard::Input::LeftShard { me: self.cx.my_id() });
+    }
+
+    fn leave_any_group(&mut self) {
+        let has_state = *self.cx.shard_hard_state() != HardState::default();
+        if has_state || self.cx.settings.replicas_to_ack > 0 {
+            self.leave_group();
+        }
+    }
+
+    /// Handles a new shard ID of another node.
+    pub(super) fn on_shard_id(&mut self, id: NodeId) {
+        let Some(node) = self.cx.table.get(id).filter(|it| it.shard.is_some()) else { return };
+        if self.bridge.leaves_with(&self.cx, node) {
+            self.leave_group();
+            self.bridge.tick_member_now(&mut self.cx, &self.log);
+        }
+        self.bridge.share_shard(&mut self.cx, id);
+    }
+
     pub(super) fn leave_for(&mut self, target: NodeId) {
-        self.bridge.leave_any_group(&mut self.cx, &mut self.bus, &mut self.jobs, &mut self.log);
+        self.leave_any_group();
         self.switch_primary(target);
     }
 
     /// Makes this replica the empty primary of a new shard.
     pub(super) fn leave_for_own_shard(&mut self) {
         info!("reconfiguring this replica as an empty primary");
-        self.bridge.leave_any_group(&mut self.cx, &mut self.bus, &mut self.jobs, &mut self.log);
+        self.leave_any_group();
         self.cx.table.me_mut().shard = Some(ReplId::random(&mut self.cx.rng));
         self.stop_replicating();
         self.cx.emit(Action::DropAllKeys);

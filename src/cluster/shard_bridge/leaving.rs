@@ -11,11 +11,9 @@ use crate::base::{Millis, NodeId};
 use crate::cluster::context::Context;
 use crate::cluster::error::AdminError;
 use crate::cluster::frame::NodeFlags;
-use crate::cluster::gossip::Bus;
-use crate::cluster::jobs::Jobs;
 use crate::cluster::ownership::ByLog;
 use crate::cluster::topology::Node;
-use crate::shard::{self, Departure, Exit, HardState, Reason, Report};
+use crate::shard::{Departure, Exit, Reason, Report};
 
 /// How long CLUSTER REPLICATE and replica migration wait for the release.
 const RELEASE_TIMEOUT: Millis = Millis(5000);
@@ -45,54 +43,12 @@ impl Bridge {
         }
     }
 
-    pub fn leave_any_group(
-        &mut self,
-        cx: &mut Context,
-        bus: &mut Bus,
-        jobs: &mut Jobs,
-        log: &mut ByLog,
-    ) {
-        if cx.settings.replicas_to_ack > 0 || *cx.shard_hard_state() != HardState::default() {
-            self.leave_group(cx, bus, jobs, log);
-        }
-    }
-
-    /// Handles a new shard ID of this replica's primary. If that primary has slots, it may have
-    /// joined another shard and been promoted there, and this node has none of that shard's data.
-    /// A member stays if its own log has slots.
-    fn leave_with_primary(
-        &mut self,
-        cx: &mut Context,
-        bus: &mut Bus,
-        jobs: &mut Jobs,
-        log: &mut ByLog,
-    ) {
-        let hard_state = cx.shard_hard_state();
-        let is_drained = hard_state.group.active().is_some()
-            && cx.slot_state().is_none_or(|state| state.is_drained());
-        if cx.settings.replicas_to_ack > 0
-            && cx.table.primary_of(cx.table.me()).is_voter()
-            && (is_drained || !hard_state.requires_quorum)
-        {
-            self.leave_group(cx, bus, jobs, log);
-            self.tick_member_now(cx, log);
-        }
-    }
-
     /// Leaves the group at once. The next save must not pair the new role with the old group, so
     /// the member's outputs are ignored until it has left too.
-    pub fn leave_group(
-        &mut self,
-        cx: &mut Context,
-        bus: &mut Bus,
-        jobs: &mut Jobs,
-        log: &mut ByLog,
-    ) {
+    pub fn leave_group(&mut self, cx: &mut Context) {
         cx.standing.member.hard_state.leave(Exit::Left);
         (cx.standing.member.leading, cx.standing.member.active_group) = (None, None);
-        log.forget_slot_state(cx, bus, jobs);
         self.is_leaving = true;
-        cx.send_to_member(shard::Input::LeftShard { me: cx.my_id() });
     }
 
     /// The pending move, as the member needs to know it.
@@ -134,43 +90,40 @@ impl Bridge {
         self.pending_move.is_none() && !is_needed
     }
 
+    /// Whether a new shard ID must wait: a member decides only when it knows whether its log has
+    /// slots.
+    fn awaits_log(&self, cx: &Context) -> bool {
+        cx.shard_hard_state().group.active().is_some() && !self.knows_logged_slots
+    }
+
+    /// Whether this node leaves its group because `primary` is its own and has a new shard ID. If
+    /// that primary has slots, it may have joined another shard and been promoted there, and this
+    /// node has none of that shard's data. A member stays if its own log has slots.
+    pub fn leaves_with(&self, cx: &Context, primary: &Node) -> bool {
+        let (me, hard_state) = (cx.table.me(), cx.shard_hard_state());
+        let has_moved = me.primary == Some(primary.id) && me.shard != primary.shard;
+        let is_drained = hard_state.group.active().is_some()
+            && cx.slot_state().is_none_or(|state| state.is_drained());
+        let may_leave = !self.awaits_log(cx) && (is_drained || !hard_state.requires_quorum);
+        has_moved && primary.is_voter() && may_leave && cx.settings.replicas_to_ack > 0
+    }
+
     /// Copies a primary's shard ID to its replicas, in case this node learned of them first.
-    pub fn share_shard(
-        &mut self,
-        cx: &mut Context,
-        bus: &mut Bus,
-        jobs: &mut Jobs,
-        log: &mut ByLog,
-        primary: NodeId,
-    ) {
-        let Some(shard) = cx.table.get(primary).and_then(|node| node.shard) else { return };
-        // A member decides only when it knows whether its log has slots.
-        let waits = cx.shard_hard_state().group.active().is_some() && !self.knows_logged_slots;
-        let me = cx.table.me();
-        if me.primary == Some(primary) && me.shard != Some(shard) && !waits {
-            self.leave_with_primary(cx, bus, jobs, log);
-        }
+    pub fn share_shard(&self, cx: &mut Context, primary: NodeId) {
         // A member of a group does not move with a primary that has gone to another shard.
         let stays = cx.shard_hard_state().group.active().is_some()
-            && (waits || cx.table.get(primary).is_some_and(Node::is_replica));
+            && (self.awaits_log(cx) || cx.table.get(primary).is_some_and(Node::is_replica));
         if cx.table.share_shard_id(primary, stays) {
             cx.save();
         }
     }
 
-    /// Handles a shard ID that this member's primary took before the member had loaded its log.
-    pub fn review_shard(
-        &mut self,
-        cx: &mut Context,
-        bus: &mut Bus,
-        jobs: &mut Jobs,
-        log: &mut ByLog,
-    ) {
-        let is_known = std::mem::replace(&mut self.knows_logged_slots, cx.dataset.is_loaded);
-        let is_due = !is_known && cx.shard_hard_state().group.active().is_some();
-        if let Some(primary) = cx.table.me().primary.filter(|_| is_due) {
-            self.share_shard(cx, bus, jobs, log, primary);
-        }
+    /// Records that the member has reported its slots. Returns its primary, if that may have taken
+    /// a shard ID before the member had loaded its log.
+    pub fn on_slot_status(&mut self, cx: &Context) -> Option<NodeId> {
+        let is_due = self.awaits_log(cx);
+        self.knows_logged_slots = cx.dataset.is_loaded;
+        cx.table.me().primary.filter(|_| is_due)
     }
 
     /// Returns the pending move if the member has been released, with the target's current primary.
