@@ -136,22 +136,16 @@ impl<S: Storage, F: Fn() -> ServerStatus> Transport for Run<'_, S, F> {
         Some(Input::Tick(Environment {
             is_primary: !is_replica,
             is_replica,
-            primary: None,
-            lacks_shard_id: false,
             has_primary: is_replica && is_linked,
-            is_unassigned: false,
             is_other_primary_named: sentinels.name_other_primary(self.now),
             is_ready: is_ready && !may_be_replaced,
             wanted,
             peers: sentinels.members(self.now, *me),
-            barred: Vec::new(),
-            non_members: Vec::new(),
-            electable: Vec::new(),
             authority: sentinels.authority(self.now, storage.saved()),
             is_cluster: false,
             supports_groups: sentinels.support_groups(self.now, storage.saved()),
             reaches_majority: sentinels.have_majority(self.now),
-            departure: None,
+            ..Environment::default()
         }))
     }
 

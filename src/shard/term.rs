@@ -67,7 +67,7 @@ pub(super) fn format_optional(value: Option<impl fmt::Display>) -> String {
 
 /// A log position. Positions are compared by the last term in the log, then by offset, because
 /// whatever a deposed leader appended was never acknowledged. Text form: `7-<node>@123`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogPosition {
     pub term: Option<Term>,
     pub offset: u64,

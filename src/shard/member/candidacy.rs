@@ -43,7 +43,7 @@ pub(super) struct Candidacy {
 }
 
 /// The state of a member that has rejected the vote request.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Rejection {
     pub voted_term: Option<Term>,
     pub position: LogPosition,

@@ -32,13 +32,7 @@ impl Member {
         self.has_persisted(candidacy.term) && candidacy.has_quorum()
     }
 
-    pub(super) fn on_campaign_request(
-        &mut self,
-        now: Millis,
-        end: u64,
-        is_forced: bool,
-        out: &mut Output,
-    ) {
+    pub(super) fn on_campaign_request(&mut self, end: u64, is_forced: bool, out: &mut Output) {
         // Sentinels ask a primary to campaign only if it may have been replaced. Its earlier term
         // must not make them promote it.
         self.keeps_leading = false;
@@ -53,24 +47,18 @@ impl Member {
             // then vote for this node in a further term.
             _ if is_starting => {}
             State::Candidate(candidacy) => {
-                candidacy.requested_at = now;
+                candidacy.requested_at = self.now;
                 candidacy.is_forced |= is_forced;
-                self.campaign(now, end, out);
+                self.campaign(end, out);
             }
-            _ if has_own_entry => self.start_election(now, end, is_forced, out),
+            _ if has_own_entry => self.start_election(end, is_forced, out),
             _ => {}
         }
     }
 
     /// Starts an election, unless this node is backing off in favour of another candidate.
-    pub(super) fn start_election(
-        &mut self,
-        now: Millis,
-        end: u64,
-        is_forced: bool,
-        out: &mut Output,
-    ) {
-        if now < self.backoff_until {
+    pub(super) fn start_election(&mut self, end: u64, is_forced: bool, out: &mut Output) {
+        if self.now < self.backoff_until {
             return;
         }
         // If the saved state requires a quorum but the last membership entry in the log turned the
@@ -85,21 +73,14 @@ impl Member {
         if lists.is_some() {
             tracing::info!(term = self.next_number(), "starting a shard election");
         }
-        self.become_candidate(now, generation, lists, out);
-        if let State::Candidate(candidacy) = &mut self.state {
-            candidacy.is_forced = is_forced;
-        }
-        self.campaign(now, end, out);
+        self.stop(out);
+        let candidacy = self.new_candidacy(generation, lists);
+        self.state = State::Candidate(Candidacy { is_forced, ..candidacy });
+        self.campaign(end, out);
     }
 
-    pub(super) fn become_candidate(
-        &mut self,
-        now: Millis,
-        generation: u64,
-        lists: Option<JointMembership>,
-        out: &mut Output,
-    ) {
-        self.stop(out);
+    /// Takes a new term, and returns the state of a forced election in it.
+    fn new_candidacy(&mut self, generation: u64, lists: Option<JointMembership>) -> Candidacy {
         let previous_generation = self.hard_state.generation();
         let term = Term { generation, number: self.next_number(), leader: self.me };
         // A node that does not know the members only looks for a more up-to-date node. It cannot
@@ -109,7 +90,7 @@ impl Member {
             self.hard_state.voted_term = Some(term);
         }
         self.hard_state.requires_quorum = true;
-        self.state = State::Candidate(Candidacy {
+        Candidacy {
             term,
             lists,
             quorum: Quorum::Election,
@@ -119,23 +100,21 @@ impl Member {
             votes: self.is_intact.then_some(self.me).into_iter().collect(),
             rejections: BTreeMap::new(),
             unbound: BTreeSet::new(),
-            started_at: now,
-            requested_at: now,
+            started_at: self.now,
+            requested_at: self.now,
             asked_at: None,
             retry_at: None,
-        });
-    }
-
-    /// Becomes a candidate that needs no votes.
-    fn appoint(&mut self, now: Millis, lists: JointMembership, out: &mut Output) {
-        self.become_candidate(now, self.hard_state.generation(), Some(lists), out);
-        if let State::Candidate(candidacy) = &mut self.state {
-            candidacy.quorum = Quorum::None;
         }
     }
 
+    /// Becomes a candidate with new member lists, which needs no votes or those of all members.
+    pub(super) fn nominate(&mut self, generation: u64, lists: JointMembership, quorum: Quorum) {
+        let candidacy = self.new_candidacy(generation, Some(lists));
+        self.state = State::Candidate(Candidacy { quorum, ..candidacy });
+    }
+
     /// Turns the durability guarantee on, if enough replicas have caught up.
-    pub(super) fn bootstrap(&mut self, now: Millis, end: u64, out: &mut Output) {
+    pub(super) fn bootstrap(&mut self, end: u64, out: &mut Output) {
         let list = self.working_list(&Membership::default());
         // The relay notices the start of a guarantee by the change of the saved state.
         let is_end_unsaved = !self.environment.is_cluster && self.persisted.requires_quorum;
@@ -147,26 +126,26 @@ impl Member {
             false => JointMembership { current: Membership::default(), next: Some(list) },
         };
         self.keeps_leading = true;
-        self.appoint(now, lists, out);
+        self.stop(out);
+        self.nominate(self.hard_state.generation(), lists, Quorum::None);
         self.hard_state.group.current = self.propose_group();
-        self.campaign(now, end, out);
+        self.campaign(end, out);
     }
 
     /// Forced failover with data loss: this node leads with its own data, whatever the other
     /// members have. That ends the group. The guarantee then starts again in a new one.
-    pub(super) fn force_lead(&mut self, now: Millis, out: &mut Output) {
-        self.appoint(now, JointMembership::default(), out);
-        if !self.environment.is_primary {
-            out.start_failover = true;
-        }
+    pub(super) fn force_lead(&mut self, out: &mut Output) {
+        self.stop(out);
+        self.nominate(self.hard_state.generation(), JointMembership::default(), Quorum::None);
+        out.start_failover |= !self.environment.is_primary;
     }
 
     /// Takes the next step of the campaign: lead, give up, retry, transfer leadership or request
     /// votes.
-    pub(super) fn campaign(&mut self, now: Millis, end: u64, out: &mut Output) {
+    pub(super) fn campaign(&mut self, end: u64, out: &mut Output) {
         let is_primary = self.environment.is_primary;
         if !self.environment.is_cluster {
-            self.expire_eligibility(now);
+            self.expire_eligibility();
             self.leave_ended_group(end, out);
         }
         if self.is_elected() {
@@ -175,24 +154,24 @@ impl Member {
         }
         let mine = self.position_for_votes(end);
         let State::Candidate(candidacy) = &mut self.state else { return };
-        if !is_primary && now.since(candidacy.requested_at) > CAMPAIGN_TIMEOUT {
+        if !is_primary && self.now.since(candidacy.requested_at) > CAMPAIGN_TIMEOUT {
             self.state = State::Idle;
             return;
         }
         let is_forced = candidacy.is_forced || is_primary;
-        if candidacy.retry_at.is_some_and(|retry_at| now >= retry_at) {
-            return self.start_election(now, end, is_forced, out);
+        if candidacy.retry_at.is_some_and(|retry_at| self.now >= retry_at) {
+            return self.start_election(end, is_forced, out);
         }
-        if candidacy.quorum == Quorum::None || self.start_generation(now, end, out) {
+        if candidacy.quorum == Quorum::None || self.start_generation(end, out) {
+            return;
+        }
+        if self.transfer_leadership(mine, out) {
             return;
         }
         let missing = self.missing_voters();
-        if self.transfer_leadership(now, mine, &missing, out) {
-            return;
-        }
         let State::Candidate(candidacy) = &mut self.state else { return };
-        if candidacy.asked_at.is_none_or(|asked_at| now.since(asked_at) >= REQUEST_INTERVAL) {
-            candidacy.asked_at = Some(now);
+        if candidacy.asked_at.is_none_or(|asked_at| self.now.since(asked_at) >= REQUEST_INTERVAL) {
+            candidacy.asked_at = Some(self.now);
             let kind = MessageKind::RequestVote { term: candidacy.term, position: mine, is_forced };
             missing.into_iter().for_each(|to| self.send(to, kind.clone(), out));
         }
@@ -200,13 +179,14 @@ impl Member {
 
     /// Stops telling the sentinels that this candidate may lead, once that is old news. The members
     /// may be in a later group by now, where none would reject this node.
-    fn expire_eligibility(&mut self, now: Millis) {
+    fn expire_eligibility(&mut self) {
         let State::Candidate(candidacy) = &self.state else { return };
         if candidacy.quorum == Quorum::None {
             return;
         }
-        self.keeps_leading &= now.since(candidacy.started_at) <= SENTINEL_TIMEOUT;
-        if !self.environment.is_primary && now.since(candidacy.requested_at) > SENTINEL_TIMEOUT {
+        self.keeps_leading &= self.now.since(candidacy.started_at) <= SENTINEL_TIMEOUT;
+        if !self.environment.is_primary && self.now.since(candidacy.requested_at) > SENTINEL_TIMEOUT
+        {
             self.state = State::Idle;
         }
     }
@@ -234,13 +214,7 @@ impl Member {
 
     /// Transfers leadership to the most up-to-date node, if that is another node. Returns whether
     /// it did.
-    fn transfer_leadership(
-        &mut self,
-        now: Millis,
-        mine: LogPosition,
-        missing: &BTreeSet<NodeId>,
-        out: &mut Output,
-    ) -> bool {
+    fn transfer_leadership(&mut self, mine: LogPosition, out: &mut Output) -> bool {
         let State::Candidate(candidacy) = &self.state else { return false };
         let rejections = &candidacy.rejections;
         let best = rejections.iter().max_by_key(|(_, rejection)| rejection.position);
@@ -249,9 +223,9 @@ impl Member {
         let best = best.filter(|(_, rejection)| is_ahead(rejection.position));
         let Some((&to, _)) = best else { return false };
         let is_silent = |id: &&NodeId| !rejections.contains_key(*id) && !self.has_failed(**id);
-        let all_replied = missing.iter().find(is_silent).is_none();
+        let all_replied = self.missing_voters().iter().find(is_silent).is_none();
         let wait = if candidacy.has_caught_up { TRANSFER_AFTER_CATCH_UP } else { TRANSFER_AFTER };
-        if !all_replied && now.since(candidacy.started_at) < wait {
+        if !all_replied && self.now.since(candidacy.started_at) < wait {
             return false;
         }
         if candidacy.quorum == Quorum::All {
@@ -269,23 +243,17 @@ impl Member {
         self.send(to, MessageKind::TransferLeadership, out);
         self.keeps_leading = false;
         self.state = State::Idle;
-        self.back_off(self.now);
+        self.back_off();
     }
 
     /// Handles a granted vote.
-    pub(super) fn on_vote(
-        &mut self,
-        now: Millis,
-        end: u64,
-        (from, term): (NodeId, Term),
-        out: &mut Output,
-    ) {
+    pub(super) fn on_vote(&mut self, end: u64, from: NodeId, term: Term, out: &mut Output) {
         if let State::Candidate(candidacy) = &mut self.state
             && candidacy.term == term
         {
             candidacy.rejections.remove(&from);
             candidacy.votes.insert(from);
-            self.campaign(now, end, out);
+            self.campaign(end, out);
         }
     }
 
@@ -297,10 +265,7 @@ impl Member {
             return;
         }
         candidacy.unbound.insert(from);
-        let position = LogPosition { term: None, offset: 0 };
-        candidacy
-            .rejections
-            .insert(from, Rejection { voted_term: None, position, is_intact: false });
+        candidacy.rejections.insert(from, Rejection::default());
         let Environment { peers, electable, supports_groups, .. } = &self.environment;
         let mut others = peers.iter().map(|peer| &peer.id).chain(electable);
         let was_starting = self.hard_state.group.current.is_some_and(|group| !group.is_active);
@@ -312,12 +277,7 @@ impl Member {
     }
 
     /// Handles a rejected vote request.
-    pub(super) fn on_rejection(
-        &mut self,
-        now: Millis,
-        (from, term): (NodeId, Term),
-        rejection: Rejection,
-    ) {
+    pub(super) fn on_rejection(&mut self, from: NodeId, term: Term, rejection: Rejection) {
         let wait = RETRY_DELAY + Millis(self.rng.below(RETRY_JITTER));
         if let State::Candidate(candidacy) = &mut self.state
             && candidacy.term == term
@@ -325,7 +285,7 @@ impl Member {
         {
             candidacy.rejections.insert(from, rejection);
             if rejection.voted_term > Some(term) && !candidacy.is_fenced_by(&rejection) {
-                candidacy.retry_at.get_or_insert(now + wait);
+                candidacy.retry_at.get_or_insert(self.now + wait);
             }
         }
     }
@@ -365,7 +325,7 @@ impl Member {
         let voters = reached.chain(self.is_intact.then_some(self.me)).collect();
         let has_caught_up = lists.has_quorum(&voters);
         if has_caught_up || catch_up.has_timed_out(now) {
-            self.start_election(now, end, true, out);
+            self.start_election(end, true, out);
             if let State::Candidate(candidacy) = &mut self.state {
                 candidacy.has_caught_up = has_caught_up;
             }
@@ -381,10 +341,7 @@ impl Member {
     /// The member lists of the latest entry, if that entry is of this node's group. A node that has
     /// just left a group may still have received one of its entries.
     fn own_lists(&self) -> Option<&JointMembership> {
-        let entry = self
-            .entry
-            .as_ref()
-            .filter(|it| self.upstream != Upstream::BetweenShards && self.is_own(it));
-        entry.map(|entry| &entry.lists)
+        let entry = self.entry.as_ref()?;
+        (self.upstream != Upstream::BetweenShards && self.is_own(entry)).then_some(&entry.lists)
     }
 }

@@ -195,22 +195,17 @@ impl Member {
 
     /// Under sentinels: tells a candidate that its group has ended, unless a new guarantee has
     /// started. In a cluster, the transport sends this reply.
-    pub(super) fn report_end_of_group(
-        &mut self,
-        to: NodeId,
-        request: &ShardMessage,
-        out: &mut Output,
-    ) {
-        let MessageKind::RequestVote { term, .. } = request.kind else { return };
+    pub(super) fn report_end_of_group(&mut self, request: &ShardMessage) -> Option<MessageKind> {
+        let MessageKind::RequestVote { term, .. } = request.kind else { return None };
         let former = self.hard_state.group.former(request.group);
         if let Some(FormerGroup { exit: Exit::Ended, voted_term, .. }) = former
             && !self.environment.is_cluster
             && !self.hard_state.requires_quorum
         {
             self.seen.number = self.seen.number.max(term.number);
-            let kind = MessageKind::Gone { exit: Exit::Ended, voted_term };
-            out.messages.push((to, ShardMessage { group: request.group, kind }));
+            return Some(MessageKind::Gone { exit: Exit::Ended, voted_term });
         }
+        None
     }
 
     /// Under sentinels: ends the guarantee on a primary that has missed the end of its group. It
@@ -229,9 +224,9 @@ impl Member {
         let has_ended = self.ended_by.is_some_and(|id| candidacy.unbound.contains(&id));
         if has_ended && self.now.since(candidacy.started_at) > SENTINEL_TIMEOUT {
             // A member may have joined a later group since its reply, so all must reply again.
-            self.start_election(self.now, end, true, out);
+            self.start_election(end, true, out);
         } else if has_ended && self.missing_voters().iter().all(has_replied) {
-            self.force_lead(self.now, out); // its term has only the entry that ends the guarantee
+            self.force_lead(out); // its term has only the entry that ends the guarantee
         }
     }
 }
@@ -350,7 +345,7 @@ impl Member {
 
     /// Campaigns in a new generation, if one is due and every remaining member can vote. Returns
     /// whether it did.
-    pub(super) fn start_generation(&mut self, now: Millis, end: u64, out: &mut Output) -> bool {
+    pub(super) fn start_generation(&mut self, end: u64, out: &mut Output) -> bool {
         let may_start = self.hard_state.group.active().is_some()
             && self.environment.is_primary
             && self.environment.reaches_majority
@@ -367,11 +362,9 @@ impl Member {
         tracing::warn!(generation, members = members.len(), "starting a new shard generation");
         // Two replacements that share a member cannot both commit, since each needs all of its own.
         let current = Membership { needed: members.len() - 1, members };
-        self.become_candidate(now, generation, Some(JointMembership { current, next: None }), out);
-        if let State::Candidate(candidacy) = &mut self.state {
-            candidacy.quorum = Quorum::All;
-        }
-        self.campaign(now, end, out);
+        self.stop(out);
+        self.nominate(generation, JointMembership { current, next: None }, Quorum::All);
+        self.campaign(end, out);
         true
     }
 }

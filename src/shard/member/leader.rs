@@ -153,10 +153,7 @@ impl Member {
         let has = |id: &NodeId| self.acknowledged_by(id);
         let quorum_offset =
             entry.lists.acknowledged(self.me, has).min(self.fsync_limit().unwrap_or(u64::MAX));
-        leadership
-            .first_entry_end
-            .filter(|first_entry_end| quorum_offset >= *first_entry_end)
-            .map(|_| quorum_offset)
+        (quorum_offset >= leadership.first_entry_end?).then_some(quorum_offset)
     }
 
     /// Whether this node leads, and a write quorum has its latest membership entry.
@@ -181,22 +178,16 @@ impl Member {
 
     /// The leader's periodic work. It campaigns again if a replica has voted in a higher term, and
     /// otherwise changes the membership, one change at a time.
-    pub(super) fn tick_leader(
-        &mut self,
-        now: Millis,
-        end: u64,
-        log: &mut dyn Log,
-        out: &mut Output,
-    ) {
+    pub(super) fn tick_leader(&mut self, end: u64, log: &mut dyn Log, out: &mut Output) {
         self.ask_for_reported_votes(out);
         let State::Leader(leadership) = &self.state else { return };
-        if leadership.stale_since.is_some_and(|since| now.since(since) >= STALE_TERM_GRACE) {
-            return self.start_election(now, end, true, out);
+        if leadership.stale_since.is_some_and(|since| self.now.since(since) >= STALE_TERM_GRACE) {
+            return self.start_election(end, true, out);
         }
         let term = leadership.term;
         self.release_leavers(out);
         self.readmit_returned();
-        if self.start_generation(now, end, out) {
+        if self.start_generation(end, out) {
             return;
         }
         let Some(before) = self.entry.clone() else { return };

@@ -204,11 +204,11 @@ impl Member {
         match input {
             Input::Tick(environment) => {
                 self.environment = environment;
-                self.tick(now, end, log, out);
+                self.tick(end, log, out);
             }
             Input::Received { from, message } => self.on_message(from, message, log, out),
-            Input::Campaign { is_forced } => self.on_campaign_request(now, end, is_forced, out),
-            Input::ForceLead => self.force_lead(now, out),
+            Input::Campaign { is_forced } => self.on_campaign_request(end, is_forced, out),
+            Input::ForceLead => self.force_lead(out),
             Input::AppendSlots { term, ticket, entry } => {
                 self.append_slots((term, ticket), &entry, log)
             }
@@ -217,7 +217,7 @@ impl Member {
             Input::Persisted(hard_state) => {
                 self.persisted = hard_state;
                 if matches!(self.state, State::Candidate(_)) {
-                    self.campaign(now, end, out);
+                    self.campaign(end, out);
                 }
             }
         }
@@ -314,18 +314,18 @@ impl Member {
         }
     }
 
-    fn tick(&mut self, now: Millis, end: u64, log: &mut dyn Log, out: &mut Output) {
+    fn tick(&mut self, end: u64, log: &mut dyn Log, out: &mut Output) {
         let is_primary = self.environment.is_primary;
         self.prune_lost();
         self.request_release(out);
         self.ask_whether_group_ended(out);
         match &self.state {
             State::Leader(_) if !is_primary => self.state = State::Idle,
-            State::Leader(_) => self.tick_leader(now, end, log, out),
-            State::Candidate(_) => self.campaign(now, end, out),
+            State::Leader(_) => self.tick_leader(end, log, out),
+            State::Candidate(_) => self.campaign(end, out),
             _ if !is_primary || !self.environment.is_ready => {}
-            _ if self.hard_state.requires_quorum => self.start_election(now, end, true, out),
-            _ => self.bootstrap(now, end, out),
+            _ if self.hard_state.requires_quorum => self.start_election(end, true, out),
+            _ => self.bootstrap(end, out),
         }
         self.keeps_leading &= is_primary;
         if is_primary {
@@ -387,8 +387,8 @@ impl Member {
         self.state = State::Idle;
     }
 
-    fn back_off(&mut self, now: Millis) {
-        self.backoff_until = now + BACKOFF + Millis(self.rng.below(BACKOFF_JITTER));
+    fn back_off(&mut self) {
+        self.backoff_until = self.now + BACKOFF + Millis(self.rng.below(BACKOFF_JITTER));
     }
 
     /// This node's log position. `end` is the log's end offset.
@@ -398,22 +398,14 @@ impl Member {
     }
 
     pub(super) fn eligibility(&self) -> LeaderEligibility {
-        if !self.hard_state.requires_quorum {
-            // The replica has not yet learned from a primary whether the guarantee is on.
-            let is_new = self.environment.wanted > 0
-                && self.environment.is_replica
-                && !self.upstream.has_linked();
-            return if is_new {
-                LeaderEligibility::Ineligible
-            } else {
-                LeaderEligibility::Unrestricted
-            };
-        }
-        let leads = matches!(self.state, State::Leader(_));
-        if leads || self.keeps_leading || self.is_elected() {
-            LeaderEligibility::Eligible
-        } else {
-            LeaderEligibility::Ineligible
+        // The replica has not yet learned from a primary whether the guarantee is on.
+        let Environment { wanted, is_replica, .. } = self.environment;
+        let is_new = wanted > 0 && is_replica && !self.upstream.has_linked();
+        let leads = self.leader_term().is_some() || self.keeps_leading;
+        match self.hard_state.requires_quorum {
+            false if !is_new => LeaderEligibility::Unrestricted,
+            true if leads || self.is_elected() => LeaderEligibility::Eligible,
+            _ => LeaderEligibility::Ineligible,
         }
     }
 

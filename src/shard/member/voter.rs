@@ -44,8 +44,10 @@ impl Member {
         }
         if !self.accepts(group) {
             let request = ShardMessage { group, kind };
-            self.report_end_of_group(from, &request, out);
-            return self.report_later_vote(from, &request, out);
+            for kind in [self.report_end_of_group(&request), self.report_later_vote(&request)] {
+                out.messages.extend(kind.map(|kind| (from, ShardMessage { group, kind })));
+            }
+            return;
         }
         let (now, end) = (self.now, log.end());
         match kind {
@@ -54,12 +56,12 @@ impl Member {
                 let kind = self.vote(end, (term, position, is_forced), group, out);
                 out.messages.push((from, ShardMessage { group, kind }));
             }
-            MessageKind::VoteGranted { term } => self.on_vote(now, end, (from, term), out),
+            MessageKind::VoteGranted { term } => self.on_vote(end, from, term, out),
             MessageKind::VoteRejected { term, voted_term, position, is_intact } => {
                 self.see(voted_term, position);
                 let rejection = Rejection { voted_term, position, is_intact };
-                self.confirm_vote((from, term), rejection, out);
-                self.on_rejection(now, (from, term), rejection);
+                self.confirm_vote(from, term, rejection, out);
+                self.on_rejection(from, term, rejection);
             }
             MessageKind::Unbound { term } => self.on_unbound(from, term),
             MessageKind::TransferLeadership
@@ -113,15 +115,13 @@ impl Member {
 
     /// Answers the leader of a former group, which asks for the vote that this node has reported in
     /// a handshake. The node may have cast it since it left, so the reply `gone` does not name it.
-    fn report_later_vote(&self, to: NodeId, request: &ShardMessage, out: &mut Output) {
-        let MessageKind::RequestVote { term, position, .. } = request.kind else { return };
+    fn report_later_vote(&self, request: &ShardMessage) -> Option<MessageKind> {
+        let MessageKind::RequestVote { term, position, .. } = request.kind else { return None };
         let (groups, voted_term) = (&self.hard_state.group, self.hard_state.voted_term);
         let may_return = groups.active().is_none() && groups.former(request.group).is_some();
-        if may_return && position.term.is_none() && voted_term > Some(term) {
-            let position = LogPosition { term: None, offset: 0 };
-            let kind = MessageKind::VoteRejected { term, voted_term, position, is_intact: false };
-            out.messages.push((to, ShardMessage { group: request.group, kind }));
-        }
+        let applies = may_return && position.term.is_none() && voted_term > Some(term);
+        let (position, is_intact) = (LogPosition::default(), false);
+        applies.then_some(MessageKind::VoteRejected { term, voted_term, position, is_intact })
     }
 
     /// Records another node's term and log position.
@@ -144,11 +144,11 @@ impl Member {
     ) -> MessageKind {
         // Only a group has generations, and a vote in one must be saved with that group.
         let fits = term.generation == 0 || group.is_some() && group == self.hard_state.group.id();
-        if fits && self.should_grant_vote(end, term, position, is_forced) {
+        if fits && self.may_vote_for(end, term, position, is_forced) {
             if term.generation > 0 {
                 self.hard_state.group.current.iter_mut().for_each(|group| group.is_active = true);
             }
-            self.grant_vote(self.now, term, out);
+            self.grant_vote(term, out);
             return MessageKind::VoteGranted { term };
         }
         if is_forced {
@@ -175,13 +175,7 @@ impl Member {
     }
 
     /// Whether this member votes for the candidate.
-    fn should_grant_vote(
-        &self,
-        end: u64,
-        term: Term,
-        position: LogPosition,
-        is_forced: bool,
-    ) -> bool {
+    fn may_vote_for(&self, end: u64, term: Term, position: LogPosition, is_forced: bool) -> bool {
         if Some(term) <= self.hard_state.voted_term {
             return self.hard_state.voted_term == Some(term); // a repeat of a granted request
         }
@@ -210,14 +204,14 @@ impl Member {
 
     /// Votes in `term`. From now on the member does not acknowledge, lead or campaign in a lower
     /// term.
-    fn grant_vote(&mut self, now: Millis, term: Term, out: &mut Output) {
+    fn grant_vote(&mut self, term: Term, out: &mut Output) {
         if self.hard_state.voted_term == Some(term) {
             return;
         }
         tracing::info!(candidate = %term.leader, term = term.number, "shard vote granted");
         self.hard_state.voted_term = Some(term);
         self.stop(out);
-        self.back_off(now);
+        self.back_off();
     }
 }
 
@@ -283,7 +277,7 @@ impl Member {
             Some(_) if self.hard_state.requires_quorum => None,
             _ => identity.voted_term.map(Term::without_generation),
         };
-        if !self.admit(now, (identity.id, vote), is_trusted) {
+        if !self.admit(now, identity.id, vote, is_trusted) {
             return None;
         }
         let term = self.leader_term();
@@ -302,12 +296,7 @@ impl Member {
     }
 
     /// Handles the vote that a replica reports. Returns whether the replica may connect.
-    fn admit(
-        &mut self,
-        now: Millis,
-        (from, vote): (NodeId, Option<Term>),
-        is_trusted: bool,
-    ) -> bool {
+    fn admit(&mut self, now: Millis, from: NodeId, vote: Option<Term>, is_trusted: bool) -> bool {
         let (credible, is_known) = (self.credible(now, vote), self.knows(from));
         let number = credible.map_or(0, |vote| vote.number);
         let State::Leader(leadership) = &mut self.state else {
@@ -367,12 +356,7 @@ impl Member {
     }
 
     /// Handles a replica's rejection of the leader's own `term`.
-    fn confirm_vote(
-        &mut self,
-        (from, term): (NodeId, Term),
-        rejection: Rejection,
-        out: &mut Output,
-    ) {
+    fn confirm_vote(&mut self, from: NodeId, term: Term, rejection: Rejection, out: &mut Output) {
         let is_superseded = self.is_superseded();
         let State::Leader(leadership) = &mut self.state else { return };
         let Some(vote) = rejection.voted_term.filter(|vote| *vote > term) else { return };
