@@ -19,17 +19,16 @@ use crate::shard::slots::{SlotLogId, TransferId};
 /// may have connected since.
 const KEEPALIVE_INTERVAL: Millis = Millis(1000);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Side {
+    #[default]
     Export,
     /// An import on the connection with this client ID.
-    Import {
-        client: u64,
-    },
+    Import { client: u64 },
 }
 
 /// One migration, as one of its two nodes sees it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Job {
     pub id: JobId,
     pub side: Side,
@@ -86,15 +85,7 @@ impl Job {
             created: now,
             last_received: now,
             last_writable: now,
-            message: String::new(),
-            is_paused: false,
-            progress: Progress::default(),
-            write_pause: Millis::ZERO,
-            granted_in: ConfigEpoch(0),
-            transfer: None,
-            target_log: None,
-            is_logged: false,
-            is_outside_guarantee: false,
+            ..Job::default()
         }
     }
 

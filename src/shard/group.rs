@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-use super::term::{format_optional, parse_optional};
+use super::term::{format_optional, parse, parse_optional};
 use super::{ParseError, Term};
 use crate::base::{GroupId, NodeId};
 
@@ -140,9 +140,9 @@ impl GroupState {
         (self.lost, self.former) = (BTreeSet::new(), Vec::new());
         for record in text.split(',') {
             match record.split(':').take(4).collect::<Vec<_>>()[..] {
-                ["lost", id] => drop(self.lost.insert(id.parse().map_err(|_| ParseError)?)),
+                ["lost", id] => drop(self.lost.insert(parse(id)?)),
                 [exit, id, voted_term] => self.remember(FormerGroup {
-                    id: id.parse().map_err(|_| ParseError)?,
+                    id: parse(id)?,
                     exit: exit.parse()?,
                     voted_term: parse_optional(voted_term)?,
                 }),

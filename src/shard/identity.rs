@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use super::term::{format_optional, parse_optional};
+use super::term::{format_optional, parse, parse_optional};
 use super::{Exit, Group, ParseError, Term};
 use crate::base::NodeId;
 
@@ -36,9 +36,9 @@ impl GroupOption {
             return Err(ParseError);
         };
         Ok(GroupOption {
-            version: version.parse().map_err(|_| ParseError)?,
+            version: parse(version)?,
             group: parse_optional(group)?,
-            generation: generation.parse().map_err(|_| ParseError)?,
+            generation: parse(generation)?,
         })
     }
 }
@@ -66,7 +66,7 @@ impl Identity {
             option.unwrap_or(GroupOption { version: 1, group: None, generation: 0 });
         let (id, vote) = text.split_once(' ').ok_or(ParseError)?;
         let voted_term = parse_optional(vote)?.map(|term: Term| Term { generation, ..term });
-        Ok(Identity { id: id.parse().map_err(|_| ParseError)?, voted_term, group, version })
+        Ok(Identity { id: parse(id)?, voted_term, group, version })
     }
 }
 
@@ -115,9 +115,9 @@ impl HandshakeReply {
             [own, exit] => Ok(Groups { own: parse_optional(own)?, exit: parse_optional(exit)? }),
             _ => Ok(Groups::default()),
         };
-        let parse = || match &text.split(' ').take(5).collect::<Vec<_>>()[..] {
+        let read = || match &text.split(' ').take(5).collect::<Vec<_>>()[..] {
             ["+LEADS", term, end, rest @ ..] => {
-                let end = end.parse().map_err(|_| ParseError)?;
+                let end = parse(end)?;
                 Ok(HandshakeReply::Leads(term.parse()?, end, groups(rest)?))
             }
             ["+FREE", term, rest @ ..] => {
@@ -125,7 +125,7 @@ impl HandshakeReply {
             }
             _ => Err(ParseError),
         };
-        parse().unwrap_or(HandshakeReply::GuaranteeOff(None, Groups::default()))
+        read().unwrap_or(HandshakeReply::GuaranteeOff(None, Groups::default()))
     }
 }
 

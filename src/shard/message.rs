@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::term::{format_optional, parse_optional};
+use super::term::{format_optional, parse, parse_flag, parse_optional};
 use super::{Exit, LogPosition, ParseError, Term};
 use crate::base::GroupId;
 
@@ -124,7 +124,7 @@ impl FromStr for ShardMessage {
     fn from_str(text: &str) -> Result<ShardMessage, ParseError> {
         let tokens: Vec<&str> = text.split(' ').take(8).collect();
         let (group, tokens) = match &tokens[..] {
-            ["in", group, rest @ ..] => (Some(group.parse().map_err(|_| ParseError)?), rest),
+            ["in", group, rest @ ..] => (Some(parse(group)?), rest),
             all => (None, all),
         };
         Ok(ShardMessage { group, kind: parse_kind(tokens)? })
@@ -132,24 +132,18 @@ impl FromStr for ShardMessage {
 }
 
 fn parse_kind(tokens: &[&str]) -> Result<MessageKind, ParseError> {
-    let flag = |text: &str| match text {
-        "0" => Ok(false),
-        "1" => Ok(true),
-        _ => Err(ParseError),
-    };
-    let number = |text: &str| text.parse::<u64>().map_err(|_| ParseError);
     Ok(match *tokens {
         ["stand", term, position, forced] => MessageKind::RequestVote {
             term: term.parse()?,
             position: position.parse()?,
-            is_forced: flag(forced)?,
+            is_forced: parse_flag(forced)?,
         },
         ["word", term] => MessageKind::VoteGranted { term: term.parse()? },
         ["no", term, voted_term, position, intact] => MessageKind::VoteRejected {
             term: term.parse()?,
             voted_term: parse_optional(voted_term)?,
             position: position.parse()?,
-            is_intact: flag(intact)?,
+            is_intact: parse_flag(intact)?,
         },
         ["unbound", term] => MessageKind::Unbound { term: term.parse()? },
         ["take-over"] => MessageKind::TransferLeadership,
@@ -160,10 +154,10 @@ fn parse_kind(tokens: &[&str]) -> Result<MessageKind, ParseError> {
         ["leads", term] => MessageKind::Leads { term: term.parse()? },
         ["leave", term, request, forced] => MessageKind::Leave {
             term: term.parse()?,
-            request: number(request)?,
-            is_forced: flag(forced)?,
+            request: parse(request)?,
+            is_forced: parse_flag(forced)?,
         },
-        ["released", request] => MessageKind::Released { request: number(request)? },
+        ["released", request] => MessageKind::Released { request: parse(request)? },
         ["probe"] => MessageKind::Probe,
         ["gone", exit, voted_term] => {
             MessageKind::Gone { exit: exit.parse()?, voted_term: parse_optional(voted_term)? }

@@ -61,6 +61,7 @@ pub use read_index::{Published, ReadIndex, Tenure};
 pub use relay::{Relay, ServerStatus, Storage};
 pub use sentinel_request::{MemberStatus, SentinelPoll, SentinelRequest};
 pub use term::{LogPosition, Term};
+pub(crate) use term::{format_optional, parse, parse_slot};
 
 /// The error for text that is not a valid shard message, membership entry or saved state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -7,7 +7,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::term::{format_optional, parse_optional};
+use super::term::{format_optional, parse, parse_flag, parse_optional};
 use super::{Membership, ParseError, Peer, ShardMessage, Term};
 use crate::base::NodeId;
 
@@ -50,31 +50,18 @@ pub struct SentinelPoll {
 impl fmt::Display for SentinelRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            SentinelRequest::Poll(SentinelPoll {
-                sentinel,
-                sentinels,
-                all_require_votes,
-                term: voted_term,
-                members,
-                version,
-                names_other_primary,
-            }) => {
-                let all_require_votes = u8::from(*all_require_votes);
-                write!(
-                    f,
-                    "visit {sentinel} {sentinels} {all_require_votes} {} ",
-                    format_optional(*voted_term)
-                )?;
+            SentinelRequest::Poll(poll) => {
+                let SentinelPoll { sentinel, sentinels, members, version, .. } = poll;
+                let (all, term) = (u8::from(poll.all_require_votes), format_optional(poll.term));
+                write!(f, "visit {sentinel} {sentinels} {all} {term} ")?;
                 let failed = |peer: &Peer| if peer.has_failed { "!" } else { "" };
                 let names = members.iter().map(|peer| format!("{}{}", peer.id, failed(peer)));
                 f.write_str(&names.collect::<Vec<_>>().join(","))?;
-                let other = if *names_other_primary { " other" } else { "" };
+                let other = if poll.names_other_primary { " other" } else { "" };
                 if *version > 1 { write!(f, " {version}{other}") } else { Ok(()) }
             }
             SentinelRequest::Campaign => f.write_str("stand"),
-            SentinelRequest::Message { from, message } => {
-                write!(f, "letter {from} {message}")
-            }
+            SentinelRequest::Message { from, message } => write!(f, "letter {from} {message}"),
         }
     }
 }
@@ -87,7 +74,7 @@ impl FromStr for SentinelRequest {
             "stand" if rest.is_empty() => Ok(SentinelRequest::Campaign),
             "letter" => {
                 let (from, message) = rest.split_once(' ').ok_or(ParseError)?;
-                Ok(SentinelRequest::Message { from: id(from)?, message: message.parse()? })
+                Ok(SentinelRequest::Message { from: parse(from)?, message: message.parse()? })
             }
             "visit" => {
                 let mut tokens = rest.split(' ');
@@ -99,12 +86,12 @@ impl FromStr for SentinelRequest {
                 let names = members.split(',').filter(|name| !name.is_empty()).take(NAMES_MAX);
                 let peer = |name: &str| {
                     let bare = name.strip_suffix('!');
-                    Ok(Peer { id: id(bare.unwrap_or(name))?, has_failed: bare.is_some() })
+                    Ok(Peer { id: parse(bare.unwrap_or(name))?, has_failed: bare.is_some() })
                 };
                 Ok(SentinelRequest::Poll(SentinelPoll {
-                    sentinel: id(sentinel)?,
-                    sentinels: sentinels.parse().map_err(|_| ParseError)?,
-                    all_require_votes: flag(all_require_votes)?,
+                    sentinel: parse(sentinel)?,
+                    sentinels: parse(sentinels)?,
+                    all_require_votes: parse_flag(all_require_votes)?,
                     term: parse_optional(voted_term)?,
                     members: names.map(peer).collect::<Result<_, ParseError>>()?,
                     version: tokens.next().unwrap_or("1").parse().map_err(|_| ParseError)?,
@@ -150,25 +137,13 @@ impl FromStr for MemberStatus {
             return Err(ParseError);
         };
         Ok(MemberStatus {
-            me: id(me)?,
-            is_primary: flag(primary)?,
-            requires_quorum: flag(quorum)?,
-            may_lead: flag(leads)?,
-            is_intact: flag(intact)?,
+            me: parse(me)?,
+            is_primary: parse_flag(primary)?,
+            requires_quorum: parse_flag(quorum)?,
+            may_lead: parse_flag(leads)?,
+            is_intact: parse_flag(intact)?,
             voted_term: parse_optional(voted_term)?,
             list: list.parse()?,
         })
-    }
-}
-
-fn id(text: &str) -> Result<NodeId, ParseError> {
-    text.parse().map_err(|_| ParseError)
-}
-
-fn flag(text: &str) -> Result<bool, ParseError> {
-    match text {
-        "0" => Ok(false),
-        "1" => Ok(true),
-        _ => Err(ParseError),
     }
 }

@@ -1,10 +1,10 @@
-//! Terms and log positions.
+//! Terms, log positions, and the fields that all of the protocol's text forms share.
 
 use std::fmt;
 use std::str::FromStr;
 
 use super::ParseError;
-use crate::base::NodeId;
+use crate::base::{NodeId, Slot};
 
 /// One node's period as leader of a shard, as in Raft. Terms are ordered by generation, then by
 /// number, then by node ID, so two nodes never share a term. Text form: `7-<node>`, or `1.7-<node>`
@@ -45,23 +45,29 @@ impl FromStr for Term {
     fn from_str(text: &str) -> Result<Term, ParseError> {
         let (number, leader) = text.split_once('-').ok_or(ParseError)?;
         let (generation, number) = number.split_once('.').unwrap_or(("0", number));
-        Ok(Term {
-            generation: generation.parse().map_err(|_| ParseError)?,
-            number: number.parse().map_err(|_| ParseError)?,
-            leader: leader.parse().map_err(|_| ParseError)?,
-        })
+        Ok(Term { generation: parse(generation)?, number: parse(number)?, leader: parse(leader)? })
     }
 }
 
+pub fn parse<T: FromStr>(text: &str) -> Result<T, ParseError> {
+    text.parse().map_err(|_| ParseError)
+}
+
+pub fn parse_slot(text: &str) -> Result<Slot, ParseError> {
+    Slot::new(parse(text)?).ok_or(ParseError)
+}
+
+pub(super) fn parse_flag(text: &str) -> Result<bool, ParseError> {
+    matches!(text, "0" | "1").then_some(text == "1").ok_or(ParseError)
+}
+
 /// Reads a value, or `-` for none.
-pub(super) fn parse_optional<T: FromStr<Err = ParseError>>(
-    text: &str,
-) -> Result<Option<T>, ParseError> {
-    if text == "-" { Ok(None) } else { text.parse().map(Some) }
+pub(super) fn parse_optional<T: FromStr>(text: &str) -> Result<Option<T>, ParseError> {
+    if text == "-" { Ok(None) } else { parse(text).map(Some) }
 }
 
 /// Formats an optional value in the form that [`parse_optional`] reads.
-pub(super) fn format_optional(value: Option<impl fmt::Display>) -> String {
+pub fn format_optional(value: Option<impl fmt::Display>) -> String {
     value.map_or("-".to_owned(), |value| value.to_string())
 }
 
@@ -83,9 +89,6 @@ impl FromStr for LogPosition {
     type Err = ParseError;
     fn from_str(text: &str) -> Result<LogPosition, ParseError> {
         let (term, offset) = text.split_once('@').ok_or(ParseError)?;
-        Ok(LogPosition {
-            term: parse_optional(term)?,
-            offset: offset.parse().map_err(|_| ParseError)?,
-        })
+        Ok(LogPosition { term: parse_optional(term)?, offset: parse(offset)? })
     }
 }

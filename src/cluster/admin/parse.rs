@@ -6,6 +6,7 @@ use super::{Admin, AdminError, Failover, SetSlot};
 use crate::base::Slot;
 use crate::base::epoch::EPOCH_PLAUSIBLE;
 use crate::base::number::parse_i64;
+use crate::cluster::migration::read_slot;
 use crate::cluster::topology::nodes_conf::BUS_PORT_OFFSET;
 
 /// Parsers. Each takes the arguments after the subcommand's name.
@@ -28,7 +29,7 @@ impl Admin {
 
     pub fn set_slot(args: &[&[u8]]) -> Result<Admin, AdminError> {
         let [number, action, rest @ ..] = args else { return Err(AdminError::SetSlotSyntax) };
-        let slot = slot(number)?;
+        let slot = read_slot(number)?;
         let action = match (action.to_ascii_lowercase().as_slice(), rest) {
             (b"migrating", [node]) => SetSlot::Migrating(text(node)),
             (b"importing", [node]) => SetSlot::Importing(text(node)),
@@ -109,20 +110,15 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-fn slot(arg: &[u8]) -> Result<Slot, AdminError> {
-    let number = parse_i64(arg).and_then(|number| u16::try_from(number).ok());
-    number.and_then(Slot::new).ok_or(AdminError::InvalidSlot)
-}
-
 fn slots(args: &[&[u8]]) -> Result<Vec<Slot>, AdminError> {
-    args.iter().map(|arg| slot(arg)).collect()
+    args.iter().map(|arg| read_slot(arg)).collect()
 }
 
 /// Expands pairs of first and last slot. The state machine rejects a slot that is listed twice.
 fn slot_ranges(args: &[&[u8]]) -> Result<Vec<Slot>, AdminError> {
     let mut all = Vec::new();
     for pair in args.chunks_exact(2) {
-        let (first, last) = (slot(pair[0])?, slot(pair[1])?);
+        let (first, last) = (read_slot(pair[0])?, read_slot(pair[1])?);
         if first > last {
             return Err(AdminError::RangeOrder(first, last));
         }

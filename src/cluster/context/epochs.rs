@@ -4,7 +4,7 @@ use tracing::info;
 
 use super::Context;
 use crate::base::epoch::ceiling;
-use crate::base::{ConfigEpoch, Epoch};
+use crate::base::{ConfigEpoch, Epoch, NodeId};
 
 /// How far above the highest known epoch the source takes slots back. A target that took them and
 /// could not announce it has used the epoch after the highest one that it knew.
@@ -78,7 +78,7 @@ impl Context {
     pub fn reset_identity(&mut self) {
         (self.current_epoch, self.last_vote_epoch) = (Epoch(0), Epoch(0));
         self.table.me_mut().config_epoch = ConfigEpoch(0);
-        self.table.rename_me(&mut self.rng);
+        self.table.rename(self.my_id(), NodeId::random(&mut self.rng));
         self.persisted.reset();
     }
 }

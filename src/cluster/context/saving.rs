@@ -63,7 +63,7 @@ struct Save {
 }
 
 /// Tracks what is on disk, the save in progress, and the messages and claims that wait for a save.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct PersistedState {
     /// The highest epoch that has been fsynced. Invariant: at most the current epoch.
     durable: Epoch,
@@ -86,17 +86,7 @@ pub struct PersistedState {
 impl PersistedState {
     /// Creates the state for a node that has just loaded `saved`.
     pub(super) fn open(saved: &Saved) -> PersistedState {
-        PersistedState {
-            durable: saved.current_epoch,
-            in_progress: None,
-            latest: 0,
-            tried_at: Millis::ZERO,
-            began_at: Millis::ZERO,
-            needs_sync: false,
-            deferred: Vec::new(),
-            pending_claim: None,
-            awaited: None,
-        }
+        PersistedState { durable: saved.current_epoch, ..PersistedState::default() }
     }
 
     pub fn rewind(&mut self, now: Millis) {

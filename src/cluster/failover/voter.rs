@@ -5,8 +5,6 @@
 //! majority of those primaries, the candidate becomes a primary. The election's epoch becomes its
 //! config epoch, and no other candidate can win that epoch.
 
-use std::fmt;
-
 use tracing::{debug, info};
 
 use super::empty_primary::TakeoverWait;
@@ -18,42 +16,35 @@ use crate::cluster::gossip::{Bus, failure, lease_grant};
 use crate::cluster::ownership::by_epoch;
 
 /// The reason for denying a failover vote.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// Only primaries with slots vote.
+    #[error("this node is not a primary with slots")]
     NoVoter,
     /// The candidate's epoch is lower than this node's current epoch.
+    #[error("the request's epoch is stale")]
     OldEpoch,
+    #[error("already voted in this epoch")]
     AlreadyVoted,
     /// The candidate is no replica of a known primary.
+    #[error("the candidate is not a replica of a known primary")]
     NotAReplica,
     /// Its primary is not marked FAIL, and the request is not forced.
+    #[error("the candidate's primary is up")]
     PrimaryIsFine,
     /// This node granted another node a lease for those slots, which has not expired.
+    #[error("another node holds a lease for the slots")]
     LeaseHeld,
     /// This node's own lease has expired, or its own election is not confirmed yet.
+    #[error("this node's own lease is expired or unconfirmed")]
     LeaseExpired,
     /// This node recently voted for another replica of the same primary, in a later epoch than the
     /// primary's own.
+    #[error("recently voted for another replica of that primary")]
     VotedForSibling,
     /// The candidate claims a slot whose owner has a higher config epoch.
+    #[error("the candidate's slot claims are stale")]
     ClaimsOutdated,
-}
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Refusal::NoVoter => "this node is not a primary with slots",
-            Refusal::OldEpoch => "the request's epoch is stale",
-            Refusal::AlreadyVoted => "already voted in this epoch",
-            Refusal::NotAReplica => "the candidate is not a replica of a known primary",
-            Refusal::PrimaryIsFine => "the candidate's primary is up",
-            Refusal::LeaseHeld => "another node holds a lease for the slots",
-            Refusal::LeaseExpired => "this node's own lease is expired or unconfirmed",
-            Refusal::VotedForSibling => "recently voted for another replica of that primary",
-            Refusal::ClaimsOutdated => "the candidate's slot claims are stale",
-        })
-    }
 }
 
 /// Acts on the verdict about a replica's vote request.

@@ -80,42 +80,25 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub const ALL: [Kind; KINDS] = [
-        Kind::Ping,
-        Kind::Pong,
-        Kind::Meet,
-        Kind::Fail,
-        Kind::Publish,
-        Kind::AuthRequest,
-        Kind::AuthAck,
-        Kind::Update,
-        Kind::MfStart,
-        Kind::Module,
-        Kind::PublishShard,
+    /// Each type, with its name in the counters of CLUSTER INFO.
+    pub const ALL: [(Kind, &str); KINDS] = [
+        (Kind::Ping, "ping"),
+        (Kind::Pong, "pong"),
+        (Kind::Meet, "meet"),
+        (Kind::Fail, "fail"),
+        (Kind::Publish, "publish"),
+        (Kind::AuthRequest, "auth-req"),
+        (Kind::AuthAck, "auth-ack"),
+        (Kind::Update, "update"),
+        (Kind::MfStart, "mfstart"),
+        (Kind::Module, "module"),
+        (Kind::PublishShard, "publishshard"),
     ];
 
     /// `None` for an unknown type.
     #[must_use]
     pub fn from_wire(number: u16) -> Option<Kind> {
-        Kind::ALL.get(usize::from(number)).copied()
-    }
-
-    /// The name in the counters of CLUSTER INFO.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Kind::Ping => "ping",
-            Kind::Pong => "pong",
-            Kind::Meet => "meet",
-            Kind::Fail => "fail",
-            Kind::Publish => "publish",
-            Kind::AuthRequest => "auth-req",
-            Kind::AuthAck => "auth-ack",
-            Kind::Update => "update",
-            Kind::MfStart => "mfstart",
-            Kind::Module => "module",
-            Kind::PublishShard => "publishshard",
-        }
+        Kind::ALL.get(usize::from(number)).map(|(kind, _)| *kind)
     }
 }
 

@@ -5,8 +5,8 @@ use std::fmt;
 use std::str::FromStr;
 
 use crate::base::{ConfigEpoch, Slot};
-use crate::shard::ParseError;
 use crate::shard::slots::{SlotLogId, TransferId};
+use crate::shard::{ParseError, parse, parse_slot};
 
 /// A message about an ownership transfer. `source` and `target` name logs, not nodes, so whichever
 /// node leads that log answers, and no other.
@@ -47,14 +47,6 @@ impl fmt::Display for TransferMessage {
             TransferMessage::NotEmpty { slot } => write!(f, "not-empty {slot}"),
         }
     }
-}
-
-fn parse<T: FromStr>(text: &str) -> Result<T, ParseError> {
-    text.parse().map_err(|_| ParseError)
-}
-
-fn parse_slot(text: &str) -> Result<Slot, ParseError> {
-    Slot::new(parse(text)?).ok_or(ParseError)
 }
 
 impl FromStr for TransferMessage {

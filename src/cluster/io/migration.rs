@@ -127,9 +127,10 @@ impl TargetMessage {
 }
 
 /// The state of a migration job. [`Stage::name`] gives the name that clients see.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Stage {
     // At the source, in this order.
+    #[default]
     Connecting,
     SendingEstablish,
     WaitingToSnapshot,

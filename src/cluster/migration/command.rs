@@ -97,19 +97,14 @@ impl Fields {
         let (mut found, mut at) = (Vec::new(), 0);
         while let Some(name) = args.get(at) {
             let value = args.get(at + 1);
+            let id = value.copied().unwrap_or_default();
             at += 2;
             match name.to_ascii_lowercase().as_slice() {
                 b"source" if source.is_none() => {
-                    source = Some(
-                        value
-                            .and_then(|id| NodeId::from_text(id).ok())
-                            .ok_or(AdminError::Syntax)?,
-                    );
+                    source = Some(NodeId::from_text(id).map_err(|_| AdminError::Syntax)?);
                 }
                 b"name" if job.is_none() => {
-                    job = Some(
-                        value.and_then(|id| JobId::from_text(id).ok()).ok_or(AdminError::Syntax)?,
-                    );
+                    job = Some(JobId::from_text(id).map_err(|_| AdminError::Syntax)?);
                 }
                 b"state" if state.is_none() => {
                     state = value.map(|state| state.to_ascii_lowercase())
@@ -127,18 +122,19 @@ impl Fields {
     }
 }
 
+pub fn read_slot(arg: &[u8]) -> Result<Slot, AdminError> {
+    let number = parse_i64(arg).and_then(|number| u16::try_from(number).ok());
+    number.and_then(Slot::new).ok_or(AdminError::InvalidSlot)
+}
+
 /// Reads slot pairs up to the first non-numeric argument, and counts the arguments used.
 fn read_ranges(args: &[&[u8]]) -> Result<(Vec<(Slot, Slot)>, usize), AdminError> {
     let numbers = args.iter().take_while(|arg| parse_i64(arg).is_some()).count();
-    let slot = |arg: &[u8]| {
-        let number = parse_i64(arg).and_then(|number| u16::try_from(number).ok());
-        number.and_then(Slot::new).ok_or(AdminError::InvalidSlot)
-    };
     let mut found: Vec<(Slot, Slot)> = Vec::new();
     let mut seen = SlotSet::empty();
     for pair in args[..numbers].chunks(2) {
         let [first, last] = pair else { return Err(JobError::NoEnd.into()) };
-        let (first, last) = (slot(first)?, slot(last)?);
+        let (first, last) = (read_slot(first)?, read_slot(last)?);
         if first > last {
             return Err(JobError::RangeOrder(first, last).into());
         }

@@ -26,8 +26,9 @@ mod task;
 #[cfg(test)]
 mod tests;
 
+pub(super) use self::command::read_slot;
 pub use self::command::{Block, Command, Fields, SourceMessage};
-pub use self::task::Tasks;
+pub(super) use self::task::Tasks;
 use super::context::Context;
 use super::error::AdminError;
 pub use super::error::JobError;

@@ -4,6 +4,7 @@ use crate::base::Millis;
 use crate::cluster::context::Context;
 use crate::cluster::io::Stage;
 use crate::cluster::jobs::{Job, Jobs, Side};
+use crate::cluster::topology::nodes_conf::join_ranges;
 use crate::resp::Value;
 
 /// A job as GETSLOTMIGRATIONS shows it: Valkey's fields in Valkey's order, then redpoll's own.
@@ -11,8 +12,6 @@ fn describe(job: &Job, now: Millis, wants_guarantee: bool) -> Value {
     let text = |text: &str| Value::bulk(text.as_bytes());
     let number = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
     let seconds = |at: Millis| number(at.0 / 1000);
-    let ranges: Vec<String> =
-        job.ranges.iter().map(|(first, last)| format!("{first}-{last}")).collect();
     let operation = if job.side == Side::Export { "EXPORT" } else { "IMPORT" };
     let progress = &job.progress;
     let left = progress.bytes_total.saturating_sub(progress.bytes_done);
@@ -26,7 +25,7 @@ fn describe(job: &Job, now: Millis, wants_guarantee: bool) -> Value {
     let fields = [
         ("name", text(&job.id.to_string())),
         ("operation", text(operation)),
-        ("slot_ranges", text(&ranges.join(" "))),
+        ("slot_ranges", text(&join_ranges(&job.ranges, " "))),
         ("target_node", text(&job.target.to_string())),
         ("source_node", text(&job.source.to_string())),
         ("create_time", seconds(job.created)),

@@ -12,7 +12,7 @@ use crate::cluster::context::Context;
 use crate::cluster::error::{AdminError, JobError};
 use crate::cluster::io::{ExportEvent, Order, Stage};
 use crate::cluster::jobs::{Job, Jobs, Side};
-use crate::cluster::topology::nodes_conf::ranges;
+use crate::cluster::topology::nodes_conf::{join_ranges, ranges};
 use crate::resp::Value;
 
 const RETRY: Millis = Millis(1000);
@@ -22,7 +22,7 @@ const START_TIMEOUT: Millis = Millis(10_000);
 const TASKS_MAX: usize = 32;
 
 /// An import requested with `CLUSTER MIGRATION IMPORT`. Each attempt is one migration job.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct Task {
     id: JobId,
     slots: SlotSet,
@@ -80,18 +80,8 @@ impl Tasks {
             return Err(JobError::TaskInProgress.into());
         }
         let (id, now) = (JobId::random(&mut cx.rng), cx.now);
-        self.list.push_front(Task {
-            id,
-            slots: slots.clone(),
-            source,
-            created: now,
-            asks_at: now,
-            is_asked: false,
-            ended: None,
-            is_cancelled: false,
-            retries: 0,
-            last_error: String::new(),
-        });
+        let task = Task { id, slots: slots.clone(), source, ..Task::default() };
+        self.list.push_front(Task { created: now, asks_at: now, ..task });
         self.tick(cx, jobs);
         Ok(Value::bulk(&id.to_text()))
     }
@@ -252,12 +242,10 @@ impl TaskStatus<'_> {
         let text = |text: &str| Value::bulk(text.as_bytes());
         let number = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
         let time = |at: Option<Millis>| at.map_or(Value::Int(-1), |at| number(at.0));
-        let range = |(first, last): (Slot, Slot)| format!("{first}-{last}");
-        let slots: Vec<String> = ranges(self.slots).into_iter().map(range).collect();
         let [created, started_at, ended] = self.times;
         let fields = [
             ("id", text(&self.id.to_string())),
-            ("slots", text(&slots.join(" "))),
+            ("slots", text(&join_ranges(&ranges(self.slots), " "))),
             ("source", text(&self.nodes[0].to_string())),
             ("dest", text(&self.nodes[1].to_string())),
             ("operation", text(self.operation)),

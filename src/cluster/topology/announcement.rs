@@ -137,3 +137,15 @@ pub enum EndpointType {
     /// No endpoint: the client reuses the host that it connected to.
     Unknown,
 }
+
+impl EndpointType {
+    /// The endpoint of a node with this IP and hostname.
+    pub(super) fn choose(self, ip: String, hostname: &str) -> String {
+        match self {
+            EndpointType::Ip => ip,
+            EndpointType::Hostname if hostname.is_empty() => "?".to_owned(),
+            EndpointType::Hostname => hostname.to_owned(),
+            EndpointType::Unknown => String::new(),
+        }
+    }
+}

@@ -7,6 +7,7 @@ use std::str::FromStr;
 
 use super::nodes_conf::ranges;
 use crate::base::{ConfigEpoch, JobId, NodeId, Slot, SlotSet};
+use crate::shard::{ParseError, format_optional};
 
 /// Slots whose keys this node has imported, fully or partly, but which another node still owns.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,20 +34,11 @@ pub fn slots_of(imports: &ImportStates) -> SlotSet {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Text(pub ImportStates);
 
-/// The error for a text that is not a valid list of import states.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not a list of arriving slots")]
-pub struct InvalidImportState;
-
 impl fmt::Display for Text {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (at, (job, import)) in self.0.iter().enumerate() {
             let separator = if at == 0 { "" } else { ";" };
-            write!(f, "{separator}{job}:{}:", import.peer)?;
-            match import.granted {
-                Some(epoch) => write!(f, "{epoch}")?,
-                None => f.write_str("-")?,
-            }
+            write!(f, "{separator}{job}:{}:{}", import.peer, format_optional(import.granted))?;
             for (at, (first, last)) in ranges(&import.slots).into_iter().enumerate() {
                 write!(f, "{}{first}-{last}", if at == 0 { ":" } else { "," })?;
             }
@@ -56,13 +48,10 @@ impl fmt::Display for Text {
 }
 
 impl FromStr for Text {
-    type Err = InvalidImportState;
+    type Err = ParseError;
 
-    fn from_str(text: &str) -> Result<Text, InvalidImportState> {
-        text.split(';')
-            .map(|one| parse(one).ok_or(InvalidImportState))
-            .collect::<Result<_, _>>()
-            .map(Text)
+    fn from_str(text: &str) -> Result<Text, ParseError> {
+        text.split(';').map(parse).collect::<Option<_>>().map(Text).ok_or(ParseError)
     }
 }
 

@@ -54,7 +54,7 @@ impl Address {
 
 /// This node's knowledge of one node. The fields that gossip and the cron read for every node come
 /// first, and fit into three cache lines.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 #[repr(C)]
 pub struct Node {
     pub id: NodeId,
@@ -124,41 +124,7 @@ pub struct Node {
 impl Node {
     #[must_use]
     pub fn new(id: NodeId, flags: NodeFlags, now: Millis) -> Node {
-        Node {
-            id,
-            flags,
-            primary: None,
-            address: Address::default(),
-            hostname: String::new(),
-            nodename: String::new(),
-            announcement: Announcement::default(),
-            reads_announcements: false,
-            shard: None,
-            config_epoch: ConfigEpoch(0),
-            slots: SlotSet::empty(),
-            slot_count: 0,
-            created: now,
-            ping_sent: None,
-            pong_received: Millis::ZERO,
-            unanswered: Vec::new(),
-            lease_granted_at: Millis::ZERO,
-            data_received: Millis::ZERO,
-            has_sent_heartbeat: false,
-            lease_grant: None,
-            claims_slots: false,
-            healthy_at: None,
-            failed_at: Millis::ZERO,
-            own_fail_at: None,
-            voted_at: None,
-            voted_for: None,
-            replication_offset: 0,
-            orphaned_since: None,
-            failure_reports: BTreeMap::new(),
-            outbound: None,
-            inbound: None,
-            met_at: None,
-            connecting: false,
-        }
+        Node { id, flags, created: now, ..Node::default() }
     }
 
     #[must_use]

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::import_state::ImportStates;
 use super::node::{Node, UNANSWERED_MAX};
 use super::sorted_nodes::SortedNodes;
-use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Rng, Slot, SlotSet};
+use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Slot, SlotSet};
 use crate::cluster::frame::NodeFlags;
 
 /// The number of nodes from which a cluster counts as large.
@@ -134,9 +134,8 @@ impl NodeTable {
     /// dropped.
     pub fn remove(&mut self, id: NodeId) -> Option<Node> {
         assert_ne!(id, self.me, "I1");
-        let slots: Vec<Slot> = self.nodes.get(id)?.slots.iter().collect();
-        slots.into_iter().for_each(|slot| self.unassign(slot));
-        let removed = self.nodes.remove(id);
+        self.unassign_all(id);
+        let removed = self.nodes.remove(id)?;
         for node in self.nodes.iter_mut() {
             node.failure_reports.remove(&id);
             if node.primary == Some(id) {
@@ -145,7 +144,7 @@ impl NodeTable {
         }
         self.migrating.retain(|_, target| *target != id);
         self.importing.retain(|_, source| *source != id);
-        removed
+        Some(removed)
     }
 
     /// Changes the ID of a node that owns no slots.
@@ -289,11 +288,6 @@ impl NodeTable {
     pub fn max_epoch(&self, current: Epoch) -> u64 {
         let claims = self.nodes.iter().map(|node| node.config_epoch);
         claims.max().unwrap_or(ConfigEpoch(0)).0.max(current.0)
-    }
-
-    /// Gives this node, which must own no slots, a new random ID.
-    pub fn rename_me(&mut self, rng: &mut Rng) {
-        self.rename(self.me, NodeId::random(rng));
     }
 
     /// Asserts the invariants, as far as that takes no scan of the slots. O(nodes).

@@ -19,10 +19,6 @@ pub struct NodeIndex(pub(in crate::cluster) u16);
 
 impl NodeIndex {
     pub(in crate::cluster) const NONE: NodeIndex = NodeIndex(u16::MAX);
-
-    fn known(self) -> Option<NodeIndex> {
-        (self != NodeIndex::NONE).then_some(self)
-    }
 }
 
 /// The facts about a node that redirects need.
@@ -101,7 +97,7 @@ pub struct ClusterView {
 impl ClusterView {
     #[must_use]
     pub fn owner(&self, slot: Slot) -> Option<NodeIndex> {
-        self.owners[slot.index()].known()
+        Some(self.owners[slot.index()]).filter(|owner| *owner != NodeIndex::NONE)
     }
 
     /// Whether this node owns the slot and the slot is neither MIGRATING nor IMPORTING. This is the
@@ -181,12 +177,6 @@ impl ClusterView {
         let internal = Address { ip: ip.clone(), port: *port, tls_port: *tls_port, bus_port: 0 };
         let address = announcement.address(&internal, audience.network);
         let port = address.client_port(audience.tls);
-        let endpoint = match self.preferred_endpoint_type {
-            EndpointType::Ip => address.ip,
-            EndpointType::Hostname if hostname.is_empty() => "?".to_owned(),
-            EndpointType::Hostname => hostname.clone(),
-            EndpointType::Unknown => String::new(),
-        };
-        (endpoint, port)
+        (self.preferred_endpoint_type.choose(address.ip, hostname), port)
     }
 }

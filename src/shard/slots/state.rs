@@ -26,7 +26,7 @@ impl Decision {
 }
 
 /// The result of applying a log's slot entries.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SlotState {
     pub id: SlotLogId,
     /// The state counts only while this group is active.
@@ -56,19 +56,7 @@ impl SlotState {
     /// The state of a log that owns nothing.
     #[must_use]
     pub fn new(id: SlotLogId, group: GroupId) -> SlotState {
-        SlotState {
-            id,
-            group,
-            owned: SlotSet::empty(),
-            given_away: SlotSet::empty(),
-            open: BTreeMap::new(),
-            target_shards: BTreeMap::new(),
-            releases: BTreeMap::new(),
-            transfers: 0,
-            decisions: BTreeMap::new(),
-            closed_below: BTreeMap::new(),
-            unconfirmed: Vec::new(),
-        }
+        SlotState { id, group, ..SlotState::default() }
     }
 
     /// The slots of the open transfers from this shard.

@@ -8,20 +8,9 @@ use std::str::{FromStr, Split};
 use super::{Acquisition, Decision, OpenSlot, Release, SlotEntry, SlotState, TransferId};
 use crate::base::{ConfigEpoch, Slot, SlotSet};
 use crate::shard::ParseError;
+use crate::shard::term::{format_optional, parse, parse_optional, parse_slot};
 
 const MARK: &str = "slots";
-
-/// A value that may be absent.
-struct Optional<T>(Option<T>);
-
-impl<T: Display> Display for Optional<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.0 {
-            Some(value) => value.fmt(f),
-            None => f.write_str("-"),
-        }
-    }
-}
 
 /// Slots as ranges: `0-99,200-200`.
 struct Ranges<'a>(&'a SlotSet);
@@ -91,23 +80,17 @@ impl FromStr for TransferId {
 
 impl Display for Release {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (job, slots) = (Optional(self.job), Ranges(&self.slots));
-        write!(f, "{job} {slots} {} {} {}", self.target, Optional(self.target_log), self.epoch)
+        let (job, slots) = (format_optional(self.job), Ranges(&self.slots));
+        let target_log = format_optional(self.target_log);
+        write!(f, "{job} {slots} {} {target_log} {}", self.target, self.epoch)
     }
 }
 
 impl Display for Acquisition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {} {} {}", Optional(self.job), Ranges(&self.slots), self.source, self.epoch)
+        let (job, slots) = (format_optional(self.job), Ranges(&self.slots));
+        write!(f, "{job} {slots} {} {}", self.source, self.epoch)
     }
-}
-
-fn parse<T: FromStr>(text: &str) -> Result<T, ParseError> {
-    text.parse().map_err(|_| ParseError)
-}
-
-fn parse_slot(text: &str) -> Result<Slot, ParseError> {
-    Slot::new(parse(text)?).ok_or(ParseError)
 }
 
 /// A reader of the fields of a text.
@@ -123,7 +106,7 @@ impl<'a> Fields<'a> {
     }
 
     fn optional<T: FromStr>(&mut self) -> Result<Option<T>, ParseError> {
-        Some(self.text()?).filter(|text| *text != "-").map(parse).transpose()
+        parse_optional(self.text()?)
     }
 
     fn list(&mut self) -> Result<impl Iterator<Item = &'a str> + use<'a>, ParseError> {
@@ -210,7 +193,7 @@ impl Display for SlotEntry {
             SlotEntry::Import(slots) => write!(f, "import {}", Ranges(slots)),
             SlotEntry::Remove(slots) => write!(f, "remove {}", Ranges(slots)),
             SlotEntry::GiveAway(slots) => write!(f, "give-away {}", Ranges(slots)),
-            SlotEntry::SetOpen(slot, open) => write!(f, "open {slot} {}", Optional(*open)),
+            SlotEntry::SetOpen(slot, open) => write!(f, "open {slot} {}", format_optional(*open)),
             SlotEntry::TargetShard(target, shard) => write!(f, "target-shard {target} {shard}"),
             SlotEntry::Release(id, release) => write!(f, "release {id} {release}"),
             SlotEntry::Finish(id) => write!(f, "finish {id}"),

@@ -38,7 +38,7 @@ use crate::cluster::frame::TransferMessage;
 use crate::cluster::gossip::Bus;
 use crate::cluster::io::Stage;
 use crate::cluster::jobs::Jobs;
-use crate::cluster::topology::nodes_conf::ranges;
+use crate::cluster::topology::nodes_conf::{join_ranges, ranges};
 use crate::shard::slots::{
     Acquisition, OpenSlot, Release, SlotEntry, SlotLogId, SlotState, SlotStatus, TransferId,
 };
@@ -301,10 +301,7 @@ impl ByLog {
 
     /// The fields of CLUSTER INFO for slots that wait for a target or an operator, if any.
     pub fn info(&self, cx: &Context) -> String {
-        let show = |slots: &SlotSet| {
-            let range = |(first, last): (Slot, Slot)| format!("{first}-{last}");
-            ranges(slots).into_iter().map(range).collect::<Vec<_>>().join("+")
-        };
+        let show = |slots: &SlotSet| join_ranges(&ranges(slots), "+");
         let mut text = String::new();
         if let Some((_, state)) = self.leading(cx).filter(|(_, state)| !state.releases.is_empty()) {
             let release = |it: &Release| format!("{}={}", it.target, show(&it.slots));

@@ -28,7 +28,7 @@ use super::node::{Address, Node};
 use super::node_table::NodeTable;
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Slot, SlotSet};
 use crate::cluster::frame::NodeFlags;
-use crate::shard::HardState;
+use crate::shard::{HardState, format_optional};
 
 pub use in_place::{BaseFile, Place};
 pub use parse::{BUS_PORT_OFFSET, ConfError, ConfProblem, parse};
@@ -121,11 +121,7 @@ impl NodeStatus {
 
 impl fmt::Display for NodeStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ", self.flags.to_text())?;
-        match self.primary {
-            Some(primary) => write!(f, "{primary}")?,
-            None => f.write_char('-')?,
-        }
+        write!(f, "{} {}", self.flags.to_text(), format_optional(self.primary))?;
         let link = if self.is_connected { "connected" } else { "disconnected" };
         write!(f, " {} {} {} {link}", self.ping_sent.0, self.pong_received, self.config_epoch)
     }
@@ -170,6 +166,11 @@ pub(super) fn push_open_slots(out: &mut String, table: &NodeTable) {
     for (slot, arrow, id) in open {
         let _ = write!(out, " [{slot}{arrow}{id}]");
     }
+}
+
+/// Ranges as text, each in the form `first-last`.
+pub(in crate::cluster) fn join_ranges(ranges: &[(Slot, Slot)], separator: &str) -> String {
+    Vec::from_iter(ranges.iter().map(|(first, last)| format!("{first}-{last}"))).join(separator)
 }
 
 /// The maximal runs of a slot set, as (first, last), in ascending order.

@@ -7,7 +7,7 @@ use crate::cluster::frame::{NodeFlags, is_ip_text};
 use crate::cluster::topology::import_state::{self, ImportStates};
 use crate::cluster::topology::node::{Address, Node};
 use crate::cluster::topology::node_table::NodeTable;
-use crate::shard::HardState;
+use crate::shard::{HardState, parse_slot};
 
 /// The default distance from a node's client port to its bus port.
 pub const BUS_PORT_OFFSET: u16 = 10_000;
@@ -163,7 +163,7 @@ impl Vars {
     /// Applies one `vars` line. Epochs never decrease.
     fn read(&mut self, pairs: &[&str]) -> Result<(), ConfProblem> {
         let raise = |known: &mut Epoch, value: &str| {
-            *known = Epoch(epoch(value).ok_or(ConfProblem::Vars)?).max(*known);
+            *known = Epoch(value.parse().map_err(|_| ConfProblem::Vars)?).max(*known);
             Ok(())
         };
         for pair in pairs.chunks(2) {
@@ -229,7 +229,7 @@ impl Line {
         config_epoch: &str,
         slots: impl Iterator<Item = &'a str>,
     ) -> Result<(), ConfProblem> {
-        let config_epoch = ConfigEpoch(epoch(config_epoch).ok_or(ConfProblem::Number)?);
+        let config_epoch = ConfigEpoch(config_epoch.parse().map_err(|_| ConfProblem::Number)?);
         if !self.node.is_replica() {
             self.node.config_epoch = config_epoch;
         }
@@ -271,10 +271,6 @@ fn parse_address(node: &mut Node, text: &str, tls_bus: bool) -> Result<(), ConfP
     Ok(())
 }
 
-fn epoch(text: &str) -> Option<u64> {
-    text.parse().ok()
-}
-
 fn number(text: &str) -> Result<u16, ConfProblem> {
     text.parse().map_err(|_| ConfProblem::Address)
 }
@@ -285,7 +281,7 @@ fn parse_slots(line: &mut Line, text: &str) -> Option<()> {
         let open = open.strip_suffix(']')?;
         let (slot, arrow_and_id) = open.split_once('-')?;
         let (arrow, id) = arrow_and_id.split_once('-')?;
-        let (slot, id) = (slot_of(slot)?, id.parse().ok()?);
+        let (slot, id) = (parse_slot(slot).ok()?, id.parse().ok()?);
         match arrow {
             ">" => line.migrating.push((slot, id)),
             "<" => line.importing.push((slot, id)),
@@ -293,17 +289,11 @@ fn parse_slots(line: &mut Line, text: &str) -> Option<()> {
         }
         return Some(());
     }
-    let (first, last) = match text.split_once('-') {
-        Some((first, last)) => (slot_of(first)?, slot_of(last)?),
-        None => (slot_of(text)?, slot_of(text)?),
-    };
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    let (first, last) = (parse_slot(first).ok()?, parse_slot(last).ok()?);
     if first > last {
         return None;
     }
     line.slots.push((first, last));
     Some(())
-}
-
-fn slot_of(text: &str) -> Option<Slot> {
-    text.parse().ok().and_then(Slot::new)
 }

@@ -4,13 +4,11 @@
 //! Cluster. The slots of a command's keys come in argument order, so an unassigned first slot is
 //! reported before a CROSSSLOT error.
 
-use std::fmt;
-
 use bitflags::bitflags;
 
 use super::announcement::Audience;
 use super::state::State;
-use super::view::{ClusterView, NodeIndex};
+use super::view::ClusterView;
 use crate::base::Slot;
 
 bitflags! {
@@ -48,35 +46,22 @@ pub struct KeyPresence {
 }
 
 /// Why a command is not served here. `Display` is the error's exact text.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
+    #[error("CROSSSLOT Keys in request don't hash to the same slot")]
     CrossSlot,
+    #[error("TRYAGAIN Multiple keys request during rehashing of slot")]
     TryAgain,
+    #[error("CLUSTERDOWN The cluster is down")]
     Down,
+    #[error("CLUSTERDOWN The cluster is down and only accepts read commands")]
     DownForWrites,
+    #[error("CLUSTERDOWN Hash slot not served")]
     NotServed,
+    #[error("MOVED {slot} {endpoint}:{port}")]
     Moved { slot: Slot, endpoint: String, port: u16 },
+    #[error("ASK {slot} {endpoint}:{port}")]
     Ask { slot: Slot, endpoint: String, port: u16 },
-}
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Refusal::CrossSlot => {
-                f.write_str("CROSSSLOT Keys in request don't hash to the same slot")
-            }
-            Refusal::TryAgain => {
-                f.write_str("TRYAGAIN Multiple keys request during rehashing of slot")
-            }
-            Refusal::Down => f.write_str("CLUSTERDOWN The cluster is down"),
-            Refusal::DownForWrites => {
-                f.write_str("CLUSTERDOWN The cluster is down and only accepts read commands")
-            }
-            Refusal::NotServed => f.write_str("CLUSTERDOWN Hash slot not served"),
-            Refusal::Moved { slot, endpoint, port } => write!(f, "MOVED {slot} {endpoint}:{port}"),
-            Refusal::Ask { slot, endpoint, port } => write!(f, "ASK {slot} {endpoint}:{port}"),
-        }
-    }
 }
 
 /// Routes a command whose keys, in order, hash to `slots`. `keys` is called at most once, and only
@@ -115,7 +100,10 @@ pub fn decide(
         let keys = keys();
         return match (keys.missing, keys.present) {
             (0, _) => Ok(()),
-            (_, 0) => Err(ask(view, slot, target, client)),
+            (_, 0) => {
+                let (endpoint, port) = view.endpoint(target, client.audience);
+                Err(Refusal::Ask { slot, endpoint, port })
+            }
             _ => Err(Refusal::TryAgain),
         };
     }
@@ -129,7 +117,8 @@ pub fn decide(
     if may_read_here || owner == view.me {
         return Ok(());
     }
-    Err(moved(view, slot, owner, client))
+    let (endpoint, port) = view.endpoint(owner, client.audience);
+    Err(Refusal::Moved { slot, endpoint, port })
 }
 
 fn check_state(view: &ClusterView, command: RoutingFlags) -> Result<(), Refusal> {
@@ -146,16 +135,6 @@ fn check_state(view: &ClusterView, command: RoutingFlags) -> Result<(), Refusal>
         return Err(Refusal::DownForWrites);
     }
     Ok(())
-}
-
-fn moved(view: &ClusterView, slot: Slot, to: NodeIndex, client: ClientRouting) -> Refusal {
-    let (endpoint, port) = view.endpoint(to, client.audience);
-    Refusal::Moved { slot, endpoint, port }
-}
-
-fn ask(view: &ClusterView, slot: Slot, to: NodeIndex, client: ClientRouting) -> Refusal {
-    let (endpoint, port) = view.endpoint(to, client.audience);
-    Refusal::Ask { slot, endpoint, port }
 }
 
 #[cfg(test)]

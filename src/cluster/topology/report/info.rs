@@ -41,10 +41,10 @@ pub struct Stats {
 
 /// Appends the non-zero message counters by type, and their sum.
 fn push_counters(text: &mut String, counters: &[u64; KINDS], direction: &str) {
-    for kind in Kind::ALL {
+    for (kind, name) in Kind::ALL {
         let count = counters[kind as usize];
         if count != 0 {
-            let _ = write!(text, "cluster_stats_messages_{}_{direction}:{count}\r\n", kind.name());
+            let _ = write!(text, "cluster_stats_messages_{name}_{direction}:{count}\r\n");
         }
     }
     let sum: u64 = counters.iter().sum();

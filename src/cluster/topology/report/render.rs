@@ -158,12 +158,7 @@ impl Report {
     }
 
     fn endpoint_value(&self, node: &NodeReport, address: &Address) -> Value {
-        match self.endpoint_type {
-            EndpointType::Ip => bulk(address.ip.clone()),
-            EndpointType::Hostname if node.hostname.is_empty() => key("?"),
-            EndpointType::Hostname => bulk(node.hostname.clone()),
-            EndpointType::Unknown => key(""),
-        }
+        bulk(self.endpoint_type.choose(address.ip.clone(), &node.hostname))
     }
 
     fn shards_node(&self, node: &NodeReport, network: Network) -> Value {
