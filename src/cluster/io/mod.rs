@@ -23,53 +23,28 @@ pub enum Input {
     /// Time passed.
     Tick,
     /// An [`Action::Connect`] succeeded.
-    Connected {
-        node: NodeId,
-        opened: Opened,
-    },
-    ConnectFailed {
-        node: NodeId,
-    },
+    Connected { node: NodeId, opened: Opened },
+    /// An [`Action::Connect`] failed or timed out.
+    ConnectFailed { node: NodeId },
     /// A peer connected to the bus port.
-    Accepted {
-        link: LinkId,
-        peer_ip: String,
-        local_ip: String,
-        is_tls: bool,
-    },
+    Accepted { link: LinkId, peer_ip: String, local_ip: String, is_tls: bool },
     /// An outbound link still works, but the settings now call for another kind of link.
-    Outdated {
-        link: LinkId,
-    },
-    Closed {
-        link: LinkId,
-    },
+    Outdated { link: LinkId },
+    /// A link has ended, whichever side closed it.
+    Closed { link: LinkId },
     /// One complete frame arrived.
-    Received {
-        link: LinkId,
-        frame: Bytes,
-    },
+    Received { link: LinkId, frame: Bytes },
     /// How full a link's buffers are. Needed for `cluster-link-sendbuf-limit` and CLUSTER LINKS.
-    Buffers {
-        link: LinkId,
-        buffers: LinkBuffers,
-    },
+    Buffers { link: LinkId, buffers: LinkBuffers },
+    /// All settings, after any of them has changed.
     Settings(Box<Settings>),
     /// A local client published a message. Sharded messages (SPUBLISH) go only to this node's
     /// shard.
-    Publish {
-        message: Message,
-        shard: bool,
-    },
+    Publish { message: Message, shard: bool },
     /// The dataset is loaded, or there was nothing to load. `slots` contain keys. Sent once.
-    Loaded {
-        slots: SlotSet,
-    },
+    Loaded { slots: SlotSet },
     /// Replication progress. `data_age` is a replica's time since its primary's last byte.
-    Replication {
-        offset: u64,
-        data_age: Millis,
-    },
+    Replication { offset: u64, data_age: Millis },
     /// This replica has connected to that address, and asks whether its primary is the peer. If so,
     /// [`Action::PrimaryConfirmed`] follows, unless another request comes first.
     ConfirmPrimary(ExpectedPrimary),
@@ -79,21 +54,13 @@ pub enum Input {
     LeadershipTransfer,
     /// [`Action::PauseWrites`] has taken effect. The replication log ends at `offset` until writes
     /// resume.
-    WritesPaused {
-        offset: u64,
-    },
+    WritesPaused { offset: u64 },
     /// An [`Action::Persist`] is done, or has failed.
-    Saved {
-        number: u64,
-        is_done: bool,
-    },
+    Saved { number: u64, is_done: bool },
     /// [`Action::StopReplicating`] is done: replication has switched to the primary role.
     Promoted,
     /// An event from the connection of an atomic slot migration.
-    Migration {
-        job: JobId,
-        event: ExportEvent,
-    },
+    Migration { job: JobId, event: ExportEvent },
 }
 
 /// An operation that the state machine asks its driver to perform. Order matters.
@@ -105,53 +72,34 @@ pub enum Action {
         number: u64,
         sync: bool,
     },
+    /// Replace the view that the data plane routes by.
     ViewChanged(Arc<ClusterView>),
     /// Open a connection to a bus port. The ip may be a host name.
-    Connect {
-        node: NodeId,
-        ip: String,
-        bus_port: u16,
-    },
+    Connect { node: NodeId, ip: String, bus_port: u16 },
     /// As `Connect`, to replace an outdated link, which stays in use meanwhile.
-    Reconnect {
-        node: NodeId,
-        ip: String,
-        bus_port: u16,
-    },
+    Reconnect { node: NodeId, ip: String, bus_port: u16 },
     /// Close `old` once the peer has read its frames. The frames of `new` wait for that.
-    ReplaceLink {
-        old: LinkId,
-        new: LinkId,
-    },
+    ReplaceLink { old: LinkId, new: LinkId },
+    /// Close a link. The driver need not answer with [`Input::Closed`].
     CloseLink(LinkId),
-    Send {
-        link: LinkId,
-        frame: Bytes,
-    },
+    /// Send an encoded frame, or discard it if the link is closed.
+    Send { link: LinkId, frame: Bytes },
     /// Delete the keys of these slots, which another node now owns.
     DropSlotKeys(SlotSet),
     /// Delete the whole dataset, after CLUSTER RESET on a replica.
     DropAllKeys,
     /// Deliver a message from another node to local subscribers.
-    Deliver {
-        message: Message,
-        shard: bool,
-    },
+    Deliver { message: Message, shard: bool },
     /// Start replicating from this primary.
-    ReplicateFrom {
-        node: NodeId,
-        ip: String,
-        port: u16,
-    },
+    ReplicateFrom { node: NodeId, ip: String, port: u16 },
     /// The primary has the address of the latest [`Input::ConfirmPrimary`].
     PrimaryConfirmed,
     /// Stop replicating and become a primary, keeping the dataset.
     StopReplicating,
     /// Pause writes, expiry and eviction for a manual failover, at most until `until`. The driver
     /// answers with [`Input::WritesPaused`] once no write is in progress.
-    PauseWrites {
-        until: Millis,
-    },
+    PauseWrites { until: Millis },
+    /// End the pause of [`Action::PauseWrites`].
     ResumeWrites,
     /// Pass this input to [`Machine::drive_member`](super::Machine::drive_member), after the
     /// remaining actions.

@@ -37,7 +37,9 @@ pub enum SourceMessage {
 /// A CLUSTER subcommand about migrations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
+    /// MIGRATESLOTS: starts one export for each block.
     Migrate(Vec<Block>),
+    /// GETSLOTMIGRATIONS.
     Report,
     /// Cancels the named exports, or all.
     Cancel(Vec<String>),
@@ -50,31 +52,24 @@ pub enum Command {
     /// Reports the state of one import of that form, or of all.
     ReportImports(Option<String>),
     /// Pauses or resumes the named exports, or all.
-    Pause {
-        jobs: Vec<String>,
-        on: bool,
-    },
+    Pause { jobs: Vec<String>, on: bool },
     /// A source starts an import on this connection.
     Establish {
+        /// The client ID of the connection.
         client: u64,
         job: JobId,
         source: NodeId,
         slots: SlotSet,
         ranges: Vec<(Slot, Slot)>,
     },
-    FromSource {
-        client: u64,
-        message: SourceMessage,
-    },
+    /// A control message on the connection of an import.
+    FromSource { client: u64, message: SourceMessage },
     /// This node's primary has propagated an import event.
     Replicated(ImportEvent),
     /// The dataset was flushed.
     Flushed,
     /// The result of [`Order::CountKeys`](super::Order::CountKeys).
-    KeysCounted {
-        slot: Slot,
-        is_empty: bool,
-    },
+    KeysCounted { slot: Slot, is_empty: bool },
 }
 
 /// The arguments of SYNCSLOTS that begin or end a job.

@@ -103,30 +103,20 @@ pub struct Leading {
 pub enum Input {
     /// The periodic tick, with the current environment.
     Tick(Environment),
-    Received {
-        from: NodeId,
-        message: ShardMessage,
-    },
+    /// A shard message has arrived from another node.
+    Received { from: NodeId, message: ShardMessage },
     /// The cluster wants this replica to campaign, and repeats the input for as long as it does.
     /// `is_forced` is set if the primary has not failed.
-    Campaign {
-        is_forced: bool,
-    },
+    Campaign { is_forced: bool },
     /// An operator forces this node to lead with the data that it has (`GIVE-UP-DATA`).
     ForceLead,
     /// The cluster asks the leader of `term` to append a slot entry. [`SlotStatus`] reports on it
     /// by its ticket.
-    AppendSlots {
-        term: Term,
-        ticket: u64,
-        entry: Box<SlotEntry>,
-    },
+    AppendSlots { term: Term, ticket: u64, entry: Box<SlotEntry> },
     /// An operator declares that this node will not return.
     Forget(NodeId),
     /// This node has left its shard. `me` is its node ID from now on.
-    LeftShard {
-        me: NodeId,
-    },
+    LeftShard { me: NodeId },
     /// This hard state has been persisted.
     Persisted(HardState),
 }
@@ -161,11 +151,7 @@ pub enum MemberEvent {
     /// the member receives it.
     ReplicaConnected,
     /// A member has acknowledged `offset`, on a link that was opened in `term`.
-    Acknowledged {
-        from: NodeId,
-        term: Option<Term>,
-        offset: u64,
-    },
+    Acknowledged { from: NodeId, term: Option<Term>, offset: u64 },
     /// Under `appendfsync always`, the append-only file has been fsynced up to this offset. It ends
     /// with a stamp that names this member as its owner.
     Fsynced(u64),
@@ -175,6 +161,7 @@ pub enum MemberEvent {
     ShutdownStarted,
     /// The final snapshot has been saved, or the append-only file has been fsynced.
     DataSaved,
+    /// The node keeps running, so the member acknowledges again.
     ShutdownCancelled,
 }
 
