@@ -16,12 +16,12 @@ pub mod types;
 pub mod acl;
 pub mod keyspace;
 pub mod script;
-pub mod shard;
+mod shard;
 
-pub mod cluster;
+mod cluster;
 pub mod persist;
 pub mod replication;
-pub mod sentinel;
+mod sentinel;
 
 pub mod state;
 
@@ -31,6 +31,18 @@ pub mod engine;
 
 pub mod server;
 pub mod tools;
+
+/// The parts of the protocols that integration tests use. The protocols' modules are private, so
+/// that the compiler reports their dead code.
+pub mod protocols {
+    pub use crate::cluster::migration::PausedSlots;
+    pub use crate::cluster::nodes_conf::parse as parse_nodes_conf;
+    pub use crate::cluster::{
+        Action, Admin, AdminContext, ClusterView, Input, LocalKeys, Machine, Settings,
+    };
+    pub use crate::shard::Output;
+    pub use crate::shard::slots::{SlotState, SlotStatus};
+}
 
 #[cfg(test)]
 #[global_allocator]

@@ -7,7 +7,7 @@
 //! | [`link`], [`frame`], `error` | link IDs, the wire format, and the errors of subcommands |
 //! | `topology` | the node table, `nodes.conf`, the data plane's view and report, routing |
 //! | [`security`] | the links that TLS and `cluster-secret` allow, and the secret's proof |
-//! | [`settings`], [`io`] | the machine's settings, inputs and actions |
+//! | [`settings`], `io` | the machine's settings, inputs and actions |
 //! | `context` | what every component is lent: clock, table, epochs, saves and the step's actions |
 //! | `gossip` | links, heartbeats, handshakes, failure detection and addresses |
 //! | `jobs` | the records of atomic slot migrations |
@@ -16,7 +16,7 @@
 //! | `failover` | elections, manual failover, the lease, the cluster state, replica migration |
 //! | [`migration`] | the protocols of atomic and key-by-key slot migration |
 //! | [`admin`] | the CLUSTER subcommands |
-//! | [`machine`] | the owner of all components, which routes inputs and changes this node's role |
+//! | `machine` | the owner of all components, which routes inputs and changes this node's role |
 //!
 //! This module never reads a clock, opens a socket or uses unseeded randomness. The simulator runs
 //! clusters of these state machines under injected faults, and a seed reproduces a run.
@@ -27,10 +27,10 @@ mod error;
 mod failover;
 pub mod frame;
 mod gossip;
-pub mod io;
+mod io;
 mod jobs;
 pub mod link;
-pub mod machine;
+mod machine;
 pub mod migration;
 mod ownership;
 pub mod security;
@@ -40,11 +40,10 @@ mod topology;
 
 pub use admin::{Admin, AdminContext, AdminError, LocalKeys};
 pub use failover::handover;
-pub use frame::flags;
 pub use io::{Action, ExpectedPrimary, Input};
 pub use machine::Machine;
 pub use migration::key_transfers;
-pub use redirect::{ClientRouting, KeyPresence, Refusal, RoutingFlags};
+pub use redirect::{ClientRouting, KeyPresence, RoutingFlags};
 pub use settings::{EndpointType, Settings};
 pub use topology::{Announcement, Audience, ClusterView, Network};
-pub use topology::{node_table, nodes_conf, redirect, report, state, view};
+pub use topology::{nodes_conf, redirect, report, state, view};

@@ -128,7 +128,7 @@ impl Machine {
         }
         if cfg!(debug_assertions) {
             let groups = self.groups.values().take(GROUPS_CHECKED);
-            groups.for_each(|group| group.assert_invariants(self.cx.epoch));
+            groups.for_each(|group| group.assert_invariants(self.current_epoch()));
         }
         self.finish(out);
     }

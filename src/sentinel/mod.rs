@@ -2,7 +2,7 @@
 //! primary is down. It uses the protocol and rules of `redis-sentinel`, so both kinds can form one
 //! quorum.
 //!
-//! - [`machine`] is the state machine, and [`exchange`] has its inputs and actions.
+//! - `machine` is the state machine, and `exchange` has its inputs and actions.
 //! - `monitoring` sends PING, INFO and hellos, and detects failures. `hello` handles the hellos of
 //!   other sentinels.
 //! - `election`, `selection` and `failover` are the stages of a failover. `shard_votes` adds the
@@ -19,7 +19,7 @@ pub mod conf;
 mod context;
 mod election;
 pub mod event;
-pub mod exchange;
+mod exchange;
 mod failover;
 mod group;
 mod hello;
@@ -27,7 +27,7 @@ mod identity;
 mod info;
 mod instance;
 mod links;
-pub mod machine;
+mod machine;
 mod monitoring;
 mod options;
 mod repair;
@@ -38,6 +38,6 @@ mod shard_votes;
 mod timing;
 
 pub use context::Environment;
-pub use event::{Event, Level};
+pub use event::Level;
 pub use exchange::{Action, ConnectionId, Input, Request, RequesterId};
 pub use machine::Machine;

@@ -50,14 +50,16 @@ pub use group::{Exit, FormerGroup, Group, GroupState, VERSION};
 pub use hard_state::{HardState, Mark};
 pub use identity::{GroupOption, Groups, HandshakeReply, Identity};
 pub use log_state::{DataFile, LogState, Stamp, StoredLog};
+#[cfg(test)]
+pub use member::Leading;
 pub use member::{
-    Departure, Environment, FailoverAuthority, Input, LeaderEligibility, Leading, Member,
-    MemberEvent, Output, Peer, PrimaryRejected, Reason, Report, StaleTerm,
+    Departure, Environment, FailoverAuthority, Input, LeaderEligibility, Member, MemberEvent,
+    Output, Peer, PrimaryRejected, Reason, Report, StaleTerm,
 };
 pub use membership::{JointMembership, Membership};
 pub use message::{MessageKind, ShardMessage};
 pub use problem::Problem;
-pub use read_index::{Published, ReadIndex, Tenure};
+pub use read_index::{ReadIndex, Tenure};
 pub use relay::{Relay, ServerStatus, Storage};
 pub use sentinel_request::{MemberStatus, SentinelPoll, SentinelRequest};
 pub use term::{LogPosition, Term};

@@ -3,15 +3,13 @@
 use std::sync::Arc;
 
 use redpoll::base::{Millis, Rng, Slot, SlotSet};
-use redpoll::cluster::io::{Action, Input};
-use redpoll::cluster::machine::Machine;
-use redpoll::cluster::migration::PausedSlots;
-use redpoll::cluster::{Admin, AdminContext, ClusterView, LocalKeys, nodes_conf, settings};
 use redpoll::commands::{Args, Command, Ctx, Family, Reply, Table, string};
 use redpoll::config::Settings;
 use redpoll::engine::testing::{Local, show};
-use redpoll::shard::Output;
-use redpoll::shard::slots::{SlotState, SlotStatus};
+use redpoll::protocols::{
+    self, Action, Admin, AdminContext, ClusterView, Input, LocalKeys, Machine, Output, PausedSlots,
+    SlotState, SlotStatus, parse_nodes_conf,
+};
 use redpoll::spec::{Arity, CmdResult, CommandSpec, Group, Plan};
 use redpoll::state::conditions::Condition;
 
@@ -24,8 +22,8 @@ fn machine(role: &str, own: &str, other: &str) -> Machine {
          {PEER} 127.0.0.1:2@4 master - 0 0 2 connected {other}\n",
         "a".repeat(40)
     );
-    let saved = nodes_conf::parse(&text, Millis(1), false).expect("a valid file");
-    Machine::new(settings::Settings::default(), saved, Rng::from_seed(1), Millis(1))
+    let saved = parse_nodes_conf(&text, Millis(1), false).expect("a valid file");
+    Machine::new(protocols::Settings::default(), saved, Rng::from_seed(1), Millis(1))
 }
 
 fn latest_view(actions: &[Action]) -> ClusterView {

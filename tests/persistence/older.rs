@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use redpoll::base::{Millis, Slot};
-use redpoll::cluster::nodes_conf;
+use redpoll::protocols::parse_nodes_conf;
 use support::{Client, Kind, TestServer};
 
 /// DEBUG DIGEST there, before and after the writes that only the append-only file has.
@@ -97,7 +97,7 @@ fn first_release_users_keep_their_permissions() {
 
 #[test]
 fn first_release_nodes_conf_is_parsed() {
-    let saved = nodes_conf::parse(&text("nodes.conf"), Millis(1), false).expect("it can be read");
+    let saved = parse_nodes_conf(&text("nodes.conf"), Millis(1), false).expect("it can be read");
     let saved = saved.expect("a node");
     let slot = |number| Slot::new(number).expect("a slot");
     let table = saved.table;

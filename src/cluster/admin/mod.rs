@@ -4,9 +4,9 @@
 //! subcommands of [`super::report`]. A subcommand gets the facts that it needs about local keys
 //! through [`LocalKeys`].
 
-pub mod membership;
+pub(super) mod membership;
 mod parse;
-pub mod slots;
+pub(super) mod slots;
 #[cfg(test)]
 mod tests;
 

@@ -25,7 +25,7 @@
 mod decode;
 mod encode;
 mod extension;
-pub mod flags;
+mod flags;
 #[cfg(test)]
 mod tests;
 mod transfer;
@@ -36,7 +36,7 @@ use crate::base::{ConfigEpoch, Epoch, NodeId, SlotSet};
 use crate::shard::ShardMessage;
 
 pub(crate) use decode::is_ip_text;
-pub use decode::{FrameError, SplitError, frame_len, kind_of};
+pub use decode::{frame_len, kind_of};
 pub use extension::{Extension, is_name};
 pub use flags::{MessageFlags, NodeFlags};
 pub use transfer::TransferMessage;

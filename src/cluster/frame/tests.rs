@@ -1,3 +1,4 @@
+use super::decode::{FrameError, SplitError};
 use super::*;
 use crate::base::rng::seeds;
 use crate::base::{ReplId, Rng, Slot};

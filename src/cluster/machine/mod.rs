@@ -66,7 +66,6 @@ use super::jobs::Jobs;
 use super::link::{Direction, Opened};
 use super::migration::{self, Parts, Tasks, export, grant, import};
 use super::ownership::{ByEpoch, ByLog};
-pub use super::settings::CRON_PERIOD;
 use super::settings::Settings;
 use super::shard_bridge::{self, Bridge};
 use super::topology::nodes_conf::Saved;

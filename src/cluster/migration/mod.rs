@@ -16,10 +16,10 @@
 //!
 //! The control messages between the nodes are those of Valkey 9.
 
-mod command;
-pub mod export;
-pub mod grant;
-pub mod import;
+pub mod command;
+pub(super) mod export;
+pub(super) mod grant;
+pub(super) mod import;
 pub mod key_transfers;
 mod report;
 mod task;
@@ -27,7 +27,7 @@ mod task;
 mod tests;
 
 pub(super) use self::command::read_slot;
-pub use self::command::{Block, Command, Fields, SourceMessage};
+pub use self::command::{Command, Fields, SourceMessage};
 pub(super) use self::task::Tasks;
 use super::context::Context;
 use super::error::AdminError;
@@ -44,7 +44,7 @@ use crate::base::JobId;
 use crate::resp::Value;
 
 /// The components that the machine lends to a step of a migration.
-pub struct Parts<'a> {
+pub(super) struct Parts<'a> {
     pub cx: &'a mut Context,
     pub bus: &'a mut Bus,
     pub jobs: &'a mut Jobs,
@@ -55,7 +55,7 @@ pub struct Parts<'a> {
 
 /// Updates the jobs after a change of slot ownership or role. Must be called before the change
 /// is published to the data plane.
-pub fn review(parts: &mut Parts<'_>) {
+pub(super) fn review(parts: &mut Parts<'_>) {
     let Parts { cx, bus, jobs, log, .. } = parts;
     log.follow(cx, bus, jobs);
     let running: Vec<(JobId, bool)> = jobs.running().map(|job| (job.id, job.is_import())).collect();
@@ -70,7 +70,7 @@ pub fn review(parts: &mut Parts<'_>) {
 }
 
 /// Periodic work: the timeouts of the running jobs.
-pub fn tick(parts: &mut Parts<'_>) {
+pub(super) fn tick(parts: &mut Parts<'_>) {
     let running = Vec::from_iter(parts.jobs.running().map(|job| (job.id, job.is_import())));
     for (id, is_import) in running {
         if is_import { import::tick(parts, id) } else { export::tick(parts, id) }
@@ -81,7 +81,7 @@ pub fn tick(parts: &mut Parts<'_>) {
 ///
 /// # Errors
 /// If the request is invalid in the node's current state.
-pub fn run(parts: &mut Parts<'_>, command: &Command) -> Result<Value, AdminError> {
+pub(super) fn run(parts: &mut Parts<'_>, command: &Command) -> Result<Value, AdminError> {
     let Parts { cx, jobs, log, tasks, .. } = parts;
     match command {
         Command::Report => return Ok(report::report_jobs(cx, jobs)),

@@ -1,7 +1,7 @@
 use super::*;
 use crate::base::{ConfigEpoch, Millis, Rng, Slot, SlotSet};
 use crate::cluster::admin::{AdminContext, AdminError};
-use crate::cluster::flags::NodeFlags;
+use crate::cluster::frame::NodeFlags;
 use crate::cluster::state::State;
 use crate::cluster::topology::import_state::{ImportState, ImportStates, Text};
 use crate::cluster::{Action, Admin, Input, LocalKeys, Machine, Settings, nodes_conf};

@@ -87,7 +87,7 @@ mod tests {
 
     use super::*;
     use crate::base::Millis;
-    use crate::cluster::flags::NodeFlags;
+    use crate::cluster::frame::NodeFlags;
 
     proptest! {
         #[test]

@@ -224,8 +224,7 @@ pub struct Checkers {
 #[cfg(test)]
 mod tests {
     use protocols::base::{ConfigEpoch, Epoch, Rng};
-    use protocols::cluster::flags::{MessageFlags, NodeFlags};
-    use protocols::cluster::frame::Header;
+    use protocols::cluster::frame::{Header, MessageFlags, NodeFlags};
 
     use super::*;
 

@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 use protocols::base::{Millis, NodeId, Rng, Slot, SlotSet};
-use protocols::cluster::flags::NodeFlags;
+use protocols::cluster::frame::NodeFlags;
 use protocols::cluster::link::{LinkId, Opened};
 use protocols::cluster::{Action, Input, Machine, Settings, nodes_conf};
 

@@ -2,7 +2,7 @@
 
 use protocols::base::{ConfigEpoch, Millis, NodeId, Slot};
 use protocols::cluster::admin::{Failover, SetSlot};
-use protocols::cluster::flags::NodeFlags;
+use protocols::cluster::frame::NodeFlags;
 use protocols::cluster::{Admin, AdminError};
 use protocols::resp::Value;
 

@@ -2,8 +2,7 @@
 
 use super::{Fixture, NODES, id};
 use crate::base::{GroupId, Millis, ReplId, Rng};
-use crate::cluster::flags::NodeFlags;
-use crate::cluster::frame::Body;
+use crate::cluster::frame::{Body, NodeFlags};
 use crate::cluster::io::Input;
 use crate::cluster::settings::Settings;
 use crate::shard::{Exit, Group, Leading, MessageKind, Output, ShardMessage, Term};

@@ -21,9 +21,8 @@ use bytes::Bytes;
 
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Rng, Slot, SlotSet};
 use crate::cluster::admin::{Admin, AdminContext, AdminError};
-use crate::cluster::flags::{MessageFlags, NodeFlags};
 use crate::cluster::frame::{
-    Body, Extension, Frame, GossipEntry, Header, Heartbeat, HeartbeatKind,
+    Body, Extension, Frame, GossipEntry, Header, Heartbeat, HeartbeatKind, MessageFlags, NodeFlags,
 };
 use crate::cluster::io::{Action, Input};
 use crate::cluster::link::{LinkId, Opened};

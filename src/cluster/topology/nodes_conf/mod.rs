@@ -31,7 +31,7 @@ use crate::cluster::frame::NodeFlags;
 use crate::shard::{HardState, format_optional};
 
 pub use in_place::{BaseFile, Place};
-pub use parse::{BUS_PORT_OFFSET, ConfError, ConfProblem, parse};
+pub use parse::{BUS_PORT_OFFSET, ConfError, parse};
 
 /// Everything that survives a restart.
 #[derive(Clone, Debug)]

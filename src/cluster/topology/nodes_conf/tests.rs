@@ -1,10 +1,11 @@
 use std::error::Error as _;
 
+use super::parse::ConfProblem;
 use super::*;
 use crate::base::rng::seeds;
 use crate::base::{ConfigEpoch, Millis, Rng};
 use crate::cluster::EndpointType;
-use crate::cluster::flags::NodeFlags;
+use crate::cluster::frame::NodeFlags;
 use crate::cluster::report::{Report, Topic};
 use crate::resp::Value;
 

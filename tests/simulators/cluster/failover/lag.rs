@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use protocols::base::Millis;
-use protocols::cluster::machine::CRON_PERIOD;
+use protocols::cluster::settings::CRON_PERIOD;
 
 use crate::cluster::checkers::Loss;
 use crate::cluster::for_each_seed;

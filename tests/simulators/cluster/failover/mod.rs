@@ -91,7 +91,7 @@ fn an_empty_primary_does_not_wait_for_failed_replicas() {
     world.crash(3);
     world.run_until("the replica has failed", Millis::from_secs(20), |world| {
         let entry = world.machine(0).table().get(gone).expect("known");
-        entry.has(protocols::cluster::flags::NodeFlags::FAIL)
+        entry.has(protocols::cluster::frame::NodeFlags::FAIL)
     });
     world.nodes[0].keeps_data = false;
     world.crash_for(0, Millis(1));

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocols::base::{NodeId, Slot, SlotSet};
-use protocols::cluster::flags::NodeFlags;
+use protocols::cluster::frame::NodeFlags;
 use protocols::cluster::state::State;
 
 use super::World;

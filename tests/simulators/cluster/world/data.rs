@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use protocols::base::{Millis, NodeId, Rng, Slot, SlotSet};
 use protocols::cluster::migration::{Command, Fields, ImportEvent, Stage, all_of};
-use protocols::cluster::redirect::decide;
-use protocols::cluster::{Admin, ClientRouting, Input, KeyPresence, Refusal, RoutingFlags};
+use protocols::cluster::redirect::{Refusal, decide};
+use protocols::cluster::{Admin, ClientRouting, Input, KeyPresence, RoutingFlags};
 use protocols::shard::Term;
 use protocols::shard::slots::SlotLogId;
 

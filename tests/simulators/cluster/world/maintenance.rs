@@ -4,7 +4,7 @@
 //! A command that fails is therefore simply tried again later.
 
 use protocols::base::{Millis, SlotSet};
-use protocols::cluster::migration::{Block, Command};
+use protocols::cluster::migration::command::{Block, Command};
 use protocols::cluster::nodes_conf::ranges;
 use protocols::cluster::{Admin, Input};
 use protocols::shard::VERSION;

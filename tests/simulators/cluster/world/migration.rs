@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use protocols::base::{JobId, Millis, Slot, SlotSet};
+use protocols::cluster::migration::command::Block;
 use protocols::cluster::migration::{
-    Block, Command, ExportCommand, ExportEvent, ImportEvent, Order, Route, SourceMessage, Stage,
+    Command, ExportCommand, ExportEvent, ImportEvent, Order, Route, SourceMessage, Stage,
     TargetMessage,
 };
 use protocols::cluster::{Admin, Input};

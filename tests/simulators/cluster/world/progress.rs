@@ -4,9 +4,8 @@
 use protocols::base::{Millis, NodeId, Slot};
 use protocols::cluster::Admin;
 use protocols::cluster::admin::{Failover, SetSlot};
-use protocols::cluster::flags::NodeFlags;
+use protocols::cluster::frame::NodeFlags;
 use protocols::cluster::migration::Command;
-use protocols::cluster::node_table::NodeTable;
 use protocols::shard::{Problem, VERSION};
 
 use super::World;
@@ -143,10 +142,12 @@ impl World {
     pub fn repair(&mut self) {
         for node in self.running() {
             // Two primaries are too few to fail over by themselves.
-            let has_failed =
-                |table: &NodeTable| table.primary_of(table.me()).has(NodeFlags::FAILING);
             let is_impatient = self.faults.downtime_max > Millis::ZERO && self.rng.chance(0.4);
-            if is_impatient && self.is_up(node) && has_failed(self.machine(node).table()) {
+            let has_failed = || {
+                let table = self.machine(node).table();
+                table.primary_of(table.me()).has(NodeFlags::FAILING)
+            };
+            if is_impatient && self.is_up(node) && has_failed() {
                 self.order(node, &Admin::Failover(Failover::Takeover));
             }
             for other in 0..self.nodes.len() {

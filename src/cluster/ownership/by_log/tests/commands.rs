@@ -3,7 +3,7 @@
 use super::world::{PLAIN, S, S2, T, T2, World, id, slot};
 use crate::base::SlotSet;
 use crate::cluster::admin::{AdminError, SetSlot};
-use crate::cluster::flags::NodeFlags;
+use crate::cluster::frame::NodeFlags;
 use crate::cluster::migration::JobError;
 use crate::cluster::ownership::ByLog;
 use crate::cluster::{Admin, Input};
