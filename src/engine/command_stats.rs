@@ -158,7 +158,7 @@ pub(super) fn record_batch(
     is_answered: bool,
 ) {
     let nanos = elapsed.as_nanos() as u64 / steps.len().max(1) as u64;
-    // Runs of the same command are counted in one go: usually the whole group is one.
+    // Runs of the same command are counted in one go: usually the whole batch is one.
     let mut rest =
         steps.iter().filter(|step| step.called).filter_map(|step| step.command).peekable();
     while let Some(command) = rest.next() {

@@ -31,7 +31,7 @@ pub enum ReplayError {
 }
 
 impl Replay {
-    /// A replay for the thread that uses shard `lane` of the keyspace lock.
+    /// A replay for the thread that uses `lane` of the keyspace lock.
     #[must_use]
     pub fn new(lane: usize, server: Arc<Server>) -> Replay {
         let session = session(&server);
@@ -43,7 +43,7 @@ impl Replay {
         self.session = session(&self.worker.server);
     }
 
-    /// The replay's shard of the keyspace lock.
+    /// The replay's lane of the keyspace lock.
     #[must_use]
     pub fn lane(&self) -> usize {
         self.worker.index

@@ -41,7 +41,7 @@ impl Attempt {
     /// The place behind which other waiters of the key may still be served.
     fn leaves_off_at(self, server: &Server, name: &Name, place: &QueuePosition) -> QueuePosition {
         let skips_line =
-            self == Attempt::Nothing && !(place.is_of_group() && server.waiters.has_claimers(name));
+            self == Attempt::Nothing && !(place.is_consumer() && server.waiters.has_claimers(name));
         if skips_line { place.end_of_queue() } else { place.clone() }
     }
 }

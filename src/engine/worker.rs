@@ -17,7 +17,7 @@ use crate::state::{ClientShared, Server};
 
 /// One worker's state. It reloads the shared settings and cluster view once per batch.
 pub struct Worker {
-    /// The worker's number, which selects its shard of the keyspace lock and its counters.
+    /// The worker's number, which selects its lane of the keyspace lock and its counters.
     pub index: usize,
     pub server: Arc<Server>,
     /// The command table.

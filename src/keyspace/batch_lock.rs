@@ -26,7 +26,7 @@ pub struct BatchLock<'k> {
 }
 
 impl<'k> BatchLock<'k> {
-    /// Locks the shard `lane` of the keyspace lock or, with `exclusive`, all shards.
+    /// Locks `lane` of the keyspace lock or, with `exclusive`, all lanes.
     ///
     /// # Errors
     /// With `exclusive`: a reservation, if there is one.

@@ -1,4 +1,4 @@
-//! The key counts of a database, sharded by thread so that writers share no cache line.
+//! The key counts of a database, striped by thread so that writers share no cache line.
 
 use std::cell::Cell;
 use std::sync::OnceLock;
@@ -6,83 +6,83 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
 use crate::base::CachePadded;
 
-/// Threads share a shard only if there are more of them than this.
-const SHARDS: usize = 128;
+/// Threads share a stripe only if there are more of them than this.
+const STRIPES: usize = 128;
 
 thread_local! {
-    static OWN_SHARD: Cell<usize> = const { Cell::new(0) };
+    static OWN_STRIPE: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Makes the calling thread update the shard that belongs to its lane of the keyspace lock.
+/// Makes the calling thread update the stripe that belongs to its lane of the keyspace lock.
 #[inline]
-pub(super) fn use_shard_of(lane: usize) {
-    OWN_SHARD.set(lane % SHARDS);
+pub(super) fn use_stripe_of(lane: usize) {
+    OWN_STRIPE.set(lane % STRIPES);
 }
 
 /// The changes that one thread has made. They are negative if it deletes what others have added.
 #[derive(Default)]
-struct Shard {
+struct Stripe {
     keys: AtomicI64,
     expires: AtomicI64,
     subexpiry: AtomicI64,
 }
 
-/// The numbers of keys, of keys with an expiry, and of collections with expiring elements. A shard
+/// The numbers of keys, of keys with an expiry, and of collections with expiring elements. A stripe
 /// is allocated when it is first updated.
 pub(super) struct KeyCounts {
-    shards: [OnceLock<Box<CachePadded<Shard>>>; SHARDS],
-    /// No shard from this index on is allocated.
+    stripes: [OnceLock<Box<CachePadded<Stripe>>>; STRIPES],
+    /// No stripe from this index on is allocated.
     end: AtomicUsize,
 }
 
 impl Default for KeyCounts {
     fn default() -> KeyCounts {
-        KeyCounts { shards: [const { OnceLock::new() }; SHARDS], end: AtomicUsize::new(0) }
+        KeyCounts { stripes: [const { OnceLock::new() }; STRIPES], end: AtomicUsize::new(0) }
     }
 }
 
 impl KeyCounts {
     #[inline]
-    fn own_shard(&self) -> &Shard {
-        let index = OWN_SHARD.get();
-        self.shards[index].get_or_init(|| {
+    fn own_stripe(&self) -> &Stripe {
+        let index = OWN_STRIPE.get();
+        self.stripes[index].get_or_init(|| {
             self.end.fetch_max(index + 1, Ordering::Relaxed);
             Box::default()
         })
     }
 
-    fn used_shards(&self) -> impl Iterator<Item = &Shard> {
-        let used = &self.shards[..self.end.load(Ordering::Relaxed)];
-        used.iter().filter_map(OnceLock::get).map(|shard| -> &Shard { shard })
+    fn used_stripes(&self) -> impl Iterator<Item = &Stripe> {
+        let used = &self.stripes[..self.end.load(Ordering::Relaxed)];
+        used.iter().filter_map(OnceLock::get).map(|stripe| -> &Stripe { stripe })
     }
 
     pub(super) fn add_subexpiry(&self, change: i64) {
-        self.own_shard().subexpiry.fetch_add(change, Ordering::Relaxed);
+        self.own_stripe().subexpiry.fetch_add(change, Ordering::Relaxed);
     }
 
     /// The number of collections with expiring elements. Exact when no thread is writing.
     pub(super) fn subexpiry(&self) -> usize {
-        let counts = self.used_shards().map(|shard| shard.subexpiry.load(Ordering::Relaxed));
+        let counts = self.used_stripes().map(|stripe| stripe.subexpiry.load(Ordering::Relaxed));
         usize::try_from(counts.sum::<i64>()).unwrap_or(0)
     }
 
     #[inline]
     pub(super) fn add(&self, keys: i64, expires: i64) {
-        let shard = self.own_shard();
+        let stripe = self.own_stripe();
         if keys != 0 {
-            shard.keys.fetch_add(keys, Ordering::Relaxed);
+            stripe.keys.fetch_add(keys, Ordering::Relaxed);
         }
         if expires != 0 {
-            shard.expires.fetch_add(expires, Ordering::Relaxed);
+            stripe.expires.fetch_add(expires, Ordering::Relaxed);
         }
     }
 
     /// (keys, keys with an expiry). Exact when no thread is writing.
     pub(super) fn sum(&self) -> (usize, usize) {
         let (mut keys, mut expires) = (0, 0);
-        for shard in self.used_shards() {
-            keys += shard.keys.load(Ordering::Relaxed);
-            expires += shard.expires.load(Ordering::Relaxed);
+        for stripe in self.used_stripes() {
+            keys += stripe.keys.load(Ordering::Relaxed);
+            expires += stripe.expires.load(Ordering::Relaxed);
         }
         (usize::try_from(keys).unwrap_or(0), usize::try_from(expires).unwrap_or(0))
     }
@@ -94,14 +94,14 @@ mod tests {
     use crate::keyspace::lock::KeyspaceLock;
 
     #[test]
-    fn each_lane_updates_its_own_shard_and_the_sum_covers_all() {
-        let (counts, lock) = (KeyCounts::default(), KeyspaceLock::new(SHARDS + 2));
-        for (lane, keys, expires) in [(5, 10, 4), (SHARDS - 1, -3, -1), (SHARDS + 1, 1, 0)] {
+    fn each_lane_updates_its_own_stripe_and_the_sum_covers_all() {
+        let (counts, lock) = (KeyCounts::default(), KeyspaceLock::new(STRIPES + 2));
+        for (lane, keys, expires) in [(5, 10, 4), (STRIPES - 1, -3, -1), (STRIPES + 1, 1, 0)] {
             let _guard = lock.enter(lane, false);
             counts.add(keys, expires);
         }
         assert_eq!(counts.sum(), (8, 3));
-        let used = (0..SHARDS).filter(|index| counts.shards[*index].get().is_some());
-        assert_eq!(used.collect::<Vec<_>>(), [1, 5, SHARDS - 1]);
+        let used = (0..STRIPES).filter(|index| counts.stripes[*index].get().is_some());
+        assert_eq!(used.collect::<Vec<_>>(), [1, 5, STRIPES - 1]);
     }
 }

@@ -34,8 +34,8 @@ impl Database {
     /// Records whether a slot has keys, and keys with an expiry. The caller holds the slot's lock.
     /// Returns the change in the memory that the database needs for cells.
     pub(super) fn occupy(&self, slot: Slot, keys: bool, expires: bool) -> i64 {
-        let counts = self.mark(slot, false, keys);
-        self.mark(slot, true, expires);
+        let counts = self.set_bit(slot, false, keys);
+        self.set_bit(slot, true, expires);
         if !keys {
             self.cells.emptied(slot);
         }
@@ -43,7 +43,7 @@ impl Database {
     }
 
     /// Sets a slot's bit in one bitmap. Returns the old and new number of slots if the bit changed.
-    fn mark(&self, slot: Slot, expiring: bool, on: bool) -> Option<(usize, usize)> {
+    fn set_bit(&self, slot: Slot, expiring: bool, on: bool) -> Option<(usize, usize)> {
         let (slots, count) = (self.occupancy(expiring), &self.slot_counts.0[usize::from(expiring)]);
         if slots.contains(slot) == on {
             return None;

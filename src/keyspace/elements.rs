@@ -18,7 +18,7 @@ const BUCKETS_PER_LOCK: usize = 64;
 
 impl Keyspace {
     /// Whether any collection has elements with an expiry. Other threads may write meanwhile.
-    /// `lane` is the calling thread's shard of the keyspace lock. O(non-empty slots), plus O(keys)
+    /// `lane` is the calling thread's lane of the keyspace lock. O(non-empty slots), plus O(keys)
     /// of the slots that ever had such a collection, up to the first match.
     #[must_use]
     pub fn has_expiring_elements(&self, lane: usize) -> bool {

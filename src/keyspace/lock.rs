@@ -1,12 +1,12 @@
-//! The keyspace lock ([`KeyspaceLock`]): a sharded reader-writer lock with one shard (*lane*) for
+//! The keyspace lock ([`KeyspaceLock`]): a reader-writer lock with one mutex (*lane*) for
 //! each thread.
 //!
-//! A thread holds its own shard while it accesses slots. That costs one uncontended lock on a cache
-//! line that no other thread writes. The exclusive lock takes all shards, in order, so two
+//! A thread holds its own lane while it accesses slots. That costs one uncontended lock on a cache
+//! line that no other thread writes. The exclusive lock takes all lanes, in order, so two
 //! exclusive threads cannot deadlock. A thread holds one guard ([`KeyspaceGuard`]) at a time.
 //!
-//! A suspended script holds no shard, only a reservation ([`super::reservations`]). The exclusive
-//! lock waits until there are no reservations. It checks for them once it has all shards, because a
+//! A suspended script holds no lane, only a reservation ([`super::reservations`]). The exclusive
+//! lock waits until there are no reservations. It checks for them once it has all lanes, because a
 //! running script can reserve until then.
 
 use std::time::Duration;
@@ -19,16 +19,16 @@ use crate::base::Millis;
 /// How often a thread that waits for the exclusive lock may act on its wait.
 const WAIT_PERIOD: Duration = Duration::from_millis(10);
 
-/// One thread's shard of the lock. It takes two cache lines, because the adjacent-line prefetcher
+/// One thread's lane of the lock. It takes two cache lines, because the adjacent-line prefetcher
 /// would otherwise cause false sharing.
 #[repr(align(128))]
 #[derive(Default)]
-struct LockShard(Mutex<()>);
+struct LockLane(Mutex<()>);
 
 /// The keyspace lock, together with the script token and the slot reservations.
 pub struct KeyspaceLock {
-    lanes: Box<[LockShard]>,
-    token: LockShard,
+    lanes: Box<[LockLane]>,
+    token: LockLane,
     reservations: Reservations,
 }
 
@@ -44,8 +44,8 @@ impl KeyspaceLock {
     /// Creates the lock for threads numbered from 0 to `threads - 1`.
     #[must_use]
     pub fn new(threads: usize) -> KeyspaceLock {
-        let lanes = (0..threads.max(1)).map(|_| LockShard::default()).collect();
-        KeyspaceLock { lanes, token: LockShard::default(), reservations: Reservations::default() }
+        let lanes = (0..threads.max(1)).map(|_| LockLane::default()).collect();
+        KeyspaceLock { lanes, token: LockLane::default(), reservations: Reservations::default() }
     }
 
     /// The slot reservations.
@@ -55,17 +55,17 @@ impl KeyspaceLock {
         &self.reservations
     }
 
-    /// The number of lock shards.
+    /// The number of lanes.
     #[must_use]
     pub fn threads(&self) -> usize {
         self.lanes.len()
     }
 
-    /// Locks the shard of `thread`. That takes about 17 ns unless another thread holds the
+    /// Locks the lane of `thread`. That takes about 17 ns unless another thread holds the
     /// exclusive lock. With `exclusive`, takes the exclusive lock instead.
     #[inline]
     pub fn enter(&self, thread: usize, exclusive: bool) -> KeyspaceGuard<'_> {
-        super::counts::use_shard_of(thread);
+        super::counts::use_stripe_of(thread);
         if exclusive {
             self.exclusive()
         } else {
@@ -73,7 +73,7 @@ impl KeyspaceLock {
         }
     }
 
-    /// Takes the exclusive lock, after all reservations have ended. A thread without its own shard
+    /// Takes the exclusive lock, after all reservations have ended. A thread without its own lane
     /// can access slots only this way.
     #[cold]
     pub fn exclusive(&self) -> KeyspaceGuard<'_> {
@@ -108,18 +108,18 @@ impl KeyspaceLock {
         self.reservations.first().map_or(Ok(guard), Err)
     }
 
-    /// Locks all shards, whatever is reserved.
+    /// Locks all lanes, whatever is reserved.
     #[cold]
     pub(super) fn all_lanes(&self) -> KeyspaceGuard<'_> {
         KeyspaceGuard::Exclusive(self.lanes.iter().map(|lane| lane.0.lock()).collect())
     }
 
-    /// Locks the script token. The caller holds its shard and no slot.
+    /// Locks the script token. The caller holds its lane and no slot.
     pub(super) fn token(&self) -> MutexGuard<'_, ()> {
         self.token.0.lock()
     }
 
-    /// Takes the exclusive lock, unless there is a reservation or a shard stays locked for
+    /// Takes the exclusive lock, unless there is a reservation or a lane stays locked for
     /// `timeout`.
     #[cold]
     pub fn try_exclusive(&self, timeout: Duration) -> Option<KeyspaceGuard<'_>> {
@@ -131,7 +131,7 @@ impl KeyspaceLock {
         self.reservations.first().is_none().then_some(KeyspaceGuard::Exclusive(lanes))
     }
 
-    /// Whether any thread holds a shard.
+    /// Whether any thread holds a lane.
     pub(super) fn is_held(&self) -> bool {
         self.lanes.iter().any(|lane| lane.0.is_locked())
     }

@@ -11,13 +11,13 @@ use super::term::{format_optional, parse, parse_flag, parse_optional};
 use super::{Membership, ParseError, Peer, ShardMessage, Term};
 use crate::base::NodeId;
 
-/// Maximum number of members read from one poll. No real group has this many.
+/// Maximum number of members read from one poll. No real shard has this many.
 const NAMES_MAX: usize = 1000;
 
 /// A sentinel's request to a member (`REPLCONF shard-errand`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SentinelRequest {
-    /// The periodic poll, which carries the sentinel's view of the group.
+    /// The periodic poll, which carries the sentinel's view of the shard.
     Poll(SentinelPoll),
     /// Asks the member to campaign for leadership.
     Campaign,
@@ -27,11 +27,11 @@ pub enum SentinelRequest {
     },
 }
 
-/// A sentinel's view of a group, sent with each poll.
+/// A sentinel's view of a shard, sent with each poll.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SentinelPoll {
     pub sentinel: NodeId,
-    /// The number of sentinels that monitor the group, including the sender.
+    /// The number of sentinels that monitor the shard, including the sender.
     pub sentinels: usize,
     /// Whether all of these sentinels promote a replica only after it has won the shard votes.
     pub all_require_votes: bool,

@@ -1,4 +1,4 @@
-//! A member's view of its group's sentinels, built from their polls.
+//! A member's view of its shard's sentinels, built from their polls.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::base::{Millis, NodeId};
 const POLL_VALID_FOR: Millis = Millis::from_secs(10);
 /// A sentinel counts as reachable for this long after a poll.
 const REACHABLE_FOR: Millis = Millis::from_secs(3);
-/// Maximum number of sentinels that are remembered, more than any real group has. The one with the
+/// Maximum number of sentinels that are remembered, more than any real shard has. The one with the
 /// oldest poll is dropped first.
 const SENTINELS_MAX: usize = 100;
 /// A sentinel that polls again after a reply has persisted what that reply said.

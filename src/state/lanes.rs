@@ -1,11 +1,11 @@
-//! Assignment of the keyspace lock's per-thread shards (lanes) to the threads that are not workers.
+//! Assignment of the keyspace lock's per-thread lanes to the threads that are not workers.
 
 /// The maximum number of threads that load a dataset in parallel.
 pub const LOADERS_MAX: usize = 8;
 /// The maximum number of threads that help the replication thread to apply the primary's stream.
 pub const APPLY_THREADS_MAX: usize = 7;
 
-/// The thread that uses a shard of the keyspace lock. Each worker uses the shard with its own
+/// The thread that uses a lane of the keyspace lock. Each worker uses the lane with its own
 /// number, and these come after.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
@@ -16,7 +16,7 @@ pub enum Lane {
     /// The AOF thread, and the thread that iterates over the snapshot for a rewrite.
     AppendOnly,
     Saver,
-    /// The thread that exports slots to another node. Only one uses the shard at a time.
+    /// The thread that exports slots to another node. Only one uses the lane at a time.
     Export,
     /// One of [`APPLY_THREADS_MAX`].
     Apply(usize),
@@ -25,7 +25,7 @@ pub enum Lane {
 }
 
 impl Lane {
-    /// The shard's number in a process with `workers` workers.
+    /// The lane's number in a process with `workers` workers.
     #[must_use]
     pub const fn number(self, workers: usize) -> usize {
         workers
@@ -42,13 +42,13 @@ impl Lane {
             }
     }
 
-    /// The total number of shards.
+    /// The total number of lanes.
     #[must_use]
     pub const fn count(workers: usize) -> usize {
         Lane::Loader(LOADERS_MAX).number(workers)
     }
 
-    /// The number of leading shards whose threads have their own statistics: all but the loaders.
+    /// The number of leading lanes whose threads have their own statistics: all but the loaders.
     #[must_use]
     pub const fn counted(workers: usize) -> usize {
         Lane::Loader(0).number(workers)

@@ -216,7 +216,7 @@ impl Server {
         self.memory.load()
     }
 
-    /// The number of a thread's shard of the keyspace lock, which also indexes its statistics.
+    /// The number of a thread's lane of the keyspace lock, which also indexes its statistics.
     #[must_use]
     pub fn lane(&self, lane: Lane) -> usize {
         lane.number(self.identity.worker_threads)

@@ -360,7 +360,7 @@ fn report_background_change(
     }
     if observers.notify(server, settings, &name, event) {
         // A deleted key has no data to serve, but clients blocked on a consumer group get an error.
-        server.waiters.groups(&name).iter().for_each(|waiter| waiter.client.post(Mail::Recheck));
+        server.waiters.consumers(&name).iter().for_each(|waiter| waiter.client.post(Mail::Recheck));
     }
 }
 

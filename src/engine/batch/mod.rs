@@ -86,10 +86,10 @@ struct RetryOptions {
 
 impl RetryOptions {
     #[inline]
-    fn apply(&self, group: &mut Batch<'_>) {
-        group.needs.exclusive |= self.exclusive;
+    fn apply(&self, batch: &mut Batch<'_>) {
+        batch.needs.exclusive |= self.exclusive;
         if let Some(error) = &self.refusal {
-            group.refuse(error.clone());
+            batch.refuse(error.clone());
         }
     }
 }
@@ -129,23 +129,23 @@ fn attempt(
     refs.suspender = stack.suspender();
     let stage::WorkerRefs { lane, server, table, settings, clock, .. } = refs;
     let (one_by_one, may_suspend) = (options.one_by_one, !matches!(stack, Stack::Worker));
-    let (mut group, planned) = (Batch::default(), execution.as_ref());
+    let (mut batch, planned) = (Batch::default(), execution.as_ref());
     let context =
         PlanContext { server, table, settings, execution: planned, one_by_one, may_suspend };
-    group.plan(context, client, requests);
-    if group.needs.suspends && !may_suspend {
+    batch.plan(context, client, requests);
+    if batch.needs.suspends && !may_suspend {
         return Err(Retry::OnCoroutine);
     }
-    if group.hostile {
+    if batch.hostile {
         close_hostile(client);
     }
-    if group.steps.is_empty() {
+    if batch.steps.is_empty() {
         return Ok(None);
     }
-    options.apply(&mut group);
-    group.await_eviction(client, &refs)?;
-    let allowance = group.enforce_maxmemory(client, out, driver, &mut refs);
-    let Batch { steps, keys, needs, has_elements, .. } = &mut group;
+    options.apply(&mut batch);
+    batch.await_eviction(client, &refs)?;
+    let allowance = batch.enforce_maxmemory(client, out, driver, &mut refs);
+    let Batch { steps, keys, needs, has_elements, .. } = &mut batch;
     let caller = Caller { client, out, tickets, execution: planned, effects };
     let locks = Locks { keys, needs, ticket: queued.as_ref() };
     let entered = stage::enter(refs, caller, locks, |cx, keys| {

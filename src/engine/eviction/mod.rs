@@ -87,7 +87,7 @@ enum RoundOutcome {
 pub struct EvictionContext<'a> {
     pub server: &'a Server,
     pub settings: &'a Settings,
-    /// The thread's shard of the keyspace lock.
+    /// The thread's lane of the keyspace lock.
     pub lane: usize,
     pub clock: &'a Clock,
     pub rng: &'a mut Rng,

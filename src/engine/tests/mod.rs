@@ -54,14 +54,14 @@ fn small_payloads_are_restored_together_and_refused_one_by_one() {
     local.session.feed(&bytes);
     local.session.requests.parse(&Limits::OF_DATASET, all.len()).expect("well formed");
     let stack = super::stage::Stack::Blocking;
-    let groups = [(); 3].map(|()| super::batch::run(&mut local.session, &mut local.worker, stack));
-    assert_eq!(groups, [4, 1, 1].map(Some));
+    let batches = [(); 3].map(|()| super::batch::run(&mut local.session, &mut local.worker, stack));
+    assert_eq!(batches, [4, 1, 1].map(Some));
     let refused: Vec<bool> = local.feed(b"").iter().map(|reply| reply.error().is_some()).collect();
     assert_eq!(refused, [false, true, true, false, false, false]);
 }
 
 #[test]
-fn a_pipeline_is_answered_in_order_whatever_is_grouped() {
+fn a_pipeline_is_answered_in_order_whatever_is_batched() {
     let mut local = Local::default();
     let replies = local.feed(
         b"SET a 1\r\nINCR a\r\nNOSUCH x\r\nGET\r\nDBSIZE\r\nGET a\r\nECHO end\r\n\

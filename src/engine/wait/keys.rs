@@ -40,7 +40,7 @@ impl KeyWait {
     ) -> KeyWait {
         *cx.tickets += 1;
         let line = match (wanted.kind, wanted.group) {
-            (_, Some(group)) => WaitQueue::Group(group),
+            (_, Some(group)) => WaitQueue::ConsumerGroup(group),
             (Kind::Stream, None) => WaitQueue::Reader,
             (kind, None) => WaitQueue::Elements(kind),
         };
@@ -50,7 +50,7 @@ impl KeyWait {
             db: cx.client.db,
             proto: cx.client.proto,
             kind: wanted.kind,
-            needs_key: matches!(line, WaitQueue::Group(_)),
+            needs_key: matches!(line, WaitQueue::ConsumerGroup(_)),
             user: cx.client.user.clone().map(|user| (user, cx.client.user_version)),
         };
         let waiter = Arc::new(Waiter {

@@ -1,9 +1,9 @@
-//! The S3-FIFO queues of a keyspace, sharded by slot to reduce contention.
+//! The S3-FIFO queues of a keyspace, striped by slot to reduce contention.
 //!
 //! An entry's LRU/LFU bits hold its use counter and the ticket of its queue item (see
 //! [`super::lru`]). An item is stale if its entry has another ticket. Keys that predate the
 //! queues are queued slot by slot, which is called *adopting* the slot. A new key is queued at once
-//! only if its slot has been adopted. Lock order: slot, then queue shard.
+//! only if its slot has been adopted. Lock order: slot, then queue stripe.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 
@@ -18,7 +18,7 @@ use super::occupancy::Occupancy;
 use super::slot_store::SlotStore;
 use crate::base::{Rng, Slot};
 
-const SHARDS: usize = 16;
+const STRIPES: usize = 16;
 /// Maximum number of items that one search examines.
 const STEPS_MAX: usize = 256;
 /// Stale items are purged when the queues have more items than twice the number of keys plus this.
@@ -26,14 +26,14 @@ const STALE_MAX: usize = 1 << 14;
 
 #[repr(align(128))]
 #[derive(Default)]
-struct Shard {
+struct Stripe {
     fifo: Mutex<S3Fifo>,
     /// The queues' length after their last change, which can be read without the lock.
     len: AtomicUsize,
     tickets: AtomicU32,
 }
 
-impl Shard {
+impl Stripe {
     fn with<R>(&self, work: impl FnOnce(&mut S3Fifo) -> R) -> R {
         let mut fifo: MutexGuard<'_, S3Fifo> = self.fifo.lock();
         let result = work(&mut fifo);
@@ -42,9 +42,9 @@ impl Shard {
     }
 }
 
-/// The sharded S3-FIFO queues, and the progress of adopting slots.
+/// The striped S3-FIFO queues, and the progress of adopting slots.
 pub(super) struct Queues {
-    shards: Box<[Shard]>,
+    stripes: Box<[Stripe]>,
     adopted: Box<[Occupancy]>,
     /// The next slot to adopt, numbered across all databases.
     next: Mutex<usize>,
@@ -55,7 +55,7 @@ pub(super) struct Queues {
 /// The progress of a pass over all queues that purges stale items.
 #[derive(Default)]
 struct Cleaning {
-    /// The current queue, counting two per shard. It is past the last one while no pass runs.
+    /// The current queue, counting two per stripe. It is past the last one while no pass runs.
     queue: usize,
     /// The number of items of that queue still to check.
     left: usize,
@@ -64,20 +64,20 @@ struct Cleaning {
 impl Queues {
     pub(super) fn new(databases: usize) -> Queues {
         Queues {
-            shards: (0..SHARDS).map(|_| Shard::default()).collect(),
+            stripes: (0..STRIPES).map(|_| Stripe::default()).collect(),
             adopted: (0..databases).map(|_| Occupancy::default()).collect(),
             next: Mutex::default(),
             is_adopted: AtomicBool::default(),
-            cleaning: Mutex::new(Cleaning { queue: 2 * SHARDS, left: 0 }),
+            cleaning: Mutex::new(Cleaning { queue: 2 * STRIPES, left: 0 }),
         }
     }
 
-    fn shard(&self, slot: Slot) -> &Shard {
-        &self.shards[slot.index() % SHARDS]
+    fn stripe(&self, slot: Slot) -> &Stripe {
+        &self.stripes[slot.index() % STRIPES]
     }
 
     fn len(&self) -> usize {
-        self.shards.iter().map(|shard| shard.len.load(Ordering::Relaxed)).sum()
+        self.stripes.iter().map(|stripe| stripe.len.load(Ordering::Relaxed)).sum()
     }
 
     /// Queues a key that is being added to its slot, and returns the entry's LRU/LFU bits. The
@@ -89,13 +89,13 @@ impl Queues {
         } else if !adopted.contains(place.slot) {
             return 0; // adopting the slot will queue it
         }
-        let (shard, ticket) = (self.shard(place.slot), self.ticket(place.slot));
-        shard.with(|fifo| fifo.admit(Item { hash, place, ticket }));
+        let (stripe, ticket) = (self.stripe(place.slot), self.ticket(place.slot));
+        stripe.with(|fifo| fifo.admit(Item { hash, place, ticket }));
         Tally { ticket, uses: 0 }.pack()
     }
 
     fn ticket(&self, slot: Slot) -> u32 {
-        self.shard(slot).tickets.fetch_add(1, Ordering::Relaxed) % Tally::TICKETS
+        self.stripe(slot).tickets.fetch_add(1, Ordering::Relaxed) % Tally::TICKETS
     }
 
     /// Adopts the next slot that has keys. Returns false if none is left, or if the next one is
@@ -134,7 +134,7 @@ impl Queues {
             return false;
         }
         adopted.set(place.slot, true);
-        let shard = self.shard(place.slot);
+        let stripe = self.stripe(place.slot);
         let (mut hashes, mut position) = (Vec::new(), Some(0));
         while let Some(at) = position {
             let keep = |entry: super::EntryRef<'_>| hashes.push(keyspace.hash(entry.key()));
@@ -144,7 +144,7 @@ impl Queues {
             let ticket = self.ticket(place.slot);
             if let Some(spot) = store.locate_hash(hash, keyspace.hasher()) {
                 store.touch(hash, spot).set_lru(Tally { ticket, uses: 0 }.pack());
-                shard.with(|fifo| fifo.adopt(Item { hash, place, ticket }));
+                stripe.with(|fifo| fifo.adopt(Item { hash, place, ticket }));
             }
         }
         !hashes.is_empty()
@@ -167,7 +167,7 @@ impl Queues {
     ) -> Eviction {
         self.adopt(keyspace);
         for _ in 0..STEPS_MAX {
-            let Some(shard) = self.random_shard(rng) else {
+            let Some(stripe) = self.random_stripe(rng) else {
                 if self.adopt(keyspace) {
                     continue;
                 }
@@ -177,26 +177,27 @@ impl Queues {
                 self.start_again();
                 continue;
             };
-            let Some((item, queue)) = shard.with(S3Fifo::next) else { continue };
-            let visit =
-                |store: &mut SlotStore| decide(keyspace, shard, store, (item, queue), &mut evicted);
+            let Some((item, queue)) = stripe.with(S3Fifo::next) else { continue };
+            let visit = |store: &mut SlotStore| {
+                decide(keyspace, stripe, store, (item, queue), &mut evicted)
+            };
             let is_visible = !keyspace.is_hidden(item.place.slot);
             match is_visible.then(|| keyspace.with_unreserved_slot(item.place, visit)).flatten() {
                 Some(Some(garbage)) => return Eviction::Done(garbage),
                 Some(None) => {}
-                None => shard.with(|fifo| fifo.turn_back(item, queue)),
+                None => stripe.with(|fifo| fifo.turn_back(item, queue)),
             }
         }
         Eviction::NotFound
     }
 
-    /// A shard, chosen with a probability proportional to its length.
-    fn random_shard(&self, rng: &mut Rng) -> Option<&Shard> {
-        let lens = self.shards.iter().map(|shard| shard.len.load(Ordering::Relaxed));
+    /// A stripe, chosen with a probability proportional to its length.
+    fn random_stripe(&self, rng: &mut Rng) -> Option<&Stripe> {
+        let lens = self.stripes.iter().map(|stripe| stripe.len.load(Ordering::Relaxed));
         let total = lens.sum::<usize>() as u64;
         let mut rest = if total > 0 { rng.below(total) as usize } else { return None };
-        self.shards.iter().find(|shard| {
-            let len = shard.len.load(Ordering::Relaxed);
+        self.stripes.iter().find(|stripe| {
+            let len = stripe.len.load(Ordering::Relaxed);
             let found = rest < len;
             rest = rest.saturating_sub(len);
             found
@@ -207,7 +208,7 @@ impl Queues {
     /// `items` items, and returns whether work remains.
     pub(super) fn clean(&self, keyspace: &Keyspace, items: usize) -> bool {
         let mut at = self.cleaning.lock();
-        if at.queue == 2 * SHARDS {
+        if at.queue == 2 * STRIPES {
             let keys = (0..keyspace.databases()).map(|db| keyspace.counts(db as u8).0);
             if self.len() <= 2 * keys.sum::<usize>() + STALE_MAX {
                 return false;
@@ -217,7 +218,7 @@ impl Queues {
         for _ in 0..items {
             while at.left == 0 {
                 at.queue += 1;
-                if at.queue == 2 * SHARDS {
+                if at.queue == 2 * STRIPES {
                     return false;
                 }
                 at.left = self.queue_len(at.queue);
@@ -229,19 +230,19 @@ impl Queues {
     }
 
     fn queue_len(&self, queue: usize) -> usize {
-        self.shards[queue / 2].with(|fifo| fifo.queue_len(QUEUES[queue % 2]))
+        self.stripes[queue / 2].with(|fifo| fifo.queue_len(QUEUES[queue % 2]))
     }
 
     /// Moves the oldest item of a queue to its back, or drops it if it is stale.
     fn turn(&self, keyspace: &Keyspace, queue: usize) {
-        let (shard, queue) = (&self.shards[queue / 2], QUEUES[queue % 2]);
-        let Some(item) = shard.with(|fifo| fifo.turn(queue)) else { return };
+        let (stripe, queue) = (&self.stripes[queue / 2], QUEUES[queue % 2]);
+        let Some(item) = stripe.with(|fifo| fifo.turn(queue)) else { return };
         if keyspace.is_reserved(item.place) {
-            return shard.with(|fifo| fifo.turn_back(item, queue));
+            return stripe.with(|fifo| fifo.turn_back(item, queue));
         }
         keyspace.with_slot(item.place, |store| {
             if is_current(keyspace, store, item) {
-                shard.with(|fifo| fifo.turn_back(item, queue));
+                stripe.with(|fifo| fifo.turn_back(item, queue));
             }
         });
     }
@@ -258,7 +259,7 @@ fn is_current(keyspace: &Keyspace, store: &SlotStore, item: Item) -> bool {
 /// exists.
 fn decide(
     keyspace: &Keyspace,
-    shard: &Shard,
+    stripe: &Stripe,
     store: &mut SlotStore,
     (item, queue): (Item, Queue),
     evicted: &mut impl FnMut(Place, &[u8]),
@@ -270,7 +271,7 @@ fn decide(
     if tally.ticket != item.ticket {
         return None;
     }
-    match shard.with(|fifo| fifo.judge(item, queue, tally.uses)) {
+    match stripe.with(|fifo| fifo.judge(item, queue, tally.uses)) {
         Verdict::Keep(uses) => {
             store.touch(item.hash, spot).set_lru(Tally { uses, ..tally }.pack());
             None

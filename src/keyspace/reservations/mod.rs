@@ -78,7 +78,7 @@ type Callback = Box<dyn FnOnce() + Send>;
 
 struct Entry {
     reservation: Reservation,
-    /// The holder's shard of the keyspace lock.
+    /// The holder's lane of the keyspace lock.
     lane: usize,
     scope: Scope,
     /// The memory of the keys in its slots.
@@ -128,7 +128,7 @@ pub struct Reservations {
     is_whole: AtomicBool,
     /// For each slot number, the number of databases in which it is reserved. Requests on other
     /// slots therefore never lock the table.
-    marks: Box<[AtomicU16]>,
+    per_slot: Box<[AtomicU16]>,
     inner: Mutex<Inner>,
     emptied: Condvar,
     queue: Arc<WaitQueue>,
@@ -139,7 +139,7 @@ impl Default for Reservations {
         Reservations {
             count: AtomicUsize::new(0),
             is_whole: AtomicBool::new(false),
-            marks: (0..Slot::COUNT).map(|_| AtomicU16::new(0)).collect(),
+            per_slot: (0..Slot::COUNT).map(|_| AtomicU16::new(0)).collect(),
             inner: Mutex::default(),
             emptied: Condvar::new(),
             queue: Arc::default(),
@@ -167,8 +167,9 @@ impl Reservations {
     #[must_use]
     pub fn on(&self, places: impl Iterator<Item = Place>) -> Option<Reservation> {
         let is_whole = self.is_whole.load(Ordering::Relaxed);
-        let is_marked = |place: &Place| self.marks[place.slot.index()].load(Ordering::Relaxed) > 0;
-        let mut candidates = places.filter(|place| is_whole || is_marked(place));
+        let is_counted =
+            |place: &Place| self.per_slot[place.slot.index()].load(Ordering::Relaxed) > 0;
+        let mut candidates = places.filter(|place| is_whole || is_counted(place));
         candidates.find_map(|place| self.find(|entry| entry.scope.has(place)))
     }
 
@@ -271,7 +272,7 @@ impl Reservations {
         entry.scope.whole |= more.whole;
         for place in more.places {
             if entry.scope.places.insert(place) {
-                self.marks[place.slot.index()].fetch_add(1, Ordering::Relaxed);
+                self.per_slot[place.slot.index()].fetch_add(1, Ordering::Relaxed);
             }
         }
         if more.whole {
@@ -285,7 +286,7 @@ impl Reservations {
         let at = inner.position(own.id).expect("a reservation ends once");
         let ended = inner.entries.remove(at);
         for place in &ended.scope.places {
-            self.marks[place.slot.index()].fetch_sub(1, Ordering::Relaxed);
+            self.per_slot[place.slot.index()].fetch_sub(1, Ordering::Relaxed);
         }
         if ended.scope.whole {
             self.is_whole.store(false, Ordering::Relaxed);

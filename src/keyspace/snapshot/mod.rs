@@ -9,9 +9,9 @@
 //! drop(pass);                                      // held for microseconds
 //! while walk.advance(keyspace, Some(lane), &mut |chunk| send(chunk))? {}
 //! ```
-//! [`SnapshotIter::advance`] does a bounded amount of work under the given shard of the keyspace
+//! [`SnapshotIter::advance`] does a bounded amount of work under the given lane of the keyspace
 //! lock and one slot lock at a time. It then emits the output with neither lock held, so a `send`
-//! that blocks delays only the snapshot. If the shard is `None`, the caller holds the exclusive
+//! that blocks delays only the snapshot. If the lane is `None`, the caller holds the exclusive
 //! lock throughout.
 //!
 //! A [`Chunk`] holds key records of one database. The record of a large value may be split over
@@ -50,7 +50,7 @@ use super::string::StrRef;
 use super::table::Table;
 use crate::base::{Millis, Slot, SlotSet};
 
-/// The highest epoch. After it, all marks are cleared and the epochs start again.
+/// The highest epoch. After it, the stored epochs are cleared and numbering starts again.
 const EPOCH_MAX: u16 = if cfg!(test) { 3 } else { u16::MAX - 1 };
 /// The number of capture buffers, which keeps contention between writers low.
 const LANES: usize = 8;
@@ -344,7 +344,7 @@ impl Keyspace {
         self.snapshots.active.load().is_some()
     }
 
-    /// Clears all epoch marks, so that the epochs can be reused. O(buckets), once in 65,534
+    /// Clears all stored epochs, so that they can be reused. O(buckets), once in 65,534
     /// snapshots.
     fn clear_epochs(&self) {
         for db in self.database_numbers() {

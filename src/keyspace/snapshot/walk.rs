@@ -67,7 +67,7 @@ impl SnapshotIter {
     /// Does a bounded amount of work. Returns false once everything has been emitted, which ends
     /// the snapshot.
     ///
-    /// `lane` is the calling thread's shard of the keyspace lock, or `None` if it holds the
+    /// `lane` is the calling thread's lane of the keyspace lock, or `None` if it holds the
     /// exclusive lock.
     ///
     /// # Errors

@@ -109,10 +109,10 @@ fn rewrite_keeps_comments_and_appends_new_lines() {
         .replace("replica m 10.0.0.2", "replica m 10.0.0.1");
     assert_eq!(String::from_utf8(second.clone()).expect("text"), expected);
     assert_eq!(rewrite(&second, &lines("10.0.0.2", "10.0.0.1")), second, "nothing moves");
-    assert_eq!(rewrite(b"", &["sentinel myid x".to_owned()]), format!("{MARK}x\n").as_bytes());
+    assert_eq!(rewrite(b"", &["sentinel myid x".to_owned()]), format!("{HEAD}x\n").as_bytes());
 }
 
-const MARK: &str = "# Written by the sentinel\nsentinel myid ";
+const HEAD: &str = "# Written by the sentinel\nsentinel myid ";
 
 /// Runs a SENTINEL subcommand; whether it succeeded.
 fn ask(machine: &mut Machine, args: &[&[u8]]) -> bool {

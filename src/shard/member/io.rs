@@ -14,7 +14,7 @@ pub struct Peer {
     pub has_failed: bool,
 }
 
-/// The failover authority (a cluster's primaries or a group's sentinels, which decide where clients
+/// The failover authority (a cluster's primaries or a shard's sentinels, which decide where clients
 /// go), by how it treats shard votes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FailoverAuthority {

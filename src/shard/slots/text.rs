@@ -10,7 +10,7 @@ use crate::base::{ConfigEpoch, Slot, SlotSet};
 use crate::shard::ParseError;
 use crate::shard::term::{format_optional, parse, parse_optional, parse_slot};
 
-const MARK: &str = "slots";
+const PREFIX: &str = "slots";
 
 /// Slots as ranges: `0-99,200-200`.
 struct Ranges<'a>(&'a SlotSet);
@@ -186,7 +186,7 @@ impl<'a> Fields<'a> {
 
 impl Display for SlotEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{MARK} ")?;
+        write!(f, "{PREFIX} ")?;
         match self {
             SlotEntry::State(state) => write!(f, "state {state}"),
             SlotEntry::Add(slots) => write!(f, "add {}", Ranges(slots)),
@@ -213,7 +213,7 @@ impl FromStr for SlotEntry {
     type Err = ParseError;
     fn from_str(text: &str) -> Result<SlotEntry, ParseError> {
         let mut fields = Fields(text.split(' '));
-        if fields.text()? != MARK {
+        if fields.text()? != PREFIX {
             return Err(ParseError);
         }
         let entry = match fields.text()? {

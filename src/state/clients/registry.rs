@@ -11,9 +11,9 @@ use super::client::EvictionNotices;
 use super::kill::DeferredReply;
 use crate::state::{ClientFlags, ClientShared};
 
-/// The shards of the table of connections. INFO locks each, so their number does not depend on the
+/// The stripes of the table of connections. INFO locks each, so their number does not depend on the
 /// number of processors.
-const SHARDS: usize = 8;
+const STRIPES: usize = 8;
 
 /// A killed connection, and the reply that waits until it is closed.
 type Killed = (Arc<ClientShared>, Option<Arc<DeferredReply>>);
@@ -41,7 +41,7 @@ impl Registry {
     #[must_use]
     pub fn new(workers: usize) -> Registry {
         Registry {
-            by_id: DashMap::with_shard_amount(SHARDS),
+            by_id: DashMap::with_shard_amount(STRIPES),
             closing: Mutex::default(),
             next_id: AtomicU64::default(),
             count: AtomicUsize::default(),

@@ -223,7 +223,7 @@ impl Stats {
     }
 
     /// Resets the statistics per command, slot and error code, and the rates.
-    pub fn reset_groups(&self) {
+    pub fn reset_breakdowns(&self) {
         self.workers.iter().for_each(WorkerStats::reset_commands);
         Slot::all().for_each(|slot| self.reset_slot(slot));
         self.workers.iter().for_each(|worker| worker.errors_by_code.lock().clear());
@@ -298,7 +298,7 @@ mod tests {
         stats.count_error(0, "E5 on another thread");
         assert_eq!(stats.errors().len(), ERROR_CODES_MAX);
         assert!(stats.errors().contains(&("E5".to_owned(), 2)));
-        stats.reset_groups();
+        stats.reset_breakdowns();
         assert!(stats.errors().is_empty());
     }
 }

@@ -135,7 +135,7 @@ fn choose(wanted: &mut [bool], arg: &[u8]) {
 /// reset.
 pub(super) fn reset(server: &Server) {
     SECTIONS.iter().flat_map(|section| section.fields).for_each(|field| field.clear(server));
-    server.stats.reset_groups();
+    server.stats.reset_breakdowns();
 }
 
 /// Resets one worker's counters.

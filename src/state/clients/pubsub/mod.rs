@@ -70,7 +70,7 @@ pub struct PubSub {
     shard_channels: DashMap<Bytes, Subscribers>,
     patterns: CachePadded<RwLock<BTreeMap<Bytes, Subscribers>>>,
     /// The number of names in each table, by [`SubscriptionKind`]. Asking the tables instead would
-    /// lock each of their shards, of which there are four per processor.
+    /// lock each of their stripes, of which there are four per processor.
     names: [AtomicUsize; 3],
     /// The version of the cluster's view that all shard channels were compared with.
     dropped_for: Mutex<Option<u64>>,

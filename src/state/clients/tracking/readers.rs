@@ -1,6 +1,6 @@
 //! The tracking table: the clients that have read each key.
 //!
-//! Keys are sharded by slot. The ID of a closed connection stays until the key changes, or until
+//! Keys are striped by slot. The ID of a closed connection stays until the key changes, or until
 //! the key's list of readers would have to grow.
 
 use std::collections::HashMap;
@@ -12,26 +12,26 @@ use smallvec::SmallVec;
 
 use crate::base::Slot;
 
-const SHARDS: usize = 64;
+const STRIPES: usize = 64;
 /// Lists of fewer readers than this are never searched for closed connections.
 const READERS_KEPT: usize = 64;
 
 /// Ids of connections, in ascending order.
 pub type Ids = SmallVec<[u64; 2]>;
 
-/// The table; every method locks one shard at a time.
+/// The table; every method locks one stripe at a time.
 #[derive(Debug)]
 pub struct Readers {
-    shards: Box<[Mutex<Shard>]>,
+    stripes: Box<[Mutex<Stripe>]>,
     keys: AtomicUsize,
     /// The total number of readers over all keys.
     items: AtomicUsize,
-    /// The shard from which the next key is evicted.
+    /// The stripe from which the next key is evicted.
     next: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
-struct Shard {
+struct Stripe {
     by_key: HashMap<Arc<[u8]>, Entry>,
     /// All keys, so that one can be picked by index for eviction.
     keys: Vec<Arc<[u8]>>,
@@ -41,7 +41,7 @@ struct Shard {
 
 #[derive(Debug)]
 struct Entry {
-    /// Where the key stands in `Shard::keys`.
+    /// Where the key stands in `Stripe::keys`.
     at: usize,
     readers: Ids,
 }
@@ -49,7 +49,7 @@ struct Entry {
 impl Default for Readers {
     fn default() -> Readers {
         Readers {
-            shards: (0..SHARDS).map(|_| Mutex::default()).collect(),
+            stripes: (0..STRIPES).map(|_| Mutex::default()).collect(),
             keys: AtomicUsize::default(),
             items: AtomicUsize::default(),
             next: AtomicUsize::default(),
@@ -66,11 +66,11 @@ impl Readers {
 
     /// Adds a reader of a key. `is_there` checks whether another reader is still connected.
     pub fn add(&self, key: &[u8], reader: u64, is_there: impl Fn(u64) -> bool) {
-        let mut shard = self.shard(key).lock();
-        let Some(entry) = shard.by_key.get_mut(key) else {
-            let (key, at) = (Arc::<[u8]>::from(key), shard.keys.len());
-            shard.keys.push(Arc::clone(&key));
-            shard.by_key.insert(key, Entry { at, readers: SmallVec::from_slice(&[reader]) });
+        let mut stripe = self.stripe(key).lock();
+        let Some(entry) = stripe.by_key.get_mut(key) else {
+            let (key, at) = (Arc::<[u8]>::from(key), stripe.keys.len());
+            stripe.keys.push(Arc::clone(&key));
+            stripe.by_key.insert(key, Entry { at, readers: SmallVec::from_slice(&[reader]) });
             self.keys.fetch_add(1, Ordering::Relaxed);
             self.items.fetch_add(1, Ordering::Relaxed);
             return;
@@ -92,7 +92,7 @@ impl Readers {
     /// Removes a key and returns its readers.
     #[must_use]
     pub fn take(&self, key: &[u8]) -> Ids {
-        let readers = self.shard(key).lock().remove(key);
+        let readers = self.stripe(key).lock().remove(key);
         self.forgotten(&readers);
         readers
     }
@@ -104,16 +104,16 @@ impl Readers {
             return None;
         }
         let first = self.next.fetch_add(1, Ordering::Relaxed);
-        let (key, readers) = (0..SHARDS)
-            .find_map(|step| self.shards[(first + step) % SHARDS].lock().remove_any())?;
+        let (key, readers) = (0..STRIPES)
+            .find_map(|step| self.stripes[(first + step) % STRIPES].lock().remove_any())?;
         self.forgotten(&readers);
         Some((key, readers))
     }
 
     /// Forgets every key.
     pub fn clear(&self) {
-        for shard in &self.shards {
-            let Shard { by_key, .. } = std::mem::take(&mut *shard.lock());
+        for stripe in &self.stripes {
+            let Stripe { by_key, .. } = std::mem::take(&mut *stripe.lock());
             by_key.values().for_each(|entry| self.forgotten(&entry.readers));
         }
     }
@@ -125,12 +125,12 @@ impl Readers {
         }
     }
 
-    fn shard(&self, key: &[u8]) -> &Mutex<Shard> {
-        &self.shards[Slot::of(key).index() % SHARDS]
+    fn stripe(&self, key: &[u8]) -> &Mutex<Stripe> {
+        &self.stripes[Slot::of(key).index() % STRIPES]
     }
 }
 
-impl Shard {
+impl Stripe {
     fn remove(&mut self, key: &[u8]) -> Ids {
         let Some(Entry { at, readers }) = self.by_key.remove(key) else { return Ids::new() };
         self.keys.swap_remove(at);

@@ -84,7 +84,7 @@ pub enum WaitQueue {
     /// Elements of a collection of this kind.
     Elements(Kind),
     /// New entries of a stream, for this consumer group.
-    Group(Box<[u8]>),
+    ConsumerGroup(Box<[u8]>),
     /// XREAD: each client reads from its own position and competes with no other.
     Reader,
 }
@@ -109,8 +109,8 @@ impl QueuePosition {
 
     /// Whether the client waits in a consumer group, and must be notified if the key is deleted.
     #[must_use]
-    pub fn is_of_group(&self) -> bool {
-        matches!(self.line, WaitQueue::Group(_))
+    pub fn is_consumer(&self) -> bool {
+        matches!(self.line, WaitQueue::ConsumerGroup(_))
     }
 }
 
@@ -247,10 +247,10 @@ impl Waiters {
 
     /// The consumer group clients blocked on a key, which must be notified if it is deleted.
     #[must_use]
-    pub fn groups(&self, name: &Name) -> Vec<Arc<Waiter>> {
+    pub fn consumers(&self, name: &Name) -> Vec<Arc<Waiter>> {
         let Some(queue) = self.queues.get(name) else { return Vec::new() };
-        let of_groups = queue.values().filter(|waiter| waiter.place.is_of_group());
-        of_groups.cloned().collect()
+        let consumers = queue.values().filter(|waiter| waiter.place.is_consumer());
+        consumers.cloned().collect()
     }
 
     /// The keys of a database on which clients are blocked.

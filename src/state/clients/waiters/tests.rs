@@ -36,10 +36,10 @@ fn queues_are_served_in_arrival_order_and_can_be_skipped_as_a_whole() {
     let lines = [
         WaitQueue::Elements(Kind::List),
         WaitQueue::Reader,
-        WaitQueue::Group(b"g".as_slice().into()),
+        WaitQueue::ConsumerGroup(b"g".as_slice().into()),
         WaitQueue::Elements(Kind::List),
         WaitQueue::Reader,
-        WaitQueue::Group(b"g".as_slice().into()),
+        WaitQueue::ConsumerGroup(b"g".as_slice().into()),
         WaitQueue::Elements(Kind::Zset),
     ];
     for (id, line) in (0..).zip(lines) {
@@ -57,7 +57,7 @@ fn queues_are_served_in_arrival_order_and_can_be_skipped_as_a_whole() {
     assert_eq!(walk(|_| false), [0, 3, 6, 2, 5, 1, 4]);
     assert_eq!(walk(|_| true), [0, 6, 2, 1, 4], "readers stand alone");
     assert_eq!(walk(|waiter| waiter.client.id == 2), [0, 3, 6, 2, 1, 4]);
-    let ids: Vec<u64> = waiters.groups(&key).iter().map(|waiter| waiter.client.id).collect();
+    let ids: Vec<u64> = waiters.consumers(&key).iter().map(|waiter| waiter.client.id).collect();
     assert_eq!(ids, [2, 5]);
 }
 
