@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use support::{Kind, TestServer, eventually, run_to_end};
 
+use super::changed_files::rewrite;
 use super::cluster::{Cluster, ask, has_fsync_mark, info};
 
 const ALWAYS: [&str; 6] =
@@ -41,7 +42,7 @@ fn last_incremental(node: &TestServer) -> PathBuf {
 }
 
 /// Restarts a node that cannot reach any other member, and returns whether it is intact.
-fn restarts_intact(node: &mut TestServer) -> bool {
+pub fn restarts_intact(node: &mut TestServer) -> bool {
     node.kill();
     node.restart();
     eventually("the member reports its state", || !info(node, "shard_whole").is_empty());
@@ -118,6 +119,25 @@ fn shortened_or_foreign_aof_leaves_a_member_recovering_for_good() {
 }
 
 #[test]
+fn replica_that_has_lost_its_base_gets_a_full_sync() {
+    let mut cluster = counted(&ALWAYS);
+    let at = (cluster.primary().expect("a primary") + 1) % 3;
+    let replica = &mut cluster.shard[at];
+    rewrite(replica);
+    replica.kill();
+    for file in fs::read_dir(replica.directory().join("appendonlydir")).expect("an AOF").flatten() {
+        if file.file_name().to_string_lossy().contains(".base.") {
+            fs::write(file.path(), "").expect("it is emptied");
+        }
+    }
+    let logged = replica.log().len();
+    replica.restart();
+    cluster.wait_until_guaranteed();
+    eventually("a full sync", || cluster.shard[at].log()[logged..].contains("Full resync"));
+    count(&cluster, 21);
+}
+
+#[test]
 fn weaker_appendfsync_clears_the_mark_and_always_sets_it_again() {
     let mut cluster = counted(&ALWAYS);
     let changes = ["appendfsync everysec", "no-appendfsync-on-rewrite yes", "appendonly no"];
@@ -157,6 +177,8 @@ fn member_stays_intact_through_clean_restarts_without_a_primary() {
 fn other_servers_load_the_files_of_a_member() {
     let mut cluster = counted(&ALWAYS);
     let member = &mut cluster.shard[0];
+    assert!(member.client().run("CONFIG SET aof-use-rdb-preamble no").is_ok());
+    rewrite(member);
     assert!(member.client().run("SAVE").is_ok());
     member.kill();
     let snapshot = fs::read(member.directory().join("dump.rdb")).expect("a snapshot");

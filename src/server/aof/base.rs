@@ -10,6 +10,7 @@ use super::dir;
 use crate::config::Settings;
 use crate::engine::unix_time;
 use crate::keyspace::Chunk;
+use crate::persist::aof::position::{self, Fingerprint};
 use crate::persist::aof::select;
 use crate::persist::rdb::Dialect;
 use crate::persist::rdb::file::{Header, RequiredVersion};
@@ -17,6 +18,7 @@ use crate::resp::encode_command;
 use crate::server::files::data_file::{self, Paced};
 use crate::server::snapshot::iter::{Dataset, Form};
 use crate::server::snapshot::{self, RdbFile};
+use crate::shard::Stamp;
 use crate::state::{Lane, Server};
 
 const BUFFER_BYTES: usize = 256 * 1024;
@@ -24,6 +26,7 @@ const BUFFER_BYTES: usize = 256 * 1024;
 /// A base that is complete and on the disk.
 pub(super) struct Written {
     pub bytes: u64,
+    pub fingerprint: Fingerprint,
 }
 
 /// The format of a base, according to `aof-use-rdb-preamble`.
@@ -36,6 +39,8 @@ pub(super) struct Job {
     pub server: Arc<Server>,
     pub dataset: Dataset,
     pub form: Form,
+    /// A member's stamp. It makes the fingerprint of a base of commands unique.
+    pub stamp: Option<Stamp>,
     pub path: PathBuf,
     /// The file whose permissions the base inherits.
     pub model: PathBuf,
@@ -60,6 +65,11 @@ impl Job {
         let file = data_file::create(&self.path, &self.model)?;
         let paced = Paced::new(file, settings.aof_rewrite_incremental_fsync);
         let mut base = Base::start(paced, self.form, &self.server, &settings)?;
+        if let (Base::Commands { out, .. }, Some(stamp)) = (&mut base, self.stamp) {
+            let mut line = Vec::new();
+            position::annotate(stamp, None, &mut line);
+            out.write_all(&line)?;
+        }
         self.dataset.functions().try_for_each(|source| base.function(source))?;
         let lane = Some(Lane::AppendOnly);
         self.dataset.emit(lane, &self.stop, |chunk| base.take(&chunk))?;
@@ -125,6 +135,7 @@ impl Base {
                 file
             }
         };
-        Ok(Written { bytes: file.metadata()?.len() })
+        let fingerprint = Fingerprint::default().and(&file)?;
+        Ok(Written { bytes: file.metadata()?.len(), fingerprint })
     }
 }

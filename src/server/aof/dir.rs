@@ -7,6 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use crate::config::Settings;
+use crate::persist::aof::position::Fingerprint;
 use crate::persist::aof::{Manifest, ManifestError, Part};
 use crate::server::files::data_file;
 
@@ -234,6 +235,15 @@ impl AofDir {
             total += fs::metadata(&path).map_err(AofDirError::io("find", &path))?.len();
         }
         Ok(total)
+    }
+
+    /// The fingerprint of the files before the last one.
+    pub(super) fn fingerprint(&self, manifest: &Manifest) -> Result<Fingerprint, AofDirError> {
+        let mut parts = manifest.parts().take(manifest.parts().count().saturating_sub(1));
+        parts.try_fold(Fingerprint::default(), |files, part| {
+            let path = self.file(&part.name);
+            File::open(&path).and_then(|it| files.and(it)).map_err(AofDirError::io("read", &path))
+        })
     }
 
     /// Upgrades a single-file AOF of Redis before 7.0, if there is one. The manifest is written

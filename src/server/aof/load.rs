@@ -96,6 +96,8 @@ pub(super) struct Loaded {
     pub manifest: Manifest,
     /// The log position at the end of the last file, if that has one.
     pub position: Option<Position>,
+    /// The other files are the ones that the last file continues.
+    pub is_complete: bool,
 }
 
 impl Loader<'_> {
@@ -133,7 +135,12 @@ impl Loader<'_> {
             seconds = took.as_secs_f64(),
             "DB loaded from append only file"
         );
-        Ok(Some(Loaded { manifest, position: self.tracker.finish() }))
+        // Earlier releases wrote no fingerprint, but always a base, and no RDB is empty.
+        let is_empty = directory.size_of(manifest.base.iter())? == 0;
+        let has_base = manifest.base.iter().any(|it| !(is_empty && it.name.ends_with(b".rdb")));
+        let is_complete =
+            self.tracker.continues(directory.fingerprint(&manifest)?).unwrap_or(has_base);
+        Ok(Some(Loaded { manifest, position: self.tracker.finish(), is_complete }))
     }
 
     fn file(&mut self, path: &Path, is_last: bool) -> Result<(), LoadError> {

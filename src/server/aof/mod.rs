@@ -124,8 +124,8 @@ fn begin(server: &Arc<Server>, writer: &mut Writer, quit: &AtomicBool) -> Result
         Loader::new(Arc::clone(server), writer.lane, quit).load(&writer.dir)?
     };
     let manifest = match loaded {
-        Some(Loaded { manifest, position }) => {
-            resume(server, &writer.dir, position);
+        Some(Loaded { manifest, position, is_complete }) => {
+            resume(server, &writer.dir, position, is_complete);
             manifest
         }
         None => first::begin(server, &writer.dir, quit)?,
@@ -137,12 +137,18 @@ fn begin(server: &Arc<Server>, writer: &mut Writer, quit: &AtomicBool) -> Result
 }
 
 /// Restores a shard member's replication ID, offset and log state from the loaded AOF.
-fn resume(server: &Server, directory: &AofDir, position: Option<Position>) {
+fn resume(server: &Server, directory: &AofDir, position: Option<Position>, is_complete: bool) {
     let is_member = server.member().is_some_and(|member| member.requires_quorum());
+    let mut rng = Rng::from_entropy();
+    if is_member && !is_complete {
+        tracing::warn!("a file of the AOF is missing or was changed: this node is recovering");
+        // The data is at no position of the log, so it matches no mark and needs a full sync.
+        return server.notify_member(MemberEvent::Loaded(Some((ReplId::random(&mut rng), 0))));
+    }
     let Some(Position { stored, db, is_exact }) = position.filter(|_| is_member) else {
         return server.notify_member(MemberEvent::Loaded(None));
     };
-    let (mut rng, offset) = (Rng::from_entropy(), stored.stamp.offset);
+    let offset = stored.stamp.offset;
     let id = if is_exact { stored.stamp.replid } else { ReplId::random(&mut rng) };
     let db = if usize::from(db) < server.keyspace.databases() { db } else { 0 };
     let as_replica =

@@ -7,7 +7,8 @@
 //!    a torn end.
 //! 4. When the base is complete, the manifest lists it, and all older files become history.
 //!
-//! After a crash at any step, the files in the manifest still hold the whole dataset.
+//! After a crash at any step, the files in the manifest still hold the whole dataset. On a shard
+//! member, the last file has the fingerprint of the others before a manifest lists them.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,7 @@ use std::thread::JoinHandle;
 use super::base::{self, Job, Written};
 use super::dir::{self, AofDir, AofDirError};
 use super::growth::Growth;
-use super::incremental::{Incremental, LogPoint, WriteOptions, write_checkpoint};
+use super::incremental::{Incremental, LogPoint, WriteOptions};
 use super::output::Output;
 use super::writer::{Event, Open, Writer};
 use crate::base::Millis;
@@ -27,6 +28,7 @@ use crate::config::Settings;
 use crate::config::table::Fsync;
 use crate::engine::{unix_millis, unix_time};
 use crate::keyspace::{Scope, Ticket};
+use crate::persist::aof::position::{Fingerprint, checkpoint, files_annotation};
 use crate::persist::aof::{Manifest, Part};
 use crate::server::snapshot::iter::{self, Dataset, Form, SnapshotOptions};
 use crate::shard::StoredLog;
@@ -163,20 +165,28 @@ impl Writer {
             .write(log, point.position, WriteOptions { second, stamp, ..WriteOptions::default() })
             .map_err(AofDirError::io("write", &old))?;
         open.incremental.output.finish().map_err(AofDirError::io("sync", &old))?;
+        let earlier = open.earlier.and(&**open.incremental.output.file());
+        let earlier = earlier.map_err(AofDirError::io("read", &old))?;
         let part = open.manifest.next_increment(&self.dir.prefix);
         let path = self.dir.file(&part.name);
         let mut output = Output::new(self.dir.create_file(&path)?, 0);
-        write_checkpoint(&mut output, point, start.stored.as_ref())
-            .map_err(AofDirError::io("write", &path))?;
+        if let Some(stored) = &start.stored {
+            let mut head = [checkpoint(stored, point.db), files_annotation(&[earlier])].concat();
+            let written = output.put(&mut head, 0).and_then(|()| output.sync());
+            written.map_err(AofDirError::io("write", &path))?;
+        }
         let mut manifest = open.manifest.clone();
         manifest.push_increment(part.clone());
         self.dir.write_manifest(&manifest)?;
         open.other_bytes += open.incremental.output.end();
-        open.manifest = manifest;
+        (open.manifest, open.earlier) = (manifest, earlier);
         // If the dataset was replaced after the snapshot began, this fails and the AOF starts over.
         let incremental = Incremental::new(output, log, point).map(|it| it.after_checkpoint(stamp));
         open.incremental =
             incremental.map_err(AofDirError::io("write the replication log to", &path))?;
+        if stamp.is_none() {
+            open.incremental.queue_files(&[earlier]);
+        }
         self.mark_durable(point.position);
         Ok(part.seq)
     }
@@ -188,6 +198,7 @@ impl Writer {
             server: Arc::clone(&self.server),
             dataset: moment.dataset,
             form: moment.form,
+            stamp: moment.stored.map(|stored| stored.stamp),
             path: temporary.clone(),
             model: self.dir.model(),
             stop: Arc::clone(&stop),
@@ -245,10 +256,9 @@ impl Writer {
         let mut incremental =
             Incremental::new(Output::new(file, 0), &self.server.log, moment.point)
                 .map_err(AofDirError::io("write the replication log to", &path))?;
-        let stamp = write_checkpoint(&mut incremental.output, moment.point, moment.stored.as_ref())
-            .map_err(AofDirError::io("write", &path))?;
-        let incremental = incremental.after_checkpoint(stamp);
-        self.open = Some(Open { manifest, incremental, other_bytes: 0, temporary: Some(path) });
+        moment.stored.iter().for_each(|it| incremental.queue_checkpoint(it, moment.point.db));
+        let (earlier, temporary) = (Fingerprint::default(), Some(path));
+        self.open = Some(Open { manifest, incremental, other_bytes: 0, earlier, temporary });
         self.server.aof.set_phase(Phase::WritingFirstBase);
         self.spawn(moment, u64::MAX, "first base file, after enabling the AOF or a full sync")
     }
@@ -292,8 +302,15 @@ impl Writer {
         first: u64,
     ) -> Result<(), AofDirError> {
         let directory = &self.dir;
-        let mut manifest = match &self.open {
-            Some(open) => open.manifest.clone(),
+        let mut manifest = match &mut self.open {
+            Some(open) => {
+                // A crash may leave either manifest, but no old one lists a temporary file.
+                let both = [written.fingerprint, open.earlier];
+                let earlier = if open.temporary.is_some() { &both[..1] } else { &both[..] };
+                let synced = open.incremental.sync_files(earlier);
+                synced.map_err(AofDirError::io("write to", directory.path()))?;
+                open.manifest.clone()
+            }
             None => directory.read_manifest()?.unwrap_or_default(),
         };
         let base = manifest.next_base(&directory.prefix, form != Form::Commands);
@@ -315,7 +332,7 @@ impl Writer {
             return Ok(());
         };
         open.manifest = manifest;
-        open.other_bytes = written.bytes;
+        (open.other_bytes, open.earlier) = (written.bytes, written.fingerprint);
         let size = written.bytes + open.incremental.output.end();
         aof.size.store(size, Ordering::Relaxed);
         aof.base_size.store(size, Ordering::Relaxed);

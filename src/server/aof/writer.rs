@@ -29,6 +29,7 @@ use crate::config::table::Fsync;
 use crate::engine::{unix_millis, unix_time};
 use crate::keyspace::Ticket;
 use crate::persist::aof::Manifest;
+use crate::persist::aof::position::Fingerprint;
 use crate::replication::WritePosition;
 use crate::shard::Stamp;
 use crate::state::conditions::Condition;
@@ -56,8 +57,9 @@ pub(super) enum Event {
 pub(super) struct Open {
     pub manifest: Manifest,
     pub incremental: Incremental,
-    /// Bytes of the other files.
+    /// The size and the fingerprint of the other files.
     pub other_bytes: u64,
+    pub earlier: Fingerprint,
     /// The incremental file's temporary path, while it has no base yet.
     pub temporary: Option<PathBuf>,
 }
@@ -138,9 +140,11 @@ impl Writer {
         let mut incremental = incremental.expect("the log cannot restart under the exclusive lock");
         // It is written like any command, so that a full disk does not prevent the start.
         stored.iter().for_each(|stored| incremental.queue_checkpoint(stored, point.db));
+        let earlier = self.dir.fingerprint(&manifest)?;
+        incremental.queue_files(&[earlier]);
         let written = incremental.written();
         let other_bytes = total.saturating_sub(size.len());
-        self.open = Some(Open { manifest, incremental, other_bytes, temporary: None });
+        self.open = Some(Open { manifest, incremental, other_bytes, earlier, temporary: None });
         server.aof.base_size.store(base_bytes, Ordering::Relaxed);
         self.publish();
         server.aof.set_phase(Phase::On);

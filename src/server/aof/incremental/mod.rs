@@ -3,7 +3,8 @@
 use std::io;
 
 use super::output::Output;
-use crate::persist::aof::{Stream, position, select};
+use crate::persist::aof::position::{self, Fingerprint};
+use crate::persist::aof::{Stream, select};
 use crate::replication::{Gap, Log, LogReader, WritePosition};
 use crate::shard::{Stamp, StoredLog};
 use crate::state::Server;
@@ -66,21 +67,8 @@ pub(super) struct Incremental {
     stamp: Option<Stamp>,
     /// Commands follow that stamp.
     has_unstamped: bool,
-}
-
-/// Writes and fsyncs the checkpoint with which a shard member begins a file. Returns its stamp.
-///
-/// # Errors
-/// On an I/O error.
-pub(super) fn write_checkpoint(
-    output: &mut Output,
-    point: LogPoint,
-    stored: Option<&StoredLog>,
-) -> io::Result<Option<Stamp>> {
-    let Some(stored) = stored else { return Ok(None) };
-    output.put(&mut position::checkpoint(stored, point.db), 0)?;
-    output.sync()?;
-    Ok(Some(stored.stamp))
+    /// The `#FILES:` annotation, until it is in `pending`.
+    files: Vec<u8>,
 }
 
 impl Incremental {
@@ -102,6 +90,7 @@ impl Incremental {
             written_local: from.position.local,
             stamp: None,
             has_unstamped: false,
+            files: Vec::new(),
         };
         // After a restart of the log, the same offsets hold different data.
         if incremental.follows(log) { Ok(incremental) } else { Err(log_restarted()) }
@@ -115,6 +104,27 @@ impl Incremental {
     /// Makes the next write start with a checkpoint. `db` is the log's selected database.
     pub(super) fn queue_checkpoint(&mut self, stored: &StoredLog, db: Option<u8>) {
         (self.pending, self.stamp) = (position::checkpoint(stored, db), Some(stored.stamp));
+    }
+
+    /// Names the files that this one continues, after its next stamp. Any sooner, they would vouch
+    /// for the stamp of an earlier process, which may have had other files.
+    pub(super) fn queue_files(&mut self, earlier: &[Fingerprint]) {
+        self.files = position::files_annotation(earlier);
+    }
+
+    /// Like [`Incremental::queue_files`], but a file that has a stamp is written and fsynced now.
+    ///
+    /// # Errors
+    /// On an I/O error.
+    pub(super) fn sync_files(&mut self, earlier: &[Fingerprint]) -> io::Result<()> {
+        self.queue_files(earlier);
+        if self.stamp.is_none() {
+            return Ok(());
+        }
+        self.has_unstamped |= !self.pending.is_empty();
+        self.pending.append(&mut self.files);
+        self.output.put(&mut self.pending, 0)?;
+        self.output.sync()
     }
 
     /// The stamp with which the file ends, if it ends with one.
@@ -173,6 +183,7 @@ impl Incremental {
             || (options.is_final && self.stamp != Some(stamp));
         if is_due {
             position::annotate(stamp, self.stamp, &mut self.pending);
+            self.pending.append(&mut self.files);
             (self.stamp, self.has_unstamped) = (Some(stamp), false);
         }
     }
