@@ -7,6 +7,7 @@ use crate::base::{Millis, NodeId, Slot};
 use crate::cluster::handover::{Handover, Observation, ReplicaLink, Step};
 use crate::replication::journal::encode;
 use crate::replication::{Phase, Replica};
+use crate::server::process::side_thread;
 use crate::state::Server;
 use crate::state::conditions::Condition;
 
@@ -30,7 +31,7 @@ impl Bus {
                 self.machine.request_handover(now, replica, &mut self.actions);
                 self.perform();
             }
-            Step::AskInStream(replica) => ask_in_stream(server, replica),
+            Step::AskInStream(replica) => ask_in_stream(&server, replica),
         }
         step == Step::Done
     }
@@ -53,22 +54,17 @@ impl Bus {
     }
 }
 
-/// Asks a Valkey replica for a manual failover. A thread appends the command, because the control
-/// plane never waits for the keyspace lock.
-fn ask_in_stream(server: Arc<Server>, replica: NodeId) {
+/// Asks a Valkey replica for a manual failover.
+fn ask_in_stream(server: &Arc<Server>, replica: NodeId) {
     let mut command = Vec::new();
     encode(
         &mut command,
         [&b"CLUSTER"[..], b"FAILOVER", b"REPLICAID", &replica.to_text()].into_iter(),
     );
-    let append = move || {
+    drop(side_thread::after_writes("shutdown", server, move |server| {
         // Under the exclusive lock, neither the role nor the pause of writes changes.
-        let _exclusive = server.keyspace.keyspace_lock().exclusive();
         if !server.conditions.load().intersects(Condition::WRITES_WAIT | Condition::REPLICA) {
             server.log.append_if_active(&command);
         }
-    };
-    if let Err(error) = std::thread::Builder::new().name("shutdown".to_owned()).spawn(append) {
-        tracing::error!(%error, "could not start a thread to ask a replica for a failover");
-    }
+    }));
 }

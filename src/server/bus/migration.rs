@@ -49,7 +49,7 @@ impl Bus {
             }
             Order::Propagate(args) => propagate(&server, &args),
             Order::CountKeys(slot) => {
-                tokio::task::spawn_local(start_counting(server, slot));
+                tokio::task::spawn_local(count_keys(server, slot));
             }
         }
     }
@@ -70,27 +70,21 @@ impl Bus {
     }
 }
 
-/// Runs [`count_keys`] on a thread. Without one, it reports that the slot may have keys. The slot
-/// then keeps its owner, and its pause ends.
-async fn start_counting(server: Arc<Server>, slot: Slot) {
+/// Reports to the state machine whether a paused slot is empty. Without a thread, it reports that
+/// the slot may have keys. The slot then keeps its owner, and its pause ends.
+async fn count_keys(server: Arc<Server>, slot: Slot) {
+    let count = move |server: &Server| {
+        let keys = LockedSlots::in_background(&server.keyspace, 0, |all| all.slot_len(slot));
+        report_count(server, slot, keys == 0);
+    };
     for _ in 0..COUNT_ATTEMPTS {
-        let shared = Arc::clone(&server);
-        if side_thread::spawn("slot-count", move || count_keys(&shared, slot)).is_ok() {
+        if side_thread::after_writes("slot-count", &server, count).is_ok() {
             return;
         }
         tokio::time::sleep(COUNT_RETRY).await;
     }
     tracing::error!(slot = slot.number(), "could not start a thread to count a slot's keys");
     report_count(&server, slot, false);
-}
-
-/// Reports to the state machine whether a paused slot is empty. The exclusive lock waits for the
-/// commands that began before the pause.
-fn count_keys(server: &Server, slot: Slot) {
-    let alone = server.keyspace.keyspace_lock().exclusive();
-    let is_empty = LockedSlots::in_background(&server.keyspace, 0, |all| all.slot_len(slot) == 0);
-    drop(alone);
-    report_count(server, slot, is_empty);
 }
 
 fn report_count(server: &Server, slot: Slot, is_empty: bool) {

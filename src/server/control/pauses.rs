@@ -4,10 +4,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::channel;
 
 use crate::base::Millis;
 use crate::resp::Value;
+use crate::server::process::side_thread;
 use crate::state::conditions::Condition;
 use crate::state::control::{Pause, ReplyHandle};
 use crate::state::{Mail, Server};
@@ -21,19 +21,12 @@ pub(in crate::server) struct Pauses {
 }
 
 /// Replies to CLIENT PAUSE once the commands that began before the pause have ended, so that the
-/// replication offset is final. A thread waits for that, because the control plane must not.
+/// replication offset is final.
 pub(super) fn confirm(server: &Arc<Server>, waiting: Option<ReplyHandle>) {
     let Some(waiting) = waiting else { return };
-    let (server, (sender, handles)) = (Arc::clone(server), channel::<ReplyHandle>());
-    let thread = std::thread::Builder::new().name("pause".to_owned()).spawn(move || {
-        drop(server.keyspace.keyspace_lock().exclusive());
-        handles.into_iter().for_each(|waiting| waiting.reply(Ok(Value::ok())));
-    });
-    if let Err(error) = thread {
-        tracing::error!(%error, "could not start a thread to wait for running writes");
-    }
-    if let Err(unsent) = sender.send(waiting) {
-        unsent.0.reply(Ok(Value::ok()));
+    let on_thread = waiting.clone();
+    if side_thread::after_writes("pause", server, |_| on_thread.reply(Ok(Value::ok()))).is_err() {
+        waiting.reply(Ok(Value::ok()));
     }
 }
 

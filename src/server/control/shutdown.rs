@@ -17,6 +17,7 @@ use crate::resp::Value;
 use crate::server::aof;
 use crate::server::bus::Bus;
 use crate::server::control::{ControlLoop, answer_to};
+use crate::server::process::side_thread;
 use crate::server::snapshot::{AfterSave, SaveError, Saved};
 use crate::shard::MemberEvent;
 use crate::spec::{CmdError, CmdResult};
@@ -359,22 +360,17 @@ fn is_loading(server: &Server) -> bool {
     server.conditions.load().contains(Condition::LOADING)
 }
 
-/// Determines the offset that replicas must reach, and asks them to acknowledge it. This runs on
-/// its own thread, because the control plane never waits for the keyspace lock.
+/// Determines the offset that replicas must reach, and asks them to acknowledge it.
 fn set_goal(server: &Arc<Server>, goal: &Arc<AtomicU64>) {
     goal.store(u64::MAX, Ordering::Relaxed);
-    let (shared, known) = (Arc::clone(server), Arc::clone(goal));
-    let work = move || {
-        // Under the exclusive lock the log's end is final, because later writes are paused.
-        let _alone = shared.keyspace.keyspace_lock().exclusive();
-        known.store(shared.log.end(), Ordering::Relaxed);
-        if !shared.conditions.load().contains(Condition::MANUAL_FAILOVER) {
-            shared.log.append_if_active(GETACK);
+    let known = Arc::clone(goal);
+    let started = side_thread::after_writes("shutdown", server, move |server| {
+        known.store(server.log.end(), Ordering::Relaxed);
+        if !server.conditions.load().contains(Condition::MANUAL_FAILOVER) {
+            server.log.append_if_active(GETACK);
         }
-    };
-    let thread = std::thread::Builder::new().name("shutdown".to_owned()).spawn(work);
-    if let Err(error) = thread {
-        tracing::error!(%error, "could not start a thread to wait for running writes");
+    });
+    if started.is_err() {
         goal.store(server.log.end(), Ordering::Relaxed);
     }
 }

@@ -322,13 +322,8 @@ impl Link {
     /// With writes to the slots paused, waits for running commands and returns the log's end
     /// offset.
     async fn end_of_writes(&self) -> Result<u64, End> {
-        let server = std::sync::Arc::clone(&self.context.server);
-        let look = move || {
-            let _alone = server.keyspace.keyspace_lock().exclusive();
-            server.log.end()
-        };
-        let end = side_thread::spawn("slot-export", look).map_err(End::NoThread)?;
-        end.await.map_err(|_| End::SnapshotFailed)
+        let end = side_thread::after_writes("slot-export", &self.context.server, |it| it.log.end());
+        end.map_err(End::NoThread)?.await.map_err(|_| End::SnapshotFailed)
     }
 
     /// Waits for a command, a message, new log data or the next tick, and sends a keepalive if due.

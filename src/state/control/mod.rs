@@ -194,7 +194,7 @@ pub struct ControlRequest {
 }
 
 /// A handle for sending a deferred reply to a waiting client.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct ReplyHandle {
     pub client: Arc<ClientShared>,
     pub ticket: u64,
