@@ -14,3 +14,9 @@ pub fn with_causes(error: &dyn Error) -> String {
     }
     text
 }
+
+/// The text of an I/O error as C's `strerror` gives it, without the number that Rust appends.
+#[must_use]
+pub fn system_text(error: &dyn Error) -> String {
+    error.to_string().split(" (os error").next().unwrap_or_default().to_owned()
+}

@@ -22,6 +22,7 @@ mod snapshot;
 mod workers;
 
 pub use boot::{Mode, run};
+pub(crate) use files::data_file::{Durable, Replacement};
 pub use http::{ConsoleAccess, set_console_collector};
 pub use process::crash::ReportingAllocator;
 pub(crate) use process::send_signal;

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use super::dir;
 use crate::config::Settings;
 use crate::engine::unix_time;
 use crate::keyspace::Chunk;
@@ -55,7 +54,7 @@ impl Job {
     pub(super) fn run(mut self) -> io::Result<Written> {
         let outcome = self.write();
         if outcome.is_err() {
-            dir::remove(&self.path);
+            data_file::remove(&self.path);
         }
         outcome
     }

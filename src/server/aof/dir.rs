@@ -10,6 +10,7 @@ use crate::config::Settings;
 use crate::persist::aof::position::Fingerprint;
 use crate::persist::aof::{Manifest, ManifestError, Part};
 use crate::server::files::data_file;
+use crate::server::process::side_thread;
 
 /// An error in accessing the AOF directory, or in its contents.
 #[derive(Debug, thiserror::Error)]
@@ -285,21 +286,10 @@ impl AofDir {
         let unused = manifest.history.iter().filter(is_unused);
         let paths: Vec<PathBuf> = unused.map(|part| self.file(&part.name)).collect();
         *manifest = shorter;
-        let spawned = std::thread::Builder::new()
-            .name("aof-remover".to_owned())
-            .spawn(move || paths.iter().for_each(|path| remove(path)));
-        if let Err(error) = spawned {
+        let remove = move || paths.iter().for_each(|path| data_file::remove(path));
+        if let Err(error) = side_thread::spawn("aof-remover", remove) {
             tracing::warn!(%error, "could not start a thread to delete old AOF files");
         }
         Ok(())
-    }
-}
-
-/// Removes a file that may be gone already.
-pub(super) fn remove(path: &Path) {
-    if let Err(error) = fs::remove_file(path)
-        && error.kind() != ErrorKind::NotFound
-    {
-        tracing::warn!(%error, path = %path.display(), "could not remove a file");
     }
 }

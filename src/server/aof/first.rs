@@ -60,7 +60,7 @@ pub(super) fn begin(
         io::Result::Ok(file)
     };
     let _locked = write().map_err(|cause| {
-        super::dir::remove(&temporary);
+        data_file::remove(&temporary);
         if quit.load(Ordering::Acquire) {
             return LoadError::Stopped;
         }

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
 use super::base::{self, Job, Written};
-use super::dir::{self, AofDir, AofDirError};
+use super::dir::{AofDir, AofDirError};
 use super::growth::Growth;
 use super::incremental::{Incremental, LogPoint, WriteOptions};
 use super::output::Output;
@@ -30,6 +30,7 @@ use crate::engine::{unix_millis, unix_time};
 use crate::keyspace::{Scope, Ticket};
 use crate::persist::aof::position::{Fingerprint, checkpoint, files_annotation};
 use crate::persist::aof::{Manifest, Part};
+use crate::server::files::data_file;
 use crate::server::snapshot::iter::{self, Dataset, Form, SnapshotOptions};
 use crate::shard::StoredLog;
 use crate::state::Server;
@@ -275,7 +276,7 @@ impl Writer {
         let taken = match outcome {
             Ok(written) => {
                 self.install_base((&temporary, form), &written, first).map_err(|error| {
-                    dir::remove(&temporary);
+                    data_file::remove(&temporary);
                     with_causes(&error)
                 })
             }
@@ -389,7 +390,7 @@ impl Writer {
         let Some(rewrite) = self.rewrite.take() else { return };
         rewrite.stop.store(true, Ordering::Release);
         drop(rewrite.thread.join());
-        dir::remove(&rewrite.temporary);
+        data_file::remove(&rewrite.temporary);
         self.server.aof.on_rewrite_cancelled();
     }
 }

@@ -15,7 +15,7 @@ use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::time::Duration;
 
 use super::base::Written;
-use super::dir::{self, AofDir, AofDirError};
+use super::dir::{AofDir, AofDirError};
 use super::flush::Incomplete;
 use super::incremental::{Incremental, LogPoint, WriteOptions};
 use super::marks::Reports;
@@ -23,7 +23,7 @@ use super::output::Output;
 use super::rewrite::Rewrite;
 use super::syncer::Syncer;
 use super::syncing::GroupCommit;
-use crate::base::error::with_causes;
+use crate::base::error::{system_text, with_causes};
 use crate::config::Settings;
 use crate::config::table::Fsync;
 use crate::engine::{unix_millis, unix_time};
@@ -31,6 +31,7 @@ use crate::keyspace::Ticket;
 use crate::persist::aof::Manifest;
 use crate::persist::aof::position::Fingerprint;
 use crate::replication::WritePosition;
+use crate::server::files::data_file;
 use crate::shard::Stamp;
 use crate::state::conditions::Condition;
 use crate::state::persistence::aof::Phase;
@@ -367,7 +368,7 @@ impl Writer {
     /// Closes the files. An incremental file without a base is deleted.
     fn drop_open(&mut self) {
         if let Some(Open { temporary: Some(path), .. }) = self.open.take() {
-            dir::remove(&path);
+            data_file::remove(&path);
         }
         self.reports.reset();
         self.server.aof.set_phase(Phase::Off);
@@ -384,12 +385,6 @@ fn form(settings: &Settings, now: Duration, phase: Phase) -> WriteOptions {
         ahead: if is_synced && phase == Phase::On { settings.aof_space_ahead } else { 0 },
         ..WriteOptions::default()
     }
-}
-
-/// The system's error text, as C's `strerror` gives it.
-fn system_text(error: &io::Error) -> String {
-    let text = error.to_string();
-    text.split(" (os error").next().unwrap_or_default().to_owned()
 }
 
 /// Refuses writes while the AOF lags too far behind. The control plane calls this periodically, so

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use super::reserved_tail::ReservedTail;
 use crate::base::Millis;
 use crate::cluster::nodes_conf::{self, BaseFile, ConfError, Saved};
-use crate::server::control::config_file::write_whole;
+use crate::server::files::replace::{New, replace};
 
 /// Why the file cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -173,7 +173,7 @@ impl NodesFile {
         // A new file is accessible only to its owner. A replacement keeps the old mode.
         let mode = fs::metadata(&self.path).map_or(0o600, |old| old.mode() & 0o777);
         let base = BaseFile::new(text.to_owned());
-        write_whole(&self.path, base.content().as_bytes(), sync)
+        replace(&self.path, base.content().as_bytes(), New::Shared, sync)
             .and_then(|()| fs::set_permissions(&self.path, Permissions::from_mode(mode)))
             .map_err(|cause| failed("write", &self.path, cause))?;
         // If this fails, the next save replaces the file again.

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::acl::{Catalog, DEFAULT_USER, FileError, Users};
+use crate::base::error::system_text;
 use crate::base::text;
 use crate::config::Settings;
 use crate::config::kind::Lines;
@@ -37,16 +38,10 @@ pub(in crate::server) enum UsersError {
 /// Why the ACL file could not be loaded. `Display` gives the reply of ACL LOAD.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::server) enum LoadError {
-    #[error("Error loading ACLs, opening file '{path}': {}", reason(.cause))]
+    #[error("Error loading ACLs, opening file '{path}': {}", system_text(.cause))]
     Open { path: String, cause: io::Error },
     #[error(transparent)]
     Content(#[from] FileError),
-}
-
-/// The system's error text, without the error number that Rust appends.
-fn reason(error: &io::Error) -> String {
-    let text = error.to_string();
-    text.split(" (os error").next().unwrap_or_default().to_owned()
 }
 
 /// Installs the users that the configuration declares, and removes their lines from the settings.

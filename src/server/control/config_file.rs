@@ -149,11 +149,3 @@ impl ConfigFile {
         replace(&self.path, &text, New::Private, true)
     }
 }
-
-/// Replaces the content of a file that holds no secrets, see [`replace`].
-///
-/// # Errors
-/// If any step fails; the old file then stands.
-pub(in crate::server) fn write_whole(path: &Path, content: &[u8], sync: bool) -> io::Result<()> {
-    replace(path, content, New::Shared, sync)
-}

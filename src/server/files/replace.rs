@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
+use super::data_file::{Durable, Replacement};
 use crate::base::text;
 
 /// The permissions of a file that did not exist before.
@@ -99,29 +100,16 @@ pub(in crate::server) fn writer_of(name: &str, path: &Path) -> Option<u32> {
 }
 
 fn rename_over(path: &Path, content: &[u8], new: New, sync: bool) -> io::Result<()> {
-    let parent = parent_of(path);
     let name = path.file_name().unwrap_or(OsStr::new("file")).to_string_lossy();
-    let temporary = parent.join(format!("{name}.tmp-{}", std::process::id()));
+    let temporary = parent_of(path).join(format!("{name}.tmp-{}", std::process::id()));
     let old = regular_file(path)?;
-    let written = (|| {
-        let mut file = create(&temporary, old.is_none() && new == New::Shared)?;
-        // The lock shows that the file is not abandoned. Not all file systems have locks.
-        drop(file.try_lock());
-        file.write_all(content)?;
-        if let Some(old) = old {
-            copy_ownership(&file, &old)?;
-        }
-        if sync {
-            file.sync_all()?;
-        }
-        fs::rename(&temporary, path)?;
-        drop(file);
-        if sync { File::open(parent)?.sync_all() } else { Ok(()) }
-    })();
-    if written.is_err() {
-        drop(fs::remove_file(&temporary));
-    }
-    written
+    let file = create(&temporary, old.is_none() && new == New::Shared)?;
+    let mut replacement = Replacement { file, path: temporary };
+    // The lock shows that the file is not abandoned. Not all file systems have locks.
+    drop(replacement.file.try_lock());
+    replacement.file.write_all(content)?;
+    old.iter().try_for_each(|old| copy_ownership(&replacement.file, old))?;
+    replacement.commit(path, if sync { Durable::Yes } else { Durable::No })
 }
 
 /// Resolves symbolic links to the final path, which need not exist.

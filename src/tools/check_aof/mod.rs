@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use self::file::{Name, Verdict};
+use crate::base::error::system_text;
 use crate::persist::aof::Manifest;
 use crate::persist::rdb::is_rdb;
 
@@ -112,11 +113,6 @@ fn head(file: &fs::File) -> io::Result<Vec<u8>> {
 fn is_manifest(head: &[u8]) -> bool {
     let mut lines = head.split(|&byte| byte == b'\n').filter(|line| !line.starts_with(b"#"));
     lines.find(|line| !line.is_empty()).is_some_and(|line| line.starts_with(b"file"))
-}
-
-/// The text of an I/O error, as C's `strerror` gives it.
-fn system_text(error: &io::Error) -> String {
-    error.to_string().split(" (os error").next().unwrap_or_default().to_owned()
 }
 
 struct Checker<'a> {

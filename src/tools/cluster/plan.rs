@@ -11,6 +11,7 @@ use super::Session;
 use super::balance::{Move, Reason, by_pair};
 use super::show;
 use crate::base::{NodeId, SlotSet};
+use crate::server::{Durable, Replacement};
 use crate::tools::client::{ToolError, Topology, ranges};
 
 /// Slots that move from one node to another.
@@ -116,10 +117,10 @@ pub(super) fn write(
     let file =
         File { version: VERSION, request: Some(request.clone()), moves: lines(topology, moves) };
     let temporary = with_suffix(path, ".new");
-    let written = fs::File::create(&temporary).and_then(|mut out| {
-        out.write_all((serde_json::to_string_pretty(&file)? + "\n").as_bytes())?;
-        out.sync_all()?;
-        fs::rename(&temporary, path)
+    let written = fs::File::create(&temporary).and_then(|out| {
+        let mut new = Replacement { file: out, path: temporary };
+        new.file.write_all((serde_json::to_string_pretty(&file)? + "\n").as_bytes())?;
+        new.commit(path, Durable::Either)
     });
     written.map_err(|cause| failed("write", path, cause))
 }

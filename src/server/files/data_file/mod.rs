@@ -14,7 +14,9 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
-pub(in crate::server) use replacement::Replacement;
+use super::replace::parent_of;
+
+pub(crate) use replacement::{Durable, Replacement};
 
 /// Read and write permission for the server's user only.
 const OWNER_ONLY: u32 = 0o600;
@@ -107,10 +109,23 @@ pub(in crate::server) fn sync_data(file: &File) -> io::Result<()> {
 /// # Errors
 /// On an I/O error.
 pub(in crate::server) fn place(from: &Path, to: &Path) -> io::Result<()> {
+    rename(from, to)?;
+    sync_dir(parent_of(to))
+}
+
+fn rename(from: &Path, to: &Path) -> io::Result<()> {
     #[cfg(test)]
-    tests::disk::placing(from, to);
-    fs::rename(from, to)?;
-    sync_dir(to.parent().unwrap_or(Path::new(".")))
+    tests::disk::placing(from, &std::path::absolute(to)?);
+    fs::rename(from, to)
+}
+
+/// Removes a file that may be gone already.
+pub(in crate::server) fn remove(path: &Path) {
+    if let Err(error) = fs::remove_file(path)
+        && error.kind() != ErrorKind::NotFound
+    {
+        tracing::warn!(%error, path = %path.display(), "could not remove a file");
+    }
 }
 
 /// Makes a directory's entries durable.

@@ -1,20 +1,31 @@
 //! A temporary file that replaces another when it is complete.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A temporary RDB file. It is deleted on drop unless it has been renamed into place.
+/// What a power failure may leave of a replaced file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Durable {
+    /// Nothing is fsynced.
+    No,
+    /// The old or the new content.
+    Either,
+    /// The new content.
+    Yes,
+}
+
+/// A temporary file. It is deleted on drop unless it has been renamed into place.
 #[derive(Debug)]
-pub(in crate::server) struct Replacement {
+pub(crate) struct Replacement {
     pub file: File,
-    path: PathBuf,
+    pub path: PathBuf,
 }
 
 impl Replacement {
-    /// Creates a temporary file next to `name`, with that file's mode. The path is made absolute,
-    /// so a later change of directory does not affect it.
+    /// Creates a temporary RDB file next to `name`, with that file's mode. The path is made
+    /// absolute, so a later change of directory does not affect it.
     ///
     /// # Errors
     /// On an I/O error.
@@ -47,22 +58,27 @@ impl Replacement {
         super::place(&self.path, &self.path.with_file_name(name))
     }
 
+    /// Fsyncs the file as `durable` requires, and renames it over `to`.
+    ///
+    /// # Errors
+    /// On an I/O error.
+    pub(crate) fn commit(self, to: &Path, durable: Durable) -> io::Result<()> {
+        if durable != Durable::No {
+            super::sync(&self.file)?;
+        }
+        super::rename(&self.path, to)?;
+        drop(self);
+        if durable == Durable::Yes { super::sync_dir(super::parent_of(to)) } else { Ok(()) }
+    }
+
     /// Deletes the file placed as `name`. Open descriptors can still read it.
     pub(in crate::server) fn remove(&self, name: &Path) {
-        remove(&self.path.with_file_name(name));
+        super::remove(&self.path.with_file_name(name));
     }
 }
 
 impl Drop for Replacement {
     fn drop(&mut self) {
-        remove(&self.path);
-    }
-}
-
-fn remove(path: &Path) {
-    if let Err(error) = fs::remove_file(path)
-        && error.kind() != ErrorKind::NotFound
-    {
-        tracing::warn!(%error, path = %path.display(), "could not remove a file");
+        super::remove(&self.path);
     }
 }
