@@ -31,13 +31,17 @@ struct ConfigHook<N> {
     prepare: fn(&mut N, &mut Change<'_>) -> Result<(), SetError>,
     /// Reverts `prepare` because a later hook has rejected the change.
     undo: fn(&mut N, &Change<'_>),
-    /// Applies the change once all hooks have accepted it. An error is fatal.
-    apply: fn(&mut N, &mut Change<'_>) -> Result<(), ControlError>,
+    /// Applies the change once all hooks have accepted it.
+    apply: fn(&mut N, &mut Change<'_>),
 }
 
 impl<N> ConfigHook<N> {
     const NONE: ConfigHook<N> =
-        ConfigHook { prepare: |_, _| Ok(()), undo: |_, _| {}, apply: |_, _| Ok(()) };
+        ConfigHook { prepare: |_, _| Ok(()), undo: |_, _| {}, apply: |_, _| {} };
+
+    const fn applying(apply: fn(&mut N, &mut Change<'_>)) -> ConfigHook<N> {
+        ConfigHook { apply, ..ConfigHook::NONE }
+    }
 }
 
 /// All hooks, in order. A setting that is only read needs none.
@@ -47,10 +51,7 @@ const HOOKS: &[ConfigHook<ControlLoop>] = &[
             let refused = unsupported::check(&change.after, Some(&change.before));
             refused.map_err(|refusal| SetError::not_applied(refusal.setting, refusal.reason))
         },
-        apply: |_, change| {
-            unsupported::log_ineffective(&change.after, Some(&change.before));
-            Ok(())
-        },
+        apply: |_, change| unsupported::log_ineffective(&change.after, Some(&change.before)),
         ..ConfigHook::NONE
     },
     ConfigHook {
@@ -65,7 +66,6 @@ const HOOKS: &[ConfigHook<ControlLoop>] = &[
                 // INFO must show the rewrite of the first base right after the reply.
                 node.server.aof.request_rewrite(false);
             }
-            Ok(())
         },
         ..ConfigHook::NONE
     },
@@ -74,82 +74,50 @@ const HOOKS: &[ConfigHook<ControlLoop>] = &[
         prepare: |node, change| node.listeners.change(&change.before, &change.after),
         ..ConfigHook::NONE
     },
-    ConfigHook {
-        apply: |node, change| {
-            node.logging.apply(&change.after);
-            Ok(())
-        },
-        ..ConfigHook::NONE
-    },
-    ConfigHook {
-        apply: |node, change| {
-            snapshot::update_write_block(&node.server, &change.after);
-            Ok(())
-        },
-        ..ConfigHook::NONE
-    },
+    ConfigHook::applying(|node, change| node.logging.apply(&change.after)),
+    ConfigHook::applying(|node, change| snapshot::update_write_block(&node.server, &change.after)),
     // From here on, the data plane uses the new settings.
-    ConfigHook {
-        apply: |node, change| {
-            if change.before.maxmemory == 0 && change.after.maxmemory > 0 {
-                // Memory accounting starts from this sample.
-                let _ = node.server.read_memory(unix_millis());
-            }
-            node.server.apply_settings(Arc::clone(&change.after));
-            node.server.refresh_role(unix_millis());
-            Ok(())
-        },
-        ..ConfigHook::NONE
-    },
-    ConfigHook {
-        apply: |node, change| {
-            acl::apply_requirepass(&node.server, change.pairs, &change.before, &change.after);
-            Ok(())
-        },
-        ..ConfigHook::NONE
-    },
-    ConfigHook {
-        apply: |node, change| {
-            node.bus.iter_mut().for_each(|bus| bus.reconfigure(&change.after));
-            if let Some(membership) = &mut node.membership {
-                membership.reconfigure(&change.before, &change.after);
-            }
-            Ok(())
-        },
-        ..ConfigHook::NONE
-    },
-    ConfigHook {
-        apply: |node, change| {
-            let is_new = change.after.min_replicas_to_ack != change.before.min_replicas_to_ack;
-            if is_new && !node.server.replication.is_replica() {
-                // The reply waits, so that the setting applies to every write after it.
-                node.replicator.order(Order::ApplySettings { waiting: change.waiting.take() });
-            } else if is_new && change.before.min_replicas_to_ack == 0 && node.bus.is_some() {
-                // A replica becomes a shard member in its handshake.
+    ConfigHook::applying(|node, change| {
+        if change.before.maxmemory == 0 && change.after.maxmemory > 0 {
+            // Memory accounting starts from this sample.
+            let _ = node.server.read_memory(unix_millis());
+        }
+        node.server.apply_settings(Arc::clone(&change.after));
+        node.server.refresh_role(unix_millis());
+    }),
+    ConfigHook::applying(|node, change| {
+        acl::apply_requirepass(&node.server, change.pairs, &change.before, &change.after);
+    }),
+    ConfigHook::applying(|node, change| {
+        node.bus.iter_mut().for_each(|bus| bus.reconfigure(&change.after));
+        if let Some(membership) = &mut node.membership {
+            membership.reconfigure(&change.before, &change.after);
+        }
+    }),
+    ConfigHook::applying(|node, change| {
+        let is_new = change.after.min_replicas_to_ack != change.before.min_replicas_to_ack;
+        if is_new && !node.server.replication.is_replica() {
+            // The reply waits, so that the setting applies to every write after it.
+            node.replicator.order(Order::ApplySettings { waiting: change.waiting.take() });
+        } else if is_new && change.before.min_replicas_to_ack == 0 && node.bus.is_some() {
+            // A replica becomes a shard member in its handshake.
+            node.replicator.order(Order::Reconnect);
+        }
+    }),
+    ConfigHook::applying(|node, change| {
+        let is_new = change.after.tls_replication != change.before.tls_replication;
+        if is_new && node.server.replication.is_replica() {
+            if node.bus.is_some() {
                 node.replicator.order(Order::Reconnect);
-            }
-            Ok(())
-        },
-        ..ConfigHook::NONE
-    },
-    ConfigHook {
-        apply: |node, change| {
-            let is_new = change.after.tls_replication != change.before.tls_replication;
-            if is_new && node.server.replication.is_replica() {
-                if node.bus.is_some() {
-                    node.replicator.order(Order::Reconnect);
-                } else {
-                    // Only the operator knows the primary's other port.
-                    tracing::warn!(
-                        "tls-replication has changed: the open link stays until REPLICAOF names \
+            } else {
+                // Only the operator knows the primary's other port.
+                tracing::warn!(
+                    "tls-replication has changed: the open link stays until REPLICAOF names \
                          the primary's port of the new kind"
-                    );
-                }
+                );
             }
-            Ok(())
-        },
-        ..ConfigHook::NONE
-    },
+        }
+    }),
 ];
 
 /// Prepares all hooks in order. If one rejects the change, undoes the earlier ones in reverse
@@ -217,7 +185,7 @@ impl ControlLoop {
         }
         self.reloader.apply(&self.server, &change.after, loaded);
         for hook in HOOKS {
-            (hook.apply)(self, &mut change)?;
+            (hook.apply)(self, &mut change);
         }
         answer_to(change.waiting, Ok(Value::ok()));
         Ok(())

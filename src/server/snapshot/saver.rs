@@ -14,6 +14,7 @@ use crate::config::Settings;
 use crate::config::kind::SavePoint;
 use crate::engine::unix_millis;
 use crate::resp::Value;
+use crate::server::control::answer_to;
 use crate::spec::{CmdError, CmdResult};
 use crate::state::Server;
 use crate::state::conditions::Condition;
@@ -139,7 +140,7 @@ impl Saver {
         from: Option<ReplyHandle>,
     ) {
         if self.is_busy(server) {
-            answer(from, Err(BUSY));
+            answer_to(from, Err(BUSY));
         } else {
             self.begin(server, Purpose::Client(from));
         }
@@ -172,13 +173,13 @@ impl Saver {
             self.cancel_background_save();
             match self.running {
                 Some(_) => self.flushers.extend(from),
-                None => answer(from, Ok(Value::ok())),
+                None => answer_to(from, Ok(Value::ok())),
             }
             return;
         }
         let waits = self.running.is_none() && server.keyspace.has_snapshot();
         if waits {
-            answer(from, Ok(Value::ok()));
+            answer_to(from, Ok(Value::ok()));
             self.supersede(server, Purpose::Flush(None));
         } else {
             self.supersede(server, Purpose::Flush(from));
@@ -196,7 +197,7 @@ impl Saver {
     fn supersede(&mut self, server: &Arc<Server>, purpose: Purpose) {
         let is_last = matches!(purpose, Purpose::Shutdown { .. });
         if let Some(Purpose::Flush(from)) = self.next.replace(purpose) {
-            answer(from, Ok(Value::ok()));
+            answer_to(from, Ok(Value::ok()));
         }
         match &self.running {
             Some(running) if !is_last && matches!(running.purpose, Purpose::Client(_)) => {}
@@ -268,11 +269,11 @@ impl Saver {
             Purpose::Client(from) => {
                 // As in Redis, the reply has no details. The server log has them.
                 let result = ending.map(|_| Value::ok()).map_err(|_| CmdError::text("ERR"));
-                answer(from, result);
+                answer_to(from, result);
                 AfterSave::Continue
             }
             Purpose::Flush(from) => {
-                answer(from, Ok(Value::ok()));
+                answer_to(from, Ok(Value::ok()));
                 AfterSave::Continue
             }
             Purpose::Shutdown { force } if ending.is_ok() || force => AfterSave::End,
@@ -341,12 +342,6 @@ pub(in crate::server) fn update_write_block(server: &Server, settings: &Settings
     let failed = server.persistence.saves.lock().last_failed;
     let refuse = failed && settings.stop_writes_on_bgsave_error && !settings.save.is_empty();
     server.conditions.set(Condition::SAVE_FAILED, refuse);
-}
-
-fn answer(from: Option<ReplyHandle>, answer: CmdResult<Value>) {
-    if let Some(waiting) = from {
-        waiting.reply(answer);
-    }
 }
 
 #[cfg(test)]

@@ -218,6 +218,7 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     [path.as_os_str(), suffix.as_ref()].join("".as_ref()).into()
 }
 
-fn failed(what: &str, path: &Path, cause: io::Error) -> ToolError {
+/// The error for a file operation such as "read".
+pub(super) fn failed(what: &str, path: &Path, cause: io::Error) -> ToolError {
     ToolError::File { what: format!("{what} {}", path.display()), cause }
 }

@@ -17,7 +17,6 @@ pub(super) mod verify;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io;
 use std::path::Path;
 use std::time::Instant;
 
@@ -28,6 +27,7 @@ use self::manifest::{Manifest, Snapshot};
 use self::observation::{Interval, Observation};
 use self::plan::{Holders, Obstacle, Plan, Stall};
 use self::save::Saved;
+use super::plan::failed;
 use super::{Session, show};
 use crate::base::error::with_causes;
 use crate::base::{NodeId, Slot, SlotSet};
@@ -225,8 +225,4 @@ fn refetch_topology(session: &Session, earlier: &Topology) -> Result<Topology, T
 
 fn open(path: &Path) -> Result<File, ToolError> {
     File::open(path).map_err(|cause| failed("read", path, cause))
-}
-
-fn failed(what: &str, path: &Path, cause: io::Error) -> ToolError {
-    ToolError::File { what: format!("{what} {}", path.display()), cause }
 }
