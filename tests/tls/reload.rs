@@ -8,8 +8,8 @@ use rustls::pki_types::pem::PemObject;
 use rustls::version::TLS13;
 use support::{Kind, TestSentinel, Value, encode, eventually, run_to_end, tls};
 
-use crate::tls::info;
 use crate::tls::pki::{CA, EXPIRED, LEAF, Pki, connect};
+use crate::tls::{expect_ok, info};
 
 const REFUSED: &str = "Unable to update TLS configuration. Check server logs.";
 
@@ -162,7 +162,7 @@ fn automatic_reload_refuses_a_certificate_that_breaks_outgoing_links() {
     for (name, reason) in [("server", "its key usage"), ("foreign", "no trusted root")] {
         mount(&pki, name, name);
         eventually(reason, || dialing.log().contains(&format!("on outgoing links: {reason}")));
-        eventually("the other server reloads", || uses(listening.port(), name));
+        eventually("the other server reloads", || uses(listening.port(), "server"));
         assert!(uses(dialing.port(), "first"));
     }
     pki.bundle("ca.crt", "ca other");
@@ -188,6 +188,80 @@ fn automatic_reload_refuses_cas_and_usages_that_break_the_own_certificate() {
     }
     mount_secret(&pki, "foreign", "foreign", "other");
     eventually("both change", || info(server.port(), "tls_ca_cert_serial") == pki.serial("other"));
+}
+
+#[test]
+fn automatic_reload_refuses_a_worse_chain_of_a_configured_root() {
+    check_chains("ca", "no trusted root");
+}
+
+#[test]
+fn automatic_reload_refuses_a_worse_chain_of_a_root_that_only_clients_know() {
+    check_chains("other", "lacks an intermediate");
+}
+
+fn check_chains(trusted: &str, incomplete: &str) {
+    let pki = Pki::new();
+    for (name, issuer) in [("other", "other"), ("upper", "ca"), ("lower", "upper"), ("next", "ca")]
+    {
+        pki.issue(name, issuer, CA, "");
+    }
+    pki.write("expired.key", pki.read("lower.key"));
+    pki.issue("expired", "upper", CA, &format!("-subj /CN=lower {EXPIRED}"));
+    for (name, issuer) in [("first", "lower"), ("second", "lower"), ("moved", "next")] {
+        pki.issue(name, issuer, LEAF, "");
+    }
+    pki.issue("critical", "lower", &format!("{LEAF};1.2.3.4=critical,ASN1:NULL"), "");
+    let mount = |chain: &str| mount(&pki, chain, chain.split(' ').next().expect("a leaf"));
+    mount("first lower upper");
+    let more = "--tls-auto-reload-interval 1 --tls-auth-clients no --tls-ca-cert-file";
+    let more = format!("{more} {}.crt", pki.path(trusted));
+    let (server, port) = pki.serve(Kind::Redpoll, "mount/tls", &more);
+    // A reason is logged once, so successive rows have different ones.
+    for (chain, reason) in [
+        ("second", incomplete),
+        ("second expired upper", "has expired"),
+        ("second lower", incomplete),
+        ("critical lower upper", "critical extension"),
+        ("moved lower upper", incomplete),
+    ] {
+        let logged = server.log().len();
+        mount(chain);
+        eventually(chain, || {
+            assert!(presents(&pki, port, "first"), "{chain}");
+            server.log()[logged..].contains(reason)
+        });
+    }
+    for (chain, leaf) in [("second expired upper lower ca", "second"), ("moved next", "moved")] {
+        mount(chain);
+        eventually(chain, || presents(&pki, port, leaf));
+    }
+}
+
+#[test]
+fn config_set_forces_only_the_files_that_it_names() {
+    let pki = two_pairs();
+    pki.issue("other", "other", CA, "");
+    pki.issue("foreign", "other", LEAF, "");
+    mount(&pki, "first", "first");
+    let set_cas = format!("tls-ca-cert-file {}", pki.path("mount/ca.crt"));
+    let set_pair = format!("tls-cert-file {}", pki.path("mount/tls.crt"));
+    let more = format!("--tls-auto-reload-interval 0 --{set_cas}");
+    let (server, _) = pki.serve(Kind::Redpoll, "mount/tls", &more);
+    for ([name, key, trusted], setting, installed) in [
+        (["foreign", "foreign", "ca"], "tls-session-caching no", ["first", "ca"]),
+        (["foreign", "foreign", "ca"], &set_cas, ["first", "ca"]),
+        (["first", "first", "other"], "tls-auth-clients no", ["first", "ca"]),
+        (["second", "first", "ca"], "tls-protocols TLSv1.3", ["first", "ca"]),
+        (["second", "second", "ca"], "tls-session-caching yes", ["second", "ca"]),
+        (["foreign", "foreign", "other"], &set_cas, ["foreign", "other"]),
+        (["first", "first", "other"], &set_pair, ["first", "other"]),
+    ] {
+        mount_secret(&pki, name, key, trusted);
+        expect_ok(server.port(), &format!("CONFIG SET {setting}"));
+        let serial = |whose| info(server.port(), &format!("tls_{whose}_cert_serial"));
+        assert_eq!(["server", "ca"].map(serial), installed.map(|it| pki.serial(it)), "{setting}");
+    }
 }
 
 #[test]

@@ -58,7 +58,7 @@ pub(in crate::server) struct Reloader {
 /// Loads the context before the listeners open.
 pub(in crate::server) fn load_at_start(settings: &Settings) -> Result<(), ConfigError> {
     if tls::is_wanted(settings) {
-        activate(Context::load(settings, None, true)?);
+        activate(Context::load(settings, &[], None)?);
     }
     Ok(())
 }
@@ -76,15 +76,18 @@ fn activate(context: Context) {
     tls::install(Some(Arc::new(context)));
 }
 
-/// Whether a CONFIG SET of these pairs must read the files. As in Redis, setting a path to its
-/// current value does.
-pub(super) fn needs_load(pairs: &[(&[u8], &[u8])], after: &Settings) -> bool {
-    let affects_context = |name: &[u8]| {
-        let name = String::from_utf8_lossy(name).to_ascii_lowercase();
-        name.starts_with("tls-") && !NOT_IN_CONTEXT.contains(&name.as_str())
-    };
-    tls::is_wanted(after)
-        && (tls::current().is_err() || pairs.iter().any(|(name, _)| affects_context(name)))
+impl ConfigSet {
+    /// The `tls-` settings that it sets.
+    fn tls_names(&self) -> impl Iterator<Item = String> {
+        let names = self.pairs.iter().map(|(name, _)| String::from_utf8_lossy(name));
+        names.map(|name| name.to_ascii_lowercase()).filter(|name| name.starts_with("tls-"))
+    }
+
+    /// Whether it must read the files. As in Redis, setting a path to its current value does.
+    pub(super) fn needs_load(&self, after: &Settings) -> bool {
+        let affects_context = self.tls_names().any(|name| !NOT_IN_CONTEXT.contains(&&*name));
+        tls::is_wanted(after) && (tls::current().is_err() || affects_context)
+    }
 }
 
 /// Runs `job` on a new thread. If no thread can be started, the receiver reports an error.
@@ -107,11 +110,10 @@ impl Reloader {
     }
 
     /// Starts to load the context for the settings `after` a CONFIG SET.
-    pub(super) fn load(&mut self, request: ConfigSet, after: Settings) {
-        let mut names = request.pairs.iter().map(|(name, _)| name.to_ascii_lowercase());
-        let sets_authorities = names.any(|name| name.starts_with(b"tls-ca-cert-"));
-        let result =
-            spawn(move || Context::load(&after, tls::current().ok().as_deref(), sets_authorities));
+    pub(super) fn load(&mut self, server: &Server, request: ConfigSet, after: Settings) {
+        let names: Vec<String> = request.tls_names().collect();
+        let cluster = server.cluster.as_ref().map(|view| view.load_full());
+        let result = spawn(move || Context::load(&after, &names, cluster.as_deref()));
         self.pending =
             Some(PendingSet { request, result, deadline: Instant::now() + LOAD_TIMEOUT });
     }
@@ -161,7 +163,8 @@ impl Reloader {
             && let Ok(context) = tls::current()
         {
             self.last_check = Some(Instant::now());
-            self.check = Some(spawn(move || context.reload(&settings)));
+            let cluster = server.cluster.as_ref().map(|view| view.load_full());
+            self.check = Some(spawn(move || context.reload(&settings, cluster.as_deref())));
         }
     }
 
@@ -196,9 +199,7 @@ impl ControlLoop {
             Ok(context) => self.config_set(request, Some(context))?,
             Err(error) => {
                 tracing::warn!(%error, "TLS configuration refused, keeping the previous one");
-                let names = request.pairs.iter().map(|(name, _)| String::from_utf8_lossy(name));
-                let mut names = names.map(|name| name.to_ascii_lowercase());
-                let name = names.find(|name| name.starts_with("tls-")).unwrap_or_default();
+                let name = request.tls_names().next().unwrap_or_default();
                 let cause = "Unable to update TLS configuration. Check server logs.";
                 let refusal = SetError::not_applied(&name, cause);
                 answer_to(request.waiting, Err(CmdError::owned(refusal.to_string())));

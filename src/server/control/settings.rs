@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::certificates::{self, ConfigSet};
+use super::certificates::ConfigSet;
 use super::{ControlError, ControlLoop, answer_to};
 use super::{acl, unsupported};
 use crate::config::{SetError, Settings};
@@ -173,8 +173,8 @@ impl ControlLoop {
         let before = self.server.settings.load_full();
         let mut after = Settings::clone(&before);
         let set = after.set(&pairs, request.caller).map(drop);
-        if set.is_ok() && loaded.is_none() && certificates::needs_load(&pairs, &after) {
-            self.reloader.load(request, after);
+        if set.is_ok() && loaded.is_none() && request.needs_load(&after) {
+            self.reloader.load(&self.server, request, after);
             return Ok(());
         }
         let waiting = request.waiting;

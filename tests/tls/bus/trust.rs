@@ -85,6 +85,34 @@ fn links_stay_when_the_ca_and_the_certificate_change_together() {
 }
 
 #[test]
+fn removed_ca_stays_trusted_while_most_primaries_need_it() {
+    let pki = Pki::new();
+    pki.issue("old-ca", "old-ca", CA, "");
+    pki.issue("former", "old-ca", LEAF, "");
+    pki.issue("node", "ca", LEAF, "");
+    let (own, both) = (pki.bundle("own.pem", "ca old-ca"), pki.bundle("both.pem", "ca old-ca"));
+    let more = "--cluster-enabled yes --tls-cluster yes --cluster-node-timeout 60000 \
+        --tls-auto-reload-interval 1 --tls-ca-cert-file";
+    let nodes = [("node", &own), ("former", &both), ("former", &both)]
+        .map(|(name, trusted)| pki.serve(Redpoll, name, &format!("{more} {trusted}")).0);
+    let cluster = join(nodes.into());
+    wait_for_links(&cluster, "cluster_links_tls", true);
+    let [node, renewed, expelled] = &cluster.nodes[..] else { panic!("three nodes") };
+
+    pki.bundle("own.pem", "ca");
+    eventually("the refusal", || {
+        let log = node.log();
+        assert!(!log.contains("the TLS settings refuse"), "{log}");
+        log.contains("2 of the 3 primaries")
+    });
+    let pair = pki.path("node");
+    ok(renewed, &format!("CONFIG SET tls-cert-file {pair}.crt tls-key-file {pair}.key"));
+    eventually("only the last node of the old CA is expelled", || {
+        links(node, expelled).is_empty() && links(node, renewed).len() == 2
+    });
+}
+
+#[test]
 fn refused_certificate_falls_back_to_plain_links_only_while_they_are_allowed() {
     let pki = Pki::new();
     pki.issue("node", "ca", LEAF, "");

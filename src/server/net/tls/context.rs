@@ -44,7 +44,11 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    pub(super) fn build(settings: &Settings, files: Files) -> Result<Context, ConfigError> {
+    pub(super) fn build(
+        settings: &Settings,
+        files: Files,
+        previous: Option<&Context>,
+    ) -> Result<Context, ConfigError> {
         let mut warnings: Vec<String> = files.warnings().collect();
         let authorities = authorities(&files.authorities)?;
         let trust = Arc::new(Trust::new(&authorities));
@@ -58,7 +62,8 @@ impl Context {
         warnings.extend(untimely.map(|(setting, _)| format!("{setting}: {UNTIMELY}")));
         let pair = Arc::clone(client.as_ref().unwrap_or(&server));
         warnings.extend(likely_mistakes(settings, &pair).map(str::to_owned));
-        let dials_as = Arc::new(ClientIdentity { pair, was_asked: false.into() });
+        let was_asked = previous.map(|it| Arc::clone(&it.dials_as.was_asked)).unwrap_or_default();
+        let dials_as = Arc::new(ClientIdentity { pair, was_asked });
         let lists = [&settings.tls_protocols, &settings.tls_ciphers, &settings.tls_ciphersuites];
         let lists = lists.map(|list| list.as_deref().map(String::from_utf8_lossy));
         let [versions, ciphers, suites] = lists.each_ref().map(Option::as_deref);
@@ -99,7 +104,9 @@ fn check_authorities(
     trust: &Trust,
     warnings: &mut Vec<String>,
 ) -> Result<(), ConfigError> {
-    let verifies_peers = verifies_peers(settings);
+    let verifies_peers = settings.tls_auth_clients != AuthClients::No
+        || settings.tls_cluster
+        || settings.tls_replication;
     if verifies_peers && authorities.is_empty() {
         return Err(match settings.tls_ca_cert_dir {
             Some(_) => ConfigError::new("tls-ca-cert-dir", "the directory has no certificate"),
@@ -136,10 +143,6 @@ fn likely_mistakes(
         ),
     ];
     mistakes.into_iter().filter_map(|(applies, warning)| applies.then_some(warning))
-}
-
-pub(super) fn verifies_peers(settings: &Settings) -> bool {
-    settings.tls_auth_clients != AuthClients::No || settings.tls_cluster || settings.tls_replication
 }
 
 /// Whether a peer with the same settings requests a certificate on this node's outgoing links.

@@ -21,7 +21,7 @@ const DIRECTORY_FILES_MAX: usize = 4096;
 const BEGIN: &str = "-----BEGIN ";
 
 /// A file in a CA directory that cannot be read, or that has no usable certificate.
-#[derive(PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) struct Skipped {
     path: PathBuf,
     error: ConfigError,
@@ -30,7 +30,7 @@ pub(super) struct Skipped {
 }
 
 /// A file's contents, and the setting that named it. It has no `Debug`, since it may hold a key.
-#[derive(PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) struct PemFile {
     setting: &'static str,
     path: PathBuf,
@@ -171,7 +171,7 @@ fn has_hashed_name(path: &Path) -> bool {
 }
 
 /// The files of a certificate chain and of its private key.
-#[derive(PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) struct Pair {
     pub chain: PemFile,
     pub key: PemFile,
@@ -179,7 +179,7 @@ pub(super) struct Pair {
 
 /// The contents of all files that the settings name. Comparing them detects a change however it was
 /// made, including the swap of a symbolic link anywhere in a path.
-#[derive(PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) struct Files {
     pub server: Pair,
     /// The pair for outgoing links, if both of its files are set.
@@ -189,24 +189,44 @@ pub(super) struct Files {
 }
 
 impl Files {
-    pub(super) fn read(settings: &Settings) -> Result<Files, ConfigError> {
+    /// Reads the files, or takes them from `kept` unless one of their settings is among `names`.
+    pub(super) fn read(
+        settings: &Settings,
+        kept: Option<&Files>,
+        names: &[String],
+    ) -> Result<Files, ConfigError> {
         let base = Path::new(OsStr::from_bytes(&settings.dir));
         let resolve = |path: &[u8]| base.join(OsStr::from_bytes(path));
         let read = |setting, path: &Option<Vec<u8>>| match path {
             Some(path) => PemFile::read(setting, &resolve(path)),
             None => Err(ConfigError::new(setting, "TLS needs this setting")),
         };
-        let server = Pair {
-            chain: read("tls-cert-file", &settings.tls_cert_file)?,
-            key: read("tls-key-file", &settings.tls_key_file)?,
+        let sets = |prefix| names.iter().any(|name| name.starts_with(prefix));
+        // Setting the server's pair reloads all files.
+        let kept =
+            |prefix| kept.filter(|_| !["tls-cert-", "tls-key-", prefix].into_iter().any(sets));
+        let server = match kept("tls-cert-") {
+            Some(kept) => kept.server.clone(),
+            None => Pair {
+                chain: read("tls-cert-file", &settings.tls_cert_file)?,
+                key: read("tls-key-file", &settings.tls_key_file)?,
+            },
         };
-        let client = match (&settings.tls_client_cert_file, &settings.tls_client_key_file) {
-            (chain @ Some(_), key @ Some(_)) => Some(Pair {
+        let client = match (
+            kept("tls-client-"),
+            &settings.tls_client_cert_file,
+            &settings.tls_client_key_file,
+        ) {
+            (Some(kept), ..) => kept.client.clone(),
+            (None, chain @ Some(_), key @ Some(_)) => Some(Pair {
                 chain: read("tls-client-cert-file", chain)?,
                 key: read("tls-client-key-file", key)?,
             }),
             _ => None,
         };
+        if let Some(kept) = kept("tls-ca-cert-") {
+            return Ok(Files { server, client, ..kept.clone() });
+        }
         let (mut authorities, mut skipped) = (Vec::new(), Vec::new());
         if settings.tls_ca_cert_file.is_some() {
             authorities.push(read("tls-ca-cert-file", &settings.tls_ca_cert_file)?);

@@ -29,8 +29,8 @@ const UNSUPPORTED_KEY: &str = "the key is malformed or not supported: use RSA wi
 #[derive(Debug)]
 pub(super) struct ClientIdentity {
     pub pair: Arc<CertifiedKey>,
-    /// Whether a peer has requested it in a handshake.
-    pub was_asked: AtomicBool,
+    /// Whether a peer has requested it, or one of its predecessors, in a handshake.
+    pub was_asked: Arc<AtomicBool>,
 }
 
 impl ResolvesClientCert for ClientIdentity {

@@ -57,8 +57,15 @@ impl ConfigError {
 
 /// Whether the settings turn TLS on for any listener or link, and so need a [`Context`].
 pub(crate) fn is_wanted(settings: &Settings) -> bool {
-    let is_for_bus = settings.tls_cluster || settings.cluster_allow_mixed_tls;
-    settings.tls_port != 0 || is_for_bus || settings.tls_replication || settings.http_uses_tls()
+    accepts_tls(settings) || settings.tls_replication
+}
+
+fn accepts_tls(settings: &Settings) -> bool {
+    settings.tls_port != 0 || uses_tls_bus(settings) || settings.http_uses_tls()
+}
+
+fn uses_tls_bus(settings: &Settings) -> bool {
+    settings.tls_cluster || settings.cluster_allow_mixed_tls
 }
 
 /// The context in force.

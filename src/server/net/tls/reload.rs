@@ -1,63 +1,85 @@
 //! The rules by which one [`Context`] replaces another.
 //!
-//! An automatic reload must not break what works. The node cannot ask its peers, so it assumes that
-//! they have its own CAs and settings. They may not, so a check that the previous certificate also
-//! fails proves nothing.
+//! An automatic reload must not break what works: it installs no files under which the node's own
+//! chain verifies worse than it does now. Peers may have other CAs and settings than this node, so
+//! a check that the previous chain also fails proves nothing.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
 use rustls::sign::CertifiedKey;
 
-use super::ConfigError;
 use super::certificate::{self, Role};
-use super::chain::Certificate;
+use super::chain::{self, Certificate};
 use super::context::{self, Context, UNTIMELY};
-use super::explain::explain_refusal;
+use super::explain::{explain_refusal, refusal};
 use super::files::Files;
+use super::{ConfigError, uses_tls_bus};
+use crate::base::Slot;
+use crate::cluster::ClusterView;
 use crate::config::Settings;
+use crate::server::net::Socket;
 
 const ROLES: [Role; 2] = [Role::Server, Role::Client];
+/// The time limit of a trial handshake with another node.
+const TRIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Context {
-    /// Reads the files and builds a context, at startup or for CONFIG SET. This blocks.
+    /// Builds a context at startup, or for a CONFIG SET of the settings `names`. Files that these
+    /// do not name change only as in a [`Context::reload`]. This blocks.
     ///
     /// # Errors
     /// If a file or a setting is unusable, or if a certificate that is not valid now would replace
-    /// a valid one of the `previous` context.
+    /// a valid one.
     pub(crate) fn load(
         settings: &Settings,
-        previous: Option<&Context>,
-        sets_authorities: bool,
+        names: &[String],
+        cluster: Option<&ClusterView>,
     ) -> Result<Context, ConfigError> {
-        let next = Context::build(settings, Files::read(settings)?)?;
+        let previous = super::current().ok();
+        let files = Files::read(settings, previous.as_ref().map(|it| &it.files), names)?;
+        let mut next = Context::build(settings, files, previous.as_deref())?;
         let Some(previous) = previous else { return Ok(next) };
-        next.replacing(previous, sets_authorities)
+        match next.reload(settings, cluster) {
+            Ok(reloaded) => next = reloaded.unwrap_or(next),
+            Err(error) => next.warnings.push(format!("keeping the previous TLS files: {error}")),
+        }
+        next.replacing(&previous, names.iter().any(|name| name.starts_with("tls-ca-cert-")))
     }
 
-    /// Like [`Context::load`] with the settings that this context was built from. Returns `None` if
-    /// no file has changed. It also refuses damaged files, and files that would break connections.
-    pub(crate) fn reload(&self, settings: &Settings) -> Result<Option<Context>, ConfigError> {
-        let files = Files::read(settings)?;
+    /// Reads the files again, with the settings that this context was built from. Returns `None` if
+    /// none has changed. Refuses damaged files, and files that would break connections.
+    pub(crate) fn reload(
+        &self,
+        settings: &Settings,
+        cluster: Option<&ClusterView>,
+    ) -> Result<Option<Context>, ConfigError> {
+        let files = Files::read(settings, None, &[])?;
         if files == self.files {
             return Ok(None);
         }
         files.check_for_damage(&self.files)?;
-        let next = Context::build(settings, files)?.replacing(self, false)?;
+        let next = Context::build(settings, files, Some(self))?.replacing(self, false)?;
         if !next.trust.includes(&self.trust) {
             next.files.check_skipped(&self.files)?;
         }
+        next.check_own_root(self, settings)?;
         let was_asked = self.dials_as.was_asked.load(Ordering::Relaxed);
         if was_asked || context::needs_client_certificate(settings) {
             next.check_role(self, Role::Client, settings)?;
         }
-        if settings.tls_port != 0 || uses_tls_bus(settings) || settings.http_uses_tls() {
+        if super::accepts_tls(settings) {
             next.check_role(self, Role::Server, settings)?;
         }
-        next.check_own_root(self, settings)?;
-        next.dials_as.was_asked.store(was_asked, Ordering::Relaxed);
+        let closes_links =
+            settings.tls_cluster && !Arc::ptr_eq(&next.trust_period, &self.trust_period);
+        if let Some(cluster) = cluster.filter(|_| closes_links) {
+            next.check_majority(self, cluster, settings)?;
+        }
         Ok(Some(next))
     }
 
@@ -95,20 +117,13 @@ impl Context {
         role: Role,
         settings: &Settings,
     ) -> Result<(), ConfigError> {
-        use CertificateError::{BadSignature, Expired, InvalidPurpose, NotValidYet};
-        let has_links = uses_tls_bus(settings) || settings.tls_replication;
         // A primary checks no name in the certificate of a replica.
-        let checks_name = uses_tls_bus(settings) || (has_links && role == Role::Server);
-        let error = match self.verify_own(role, checks_name) {
-            _ if permits(previous.own(role), role) && !permits(self.own(role), role) => {
-                InvalidPurpose
-            }
-            Ok(()) => return Ok(()),
-            Err(_) if previous.verify_own(role, checks_name).is_err() => return Ok(()),
-            Err(error @ (BadSignature | Expired | NotValidYet | InvalidPurpose)) => error,
-            Err(error) if has_links => error,
-            // Clients have their own CAs and algorithms.
-            Err(_) => return Ok(()),
+        let checks_name =
+            uses_tls_bus(settings) || (settings.tls_replication && role == Role::Server);
+        let [before, after] = [previous, self].map(|it| it.verdicts(previous, role, checks_name));
+        let mut verdicts = before.into_iter().zip(after);
+        let Some(error) = verdicts.find_map(|(before, after)| before.ok().and(after.err())) else {
+            return Ok(());
         };
         let links = if role == Role::Client { "outgoing links" } else { "incoming connections" };
         let reason = explain_refusal(&error);
@@ -123,10 +138,9 @@ impl Context {
     fn check_own_root(&self, previous: &Context, settings: &Settings) -> Result<(), ConfigError> {
         let loses_root = |role| {
             let (before, after) = (&previous.own(role).cert, &self.own(role).cert);
-            (context::verifies_peers(settings) || before.first() == after.first())
-                && previous.trust.has_root_of(before)
+            previous.trust.has_root_of(before)
+                && !self.trust.has_root_of(before)
                 && !self.trust.has_root_of(after)
-                && (before.first() == after.first() || !self.trust.has_root_of(before))
         };
         if ROLES.into_iter().any(loses_root) {
             let reason = "the new CAs would refuse this node's own certificate";
@@ -135,14 +149,53 @@ impl Context {
         Ok(())
     }
 
-    /// Verifies an own certificate, as a peer with the same settings would.
-    fn verify_own(&self, role: Role, checks_name: bool) -> Result<(), CertificateError> {
-        let chain = self.own(role).cert.split_first();
-        let ((leaf, sent), now) = (chain.ok_or(CertificateError::BadEncoding)?, UnixTime::now());
-        if checks_name {
-            return self.for_nodes.verify(leaf, sent, role, now);
+    /// Refuses CAs that would cut this node off from the majority. One node can always be expelled.
+    /// Open links may have outdated certificates, so this asks the nodes for their current ones.
+    fn check_majority(
+        &self,
+        previous: &Context,
+        cluster: &ClusterView,
+        settings: &Settings,
+    ) -> Result<(), ConfigError> {
+        let peers = cluster.nodes.iter().filter(|node| !node.failed && node.id != cluster.my_id());
+        let lost = peers.filter(|node| {
+            let dial = |context: &Context| {
+                let config = Some(Arc::clone(&context.outgoing));
+                Socket::dial_with(&node.ip, node.tls_port, TRIAL_TIMEOUT, config)
+            };
+            dial(previous).is_ok() && dial(self).is_err()
+        });
+        let lost: BTreeSet<_> = lost.map(|node| node.id).collect();
+        let owners = Slot::all().filter_map(|slot| cluster.owner(slot));
+        let voters: BTreeSet<_> = owners.map(|owner| cluster.node(owner).id).collect();
+        let (refused, all) = (voters.intersection(&lost).count(), voters.len());
+        if lost.len() > 1 && 2 * refused >= all.max(1) {
+            let reason = format!("the new CAs would refuse {refused} of the {all} primaries");
+            return Err(ConfigError::new(authorities_setting(settings), reason));
         }
-        self.trust.verify(&Certificate::parse(leaf)?, sent, role, now)
+        Ok(())
+    }
+
+    /// The verdicts on an own chain: of every peer on its usages, of a peer with this node's CAs,
+    /// of another node, and of a peer that trusts a root which this node does not know.
+    fn verdicts(
+        &self,
+        previous: &Context,
+        role: Role,
+        checks_name: bool,
+    ) -> [Result<(), CertificateError>; 4] {
+        let (own, now) = (self.own(role), UnixTime::now());
+        let [before, path] = [previous, self].map(|it| it.trust.path(&it.own(role).cert, now));
+        let leaf = || path.first().ok_or(CertificateError::BadEncoding);
+        let usable = permits(own, role).then_some(()).ok_or(CertificateError::InvalidPurpose);
+        let trusted = leaf().and_then(|leaf| self.trust.verify(leaf, &own.cert, role, now));
+        let named = trusted.clone().and_then(|()| self.for_nodes.check_name(&leaf()?.parsed));
+        let root = |path: &[Certificate<'_>]| path.last().map(|last| last.issuer.clone());
+        let intact = match path.len() < before.len() && root(&path) != root(&before) {
+            true => Err(refusal("its chain lacks an intermediate")),
+            false => chain::check_contents(&Vec::from_iter(&path), role, now),
+        };
+        [usable, trusted.clone(), if checks_name { named } else { Ok(()) }, trusted.or(intact)]
     }
 
     fn own(&self, role: Role) -> &CertifiedKey {
@@ -157,10 +210,6 @@ impl Context {
 
 const ROTATED: &str = "the CA and the certificate have changed together: open links stay, but new \
     links fail between nodes that do not trust each other's CA";
-
-fn uses_tls_bus(settings: &Settings) -> bool {
-    settings.tls_cluster || settings.cluster_allow_mixed_tls
-}
 
 fn authorities_setting(settings: &Settings) -> &'static str {
     if settings.tls_ca_cert_file.is_some() { "tls-ca-cert-file" } else { "tls-ca-cert-dir" }

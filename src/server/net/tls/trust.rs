@@ -72,22 +72,32 @@ impl Trust {
     /// Appends to this process's own chain the configured intermediates that it lacks.
     pub(super) fn complete(&self, own: &mut Vec<CertificateDer<'static>>, now: UnixTime) {
         let given = own.clone();
-        let Some(mut last) = parse_all(given.first()).next() else { return };
-        for _ in 0..STEPS_MAX {
-            let candidates = parse_all(given.iter().chain(self.named(&last.issuer)));
-            let issuers = candidates.filter(|it| {
-                it.is_named_by(&last)
-                    && Period::of(&it.parsed).check(now).is_ok()
-                    && !matches!(last.check_signed_by(it), Err(CertificateError::BadSignature))
-            });
-            let issuer = issuers.min_by_key(|it| !it.is_self_signed());
-            let Some(issuer) = issuer.filter(|it| !it.is_self_signed()) else { return };
-            let der = CertificateDer::from(issuer.parsed.as_raw().to_vec());
-            if !own.contains(&der) {
+        for certificate in self.path(&given, now) {
+            let der = CertificateDer::from(certificate.parsed.as_raw().to_vec());
+            if is_valid(&certificate, now) && !own.contains(&der) {
                 own.push(der);
             }
-            last = issuer;
         }
+    }
+
+    /// The leaf of an `own` chain and its known issuers below the root. Valid issuers are
+    /// preferred.
+    pub(super) fn path<'a>(
+        &'a self,
+        own: &'a [CertificateDer<'static>],
+        now: UnixTime,
+    ) -> Vec<Certificate<'a>> {
+        let mut path: Vec<_> = parse_all(own.first()).collect();
+        while let Some(last) = path.last().filter(|_| path.len() < STEPS_MAX) {
+            let issuers = parse_all(own.iter().chain(self.named(&last.issuer))).filter(|it| {
+                it.is_named_by(last)
+                    && !matches!(last.check_signed_by(it), Err(CertificateError::BadSignature))
+            });
+            let issuer = issuers.min_by_key(|it| (!is_valid(it, now), !it.is_self_signed()));
+            let Some(issuer) = issuer.filter(|it| !it.is_self_signed()) else { break };
+            path.push(issuer);
+        }
+        path
     }
 
     /// Finds a chain from `leaf` to a root whose signatures are valid and that passes `check`.
@@ -130,6 +140,10 @@ impl Trust {
         found.sort_by_cached_key(|it| !it.is_self_signed());
         found
     }
+}
+
+fn is_valid(certificate: &Certificate<'_>, now: UnixTime) -> bool {
+    Period::of(&certificate.parsed).check(now).is_ok()
 }
 
 fn parse_all<'a, 'der: 'a>(
