@@ -291,6 +291,69 @@ fn sentinel_shows_the_primaries_that_it_monitors() {
     assert_eq!(overview.shards[1].nodes[0].address, address(&primary));
 }
 
+#[test]
+fn sentinel_shows_a_missing_quorum_and_the_refusals_of_a_primary() {
+    let _plain = tls::disable();
+    let (alone, full) = (TestServer::start(&[]), TestServer::start(&["--maxmemory", "1"]));
+    let port = free_port();
+    let lines = format!(
+        "http-port {port}\nsentinel monitor alone 127.0.0.1 {} 2\n\
+         sentinel monitor full 127.0.0.1 {} 1\n",
+        alone.port(),
+        full.port()
+    );
+    let sentinel = TestSentinel::start(Kind::Redpoll, &lines);
+    eventually("the HTTP port", || http::connect(port).is_ok());
+    let viewer = Viewer::anonymous(port);
+    viewer.sees("both findings", |overview| {
+        finds(overview, &alone, "NOQUORUM")
+            && finds(overview, &full, "(OOM)")
+            && !finds(overview, &full, "NOQUORUM")
+            && is_in_state(overview, full.port(), "refusing")
+            && overview.health == Level::Error
+    });
+    assert!(sentinel.client().run("SENTINEL SET alone quorum 1").is_ok());
+    viewer.sees("the quorum", |overview| is_in_state(overview, alone.port(), "up"));
+}
+
+fn finds(overview: &Overview, server: &TestServer, text: &str) -> bool {
+    let mut findings = overview.findings.items.iter();
+    findings.any(|it| it.what.contains(&address(server)) && it.what.contains(text))
+}
+
+#[test]
+fn nodes_at_maxclients_are_limited_and_not_down() {
+    let _plain = tls::disable();
+    let cluster = TestCluster::start(2);
+    let (own, peer) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let viewer = Viewer::anonymous(http::enable(own));
+    let mut clients = [own.client(), peer.client()];
+    for client in &mut clients {
+        assert!(client.run("CONFIG SET maxclients 1").is_ok());
+    }
+    viewer.sees("both limits", |overview| {
+        cluster.ports().iter().all(|port| is_in_state(overview, *port, "limited"))
+            && node(overview, own.port()).is_some_and(|node| node.memory.is_some())
+            && finds(overview, own, "maxclients")
+            && finds(overview, peer, "max number of clients")
+    });
+    assert!(clients[1].run("CONFIG SET maxclients 100").is_ok());
+    viewer.sees("the recovery", |overview| is_in_state(overview, peer.port(), "up"));
+}
+
+#[test]
+fn node_with_a_bus_link_is_not_down_when_a_new_handshake_fails() {
+    let _tls = tls::enable();
+    let cluster = TestCluster::start(2);
+    let (own, peer) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let mut admin = peer.client();
+    eventually("both links are open", || admin.run("CLUSTER LINKS").items().len() == 2);
+    run(own, "CONFIG SET tls-http no tls-protocols TLSv1.3");
+    assert!(admin.run("CONFIG SET tls-protocols TLSv1.2").is_ok());
+    let viewer = Viewer::anonymous(http::enable(own));
+    viewer.sees("the refusal", |overview| is_in_state(overview, peer.port(), "no access"));
+}
+
 /// Runs `browser.cjs`, which has the steps.
 #[test]
 fn page_shows_logins_migrations_failovers_and_hostile_keys_in_chromium() {

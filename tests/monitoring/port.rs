@@ -185,6 +185,8 @@ fn port_accepts_plain_text_while_the_node_does() {
     for (settings, status) in [
         (&*both, 200),
         ("http-metrics-auth no", 403),
+        ("cluster-allow-mixed-tls yes", 200),
+        ("cluster-allow-mixed-tls no tls-auth-clients optional", 200),
         ("http-metrics-auth yes tls-http yes", 403),
         ("port 0 tls-http optional", 200),
         ("tls-http auto", 403),

@@ -350,10 +350,13 @@ fn error_replies_and_evictions_are_shown() {
         client.run("CONFIG SET maxmemory 1");
         client.run("SET key value");
         client.run("CONFIG SET maxmemory 0");
-        node.errors > Some(0) && node.evictions > Some(0) && finds("refused commands with OOM")
+        // A round in which the node is slow adds no point.
+        overview.history.last().is_some_and(|point| point.errors > 0 && point.evictions > 0)
+            && node.errors > Some(0)
+            && node.evictions > Some(0)
+            && finds("refused commands with OOM")
     });
     let point = overview.history.last().expect("a point");
-    assert!(point.errors > 0 && point.evictions > 0, "{point:?}");
     let titles = [format!("err/s {}", point.errors), format!("evict/s {}", point.evictions)];
     assert_tab_shows(&overview, '1', &[&titles[0], &titles[1]]);
 }

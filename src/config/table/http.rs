@@ -1,5 +1,6 @@
 //! Settings of the HTTP port.
 
+use super::AuthClients;
 use crate::config::Settings;
 use crate::config::kind::choices;
 
@@ -36,8 +37,10 @@ macro_rules! http {
 
             /// Use TLS on the HTTP port, with the certificates and the `tls-auth-clients` of
             /// `tls-port`. `optional` also accepts plain text. `auto` follows the client ports: it
-            /// is `no` without `tls-port`, `yes` with `port 0` or `http-metrics-auth no`, and
-            /// otherwise `optional`. The probes always answer without TLS too.
+            /// is `no` without `tls-port`, `yes` with `port 0`, and otherwise `optional`. It is
+            /// also `yes` if only client certificates protect the metrics (`http-metrics-auth no`
+            /// and `tls-auth-clients yes`), unless `cluster-allow-mixed-tls` is on.
+            /// The probes always answer without TLS too.
             tls_http: HttpTls = HttpTls::Auto, Choice, AtRuntime + OURS;
         } }
     };
@@ -60,11 +63,13 @@ impl Settings {
 
     /// `tls-http`, with `auto` resolved.
     fn http_tls(&self) -> HttpTls {
+        let needs_certificate =
+            self.tls_auth_clients == AuthClients::Yes && !self.cluster_allow_mixed_tls;
         match (self.tls_http, self.port, self.tls_port) {
             (HttpTls::Auto, _, 0) => HttpTls::No,
             (HttpTls::Auto, 0, _) => HttpTls::Yes,
             // Client certificates may be all that protects the metrics.
-            (HttpTls::Auto, ..) if !self.http_metrics_auth => HttpTls::Yes,
+            (HttpTls::Auto, ..) if needs_certificate && !self.http_metrics_auth => HttpTls::Yes,
             (HttpTls::Auto, ..) => HttpTls::Optional,
             (chosen, ..) => chosen,
         }

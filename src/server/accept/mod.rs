@@ -70,11 +70,15 @@ pub(super) struct Admitter {
 
 impl Admitter {
     /// Connects the console's collector to this node, without a port or a handshake. The client
-    /// must log in like any other. With `tls` it is told the TLS ports of other nodes.
+    /// must log in like any other, but may exceed `maxclients`. With `tls` it is told the TLS ports
+    /// of other nodes.
     pub(super) fn connect(&self, tls: bool) -> io::Result<Socket> {
         let (dialled, accepted, fd) = Socket::pair()?;
         let (peer, local) = ("console:0".to_owned(), "console:0".to_owned());
-        self.place(accepted, Origin { peer, local, fd, unix_socket: true, tls, ..Origin::here() });
+        let origin = Origin { peer, local, fd, unix_socket: true, tls, ..Origin::here() };
+        let admitted = self.admit(&origin, u32::MAX);
+        admitted.map_err(|reply| io::Error::other(String::from_utf8_lossy(&reply[1..]).trim()))?;
+        self.assign(accepted, origin);
         Ok(dialled)
     }
 
@@ -101,21 +105,34 @@ impl Admitter {
 
     /// Admits a connection and hands it to a worker, or sends an error and closes it. A TLS
     /// connection has completed its handshake, so the client can read the error.
-    fn place(&self, socket: Socket, mut origin: Origin) {
-        let settings = self.server.settings.load();
-        let max = (settings.maxclients as usize).min(descriptors::capacity());
-        if !descriptors::may_keep(origin.fd) || !self.server.clients.admit(max) {
-            self.server.stats.connections_rejected.fetch_add(1, Ordering::Relaxed);
-            return refuse(socket, FULL);
+    fn place(&self, mut socket: Socket, origin: Origin) {
+        match self.admit(&origin, self.server.settings.load().maxclients) {
+            Ok(()) => self.assign(socket, origin),
+            // The peer may be gone already.
+            Err(reply) => drop(socket.write_all(reply)),
         }
-        let open = settings.protected_mode && self.server.acl.users().default_user().no_password;
-        if open && !origin.loopback {
-            self.server.clients.dismiss();
-            self.server.stats.connections_rejected.fetch_add(1, Ordering::Relaxed);
-            return refuse(socket, PROTECTED);
-        }
-        self.server.stats.connections_received.fetch_add(1, Ordering::Relaxed);
-        let keepalive = Duration::from_secs(u64::from(settings.tcp_keepalive));
+    }
+
+    /// Counts a connection as a client, or returns the error reply for it.
+    fn admit(&self, origin: &Origin, max: u32) -> Result<(), &'static [u8]> {
+        let Server { settings, acl, clients, stats, .. } = &*self.server;
+        let max = (max as usize).min(descriptors::capacity());
+        let open = settings.load().protected_mode && acl.users().default_user().no_password;
+        let reply = if !descriptors::may_keep(origin.fd) || !clients.admit(max) {
+            FULL
+        } else if open && !origin.loopback {
+            clients.dismiss();
+            PROTECTED
+        } else {
+            stats.connections_received.fetch_add(1, Ordering::Relaxed);
+            return Ok(());
+        };
+        stats.connections_rejected.fetch_add(1, Ordering::Relaxed);
+        Err(reply)
+    }
+
+    fn assign(&self, socket: Socket, mut origin: Origin) {
+        let keepalive = Duration::from_secs(u64::from(self.server.settings.load().tcp_keepalive));
         if !keepalive.is_zero()
             && let Err(error) = socket.keep_alive(keepalive)
         {
@@ -144,13 +161,6 @@ impl AcceptErrors {
             tracing::warn!(%error, "accept failed");
         }
         tokio::time::sleep(EXHAUSTED_PAUSE).await;
-    }
-}
-
-/// Best effort: the peer may be gone already.
-fn refuse(mut socket: Socket, text: &[u8]) {
-    if let Err(error) = socket.write_all(text) {
-        tracing::debug!(%error, "could not send the error to a refused client");
     }
 }
 

@@ -23,17 +23,11 @@ const LINGER: Duration = Duration::from_secs(30);
 pub struct ConsoleAccess {
     /// Opens a connection to this node, which works whatever its TLS settings demand of clients.
     pub(crate) connect: Arc<dyn Fn() -> io::Result<Socket> + Send + Sync>,
-    /// The address under which this node is shown.
-    pub(crate) host: String,
-    pub(crate) port: u16,
+    pub(crate) endpoint: Endpoint,
     pub(crate) user: String,
     /// Empty for a user that needs none.
     pub(crate) password: String,
     pub(crate) tls: Option<Arc<Client>>,
-    /// False if links between nodes use TLS but the collector cannot: it would expose the password.
-    pub(crate) may_dial_peers: bool,
-    /// Whether the other nodes must accept this node's certificate for their own work.
-    pub(crate) has_tls_bus: bool,
 }
 
 /// Publishes overviews as JSON, until the callback returns `false`.
@@ -66,12 +60,14 @@ struct State {
 
 /// This node's address, and how the collector reaches the other nodes.
 #[derive(Clone, PartialEq, Eq)]
-struct Endpoint {
-    host: String,
-    port: u16,
+pub(crate) struct Endpoint {
+    pub host: String,
+    pub port: u16,
     is_tls: bool,
-    may_dial_peers: bool,
-    has_tls_bus: bool,
+    /// False if links between nodes use TLS but the collector cannot: it would expose the password.
+    pub may_dial_peers: bool,
+    /// Whether the other nodes must accept this node's certificate for their own work.
+    pub has_tls_bus: bool,
 }
 
 impl Endpoint {
@@ -142,14 +138,13 @@ impl Feed {
         let utf8 = |bytes: &[u8]| {
             String::from_utf8(bytes.to_vec()).map_err(|_| "the login is not valid UTF-8")
         };
-        let Endpoint { host, port, is_tls, may_dial_peers, has_tls_bus } = self.endpoint.clone();
+        let (endpoint, is_tls) = (self.endpoint.clone(), self.endpoint.is_tls);
         let tls = is_tls.then(Client::of_node).transpose().map_err(|error| error.to_string())?;
         let (user, password) = (utf8(&self.user.name)?, utf8(&self.password)?);
         let tls = tls.map(Arc::new);
         let server = Arc::clone(&admitter.server);
         let connect = Arc::new(move || admitter.connect(is_tls));
-        let access =
-            ConsoleAccess { connect, host, port, user, password, tls, may_dial_peers, has_tls_bus };
+        let access = ConsoleAccess { connect, endpoint, user, password, tls };
         let thread = std::thread::Builder::new().name("console".to_owned()).spawn(move || {
             collect(access, &mut |overview: Vec<u8>| {
                 self.state.lock().latest = Some(overview.into());

@@ -51,12 +51,32 @@ pub(in crate::tools::cluster) fn examine(
     found
 }
 
+/// [`examine`], after the lack of a write quorum on a primary that clients use.
+pub(in crate::tools::cluster) fn of_node(
+    info: &Info,
+    is_unused: bool,
+    is_known: impl Fn(Obstacle) -> bool,
+) -> Vec<Finding> {
+    let mut found = examine(info, None, is_known);
+    if !info.is_replica() && !is_unused && lacks_write_quorum(info) {
+        let what = format!("cannot take writes: {}", info.text("shard_reason"));
+        found.insert(0, Finding::error(what, info.text("shard_remedy")));
+    }
+    found
+}
+
 /// Whether a primary with `min-replicas-to-ack` reports that its writes cannot be acknowledged.
 pub(in crate::tools::cluster) fn lacks_write_quorum(info: &Info) -> bool {
     let problem = info.text("shard_problem");
     matches!(problem, "no-write-quorum" | "too-few-replicas" | "members-lost" | "replacing")
 }
 
+/// Whether the reason for a failed connection is that the node has reached `maxclients`.
+pub(in crate::tools::cluster) fn is_full(why: &str) -> bool {
+    why.contains("max number of clients")
+}
+
+pub(super) const CLIENTS_REMEDY: &str = "raise maxclients, or close idle connections";
 const MEMORY_REMEDY: &str =
     "raise maxmemory, delete keys, add a shard, or choose a maxmemory-policy that evicts them";
 const DISK_REMEDY: &str = "check its disk and its log";
@@ -104,10 +124,9 @@ fn describe(obstacle: Obstacle) -> Finding {
             "refuses commands (BUSY): a script has run for longer than busy-reply-threshold",
             "wait for the script, or send SCRIPT KILL or FUNCTION KILL",
         ),
-        Obstacle::MaxClients => warning(
-            "refuses further connections: it has reached maxclients",
-            "raise maxclients, or close idle connections",
-        ),
+        Obstacle::MaxClients => {
+            warning("refuses further connections: it has reached maxclients", CLIENTS_REMEDY)
+        }
         Obstacle::ClientPause => warning(
             "delays commands: CLIENT PAUSE is in force",
             "wait until it ends, or send CLIENT UNPAUSE",

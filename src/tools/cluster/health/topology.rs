@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Finding, list};
+use super::{Finding, list, refusals};
 use crate::base::{NodeId, Slot, SlotSet};
 use crate::tools::client::{Direction, Health, Member, Topology, ranges};
 use crate::tools::cluster::promotion;
@@ -51,6 +51,8 @@ fn silent(topology: &Topology, statuses: &Statuses, found: &mut Vec<Finding>) {
         let remedy = match replica {
             _ if silent.why.contains("LOADING") => "wait until it has loaded its dataset",
             _ if silent.why.contains("BUSY") => "wait for its script, or send it SCRIPT KILL",
+            _ if refusals::is_full(&silent.why) => refusals::CLIENTS_REMEDY,
+            _ if silent.why.contains("certificate") => "check the certificates and the CAs",
             _ if silent.refused => "all nodes must know the same user and password: --user, -a",
             _ if seen.slots.is_empty() => "start it, or use `replace-node` or `del-node`",
             _ if no_quorum.is_some() => promotion::NO_QUORUM_REMEDY,

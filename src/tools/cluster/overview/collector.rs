@@ -151,7 +151,7 @@ impl Collector {
         entry.is_replica = readings.is_replica() == Some(true);
         let listed = match (self.mode, &readings.info) {
             (Mode::Cluster, _) => self.list_cluster(entry),
-            (Mode::Sentinel, Some(info)) => Some(members::of_sentinel(entry, info)),
+            (Mode::Sentinel, Some(info)) => Some(members::of_sentinel(entry, info, readings)),
             (Mode::Standalone, Some(info)) => {
                 Some(members::of_standalone(entry, info, &self.listed, self.trusts_replicas))
             }
@@ -244,6 +244,8 @@ impl Collector {
         let parts = [
             (Query::Nodes, "Other nodes are not shown"),
             (Query::Info, "Keys, memory, traffic and failovers are not shown"),
+            (Query::Quorum, "Quorums are not checked"),
+            (Query::CachedInfo, "The primaries' refusals are not shown"),
         ];
         let notice = |(query, effect): (Query, &str)| {
             let why = self.entry.readings.refusal(query)?.explain(query);

@@ -4,8 +4,10 @@
 
 use std::time::{Duration, Instant};
 
+use super::readings::Readings;
 use crate::base::SlotSet;
 use crate::tools::client::{Address, Health, Info, Member, property};
+use crate::tools::cluster::health::Finding;
 
 /// How long a standalone replica stays listed after it has left its primary.
 const DEPARTED_FOR: Duration = Duration::from_secs(300);
@@ -28,6 +30,8 @@ pub(super) struct Listed {
     pub trouble: Option<String>,
     /// The line about a standalone replica in its primary's INFO.
     pub replica_line: Option<String>,
+    /// What a sentinel knows about a primary's problems.
+    pub findings: Vec<Finding>,
     listed_at: Instant,
 }
 
@@ -44,6 +48,7 @@ impl Listed {
             may_dial: false,
             trouble: None,
             replica_line: None,
+            findings: Vec::new(),
             listed_at: now,
         }
     }
@@ -127,11 +132,13 @@ pub(super) fn of_standalone(
 }
 
 /// A sentinel and the primaries that it monitors. They have other users, so none is dialled.
-pub(super) fn of_sentinel(entry: Listed, info: &Info) -> Vec<Listed> {
+pub(super) fn of_sentinel(entry: Listed, info: &Info, readings: &Readings) -> Vec<Listed> {
     let now = entry.listed_at;
     let primary = |line: &str| {
         let (name, status) = (property(line, "name")?, property(line, "status")?);
+        let findings = readings.groups.get(name).into_iter().flat_map(|it| it.values().flatten());
         Some(Listed {
+            findings: findings.cloned().collect(),
             id: format!("monitored {name}"),
             name: Some(name.to_owned()),
             trouble: (status != "ok").then(|| format!("the sentinel flags it as {status}")),

@@ -62,16 +62,15 @@ impl Target {
 
 /// The console's source of data: publishes overviews as JSON, until `publish` returns `false`.
 pub fn collect_for_console(access: ConsoleAccess, publish: &mut dyn FnMut(Vec<u8>) -> bool) {
-    let ConsoleAccess { connect, host, port, user, password, tls, may_dial_peers, has_tls_bus } =
-        access;
-    let address = Address::new(host, port);
+    let ConsoleAccess { connect, endpoint, user, password, tls } = access;
+    let address = Address::new(endpoint.host, endpoint.port);
     let own_node = Some(OwnNode { address: address.clone(), connect });
     let trusts_replicas = password.is_empty();
     // AUTH is sent even without a password, because the node's certificate may name another user.
     let login = Login { user: Some(user), password: Some(password), tls, own_node };
     let mut collector = Collector::new(address, login, trusts_replicas);
-    collector.may_dial_peers = may_dial_peers;
-    collector.tolerates_tls_refusals = !has_tls_bus;
+    collector.may_dial_peers = endpoint.may_dial_peers;
+    collector.tolerates_tls_refusals = !endpoint.has_tls_bus;
     collector.run(|overview| serde_json::to_vec(&overview).is_ok_and(&mut *publish));
 }
 

@@ -6,13 +6,13 @@ use std::io::ErrorKind;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use super::query::{CLIENT_NAME, Query, Refusal};
+use super::query::{About, CLIENT_NAME, Commands, Query, Refusal};
 use super::readings::{Exchange, Readings, SlotReading};
-use crate::base::Slot;
 use crate::resp::Value;
 use crate::tools::client::discovery::REPLY_TIMEOUT;
 use crate::tools::client::reply::{field, lossy};
 use crate::tools::client::{Address, Link, Login, ToolError};
+use crate::tools::cluster::health::refusals::is_full;
 
 /// Each refused command or login is an entry in the node's ACL log, so they are repeated rarely.
 const DENIED_RETRY: Duration = Duration::from_secs(300);
@@ -51,15 +51,12 @@ enum State {
     Open(Box<Connection>),
 }
 
-/// Encoded commands, each with the slot that it is about.
-type Commands = Vec<(Option<Slot>, Vec<u8>)>;
-
 struct Connection {
     link: Link,
     asked_at: BTreeMap<Query, Instant>,
-    /// The queries whose replies are outstanding, each with the slot that it is about.
-    pending: VecDeque<(Query, Option<Slot>)>,
-    /// The commands of each query about slots that wait for the reply to one trial command. A
+    /// The queries whose replies are outstanding.
+    pending: VecDeque<(Query, About)>,
+    /// The commands of each query that wait for the reply to one trial command. A
     /// denied query thus counts once in the node's ACL log.
     after_trial: BTreeMap<Query, Commands>,
     /// The replies so far to a query about slots, or the first refusal.
@@ -155,6 +152,7 @@ impl Probe {
                 if kinds.contains(&cause.kind()));
         let (is_refusal, delay) = match error {
             _ if is_tls_refusal => (false, HANDSHAKE_RETRY),
+            _ if is_full(&error.reason()) => (true, SLOW_AFTER),
             ToolError::Refused { command, .. } if command == "AUTH" => (true, LOGIN_RETRY),
             other => (matches!(other, ToolError::Refused { .. }), SLOW_AFTER),
         };
@@ -209,8 +207,8 @@ impl Connection {
                 readings.forget(query);
                 self.asked_at.remove(&query);
             } else if self.is_due(query, readings, round) {
-                self.asked_at.insert(query, now);
-                let mut commands = query.commands(&slots);
+                let mut commands = query.commands(&slots, readings.info.as_ref());
+                self.asked_at.extend(commands.first().map(|_| (query, now)));
                 if commands.len() > 1 && readings.reply(query).is_none() {
                     let trial = commands[..1].to_vec();
                     self.after_trial.insert(query, std::mem::replace(&mut commands, trial));
@@ -229,7 +227,7 @@ impl Connection {
 
     /// Records the commands as pending, and returns the bytes to send.
     fn expect_replies(&mut self, query: Query, commands: Commands) -> Vec<u8> {
-        self.pending.extend(commands.iter().map(|(slot, _)| (query, *slot)));
+        self.pending.extend(commands.iter().map(|(about, _)| (query, about.clone())));
         commands.into_iter().flat_map(|(_, command)| command).collect()
     }
 
@@ -268,13 +266,20 @@ impl Connection {
     }
 
     fn record(&mut self, readings: &mut Readings, reply: Value) -> Result<(), ToolError> {
-        let Some((query, slot)) = self.pending.pop_front() else { return Ok(()) };
-        if let Some(commands) = self.after_trial.remove(&query).filter(|_| reply.error().is_none())
-        {
+        let Some((query, about)) = self.pending.pop_front() else { return Ok(()) };
+        // An error about one group, such as NOQUORUM, is an answer.
+        let is_answer = reply.error().map(Refusal::of).is_none_or(|refusal| {
+            matches!((refusal, &about), (Refusal::Other(_), About::Group(_)))
+        });
+        if let Some(commands) = self.after_trial.remove(&query).filter(|_| is_answer) {
             let bytes = self.expect_replies(query, commands);
             return self.send(&bytes);
         }
-        let Some(slot) = slot else {
+        if let (About::Group(name), true) = (&about, is_answer) {
+            readings.record_group(query, name, &reply);
+            return Ok(());
+        }
+        let About::Slot(slot) = about else {
             if query == Query::Nodes {
                 self.link.learn_hostnames(&lossy(&reply));
             }

@@ -2,15 +2,29 @@
 
 use std::time::Duration;
 
+use super::collector::NODES_MAX;
 use super::model::Mode;
 use crate::base::{Slot, SlotSet};
 use crate::resp::client::encode_command;
+use crate::tools::client::{Info, property};
 
 /// The name of the collector's connections in CLIENT LIST.
 pub(super) const CLIENT_NAME: &str = "redpoll-overview";
 
 /// A decoded reply takes about 1 KB per slot, which counts toward the node's `maxmemory`.
 const SLOTS_PER_COMMAND: u16 = 256;
+
+/// The subject of one command of a query.
+#[derive(Clone)]
+pub(super) enum About {
+    Node,
+    /// This slot, or a range that starts with it.
+    Slot(Slot),
+    /// A group that a sentinel monitors.
+    Group(String),
+}
+
+pub(super) type Commands = Vec<(About, Vec<u8>)>;
 
 /// The order of the variants is the order in a pipeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,10 +47,13 @@ pub(super) enum Query {
     SlotStats,
     /// One command for each slot, for a server without CLUSTER SLOT-STATS.
     KeyCounts,
+    /// These two have one command for each group of a sentinel.
+    Quorum,
+    CachedInfo,
 }
 
 impl Query {
-    pub(super) const ALL: [Query; 13] = [
+    pub(super) const ALL: [Query; 15] = [
         Query::Hello,
         Query::ClusterInfo,
         Query::Info,
@@ -50,6 +67,8 @@ impl Query {
         Query::HotKeys,
         Query::SlotStats,
         Query::KeyCounts,
+        Query::Quorum,
+        Query::CachedInfo,
     ];
 
     /// The command's name, its arguments, and the seconds between two of them.
@@ -68,6 +87,8 @@ impl Query {
             Query::HotKeys => ("HOTKEYS GET", "", 3),
             Query::SlotStats => ("CLUSTER SLOT-STATS", "SLOTSRANGE", 10),
             Query::KeyCounts => ("CLUSTER COUNTKEYSINSLOT", "", 30),
+            Query::Quorum => ("SENTINEL CKQUORUM", "", 3),
+            Query::CachedInfo => ("SENTINEL INFO-CACHE", "", 3),
         }
     }
 
@@ -75,22 +96,30 @@ impl Query {
         self.declaration().0
     }
 
-    /// The encoded commands for a node with these slots. One about slots comes with its first slot.
-    pub(super) fn commands(self, slots: &SlotSet) -> Vec<(Option<Slot>, Vec<u8>)> {
+    /// The encoded commands for a node with these slots and this INFO.
+    pub(super) fn commands(self, slots: &SlotSet, info: Option<&Info>) -> Commands {
         let (name, args, _) = self.declaration();
         let encode = |more: String| {
             let args = [name, args, more.as_str()].into_iter().flat_map(str::split_whitespace);
             encode_command(&args.collect::<Vec<_>>())
         };
         match self {
-            Query::KeyCounts => slots.iter().map(|it| (Some(it), encode(it.to_string()))).collect(),
+            Query::KeyCounts => {
+                slots.iter().map(|it| (About::Slot(it), encode(it.to_string()))).collect()
+            }
             Query::SlotStats => {
                 let mut firsts: Vec<Slot> = slots.iter().collect();
                 firsts.dedup_by_key(|slot| slot.number() / SLOTS_PER_COMMAND);
                 let range = |it: Slot| format!("{it} {}", it.number() | (SLOTS_PER_COMMAND - 1));
-                firsts.into_iter().map(|first| (Some(first), encode(range(first)))).collect()
+                firsts.into_iter().map(|it| (About::Slot(it), encode(range(it)))).collect()
             }
-            _ => vec![(None, encode(String::new()))],
+            Query::Quorum | Query::CachedInfo => {
+                let lines = info.into_iter().flat_map(|it| it.numbered("master")).take(NODES_MAX);
+                let encode = |it| encode_command(&Vec::from_iter(name.split(' ').chain([it])));
+                let groups = lines.filter_map(|line| property(line, "name"));
+                groups.map(|it| (About::Group(it.to_owned()), encode(it))).collect()
+            }
+            _ => vec![(About::Node, encode(String::new()))],
         }
     }
 
@@ -106,6 +135,7 @@ impl Query {
             Query::Migrations | Query::MigrationTasks | Query::SlotStats | Query::KeyCounts => {
                 owns_slots
             }
+            Query::Quorum | Query::CachedInfo => mode == Mode::Sentinel,
             _ => mode != Mode::Sentinel,
         }
     }

@@ -9,6 +9,7 @@ use crate::base::Slot;
 use crate::resp::Value;
 use crate::tools::client::reply::{field, lossy, number, unsigned};
 use crate::tools::client::{Info, Member, member};
+use crate::tools::cluster::health::{Finding, refusals};
 
 /// The replies on one connection. They are discarded with it.
 #[derive(Default)]
@@ -28,6 +29,8 @@ pub(super) struct Readings {
     slots_read_at: Option<Instant>,
     /// How often in a row INFO has counted more keys than the node's slots have.
     surpluses: u8,
+    /// A sentinel's findings about each primary that it monitors.
+    pub groups: BTreeMap<String, BTreeMap<Query, Vec<Finding>>>,
 }
 
 /// The number of commands for each upper bound of their execution time, in microseconds.
@@ -138,6 +141,19 @@ impl Readings {
         }
         let kept = if matches!(query, Query::Info | Query::Latency) { Value::Null } else { reply };
         self.replies.insert(query, refusal.map_or(Ok(kept), Err));
+    }
+
+    /// Records a reply to [`Query::Quorum`] or [`Query::CachedInfo`].
+    pub(super) fn record_group(&mut self, query: Query, name: &str, reply: &Value) {
+        // The first server is the primary, with the age and the text of its INFO.
+        let cached = field(reply, name).and_then(|it| it.items()?.first()?.items()?.get(1));
+        let mut found = refusals::of_node(&Info::of(cached), false, |_| false);
+        if let Some(error) = reply.error().filter(|it| it.starts_with(b"NOQUORUM")) {
+            let what = format!("cannot fail over: {}", String::from_utf8_lossy(error));
+            found.push(Finding::warning(what, "start what is missing, or correct the quorum"));
+        }
+        self.groups.entry(name.to_owned()).or_default().insert(query, found);
+        self.replies.insert(query, Ok(Value::Null));
     }
 
     fn read_info(&mut self, reply: Option<&Value>, exchange: Exchange) {

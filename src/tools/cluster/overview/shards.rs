@@ -122,32 +122,33 @@ fn condition(subject: Subject<'_>, primary: Option<Subject<'_>>) -> Condition {
     let primary = primary.map_or("its primary".to_owned(), Subject::name);
     let link_problem = info.link_problem(&primary).filter(|_| info.is_replica());
     let is_syncing = info.is_loading() || info.number("master_sync_in_progress") == 1;
-    let refusal = refusals(subject).into_iter().next();
-    match (link_problem.map(|problem| format!("it {problem}")), refusal) {
+    match (link_problem.map(|problem| format!("it {problem}")), worst_refusal(subject)) {
         (Some(problem), _) if is_syncing => (Level::Warning, "syncing", Some(problem)),
         (Some(problem), _) => (Level::Error, "link down", Some(problem)),
         _ if info.is_loading() => (Level::Warning, "loading", None),
         _ if info.text("cluster_state") == "fail" => {
             (Level::Error, "not serving", Some("its cluster_state is fail".to_owned()))
         }
-        (_, Some(finding)) => {
+        (_, Some((level, state, detail))) => {
             let is_unsaved = ["aof_last_write_status", "rdb_last_bgsave_status"]
                 .iter()
                 .any(|field| info.text(field) == "err");
-            let (level, state) = match finding.is_error {
-                true => (Level::Error, "refusing"),
-                false => (Level::Warning, "limited"),
-            };
-            let state = if is_unsaved { "save failed" } else { state };
-            (level, state, Some(format!("it {}", finding.what)))
+            (level, if is_unsaved { "save failed" } else { state }, detail)
         }
         _ => (Level::Ok, "up", None),
     }
 }
 
-/// Why a node refuses or delays commands, errors first. Each `what` follows the node's name.
+fn worst_refusal(subject: Subject<'_>) -> Option<Condition> {
+    let worst = refusals(subject).into_iter().min_by_key(|finding| !finding.is_error)?;
+    let (level, state) =
+        if worst.is_error { (Level::Error, "refusing") } else { (Level::Warning, "limited") };
+    Some((level, state, Some(format!("it {}", worst.what))))
+}
+
+/// Why a node refuses or delays commands. Each `what` follows the node's name.
 pub(super) fn refusals(subject: Subject<'_>) -> Vec<Finding> {
-    let Some(info) = info(subject) else { return Vec::new() };
+    let Some(info) = info(subject) else { return subject.listed.findings.clone() };
     let is_in_cluster = info.number("cluster_enabled") == 1;
     let is_unused = is_in_cluster && !subject.listed.is_replica && subject.listed.slots.is_empty();
     // These have states of their own.
@@ -156,10 +157,10 @@ pub(super) fn refusals(subject: Subject<'_>) -> Vec<Finding> {
         Obstacle::FewReplicas | Obstacle::ReadsNotGuaranteed => is_unused,
         _ => false,
     };
-    let mut found = refusals::examine(info, None, is_known);
-    if !info.is_replica() && !is_unused && refusals::lacks_write_quorum(info) {
-        let what = format!("cannot take writes: {}", info.text("shard_reason"));
-        found.insert(0, Finding::error(what, info.text("shard_remedy")));
+    let mut found = refusals::of_node(info, is_unused, is_known);
+    if info.number("sentinel_tilt") == 1 {
+        let what = "is in TILT mode, and starts no failover".to_owned();
+        found.push(Finding::warning(what, "if this lasts, check its clock and its load"));
     }
     if !found.iter().any(|finding| finding.is_error) {
         found.extend(recent_refusals(subject));
@@ -184,14 +185,18 @@ fn without_connection(subject: Subject<'_>) -> Condition {
     match (&listed.trouble, failure) {
         _ if subject.is_displaced() => (Level::Error, DOWN, Some(ADDRESS_REUSED.to_owned())),
         (Some(trouble), _) => (Level::Error, DOWN, Some(trouble.clone())),
-        (None, Some(failure)) if failure.is_refusal => {
-            (Level::Warning, "no access", Some(failure.why.clone()))
+        // After a failed handshake, only the witness shows that the node runs.
+        (None, Some(it)) if it.is_refusal || (it.is_tls_refusal && !listed.is_entry) => {
+            let state = if refusals::is_full(&it.why) { "limited" } else { "no access" };
+            (Level::Warning, state, Some(it.why.clone()))
         }
         (None, Some(failure)) => (Level::Error, DOWN, Some(failure.why.clone())),
         _ if subject.probe.is_some() => (Level::Ok, "connecting", None),
         _ if !listed.replica_line.as_ref().is_none_or(is_online) => {
             (Level::Warning, "syncing", None)
         }
-        _ => (Level::Ok, "up", Some("not queried: another node reports this state".to_owned())),
+        _ => worst_refusal(subject).unwrap_or_else(|| {
+            (Level::Ok, "up", Some("not queried: another node reports this state".to_owned()))
+        }),
     }
 }
