@@ -96,13 +96,13 @@ impl Bus {
         }
         let silent_for = now.since(node.data_received);
         let waiting_for = node.ping_sent.map(|sent| now.since(sent));
-        // The connection may be dead although the node is alive. Frames on its other link excuse a
-        // late PONG, unless the node is flagged as failing: only a PONG clears that flag.
-        let link = node.outbound.and_then(|link| Some((link, self.links.get(&link)?.created)));
-        if let Some((link, created)) = link
-            && now.since(created) > timeout
-            && waiting_for.is_some_and(|waiting| waiting > half)
-            && (silent_for > half || node.has(NodeFlags::FAILING))
+        // The connection may be dead although the node is alive. Frames on the node's other link
+        // excuse a late PONG for the node timeout, and then only while this link has a backlog.
+        if let Some(link) = node.outbound
+            && let Some(state) = self.links.get(&link)
+            && now.since(state.created) > timeout
+            && waiting_for > Some(half)
+            && (silent_for > half || waiting_for > Some(timeout) && state.buffers.send_used == 0)
         {
             self.close_link(cx, link);
         }

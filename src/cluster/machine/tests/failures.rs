@@ -1,6 +1,7 @@
 //! Tests of failure detection: PFAIL, FAIL, and clearing both.
 
 use super::*;
+use crate::cluster::link::LinkBuffers;
 
 const SUSPECTED: NodeFlags = NodeFlags::PRIMARY.union(NodeFlags::PFAIL);
 const HEALTHY: NodeFlags = NodeFlags::PRIMARY;
@@ -114,19 +115,18 @@ fn a_silent_link_is_reopened_before_its_node_is_marked_pfail() {
 }
 
 #[test]
-fn a_link_without_pongs_is_reopened_if_its_node_is_marked_fail_although_it_sends_pings() {
-    for has_failed in [false, true] {
+fn a_link_without_pongs_or_backlog_is_reopened_although_its_node_sends_pings() {
+    for send_used in [0, 1000] {
         let mut fixture = Fixture::new();
         let (link, _) = fixture.links[&id('b')];
-        if has_failed {
-            fixture.receive(fixture.header_of('b'), Body::Fail(id('b')));
-        }
+        let buffers = LinkBuffers { send_allocated: send_used, send_used };
+        fixture.step(Input::Buffers { link, buffers });
         for _ in 0..30 {
             fixture.advance_clock(Millis(100), "cde");
             fixture.ping_from('b', vec![]);
         }
         let closed = |action: &Action| matches!(action, Action::CloseLink(it) if *it == link);
-        assert_eq!(fixture.actions.iter().any(closed), has_failed);
+        assert_eq!(fixture.actions.iter().any(closed), send_used == 0);
     }
 }
 
