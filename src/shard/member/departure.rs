@@ -59,6 +59,10 @@ impl Member {
             group.remember(FormerGroup { id, exit: Exit::Ended, voted_term: *voted_term });
         }
         self.exit_group(Exit::Ended);
+        // The entry may arrive just after a campaign has begun, for lists that no longer apply.
+        if !self.is_follower() {
+            self.state = State::Idle;
+        }
     }
 
     /// Whether the node may now leave as the cluster wants it to.

@@ -87,7 +87,6 @@ impl Member {
         if entry.lists.is_off() {
             // From now on, the node that the cluster elects needs no shard votes.
             self.end_group();
-            self.state = State::Idle;
             // A replica without this entry is still in the ended group, and drops the messages of
             // the next one. It could not vote there, so it must not be on the first member list.
             self.links.set_goal(end);
