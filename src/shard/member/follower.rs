@@ -320,6 +320,13 @@ impl Member {
         }
     }
 
+    /// Whether a full sync may still replace the data. A member that has voted or campaigned since
+    /// the handshake could not become intact again on that link, so it keeps what it has.
+    #[must_use]
+    pub fn accepts_full_sync(&self) -> bool {
+        self.is_follower() || !self.hard_state.requires_quorum
+    }
+
     /// Records that a full sync is about to replace the data in memory. The fsync mark stays: the
     /// old append-only file remains until the new one is durable, and either is complete.
     pub(super) fn begin_full_sync(&mut self) {

@@ -127,6 +127,12 @@ impl MemberHandle<'_> {
         self.lock(|member, log| member.acknowledges(log.end()))
     }
 
+    /// See [`Member::accepts_full_sync`].
+    #[must_use]
+    pub fn accepts_full_sync(self) -> bool {
+        self.lock(|member, _| member.accepts_full_sync())
+    }
+
     /// See [`Member::requires_quorum`].
     #[must_use]
     pub fn requires_quorum(self) -> bool {

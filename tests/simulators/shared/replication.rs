@@ -238,6 +238,7 @@ fn advance<D: Deployment>(world: &mut D, node: usize, link: &mut Link) -> bool {
                 world.reach(node, "full sync: receiving");
             }
         }
+        Stage::Receiving(_) if !world.store(node).member.accepts_full_sync() => return false,
         Stage::Receiving(snapshot) => {
             let rng = world.rng().fork();
             let store = world.store(node);

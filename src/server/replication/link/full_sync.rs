@@ -32,6 +32,7 @@ impl PrimaryLink {
     ) -> Result<(), LinkError> {
         self.set_link(LinkStatus::Sync);
         let framing = wire.framing().await?;
+        self.check_term()?;
         let server = Arc::clone(&self.server);
         let total = Body::new(framing).total();
         tracing::info!(bytes = total, offset, "MASTER <-> REPLICA sync: receiving the RDB");
@@ -54,6 +55,7 @@ impl PrimaryLink {
             if loaded.copied.keys == 0 {
                 self.refuse_empty_primary()?;
             }
+            self.check_term()?;
             self.replace(loaded, id, offset);
             drop(shown);
             return Ok(());
@@ -74,6 +76,7 @@ impl PrimaryLink {
         if !async_load::is_empty(&server) && load::validate(&server, &mut received.file)? == 0 {
             self.refuse_empty_primary()?;
         }
+        self.check_term()?;
         self.load(&mut received.file, id, offset)?;
         let settings = server.settings.load_full();
         let name = Path::new(OsStr::from_bytes(&settings.dbfilename));

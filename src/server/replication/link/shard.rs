@@ -42,6 +42,12 @@ impl PrimaryLink {
             .map_err(|_| LinkError::NotPersisted)
     }
 
+    /// Fails if this member has voted since the handshake, and so keeps its data.
+    pub(super) fn check_term(&self) -> Result<(), LinkError> {
+        let accepts = self.server.member().is_none_or(|member| member.accepts_full_sync());
+        accepts.then_some(()).ok_or(LinkError::StaleTerm(StaleTerm))
+    }
+
     /// Whether this member may acknowledge. After voting in a higher term, it must not.
     pub(super) fn acknowledges(&self) -> Result<bool, StaleTerm> {
         self.server.member().map_or(Ok(true), |member| member.acknowledges())
