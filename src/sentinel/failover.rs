@@ -15,8 +15,9 @@ const REPORT_TIMEOUT: Millis = Millis::from_secs(1);
 /// failover that got none is retried.
 const SHARD_VOTES_WARN_AFTER: Millis = Millis::from_secs(1);
 const SHARD_VOTES_RETRY_AFTER: Millis = Millis::from_secs(1);
-/// How long the promotion of a replica with `min-replicas-to-ack` may take.
-const MEMBER_PROMOTION_TIMEOUT: Millis = Millis::from_secs(10);
+/// With `min-replicas-to-ack`: how long a step may take that keeps this sentinel from repairing the
+/// group: the selection for SENTINEL FAILOVER, the promotion, and the reconfiguration.
+const MEMBER_STEP_TIMEOUT: Millis = Millis::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
@@ -250,8 +251,9 @@ impl Group {
         if has_primary && self.is_demoted(cx) {
             self.send_replicaof(cx, self.primary, None);
         }
-        let waits = self.needs_shard_votes && !self.has_waited(cx, self.options.failover_timeout);
-        if !waits || has_primary {
+        let is_late = self.has_waited(cx, self.options.failover_timeout)
+            || self.failover().is_forced && self.has_waited(cx, MEMBER_STEP_TIMEOUT);
+        if !self.needs_shard_votes || is_late || has_primary {
             self.abort(cx, "-failover-abort-no-good-slave");
             if self.needs_shard_votes {
                 self.try_after(cx, SHARD_VOTES_RETRY_AFTER);
@@ -285,8 +287,7 @@ impl Group {
         let has_votes = self.failover().needed_shard_votes;
         let delays_guarantee =
             self.primary().member.is_some() && !self.seems_down(cx, self.primary());
-        let is_late =
-            (has_votes || delays_guarantee) && self.has_waited(cx, MEMBER_PROMOTION_TIMEOUT);
+        let is_late = (has_votes || delays_guarantee) && self.has_waited(cx, MEMBER_STEP_TIMEOUT);
         if is_late || self.has_waited(cx, self.options.failover_timeout) {
             self.abort(cx, "-failover-abort-slave-timeout");
             if has_votes {
@@ -355,7 +356,10 @@ impl Group {
             let replica = self.get(*id);
             replica.reconf != Reconf::Done && !replica.is_down()
         };
-        let is_late = self.has_waited(cx, self.options.failover_timeout);
+        // Writes may need the remaining replicas, or the new primary new shard votes. This sentinel
+        // relays its vote requests, and helps to replace it, only after the failover.
+        let is_late = self.has_waited(cx, self.options.failover_timeout)
+            || self.needs_shard_votes && self.has_waited(cx, MEMBER_STEP_TIMEOUT);
         // If the promoted replica goes down, it still becomes the group's primary. A new failover
         // then replaces it.
         let is_lost = self.get(promoted).is_down();

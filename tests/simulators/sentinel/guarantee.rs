@@ -189,12 +189,14 @@ fn complete_shard(world: &mut World) -> Shard {
     settle(world);
     let shard = Shard::of(world, 0, (0..KEYS).collect());
     world.run_until("every server is a member", TROUBLE, |it| shard.is_complete(it));
+    // Until the final list is on the disks, a crash brings back the joint one and its two quorums.
+    world.run(world.timing.fsync + world.timing.fsync + Millis(100));
     shard
 }
 
 #[test]
 fn a_group_serves_while_a_quorum_of_its_servers_is_up() {
-    let checks = crate::shared::seeds::run("", |seed| {
+    let checks = crate::shared::seeds::run(include_str!("availability_seeds.txt"), |seed| {
         let mut rng = Rng::from_seed(seed ^ 0xa7a1);
         let mut world = random_group(seed, &mut rng, &[3, 3, 3, 4, 5]);
         if world.shape.servers == 5 {

@@ -241,3 +241,20 @@ fn primary_without_a_group_waits_for_every_sentinel_after_a_restart() {
     world.restart(unaware);
     world.run_until("it is kept", LIMIT, |it| it.stored(0).is_guaranteed());
 }
+
+/// Until its failover has ended, the leader neither relays the new primary's vote requests nor
+/// reports it as down.
+#[test]
+fn replica_that_cannot_reach_the_new_primary_does_not_prolong_the_failover() {
+    let mut world = group(1, &[Persistence::Always; 3]);
+    for sentinel in world.sentinels() {
+        world.ask(sentinel, &["set", "m", "failover-timeout", "180000"]);
+    }
+    world.separate(&[1], &[2], LIMIT);
+    world.crash(0);
+    world.run_until("a replica is promoted", LIMIT, |it| it.count("+promoted-slave") == 1);
+    world.run_until("all have switched", Millis::from_secs(12), |it| {
+        it.count("+switch-master") == 3
+    });
+    recover(&mut world);
+}
