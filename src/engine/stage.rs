@@ -224,7 +224,7 @@ pub(super) fn enter<'a, 'b, R>(
         tickets,
     };
     lock_slots(&mut cx, &mut locks, clock)?;
-    let result = work(&mut cx, locks.keys);
+    let result = cx.stats.during_batch(cx.now, || work(&mut cx, locks.keys));
     close(&mut cx);
     Ok(result)
 }

@@ -51,3 +51,17 @@ fn slow_readers_get_backpressure_and_evict_no_keys() {
     // All replies together have 160 MB.
     assert!(number(&server, "used_memory_peak") < 90 * MIB as i64);
 }
+
+#[test]
+fn reply_that_is_being_built_evicts_no_keys() {
+    let server = nearly_full("2");
+    let (mut reader, mut writer) = (server.client(), server.client());
+    assert_eq!(reader.call(&["SADD", "set", &"m".repeat(20)]).int(), 1);
+    reader.send(&encode(&["SRANDMEMBER", "set", "-2000000"])).expect("the server reads");
+    eventually("the reply is complete", || {
+        assert!(writer.run("SET other value").is_ok());
+        writer.run("INFO commandstats").text().contains("cmdstat_srandmember")
+    });
+    assert!(writer.run("SET other value").is_ok());
+    assert_eq!(number(&server, "evicted_keys"), 0);
+}

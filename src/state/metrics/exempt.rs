@@ -14,15 +14,16 @@ const SMALL_RISE: u64 = 64 * 1024;
 /// A larger rise must show in all samples of this period. Memory that only passes through, such as
 /// a value between its removal and the lazy-free queue, then evicts nothing.
 const RISE_CONFIRMED_AFTER: Millis = Millis(20);
-/// A script that has run for this long may have allocated much more than its interpreter reported.
-const LONG_SCRIPT: Millis = Millis(10);
+/// A batch that has run for this long may have built a large reply or intermediate result, and a
+/// script may have allocated much more than its interpreter reported.
+const LONG_RUN: Millis = Millis(10);
 
 /// The bounds of the exempt memory, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Exempt {
     min: u64,
     max: u64,
-    /// A snapshot or a long script holds an unknown amount in addition.
+    /// A snapshot, a long script or a long batch holds an unknown amount in addition.
     is_open_ended: bool,
 }
 
@@ -41,7 +42,8 @@ impl Exempt {
             // The allocator rounds Lua's blocks up.
             max: log.end() + interpreters + interpreters / 4 + departing + cells + output,
             is_open_ended: server.memory.has_snapshot()
-                || server.scripts.any_has_run_for(LONG_SCRIPT, now),
+                || server.scripts.any_has_run_for(LONG_RUN, now)
+                || server.stats.workers().iter().any(|it| it.is_in_batch_since(now - LONG_RUN)),
         }
     }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use super::requests::RequestDurations;
-use crate::base::{CachePadded, Slot};
+use crate::base::{CachePadded, Millis, Slot};
 use crate::state::{BySlot, Histogram};
 
 /// The maximum number of distinct error codes counted. Redis has the same limit, which keeps
@@ -71,6 +71,8 @@ impl CommandStats {
 #[repr(align(128))]
 pub struct WorkerStats {
     pub commands: Counter,
+    /// The start of the running batch in Unix milliseconds, or zero.
+    batch_started_at: AtomicU64,
     pub hits: Counter,
     pub misses: Counter,
     pub expired_keys: Counter,
@@ -108,6 +110,20 @@ impl WorkerStats {
     fn new(commands: usize) -> WorkerStats {
         let by_command = (0..commands).map(|_| CommandStats::default()).collect();
         WorkerStats { by_command, by_slot: BySlot::new(), ..WorkerStats::default() }
+    }
+
+    /// Shows other threads that a batch has been running since `now`, until `batch` returns.
+    #[inline(always)]
+    pub fn during_batch<R>(&self, now: Millis, batch: impl FnOnce() -> R) -> R {
+        self.batch_started_at.store(now.0, Ordering::Relaxed);
+        let result = batch();
+        self.batch_started_at.store(0, Ordering::Relaxed);
+        result
+    }
+
+    /// Whether the thread is running a batch that started at `time` or earlier.
+    pub(super) fn is_in_batch_since(&self, time: Millis) -> bool {
+        (1..=time.0).contains(&self.batch_started_at.load(Ordering::Relaxed))
     }
 
     /// Whether this thread has a latency histogram for the command with this index.
