@@ -202,13 +202,20 @@ fn automatic_reload_refuses_a_worse_chain_of_a_root_that_only_clients_know() {
 
 fn check_chains(trusted: &str, incomplete: &str) {
     let pki = Pki::new();
-    for (name, issuer) in [("other", "other"), ("upper", "ca"), ("lower", "upper"), ("next", "ca")]
-    {
+    for (name, issuer) in [
+        ("other", "other"),
+        ("upper", "ca"),
+        ("lower", "upper"),
+        ("lowest", "lower"),
+        ("next", "ca"),
+    ] {
         pki.issue(name, issuer, CA, "");
     }
     pki.write("expired.key", pki.read("lower.key"));
     pki.issue("expired", "upper", CA, &format!("-subj /CN=lower {EXPIRED}"));
-    for (name, issuer) in [("first", "lower"), ("second", "lower"), ("moved", "next")] {
+    for (name, issuer) in
+        [("first", "lower"), ("second", "lower"), ("moved", "next"), ("deep", "lowest")]
+    {
         pki.issue(name, issuer, LEAF, "");
     }
     pki.issue("critical", "lower", &format!("{LEAF};1.2.3.4=critical,ASN1:NULL"), "");
@@ -224,6 +231,8 @@ fn check_chains(trusted: &str, incomplete: &str) {
         ("second lower", incomplete),
         ("critical lower upper", "critical extension"),
         ("moved lower upper", incomplete),
+        ("second expired upper", "has expired"),
+        ("deep lowest lower", incomplete),
     ] {
         let logged = server.log().len();
         mount(chain);
@@ -236,6 +245,26 @@ fn check_chains(trusted: &str, incomplete: &str) {
         mount(chain);
         eventually(chain, || presents(&pki, port, leaf));
     }
+}
+
+#[test]
+fn replica_keeps_a_removed_ca_until_its_primary_has_another() {
+    let pki = two_pairs();
+    pki.issue("old-ca", "old-ca", CA, "");
+    pki.issue("former", "old-ca", LEAF, "");
+    let [own, both] = ["own.pem", "both.pem"].map(|name| pki.bundle(name, "old-ca ca"));
+    let (primary, port) = pki.serve(Kind::Redpoll, "former", &format!("--tls-ca-cert-file {both}"));
+    let more = "--tls-auto-reload-interval 1 --tls-replication yes --tls-ca-cert-file";
+    let (replica, _) = pki.serve(Kind::Redpoll, "first", &format!("{more} {own}"));
+    expect_ok(replica.port(), &format!("REPLICAOF 127.0.0.1 {port}"));
+    eventually("the link", || info(replica.port(), "master_link_status") == "up");
+    let has_reloaded = || info(replica.port(), "tls_ca_cert_serial") == pki.serial("ca");
+    pki.bundle("own.pem", "ca");
+    eventually("the refusal", || replica.log().contains("would refuse the peer"));
+    let pair = pki.path("second");
+    let renew = format!("CONFIG SET tls-cert-file {pair}.crt tls-key-file {pair}.key");
+    expect_ok(primary.port(), &renew);
+    eventually("the reload", has_reloaded);
 }
 
 #[test]

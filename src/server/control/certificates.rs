@@ -58,7 +58,7 @@ pub(in crate::server) struct Reloader {
 /// Loads the context before the listeners open.
 pub(in crate::server) fn load_at_start(settings: &Settings) -> Result<(), ConfigError> {
     if tls::is_wanted(settings) {
-        activate(Context::load(settings, &[], None)?);
+        activate(Context::load(settings, &[], &tls::Peers::default())?);
     }
     Ok(())
 }
@@ -90,6 +90,23 @@ impl ConfigSet {
     }
 }
 
+/// The other nodes of a cluster with a TLS bus, of which one may be expelled, or else the primary.
+fn peers(server: &Server) -> tls::Peers {
+    let settings = server.settings();
+    if let Some(view) = server.cluster.as_ref().filter(|_| settings.tls_cluster) {
+        let view = view.load();
+        let others = view.nodes.iter().filter(|node| !node.failed && node.id != view.my_id());
+        let addresses = others.map(|node| (node.ip.to_string(), node.tls_port)).collect();
+        return tls::Peers { addresses, expelled_max: 1 };
+    }
+    let role = server.replication.lock();
+    let primary = role.upstream.iter().filter(|_| settings.tls_replication);
+    tls::Peers {
+        addresses: primary.map(|it| (it.host.clone(), it.port)).collect(),
+        expelled_max: 0,
+    }
+}
+
 /// Runs `job` on a new thread. If no thread can be started, the receiver reports an error.
 fn spawn<T: Send + 'static>(job: impl FnOnce() -> T + Send + 'static) -> Receiver<T> {
     let (sender, receiver) = oneshot::channel();
@@ -112,8 +129,8 @@ impl Reloader {
     /// Starts to load the context for the settings `after` a CONFIG SET.
     pub(super) fn load(&mut self, server: &Server, request: ConfigSet, after: Settings) {
         let names: Vec<String> = request.tls_names().collect();
-        let cluster = server.cluster.as_ref().map(|view| view.load_full());
-        let result = spawn(move || Context::load(&after, &names, cluster.as_deref()));
+        let peers = peers(server);
+        let result = spawn(move || Context::load(&after, &names, &peers));
         self.pending =
             Some(PendingSet { request, result, deadline: Instant::now() + LOAD_TIMEOUT });
     }
@@ -163,8 +180,8 @@ impl Reloader {
             && let Ok(context) = tls::current()
         {
             self.last_check = Some(Instant::now());
-            let cluster = server.cluster.as_ref().map(|view| view.load_full());
-            self.check = Some(spawn(move || context.reload(&settings, cluster.as_deref())));
+            let peers = peers(server);
+            self.check = Some(spawn(move || context.reload(&settings, &peers)));
         }
     }
 

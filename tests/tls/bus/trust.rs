@@ -85,7 +85,7 @@ fn links_stay_when_the_ca_and_the_certificate_change_together() {
 }
 
 #[test]
-fn removed_ca_stays_trusted_while_most_primaries_need_it() {
+fn removed_ca_stays_trusted_while_several_nodes_need_it() {
     let pki = Pki::new();
     pki.issue("old-ca", "old-ca", CA, "");
     pki.issue("former", "old-ca", LEAF, "");
@@ -103,7 +103,7 @@ fn removed_ca_stays_trusted_while_most_primaries_need_it() {
     eventually("the refusal", || {
         let log = node.log();
         assert!(!log.contains("the TLS settings refuse"), "{log}");
-        log.contains("2 of the 3 primaries")
+        log.contains("would refuse the peer")
     });
     let pair = pki.path("node");
     ok(renewed, &format!("CONFIG SET tls-cert-file {pair}.crt tls-key-file {pair}.key"));

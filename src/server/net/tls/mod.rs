@@ -38,6 +38,7 @@ pub(crate) use self::groups::ServerConfigs;
 pub(in crate::server) use self::peer::PeerChain;
 pub(in crate::server) use self::user::{has_expired, log_in};
 use crate::config::Settings;
+pub(crate) use reload::Peers;
 
 static CURRENT: ArcSwapOption<Context> = ArcSwapOption::const_empty();
 

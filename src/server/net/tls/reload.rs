@@ -4,7 +4,6 @@
 //! chain verifies worse than it does now. Peers may have other CAs and settings than this node, so
 //! a check that the previous chain also fails proves nothing.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -19,14 +18,21 @@ use super::context::{self, Context, UNTIMELY};
 use super::explain::{explain_refusal, refusal};
 use super::files::Files;
 use super::{ConfigError, uses_tls_bus};
-use crate::base::Slot;
-use crate::cluster::ClusterView;
 use crate::config::Settings;
 use crate::server::net::Socket;
 
 const ROLES: [Role; 2] = [Role::Server, Role::Client];
 /// The time limit of a trial handshake with another node.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The nodes to which this one connects with TLS.
+#[derive(Debug, Default)]
+pub(crate) struct Peers {
+    /// Their hosts and TLS client ports.
+    pub addresses: Vec<(String, u16)>,
+    /// How many of them an automatic reload may refuse.
+    pub expelled_max: usize,
+}
 
 impl Context {
     /// Builds a context at startup, or for a CONFIG SET of the settings `names`. Files that these
@@ -38,13 +44,13 @@ impl Context {
     pub(crate) fn load(
         settings: &Settings,
         names: &[String],
-        cluster: Option<&ClusterView>,
+        peers: &Peers,
     ) -> Result<Context, ConfigError> {
         let previous = super::current().ok();
         let files = Files::read(settings, previous.as_ref().map(|it| &it.files), names)?;
         let mut next = Context::build(settings, files, previous.as_deref())?;
         let Some(previous) = previous else { return Ok(next) };
-        match next.reload(settings, cluster) {
+        match next.reload(settings, peers) {
             Ok(reloaded) => next = reloaded.unwrap_or(next),
             Err(error) => next.warnings.push(format!("keeping the previous TLS files: {error}")),
         }
@@ -56,7 +62,7 @@ impl Context {
     pub(crate) fn reload(
         &self,
         settings: &Settings,
-        cluster: Option<&ClusterView>,
+        peers: &Peers,
     ) -> Result<Option<Context>, ConfigError> {
         let files = Files::read(settings, None, &[])?;
         if files == self.files {
@@ -75,10 +81,9 @@ impl Context {
         if super::accepts_tls(settings) {
             next.check_role(self, Role::Server, settings)?;
         }
-        let closes_links =
-            settings.tls_cluster && !Arc::ptr_eq(&next.trust_period, &self.trust_period);
-        if let Some(cluster) = cluster.filter(|_| closes_links) {
-            next.check_majority(self, cluster, settings)?;
+        if !Arc::ptr_eq(&next.trust_period, &self.trust_period) {
+            let checked = next.check_peers(self, peers);
+            checked.map_err(|reason| ConfigError::new(authorities_setting(settings), reason))?;
         }
         Ok(Some(next))
     }
@@ -149,31 +154,20 @@ impl Context {
         Ok(())
     }
 
-    /// Refuses CAs that would cut this node off from the majority. One node can always be expelled.
-    /// Open links may have outdated certificates, so this asks the nodes for their current ones.
-    fn check_majority(
-        &self,
-        previous: &Context,
-        cluster: &ClusterView,
-        settings: &Settings,
-    ) -> Result<(), ConfigError> {
-        let peers = cluster.nodes.iter().filter(|node| !node.failed && node.id != cluster.my_id());
-        let lost = peers.filter(|node| {
+    /// Refuses CAs that would cut this node off from more peers than it may expel. Open links may
+    /// have outdated certificates, so this asks the peers for their current ones.
+    fn check_peers(&self, previous: &Context, peers: &Peers) -> Result<(), String> {
+        let lost = peers.addresses.iter().filter(|(host, port)| {
             let dial = |context: &Context| {
-                let config = Some(Arc::clone(&context.outgoing));
-                Socket::dial_with(&node.ip, node.tls_port, TRIAL_TIMEOUT, config)
+                Socket::dial_with(host, *port, TRIAL_TIMEOUT, Some(Arc::clone(&context.outgoing)))
             };
             dial(previous).is_ok() && dial(self).is_err()
         });
-        let lost: BTreeSet<_> = lost.map(|node| node.id).collect();
-        let owners = Slot::all().filter_map(|slot| cluster.owner(slot));
-        let voters: BTreeSet<_> = owners.map(|owner| cluster.node(owner).id).collect();
-        let (refused, all) = (voters.intersection(&lost).count(), voters.len());
-        if lost.len() > 1 && 2 * refused >= all.max(1) {
-            let reason = format!("the new CAs would refuse {refused} of the {all} primaries");
-            return Err(ConfigError::new(authorities_setting(settings), reason));
+        let lost = lost.take(peers.expelled_max + 1).map(|(host, port)| format!("{host}:{port}"));
+        match lost.collect::<Vec<String>>() {
+            lost if lost.len() <= peers.expelled_max => Ok(()),
+            lost => Err(format!("the new CAs would refuse the peer {}", lost.join(" and "))),
         }
-        Ok(())
     }
 
     /// The verdicts on an own chain: of every peer on its usages, of a peer with this node's CAs,
@@ -191,7 +185,11 @@ impl Context {
         let trusted = leaf().and_then(|leaf| self.trust.verify(leaf, &own.cert, role, now));
         let named = trusted.clone().and_then(|()| self.for_nodes.check_name(&leaf()?.parsed));
         let root = |path: &[Certificate<'_>]| path.last().map(|last| last.issuer.clone());
-        let intact = match path.len() < before.len() && root(&path) != root(&before) {
+        // The issuers of all but the last certificate are intermediates.
+        let ends_at_intermediate =
+            before.iter().rev().skip(1).any(|it| Some(&it.issuer) == root(&path).as_ref());
+        let is_short = path.len() < before.len() || ends_at_intermediate;
+        let intact = match is_short && root(&path) != root(&before) {
             true => Err(refusal("its chain lacks an intermediate")),
             false => chain::check_contents(&Vec::from_iter(&path), role, now),
         };
