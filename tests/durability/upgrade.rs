@@ -1,7 +1,8 @@
-//! Rolling upgrades from release 52ac145, and rollbacks to it, under load with the guarantee on.
+//! Rolling upgrades from an earlier release, and rollbacks to it, under load with the guarantee on.
 //! These are the steps of `docs/shards.md`.
 //!
-//! `REDPOLL_OLD_BIN` names that release's binary. `scripts/check --deep upgrade` builds it.
+//! `REDPOLL_OLD_BIN` names that release's binary. `scripts/check --deep upgrade` builds 52ac145 and
+//! e5a946c8, and runs the tests with each.
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
@@ -96,13 +97,12 @@ impl Deployment<'_> {
         eventually("clients write", || verifier.writes.load(Ordering::Relaxed) > before + 50);
     }
 
-    /// Upgrades the replicas, rolls one back and forth, and then upgrades the primaries.
-    fn upgrade(&mut self, old: &str, verifier: &Verifier) {
-        let new = binary();
+    /// Switches the replicas to `new`, one of them back and forth, and then the primaries.
+    fn switch_all(&mut self, old: &str, new: &str, verifier: &Verifier) {
         let (primaries, replicas): (Vec<usize>, Vec<usize>) =
             (0..self.nodes.len()).partition(|at| is_primary(&self.nodes[*at]));
-        replicas.iter().for_each(|at| self.switch(*at, &new, verifier));
-        for program in [old, &new] {
+        replicas.iter().for_each(|at| self.switch(*at, new, verifier));
+        for program in [old, new] {
             self.switch(replicas[0], program, verifier);
         }
         for (turn, at) in primaries.into_iter().enumerate() {
@@ -111,7 +111,7 @@ impl Deployment<'_> {
                 self.demote(at);
                 wait_until_guaranteed(&self.nodes, self.shards);
             }
-            self.switch(at, &new, verifier);
+            self.switch(at, new, verifier);
         }
         eventually("version 2 is active", || {
             self.nodes.iter().all(|node| info(node, "shard_protocol") == "2")
@@ -156,13 +156,23 @@ impl Deployment<'_> {
         wait_until_guaranteed(&self.nodes, self.shards);
         let addresses: Vec<SocketAddr> = self.nodes.iter().map(TestServer::address).collect();
         let verifier = Verifier::begin("upgrade", &mut Router::new(&addresses));
+        // Release 52ac145 lacks this field. Only a rollback to it needs the guarantee turned off.
+        let is_version_1 = info(&self.nodes[0], "shard_protocol").is_empty();
         verifier.during(&addresses, Replies::Unconfirmed, || {
             prepare();
-            self.upgrade(old, &verifier);
+            self.switch_all(old, &binary(), &verifier);
+            if !is_version_1 {
+                self.switch_all(&binary(), old, &verifier);
+            }
         });
         self.verify(&verifier);
-        self.roll_back(old);
-        self.verify(&verifier);
+        if is_version_1 {
+            self.roll_back(old);
+            self.verify(&verifier);
+        }
+        for log in self.nodes.iter().map(TestServer::log) {
+            assert!(!log.contains("a file of the AOF is missing"), "{log}");
+        }
         println!("{} acknowledged writes, none lost", verifier.writes.load(Ordering::Relaxed));
     }
 

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
 
 use support::{
-    Client, Kind, Program, TestCluster, TestServer, binary, eventually, free_port, nodes_seen_by,
+    Kind, Program, TestCluster, TestServer, binary, eventually, free_port, nodes_seen_by,
     run_to_end,
 };
 
+use super::recording::{Recording, assert_replies, has_info, start_with};
+
+const OLD: Recording = Recording("52ac145");
 /// DEBUG DIGEST on that version: of `dump.rdb`, of the AOF, and of the shard member.
 const SAVED: &str = "e0832dd3fd9a16beb25558c0cf01d29cbb9792d6";
 const APPENDED: &str = "b2ef927efac5b27cb59330c01c458e56c5c5cfa1";
@@ -19,45 +21,6 @@ const PRIMARIES: [&str; 3] = [
     "bc191fb8f477592c46405b7c50459c577ca5dba3",
     "6c0128a7488750e42e2069abdd7642e9ef692064",
 ];
-
-fn recorded(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/persistence/recorded/52ac145").join(name)
-}
-
-fn text(name: &str) -> String {
-    fs::read_to_string(recorded(name)).expect("a recorded text")
-}
-
-/// A recorded text in which each of the ports is replaced by one that this test owns.
-fn with_own_ports(name: &str, ports: &BTreeMap<u16, u16>) -> String {
-    let replace = |token: &str| {
-        let (number, rest) = token.split_at(token.trim_end_matches([' ', '\n', '@', ',']).len());
-        let port = number.parse().ok().and_then(|port| ports.get(&port));
-        port.map_or(token.to_owned(), |port| format!("{port}{rest}"))
-    };
-    text(name).split_inclusive([' ', '\n', '@', ',', ':']).map(replace).collect()
-}
-
-fn copy(from: &str, to: PathBuf) {
-    fs::create_dir_all(to.parent().expect("a directory")).expect("a directory");
-    fs::write(to, fs::read(recorded(from)).expect("a recorded file")).expect("a copy");
-}
-
-fn start_with(directives: &[&str], fill: impl Fn(&TestServer)) -> TestServer {
-    let directives = [&["--enable-debug-command", "yes"], directives].concat();
-    let mut server = TestServer::stopped(Kind::Redpoll, &directives);
-    fill(&server);
-    server.restart();
-    server
-}
-
-#[track_caller]
-fn assert_replies(client: &mut Client, replies: &[(&str, &str)]) {
-    for (command, expected) in replies {
-        let reply = client.run(command).to_string();
-        assert!(reply.contains(expected), "{command}: {reply}");
-    }
-}
 
 /// What a digest does not cover: functions, expiry times and consumer groups.
 const BEYOND_DIGEST: &[(&str, &str)] = &[
@@ -70,7 +33,8 @@ const BEYOND_DIGEST: &[(&str, &str)] = &[
 
 #[test]
 fn old_snapshot_is_loaded_with_functions() {
-    let server = start_with(&[], |server| copy("dump.rdb", server.directory().join("dump.rdb")));
+    let server =
+        start_with(&[], |server| OLD.copy("dump.rdb", server.directory().join("dump.rdb")));
     assert_replies(&mut server.client(), &[&[("DEBUG DIGEST", SAVED)], BEYOND_DIGEST].concat());
 }
 
@@ -79,7 +43,7 @@ fn old_aof_is_loaded_and_continued() {
     let mut server = start_with(&["--appendonly", "yes", "--appendfsync", "always"], |server| {
         for part in ["manifest", "2.base.rdb", "2.incr.aof"] {
             let name = format!("appendonlydir/appendonly.aof.{part}");
-            copy(&name, server.directory().join(&name));
+            OLD.copy(&name, server.directory().join(&name));
         }
     });
     assert_replies(&mut server.client(), &[("DEBUG DIGEST", APPENDED), ("APPEND text !", "12")]);
@@ -92,9 +56,9 @@ fn old_aof_is_loaded_and_continued() {
 #[test]
 fn old_shard_member_is_intact_after_a_clean_shutdown() {
     let server = start_with(&["--min-replicas-to-ack", "1"], |server| {
-        copy("member/dump.rdb", server.directory().join("dump.rdb"));
+        OLD.copy("member/dump.rdb", server.directory().join("dump.rdb"));
         let name = format!("member-{}.conf", server.port());
-        copy("member/member-21312.conf", server.directory().join(name));
+        OLD.copy("member/member-21312.conf", server.directory().join(name));
     });
     let mut client = server.client();
     // The recorded term is 2. One vote of two members is a quorum, so the node elects itself.
@@ -114,7 +78,7 @@ fn old_nodes_conf_keeps_in_place_updates_and_shard_state() {
     let ports = (21331..=21336).chain(31331..=31336).map(|port| (port, free_port())).collect();
     let server =
         start_with(&["--cluster-enabled", "yes", "--min-replicas-to-ack", "1"], |server| {
-            let text = with_own_ports("nodes.conf", &ports);
+            let text = OLD.with_own_ports("nodes.conf", &ports);
             fs::write(server.directory().join("nodes.conf"), text).expect("a copy");
         });
     assert_eq!(nodes_seen_by(&server).len(), 6);
@@ -135,7 +99,7 @@ fn old_sentinel_conf_keeps_every_line() {
     let ports: BTreeMap<_, _> =
         (21311..=21313).chain(21321..=21323).map(|port| (port, free_port())).collect();
     let directory = tempfile::tempdir().expect("a directory");
-    let (path, text) = (directory.path().join("conf"), with_own_ports("sentinel.conf", &ports));
+    let (path, text) = (directory.path().join("conf"), OLD.with_own_ports("sentinel.conf", &ports));
     fs::write(&path, &text).expect("a copy");
     // The servers are gone, and this sentinel must not start a failover meanwhile.
     let patient = ["--sentinel", "down-after-milliseconds", "shop", "3600000"];
@@ -163,7 +127,7 @@ fn old_backup_is_restored_and_old_plan_is_resumed() {
         let (is_ok, printed) = run_to_end(&binary(), &[&["cluster"], args, &["--yes"]].concat());
         assert!(is_ok, "{printed}");
     };
-    tool(&["restore", node, &recorded("backup").display().to_string()]);
+    tool(&["restore", node, &OLD.path("backup").display().to_string()]);
     let owners = [0, 8000, 16383].map(|slot| cluster.first_owner(slot));
     assert_eq!(owners.map(|owner| owner.client().run("DBSIZE").int()).iter().sum::<i64>(), 13);
     for (command, expected) in BEYOND_DIGEST {
@@ -182,7 +146,7 @@ fn old_backup_is_restored_and_old_plan_is_resumed() {
     // In the cluster for which the plan was made, the second node had this slot.
     tool(&["reshard", node, "--to", &ids[1], "--range", "10922"]);
     let renamed = PRIMARIES.iter().zip(&ids);
-    let plan = renamed.fold(text("plan.json"), |plan, (old, new)| plan.replace(old, new));
+    let plan = renamed.fold(OLD.text("plan.json"), |plan, (old, new)| plan.replace(old, new));
     let path = owners[0].directory().join("plan.json");
     fs::write(&path, plan).expect("a copy");
     tool(&["rebalance", node, "--plan", &path.display().to_string()]);
@@ -193,28 +157,12 @@ fn old_backup_is_restored_and_old_plan_is_resumed() {
 /// DEBUG DIGEST of every node in `shard/`.
 const SHARD: &str = "abe5bba8f75f94c92c8ad8c824663ef0d6a83d7f";
 
-/// Copies the data files of a recorded shard member.
-fn copy_data(from: &str, to: &Path) {
-    for entry in fs::read_dir(recorded(from)).expect("a recorded directory").flatten() {
-        let name = entry.file_name().into_string().expect("a plain name");
-        if entry.path().is_dir() {
-            copy_data(&format!("{from}/{name}"), &to.join(&name));
-        } else if !name.ends_with(".conf") {
-            copy(&format!("{from}/{name}"), to.join(&name));
-        }
-    }
-}
-
-fn has_info(server: &TestServer, line: &str) -> bool {
-    server.client().run("INFO replication").text().contains(line)
-}
-
 #[test]
 fn old_shard_member_with_an_aof_is_intact_after_each_clean_shutdown() {
     let mut server = start_with(&["--min-replicas-to-ack", "1", "--appendonly", "yes"], |server| {
-        copy_data("shard/21351", server.directory());
+        OLD.copy_data("shard/21351", server.directory());
         let name = format!("member-{}.conf", server.port());
-        copy("shard/21351/member-21351.conf", server.directory().join(name));
+        OLD.copy("shard/21351/member-21351.conf", server.directory().join(name));
     });
     for _ in 0..2 {
         eventually("the member is intact", || has_info(&server, "shard_whole:1"));
@@ -235,15 +183,7 @@ fn old_cluster_shard_resumes_and_converts_its_files() {
         let directives: Vec<&str> = common.split(' ').chain(kind.split(' ')).collect();
         TestServer::stopped(Kind::Redpoll, &directives)
     });
-    let own = |(old, node): (u16, &TestServer)| {
-        [(old, node.port()), (old + 10_000, node.port() + 10_000)]
-    };
-    let ports = (21341..).zip(&nodes).flat_map(own).collect();
-    for (old, node) in (21341..).zip(&nodes) {
-        copy_data(&format!("shard/{old}"), node.directory());
-        let text = with_own_ports(&format!("shard/{old}/nodes.conf"), &ports);
-        fs::write(node.directory().join("nodes.conf"), text).expect("a copy");
-    }
+    OLD.copy_shard(21341, &nodes);
     for _ in ["from the old files", "from the converted files"] {
         nodes.iter_mut().for_each(TestServer::restart);
         eventually("the shard takes writes", || {
