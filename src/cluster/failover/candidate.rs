@@ -201,10 +201,22 @@ impl Candidacy {
 
     /// Shortens the vote timeout when a rival requests votes in the same or a later epoch, because
     /// the vote may be split.
+    ///
+    /// A voter refuses the siblings of its candidate for a while after each vote, so two siblings
+    /// that both retry would keep their voters for ever. The worse one therefore pauses until its
+    /// voters are free and the other has asked them again.
     pub fn record_rival_request(&mut self, cx: &Context, header: &Header) {
-        let latest = self.attempts.last_key_value();
-        let parts = latest.is_some_and(|(epoch, _)| header.current_epoch >= *epoch);
-        if let Some(until) = self.deadline.as_mut().filter(|_| parts) {
+        let Some(((epoch, attempt), until)) =
+            self.attempts.last_key_value().zip(self.deadline.as_mut())
+        else {
+            return;
+        };
+        let me = cx.table.me();
+        let is_better_sibling = header.primary == me.primary
+            && (header.offset, me.id) > (me.replication_offset, header.sender);
+        if is_better_sibling && self.failures > 0 && !attempt.voters.is_empty() {
+            *until = attempt.asked + vote_validity(cx) + vote_validity(cx) + VOTE_VALIDITY_MIN;
+        } else if header.current_epoch >= *epoch {
             *until = (*until).min(cx.now + SPLIT_VOTE_TIMEOUT);
         }
     }

@@ -30,7 +30,7 @@ fn first_shard(world: &mut World) -> Shard {
 
 #[test]
 fn a_shard_serves_while_a_quorum_of_its_nodes_is_up() {
-    let checks = seeds::run("", |seed| {
+    let checks = seeds::run(include_str!("availability_seeds.txt"), |seed| {
         let mut rng = Rng::from_seed(seed ^ 0xa7a1);
         let mut world = settled_in(seed, VERSION, &LAYOUTS);
         let (shard, timing) = (first_shard(&mut world), world.plane.timing);

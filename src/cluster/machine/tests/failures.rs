@@ -172,7 +172,7 @@ fn a_voter_that_granted_a_primary_a_lease_denies_its_replica_a_vote() {
         fixture.has('b', NodeFlags::FAIL)
     };
     assert!(!fails(&mut fixture), "b answers this node");
-    fixture.advance_clock(Millis(TIMEOUT.0 / 2), "cd");
+    fixture.advance_clock(Millis(TIMEOUT.0 / 2), "cde");
     assert!(fails(&mut fixture) && !fixture.votes_for_replica(9));
     fixture.advance_clock(Millis(TIMEOUT.0 / 2), "cd");
     assert!(fixture.votes_for_replica(10));
