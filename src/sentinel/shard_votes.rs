@@ -16,7 +16,7 @@ use super::selection::fit_replicas;
 use crate::base::{Millis, NodeId};
 use crate::resp::Value;
 use crate::shard::{
-    MemberStatus, Membership, MessageKind, Peer, SentinelPoll, SentinelRequest, ShardMessage,
+    MemberStatus, Membership, MessageKind, Peer, SentinelPoll, SentinelRequest, ShardMessage, Term,
     VERSION,
 };
 
@@ -149,8 +149,12 @@ impl Group {
         };
         let (me, now) = (answer.me, cx.now);
         let is_primary = id == self.primary && answer.is_primary;
-        // A primary that knows of no term has lost its hard state, and so its data.
-        let has_forgotten = self.needs_shard_votes && answer.voted_term.is_none();
+        // A primary that knows of no term has lost its hard state, and so its data. One that has
+        // missed the start of the guarantee cannot tell that from such a loss, and does not serve.
+        let has_missed_start = !answer.requires_quorum
+            && self.latest_bound_term().is_some_and(|term| answer.voted_term < term);
+        let has_forgotten =
+            self.needs_shard_votes && (answer.voted_term.is_none() || has_missed_start);
         let waits = is_primary && (has_forgotten || answer.requires_quorum && !answer.may_lead);
         let server = self.get_mut(id);
         let before = server.member.as_ref().and_then(|member| member.waits_since);
@@ -163,16 +167,19 @@ impl Group {
         self.advance(cx);
     }
 
+    /// The highest voted term of the servers that require a quorum, if there is such a server.
+    fn latest_bound_term(&self) -> Option<Option<Term>> {
+        let answers = self.servers().filter_map(|server| Some(&server.member.as_ref()?.answer));
+        answers.filter(|answer| answer.requires_quorum).map(|answer| answer.voted_term).max()
+    }
+
     /// Updates whether the group's guarantee is on, from the statuses of its servers.
     fn update_guarantee(&mut self, cx: &mut Context) {
-        let answers = || self.servers().filter_map(|server| Some(&server.member.as_ref()?.answer));
         let has_reported = |server: &Instance| {
             server.member.is_some() || server.report.at.is_some() && !server.report.has_guarantee
         };
-        let bound =
-            answers().filter(|answer| answer.requires_quorum).map(|answer| answer.voted_term).max();
         let primary = self.primary().member.as_ref().map(|member| &member.answer);
-        let needs_votes = match bound {
+        let needs_votes = match self.latest_bound_term() {
             // A primary that knows the latest term and requires no quorum has turned the guarantee
             // off.
             Some(voted_term) => {
@@ -291,9 +298,7 @@ impl Group {
     /// no quorum and knows the latest term. A primary that has only lost its hard state knows no
     /// term.
     fn was_forced_to_lead(&self, id: InstanceId) -> bool {
-        let answers = self.servers().filter_map(|server| Some(&server.member.as_ref()?.answer));
-        let latest =
-            answers.filter(|answer| answer.requires_quorum).map(|answer| answer.voted_term).max();
+        let latest = self.latest_bound_term();
         self.get(id).member.as_ref().is_some_and(|member| {
             let MemberStatus { is_primary, requires_quorum, voted_term, .. } = &member.answer;
             *is_primary && !requires_quorum && voted_term.is_some() && Some(*voted_term) >= latest
