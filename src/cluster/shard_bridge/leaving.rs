@@ -87,7 +87,10 @@ impl Bridge {
         let is_needed = cx.is_shard_member(cx.my_id())
             && cx.shard_hard_state().requires_quorum
             && !cx.standing.member.report.as_ref().is_some_and(can_shrink);
-        self.pending_move.is_none() && !is_needed
+        // A replica that has just arrived is no member yet, but is about to become one.
+        let remaining = cx.table.replicas_of(cx.table.served_by()).count();
+        let is_spare = remaining > 2 * cx.settings.replicas_to_ack as usize;
+        self.pending_move.is_none() && !is_needed && is_spare
     }
 
     /// Whether a new shard ID must wait: a member decides only when it knows whether its log has

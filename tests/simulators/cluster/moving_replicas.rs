@@ -120,3 +120,16 @@ fn replica_does_not_migrate_from_a_shard_of_three() {
     world.run(LIMIT);
     assert!(replicates(&world, 3, 0) && replicates(&world, 4, 0));
 }
+
+#[test]
+fn third_node_of_a_shard_does_not_migrate_before_it_is_a_member() {
+    for seed in 1..=8 {
+        let mut world = three_shards(seed);
+        world.crash(6);
+        world.run(Millis::from_secs(10));
+        world.plane.timing.full_sync = SECOND;
+        world.admin(3, &Admin::Replicate(world.id(1).to_string())).expect("a replica");
+        world.run(Millis::from_secs(10));
+        assert!(replicates(&world, 3, 1), "seed {seed}");
+    }
+}
