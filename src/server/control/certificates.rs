@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::sync::oneshot::{self, Receiver};
 use tokio::time::{Instant, timeout_at};
 
-use super::{ControlError, ControlLoop, answer_to};
+use super::{ControlLoop, answer_to};
 use crate::config::{Caller, SetError, Settings};
 use crate::server::net::tls::{self, ConfigError, Context};
 use crate::spec::CmdError;
@@ -205,15 +205,10 @@ impl Reloader {
 
 impl ControlLoop {
     /// Completes the pending CONFIG SET, and serves the requests that queued behind it.
-    pub(super) fn tls_loaded(
-        &mut self,
-        result: Result<Context, String>,
-    ) -> Result<bool, ControlError> {
-        let Some(PendingSet { request, .. }) = self.reloader.pending.take() else {
-            return Ok(true);
-        };
+    pub(super) fn tls_loaded(&mut self, result: Result<Context, String>) {
+        let Some(PendingSet { request, .. }) = self.reloader.pending.take() else { return };
         match result {
-            Ok(context) => self.config_set(request, Some(context))?,
+            Ok(context) => self.config_set(request, Some(context)),
             Err(error) => {
                 tracing::warn!(%error, "TLS configuration refused, keeping the previous one");
                 let name = request.tls_names().next().unwrap_or_default();
@@ -225,8 +220,7 @@ impl ControlLoop {
         while !self.reloader.is_loading()
             && let Some((request, waiting)) = self.reloader.queued.pop_front()
         {
-            self.serve_config(request, waiting)?;
+            self.serve_config(request, waiting);
         }
-        Ok(true)
     }
 }

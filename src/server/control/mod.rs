@@ -114,7 +114,10 @@ impl ControlLoop {
                 () = received(&mut hangup) => true,
                 loaded = ended(&mut loading) => self.loaded(loaded)?,
                 ending = self.saver.ending() => self.saved(ending),
-                result = self.reloader.loaded() => self.tls_loaded(result)?,
+                result = self.reloader.loaded() => {
+                    self.tls_loaded(result);
+                    true
+                }
                 _ = ticks.tick() => {
                     if let Some(bus) = &mut self.bus {
                         bus.catch_up().await;
@@ -188,7 +191,7 @@ impl ControlLoop {
         ControlRequest { request, from: waiting }: ControlRequest,
     ) -> Result<bool, ControlError> {
         match request {
-            Request::Config(request) => self.serve_config(request, waiting)?,
+            Request::Config(request) => self.serve_config(request, waiting),
             Request::Acl(request) => acl::serve(&self.server, &self.file_writer, request, waiting),
             Request::Cluster { command, key_stats } => match &mut self.bus {
                 Some(bus) => bus.admin(&command, key_stats, waiting),

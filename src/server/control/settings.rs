@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::certificates::ConfigSet;
-use super::{ControlError, ControlLoop, answer_to};
+use super::{ControlLoop, answer_to};
 use super::{acl, unsupported};
 use crate::config::{SetError, Settings};
 use crate::engine::unix_millis;
@@ -138,36 +138,19 @@ fn prepare<N>(
 
 impl ControlLoop {
     /// Serves CONFIG SET and CONFIG REWRITE.
-    ///
-    /// # Errors
-    /// On a fatal error.
-    pub(super) fn serve_config(
-        &mut self,
-        request: ConfigRequest,
-        waiting: Option<ReplyHandle>,
-    ) -> Result<(), ControlError> {
+    pub(super) fn serve_config(&mut self, request: ConfigRequest, waiting: Option<ReplyHandle>) {
         match request {
-            _ if self.reloader.is_loading() => {
-                self.reloader.queue(request, waiting);
-                Ok(())
-            }
+            _ if self.reloader.is_loading() => self.reloader.queue(request, waiting),
             ConfigRequest::Set { pairs, caller } => {
                 self.config_set(ConfigSet { pairs, caller, waiting }, None)
             }
-            ConfigRequest::Rewrite => {
-                self.config_rewrite(waiting);
-                Ok(())
-            }
+            ConfigRequest::Rewrite => self.config_rewrite(waiting),
         }
     }
 
     /// Serves CONFIG SET. A change of the TLS configuration first has its files read, and is then
     /// served again with the context that was `loaded`.
-    pub(super) fn config_set(
-        &mut self,
-        request: ConfigSet,
-        loaded: Option<Context>,
-    ) -> Result<(), ControlError> {
+    pub(super) fn config_set(&mut self, request: ConfigSet, loaded: Option<Context>) {
         let pairs: Vec<(&[u8], &[u8])> =
             request.pairs.iter().map(|(name, value)| (name.as_slice(), value.as_slice())).collect();
         let before = self.server.settings.load_full();
@@ -175,20 +158,19 @@ impl ControlLoop {
         let set = after.set(&pairs, request.caller).map(drop);
         if set.is_ok() && loaded.is_none() && request.needs_load(&after) {
             self.reloader.load(&self.server, request, after);
-            return Ok(());
+            return;
         }
         let waiting = request.waiting;
         let mut change = Change { before, after: Arc::new(after), pairs: &pairs, waiting };
         if let Err(refusal) = set.and_then(|()| prepare(HOOKS, self, &mut change)) {
             answer_to(change.waiting, Err(CmdError::owned(refusal.to_string())));
-            return Ok(());
+            return;
         }
         self.reloader.apply(&self.server, &change.after, loaded);
         for hook in HOOKS {
             (hook.apply)(self, &mut change);
         }
         answer_to(change.waiting, Ok(Value::ok()));
-        Ok(())
     }
 
     fn config_rewrite(&self, waiting: Option<ReplyHandle>) {
