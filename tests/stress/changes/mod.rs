@@ -59,7 +59,12 @@ fn transfer_optimistically(router: &mut Router<'_>, tag: &str) {
     let watch = ["UNWATCH".to_owned(), format!("WATCH {from} {to}"), format!("MGET {from} {to}")];
     let Some(balances) = router.attempt(&watch) else { return };
     let [first, second] = [0, 1].map(|index| number(&balances.items()[index]));
-    router.attempt(&transaction([format!("MSET {from} {} {to} {}", first - 1, second + 1)]));
+    if router.rng.u8(..4) == 0 {
+        until(Duration::from_millis(20), || false); // a change may come between WATCH and EXEC
+    }
+    // The watch is on this connection, so the transaction must not follow ASK.
+    let lines = transaction([format!("MSET {from} {} {to} {}", first - 1, second + 1)]);
+    router.send(&lines, None);
 }
 
 fn audit(router: &mut Router<'_>, tag: &str) {

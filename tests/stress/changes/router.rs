@@ -37,7 +37,8 @@ impl<'r> Router<'r> {
         }
     }
 
-    fn send(&mut self, lines: &[String], asked: Option<u16>) -> Option<Value> {
+    /// Sends a pipeline to the owner, or with ASKING to the node `asked`, and follows no redirect.
+    pub fn send(&mut self, lines: &[String], asked: Option<u16>) -> Option<Value> {
         self.asked = None;
         let port = asked.unwrap_or(self.owner);
         let client = self.connections.entry(port).or_insert_with(|| Client::connect(port));
