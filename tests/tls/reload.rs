@@ -260,7 +260,7 @@ fn replica_keeps_a_removed_ca_until_its_primary_has_another() {
     eventually("the link", || info(replica.port(), "master_link_status") == "up");
     let has_reloaded = || info(replica.port(), "tls_ca_cert_serial") == pki.serial("ca");
     pki.bundle("own.pem", "ca");
-    eventually("the refusal", || replica.log().contains("would refuse the peer"));
+    eventually("the refusal", || replica.log().contains("no handshake succeeds"));
     let pair = pki.path("second");
     let renew = format!("CONFIG SET tls-cert-file {pair}.crt tls-key-file {pair}.key");
     expect_ok(primary.port(), &renew);

@@ -95,7 +95,7 @@ fn peers(server: &Server) -> tls::Peers {
     let settings = server.settings();
     if let Some(view) = server.cluster.as_ref().filter(|_| settings.tls_cluster) {
         let view = view.load();
-        let others = view.nodes.iter().filter(|node| !node.failed && node.id != view.my_id());
+        let others = view.nodes.iter().filter(|node| node.tls_port != 0 && node.id != view.my_id());
         let addresses = others.map(|node| (node.ip.to_string(), node.tls_port)).collect();
         return tls::Peers { addresses, expelled_max: 1 };
     }

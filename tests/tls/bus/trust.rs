@@ -95,21 +95,23 @@ fn removed_ca_stays_trusted_while_several_nodes_need_it() {
         --tls-auto-reload-interval 1 --tls-ca-cert-file";
     let nodes = [("node", &own), ("former", &both), ("former", &both)]
         .map(|(name, trusted)| pki.serve(Redpoll, name, &format!("{more} {trusted}")).0);
-    let cluster = join(nodes.into());
+    let mut cluster = join(nodes.into());
     wait_for_links(&cluster, "cluster_links_tls", true);
-    let [node, renewed, expelled] = &cluster.nodes[..] else { panic!("three nodes") };
+    let [node, first, last] = &mut cluster.nodes[..] else { panic!("three nodes") };
+    let loads = || node.log().matches("TLS certificates loaded").count();
+    let (before, pair) = (loads(), pki.path("node"));
+    let renew = format!("CONFIG SET tls-cert-file {pair}.crt tls-key-file {pair}.key");
+    let stays_refused = || !support::until(std::time::Duration::from_secs(3), || loads() > before);
 
     pki.bundle("own.pem", "ca");
-    eventually("the refusal", || {
-        let log = node.log();
-        assert!(!log.contains("the TLS settings refuse"), "{log}");
-        log.contains("would refuse the peer")
-    });
-    let pair = pki.path("node");
-    ok(renewed, &format!("CONFIG SET tls-cert-file {pair}.crt tls-key-file {pair}.key"));
-    eventually("only the last node of the old CA is expelled", || {
-        links(node, expelled).is_empty() && links(node, renewed).len() == 2
-    });
+    eventually("the refusal", || node.log().contains("no handshake succeeds"));
+    first.stop();
+    assert!(stays_refused(), "a peer is down");
+    first.restart();
+    ok(first, &renew);
+    assert!(stays_refused(), "one peer has not renewed");
+    ok(last, &renew);
+    eventually("the reload", || loads() > before);
 }
 
 #[test]

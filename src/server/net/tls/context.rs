@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
@@ -41,6 +42,9 @@ pub(crate) struct Context {
     /// verified once per token.
     pub(super) trust_period: Arc<()>,
     pub(super) files: Files,
+    /// The CA files that a reload has last refused for the sake of peers. Successive contexts share
+    /// them.
+    pub(super) refused: Arc<Mutex<Option<Vec<PemFile>>>>,
 }
 
 impl Context {
@@ -86,6 +90,7 @@ impl Context {
             trust: builder.trust,
             trust_period: Arc::default(),
             files,
+            refused: previous.map(|it| Arc::clone(&it.refused)).unwrap_or_default(),
         })
     }
 }

@@ -156,17 +156,26 @@ impl Context {
 
     /// Refuses CAs that would cut this node off from more peers than it may expel. Open links may
     /// have outdated certificates, so this asks the peers for their current ones.
+    ///
+    /// Files that were refused once were not meant to expel one node. They wait until they accept
+    /// every peer, so that neither a restart nor the last renewal but one lets them through.
     fn check_peers(&self, previous: &Context, peers: &Peers) -> Result<(), String> {
+        let was_refused = self.refused.lock().as_ref() == Some(&self.files.authorities);
+        let lost_max = if was_refused { 0 } else { peers.expelled_max };
         let lost = peers.addresses.iter().filter(|(host, port)| {
             let dial = |context: &Context| {
                 Socket::dial_with(host, *port, TRIAL_TIMEOUT, Some(Arc::clone(&context.outgoing)))
             };
-            dial(previous).is_ok() && dial(self).is_err()
+            (was_refused || dial(previous).is_ok()) && dial(self).is_err()
         });
-        let lost = lost.take(peers.expelled_max + 1).map(|(host, port)| format!("{host}:{port}"));
-        match lost.collect::<Vec<String>>() {
-            lost if lost.len() <= peers.expelled_max => Ok(()),
-            lost => Err(format!("the new CAs would refuse the peer {}", lost.join(" and "))),
+        let lost = Vec::from_iter(lost.take(lost_max + 1).map(|it| format!("{}:{}", it.0, it.1)));
+        let is_refused = lost.len() > lost_max;
+        *self.refused.lock() = is_refused.then(|| self.files.authorities.clone());
+        match is_refused {
+            true => {
+                Err(format!("with the new CAs, no handshake succeeds with {}", lost.join(" or ")))
+            }
+            false => Ok(()),
         }
     }
 
