@@ -190,13 +190,9 @@ pub(super) fn enter<'a, 'b, R>(
         refs;
     let Caller { client, out, tickets, execution, effects } = caller;
     let is_trusted = client.is_trusted();
-    // Roles change under the exclusive lock, so conditions must be read after taking the lock.
-    let conditions = server.conditions.load() | conditions;
-    // The same holds for the cluster view. See `routing` for why it must not predate the lock.
-    let view = view.filter(|_| !is_trusted).map(|view| view.load() as &Arc<ClusterView>);
     let mut cx = Ctx {
         lane,
-        // The times are set under the slot locks.
+        // The times, the view and the node's conditions are set under the slot locks.
         now: Millis::ZERO,
         unix_micros: 0,
         began: clock.base(),
@@ -212,7 +208,7 @@ pub(super) fn enter<'a, 'b, R>(
         table,
         settings,
         conditions,
-        view,
+        view: None,
         stats: server.stats.worker(lane),
         rng,
         effects,
@@ -224,6 +220,8 @@ pub(super) fn enter<'a, 'b, R>(
         tickets,
     };
     lock_slots(&mut cx, &mut locks, clock)?;
+    // See `routing` for why the view must not predate the locks.
+    cx.view = view.filter(|_| !is_trusted).map(|view| view.load() as &Arc<ClusterView>);
     let result = cx.stats.during_batch(cx.now, || work(&mut cx, locks.keys));
     close(&mut cx);
     Ok(result)
@@ -244,6 +242,7 @@ fn lock_slots(cx: &mut Ctx<'_>, locks: &mut Locks<'_, '_>, clock: &Clock) -> Res
     if cx.client.user.is_some() && cx.client.user_version != cx.server.acl.version() {
         return Err(Retry::UserChanged);
     }
+    cx.conditions |= cx.server.conditions.load();
     cx.began = clock.read();
     cx.slice.0 = Some(cx.began);
     cx.set_time(clock.unix_micros(cx.began));

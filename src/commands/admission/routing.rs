@@ -4,6 +4,9 @@
 //! slot, the control plane publishes a view without it, then acquires and releases every shard of
 //! the lock once. After this barrier, no running batch uses the old view. An ownership transfer is
 //! therefore exact without an ownership flag in each slot.
+//!
+//! The worker also locks its slots first. Otherwise it could miss that a slot is MIGRATING, and
+//! create a key for which another worker has already answered ASK.
 
 use crate::base::Slot;
 use crate::cluster::redirect::{Refusal, decide};
