@@ -1,11 +1,13 @@
 //! Races around a change of slot ownership, replayed without sockets in a fixed order.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use redpoll::base::{Millis, Rng, Slot, SlotSet};
 use redpoll::commands::{Args, Command, Ctx, Family, Reply, Table, string};
 use redpoll::config::Settings;
 use redpoll::engine::testing::{Local, show};
+use redpoll::keyspace::{Key, LockedSlots};
 use redpoll::protocols::{
     self, Action, Admin, AdminContext, ClusterView, Input, LocalKeys, Machine, Output, PausedSlots,
     SlotState, SlotStatus, parse_nodes_conf,
@@ -76,6 +78,26 @@ fn batch_that_began_during_the_pause_does_not_write_to_a_transferred_slot() {
     let replies = local.feed(b"TRANSFER\r\nSET {06S} new\r\nSET b 1\r\n");
     let replies: Vec<String> = replies.iter().map(show).collect();
     assert_eq!(replies, ["+OK", "-MOVED 0 127.0.0.1:2", "+OK"]);
+}
+
+/// Another worker may have answered ASK meanwhile, so the target may have the key.
+#[test]
+fn request_that_waited_for_its_slot_sees_that_the_slot_is_migrating() {
+    let table = Box::leak(Box::new(Table::of(&[string::COMMANDS])));
+    let mut local = Local::in_cluster(Settings::default(), table, view("0-16382", "16383"));
+    let server = Arc::clone(&local.server);
+    let lock = server.keyspace.keyspace_lock();
+    std::thread::scope(|scope| {
+        let lane = lock.enter(1, false);
+        let mut slot = LockedSlots::new(&server.keyspace, 0, Millis(1));
+        slot.take_keys(&mut [Key::new(b"{06S}", 0, Slot::of(b"{06S}"))]);
+        drop(lane);
+        scope.spawn(move || local.check("SET {06S} 1 NX => -ASK 0 127.0.0.1:2"));
+        let is_waiting = || lock.try_exclusive(Duration::from_millis(50)).is_none();
+        support::eventually("the request waits for its slot", is_waiting);
+        let migrating = view(&format!("0-16382 [0->-{PEER}]"), "16383");
+        server.cluster.as_ref().expect("a cluster node").store(Arc::new(migrating));
+    });
 }
 
 struct OneKeyPerSlot;
