@@ -120,10 +120,53 @@ fn member_is_intact_only_with_its_own_base() {
         // The node refuses to start with a truncated RDB.
         if format == "aof" {
             cases.push(("truncated", &path, without_last_write(&path), false));
+            cases.push(("changed", &path, with_changed_value(&path, 2), false));
         }
         for (name, path, content, is_intact) in cases {
             assert_eq!(files.is_intact_with(&mut node, path, &content), is_intact, "{base} {name}");
         }
+    }
+}
+
+/// A file in which one byte of this version of the value differs.
+fn with_changed_value(path: &Path, version: u8) -> Vec<u8> {
+    let (mut bytes, middle) = (read(path), [b'x', b'0' + version, b'x']);
+    let at = bytes.windows(3).position(|it| it == middle).expect("the value");
+    bytes[at + 1] = b'9';
+    bytes
+}
+
+#[test]
+fn member_notices_a_write_that_is_missing_from_the_middle_of_its_aof() {
+    let [mut node, other] = shard(ALWAYS);
+    (1..=3).for_each(|version| write(&node, version));
+    node.kill();
+    drop(other);
+    let (files, path) = (Files::of(&node), aof(&node, "1.incr.aof"));
+    let mut text = fs::read_to_string(&path).expect("text");
+    assert!(files.is_intact_with(&mut node, &path, text.as_bytes()));
+    let (before, after) = text.split_once("x2x").expect("the second write");
+    let seals = [before.rfind("#SEAL:"), after.find("#SEAL:").map(|at| before.len() + 3 + at)];
+    let [start, end] = seals.map(|at| at.expect("a seal"));
+    let [start, end] = [start, end].map(|at| at + text[at..].find('\n').expect("a line"));
+    text.replace_range(start..end, "");
+    assert!(!files.is_intact_with(&mut node, &path, text.as_bytes()));
+}
+
+#[test]
+fn member_notices_a_changed_byte_in_files_that_have_no_checksum_of_their_own() {
+    let [mut node, other] = shard("--appendonly yes --rdbchecksum no --rdbcompression no");
+    write(&node, 1);
+    rewrite(&node);
+    write(&node, 2);
+    node.stop();
+    drop(other);
+    let files = Files::of(&node);
+    for (part, version) in [("2.base.rdb", 1), ("2.incr.aof", 2)] {
+        let path = aof(&node, part);
+        assert!(files.is_intact_with(&mut node, &path, &files.0[&path]), "{part}");
+        let changed = with_changed_value(&path, version);
+        assert!(!files.is_intact_with(&mut node, &path, &changed), "{part}");
     }
 }
 

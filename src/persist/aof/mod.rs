@@ -16,6 +16,7 @@
 //! of a claimed length.
 
 mod commands;
+pub mod fingerprint;
 pub mod grammar;
 mod manifest;
 pub mod position;

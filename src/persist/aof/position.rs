@@ -6,16 +6,11 @@
 //! ECHO redpoll-shard/<entry>               an entry of the log
 //! #LOG:<replid>:<offset>:<term end>:<owner>   the stamp at the end of a write
 //! #AT:<offset>                             the same, if only the offset has changed
-//! #FILES:<fingerprint>[,<fingerprint>]     the files that this one continues; the latest counts
 //! ```
 //!
 //! States and entries are commands because an annotation is limited to 1,024 bytes. They are not
 //! PINGs, as in the replication stream, because release 52ac145 would apply those when it loads the
 //! file.
-
-use std::io::{self, Read, Seek, SeekFrom};
-
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::Item;
 use crate::base::number::parse_i64;
@@ -29,38 +24,6 @@ pub(super) const CARRIER: &[u8] = b"ECHO";
 const CHECKPOINT: &str = "redpoll-state/";
 const STAMP: &str = "#LOG:";
 const OFFSET: &str = "#AT:";
-const FILES: &str = "#FILES:";
-/// The bytes at each end of a file that its fingerprint covers.
-const SAMPLE_BYTES: u64 = 4096;
-
-/// The identity of a sequence of complete files: a hash of the length, start and end of each.
-/// That tells them from others, because an RDB ends with its checksum, and a member's other files
-/// start or end with a stamp. The default stands for no files.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Fingerprint(u64);
-
-impl Fingerprint {
-    /// The fingerprint of these files followed by `file`.
-    ///
-    /// # Errors
-    /// If the file cannot be read.
-    pub fn and(self, mut file: impl Read + Seek) -> io::Result<Fingerprint> {
-        let size = file.seek(SeekFrom::End(0))?;
-        let mut bytes = [self.0.to_le_bytes(), size.to_le_bytes()].concat();
-        for start in [0, size.saturating_sub(SAMPLE_BYTES)] {
-            file.seek(SeekFrom::Start(start))?;
-            file.by_ref().take(SAMPLE_BYTES).read_to_end(&mut bytes)?;
-        }
-        Ok(Fingerprint(xxh3_64(&bytes)))
-    }
-}
-
-/// The annotation which says that a file continues any one of these sequences of files.
-#[must_use]
-pub fn files_annotation(earlier: &[Fingerprint]) -> Vec<u8> {
-    let texts: Vec<String> = earlier.iter().map(|files| format!("{:016x}", files.0)).collect();
-    format!("{FILES}{}\r\n", texts.join(",")).into_bytes()
-}
 
 /// A checkpoint. `db` is the database that the log has selected.
 #[must_use]
@@ -110,8 +73,6 @@ pub struct Tracker {
     queued: Option<Vec<String>>,
     /// A part of the position could not be read. Only a checkpoint makes up for that.
     is_damaged: bool,
-    /// The fingerprints in the latest `#FILES:` annotation.
-    earlier: Option<Vec<Fingerprint>>,
 }
 
 impl Tracker {
@@ -163,10 +124,6 @@ impl Tracker {
             let text = line.strip_prefix(prefix.as_bytes())?;
             Some(std::str::from_utf8(text).unwrap_or_default().trim_end())
         };
-        if let Some(list) = text(FILES) {
-            let parse = |text| u64::from_str_radix(text, 16).ok().map(Fingerprint);
-            self.earlier = Some(list.split(',').filter_map(parse).collect());
-        }
         let stamp = if let Some(text) = text(STAMP) {
             text.parse().ok()
         } else if let Some(text) = text(OFFSET) {
@@ -177,12 +134,6 @@ impl Tracker {
         };
         self.is_damaged |= stamp.is_none() || self.queued.is_some();
         (self.stamp, self.has_unstamped_write) = (stamp, false);
-    }
-
-    /// Whether the file continues the files with this fingerprint; `None` if it does not say.
-    #[must_use]
-    pub fn continues(&self, files: Fingerprint) -> Option<bool> {
-        self.earlier.as_ref().map(|earlier| earlier.contains(&files))
     }
 
     /// The position at the end of the file, if the file has one.

@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicBool;
 use crate::config::Settings;
 use crate::engine::unix_time;
 use crate::keyspace::Chunk;
-use crate::persist::aof::position::{self, Fingerprint};
+use crate::persist::aof::fingerprint::Fingerprint;
 use crate::persist::aof::select;
 use crate::persist::rdb::Dialect;
 use crate::persist::rdb::file::{Header, RequiredVersion};
@@ -17,7 +17,6 @@ use crate::resp::encode_command;
 use crate::server::files::data_file::{self, Paced};
 use crate::server::snapshot::iter::{Dataset, Form};
 use crate::server::snapshot::{self, RdbFile};
-use crate::shard::Stamp;
 use crate::state::{Lane, Server};
 
 const BUFFER_BYTES: usize = 256 * 1024;
@@ -38,8 +37,6 @@ pub(super) struct Job {
     pub server: Arc<Server>,
     pub dataset: Dataset,
     pub form: Form,
-    /// A member's stamp. It makes the fingerprint of a base of commands unique.
-    pub stamp: Option<Stamp>,
     pub path: PathBuf,
     /// The file whose permissions the base inherits.
     pub model: PathBuf,
@@ -64,11 +61,6 @@ impl Job {
         let file = data_file::create(&self.path, &self.model)?;
         let paced = Paced::new(file, settings.aof_rewrite_incremental_fsync);
         let mut base = Base::start(paced, self.form, &self.server, &settings)?;
-        if let (Base::Commands { out, .. }, Some(stamp)) = (&mut base, self.stamp) {
-            let mut line = Vec::new();
-            position::annotate(stamp, None, &mut line);
-            out.write_all(&line)?;
-        }
         self.dataset.functions().try_for_each(|source| base.function(source))?;
         let lane = Some(Lane::AppendOnly);
         self.dataset.emit(lane, &self.stop, |chunk| base.take(&chunk))?;
@@ -134,7 +126,7 @@ impl Base {
                 file
             }
         };
-        let fingerprint = Fingerprint::default().and(&file)?;
+        let fingerprint = Fingerprint::default().and_file(&file)?;
         Ok(Written { bytes: file.metadata()?.len(), fingerprint })
     }
 }

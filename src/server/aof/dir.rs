@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use crate::config::Settings;
-use crate::persist::aof::position::Fingerprint;
+use crate::persist::aof::fingerprint::Fingerprint;
 use crate::persist::aof::{Manifest, ManifestError, Part};
 use crate::server::files::data_file;
 use crate::server::process::side_thread;
@@ -243,7 +243,9 @@ impl AofDir {
         let mut parts = manifest.parts().take(manifest.parts().count().saturating_sub(1));
         parts.try_fold(Fingerprint::default(), |files, part| {
             let path = self.file(&part.name);
-            File::open(&path).and_then(|it| files.and(it)).map_err(AofDirError::io("read", &path))
+            File::open(&path)
+                .and_then(|it| files.and_file(it))
+                .map_err(AofDirError::io("read", &path))
         })
     }
 

@@ -11,6 +11,7 @@ use super::first;
 use super::output::Output;
 use crate::base::Millis;
 use crate::engine::{Replay, ReplayError, unix_time};
+use crate::persist::aof::fingerprint::{Checksum, Fingerprint};
 use crate::persist::aof::position::{Position, Tracker};
 use crate::persist::aof::seal::{self, Ending};
 use crate::persist::aof::{Item, Manifest, ScanError, Scanner};
@@ -89,6 +90,8 @@ pub(super) struct Loader<'a> {
     before: u64,
     /// Follows the log position in the present file.
     tracker: Tracker,
+    /// The latest fingerprints in the present file, and their offset.
+    fingerprints: Option<(Vec<Fingerprint>, u64)>,
 }
 
 /// A loaded AOF.
@@ -96,7 +99,7 @@ pub(super) struct Loaded {
     pub manifest: Manifest,
     /// The log position at the end of the last file, if that has one.
     pub position: Option<Position>,
-    /// The other files are the ones that the last file continues.
+    /// The files match the latest fingerprint in the last one.
     pub is_complete: bool,
 }
 
@@ -104,7 +107,7 @@ impl Loader<'_> {
     /// `lane` is the calling thread's shard of the keyspace lock.
     pub(super) fn new(server: Arc<Server>, lane: usize, quit: &AtomicBool) -> Loader<'_> {
         let replay = Replay::new(lane, Arc::clone(&server));
-        Loader { quit, replay, server, before: 0, tracker: Tracker::default() }
+        Loader { quit, replay, server, before: 0, tracker: Tracker::default(), fingerprints: None }
     }
 
     /// Loads all files. Returns `None` if there is no AOF.
@@ -135,11 +138,15 @@ impl Loader<'_> {
             seconds = took.as_secs_f64(),
             "DB loaded from append only file"
         );
-        // Earlier releases wrote no fingerprint, but always a base, and no RDB is empty.
-        let is_empty = directory.size_of(manifest.base.iter())? == 0;
-        let has_base = manifest.base.iter().any(|it| !(is_empty && it.name.ends_with(b".rdb")));
-        let is_complete =
-            self.tracker.continues(directory.fingerprint(&manifest)?).unwrap_or(has_base);
+        let is_complete = if let Some(((named, end), path)) = self.fingerprints.zip(parts.last()) {
+            let last = File::open(path).and_then(|file| Checksum::read(file.take(end)));
+            let last = last.map_err(AofDirError::io("read", path))?;
+            named.contains(&directory.fingerprint(&manifest)?.and(&last))
+        } else {
+            // Earlier releases wrote no fingerprint, but always a base, and no RDB is empty.
+            let is_empty = directory.size_of(manifest.base.iter())? == 0;
+            manifest.base.iter().any(|it| !(is_empty && it.name.ends_with(b".rdb")))
+        };
         Ok(Some(Loaded { manifest, position: self.tracker.finish(), is_complete }))
     }
 
@@ -155,7 +162,7 @@ impl Loader<'_> {
         }
         file.rewind().map_err(read)?;
         self.replay.restart();
-        self.tracker = Tracker::default();
+        (self.tracker, self.fingerprints) = (Tracker::default(), None);
         let (rest, offset) = if is_rdb(&head) {
             let outcome = self.rdb(&file, size);
             if self.quit.load(Ordering::Acquire) {
@@ -202,12 +209,8 @@ impl Loader<'_> {
         }
         let file = File::options().write(true).open(path);
         let file = file.map_err(|cause| LoadError::Read { path: shown(), cause })?;
-        let mut output = Output::sealed(file, sealed, size);
-        match output.finish() {
-            Ok(()) => Ok(output.end()),
-            // The disk has no room for the end marker, so only truncate.
-            Err(_) => shorten(path, sealed).map(|()| sealed),
-        }
+        // If the disk has no room for the end marker, only truncate.
+        Output::end_seals(file, sealed, size).or_else(|_| shorten(path, sealed).map(|()| sealed))
     }
 
     /// Returns `error` unless the file's end may be dropped: only in the last file, with
@@ -261,6 +264,9 @@ impl Loader<'_> {
                     });
                 }
             };
+            if let Some(named) = item.as_ref().and_then(Fingerprint::parse) {
+                self.fingerprints = Some((named, offset));
+            }
             let is_run = item.as_ref().is_some_and(|item| self.tracker.take(item));
             match item {
                 None => return self.run(&mut batch, path, offset),

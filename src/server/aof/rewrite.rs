@@ -28,7 +28,8 @@ use crate::config::Settings;
 use crate::config::table::Fsync;
 use crate::engine::{unix_millis, unix_time};
 use crate::keyspace::{Scope, Ticket};
-use crate::persist::aof::position::{Fingerprint, checkpoint, files_annotation};
+use crate::persist::aof::fingerprint::Checksum;
+use crate::persist::aof::position::checkpoint;
 use crate::persist::aof::{Manifest, Part};
 use crate::server::files::data_file;
 use crate::server::snapshot::iter::{self, Dataset, Form, SnapshotOptions};
@@ -166,28 +167,25 @@ impl Writer {
             .write(log, point.position, WriteOptions { second, stamp, ..WriteOptions::default() })
             .map_err(AofDirError::io("write", &old))?;
         open.incremental.output.finish().map_err(AofDirError::io("sync", &old))?;
-        let earlier = open.earlier.and(&**open.incremental.output.file());
-        let earlier = earlier.map_err(AofDirError::io("read", &old))?;
+        let Incremental { earlier, output, .. } = &open.incremental;
+        let earlier = Vec::from_iter(earlier.first().map(|files| files.and(output.checksum())));
         let part = open.manifest.next_increment(&self.dir.prefix);
         let path = self.dir.file(&part.name);
-        let mut output = Output::new(self.dir.create_file(&path)?, 0);
+        let mut output = Output::new(self.dir.create_file(&path)?, Checksum::default());
         if let Some(stored) = &start.stored {
-            let mut head = [checkpoint(stored, point.db), files_annotation(&[earlier])].concat();
-            let written = output.put(&mut head, 0).and_then(|()| output.sync());
-            written.map_err(AofDirError::io("write", &path))?;
+            let written = output.put(&mut checkpoint(stored, point.db), 0, &earlier);
+            written.and_then(|()| output.sync()).map_err(AofDirError::io("write", &path))?;
         }
         let mut manifest = open.manifest.clone();
         manifest.push_increment(part.clone());
         self.dir.write_manifest(&manifest)?;
         open.other_bytes += open.incremental.output.end();
-        (open.manifest, open.earlier) = (manifest, earlier);
+        open.manifest = manifest;
         // If the dataset was replaced after the snapshot began, this fails and the AOF starts over.
         let incremental = Incremental::new(output, log, point).map(|it| it.after_checkpoint(stamp));
         open.incremental =
             incremental.map_err(AofDirError::io("write the replication log to", &path))?;
-        if stamp.is_none() {
-            open.incremental.queue_files(&[earlier]);
-        }
+        open.incremental.earlier = earlier;
         self.mark_durable(point.position);
         Ok(part.seq)
     }
@@ -199,7 +197,6 @@ impl Writer {
             server: Arc::clone(&self.server),
             dataset: moment.dataset,
             form: moment.form,
-            stamp: moment.stored.map(|stored| stored.stamp),
             path: temporary.clone(),
             model: self.dir.model(),
             stop: Arc::clone(&stop),
@@ -254,12 +251,14 @@ impl Writer {
             self.server.aof.reschedule_rewrite();
             return Ok(());
         };
-        let mut incremental =
-            Incremental::new(Output::new(file, 0), &self.server.log, moment.point)
-                .map_err(AofDirError::io("write the replication log to", &path))?;
+        let mut incremental = Incremental::new(
+            Output::new(file, Checksum::default()),
+            &self.server.log,
+            moment.point,
+        )
+        .map_err(AofDirError::io("write the replication log to", &path))?;
         moment.stored.iter().for_each(|it| incremental.queue_checkpoint(it, moment.point.db));
-        let (earlier, temporary) = (Fingerprint::default(), Some(path));
-        self.open = Some(Open { manifest, incremental, other_bytes: 0, earlier, temporary });
+        self.open = Some(Open { manifest, incremental, other_bytes: 0, temporary: Some(path) });
         self.server.aof.set_phase(Phase::WritingFirstBase);
         self.spawn(moment, u64::MAX, "first base file, after enabling the AOF or a full sync")
     }
@@ -305,10 +304,8 @@ impl Writer {
         let directory = &self.dir;
         let mut manifest = match &mut self.open {
             Some(open) => {
-                // A crash may leave either manifest, but no old one lists a temporary file.
-                let both = [written.fingerprint, open.earlier];
-                let earlier = if open.temporary.is_some() { &both[..1] } else { &both[..] };
-                let synced = open.incremental.sync_files(earlier);
+                // A crash may leave either manifest.
+                let synced = open.incremental.add_base(written.fingerprint);
                 synced.map_err(AofDirError::io("write to", directory.path()))?;
                 open.manifest.clone()
             }
@@ -333,7 +330,7 @@ impl Writer {
             return Ok(());
         };
         open.manifest = manifest;
-        (open.other_bytes, open.earlier) = (written.bytes, written.fingerprint);
+        (open.other_bytes, open.incremental.earlier) = (written.bytes, vec![written.fingerprint]);
         let size = written.bytes + open.incremental.output.end();
         aof.size.store(size, Ordering::Relaxed);
         aof.base_size.store(size, Ordering::Relaxed);

@@ -29,7 +29,7 @@ use crate::config::table::Fsync;
 use crate::engine::{unix_millis, unix_time};
 use crate::keyspace::Ticket;
 use crate::persist::aof::Manifest;
-use crate::persist::aof::position::Fingerprint;
+use crate::persist::aof::fingerprint::Checksum;
 use crate::replication::WritePosition;
 use crate::server::files::data_file;
 use crate::shard::Stamp;
@@ -58,9 +58,8 @@ pub(super) enum Event {
 pub(super) struct Open {
     pub manifest: Manifest,
     pub incremental: Incremental,
-    /// The size and the fingerprint of the other files.
+    /// The size of the other files.
     pub other_bytes: u64,
-    pub earlier: Fingerprint,
     /// The incremental file's temporary path, while it has no base yet.
     pub temporary: Option<PathBuf>,
 }
@@ -128,7 +127,8 @@ impl Writer {
             }
         };
         let file = self.dir.open_file(&part)?;
-        let size = file.metadata().map_err(AofDirError::io("find", &self.dir.file(&part.name)))?;
+        let path = self.dir.file(&part.name);
+        let checksum = Checksum::read(&file).map_err(AofDirError::io("read", &path))?;
         let total = self.dir.size(&manifest)?;
         let base_bytes = self.dir.size_of(manifest.base.iter())?;
         let server = Arc::clone(&self.server);
@@ -136,16 +136,15 @@ impl Writer {
         server.log_if_wanted();
         let log = &server.log;
         let (point, stored) = LogPoint::with_state(&server);
-        let incremental = Incremental::new(Output::new(file, size.len()), log, point);
+        let incremental = Incremental::new(Output::new(file, checksum), log, point);
         drop(alone);
         let mut incremental = incremental.expect("the log cannot restart under the exclusive lock");
         // It is written like any command, so that a full disk does not prevent the start.
         stored.iter().for_each(|stored| incremental.queue_checkpoint(stored, point.db));
-        let earlier = self.dir.fingerprint(&manifest)?;
-        incremental.queue_files(&[earlier]);
+        incremental.earlier = vec![self.dir.fingerprint(&manifest)?];
         let written = incremental.written();
-        let other_bytes = total.saturating_sub(size.len());
-        self.open = Some(Open { manifest, incremental, other_bytes, earlier, temporary: None });
+        let other_bytes = total.saturating_sub(checksum.size());
+        self.open = Some(Open { manifest, incremental, other_bytes, temporary: None });
         server.aof.base_size.store(base_bytes, Ordering::Relaxed);
         self.publish();
         server.aof.set_phase(Phase::On);

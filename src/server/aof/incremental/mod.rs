@@ -3,8 +3,8 @@
 use std::io;
 
 use super::output::Output;
-use crate::persist::aof::position::{self, Fingerprint};
-use crate::persist::aof::{Stream, select};
+use crate::persist::aof::fingerprint::Fingerprint;
+use crate::persist::aof::{Stream, position, select};
 use crate::replication::{Gap, Log, LogReader, WritePosition};
 use crate::shard::{Stamp, StoredLog};
 use crate::state::Server;
@@ -67,8 +67,10 @@ pub(super) struct Incremental {
     stamp: Option<Stamp>,
     /// Commands follow that stamp.
     has_unstamped: bool,
-    /// The `#FILES:` annotation, until it is in `pending`.
-    files: Vec<u8>,
+    /// The files that this one continues: two sequences while a rewrite replaces them, and none
+    /// before the first base. Only a write that ends with a stamp names them. Any other would vouch
+    /// for the stamp of an earlier process, which may have had other files.
+    pub earlier: Vec<Fingerprint>,
 }
 
 impl Incremental {
@@ -90,7 +92,7 @@ impl Incremental {
             written_local: from.position.local,
             stamp: None,
             has_unstamped: false,
-            files: Vec::new(),
+            earlier: Vec::new(),
         };
         // After a restart of the log, the same offsets hold different data.
         if incremental.follows(log) { Ok(incremental) } else { Err(log_restarted()) }
@@ -106,24 +108,18 @@ impl Incremental {
         (self.pending, self.stamp) = (position::checkpoint(stored, db), Some(stored.stamp));
     }
 
-    /// Names the files that this one continues, after its next stamp. Any sooner, they would vouch
-    /// for the stamp of an earlier process, which may have had other files.
-    pub(super) fn queue_files(&mut self, earlier: &[Fingerprint]) {
-        self.files = position::files_annotation(earlier);
-    }
-
-    /// Like [`Incremental::queue_files`], but a file that has a stamp is written and fsynced now.
+    /// Records that this file may also continue a new base. A file that has a stamp is written and
+    /// fsynced now.
     ///
     /// # Errors
     /// On an I/O error.
-    pub(super) fn sync_files(&mut self, earlier: &[Fingerprint]) -> io::Result<()> {
-        self.queue_files(earlier);
+    pub(super) fn add_base(&mut self, base: Fingerprint) -> io::Result<()> {
+        self.earlier.push(base);
         if self.stamp.is_none() {
             return Ok(());
         }
         self.has_unstamped |= !self.pending.is_empty();
-        self.pending.append(&mut self.files);
-        self.output.put(&mut self.pending, 0)?;
+        self.output.put(&mut self.pending, 0, &self.earlier)?;
         self.output.sync()
     }
 
@@ -163,7 +159,9 @@ impl Incremental {
             if is_last {
                 self.put_stamp(form);
             }
-            self.output.put(&mut self.pending, form.ahead)?;
+            let ends_with_stamp = !self.has_unstamped && !self.pending.is_empty();
+            let earlier = if ends_with_stamp { &self.earlier[..] } else { &[] };
+            self.output.put(&mut self.pending, form.ahead, earlier)?;
             self.pending.shrink_to(2 * WRITE_BYTES);
             self.reader.note_copied(self.pending.capacity() + 2 * self.stream.buffered_len());
             self.reader.advance_to(self.read.offset - self.stream.buffered_len() as u64);
@@ -183,7 +181,6 @@ impl Incremental {
             || (options.is_final && self.stamp != Some(stamp));
         if is_due {
             position::annotate(stamp, self.stamp, &mut self.pending);
-            self.pending.append(&mut self.files);
             (self.stamp, self.has_unstamped) = (Some(stamp), false);
         }
     }

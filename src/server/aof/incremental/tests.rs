@@ -10,7 +10,7 @@ use crate::replication::Logging;
 #[test]
 fn restarted_log_is_not_written_to_the_old_file() {
     let log = Log::default();
-    let file = || Output::new(tempfile::tempfile().expect("a temporary file"), 0);
+    let file = || Output::new(tempfile::tempfile().expect("a temporary file"), Default::default());
     log.append_command(0, &[b"A"]);
     let point = LogPoint::end_of(&log);
     let mut old = Incremental::new(file(), &log, point).expect("it is there");
@@ -100,7 +100,7 @@ proptest! {
     ) {
         let log = Log::default();
         log.set_logging(Logging::Local);
-        let file = || Output::new(tempfile::tempfile().expect("a temporary file"), 0);
+        let file = || Output::new(tempfile::tempfile().expect("a temporary file"), Default::default());
         let follow = |log: &Log| Incremental::new(file(), log, LogPoint::end_of(log));
         let mut primary = Primary { log: &log, db: None };
         let mut open = follow(&log).expect("it is there");
@@ -159,7 +159,7 @@ fn local_writes_before_the_start_are_not_in_the_file() {
     let point = LogPoint::end_of(&log);
     log.append_command(1, &[b"after"]);
     log.append_command(1, &[b"PUBLISH", b"channel", b"message"]);
-    let output = Output::new(tempfile::tempfile().expect("a temporary file"), 0);
+    let output = Output::new(tempfile::tempfile().expect("a temporary file"), Default::default());
     let mut open = Incremental::new(output, &log, point).expect("it is there");
     let options = WriteOptions::default();
     open.write(&log, log.write_position(), options).expect("it is written");

@@ -9,6 +9,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
+use crate::persist::aof::fingerprint::{self, Checksum, Fingerprint};
 use crate::persist::aof::seal::{self, LINE_BYTES, SEAL_MAX, Seal};
 use crate::server::files::data_file;
 
@@ -44,6 +45,8 @@ pub(super) struct Output<M = File> {
     file: Arc<M>,
     /// Where the next write begins.
     end: u64,
+    /// The checksum of the bytes before `end`.
+    checksum: Checksum,
     /// The end of the preallocated space, or `end` if there is none.
     space_end: u64,
     /// The file is not longer than this.
@@ -61,11 +64,13 @@ pub(super) struct Output<M = File> {
 }
 
 impl<M: Medium> Output<M> {
-    /// Continues after the `size` bytes of a file.
-    pub(super) fn new(file: M, size: u64) -> Output<M> {
+    /// Continues a file whose content has this checksum.
+    pub(super) fn new(file: M, checksum: Checksum) -> Output<M> {
+        let size = checksum.size();
         Output {
             file: Arc::new(file),
             end: size,
+            checksum,
             space_end: size,
             size,
             is_sealed: false,
@@ -76,9 +81,15 @@ impl<M: Medium> Output<M> {
         }
     }
 
-    /// Continues at `end` in a file with checksummed writes, discarding what follows `end`.
-    pub(super) fn sealed(file: M, end: u64, size: u64) -> Output<M> {
-        Output { size, is_sealed: true, ..Output::new(file, end) }
+    /// Ends the checksummed writes of a file at `end`, discarding what follows. Returns its size.
+    pub(super) fn end_seals(file: M, end: u64, size: u64) -> io::Result<u64> {
+        let empty = Output::new(file, Checksum::default());
+        let mut output = Output { end, size, is_sealed: true, ..empty };
+        output.finish().map(|()| output.end)
+    }
+
+    pub(super) fn checksum(&self) -> &Checksum {
+        &self.checksum
     }
 
     pub(super) fn file(&self) -> &Arc<M> {
@@ -91,12 +102,19 @@ impl<M: Medium> Output<M> {
     }
 
     /// Writes and clears `bytes`, which hold whole commands. `ahead` is the number of bytes to
-    /// preallocate for further fsynced writes, or 0 for none.
+    /// preallocate for further fsynced writes, or 0 for none. A fingerprint for each of the
+    /// `earlier` sequences of files follows the bytes.
     ///
     /// # Errors
     /// On an I/O error. `bytes` must then be written again.
-    pub(super) fn put(&mut self, bytes: &mut Vec<u8>, ahead: u64) -> io::Result<()> {
-        let len = bytes.len() as u64;
+    pub(super) fn put(
+        &mut self,
+        bytes: &mut Vec<u8>,
+        ahead: u64,
+        earlier: &[Fingerprint],
+    ) -> io::Result<()> {
+        let given = bytes.len();
+        let len = given as u64 + earlier.len() as u64 * fingerprint::TEXT_MAX;
         if len == 0 {
             return Ok(());
         }
@@ -104,24 +122,30 @@ impl<M: Medium> Output<M> {
         if self.is_unsynced.get() {
             self.sync()?;
         }
-        if ahead == 0 || !self.has_space(len, ahead)? {
+        let has_space = ahead > 0 && self.has_space(len, ahead)?;
+        if !has_space {
             self.trim()?;
-            self.append(bytes)?;
-            bytes.clear();
-            return Ok(());
         }
+        let mut checksum = self.checksum;
+        checksum.update(bytes);
+        checksum.annotate(earlier, bytes);
+        let outcome = if has_space { self.write_sealed(bytes) } else { self.append(bytes) };
+        outcome.inspect_err(|_| bytes.truncate(given))?;
+        checksum.update(&bytes[given..]);
+        self.checksum = checksum;
+        debug_assert_eq!(checksum.size(), self.end);
+        bytes.clear();
+        Ok(())
+    }
+
+    /// Adds their seal to `bytes`, and writes them into the preallocated space.
+    fn write_sealed(&mut self, bytes: &mut Vec<u8>) -> io::Result<()> {
         Seal::of(bytes).write(self.end, bytes);
         self.is_dirty.set(true);
-        let outcome = self.file.write_all_at(bytes, self.end);
-        match outcome {
-            Ok(()) => {
-                self.end += bytes.len() as u64;
-                self.is_unsynced.set(true);
-                bytes.clear();
-            }
-            Err(_) => bytes.truncate(len as usize),
-        }
-        outcome
+        self.file.write_all_at(bytes, self.end)?;
+        self.end += bytes.len() as u64;
+        self.is_unsynced.set(true);
+        Ok(())
     }
 
     /// Fsyncs everything written so far.
@@ -220,6 +244,7 @@ impl<M: Medium> Output<M> {
         let mut text = Vec::new();
         seal.write(self.end, &mut text);
         self.append(&text)?;
+        self.checksum.update(&text);
         self.sync()
     }
 

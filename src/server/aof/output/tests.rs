@@ -19,7 +19,7 @@ fn text(output: &Output) -> Vec<u8> {
 }
 
 fn empty() -> Output {
-    Output::new(tempfile::tempfile().expect("a temporary file"), 0)
+    Output::new(tempfile::tempfile().expect("a temporary file"), Checksum::default())
 }
 
 fn device(path: &str) -> Arc<File> {
@@ -46,10 +46,10 @@ fn commands(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
 #[test]
 fn space_is_there_as_long_as_it_is_wanted() {
     let mut output = empty();
-    output.put(&mut COMMAND.to_vec(), 0).expect("it is written");
+    output.put(&mut COMMAND.to_vec(), 0, &[]).expect("it is written");
     assert_eq!(text(&output), COMMAND);
     for count in 1..30 {
-        output.put(&mut COMMAND.repeat(count), AHEAD).expect("it is written");
+        output.put(&mut COMMAND.repeat(count), AHEAD, &[]).expect("it is written");
         let bytes = text(&output);
         let size = bytes.len() as u64;
         assert!(size >= output.end() + LINE_BYTES && size < output.end() + 3 * AHEAD);
@@ -57,11 +57,11 @@ fn space_is_there_as_long_as_it_is_wanted() {
         assert_eq!(found, Some(Ending { sealed: output.end(), is_torn: false }), "{count}");
     }
     // A write larger than any preallocated space.
-    output.put(&mut COMMAND.repeat(1000), AHEAD).expect("it is written");
+    output.put(&mut COMMAND.repeat(1000), AHEAD, &[]).expect("it is written");
     let end = output.end();
     assert!(text(&output).len() as u64 == end && text(&output).ends_with(&COMMAND.repeat(1000)));
     for _ in 0..2 {
-        output.put(&mut COMMAND.to_vec(), AHEAD).expect("it is written");
+        output.put(&mut COMMAND.to_vec(), AHEAD, &[]).expect("it is written");
     }
     assert!(text(&output).len() as u64 > output.end() + LINE_BYTES);
     output.trim().expect("it is trimmed");
@@ -75,11 +75,11 @@ fn space_is_there_as_long_as_it_is_wanted() {
 fn space_is_not_made_again_after_each_large_write() {
     let mut output = empty();
     for round in 0..5 {
-        output.put(&mut COMMAND.to_vec(), AHEAD).expect("it is written");
+        output.put(&mut COMMAND.to_vec(), AHEAD, &[]).expect("it is written");
         assert!(round == 0 || text(&output).len() as u64 == output.end(), "round {round}");
-        output.put(&mut COMMAND.repeat(1000), AHEAD).expect("it is written");
+        output.put(&mut COMMAND.repeat(1000), AHEAD, &[]).expect("it is written");
         // A write that would use up the space at once is not worth preallocating for either.
-        output.put(&mut COMMAND.repeat(100), AHEAD).expect("it is written");
+        output.put(&mut COMMAND.repeat(100), AHEAD, &[]).expect("it is written");
         assert_eq!(text(&output).len() as u64, output.end(), "round {round}");
     }
 }
@@ -87,8 +87,8 @@ fn space_is_not_made_again_after_each_large_write() {
 #[test]
 fn write_after_trimmed_space_is_not_treated_as_torn() {
     let mut output = empty();
-    output.put(&mut COMMAND.to_vec(), AHEAD).expect("it is written");
-    output.put(&mut COMMAND.to_vec(), 0).expect("it is written");
+    output.put(&mut COMMAND.to_vec(), AHEAD, &[]).expect("it is written");
+    output.put(&mut COMMAND.to_vec(), 0, &[]).expect("it is written");
     output.finish().expect("it is synced");
     let mut bytes = text(&output);
     // A value that was cut off, of which a part looks like space.
@@ -103,17 +103,17 @@ fn write_after_trimmed_space_is_not_treated_as_torn() {
 #[test]
 fn a_sync_that_failed_is_not_forgotten() {
     let mut output = empty();
-    output.put(&mut COMMAND.to_vec(), AHEAD).expect("it is written");
+    output.put(&mut COMMAND.to_vec(), AHEAD, &[]).expect("it is written");
     // This device accepts writes but cannot be fsynced.
     let file = std::mem::replace(&mut output.file, device("/dev/null"));
     let mut more = COMMAND.to_vec();
-    assert!(output.put(&mut more, AHEAD).is_err(), "what is in the space was not synced");
+    assert!(output.put(&mut more, AHEAD, &[]).is_err(), "what is in the space was not synced");
     assert_eq!(more, COMMAND);
     output.file = file;
-    assert!(output.put(&mut more, AHEAD).is_err(), "the first write may have been lost");
+    assert!(output.put(&mut more, AHEAD, &[]).is_err(), "the first write may have been lost");
     assert!(output.sync().is_err() && output.finish().is_err());
     output.clear_sync_failure();
-    output.put(&mut more, AHEAD).expect("it is written");
+    output.put(&mut more, AHEAD, &[]).expect("it is written");
     output.finish().expect("it is synced");
     assert_eq!(commands(&text(&output)).expect("it is valid").len(), 2);
 }
@@ -121,15 +121,15 @@ fn a_sync_that_failed_is_not_forgotten() {
 #[test]
 fn short_write_that_could_not_be_truncated_is_overwritten() {
     let mut output = empty();
-    output.put(&mut COMMAND.to_vec(), 0).expect("it is written");
+    output.put(&mut COMMAND.to_vec(), 0, &[]).expect("it is written");
     let mut more = COMMAND.to_vec();
     // This device is full and cannot be truncated.
     let file = std::mem::replace(&mut output.file, device("/dev/full"));
-    assert_eq!(output.put(&mut more, 0).expect_err("full").kind(), ErrorKind::StorageFull);
+    assert_eq!(output.put(&mut more, 0, &[]).expect_err("full").kind(), ErrorKind::StorageFull);
     FileExt::write_all_at(&*file, &[b'x'; 1000], output.end()).expect("it is written");
     output.file = file;
     assert_eq!(more, COMMAND);
-    output.put(&mut more, 0).expect("it is written");
+    output.put(&mut more, 0, &[]).expect("it is written");
     assert_eq!(text(&output), COMMAND.repeat(2));
 }
 
@@ -232,7 +232,7 @@ proptest! {
             (0_usize..1200, prop_oneof![4 => Just(AHEAD), 1 => Just(0)], any::<bool>()), 1..12),
         choices in vec(any::<prop::sample::Index>(), 200),
     ) {
-        let mut output = Output::new(Disk::default(), 0);
+        let mut output = Output::new(Disk::default(), Checksum::default());
         let mut choices = choices.into_iter().cycle();
         let mut chance = |below: usize| choices.next().expect("it is endless").index(below);
         let mut all = Vec::new();
@@ -242,7 +242,7 @@ proptest! {
             let len = if len % 9 == 0 { 8 * len } else { len / 4 };
             let next = command(number, len);
             all.push(next.clone());
-            output.put(&mut next.clone(), ahead).expect("there is room");
+            output.put(&mut next.clone(), ahead, &[]).expect("there is room");
             if is_synced {
                 output.sync().expect("it is synced");
             }
