@@ -5,6 +5,9 @@
 //! from the configuration, which only the operator can correct. Above 0 it can come from two
 //! failovers in one epoch (SENTINEL FAILOVER needs no votes). The side that has the majority then
 //! holds an election, and the winner announces its primary under the new epoch.
+//!
+//! With the durability guarantee, shard votes protect the data whichever primary the sentinels
+//! name. If no side has a majority, they therefore take that of the sentinel with the lowest ID.
 
 use super::address::Address;
 use super::context::Context;
@@ -54,7 +57,18 @@ impl Group {
         self.get_mut(from).view = Some(view);
     }
 
-    /// Adopts a configuration with a higher config epoch.
+    /// Whether this sentinel gives up its primary for the one that `from` names in a conflict.
+    pub fn yields_to(&self, cx: &Context, from: InstanceId, primary: &Address) -> bool {
+        let other = self.get(from);
+        self.needs_shard_votes
+            && self.config_epoch > Epoch(0)
+            && self.current_view(cx, other).is_some_and(|it| it.is_logged && it.primary == *primary)
+            && other.run_id < Some(cx.my_id.to_string())
+            && self.replica_at(cx, primary).is_some()
+            && !self.is_confirmed(cx)
+    }
+
+    /// Adopts another sentinel's configuration.
     pub fn adopt_config(&mut self, cx: &mut Context, from: InstanceId, to: &Address, epoch: Epoch) {
         self.config_epoch = epoch;
         cx.save_config();

@@ -84,7 +84,10 @@ impl Machine {
             group.get_mut(from).view = None;
             return;
         }
-        if hello.config_epoch > group.config_epoch {
+        let is_tie = hello.config_epoch == group.config_epoch;
+        if hello.config_epoch > group.config_epoch
+            || is_tie && group.yields_to(cx, from, &hello.primary)
+        {
             group.adopt_config(cx, from, &hello.primary, hello.config_epoch);
         }
         group.record_view(cx, from, hello.primary, hello.config_epoch);

@@ -8,6 +8,7 @@
 
 use super::context::Context;
 use super::event::Level;
+use super::exchange::ConnectionId;
 use super::failover::State;
 use super::group::Group;
 use super::instance::{Instance, InstanceId, Kind};
@@ -34,6 +35,8 @@ const MESSAGES_MAX: usize = 1000;
 pub(super) struct Member {
     pub answer: MemberStatus,
     at: Millis,
+    /// The connection on which it arrived. A later one may lead to another member.
+    connection: Option<ConnectionId>,
     /// Since when the server has been a primary that may not lead.
     pub waits_since: Option<Millis>,
 }
@@ -159,7 +162,8 @@ impl Group {
         let server = self.get_mut(id);
         let before = server.member.as_ref().and_then(|member| member.waits_since);
         let waits_since = waits.then(|| before.unwrap_or(now));
-        server.member = Some(Member { answer, at: now, waits_since });
+        let connection = cx.links.get(server.link).connection();
+        server.member = Some(Member { answer, at: now, connection, waits_since });
         self.update_guarantee(cx);
         for (to, message) in messages {
             self.relay(cx, id, (me, to), message);
@@ -205,8 +209,14 @@ impl Group {
         (from, to): (NodeId, NodeId),
         message: ShardMessage,
     ) {
+        // An empty server that voted in its predecessor's place would know the latest term, and so
+        // pass for a primary that has turned the guarantee off.
         let is_it = |server: &&Instance| {
-            server.member.as_ref().is_some_and(|member| member.answer.me == to)
+            let connection = cx.links.get(server.link).connection();
+            server
+                .member
+                .as_ref()
+                .is_some_and(|it| it.answer.me == to && it.connection == connection)
         };
         let Some(receiver) = self.servers().find(is_it).map(|server| server.id) else { return };
         let candidate = self.candidate().map(|candidate| candidate.id);

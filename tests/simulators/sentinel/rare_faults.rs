@@ -4,6 +4,7 @@
 use protocols::base::Millis;
 use protocols::shard::{Input, Report};
 
+use crate::sentinel::data::Data;
 use crate::sentinel::guarantee::settle;
 use crate::sentinel::server::Place;
 use crate::sentinel::world::{Shape, World};
@@ -257,4 +258,40 @@ fn replica_that_cannot_reach_the_new_primary_does_not_prolong_the_failover() {
         it.count("+switch-master") == 3
     });
     recover(&mut world);
+}
+
+#[test]
+fn two_sentinels_that_name_different_primaries_agree_without_the_third() {
+    let mut world = group(1, &[Persistence::Always; 3]);
+    let sentinels = world.sentinels();
+    sentinels.iter().chain([&0]).for_each(|place| world.crash(*place));
+    world.checkers.forced(1);
+    for (primary, &place) in sentinels[..2].iter().enumerate() {
+        let mut file = world.first_file(place, primary);
+        let is_kept = |line: &&String| line.contains("myid") || line.contains("known-sentinel");
+        file.extend(world.disk(place).iter().filter(is_kept).cloned());
+        let replicas = (0..3).filter(|it| *it != primary).map(|it| world.hosts.host(it));
+        file.extend(replicas.map(|host| format!("sentinel known-replica m {host} 6379")));
+        file.extend(["sentinel config-epoch m 1", "sentinel current-epoch 1"].map(String::from));
+        world.replace_file(place, file);
+        world.restart(place);
+    }
+    world.run_until("they name a primary that serves", LIMIT, |it| {
+        it.agreed_primary(0).is_some_and(|place| place != 0 && it.stored(place).is_guaranteed())
+    });
+}
+
+/// With that vote, the empty server would pass for a primary that has turned the guarantee off.
+#[test]
+fn empty_server_gets_no_vote_request_that_was_meant_for_its_predecessor() {
+    for seed in 0..20 {
+        let mut world = group(seed, &[Persistence::Always; 3]);
+        world.faults.delay_max = Millis(80);
+        [0, 2].into_iter().for_each(|place| world.crash(place));
+        world.run(Millis::from_secs(6));
+        *world.data(0) = Data::new(1, world.rng.fork());
+        world.restart(0);
+        world.run(Millis::from_secs(3));
+        assert_eq!(report(&world, 0).term, None, "seed {seed}");
+    }
 }
