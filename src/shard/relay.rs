@@ -138,6 +138,7 @@ impl<S: Storage, F: Fn() -> ServerStatus> Transport for Run<'_, S, F> {
             is_replica,
             has_primary: is_replica && is_linked,
             is_other_primary_named: sentinels.name_other_primary(self.now),
+            reported_term: sentinels.latest_term(),
             is_ready: is_ready && !may_be_replaced,
             wanted,
             peers: sentinels.members(self.now, *me),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{FailoverAuthority, HardState, Peer, SentinelPoll};
+use super::{FailoverAuthority, HardState, Peer, SentinelPoll, Term};
 use crate::base::{Millis, NodeId};
 
 /// How long the contents of a poll stay valid. Sentinels poll every second.
@@ -112,12 +112,17 @@ impl Sentinels {
         known.is_some_and(|known| reachable.count() > known / 2)
     }
 
+    /// The highest term that a sentinel has reported.
+    #[must_use]
+    pub fn latest_term(&self) -> Option<Term> {
+        self.seen.values().filter_map(|seen| seen.poll.term).max()
+    }
+
     /// Whether a sentinel knows of a guarantee that this hard state does not. The server has then
     /// lost its hard state, and so its data.
     #[must_use]
     pub fn know_of_lost_state(&self, hard_state: &HardState) -> bool {
-        !hard_state.requires_quorum
-            && self.seen.values().any(|seen| seen.poll.term > hard_state.voted_term)
+        !hard_state.requires_quorum && self.latest_term() > hard_state.voted_term
     }
 
     /// How far a server with this hard state can rely on the sentinels. Once on, the guarantee

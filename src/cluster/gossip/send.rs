@@ -175,7 +175,10 @@ impl Bus {
                 continue;
             }
             left -= 1;
-            let useless = node.outbound.is_none() && node.slot_count == 0;
+            // A failover may need this node's report, even if it has missed the primary's claim.
+            let is_awaited =
+                || node.has(NodeFlags::FAIL) && cx.table.replicas_of(node.id).next().is_some();
+            let useless = node.outbound.is_none() && node.slot_count == 0 && !is_awaited();
             // The entry of a node without an address is useful only as a failure report.
             let is_listed = !node.has(NodeFlags::NOADDR) || node.has(NodeFlags::FAIL);
             if is_listed && !node.is_handshake() && !useless {

@@ -91,6 +91,12 @@ impl Bridge {
         let has_data_here = |node: &&Node| {
             in_shard(node) || node.shard.is_some() && node.shard == me.shard && !has_split_off(node)
         };
+        // Without a group, no probe finds such a member.
+        let has_moved = |node: &Node| {
+            cx.shard_hard_state().group.current.is_none()
+                && cx.is_shard_member(node.id)
+                && node.shard.is_some_and(|shard| Some(shard) != me.shard)
+        };
         let replicas = cx.table.iter().filter(|node| node.is_replica() && !node.is_me());
         let reachable = cx.table.iter().filter(|it| it.is_voter() && !it.has(NodeFlags::FAILING));
         Environment {
@@ -106,13 +112,19 @@ impl Bridge {
                 && cx.slot_state().is_none_or(|state| state.is_drained())
                 && cx.table.replicas_of(me.id).next().is_none(),
             is_other_primary_named: false,
+            reported_term: None,
             // A primary that has voted for its successor must not campaign against it.
             is_ready: cx.dataset.is_loaded && !cx.is_paused(),
             wanted,
             peers: peers
                 .map(|node| Peer { id: node.id, has_failed: node.has(NodeFlags::FAIL) })
                 .collect(),
-            barred: cx.table.iter().filter(|node| !able(node)).map(|node| node.id).collect(),
+            barred: cx
+                .table
+                .iter()
+                .filter(|it| !able(it) || has_moved(it))
+                .map(|node| node.id)
+                .collect(),
             non_members: non_members.map(|node| node.id).collect(),
             electable: replicas.filter(able).filter(has_data_here).map(|node| node.id).collect(),
             authority: FailoverAuthority::RequiresVotes,

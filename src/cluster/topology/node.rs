@@ -108,6 +108,8 @@ pub struct Node {
     pub failed_at: Millis,
     /// When it last announced its own FAIL, which a primary does after restarting without data.
     pub own_fail_at: Option<Millis>,
+    /// When this node learned that it had become a primary.
+    pub promoted_at: Millis,
     /// When this node last voted for one of its replicas. `voted_for` is that replica, with the
     /// vote's epoch.
     pub voted_at: Option<Millis>,

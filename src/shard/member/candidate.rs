@@ -24,6 +24,9 @@ const TRANSFER_AFTER_CATCH_UP: Millis = Millis(1000);
 const CAMPAIGN_TIMEOUT: Millis = Millis(1000);
 /// Under sentinels, a candidate relies on an earlier term or on unused votes for at most this long.
 pub(super) const SENTINEL_TIMEOUT: Millis = Millis(3000);
+/// Sentinels accept a forced primary only while its term is the latest. It skips this many terms,
+/// because the other members keep campaigning until the sentinels have noticed it.
+const FORCED_TERM_LEAD: u64 = 8;
 
 impl Member {
     /// Whether this node is a candidate that has enough votes and has persisted its term.
@@ -38,8 +41,11 @@ impl Member {
         self.keeps_leading = false;
         let is_bootstrap = matches!(&self.state, State::Leader(leadership) if leadership.is_first);
         let is_starting = is_bootstrap && self.commit_offset().is_none();
-        let has_own_entry = self.own_lists().is_some();
-        if is_forced && has_own_entry && self.start_catch_up() {
+        // A recovering replica leaves the campaign to the others until one finds it more up to
+        // date. Its vote for itself would keep it from voting for a primary that returns intact.
+        let defers = !self.is_intact && !self.has_pending_transfer && !self.environment.is_primary;
+        let may_start = self.own_lists().is_some() && !defers;
+        if is_forced && may_start && self.start_catch_up() {
             return;
         }
         match &mut self.state {
@@ -51,7 +57,7 @@ impl Member {
                 candidacy.is_forced |= is_forced;
                 self.campaign(end, out);
             }
-            _ if has_own_entry => self.start_election(end, is_forced, out),
+            _ if may_start => self.start_election(end, is_forced, out),
             _ => {}
         }
     }
@@ -135,6 +141,9 @@ impl Member {
     /// Forced failover with data loss: this node leads with its own data, whatever the other
     /// members have. That ends the group. The guarantee then starts again in a new one.
     pub(super) fn force_lead(&mut self, out: &mut Output) {
+        if let Some(term) = self.environment.reported_term.filter(|it| self.is_plausible(*it)) {
+            self.seen.number = self.seen.number.max(term.number.saturating_add(FORCED_TERM_LEAD));
+        }
         self.stop(out);
         self.nominate(self.hard_state.generation(), JointMembership::default(), Quorum::None);
         out.start_failover |= !self.environment.is_primary;

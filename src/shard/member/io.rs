@@ -43,12 +43,15 @@ pub struct Environment {
     pub is_unassigned: bool,
     /// A sentinel names another server as the primary. Only reports use this.
     pub is_other_primary_named: bool,
+    /// The highest term that a sentinel has reported.
+    pub reported_term: Option<Term>,
     /// This node has loaded its data, and is not paused for a manual failover.
     pub is_ready: bool,
     /// `min-replicas-to-ack`.
     pub wanted: usize,
     pub peers: Vec<Peer>,
-    /// Nodes that an operator has barred from promotion, and so from the member list.
+    /// Nodes that cannot stay members: an operator has barred them from promotion, or they have
+    /// moved from a shard of version 1 to another.
     pub barred: Vec<NodeId>,
     /// Replicas that cannot be members but that the cluster may still elect.
     pub non_members: Vec<NodeId>,

@@ -182,10 +182,13 @@ impl Member {
                     self.hard_state.group.lost.iter().copied().collect(),
                 ));
             };
-            return Some(Problem::Replacing(match self.hard_state.group.active() {
-                Some(_) => self.unready_members(&remaining),
-                None => self.unconfirmed_replicas(),
-            }));
+            if self.hard_state.group.active().is_some() {
+                return Some(Problem::Replacing(self.unready_members(&remaining)));
+            }
+            // A member that has split off a version 1 shard will never confirm version 2.
+            if remaining.iter().all(|id| *id == self.me || self.peer(*id).is_some()) {
+                return Some(Problem::Replacing(self.unconfirmed_replicas()));
+            }
         }
         let is_down = |id: &NodeId| *id != self.me && self.peer(*id).is_none_or(|it| it.has_failed);
         let down: BTreeSet<NodeId> = lists.members().into_iter().filter(is_down).collect();

@@ -209,3 +209,17 @@ fn slots_keep_an_owner_when_the_demoted_primary_is_heard_before_its_successor() 
     assert_eq!(fixture.owner(100), Some(id('e')));
     assert!(fixture.has('b', NodeFlags::REPLICA) && fixture.has('e', NodeFlags::PRIMARY));
 }
+
+/// This node may have missed the last claim of that primary, whose replicas need its report.
+#[test]
+fn failed_primary_without_slots_is_reported_only_if_it_has_a_replica() {
+    let nodes = NODES.replace(" 100-199", "").replace(" 300-399", "");
+    for (failed, has_replica) in [('b', true), ('d', false)] {
+        let mut fixture = Fixture::with(&nodes, Settings::default());
+        fixture.step(Input::Closed { link: fixture.links[&id(failed)].0 });
+        fixture.receive(fixture.header_of('c'), Body::Fail(id(failed)));
+        (0..10).for_each(|_| fixture.ping_from('c', Vec::new()));
+        let reports = |frame: &Frame| matches!(&frame.body, Body::Heartbeat(it) if it.gossip.iter().any(|it| it.node == id(failed)));
+        assert_eq!(fixture.sent_to('c').iter().any(reports), has_replica);
+    }
+}

@@ -16,6 +16,7 @@ pub fn becomes_primary(cx: &mut Context, id: NodeId) {
     info!(node = %id, %addr, "node changed role to primary");
     node.flags -= NodeFlags::REPLICA;
     node.flags |= NodeFlags::PRIMARY;
+    node.promoted_at = cx.now;
     let before = node.primary;
     if before.is_some() {
         node.flags |= NodeFlags::MIGRATE_TO; // it replaces a primary that had replicas
@@ -65,10 +66,13 @@ pub fn accept_update(cx: &mut Context, subject: NodeId, config_epoch: ConfigEpoc
 pub fn predates_promotion(cx: &Context, node: &Node, primary: NodeId, header: &Header) -> bool {
     // Two links connect two nodes, so a header from before a promotion can arrive after
     // the claim. It would take the slots away again, and send replicas back to the old primary.
+    // Later on, such a header is current: a promoted node that lacks the shard votes gives way.
+    let is_recent = cx.now.0.abs_diff(node.promoted_at.0) <= cx.settings.node_timeout.0;
     let had_the_slots = || !header.slots.intersection(&node.slots).is_empty();
     let is_replaced =
         |old: &Node| old.slot_count == 0 && (old.has(NodeFlags::FAIL) || had_the_slots());
-    node.is_voter()
+    is_recent
+        && node.is_voter()
         && header.config_epoch < node.config_epoch
         && cx.table.get(primary).is_some_and(is_replaced)
 }

@@ -1,9 +1,9 @@
 //! Tests of activating version 2, and of the way back to version 1.
 
-use super::super::LeaderEligibility;
+use super::super::{Input, LeaderEligibility};
 use super::grouped::{A, ALL, B, P};
 use super::world::{World, id};
-use crate::shard::{HardState, Identity, Problem};
+use crate::shard::{HardState, Identity, Problem, Term};
 
 /// Whether version 1 can start with this hard state. It reads only the first variable.
 fn is_version_1(hard_state: &HardState) -> bool {
@@ -144,4 +144,35 @@ fn version_1_handshake_in_a_members_name_does_not_stop_commits() {
     let identity = Identity { id: id(A), voted_term: None, group: None, version: 1 };
     assert!(world.nodes[P].member.on_handshake(world.now, identity, false, 0).is_some());
     assert!(world.commits(P, &[A]));
+}
+
+#[test]
+fn recovering_replica_keeps_its_vote_for_a_primary_that_returns_intact() {
+    let mut world = starting_shard();
+    world.write(P);
+    assert!(world.link(A, P));
+    world.pull(A, 1);
+    assert!(world.nodes[A].member.lists(id(A)) && !world.report(A).is_intact);
+    world.restart_cleanly(P);
+    world.step(A, Input::Campaign { is_forced: true });
+    world.settle(P, &[A]);
+    assert!(world.leads(P));
+}
+
+#[test]
+fn replacement_in_version_1_names_the_member_that_has_split_off() {
+    let mut world = World::new(1, 3, 2, super::world::Without::Nothing);
+    world.step(P, Input::Forget(id(A)));
+    assert_eq!(world.report(P).problem_name(), "replacing");
+    world.outside.push(B);
+    world.tick(P);
+    assert_eq!(world.report(P).problem, Some(Problem::NoWriteQuorum(vec![id(B)])));
+}
+
+#[test]
+fn forced_term_is_ahead_of_the_campaigns_that_only_the_sentinels_have_seen() {
+    let mut world = World::grouped(1, 3, 1);
+    world.nodes[A].member.environment.reported_term = Some(Term::new(30, id(B)));
+    world.step(A, Input::ForceLead);
+    assert!(world.nodes[A].disk.voted_term > Some(Term::new(32, id(B))));
 }

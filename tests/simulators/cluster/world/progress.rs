@@ -256,9 +256,12 @@ impl World {
         let table = self.machine(other).table();
         let theirs = table.primary_of(table.me());
         let [mine, other] = [primary, other].map(|node| self.stored(node).member.active_group());
+        // The replica of a lost primary stands for its shard.
+        let is_orphan = self.stored(primary).member.final_hard_state().group.active() != other
+            && self.stored(primary).upstream.is_some_and(|it| self.nodes[it].is_retired);
         self.tally.losses_accepted > 0
             && (mine.is_none() || mine != other)
-            && self.has_or_imports_slots(primary)
+            && (self.has_or_imports_slots(primary) || is_orphan && other.is_some())
             && theirs.id != self.id(primary)
             && (theirs.slot_count > 0 || other.is_some())
     }
@@ -280,17 +283,21 @@ impl World {
         }
     }
 
-    /// Whether `other` cannot vote for `primary`, which has slots: it has ended their group, or it
-    /// is a primary too and they speak version 1.
+    /// Whether `other` cannot vote for `primary`, which has slots: it has ended their group or has
+    /// joined the next one, or it is a primary too and they speak version 1.
     fn cannot_vote_for(&self, primary: usize, other: usize) -> bool {
         let groups = |node| self.stored(node).member.final_hard_state().group;
         let is_rival = other != primary
             && self.stored(other).upstream.is_none()
             && groups(primary).current.is_none()
             && self.stored(primary).member.leader_term().is_none();
+        let has_ended = |node| groups(node).former(groups(primary).active()).is_some();
+        let is_successor = |node| {
+            has_ended(node) && groups(node).id().is_some_and(|id| groups(other).id() == Some(id))
+        };
         self.tally.losses_accepted > 0
             && self.has_or_imports_slots(primary)
-            && (is_rival || groups(other).former(groups(primary).active()).is_some())
+            && (is_rival || has_ended(other) || (0..self.nodes.len()).any(is_successor))
     }
 
     fn has_or_imports_slots(&self, node: usize) -> bool {

@@ -257,10 +257,16 @@ impl World {
             return;
         }
         let (now, named) = (self.now, self.agreed_primary(0).unwrap_or(0));
+        // The manual asks for the most up-to-date server.
+        let rank = |place: &Place| {
+            let store = self.stored(*place);
+            (store.data.membership().map(|entry| entry.term), store.end(), *place == named)
+        };
+        let best = servers.into_iter().max_by_key(rank).expect("a group has servers");
         self.clients.history.forget();
-        self.data(named).set_primary(None);
-        self.change_roles(named);
-        self.data(named).step(now, Some(Input::ForceLead));
-        self.reach(named, "operator: GiveUpData");
+        self.data(best).set_primary(None);
+        self.change_roles(best);
+        self.data(best).step(now, Some(Input::ForceLead));
+        self.reach(best, "operator: GiveUpData");
     }
 }

@@ -142,3 +142,12 @@ fn replica_that_may_not_migrate_follows_a_sibling_that_claims_further_slots() {
     fixture.receive(claim, news(HeartbeatKind::Ping, None));
     assert_eq!(fixture.machine.table().me().primary, Some(id('e')));
 }
+
+#[test]
+fn promoted_node_may_give_way_to_its_old_primary_later() {
+    let mut fixture = siblings();
+    let demoted = promote_sibling(&mut fixture);
+    fixture.advance_clock(TIMEOUT + Millis(100), "bcde");
+    fixture.receive(demoted, news(HeartbeatKind::Ping, None));
+    assert!(fixture.has('e', NodeFlags::REPLICA));
+}
