@@ -14,8 +14,8 @@ use super::{Departure, Member, Output, Reason, State, Upstream};
 use crate::base::{Millis, NodeId};
 use crate::shard::group::LOST_MAX;
 use crate::shard::{
-    Exit, FormerGroup, Group, HardState, JointMembership, Log, LogPosition, Membership,
-    MessageKind, ShardMessage, Term,
+    Exit, FormerGroup, HardState, JointMembership, Log, LogPosition, Membership, MessageKind,
+    ShardMessage, Term,
 };
 
 /// A leader forgets a request to leave that has not been repeated for this long.
@@ -39,25 +39,26 @@ impl Member {
         out.has_left = true;
     }
 
-    /// Ends this node's part in its group, and with it the need for a quorum.
+    /// Ends this node's part in its group, and with it the need for a quorum. Under sentinels the
+    /// node records even a group that was only proposed here, because nothing else would tell a
+    /// deposed primary of the end.
     pub(super) fn exit_group(&mut self, exit: Exit) {
-        if let Some(group) = self.hard_state.group.active() {
+        let HardState { group, voted_term, .. } = &mut self.hard_state;
+        if let Some(group) = group.active() {
             tracing::info!(%group, %exit, "no longer part of the shard's group");
+        } else if let Some(id) = group.id()
+            && exit == Exit::Ended
+            && !self.environment.is_cluster
+        {
+            group.remember(FormerGroup { id, exit, voted_term: *voted_term });
         }
         self.hard_state.leave(exit);
         (self.seen.generation, self.seen.log_generation) = (0, 0);
         (self.has_foreign_primary, self.ended_by) = (false, None);
     }
 
-    /// Handles the entry that ends the guarantee. Under sentinels the node records even a group
-    /// that was only proposed, because nothing else would tell a deposed primary of the end.
+    /// Handles the entry that ends the guarantee.
     pub(super) fn end_group(&mut self) {
-        let HardState { group, voted_term, .. } = &mut self.hard_state;
-        if let Some(Group { id, is_active: false }) = group.current
-            && !self.environment.is_cluster
-        {
-            group.remember(FormerGroup { id, exit: Exit::Ended, voted_term: *voted_term });
-        }
         self.exit_group(Exit::Ended);
         // The entry may arrive just after a campaign has begun, for lists that no longer apply.
         if !self.is_follower() {
