@@ -149,8 +149,6 @@ pub enum AdminError {
     ReplicateReplica,
     #[error("To set a master the node must be empty and without assigned slots.")]
     ReplicateNotEmpty,
-    #[error("This node cannot replicate another one yet.")]
-    NoReplication,
     #[error(
         "This node's shard has not released it, and may need its copy of acknowledged writes. \
          Retry when the shard is healthy, or leave at once with CLUSTER RESET"

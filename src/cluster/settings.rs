@@ -65,10 +65,6 @@ pub struct Settings {
     pub blacklist_ttl: Millis,
     /// Bytes queued on a link past which it is closed; 0 is no limit.
     pub link_sendbuf_limit: u64,
-
-    /// Whether this process supports replication. If not, this node never becomes a replica: a
-    /// primary that loses its last slot stays an empty primary.
-    pub can_replicate: bool,
 }
 
 impl Default for Settings {
@@ -106,7 +102,6 @@ impl Default for Settings {
             jobs_remembered: 1000,
             blacklist_ttl: Millis::from_secs(60),
             link_sendbuf_limit: 0,
-            can_replicate: false,
         }
     }
 }

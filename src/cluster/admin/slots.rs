@@ -127,7 +127,7 @@ fn give_slot(cx: &mut Context, slot: Slot, to: NodeId, caller: AdminContext<'_>)
         cx.table.importing.remove(&slot);
         cx.bump_epoch();
     }
-    emptied && cx.settings.allow_replica_migration && cx.settings.can_replicate
+    emptied && cx.settings.allow_replica_migration
 }
 
 pub fn bump_epoch_answer(cx: &mut Context) -> Value {

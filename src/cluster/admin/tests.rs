@@ -38,7 +38,7 @@ fn alone() -> Machine {
 
 /// This node with slots 0-9, a primary with 10-19, and its replica.
 fn among_others() -> Machine {
-    let settings = Settings { can_replicate: true, ..Settings::default() };
+    let settings = Settings::default();
     machine_from(&others("myself,master - 0 0 1 connected 0-9"), settings)
 }
 
@@ -214,18 +214,13 @@ fn slots_are_opened_closed_and_given_away() {
 }
 
 #[test]
-fn a_primary_that_gives_away_its_last_slot_becomes_a_replica_if_it_can() {
-    for can_replicate in [true, false] {
-        let settings = Settings { can_replicate, ..Settings::default() };
-        let text = others("myself,master - 0 0 1 connected 0");
-        let mut machine = machine_from(&text, settings);
-        expect_replies(&mut machine, 0, &[("setslot 0 node {primary}", "OK")]);
-        assert_eq!(machine.table().me().is_replica(), can_replicate);
-        let refused = "ERR Please use SETSLOT only with masters.";
-        if can_replicate {
-            expect_replies(&mut machine, 0, &[("setslot 1 stable", refused)]);
-        }
-    }
+fn a_primary_that_gives_away_its_last_slot_becomes_a_replica() {
+    let text = others("myself,master - 0 0 1 connected 0");
+    let mut machine = machine_from(&text, Settings::default());
+    expect_replies(&mut machine, 0, &[("setslot 0 node {primary}", "OK")]);
+    assert!(machine.table().me().is_replica());
+    let refused = "ERR Please use SETSLOT only with masters.";
+    expect_replies(&mut machine, 0, &[("setslot 1 stable", refused)]);
 }
 
 #[test]
@@ -281,12 +276,6 @@ fn nodes_are_forgotten_replicated_and_counted() {
     expect_replies(&mut machine, 7, &lines);
     expect_replies(&mut machine, 7, &[("failover takeover", "OK")]);
     assert!(machine.table().me().is_primary() && machine.table().me().slot_count == 10);
-
-    let mut machine = alone();
-    expect_replies(&mut machine, 0, &[("meet 10.0.0.2 6379", "OK")]);
-    let peer = machine.table().iter().find(|node| !node.is_me()).expect("met").id;
-    let refused = "ERR This node cannot replicate another one yet.";
-    assert_eq!(run_line(&mut machine, 0, &format!("replicate {peer}")), refused);
 }
 
 #[test]
@@ -304,7 +293,7 @@ fn a_reset_forgets_everything_and_a_hard_reset_changes_the_node_id() {
     assert_eq!(machine.table().me().config_epoch, ConfigEpoch(0));
 
     // A replica can be reset although it has keys, and drops them.
-    let settings = Settings { can_replicate: true, ..Settings::default() };
+    let settings = Settings::default();
     let mine = format!("myself,slave {PRIMARY} 0 0 0 connected");
     let mut machine = machine_from(&others(&mine), settings);
     let mut actions = Vec::new();

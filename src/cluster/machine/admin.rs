@@ -105,9 +105,6 @@ impl Machine {
         if me.is_primary() && (me.slot_count > 0 || !caller.keys.is_empty()) {
             return Err(AdminError::ReplicateNotEmpty);
         }
-        if !self.cx.settings.can_replicate {
-            return Err(AdminError::NoReplication);
-        }
         if self.bridge.is_departing() {
             return Err(AdminError::AlreadyLeaving);
         }

@@ -181,7 +181,7 @@ impl LargeCluster {
 
     fn start(&mut self, node: usize) {
         let saved = nodes_conf::parse(&self.file(node), self.now, false).expect("well formed");
-        let settings = Settings { can_replicate: true, bus_port: 16379, ..Settings::default() };
+        let settings = Settings { bus_port: 16379, ..Settings::default() };
         self.machines[node] = Some(Machine::new(settings, saved, self.rng.fork(), self.now));
         let me = self.machines[node].as_ref().expect("just made").table().me();
         let slots: SlotSet = me.slots.clone();

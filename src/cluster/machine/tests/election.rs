@@ -127,7 +127,6 @@ const AS_REPLICA: &str = "\
 
 /// The machine replicates b, which has just failed.
 fn candidate(settings: Settings) -> Fixture {
-    let settings = Settings { can_replicate: true, ..settings };
     let mut fixture = Fixture::with(AS_REPLICA, settings);
     let header = fixture.header_of('c');
     fixture.receive(header, Body::Fail(id('b')));
@@ -147,8 +146,7 @@ fn vote(fixture: &mut Fixture, voter: char) {
 
 /// Like `candidate`, but long after b's last byte and with the sibling's offset known.
 fn informed_candidate() -> Fixture {
-    let mut fixture =
-        Fixture::with(AS_REPLICA, Settings { can_replicate: true, ..Settings::default() });
+    let mut fixture = Fixture::with(AS_REPLICA, Settings::default());
     fixture.step(Input::Replication { offset: 0, data_age: TIMEOUT });
     fixture.ping_from('e', vec![]);
     fixture.actions.clear();
@@ -207,8 +205,7 @@ fn a_winner_must_be_confirmed_by_more_than_half_of_the_other_voters() {
 
 #[test]
 fn a_candidate_waits_for_links_to_all_voters() {
-    let mut fixture =
-        Fixture::with(AS_REPLICA, Settings { can_replicate: true, ..Settings::default() });
+    let mut fixture = Fixture::with(AS_REPLICA, Settings::default());
     fixture.step(Input::Replication { offset: 0, data_age: TIMEOUT });
     fixture.ping_from('e', vec![]);
     let link = fixture.machine.table().get(id('d')).and_then(|node| node.outbound).expect("open");
@@ -254,7 +251,7 @@ fn a_candidate_retries_soon_after_a_rival_and_shards_fail_over_in_id_order() {
 
     // b and c have failed; their replicas are e and this node.
     let mine = AS_REPLICA.replace("myself,slave {b}", "myself,slave {c}");
-    let mut fixture = Fixture::with(&mine, Settings { can_replicate: true, ..Settings::default() });
+    let mut fixture = Fixture::with(&mine, Settings::default());
     fixture.step(Input::Replication { offset: 0, data_age: TIMEOUT });
     for failed in ['b', 'c'] {
         let header = fixture.header_of('d');

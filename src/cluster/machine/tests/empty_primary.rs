@@ -88,7 +88,7 @@ fn a_loading_primary_refuses_keys_but_announces_no_failure() {
 
 #[test]
 fn an_empty_primary_votes_for_its_replica_and_becomes_its_replica() {
-    let mut fixture = emptied(Settings { can_replicate: true, ..Settings::default() });
+    let mut fixture = emptied(Settings::default());
     let header = Header { current_epoch: Epoch(9), ..fixture.header_of('b') };
     fixture.actions.clear();
     fixture.receive(header.clone(), Body::AuthRequest);

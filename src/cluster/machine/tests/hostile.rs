@@ -25,11 +25,7 @@ impl Fuzzer {
         let role = ["master -", "slave {b}"][rng.index(2)];
         let text = NODES.replace("myself,master -", &format!("myself,{role}"));
         let text = if role == "master -" { text } else { text.replace(" 0-99", "") };
-        let settings = Settings {
-            can_replicate: rng.chance(0.8),
-            allow_replica_migration: rng.chance(0.5),
-            ..Settings::default()
-        };
+        let settings = Settings { allow_replica_migration: rng.chance(0.5), ..Settings::default() };
         let fixture = Fixture::with(&text, settings);
         let links = fixture.links.values().flat_map(|&(one, other)| [one, other]).collect();
         Fuzzer { fixture, rng, links }

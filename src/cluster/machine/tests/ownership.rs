@@ -81,21 +81,18 @@ fn the_source_of_an_importing_slot_is_its_current_owner() {
 }
 
 #[test]
-fn a_primary_that_lost_its_last_slot_becomes_a_replica_if_it_can() {
-    for can_replicate in [false, true] {
-        let settings = Settings { can_replicate, ..Settings::default() };
-        let mut fixture = Fixture::with(NODES, settings);
-        claim(&mut fixture, 'd', 6, slots(0..100));
-        let me = fixture.machine.table().me();
-        assert_eq!(me.primary, can_replicate.then_some(id('d')));
-        let follows = |action: &Action| {
-            matches!(action, Action::ReplicateFrom { node, port: 6379, .. }
+fn a_primary_that_lost_its_last_slot_becomes_a_replica() {
+    let mut fixture = Fixture::new();
+    claim(&mut fixture, 'd', 6, slots(0..100));
+    let me = fixture.machine.table().me();
+    assert_eq!(me.primary, Some(id('d')));
+    let follows = |action: &Action| {
+        matches!(action, Action::ReplicateFrom { node, port: 6379, .. }
                 if *node == id('d'))
-        };
-        assert_eq!(fixture.actions.iter().any(follows), can_replicate);
-        let drops = |action: &Action| matches!(action, Action::DropSlotKeys(_));
-        assert_eq!(fixture.actions.iter().any(drops), !can_replicate);
-    }
+    };
+    assert!(fixture.actions.iter().any(follows));
+    let drops = |action: &Action| matches!(action, Action::DropSlotKeys(_));
+    assert!(!fixture.actions.iter().any(drops));
 }
 
 #[test]
@@ -164,7 +161,7 @@ fn roles_are_taken_from_each_nodes_own_header() {
 
 #[test]
 fn a_replica_of_a_replica_switches_to_the_primary() {
-    let settings = Settings { can_replicate: true, ..Settings::default() };
+    let settings = Settings::default();
     let mut fixture = Fixture::with(
         &NODES.replace("myself,master - 0 0 1 connected 0-99", "myself,slave {b} 0 0 0 c"),
         settings,

@@ -133,7 +133,7 @@ impl ByEpoch {
         } else {
             emptied && (cx.settings.allow_replica_migration || taken_over)
         };
-        if follows && cx.settings.can_replicate {
+        if follows {
             return true;
         }
         if me.is_primary() {

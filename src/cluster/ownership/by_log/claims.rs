@@ -255,7 +255,7 @@ impl ByLog {
             return None;
         }
         self.drained_to = None;
-        let may_follow = cx.settings.allow_replica_migration && cx.settings.can_replicate;
+        let may_follow = cx.settings.allow_replica_migration;
         cx.table.shard_primary(owner).filter(|it| *it != cx.my_id() && may_follow)
     }
 }

@@ -157,7 +157,6 @@ impl World {
         let count = shape.primaries * (1 + shape.replicas_each);
         let settings = Settings {
             node_timeout: NODE_TIMEOUT,
-            can_replicate: true,
             replica_validity_factor: 0,
             bus_port: 16379,
             replicas_to_ack: replicas as u32,

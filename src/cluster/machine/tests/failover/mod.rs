@@ -70,7 +70,7 @@ fn requested(kind: Failover) -> Fixture {
         {b} 10.0.0.2:6379@16379 master - 0 0 2 connected 100-199\n\
         {c} 10.0.0.3:6379@16379 master - 0 0 3 connected 200-299\n\
         vars currentEpoch 5 lastVoteEpoch 0\n";
-    let settings = Settings { can_replicate: true, ..Settings::default() };
+    let settings = Settings::default();
     let mut fixture = Fixture::with(text, settings);
     let answer = fixture.admin(&Admin::Failover(kind));
     assert_eq!(answer, Ok(Value::ok()));

@@ -11,7 +11,7 @@ fn siblings() -> Fixture {
         {c} 10.0.0.3:6379@16379 master - 0 0 3 connected 200-299\n\
         {e} 10.0.0.5:6379@16379,,shard-id={f} slave {b} 0 0 2 connected\n\
         vars currentEpoch 5 lastVoteEpoch 0\n";
-    Fixture::with(text, Settings { can_replicate: true, ..Settings::default() })
+    Fixture::with(text, Settings::default())
 }
 
 /// A heartbeat that carries the shard ID extension if `shard` is given.

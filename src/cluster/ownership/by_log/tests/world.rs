@@ -90,7 +90,6 @@ fn new_node(me: usize, now: Millis) -> Node {
         node_timeout: Millis(1000),
         job_pause_max: Millis(2000),
         require_full_coverage: false,
-        can_replicate: true,
         replicas_to_ack: if me == PLAIN { 0 } else { 1 },
         ..Settings::default()
     };
