@@ -28,14 +28,11 @@ pub struct Settings {
     pub announce_tls_port: u16,
     pub announce_bus_port: u16,
     pub announce_hostname: String,
-    pub announce_human_nodename: String,
     pub announcement: Announcement,
     pub preferred_endpoint_type: EndpointType,
 
     /// How long a peer may be silent before it is marked PFAIL.
     pub node_timeout: Millis,
-    /// The age of a peer's last PONG at which it is pinged again; 0 means half of `node_timeout`.
-    pub ping_interval: Millis,
     pub require_full_coverage: bool,
     pub allow_reads_when_down: bool,
     pub allow_pubsubshard_when_down: bool,
@@ -81,11 +78,9 @@ impl Default for Settings {
             announce_tls_port: 0,
             announce_bus_port: 0,
             announce_hostname: String::new(),
-            announce_human_nodename: String::new(),
             announcement: Announcement::default(),
             preferred_endpoint_type: EndpointType::Ip,
             node_timeout: Millis(15_000),
-            ping_interval: Millis::ZERO,
             require_full_coverage: true,
             allow_reads_when_down: false,
             allow_pubsubshard_when_down: true,
@@ -107,8 +102,8 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Half the node timeout: the default ping interval, and how long a ping may stay unanswered
-    /// before its link is reopened.
+    /// Half the node timeout: the age of a node's last PONG, received directly or through gossip,
+    /// at which it is pinged, and how long a ping may stay unanswered before its link is reopened.
     #[must_use]
     pub fn half_timeout(&self) -> Millis {
         Millis(self.node_timeout.0 / 2)
@@ -125,14 +120,6 @@ impl Settings {
     #[must_use]
     pub fn kept_bus_port(&self) -> Option<u16> {
         self.keeps_bus_port.then_some(self.bus_port)
-    }
-
-    /// The age of a node's last PONG, received directly or through gossip, at which it is pinged.
-    pub(super) fn effective_ping_interval(&self) -> Millis {
-        match self.ping_interval {
-            Millis::ZERO => self.half_timeout(),
-            interval => interval,
-        }
     }
 
     /// How long a handshake or an address probe may take.

@@ -38,7 +38,7 @@ impl Bus {
         me.flags.set(NodeFlags::NOFAILOVER, settings.replica_no_failover);
         me.address = address;
         me.hostname.clone_from(&settings.announce_hostname);
-        me.nodename.clone_from(&settings.announce_human_nodename);
+        me.nodename.clear();
         let after = (&me.address, &me.hostname, &me.nodename, me.flags);
         if after == (&before.0, &before.1, &before.2, before.3) && announced == me.announcement {
             return;

@@ -66,8 +66,7 @@ impl Bus {
     /// Gossip spreads the answer, which saves all other nodes that ping. Without this, the PONG
     /// times expire on all nodes at once, and every node then pings every other.
     fn ping_ahead(&mut self, cx: &mut Context) {
-        let (count, early) =
-            (cx.table.node_count(), Millis(cx.settings.effective_ping_interval().0 / 2));
+        let (count, early) = (cx.table.node_count(), Millis(cx.settings.half_timeout().0 / 2));
         if !cx.table.is_large() {
             return;
         }
@@ -109,7 +108,7 @@ impl Bus {
         let Some(node) = cx.table.get(id) else { return };
         if node.outbound.is_some()
             && waiting_for.is_none()
-            && now.since(node.pong_received) > cx.settings.effective_ping_interval()
+            && now.since(node.pong_received) > cx.settings.half_timeout()
         {
             self.ping(cx, id);
             return;
@@ -162,7 +161,7 @@ fn link_needs_work(cx: &Context, node: &Node) -> bool {
 /// Whether [`Bus::scan`] may have work to do for this node.
 fn has_to_be_scanned(cx: &Context, node: &Node) -> bool {
     let is_answered = node.ping_sent.is_none();
-    let is_fresh = cx.now.since(node.pong_received) <= cx.settings.effective_ping_interval();
+    let is_fresh = cx.now.since(node.pong_received) <= cx.settings.half_timeout();
     !(is_answered && is_fresh) || cx.successor() == Some(node.id)
 }
 

@@ -134,6 +134,5 @@ pub(super) fn settings(settings: &Settings, bus_port: BusPort) -> cluster::Setti
             .unwrap_or(usize::MAX),
         manual_failover_timeout: Millis(settings.cluster_manual_failover_timeout.into()),
         blacklist_ttl: Millis(settings.cluster_blacklist_ttl.saturating_mul(1000)),
-        ..cluster::Settings::default()
     }
 }
