@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::net::listen::Service;
 use super::net::{AcceptPolicy, Handshakes, Listener, Port, Socket, tls};
 use super::workers::{Order, WorkerHandle};
 use crate::state::Server;
@@ -83,7 +84,7 @@ impl Admitter {
     }
 
     async fn accept_all(&self, listener: Listener) -> io::Result<()> {
-        let is_tls = listener.is_tls();
+        let is_tls = listener.service() == Some(Service::Tls);
         let mut handshakes = Handshakes::new(listener.attach()?, Port::Clients);
         let policy = || {
             let context = is_tls.then(tls::current).and_then(Result::ok);

@@ -33,7 +33,7 @@ use self::nodes_file::NodesFile;
 use self::nodes_file::NodesFileError;
 use self::translate::BusPort;
 use super::migration::Exports;
-use super::net::listen::{self, ListenError};
+use super::net::listen::{self, ListenError, Service};
 use super::net::{Dialer, Source};
 use super::replication::Replicator;
 use crate::base::{Millis, Rng};
@@ -186,7 +186,7 @@ impl Bus {
         self.opener = Some(Rc::clone(&opener));
         self.server = Some(server);
         self.replicator = Some(replicator);
-        let listeners = listen::open_tcp(&settings, self.bus_port.number, BACKLOG)?;
+        let listeners = listen::open_tcp(&settings, Service::Plain, self.bus_port.number, BACKLOG)?;
         let addresses = listeners.iter().filter_map(|listener| listener.address().ok());
         let listens_at: Vec<_> = addresses.filter_map(|address| address.ip()).collect();
         protection::warn_if_exposed(&self.policy, &listens_at, self.bus_port.number);

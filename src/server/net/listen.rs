@@ -94,13 +94,7 @@ pub(in crate::server) fn open(
     settings: &Settings,
     service: Service,
 ) -> Result<Vec<Listener>, ListenError> {
-    let opened = open_tcp(settings, service.port(settings), settings.tcp_backlog as i32)?;
-    let marked = opened.into_iter().map(|listener| match (listener, service) {
-        (Listener::Tcp(socket), Service::Tls) => Listener::Tls(socket),
-        (Listener::Tcp(socket), Service::Http) => Listener::Http(socket),
-        (other, _) => other,
-    });
-    Ok(marked.collect())
+    open_tcp(settings, service, service.port(settings), settings.tcp_backlog as i32)
 }
 
 /// Opens a socket on `port` for every `bind` address; none when `port` is 0.
@@ -109,6 +103,7 @@ pub(in crate::server) fn open(
 /// As [`open_all`].
 pub(in crate::server) fn open_tcp(
     settings: &Settings,
+    service: Service,
     port: u16,
     backlog: i32,
 ) -> Result<Vec<Listener>, ListenError> {
@@ -124,7 +119,7 @@ pub(in crate::server) fn open_tcp(
         };
         let at = resolve(address, port)?;
         match bind_tcp(at, backlog) {
-            Ok(listener) => listeners.push(Listener::Tcp(listener)),
+            Ok(listener) => listeners.push(Listener::Tcp(listener, service)),
             Err(cause) if optional && is_absent(&cause) => {
                 tracing::debug!(address, %cause, "optional bind address skipped");
             }

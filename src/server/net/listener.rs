@@ -12,11 +12,7 @@ use super::{Address, Stream};
 /// A listening socket that is not attached to a runtime yet.
 #[derive(Debug)]
 pub(in crate::server) enum Listener {
-    Tcp(std::net::TcpListener),
-    /// A TCP socket for clients that begin with a TLS handshake.
-    Tls(std::net::TcpListener),
-    /// A TCP socket of `http-port`.
-    Http(std::net::TcpListener),
+    Tcp(std::net::TcpListener, Service),
     Unix(std::os::unix::net::UnixListener),
 }
 
@@ -24,15 +20,9 @@ impl Listener {
     /// The setting that this socket belongs to; `None` for a Unix socket.
     pub(in crate::server) fn service(&self) -> Option<Service> {
         match self {
-            Listener::Tcp(_) => Some(Service::Plain),
-            Listener::Tls(_) => Some(Service::Tls),
-            Listener::Http(_) => Some(Service::Http),
+            Listener::Tcp(_, service) => Some(*service),
             Listener::Unix(_) => None,
         }
-    }
-
-    pub(in crate::server) fn is_tls(&self) -> bool {
-        matches!(self, Listener::Tls(_))
     }
 
     /// The local address.
@@ -41,9 +31,7 @@ impl Listener {
     /// If the system does not report it.
     pub(in crate::server) fn address(&self) -> io::Result<Address> {
         Ok(match self {
-            Listener::Tcp(listener) | Listener::Tls(listener) | Listener::Http(listener) => {
-                Address::Ip(listener.local_addr()?)
-            }
+            Listener::Tcp(listener, _) => Address::Ip(listener.local_addr()?),
             Listener::Unix(listener) => Address::of_path(listener.local_addr()?.as_pathname()),
         })
     }
@@ -51,9 +39,7 @@ impl Listener {
     /// A handle for closing the socket while another thread accepts from it.
     pub(in crate::server) fn closer(&self) -> Option<Closer> {
         match self {
-            Listener::Tcp(listener) | Listener::Tls(listener) | Listener::Http(listener) => {
-                listener.try_clone().ok().map(Closer)
-            }
+            Listener::Tcp(listener, _) => listener.try_clone().ok().map(Closer),
             Listener::Unix(_) => None,
         }
     }
@@ -64,9 +50,7 @@ impl Listener {
     /// If the registration fails.
     pub(in crate::server) fn attach(self) -> io::Result<Listening> {
         Ok(match self {
-            Listener::Tcp(listener) | Listener::Tls(listener) | Listener::Http(listener) => {
-                Listening::Tcp(TcpListener::from_std(listener)?)
-            }
+            Listener::Tcp(listener, _) => Listening::Tcp(TcpListener::from_std(listener)?),
             Listener::Unix(listener) => Listening::Unix(UnixListener::from_std(listener)?),
         })
     }
