@@ -129,7 +129,7 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     unsupported::check(&settings, None)?;
     install_commands(is_sentinel, &settings)?;
     enter_dir(&mut settings)?;
-    let logging = logging::start(&settings).map_err(StartError::Log)?;
+    logging::start(&settings).map_err(StartError::Log)?;
     crash::install();
     unsupported::log_ineffective(&settings, None);
     certificates::load_at_start(&settings)?;
@@ -159,7 +159,6 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     let result = run_control(ControlLoop {
         server: Arc::clone(&server),
         turns: Scheduler::default(),
-        logging,
         listeners,
         cron,
         clients_cron: ClientsCron::default(),

@@ -32,7 +32,6 @@ use super::connection::clients_cron::ClientsCron;
 use super::files::file_writer::FileWriter;
 use super::membership::StandaloneMember;
 use super::memory::resources;
-use super::process::logging::Logging;
 use super::process::supervisor::Supervisor;
 use super::replication::{self, Replicator};
 use super::sentinel::SentinelDriver;
@@ -64,7 +63,6 @@ pub(super) enum ControlError {
 pub(super) struct ControlLoop {
     pub server: Arc<Server>,
     pub turns: Scheduler,
-    pub logging: Logging,
     pub listeners: Listeners,
     pub cron: Cron,
     pub clients_cron: ClientsCron,

@@ -10,6 +10,7 @@ use crate::engine::unix_millis;
 use crate::resp::Value;
 use crate::server::files::dir;
 use crate::server::net::tls::Context;
+use crate::server::process::logging;
 use crate::server::replication::Order;
 use crate::server::{aof, snapshot};
 use crate::spec::CmdError;
@@ -74,7 +75,7 @@ const HOOKS: &[ConfigHook<ControlLoop>] = &[
         prepare: |node, change| node.listeners.change(&change.before, &change.after),
         ..ConfigHook::NONE
     },
-    ConfigHook::applying(|node, change| node.logging.apply(&change.after)),
+    ConfigHook::applying(|_, change| logging::set_level(change.after.loglevel)),
     ConfigHook::applying(|node, change| snapshot::update_write_block(&node.server, &change.after)),
     // From here on, the data plane uses the new settings.
     ConfigHook::applying(|node, change| {

@@ -23,12 +23,6 @@ use crate::config::Settings;
 use crate::config::table::{LogFormat, LogLevel, SyslogFacility};
 use crate::server::process;
 
-/// A handle for changing the log level at runtime.
-#[derive(Clone)]
-pub(in crate::server) struct Logging {
-    level: reload::Handle<LevelFilter, Registry>,
-}
-
 /// Standard output, or the file that `logfile` names.
 #[derive(Clone, Default)]
 struct Sink(Arc<Mutex<Option<LogFile>>>);
@@ -168,14 +162,15 @@ impl MakeWriter<'_> for Syslog {
     }
 }
 
-static INSTALLED: OnceLock<Logging> = OnceLock::new();
+/// The handle for changing the log level at runtime.
+static INSTALLED: OnceLock<reload::Handle<LevelFilter, Registry>> = OnceLock::new();
 
 /// Starts logging as the settings say. Called again in one process (tests do), it only changes the
 /// level.
 ///
 /// # Errors
 /// If the log file cannot be opened.
-pub(in crate::server) fn start(settings: &Settings) -> io::Result<Logging> {
+pub(in crate::server) fn start(settings: &Settings) -> io::Result<()> {
     let sink = Sink::default();
     if !settings.logfile.is_empty() {
         let path = OsStr::from_bytes(&settings.logfile);
@@ -185,7 +180,7 @@ pub(in crate::server) fn start(settings: &Settings) -> io::Result<Logging> {
         sink.0.lock().as_ref().map(|log| (&*log.path, &log.file)),
         settings.log_format,
     );
-    let logging = INSTALLED.get_or_init(|| {
+    INSTALLED.get_or_init(|| {
         let (filter, level) = reload::Layer::new(filter_of(settings.loglevel));
         let ansi = false;
         let syslog = settings.syslog_enabled.then(|| {
@@ -202,23 +197,16 @@ pub(in crate::server) fn start(settings: &Settings) -> io::Result<Logging> {
                 .try_init(),
         };
         drop(result); // A subscriber that a test installed before stays.
-        Logging { level }
+        level
     });
-    logging.apply(settings);
-    Ok(logging.clone())
-}
-
-impl Logging {
-    /// Applies a changed `loglevel`.
-    pub(in crate::server) fn apply(&self, settings: &Settings) {
-        drop(self.level.reload(filter_of(settings.loglevel)));
-    }
+    set_level(settings.loglevel);
+    Ok(())
 }
 
 /// Changes the log level after logging has started.
 pub(in crate::server) fn set_level(level: LogLevel) {
-    if let Some(logging) = INSTALLED.get() {
-        drop(logging.level.reload(filter_of(level)));
+    if let Some(filter) = INSTALLED.get() {
+        drop(filter.reload(filter_of(level)));
     }
 }
 
