@@ -120,12 +120,12 @@ impl ControlLoop {
                     if let Some(bus) = &mut self.bus {
                         bus.catch_up().await;
                     }
-                    self.tick()?
+                    self.tick()
                 }
                 work = poll_fn(|cx| {
                     let control = &self.server.control;
                     self.turns.poll_next(cx, &mut self.bus, &mut self.watch, control)
-                }) => self.work(work)?,
+                }) => self.work(work),
             };
             if !proceed {
                 self.supervisor.notify_stopping();
@@ -140,7 +140,7 @@ impl ControlLoop {
         }
     }
 
-    fn work(&mut self, work: Work) -> Result<bool, ControlError> {
+    fn work(&mut self, work: Work) -> bool {
         match (work, &mut self.bus) {
             (Work::Request(ask), _) => return self.serve(ask),
             (Work::Sentinel(input), _) => {
@@ -152,10 +152,10 @@ impl ControlLoop {
             (Work::Messages(messages), Some(bus)) => bus.publish(messages),
             (Work::Event(_) | Work::Messages(_), None) => {}
         }
-        Ok(true)
+        true
     }
 
-    fn tick(&mut self) -> Result<bool, ControlError> {
+    fn tick(&mut self) -> bool {
         let now = unix_millis();
         if let Some(bus) = &mut self.bus {
             bus.tick(now);
@@ -172,10 +172,10 @@ impl ControlLoop {
         }
         self.saver.tick(&self.server, now);
         if !self.advance_shutdown(now) {
-            return Ok(false);
+            return false;
         }
         self.pauses.tick(&self.server, now);
-        Ok(true)
+        true
     }
 
     fn standalone_member(&mut self) -> Result<&mut StandaloneMember, CmdError> {
@@ -184,10 +184,7 @@ impl ControlLoop {
 
     /// Dispatches a request to the component that handles it. Returns false if the process must
     /// exit.
-    fn serve(
-        &mut self,
-        ControlRequest { request, from: waiting }: ControlRequest,
-    ) -> Result<bool, ControlError> {
+    fn serve(&mut self, ControlRequest { request, from: waiting }: ControlRequest) -> bool {
         match request {
             Request::Config(request) => self.serve_config(request, waiting),
             Request::Acl(request) => acl::serve(&self.server, &self.file_writer, request, waiting),
@@ -232,10 +229,10 @@ impl ControlLoop {
                 if self.watch.is_some() {
                     options.save = Some(false); // there is nothing to save
                 }
-                return Ok(self.serve_shutdown(options, waiting));
+                return self.serve_shutdown(options, waiting);
             }
         }
-        Ok(true)
+        true
     }
 }
 

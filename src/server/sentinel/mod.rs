@@ -197,9 +197,8 @@ impl SentinelDriver {
             }
             Action::Event(event) => self.publish_event(&event),
             Action::RunScript { job, argv: args } => {
-                for input in self.scripts.run(job, &args) {
-                    self.report(input);
-                }
+                let input = self.scripts.run(job, &args);
+                self.report(input);
             }
             Action::KillScript { job } => self.scripts.kill(job),
             Action::Crash => {

@@ -15,20 +15,20 @@ pub(super) struct Scripts(BTreeMap<JobId, Child>);
 
 impl Scripts {
     /// Starts a script. Returns the inputs that report the outcome to the state machine.
-    pub(super) fn run(&mut self, job: JobId, args: &[String]) -> Vec<Input> {
+    pub(super) fn run(&mut self, job: JobId, args: &[String]) -> Input {
         let Some((program, arguments)) = args.split_first() else {
-            return vec![Input::ScriptEnded { job, end: ScriptEnd::Failed }];
+            return Input::ScriptEnded { job, end: ScriptEnd::Failed };
         };
         let started = Command::new(program).args(arguments).stdin(Stdio::null()).spawn();
         match started {
             Ok(child) => {
                 let pid = child.id();
                 self.0.insert(job, child);
-                vec![Input::ScriptStarted { job, pid }]
+                Input::ScriptStarted { job, pid }
             }
             Err(error) => {
                 tracing::warn!(program, %error, "could not start a script");
-                vec![Input::ScriptEnded { job, end: ScriptEnd::Failed }]
+                Input::ScriptEnded { job, end: ScriptEnd::Failed }
             }
         }
     }
