@@ -23,10 +23,8 @@ const ANSWER_TTL: Duration = Duration::from_secs(1);
 /// The resolved addresses, or the system's error text.
 type Answer = Result<Vec<SocketAddr>, String>;
 
-#[derive(Clone)]
-struct Lookup {
-    answer: Receiver<Option<(Instant, Answer)>>,
-}
+/// A lookup, which has its time and its answer once it has ended.
+type Lookup = Receiver<Option<(Instant, Answer)>>;
 
 /// A resolver that shares concurrent lookups and caches results briefly.
 #[derive(Clone)]
@@ -50,7 +48,7 @@ impl Names {
     pub(super) async fn look_up(&self, name: &str) -> io::Result<Vec<SocketAddr>> {
         let is_asked = self.lookups.borrow().contains_key(name);
         let _place = if is_asked { None } else { self.places.acquire().await.ok() };
-        let mut answer = self.ask(name)?.answer;
+        let mut answer = self.ask(name)?;
         let answer = answer.wait_for(Option::is_some).await.map_err(io::Error::other)?;
         let (_, answer) = answer.as_ref().expect("waited for");
         answer.clone().map_err(io::Error::other)
@@ -61,16 +59,16 @@ impl Names {
         let mut lookups = self.lookups.borrow_mut();
         lookups.retain(|_, lookup| {
             let is_old = |(at, _): &(Instant, Answer)| at.elapsed() > ANSWER_TTL;
-            !lookup.answer.borrow().as_ref().is_some_and(is_old)
+            !lookup.borrow().as_ref().is_some_and(is_old)
         });
         if let Some(lookup) = lookups.get(name) {
             return Ok(lookup.clone());
         }
-        let under_way = lookups.values().filter(|lookup| lookup.answer.borrow().is_none()).count();
+        let under_way = lookups.values().filter(|lookup| lookup.borrow().is_none()).count();
         if under_way >= LOOKUPS_MAX {
             return Err(io::Error::other("too many names are being looked up"));
         }
-        let (sender, answer) = watch::channel(None);
+        let (sender, lookup) = watch::channel(None);
         let wanted = name.to_owned();
         thread::Builder::new().name("name-lookup".to_owned()).spawn(move || {
             let found = (wanted.as_str(), 0).to_socket_addrs();
@@ -78,7 +76,6 @@ impl Names {
             // No receiver is left if the process is exiting.
             drop(sender.send(Some((Instant::now(), found))));
         })?;
-        let lookup = Lookup { answer };
         lookups.insert(name.to_owned(), lookup.clone());
         Ok(lookup)
     }
@@ -117,7 +114,7 @@ mod tests {
         let mut hanging = Vec::new();
         for number in 0..LOOKUPS_MAX {
             let (sender, answer) = watch::channel(None);
-            names.lookups.borrow_mut().insert(number.to_string(), Lookup { answer });
+            names.lookups.borrow_mut().insert(number.to_string(), answer);
             hanging.push(sender);
         }
         assert!(names.ask("one-more").is_err());

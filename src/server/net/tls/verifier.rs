@@ -75,47 +75,31 @@ impl Verifier {
         presented.truncate(8);
         Err(refusal(format!("it is for {presented:?}, not for the name {}", wanted.join(" or "))))
     }
-
-    // rustls' own signature checks take the key from webpki's parser, which refuses version 1.
-    fn check_tls12(
-        &self,
-        message: &[u8],
-        leaf: &[u8],
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let leaf = certificate::parse(leaf)?;
-        let key = SubjectPublicKeyInfoDer::from(leaf.public_key().raw);
-        let key = RawPublicKeyEntity::try_from(&key).map_err(|_| CertificateError::BadEncoding)?;
-        let schemes = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
-        schemes
-            .flat_map(|(_, algorithms)| algorithms.iter())
-            .any(|algorithm| key.verify_signature(*algorithm, message, signed.signature()).is_ok())
-            .then(HandshakeSignatureValid::assertion)
-            .ok_or(CertificateError::BadSignature.into())
-    }
-
-    fn check_tls13(
-        &self,
-        message: &[u8],
-        leaf: &[u8],
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let leaf = certificate::parse(leaf)?;
-        let key = SubjectPublicKeyInfoDer::from(leaf.public_key().raw);
-        verify_tls13_signature_with_raw_key(message, &key, signed, &self.algorithms)
-    }
 }
 
 /// The methods that both verifier traits have.
 macro_rules! signature_checks {
     () => {
+        // rustls' own signature checks take the key from webpki's parser, which refuses version 1.
         fn verify_tls12_signature(
             &self,
             message: &[u8],
             leaf: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            self.check_tls12(message, leaf, signed)
+            let leaf = certificate::parse(leaf)?;
+            let key = SubjectPublicKeyInfoDer::from(leaf.public_key().raw);
+            let key =
+                RawPublicKeyEntity::try_from(&key).map_err(|_| CertificateError::BadEncoding)?;
+            let schemes =
+                self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+            schemes
+                .flat_map(|(_, algorithms)| algorithms.iter())
+                .any(|algorithm| {
+                    key.verify_signature(*algorithm, message, signed.signature()).is_ok()
+                })
+                .then(HandshakeSignatureValid::assertion)
+                .ok_or(CertificateError::BadSignature.into())
         }
 
         fn verify_tls13_signature(
@@ -124,7 +108,9 @@ macro_rules! signature_checks {
             leaf: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            self.check_tls13(message, leaf, signed)
+            let leaf = certificate::parse(leaf)?;
+            let key = SubjectPublicKeyInfoDer::from(leaf.public_key().raw);
+            verify_tls13_signature_with_raw_key(message, &key, signed, &self.algorithms)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
