@@ -22,6 +22,7 @@ use crate::engine::unix_millis;
 use crate::keyspace::Keyspace;
 use crate::persist::rdb::RdbError;
 use crate::replication::transfer::{Body, Framing};
+use crate::server::process::side_thread;
 use crate::state::Server;
 use crate::state::conditions::Condition;
 
@@ -93,16 +94,15 @@ impl AsyncLoad {
         total: u64,
     ) -> io::Result<Self> {
         let (pieces, received) = channel(PIECES_MAX);
-        let (ended, outcome) = oneshot::channel();
         let shared = Arc::clone(server);
         let work = move || {
             let keyspace = shared.keyspace.new_temporary();
             let source = Pieces { received, current: Bytes::new() };
             let filled = fill_temporary(&shared, &keyspace, source);
-            // If the link has ended, the keyspace is dropped here.
-            drop(ended.send(filled.map(|copied| Loaded { keyspace, copied })));
+            // If the link has ended, the keyspace is dropped on this thread.
+            filled.map(|copied| Loaded { keyspace, copied })
         };
-        std::thread::Builder::new().name("sync-loader".to_owned()).spawn(work)?;
+        let outcome = side_thread::spawn("sync-loader", work)?;
         let shown = LoadingGuard::new(server, while_loading, total);
         Ok(AsyncLoad { shown, pieces: Some(pieces), early: None, outcome })
     }

@@ -86,10 +86,6 @@ impl Replicator {
         drop(self.orders.send(order));
     }
 
-    pub(super) fn full_syncs(&self) -> &Arc<FullSyncs> {
-        &self.full_syncs
-    }
-
     /// Becomes a primary; returns when it is one.
     pub(super) async fn promote(&self) {
         let (done, ended) = oneshot::channel();

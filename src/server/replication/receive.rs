@@ -96,13 +96,7 @@ impl Wire {
 
     /// Waits for data, up to the timeout, and returns the number of bytes read.
     pub(super) async fn read(&mut self) -> Result<usize, LinkError> {
-        self.buffer.reserve(READ_BYTES);
-        match timeout(self.timeout, self.stream.read_buf(&mut self.buffer)).await {
-            Err(_) => Err(LinkError::Timeout),
-            Ok(Ok(0)) => Err(LinkError::Closed),
-            Ok(Ok(count)) => Ok(count),
-            Ok(Err(error)) => Err(LinkError::Broken(error)),
-        }
+        timeout(self.timeout, self.read_some()).await.map_err(|_| LinkError::Timeout)?
     }
 
     /// Like [`Wire::read`], without a timeout.

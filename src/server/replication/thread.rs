@@ -23,10 +23,11 @@ use crate::engine::unix_millis;
 use crate::replication::failover::{CoordinatedFailover, Next};
 use crate::replication::role::Input;
 use crate::resp::Value;
+use crate::server::control::answer_to;
 use crate::server::memory::resources::ThreadCache;
 use crate::state::Server;
 use crate::state::conditions::Condition;
-use crate::state::control::{FailoverRequest, ReplyHandle};
+use crate::state::control::FailoverRequest;
 
 /// The interval of periodic work.
 const TICK: Duration = Duration::from_millis(100);
@@ -182,9 +183,7 @@ impl ReplicationLoop {
             | Order::Reconnect
             | Order::Stop => None,
         };
-        if let Some(waiting) = waiting {
-            ReplyHandle::reply(waiting, Ok(Value::ok()));
-        }
+        answer_to(waiting, Ok(Value::ok()));
     }
 
     fn on_failover_request(&mut self, command: FailoverRequest) {
@@ -290,9 +289,7 @@ fn perform_in_place(server: &Server, order: Order) -> Option<Order> {
             server.log_if_wanted();
             drop(alone);
             server.durability.recheck();
-            if let Some(waiting) = waiting {
-                waiting.reply(Ok(Value::ok()));
-            }
+            answer_to(waiting, Ok(Value::ok()));
         }
         other => return Some(other),
     }

@@ -30,7 +30,7 @@ impl ReplicaSender<'_> {
         let before = self.acks.get();
         self.enter(Phase::WaitStart);
         let (waiting, mut events) = Waiting::new(&self.announced, unix_millis());
-        self.replicator.full_syncs().enroll(waiting);
+        self.replicator.full_syncs.enroll(waiting);
         let started = self.next_event(write, &mut events, true).await?;
         let Some(Event::Begin { line, reader, generation, mark }) = started else {
             self.write(write, BGSAVE_FAILED).await?;

@@ -141,7 +141,7 @@ pub(in crate::server) async fn serve_replica(
         end = sender.watch_limits() => end,
         end = sender.control_flow() => end,
         end = sender.read_acks(&mut read, &mut session) => end,
-        end = sender.send(&mut write) => end,
+        Err(end) = sender.send(&mut write) => end,
     };
     tracing::info!(replica = %sender.name(), reason = %end, "replica disconnected");
     if matches!(end, End::Behind) {
@@ -171,14 +171,7 @@ impl ReplicaSender<'_> {
         self.server.acl.users().get(&own.name).is_none_or(|user| user.id != own.id)
     }
 
-    async fn send(&self, write: &mut WriteHalf<Stream>) -> End {
-        match self.try_send(write).await {
-            Ok(never) => match never {},
-            Err(end) => end,
-        }
-    }
-
-    async fn try_send(&self, write: &mut WriteHalf<Stream>) -> Result<Infallible, End> {
+    async fn send(&self, write: &mut WriteHalf<Stream>) -> Result<Infallible, End> {
         if matches!(self.ask, SyncRequest::From { takes_over: true, .. }) {
             self.replicator.promote().await;
         }
