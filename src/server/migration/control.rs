@@ -38,10 +38,7 @@ pub(super) async fn open(context: &ExportContext, route: &Route) -> Result<(Read
         let args: Vec<&[u8]> =
             [Some(&b"AUTH"[..]), user, Some(password)].into_iter().flatten().collect();
         write.write_all(&encode_command(&args)).await?;
-        let reply = read_reply(&mut read, time_limit).await?;
-        if reply.starts_with('-') {
-            return Err(End::AuthFailed(reply));
-        }
+        expect_ok(&mut read, time_limit, End::AuthFailed).await?;
     }
     Ok((read, write))
 }
@@ -62,8 +59,7 @@ pub(in crate::server) async fn request_export(context: ExportContext, job: JobId
         args.extend(["NODE".to_owned(), route.me.to_string()]);
         args.extend(["NAME".to_owned(), job.to_string()]);
         write.write_all(&encode_command(&args)).await?;
-        let reply = read_reply(&mut read, repl_timeout(&context)).await?;
-        if reply.starts_with('-') { Err(End::Refused(reply)) } else { Ok(()) }
+        expect_ok(&mut read, repl_timeout(&context), End::Refused).await
     };
     let event = match asked.await {
         Ok(()) => ExportEvent::Alive,
@@ -85,10 +81,7 @@ impl Link {
             args.extend([first.to_string(), last.to_string()]);
         }
         write.write_all(&encode_command(&args)).await?;
-        let reply = read_reply(&mut read, repl_timeout(&self.context)).await?;
-        if reply.starts_with('-') {
-            return Err(End::EstablishRejected(reply));
-        }
+        expect_ok(&mut read, repl_timeout(&self.context), End::EstablishRejected).await?;
         send_control(&mut write, "ACK").await?;
         Ok((read, write))
     }
@@ -122,9 +115,14 @@ impl Link {
     }
 }
 
-async fn read_reply(read: &mut Reader, time_limit: Duration) -> Result<String, End> {
-    let line = timeout(time_limit, line(read)).await;
-    line.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(End::Broken)
+/// Reads a one-line reply. An error reply becomes `refused`.
+async fn expect_ok(
+    read: &mut Reader,
+    limit: Duration,
+    refused: fn(String) -> End,
+) -> Result<(), End> {
+    let reply = timeout(limit, line(read)).await.map_err(io::Error::from)??;
+    if reply.starts_with('-') { Err(refused(reply)) } else { Ok(()) }
 }
 
 async fn line(read: &mut Reader) -> io::Result<String> {

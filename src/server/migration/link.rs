@@ -177,7 +177,7 @@ impl Link {
             bytes_total: batches.iter().map(|batch| batch.bytes).sum(),
             ..Progress::default()
         };
-        let (mut cursor, mut pace) = (None, Pace::new());
+        let (mut cursor, mut pace) = (None, Pace::default());
         for batch in batches {
             while self.is_paused.get() {
                 self.wait_a_little(write).await?;
@@ -222,7 +222,7 @@ impl Link {
             tokio::time::sleep_until(until.min(Instant::now() + TICK)).await;
         }
         if rate() != wanted {
-            *pace = Pace::new();
+            *pace = Pace::default();
         }
     }
 

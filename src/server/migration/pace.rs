@@ -6,16 +6,13 @@ use std::time::{Duration, Instant};
 const BURST: Duration = Duration::from_millis(50);
 
 /// A rate limiter for bytes.
+#[derive(Default)]
 pub(super) struct Pace {
     /// When everything that was sent so far would have been sent at the allowed rate.
     paid_until: Option<Instant>,
 }
 
 impl Pace {
-    pub(super) fn new() -> Pace {
-        Pace { paid_until: None }
-    }
-
     /// Accounts for `bytes` at `rate` bytes per second (0 means unlimited), and returns how long
     /// the caller must wait before sending them.
     pub(super) fn delay(&mut self, now: Instant, bytes: usize, rate: u64) -> Duration {
@@ -37,7 +34,7 @@ mod tests {
 
     #[test]
     fn delay_follows_the_rate_limit() {
-        let (mut pace, started_at) = (Pace::new(), Instant::now());
+        let (mut pace, started_at) = (Pace::default(), Instant::now());
         let mut now = started_at;
         for _ in 0..101 {
             now += pace.delay(now, 1000, 10_000);
