@@ -88,20 +88,13 @@ struct ReplicationLoop {
     pinged: Millis,
 }
 
-/// The next event for the thread's main loop.
-enum LoopEvent {
-    Order(Order),
-    Tick,
-    LinkEnded,
-}
-
 impl ReplicationLoop {
     async fn run(mut self, mut orders: UnboundedReceiver<Order>) {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let (server, mut thread_cache) = (Arc::clone(&self.server), ThreadCache::default());
-        loop {
-            let turn = if server.replication.is_replica() {
+        'turns: loop {
+            let order = if server.replication.is_replica() {
                 let mut kept = std::pin::pin!(self.link.maintain());
                 // Handle ticks inside this loop, so that they do not drop the link's future.
                 loop {
@@ -109,13 +102,13 @@ impl ReplicationLoop {
                         biased;
                         order = next_order(&mut orders) => match perform_in_place(&server, order) {
                             None => {}
-                            Some(order) => break LoopEvent::Order(order),
+                            Some(order) => break Some(order),
                         },
                         _ = ticks.tick() => {
                             thread_cache.tick();
                             self.copies.start_if_due(unix_millis());
                         }
-                        () = &mut kept => break LoopEvent::LinkEnded,
+                        () = &mut kept => continue 'turns,
                     }
                     server.refresh_role(unix_millis());
                     forget_disconnected(&server, unix_millis());
@@ -123,21 +116,17 @@ impl ReplicationLoop {
             } else {
                 tokio::select! {
                     biased;
-                    order = next_order(&mut orders) => match perform_in_place(&server, order) {
-                        None => LoopEvent::Tick,
-                        Some(order) => LoopEvent::Order(order),
-                    },
-                    _ = ticks.tick() => LoopEvent::Tick,
+                    order = next_order(&mut orders) => perform_in_place(&server, order),
+                    _ = ticks.tick() => None,
                 }
             };
-            match turn {
-                LoopEvent::Order(Order::Stop) => return,
-                LoopEvent::Order(order) => self.perform(order),
-                LoopEvent::Tick => {
+            match order {
+                Some(Order::Stop) => return,
+                Some(order) => self.perform(order),
+                None => {
                     thread_cache.tick();
                     self.tick(unix_millis());
                 }
-                LoopEvent::LinkEnded => {}
             }
         }
     }
