@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::Bus;
 use crate::base::{Millis, NodeId, Slot};
 use crate::cluster::handover::{Handover, Observation, ReplicaLink, Step};
-use crate::replication::journal::encode;
 use crate::replication::{Phase, Replica};
+use crate::resp::encode_command;
 use crate::server::process::side_thread;
 use crate::state::Server;
 use crate::state::conditions::Condition;
@@ -56,11 +56,7 @@ impl Bus {
 
 /// Asks a Valkey replica for a manual failover.
 fn ask_in_stream(server: &Arc<Server>, replica: NodeId) {
-    let mut command = Vec::new();
-    encode(
-        &mut command,
-        [&b"CLUSTER"[..], b"FAILOVER", b"REPLICAID", &replica.to_text()].into_iter(),
-    );
+    let command = encode_command(&["CLUSTER", "FAILOVER", "REPLICAID", &replica.to_string()]);
     drop(side_thread::after_writes("shutdown", server, move |server| {
         // Under the exclusive lock, neither the role nor the pause of writes changes.
         if !server.conditions.load().intersects(Condition::WRITES_WAIT | Condition::REPLICA) {

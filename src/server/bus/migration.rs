@@ -10,8 +10,7 @@ use crate::base::{Millis, Slot, SlotSet};
 use crate::cluster::Admin;
 use crate::cluster::migration::{Command, Order, PausedSlots, TargetMessage};
 use crate::keyspace::LockedSlots;
-use crate::replication::journal::encode;
-use crate::resp::Value;
+use crate::resp::{Value, encode_command};
 use crate::server::migration::{ExportContext, request_export};
 use crate::server::process::side_thread;
 use crate::state::conditions::Condition;
@@ -131,8 +130,6 @@ fn propagate(server: &Server, args: &[String]) {
     if !server.conditions.load().contains(Condition::MANUAL_FAILOVER)
         && server.count_redpoll_replicas() > 0
     {
-        let mut command = Vec::new();
-        encode(&mut command, args.iter().map(String::as_bytes));
-        server.log.append_if_active(&command);
+        server.log.append_if_active(&encode_command(args));
     }
 }

@@ -132,13 +132,7 @@ impl NodesFile {
     /// # Errors
     /// The error that prevented the file's creation.
     pub(super) fn is_usable(&mut self) -> Result<(), NodesFileError> {
-        match self.failing.take() {
-            Some((error, _)) if !self.exists => Err(error),
-            failing => {
-                self.failing = failing;
-                Ok(())
-            }
-        }
+        self.failing.take_if(|_| !self.exists).map_or(Ok(()), |(error, _)| Err(error))
     }
 
     /// Whether the file has in-place updates.

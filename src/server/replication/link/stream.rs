@@ -19,7 +19,7 @@ use crate::engine::unix_millis;
 use crate::engine::{ParallelApply, Progress, Session};
 use crate::replication::WritePosition;
 use crate::replication::catch_up::CatchUp;
-use crate::replication::journal::encode;
+use crate::resp::encode_command;
 use crate::server::net::Stream;
 use crate::server::replication::receive::{LinkError, Wire};
 use crate::state::replication::durability::Requirement;
@@ -181,9 +181,7 @@ impl PrimaryLink {
         if self.server.settings.load().appendonly {
             args.extend([&b"FACK"[..], synced.as_bytes()]);
         }
-        let mut bytes = Vec::new();
-        encode(&mut bytes, args.into_iter());
-        wire.write(&bytes).await
+        wire.write(&encode_command(&args)).await
     }
 }
 
