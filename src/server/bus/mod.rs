@@ -253,7 +253,7 @@ impl Bus {
             Event::Connected { node, connection, ip, bus_port } => {
                 self.connected(node, connection, ip, bus_port)
             }
-            Event::ConnectFailed { node } => Input::ConnectFailed { node },
+            Event::Input(input) => input,
             Event::Received { link, frame } => {
                 if !self.verify_peer(link) {
                     return;
@@ -265,7 +265,6 @@ impl Bus {
                 Input::Closed { link }
             }
             Event::Drained => return,
-            Event::WritesPaused { offset } => Input::WritesPaused { offset },
             Event::ConfirmPrimary { expected, done } => {
                 self.confirmation = Some(done);
                 Input::ConfirmPrimary(expected)
@@ -274,9 +273,6 @@ impl Bus {
                 self.drop_late_keys();
                 self.tick_member();
                 Input::Promoted
-            }
-            Event::Migration { job, event: export_event } => {
-                Input::Migration { job, event: export_event }
             }
             Event::Saved { number, failure } => return self.saved(number, failure),
         };

@@ -207,7 +207,7 @@ fn is_routine(action: &Action) -> bool {
 async fn report_paused(paused: oneshot::Receiver<u64>, events: Sender<Event>) {
     if let Ok(offset) = paused.await {
         // The send fails only if the process is shutting down.
-        drop(events.send(Event::WritesPaused { offset }).await);
+        drop(events.send(Event::Input(Input::WritesPaused { offset })).await);
     }
 }
 

@@ -12,6 +12,7 @@ use super::ExportContext;
 use super::end::End;
 use super::link::Link;
 use crate::base::{ConfigEpoch, JobId, Slot};
+use crate::cluster::Input;
 use crate::cluster::migration::{ExportEvent, Route, Stage};
 use crate::resp::client::encode_command;
 use crate::server::bus::Event;
@@ -66,7 +67,7 @@ pub(in crate::server) async fn request_export(context: ExportContext, job: JobId
         Err(end) => ExportEvent::Lost(end.to_string()),
     };
     // The receiver is gone only if the process is exiting.
-    drop(context.events.send(Event::Migration { job, event }).await);
+    drop(context.events.send(Event::Input(Input::Migration { job, event })).await);
 }
 
 /// The handshake.

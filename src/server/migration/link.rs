@@ -25,6 +25,7 @@ use super::functions::Functions;
 use super::pace::Pace;
 use super::slot_batch::{Piece, divide, spawn_snapshot};
 use crate::base::{ConfigEpoch, JobId};
+use crate::cluster::Input;
 use crate::cluster::migration::{ExportCommand, ExportEvent, Progress, Route, Stage};
 use crate::replication::LogReader;
 use crate::server::bus::Event;
@@ -91,7 +92,7 @@ impl Link {
             Ok(runtime) => runtime,
             Err(error) => {
                 let event = ExportEvent::Lost(End::NoThread(error).to_string());
-                let event = Event::Migration { job: self.job, event };
+                let event = Event::Input(Input::Migration { job: self.job, event });
                 return drop(self.context.events.blocking_send(event));
             }
         };
@@ -111,8 +112,9 @@ impl Link {
     }
 
     pub(super) async fn send_event(&self, event: ExportEvent) {
+        let input = Input::Migration { job: self.job, event };
         // The receiver is gone only if the process is exiting.
-        drop(self.context.events.send(Event::Migration { job: self.job, event }).await);
+        drop(self.context.events.send(Event::Input(input)).await);
     }
 
     pub(super) async fn reach(&self, stage: Stage) {

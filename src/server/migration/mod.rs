@@ -25,6 +25,7 @@ pub(super) use self::control::request_export;
 use super::bus::Event;
 use super::net::Source;
 use crate::base::JobId;
+use crate::cluster::Input;
 use crate::cluster::migration::{ExportCommand, ExportEvent};
 use crate::state::Server;
 
@@ -55,7 +56,7 @@ impl Exports {
                         let event = ExportEvent::Lost(format!("Failed to start snapshot: {error}"));
                         let events = context.events;
                         tokio::task::spawn_local(async move {
-                            drop(events.send(Event::Migration { job, event }).await);
+                            drop(events.send(Event::Input(Input::Migration { job, event })).await);
                         });
                     }
                 }

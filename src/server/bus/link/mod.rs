@@ -15,11 +15,11 @@ use tokio::task::JoinHandle;
 use self::opening::AuthError;
 pub(super) use self::opening::{Connection, Opener, Target};
 use self::queue::SendQueue;
-use crate::base::{JobId, NodeId};
+use crate::base::NodeId;
 use crate::cluster::ExpectedPrimary;
+use crate::cluster::Input;
 use crate::cluster::frame::frame_len;
 use crate::cluster::link::{Direction, LinkId};
-use crate::cluster::migration::ExportEvent;
 use crate::cluster::security::{Protection, proof};
 use crate::server::net::tls::PeerChain;
 use crate::server::net::{Address, Stream, is_tls_hello, log_rejection};
@@ -29,6 +29,8 @@ const READ_BYTES: usize = 64 * 1024;
 
 /// An event for the control loop, from a bus task or a helper thread.
 pub(in crate::server) enum Event {
+    /// An input that the driver passes to the state machine unchanged.
+    Input(Input),
     Accepted {
         connection: Connection,
         peer: Address,
@@ -40,9 +42,6 @@ pub(in crate::server) enum Event {
         ip: String,
         bus_port: u16,
     },
-    ConnectFailed {
-        node: NodeId,
-    },
     Received {
         link: LinkId,
         frame: Bytes,
@@ -52,10 +51,6 @@ pub(in crate::server) enum Event {
     },
     /// A link's send queue has drained enough to take more published messages.
     Drained,
-    /// Writes are paused, and the replication log ends at `offset`.
-    WritesPaused {
-        offset: u64,
-    },
     /// The replication link needs its peer identified. `done` fires only if that succeeds.
     ConfirmPrimary {
         expected: ExpectedPrimary,
@@ -63,11 +58,6 @@ pub(in crate::server) enum Event {
     },
     /// Replication has switched to the primary role.
     Promoted,
-    /// An event from the connection of an atomic slot migration.
-    Migration {
-        job: JobId,
-        event: ExportEvent,
-    },
     /// A save of `nodes.conf` has ended. `failure` is the reason if it failed.
     Saved {
         number: u64,

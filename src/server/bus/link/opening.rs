@@ -19,6 +19,7 @@ use tokio::time::timeout;
 
 use super::Event;
 use crate::base::NodeId;
+use crate::cluster::Input;
 use crate::cluster::security::proof::{Exchange, ProcessId, Progress, ProofError, SIGNATURE};
 use crate::cluster::security::{LinkPolicy, Protection, Secret};
 use crate::server::bus::translate;
@@ -184,7 +185,7 @@ impl Opener {
         let Target { node, ip, bus_port, .. } = target;
         let event = match opened {
             Ok(Some(connection)) => Event::Connected { node, connection, ip, bus_port },
-            Ok(None) | Err(_) => Event::ConnectFailed { node },
+            Ok(None) | Err(_) => Event::Input(Input::ConnectFailed { node }),
         };
         self.report(event).await;
     }
