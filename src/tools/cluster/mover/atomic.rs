@@ -66,7 +66,8 @@ pub(super) fn migrate(
 ) -> Result<bool, ToolError> {
     let slots: SlotSet = ends.slots.iter().copied().collect();
     // Another client, or an earlier run of this tool, may have started it.
-    let joined = running(links, from, &ends.slots)?.is_some();
+    let is_running = |job: &Job| !job.is_over() && exports_any(job, &ends.slots);
+    let joined = Job::list(links.to(from)?)?.iter().any(is_running);
     if !joined {
         let mut command = split_args("CLUSTER MIGRATESLOTS SLOTSRANGE");
         command.extend(ranges::to_args(&slots));
@@ -129,12 +130,6 @@ fn cause(links: &mut Links, job: &Job, target: &Address) -> String {
         why = format!("{why}; raise maxmemory on {target}, or move fewer slots to it");
     }
     why
-}
-
-/// A migration of some of these slots that has not ended.
-fn running(links: &mut Links, at: &Address, slots: &[Slot]) -> Result<Option<Job>, ToolError> {
-    let jobs = Job::list(links.to(at)?)?.into_iter();
-    Ok(jobs.into_iter().find(|job| !job.is_over() && exports_any(job, slots)))
 }
 
 fn exports_any(job: &Job, slots: &[Slot]) -> bool {

@@ -6,12 +6,12 @@
 use std::time::Instant;
 
 use super::MoveOptions;
-use super::endpoints::{End, Endpoints};
+use super::endpoints::Endpoints;
 use super::pace::Pace;
 use super::progress::StepProgress;
 use crate::base::{NodeId, Slot};
 use crate::resp::Value;
-use crate::tools::client::{Address, Argv, Links, ToolError, split_args};
+use crate::tools::client::{Address, Argv, Links, Member, ToolError, split_args};
 use crate::tools::cluster::{databases, show};
 
 /// Names of keys.
@@ -44,7 +44,7 @@ impl KeyMover<'_> {
     ///
     /// # Errors
     /// If a node refuses or does not answer.
-    pub(super) fn move_slots(&mut self, from: &End, ends: &Endpoints) -> Result<(), ToolError> {
+    pub(super) fn move_slots(&mut self, from: &Member, ends: &Endpoints) -> Result<(), ToolError> {
         let (to, slots) = (&ends.to, &ends.slots);
         // The target may have become the owner just before an earlier run was stopped.
         let is_owner = ["ERR I'm already the owner"];

@@ -12,7 +12,7 @@ mod pace;
 mod progress;
 mod steps;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
@@ -20,7 +20,6 @@ use parking_lot::Mutex;
 
 pub(super) use self::atomic::{describe, travelling};
 use self::classic::KeyMover;
-use self::endpoints::Replicas;
 use self::outcome::{Evictions, Outcome, still_running};
 use self::pace::Pace;
 use self::progress::{Progress, StepProgress};
@@ -28,8 +27,8 @@ use self::steps::Step;
 use super::balance::{Move, Reason};
 use super::interrupt::Interrupt;
 use super::{Session, databases, show};
+use crate::base::SlotSet;
 use crate::base::error::with_causes;
-use crate::base::{NodeId, SlotSet};
 use crate::tools::client::{Address, Links, Member, ToolError, Topology, ranges};
 use crate::tools::threads::map_concurrently;
 
@@ -80,11 +79,8 @@ enum Protocol {
 struct Work<'a> {
     session: &'a Session,
     options: &'a MoveOptions,
-    /// All nodes, any of which can be asked for the topology.
-    addresses: Vec<Address>,
-    /// The index of each node in `addresses`.
-    indexes: BTreeMap<NodeId, usize>,
-    replicas: Replicas,
+    /// The cluster before the first move: the nodes to ask, and the replicas that may take over.
+    topology: &'a Topology,
     steps: Mutex<VecDeque<Step>>,
     /// The key-by-key steps that wait for the atomic ones to end. A node refuses to open a slot
     /// during an atomic migration, and the reverse.
@@ -122,9 +118,7 @@ pub(super) fn carry_out(
     let work = Work {
         session,
         options,
-        addresses: topology.nodes.iter().map(|node| node.me.address.clone()).collect(),
-        indexes: topology.nodes.iter().enumerate().map(|(at, node)| (node.me.id, at)).collect(),
-        replicas: Replicas::of(topology),
+        topology,
         steps: Mutex::default(),
         postponed: Mutex::default(),
         active: Mutex::default(),
@@ -141,7 +135,7 @@ pub(super) fn carry_out(
         work.run_in_parallel(postponed);
     }
     evictions.warn(session);
-    let outcome = Outcome { session, addresses: &work.addresses, replicas: &work.replicas, moves };
+    let outcome = Outcome { session, earlier: topology, moves };
     let failure = work.failure.lock().take();
     let result = match failure {
         Some(failure) => Err(failure),
@@ -204,7 +198,7 @@ impl Work<'_> {
                 Err(error) if self.may_fall_back(&error) => {
                     let what = format!("{error}; moving its slots key by key");
                     self.session.show.say(show::warning(&what));
-                    let source = self.indexes.get(&step.from).map(|at| &self.addresses[*at]);
+                    let source = self.topology.node(step.from).map(|node| &node.me.address);
                     let link = source.and_then(|source| links.to(source).ok());
                     let counts =
                         link.and_then(|link| databases::count_keys(link, &step.slots).ok());
@@ -317,12 +311,13 @@ impl Work<'_> {
         pace: &mut Pace,
         progress: &StepProgress<'_>,
     ) -> Result<bool, ToolError> {
-        let mut nodes = self.addresses.clone();
+        let mut nodes: Vec<_> =
+            self.topology.nodes.iter().map(|it| it.me.address.clone()).collect();
         // The source knows best whether it still owns the slots, so it is asked first.
-        if let Some(at) = self.indexes.get(&step.from) {
-            nodes.swap(0, *at);
+        if let Some(at) = self.topology.nodes.iter().position(|node| node.me.id == step.from) {
+            nodes.swap(0, at);
         }
-        let ends = endpoints::find(links, &nodes, &self.replicas, step.to, &step.slots)?;
+        let ends = endpoints::find(links, &nodes, self.topology, step.to, &step.slots)?;
         let Some(from) = &ends.from else { return Ok(true) };
         let arrived = if step.atomic {
             atomic::migrate(links, &from.address, &ends, progress)?

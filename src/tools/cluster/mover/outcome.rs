@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::atomic::travelling;
-use super::endpoints::Replicas;
+use super::endpoints;
 use crate::base::{NodeId, SlotSet};
 use crate::tools::client::{
     Address, Info, Member, Node, Poll, ToolError, Topology, ranges, wait_for,
@@ -18,8 +18,8 @@ const AGREEMENT_LIMIT: Duration = Duration::from_secs(60);
 /// The moves, and the cluster as it was before them.
 pub(super) struct Outcome<'a> {
     pub session: &'a Session,
-    pub addresses: &'a [Address],
-    pub replicas: &'a Replicas,
+    /// The cluster before the first move.
+    pub earlier: &'a Topology,
     pub moves: &'a [Move],
 }
 
@@ -92,13 +92,13 @@ impl Outcome<'_> {
     /// The slots by the primary that should own them now: the target, or its promoted replica.
     fn wanted(&self, topology: &Topology) -> Vec<(NodeId, SlotSet)> {
         let all: Vec<&Member> = topology.all_members().collect();
-        let current = |to| self.replicas.primary(to, &all).map_or(to, |primary| primary.id);
+        let current = |to| endpoints::primary(self.earlier, to, &all).map_or(to, |it| it.id);
         by_pair(self.moves).into_iter().map(|(_, to, slots)| (current(to), slots)).collect()
     }
 
     fn fetch_topology(&self) -> Result<Topology, ToolError> {
         let mut topologies =
-            self.addresses.iter().map(|node| self.session.fetch_topology(Some(node)));
+            self.earlier.nodes.iter().map(|it| self.session.fetch_topology(Some(&it.me.address)));
         let topology = topologies.find_map(Result::ok);
         topology.ok_or_else(|| ToolError::Failed("no node answers any more".to_owned()))
     }
