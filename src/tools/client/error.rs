@@ -67,6 +67,11 @@ impl ToolError {
         ToolError::Partial { error: Box::new(self), changes: changes.into() }
     }
 
+    /// Whether a node sent an error reply that begins with `prefix`.
+    pub fn is_reply(&self, prefix: &str) -> bool {
+        matches!(self, ToolError::Refused { answer, .. } if answer.starts_with(prefix))
+    }
+
     /// Whether a node has reached its `maxmemory`.
     pub fn is_out_of_memory(&self) -> bool {
         matches!(
@@ -79,6 +84,11 @@ impl ToolError {
     /// Whether an operator has cancelled a migration.
     pub fn is_cancelled(&self) -> bool {
         matches!(self, ToolError::Migration { state, .. } if state == CANCELLED)
+    }
+
+    /// Whether the user may not run the command, or the node does not have it.
+    pub fn is_forbidden(&self) -> bool {
+        self.is_reply("NOPERM") || self.is_reply("ERR unknown command")
     }
 
     pub fn exit_code(&self) -> u8 {

@@ -191,11 +191,26 @@ impl Link {
     /// # Errors
     /// If the connection breaks, or the node refuses a command.
     pub fn ask_all(&mut self, commands: &[Argv]) -> Result<Vec<Value>, ToolError> {
+        self.ask_all_except(commands, &[])
+    }
+
+    /// Like [`Link::ask_all`], but accepts the error replies that begin with one of `expected`.
+    ///
+    /// # Errors
+    /// If the connection fails, or with the first other error reply.
+    pub fn ask_all_except(
+        &mut self,
+        commands: &[Argv],
+        expected: &[&str],
+    ) -> Result<Vec<Value>, ToolError> {
         let replies = self.call_all(commands)?;
-        let mut pairs = commands.iter().zip(&replies);
-        let refusal =
-            pairs.find_map(|(command, reply)| Some(self.refusal(command, reply.error()?)));
-        refusal.map_or(Ok(replies), Err)
+        let is_refusal = |text: &&[u8]| !expected.iter().any(|it| text.starts_with(it.as_bytes()));
+        for (command, reply) in commands.iter().zip(&replies) {
+            if let Some(text) = reply.error().filter(is_refusal) {
+                return Err(self.refusal(command, text));
+            }
+        }
+        Ok(replies)
     }
 
     /// The reply to a command that must succeed. Waits for a node that is loading its dataset.

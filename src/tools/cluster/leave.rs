@@ -236,7 +236,7 @@ pub(super) fn forget(
     for (index, node) in others.nodes.iter().enumerate() {
         match operation.session.link(&node.me.address)?.ask(&["CLUSTER", "FORGET", &id]) {
             // Gossip may have been faster.
-            Err(ToolError::Refused { answer, .. }) if answer.starts_with("ERR Unknown node") => {}
+            Err(error) if error.is_reply("ERR Unknown node") => {}
             reply => drop(reply?),
         }
         if index == 0 {

@@ -110,7 +110,7 @@ impl NewNode {
         if !will_replicate && !options.skip_functions {
             match self.copy_functions(operation, &mut source) {
                 Ok(count) => copied.functions_copied = Some(count),
-                Err(error) if is_unavailable(&error) => {
+                Err(error) if error.is_forbidden() => {
                     session.show.say(show::warning(&format!("functions were not copied: {error}")));
                 }
                 Err(error) => return Err(error.after("--skip-functions copies no functions")),
@@ -123,7 +123,7 @@ impl NewNode {
                     copied.users_copied = Some(count);
                     needs_saving = count > 0 || !are_default;
                 }
-                Err(error) if is_unavailable(&error) => {
+                Err(error) if error.is_forbidden() => {
                     session.show.say(show::warning(&format!("users were not copied: {error}")));
                 }
                 Err(error) => return Err(error.after("--skip-users copies no users")),
@@ -150,10 +150,10 @@ impl NewNode {
             let command = [b"FUNCTION".as_slice(), b"LOAD", b"REPLACE", code];
             // The node has no replicas yet, but may be configured to require some.
             let loaded = match self.link.ask(&command) {
-                Err(error) if is_reply(&error, "NOREPLICAS") => self.without_replicas(&command),
+                Err(error) if error.is_reply("NOREPLICAS") => self.without_replicas(&command),
                 loaded => loaded.map(drop),
             };
-            loaded.or_else(|error| if is_reply(&error, "NOACK") { Ok(()) } else { Err(error) })?;
+            loaded.or_else(|error| if error.is_reply("NOACK") { Ok(()) } else { Err(error) })?;
             operation.record(format!("copied function library {name} to {}", self.link.address()));
         }
         Ok(wanted.len())
@@ -293,15 +293,6 @@ impl Copied {
         self.differences = drift::examine(&[(model, &theirs), (new, &own)]);
         check::report(session, &self.differences);
     }
-}
-
-/// Whether the tool's user may not run a command, or the node does not offer it.
-fn is_unavailable(error: &ToolError) -> bool {
-    is_reply(error, "NOPERM") || is_reply(error, "ERR unknown command")
-}
-
-fn is_reply(error: &ToolError, prefix: &str) -> bool {
-    matches!(error, ToolError::Refused { answer, .. } if answer.starts_with(prefix))
 }
 
 /// Checks that a node is empty and knows only nodes of `topology`, or is already part of it.

@@ -289,9 +289,7 @@ pub(super) fn command_limit(nodes: &[Address], links: &mut Links, most: usize) -
 
 fn outcome_of(reply: Result<Value, ToolError>) -> Result<Outcome, ToolError> {
     match reply {
-        Err(ToolError::Refused { answer, .. }) if answer.starts_with("BUSYKEY") => {
-            Ok(Outcome::Exists)
-        }
+        Err(error) if error.is_reply("BUSYKEY") => Ok(Outcome::Exists),
         reply => reply.map(|_| Outcome::Written),
     }
 }

@@ -352,12 +352,6 @@ fn apply(
             return bring_home(session, address, owner, &repair.slots, moving);
         }
     };
-    let replies = link.call_all(&commands)?;
     // A change that a shard has committed takes effect even if nodes.conf is slow to be saved.
-    let is_refusal = |error: &[u8]| !error.starts_with(b"ERR The change is committed");
-    let refused = commands.iter().zip(&replies).find(|(_, it)| it.error().is_some_and(is_refusal));
-    match refused {
-        Some((command, reply)) => Err(link.refusal(command, reply.error().unwrap_or_default())),
-        None => Ok(()),
-    }
+    link.ask_all_except(&commands, &["ERR The change is committed"]).map(drop)
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sha1::{Digest, Sha1};
 
-use super::endpoint::{Endpoint, is_forbidden};
+use super::endpoint::Endpoint;
 use super::merge_state::{Decision, MergeState, Origin};
 use super::primaries::Primary;
 use super::values::{self, Reading};
@@ -261,9 +261,7 @@ impl<'a> Copier<'a> {
             match result {
                 Ok(Value::Int(0)) => again.push(write),
                 Ok(_) => done.push(write),
-                Err(ToolError::Refused { answer, .. }) if answer.starts_with("BUSYKEY") => {
-                    again.push(write);
-                }
+                Err(error) if error.is_reply("BUSYKEY") => again.push(write),
                 Err(error) if deliver::is_unknown_format(&error) => special.push(write),
                 Err(error) if is_script_forbidden(&error) => {
                     self.has_scripts = false;
@@ -341,7 +339,7 @@ impl<'a> Copier<'a> {
 }
 
 fn is_script_forbidden(error: &ToolError) -> bool {
-    is_forbidden(error) && matches!(error, ToolError::Refused { command, .. } if command == "EVAL")
+    error.is_forbidden() && matches!(error, ToolError::Refused { command, .. } if command == "EVAL")
 }
 
 /// A key's name for a message.

@@ -164,20 +164,9 @@ pub(super) struct Page {
     pub next: Option<Vec<u8>>,
 }
 
-/// Whether a node refuses a command to this user, or has it disabled.
-pub(super) fn is_forbidden(error: &ToolError) -> bool {
-    let ToolError::Refused { answer, .. } = error else { return false };
-    answer.starts_with("NOPERM") || answer.starts_with("ERR unknown command")
-}
-
 /// Whether a failover, the end of a migration or a new connection may cure this error.
 pub(super) fn is_transient(error: &ToolError) -> bool {
-    match error {
-        ToolError::Unhealthy(_) => true,
-        ToolError::Refused { answer, .. } => {
-            error.is_transient()
-                || ["BUSY ", "MOVED ", "ASK "].iter().any(|it| answer.starts_with(it))
-        }
-        _ => error.is_transient(),
-    }
+    matches!(error, ToolError::Unhealthy(_))
+        || error.is_transient()
+        || ["BUSY ", "MOVED ", "ASK "].iter().any(|code| error.is_reply(code))
 }

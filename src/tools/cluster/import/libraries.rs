@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::endpoint::{Endpoint, is_forbidden};
+use super::endpoint::Endpoint;
 use crate::tools::client::{Address, Links, ToolError, reply};
 
 /// The code of libraries, by name.
@@ -61,7 +61,7 @@ impl LibraryCopier {
         if self.existing.is_none() {
             let all = match list_all(target) {
                 // The target's user needs FUNCTION only if the source has libraries.
-                Err(error) if is_forbidden(&error) && self.current.is_empty() => Vec::new(),
+                Err(error) if error.is_forbidden() && self.current.is_empty() => Vec::new(),
                 all => all?,
             };
             self.existing = Some(all.into_iter().flat_map(Libraries::into_values).collect());
@@ -116,9 +116,7 @@ fn list_all(side: &mut Endpoint) -> Result<Vec<Libraries>, ToolError> {
 fn list(links: &mut Links, node: &Address) -> Result<Libraries, ToolError> {
     let reply = match links.query(node, &["FUNCTION", "LIST", "WITHCODE"]) {
         // Redis before 7 has no functions.
-        Err(ToolError::Refused { answer, .. }) if answer.starts_with("ERR unknown command") => {
-            return Ok(Libraries::new());
-        }
+        Err(error) if error.is_reply("ERR unknown command") => return Ok(Libraries::new()),
         reply => reply?,
     };
     let owned = |(name, code): (&[u8], &[u8])| (name.to_vec(), code.to_vec());

@@ -92,17 +92,7 @@ impl KeyMover<'_> {
         commands: &[Argv],
         expected: &[&str],
     ) -> Result<(), ToolError> {
-        let link = self.links.to(to)?;
-        let replies = link.call_all(commands)?;
-        for (command, reply) in commands.iter().zip(&replies) {
-            match reply.error() {
-                Some(text) if !expected.iter().any(|known| text.starts_with(known.as_bytes())) => {
-                    return Err(link.refusal(command, text));
-                }
-                _ => {}
-            }
-        }
-        Ok(())
+        self.links.to(to)?.ask_all_except(commands, expected).map(drop)
     }
 
     /// Sends the keys of the slots until the source has none in any database.

@@ -230,9 +230,7 @@ impl<'a> Restore<'a> {
         self.writer.record_checkpoints(false);
         match self.pass(Mode::Check) {
             // A user who may only write can restore, unless keys are known to have been evicted.
-            Err(ToolError::Refused { answer, .. })
-                if answer.starts_with("NOPERM") && self.evicted == 0 =>
-            {
+            Err(error) if error.is_reply("NOPERM") && self.evicted == 0 => {
                 self.is_verified = false;
             }
             counts => self.counts.missing = counts?.missing,
