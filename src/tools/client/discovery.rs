@@ -2,7 +2,7 @@
 //! that the user named.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::address::Address;
 use super::error::ToolError;
@@ -10,6 +10,7 @@ use super::link::{Link, Login};
 use super::member::{self, Health, Member};
 use super::reply::lossy;
 use super::topology::{Node, Silent, Topology};
+use super::wait::retry;
 use crate::base::{NodeId, SlotSet};
 use crate::tools::threads::map_concurrently;
 
@@ -24,7 +25,6 @@ pub const ADDRESS_REUSED: &str = "another node answers there";
 /// The reason if a peer has dropped the address, which it does when another node answers there.
 pub const NO_ADDRESS: &str = "no node knows its address";
 const MAX_THREADS: usize = 32;
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Queries `entry`, every node that it knows, and every node that those know: one node may have
 /// forgotten another that owns slots.
@@ -199,12 +199,5 @@ pub fn settled(
     holds: impl Fn(&Topology) -> bool,
 ) -> Result<Topology, ToolError> {
     const TIMEOUT: Duration = Duration::from_secs(5);
-    let until = Instant::now() + TIMEOUT;
-    loop {
-        let topology = fetch_topology(entry, login)?;
-        if holds(&topology) || Instant::now() > until {
-            return Ok(topology);
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
+    retry(TIMEOUT, || fetch_topology(entry, login), |it| it.as_ref().is_ok_and(|it| !holds(it)))
 }

@@ -30,4 +30,4 @@ pub use self::member::{Direction, Health, Member};
 pub use self::pool::Links;
 pub use self::router::{Checkpoint, Reply, Request, Router, STALL_LIMIT};
 pub use self::topology::{Node, Silent, Topology};
-pub use self::wait::{Poll, wait_for};
+pub use self::wait::{Poll, retry, wait_for};

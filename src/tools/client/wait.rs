@@ -42,6 +42,22 @@ pub fn wait_for<T>(
     }
 }
 
+/// Repeats `attempt` while its result `is_pending`, for up to `limit`. Returns the last result.
+pub fn retry<T>(
+    limit: Duration,
+    mut attempt: impl FnMut() -> T,
+    is_pending: impl Fn(&T) -> bool,
+) -> T {
+    let until = Instant::now() + limit;
+    loop {
+        let result = attempt();
+        if !is_pending(&result) || Instant::now() > until {
+            return result;
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
 /// The latest progress, and when it was first seen.
 #[derive(Default)]
 struct Stall(Option<(u64, Instant)>);

@@ -42,7 +42,7 @@ mod tls;
 mod users;
 
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
@@ -52,7 +52,7 @@ use self::show::Show;
 use crate::base::error::with_causes;
 use crate::tools::client::{
     Address, DEFAULT_PORT, EXIT_CODES, Link, Links, Login, REPLY_LIMIT, ToolError, Topology,
-    discovery,
+    discovery, retry,
 };
 
 /// Create and administer a cluster, and move slots between its nodes.
@@ -227,15 +227,7 @@ impl Session {
     /// The connection to a node that may have been started a moment ago.
     fn link_soon(&self, address: &Address) -> Result<Link, ToolError> {
         const LIMIT: Duration = Duration::from_secs(5);
-        let until = Instant::now() + LIMIT;
-        loop {
-            match self.link(address) {
-                Err(ToolError::Unreachable { .. }) if Instant::now() < until => {
-                    std::thread::sleep(Duration::from_millis(100));
-                }
-                link => return link,
-            }
-        }
+        retry(LIMIT, || self.link(address), |it| matches!(it, Err(ToolError::Unreachable { .. })))
     }
 
     fn link(&self, address: &Address) -> Result<Link, ToolError> {

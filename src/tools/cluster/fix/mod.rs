@@ -6,7 +6,7 @@ mod released;
 #[cfg(test)]
 mod tests;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde::Serialize;
 
@@ -19,7 +19,7 @@ use super::{Session, check, databases, failover, health, new_node, promotion, re
 use crate::base::{NodeId, Slot, SlotSet};
 use crate::tools::client::discovery::{self, settled};
 use crate::tools::client::{
-    Address, Argv, Link, Member, Silent, ToolError, Topology, ranges, split_args,
+    Address, Argv, Link, Member, Silent, ToolError, Topology, ranges, retry, split_args,
 };
 
 #[derive(clap::Args)]
@@ -297,16 +297,11 @@ fn line(topology: &Topology, repair: &Repair) -> Line {
 /// The slots whose new owner a node does not learn by gossip within a few seconds.
 fn unlearned(link: &mut Link, owner: NodeId, slots: &SlotSet) -> Result<SlotSet, ToolError> {
     const LIMIT: Duration = Duration::from_secs(3);
-    let until = Instant::now() + LIMIT;
-    loop {
+    let fetch = || {
         let seen = discovery::ask(link)?;
-        let theirs = seen.claims().remove(&owner).cloned().unwrap_or_else(SlotSet::empty);
-        let left: SlotSet = slots.iter().filter(|slot| !theirs.contains(*slot)).collect();
-        if left.is_empty() || Instant::now() > until {
-            return Ok(left);
-        }
-        std::thread::sleep(Duration::from_millis(100));
-    }
+        Ok(seen.claims().get(&owner).map_or_else(|| slots.clone(), |theirs| slots.without(theirs)))
+    };
+    retry(LIMIT, fetch, |left| left.as_ref().is_ok_and(|left| !left.is_empty()))
 }
 
 fn apply(
