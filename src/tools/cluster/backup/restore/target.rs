@@ -18,17 +18,8 @@ const REPLICA_STALL_LIMIT: Duration = Duration::from_secs(10);
 /// The primaries of the target cluster at one time.
 pub(super) struct Target {
     pub topology: Topology,
-    primaries: BTreeMap<NodeId, Primary>,
-}
-
-/// Fields of INFO. They are empty if the user may not run that command.
-struct Primary {
-    /// `run_id` and `master_replid`: a restart or a promotion changes them.
-    incarnation: [Option<String>; 2],
-    /// `master_replid2` and `second_repl_offset`.
-    previous: Option<(String, u64)>,
-    offset: u64,
-    evicted_keys: u64,
+    /// The INFO of each primary. It is empty if the user may not run that command.
+    primaries: BTreeMap<NodeId, Info>,
 }
 
 impl Target {
@@ -70,15 +61,7 @@ impl Target {
         }
         let mut primaries = BTreeMap::new();
         for member in topology.primaries() {
-            let info = info(session, &member.address)?;
-            let field = |name| Some(info.text(name).to_owned()).filter(|it| !it.is_empty());
-            let primary = Primary {
-                incarnation: ["run_id", "master_replid"].map(field),
-                previous: field("master_replid2").zip(info.reported("second_repl_offset")),
-                offset: info.number("master_repl_offset"),
-                evicted_keys: info.number("evicted_keys"),
-            };
-            primaries.insert(member.id, primary);
+            primaries.insert(member.id, info(session, &member.address)?);
         }
         Ok(Target { topology, primaries })
     }
@@ -86,13 +69,13 @@ impl Target {
     /// Whether no primary has been restarted, promoted or added since `earlier`.
     pub(super) fn has_primaries_of(&self, earlier: &Target) -> bool {
         self.primaries.iter().all(|(id, primary)| {
-            earlier.primaries.get(id).is_some_and(|it| it.incarnation == primary.incarnation)
+            earlier.primaries.get(id).is_some_and(|it| incarnation(it) == incarnation(primary))
         })
     }
 
     /// Whether all primaries have answered INFO.
     pub(super) fn has_info(&self) -> bool {
-        self.primaries.values().all(|it| it.incarnation[0].is_some())
+        self.primaries.values().all(|it| !it.text("run_id").is_empty())
     }
 
     /// The slots of each shard that has any.
@@ -123,19 +106,22 @@ impl Target {
     /// The lineage of the primary that owns `slots`, unless it has restarted since `earlier`.
     pub(super) fn lineage(&self, slots: &SlotSet, earlier: &Target) -> Option<Lineage> {
         let id = self.topology.primaries().find(|it| it.slots == *slots)?.id;
-        let Primary { incarnation, previous, .. } = self.primaries.get(&id)?;
-        if earlier.primaries.get(&id).is_some_and(|it| it.incarnation[0] != incarnation[0]) {
+        let info = self.primaries.get(&id)?;
+        if earlier.primaries.get(&id).is_some_and(|it| it.text("run_id") != info.text("run_id")) {
             return None;
         }
-        Some(Lineage { id: incarnation[1].clone()?, previous: previous.clone() })
+        let field = |name| Some(info.text(name).to_owned()).filter(|it| !it.is_empty());
+        let previous = field("master_replid2").zip(info.reported("second_repl_offset"));
+        Some(Lineage { id: field("master_replid")?, previous })
     }
 
     /// The number of keys that the primaries have evicted since `earlier`.
     pub(super) fn evicted_since(&self, earlier: &Target) -> u64 {
-        let evicted = |(id, primary): (&NodeId, &Primary)| {
-            let before = earlier.primaries.get(id).map_or(0, |it| it.evicted_keys);
+        let evicted = |(id, primary): (&NodeId, &Info)| {
+            let before = earlier.primaries.get(id).map_or(0, |it| it.number("evicted_keys"));
+            let now = primary.number("evicted_keys");
             // CONFIG RESETSTAT may have cleared the counter.
-            primary.evicted_keys.checked_sub(before).unwrap_or(primary.evicted_keys)
+            now.checked_sub(before).unwrap_or(now)
         };
         self.primaries.iter().map(evicted).fold(0, u64::saturating_add)
     }
@@ -153,7 +139,7 @@ impl Target {
                 let is_linked = info.text("master_link_status") != "down";
                 let offset = info.number("master_repl_offset");
                 let loaded = info.number("master_sync_read_bytes");
-                if is_linked && offset >= primary.offset {
+                if is_linked && offset >= primary.number("master_repl_offset") {
                     return Ok(Poll::Done(()));
                 }
                 Ok(Poll::Pending { progress: offset ^ loaded, reason: String::new() })
@@ -173,4 +159,9 @@ fn info(session: &Session, node: &Address) -> Result<Info, ToolError> {
         Err(error @ ToolError::Refused { .. }) if !error.is_temporary() => Ok(Info::default()),
         text => Ok(Info::parse(&text?)),
     }
+}
+
+/// The fields that a restart or a promotion changes.
+fn incarnation(info: &Info) -> [&str; 2] {
+    [info.text("run_id"), info.text("master_replid")]
 }
