@@ -92,7 +92,7 @@ fn names_entry(arg: &Arg) -> bool {
 /// Whether the next argument is the value of this option.
 fn takes_next(arg: &Arg, spelling: Spelling) -> bool {
     let is_required = arg.get_num_args().is_some_and(|count| count.min_values() > 0);
-    is_required && matches!(spelling, Spelling::Plain | Spelling::Combined)
+    is_required && spelling == Spelling::Plain
 }
 
 /// A command line that is being rewritten.
@@ -189,14 +189,10 @@ impl Line<'_> {
 /// How an option is written.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Spelling {
-    /// `--port` or `-p`.
+    /// `--port`, `-p` or `-yp`.
     Plain,
-    /// `--port=7001`.
+    /// `--port=7001` or `-p7001`.
     WithValue,
-    /// `-yp`.
-    Combined,
-    /// `-p7001`.
-    ShortWithValue,
 }
 
 /// The option of `command` that an argument names; of combined short options, the last.
@@ -217,11 +213,8 @@ fn find_option<'a>(command: &'a Command, token: &str) -> Option<(&'a Arg, Spelli
         let letter = letters.next()?;
         let arg = command.get_arguments().find(|arg| arg.get_short() == Some(letter))?;
         match letters.peek() {
-            None if token.len() == 2 => return Some((arg, Spelling::Plain)),
-            None => return Some((arg, Spelling::Combined)),
-            Some(_) if arg.get_action().takes_values() => {
-                return Some((arg, Spelling::ShortWithValue));
-            }
+            None => return Some((arg, Spelling::Plain)),
+            Some(_) if arg.get_action().takes_values() => return Some((arg, Spelling::WithValue)),
             Some(_) => {}
         }
     }

@@ -50,20 +50,19 @@ fn choose_primaries(places: &[Place], shards: &mut [Shard]) {
         let mut changed = false;
         for shard in shards.iter_mut() {
             let current = &places[shard[0]];
-            let load = |place: &Place, own: usize| {
-                let zone = zones.get(place.zone.as_str()).copied().unwrap_or(0);
-                (zone + own, hosts.get(place).copied().unwrap_or(0) + own)
-            };
-            let own = |place: &Place| (usize::from(place.zone != current.zone), place != current);
-            let after = |member: usize| {
+            // The primaries in the member's zone and on its host, if it were this shard's primary.
+            let load = |member: usize| {
                 let place = &places[member];
-                let (zone, host) = load(place, 0);
-                let (other_zone, other_host) = own(place);
-                (zone + other_zone, host + usize::from(other_host))
+                let zone = zones.get(place.zone.as_str()).copied().unwrap_or(0);
+                let host = hosts.get(place).copied().unwrap_or(0);
+                (
+                    zone + usize::from(place.zone != current.zone),
+                    host + usize::from(place != current),
+                )
             };
-            let best = (0..shard.len()).min_by_key(|at| (after(shard[*at]), shard[*at]));
+            let best = (0..shard.len()).min_by_key(|at| (load(shard[*at]), shard[*at]));
             let best = best.expect("a shard has members");
-            if after(shard[best]) < load(current, 0) {
+            if load(shard[best]) < load(shard[0]) {
                 let new = &places[shard[best]];
                 *zones.entry(&current.zone).or_default() -= 1;
                 *hosts.entry(current).or_default() -= 1;

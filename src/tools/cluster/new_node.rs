@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::health::{Finding, drift};
 use super::operation::Operation;
 use super::status::{self, Status};
-use super::{Session, check, show, sync, users};
+use super::{Session, check, show, users};
 use crate::tools::client::{
     Address, Health, Info, Link, Login, Member, Node, REPLY_LIMIT, ToolError, Topology, discovery,
     split_args,
@@ -33,7 +33,7 @@ pub(super) struct CopyOptions {
 /// A node that is about to join, or whose join was interrupted.
 pub(super) struct NewNode {
     pub node: Node,
-    link: Link,
+    pub link: Link,
     /// The user that `link` runs as.
     user: String,
 }
@@ -74,18 +74,6 @@ impl NewNode {
         };
         let node = check_new(&mut link, topology)?;
         Ok(NewNode { node, link, user })
-    }
-
-    /// # Errors
-    /// If `primary` would refuse this node as a replica.
-    pub(super) fn check_credentials(&mut self, primary: &Member) -> Result<(), ToolError> {
-        sync::check_credentials(&mut self.link, primary)
-    }
-
-    /// # Errors
-    /// If the node does not answer or refuses INFO.
-    pub(super) fn info(&mut self) -> Result<Info, ToolError> {
-        Info::read(&mut self.link)
     }
 
     /// The value of a setting: empty if the node has no such setting, `None` if it does not say.

@@ -12,8 +12,8 @@ use crate::persist::rdb::file::{LoadOptions, Sink, load};
 use crate::tools::client::{Link, ToolError};
 use crate::types::Limits;
 
-/// Receives the snapshot of a full sync and returns its size. The transfer begins with the size, or
-/// with a delimiter that also ends it.
+/// Receives the snapshot of a full sync. The transfer begins with the size, or with a delimiter
+/// that also ends it.
 ///
 /// # Errors
 /// If the server refuses or disconnects, or `take` fails.
@@ -21,7 +21,7 @@ pub(super) fn fetch(
     link: &mut Link,
     bar: &ProgressBar,
     mut take: impl FnMut(&[u8]) -> Result<(), ToolError>,
-) -> Result<u64, ToolError> {
+) -> Result<(), ToolError> {
     const DELIMITER_BYTES: usize = 40;
     let line = link.line()?;
     let delimiter = line.strip_prefix("$EOF:").map(|delimiter| delimiter.as_bytes().to_vec());
@@ -47,11 +47,10 @@ pub(super) fn fetch(
         bar.inc(part.len() as u64);
         if whole.is_some() {
             link.unread(rest.split_off(kept));
-            break;
+            return Ok(());
         }
         rest.extend_from_slice(&link.stream()?);
     }
-    Ok(count)
 }
 
 /// Reads a snapshot as a node would.

@@ -16,7 +16,7 @@ use crate::engine::unix_millis;
 use crate::persist::rdb::Dialect;
 use crate::resp::Value;
 use crate::resp::client::{STRING_MAX, encode_command};
-use crate::tools::client::{Address, Checkpoint, Links, Request, Router, ToolError, Topology};
+use crate::tools::client::{Address, Links, Request, Router, ToolError, Topology};
 use crate::types::Limits;
 
 /// A batch is sent when it has this many keys or bytes.
@@ -80,7 +80,9 @@ enum Outcome {
 
 /// Queues keys and writes them to the primaries that serve their slots.
 pub(super) struct KeyWriter {
-    router: Router,
+    /// Its checkpoints cover all keys that are no longer queued. Recording them costs an INFO per
+    /// node and batch.
+    pub router: Router,
     /// Requests of a batch may be reordered, so it holds only the latest value of each key.
     batch: BTreeMap<Vec<u8>, KeyWrite>,
     batch_bytes: usize,
@@ -152,8 +154,9 @@ impl KeyWriter {
         let disruptions = self.router.disruptions();
         let replies = self.router.run(&small, |it| it.request(replace, absolute_expiry))?;
         let outcomes = replies.into_iter().map(outcome_of).map(Some);
+        let unsent = large.into_iter().map(|write| (write, None));
         let (mut existing, mut failure) = (Vec::new(), None);
-        for (mut write, outcome) in small.into_iter().zip(outcomes).chain(unsent(large)) {
+        for (mut write, outcome) in small.into_iter().zip(outcomes).chain(unsent) {
             // After a failure, only the replies that have already arrived are counted.
             let outcome = match failure {
                 None => Some(self.complete(&mut write, outcome)),
@@ -186,16 +189,6 @@ impl KeyWriter {
         self.flush()?;
         self.router.links().select(database);
         Ok(())
-    }
-
-    /// Starts or stops the recording of checkpoints, which costs an INFO per node and batch.
-    pub(super) fn record_checkpoints(&mut self, is_on: bool) {
-        self.router.record_checkpoints(is_on);
-    }
-
-    /// The checkpoints since the last call. They cover all keys that are no longer queued.
-    pub(super) fn take_checkpoints(&mut self) -> Vec<Checkpoint> {
-        self.router.take_checkpoints()
     }
 
     /// Which of these keys exist.
@@ -272,11 +265,6 @@ impl KeyWriter {
         let fetch = || command_limit(&self.router.primaries(), self.router.links(), STRING_MAX);
         bytes <= SIZE_SETTING_MIN || bytes <= *self.command_limit.get_or_insert_with(fetch)
     }
-}
-
-/// Pairs each write with the absence of an outcome.
-fn unsent<T>(writes: Vec<KeyWrite>) -> impl Iterator<Item = (KeyWrite, Option<T>)> {
-    writes.into_iter().map(|write| (write, None))
 }
 
 /// The size of the largest command that all these nodes accept, up to `most`. A node that does not

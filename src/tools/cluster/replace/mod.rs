@@ -82,8 +82,11 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     };
     let before = Info::fetch(&model.address, &session.login).unwrap_or_default();
     // What a node has lost as a replica counts, also if that was before this run.
-    let baseline =
-        if new.is_replica { Baseline::default() } else { Baseline::of(&new_node.info()?) };
+    let baseline = if new.is_replica {
+        Baseline::default()
+    } else {
+        Baseline::of(&Info::read(&mut new_node.link)?)
+    };
     let replacement = Replacement { old, new: &new, plan, primary, model, before, baseline };
     replacement.check_replica_count(&topology, &mut new_node)?;
     replacement.check(session, &mut new_node)?;

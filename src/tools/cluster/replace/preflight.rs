@@ -5,7 +5,7 @@ use super::plan::Plan;
 use crate::tools::client::{ToolError, Topology};
 use crate::tools::cluster::new_node::NewNode;
 use crate::tools::cluster::status::Status;
-use crate::tools::cluster::{Session, failover, membership, promotion, show};
+use crate::tools::cluster::{Session, failover, membership, promotion, show, sync};
 
 impl Replacement<'_> {
     /// Refuses a new primary whose settings require more replicas than it will have.
@@ -50,7 +50,7 @@ impl Replacement<'_> {
             }
             return Ok(());
         }
-        new_node.check_credentials(self.model)?;
+        sync::check_credentials(&mut new_node.link, self.model)?;
         let info = status.info.clone().unwrap_or_default();
         if self.plan != Plan::Promote(self.model) && info.text("shard_promise") == "waiting" {
             let lacks = info.text("shard_lacks");

@@ -183,7 +183,7 @@ impl<'a> Restore<'a> {
         let mut are_offsets_complete = true;
         for pass in 0..PASSES_MAX {
             self.writer.done = Delivered::default();
-            self.writer.record_checkpoints(before.has_info());
+            self.writer.router.record_checkpoints(before.has_info());
             let has_libraries = self.load_libraries(&before)?;
             let counts = self.pass(Mode::Write(&unwritten, &mut offsets))?;
             self.add_pass(pass == 0, counts);
@@ -227,7 +227,7 @@ impl<'a> Restore<'a> {
 
     /// Counts the restored keys that do not exist.
     fn check(&mut self) -> Result<(), ToolError> {
-        self.writer.record_checkpoints(false);
+        self.writer.router.record_checkpoints(false);
         match self.pass(Mode::Check) {
             // A user who may only write can restore, unless keys are known to have been evicted.
             Err(error) if error.is_reply("NOPERM") && self.evicted == 0 => {

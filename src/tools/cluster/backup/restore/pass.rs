@@ -152,7 +152,7 @@ impl<'a> Pass<'a> {
     }
 
     fn record_checkpoints(&mut self) {
-        let checkpoints = self.writer.take_checkpoints();
+        let checkpoints = self.writer.router.take_checkpoints();
         if let Mode::Write(_, offsets) = &mut self.mode
             && !checkpoints.is_empty()
         {
