@@ -48,9 +48,8 @@ pub(super) fn info(session: &Session, options: &Options) -> Result<(), ToolError
     let mut statuses = status::fetch_all(&topology, &session.login);
     let members = in_shard_order(&topology).into_iter();
     let lines: Vec<Line> = members.map(|member| describe(&topology, &statuses, member)).collect();
-    let rows: Vec<Vec<String>> = lines.iter().map(row).collect();
     let head = ["node", "role", "keys", "memory", "id", "version", "replication", "slots"];
-    session.show.say(show::table(&head, &rows));
+    session.show.say(show::table(&head, lines.iter().map(row)));
     let primaries = || lines.iter().filter(|line| line.role == PRIMARY);
     let keys = primaries().map(|line| line.keys).fold(0, u64::saturating_add);
     let shards = primaries().filter(|line| line.slot_count > 0).count();

@@ -120,8 +120,7 @@ fn print_plan(session: &Session, candidates: &[Candidate], plan: &[Planned]) {
     let row = |shard: &Planned| {
         vec![shard.slots.clone(), shard.primary.clone(), shard.replicas.join(", ")]
     };
-    let rows: Vec<Vec<String>> = plan.iter().map(row).collect();
-    session.show.say(show::table(&["slots", "primary", "replicas"], &rows));
+    session.show.say(show::table(&["slots", "primary", "replicas"], plan.iter().map(row)));
     let place = |node: &usize| &candidates[*node].place;
     let crowded = plan.iter().find(|shard| {
         let primary = place(&shard.nodes[0]);

@@ -85,8 +85,8 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
                     line.slots.clone(),
                 ]
             };
-            let rows: Vec<Vec<String>> = lines.iter().map(row).collect();
-            session.show.say(show::table(&["name", "from", "to", "state", "slots"], &rows));
+            let head = ["name", "from", "to", "state", "slots"];
+            session.show.say(show::table(&head, lines.iter().map(row)));
         }
         if !options.watch || is_over || show::is_output_closed() {
             return session.show.result(&lines);

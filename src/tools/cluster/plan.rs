@@ -101,7 +101,7 @@ pub(super) fn print_plan(session: &Session, topology: &Topology, moves: &[Move],
         head.remove(3);
         rows.iter_mut().for_each(|row| drop(row.remove(3)));
     }
-    session.show.say(show::table(&head, &rows));
+    session.show.say(show::table(&head, rows));
 }
 
 /// Writes a plan file atomically.

@@ -8,7 +8,7 @@ use std::io::{self, BufRead, ErrorKind, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use console::{Alignment, Style, style};
+use console::{Alignment, style};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle, WeakProgressBar};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -245,19 +245,15 @@ fn printable(message: &str, is_styled: bool) -> String {
 
 /// `[OK]` and the like, coloured on a terminal.
 pub(super) fn good(text: &str) -> String {
-    labelled("[OK]", Style::new().green(), text)
+    format!("{} {text}", style("[OK]").green())
 }
 
 pub(super) fn bad(text: &str) -> String {
-    labelled("[ERR]", Style::new().red(), text)
+    format!("{} {text}", style("[ERR]").red())
 }
 
 pub(super) fn warning(text: &str) -> String {
-    labelled("[WARNING]", Style::new().yellow(), text)
-}
-
-fn labelled(label: &str, how: Style, text: &str) -> String {
-    format!("{} {text}", how.apply_to(label))
+    format!("{} {text}", style("[WARNING]").yellow())
 }
 
 pub(super) fn heading(text: &str) -> String {
@@ -265,7 +261,8 @@ pub(super) fn heading(text: &str) -> String {
 }
 
 /// A table whose columns are as wide as their widest cell. Numbers are aligned to the right.
-pub(super) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
+pub(super) fn table(head: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+    let rows = Vec::from_iter(rows);
     let width = |column: usize| {
         let cells = rows.iter().map(|row| console::measure_text_width(&row[column]));
         cells.chain([head[column].len()]).max().unwrap_or(0)
@@ -317,13 +314,13 @@ mod tests {
     #[test]
     fn columns_are_aligned() {
         let rows = [["a:1", "7"], ["long:22", "1234"]].map(|row| row.map(String::from).to_vec());
-        let table = console::strip_ansi_codes(&table(&["node", "keys"], &rows)).into_owned();
+        let table = console::strip_ansi_codes(&table(&["node", "keys"], rows)).into_owned();
         assert_eq!(table, "node     keys\na:1         7\nlong:22  1234");
     }
 
     #[test]
     fn a_cell_may_be_wider_than_a_format_width() {
-        let table = table(&["slots", "keys"], &[vec!["x".repeat(70_000), "1".to_owned()]]);
+        let table = table(&["slots", "keys"], [vec!["x".repeat(70_000), "1".to_owned()]]);
         assert!(table.lines().all(|line| console::measure_text_width(line) == 70_006));
     }
 }

@@ -74,12 +74,12 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     let row = |one: &Owner| {
         vec![one.node.clone(), one.count.to_string(), one.size.to_string(), one.slots.clone()]
     };
-    let rows: Vec<Vec<String>> = owners.iter().map(row).collect();
-    session.show.say(show::table(&["node", "count", what, "slots"], &rows));
+    session.show.say(show::table(&["node", "count", what, "slots"], owners.iter().map(row)));
     if !heaviest.is_empty() {
         let row = |one: &Heavy| vec![one.slot.to_string(), one.size.to_string(), one.node.clone()];
-        let rows: Vec<Vec<String>> = heaviest.iter().map(row).collect();
-        session.show.say(format!("\n{}", show::table(&["slot", what, "node"], &rows)));
+        session
+            .show
+            .say(format!("\n{}", show::table(&["slot", what, "node"], heaviest.iter().map(row))));
     }
     session.show.result(&Shown { owners, heaviest })
 }

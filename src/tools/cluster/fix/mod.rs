@@ -133,8 +133,7 @@ fn repairs_and_moves(
 fn print_steps(session: &Session, lines: &[Line]) {
     if !lines.is_empty() {
         let row = |line: &Line| vec![line.node.clone(), line.what.clone(), line.slots.clone()];
-        let rows: Vec<Vec<String>> = lines.iter().map(row).collect();
-        session.show.say(show::table(&["node", "what it does", "slots"], &rows));
+        session.show.say(show::table(&["node", "what it does", "slots"], lines.iter().map(row)));
     }
 }
 
