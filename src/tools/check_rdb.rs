@@ -15,6 +15,7 @@ use crate::types::Limits;
 const DATABASES_MAX: usize = 256;
 
 /// A sink that counts and prints the file's contents.
+#[derive(Default)]
 struct Tally {
     now: Millis,
     offset: u64,
@@ -79,16 +80,7 @@ pub fn run(path: &Path) -> ExitCode {
         }
     };
     println!("[offset 0] Checking RDB file {}", path.display());
-    let mut tally = Tally {
-        now: unix_millis(),
-        offset: 0,
-        keys: 0,
-        expires: 0,
-        expired: 0,
-        functions: 0,
-        unsupported: 0,
-        reading: None,
-    };
+    let mut tally = Tally { now: unix_millis(), ..Tally::default() };
     let limits = Limits::new(KeyHasher::seeded(&mut Rng::from_entropy()));
     let loading = LoadOptions { limits: &limits, databases: DATABASES_MAX, checksum: true };
     let outcome = load(file, loading, &mut tally);

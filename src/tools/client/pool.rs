@@ -7,6 +7,7 @@ use super::{Address, Link, Login, ToolError};
 use crate::resp::Value;
 
 /// The connections of one thread, opened when they are needed.
+#[derive(Default)]
 pub struct Links {
     login: Login,
     limit: Duration,
@@ -21,14 +22,7 @@ pub struct Links {
 
 impl Links {
     pub fn new(login: Login, limit: Duration) -> Links {
-        Links {
-            login,
-            limit,
-            database: 0,
-            has_internal_addresses: false,
-            open: BTreeMap::new(),
-            migrate_ports: BTreeMap::new(),
-        }
+        Links { login, limit, ..Links::default() }
     }
 
     /// Makes the nodes redirect to the addresses that they use among themselves.

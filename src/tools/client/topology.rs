@@ -108,12 +108,8 @@ impl Topology {
     /// another, so a slot that is changing its owner may be missing from all claims of the nodes
     /// themselves.
     pub fn assigned_slots(&self) -> SlotSet {
-        let mut bytes = [0; SlotSet::BYTES];
         let members = self.nodes.iter().flat_map(|node| node.others.iter().chain([&node.me]));
-        for member in members.filter(|member| !member.slots.is_empty()) {
-            bytes.iter_mut().zip(member.slots.as_bytes()).for_each(|(all, own)| *all |= own);
-        }
-        SlotSet::from_bytes(&bytes)
+        members.fold(SlotSet::empty(), |all, member| all.union(&member.slots))
     }
 
     /// The slots without an owner.

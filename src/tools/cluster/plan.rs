@@ -1,6 +1,6 @@
 //! A plan of slot moves: as a table, and as a file from which a rebalance resumes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -51,9 +51,7 @@ const VERSION: u32 = 1;
 
 /// Collects the moves by reason, source and target.
 pub(super) fn lines(topology: &Topology, moves: &[Move]) -> Vec<Line> {
-    let mut reasons: Vec<Reason> = moves.iter().map(|one| one.reason).collect();
-    reasons.sort_unstable();
-    reasons.dedup();
+    let reasons: BTreeSet<Reason> = moves.iter().map(|one| one.reason).collect();
     let for_reason = |reason| -> Vec<Line> {
         let moves: Vec<Move> = moves.iter().filter(|one| one.reason == reason).copied().collect();
         lines_for(topology, &moves, reason)

@@ -100,7 +100,7 @@ pub(super) fn reshard(session: &Session, options: &Options) -> Result<(), ToolEr
                 let text = format!("the slots {slots} stay: --from does not name their owners");
                 session.show.say(show::warning(&text));
             }
-            wanted.into_iter().map(|owned| moved(owned, target.id)).collect()
+            wanted.into_iter().map(|owned| balance::requested(owned, target.id)).collect()
         }
         None => balance::take(&rest, &sources, target.id, options.count.unwrap_or(0)),
     };
@@ -114,10 +114,6 @@ pub(super) fn reshard(session: &Session, options: &Options) -> Result<(), ToolEr
         outcome.perform(session, &topology, &moves, &options.moving)?;
     }
     session.show.result(&outcome)
-}
-
-fn moved(owned: &Owned, to: NodeId) -> Move {
-    Move { slot: owned.slot, from: owned.owner, to, size: owned.size, reason: Reason::Asked }
 }
 
 fn sources(topology: &Topology, names: &[String]) -> Result<Vec<NodeId>, ToolError> {

@@ -176,7 +176,7 @@ impl Backup<'_> {
             if saved.snapshots.is_empty() {
                 job.names.iter().for_each(|name| self.directory.discard(name));
             }
-            self.saved = self.saved.iter().chain(saved.slots.iter()).collect();
+            self.saved = self.saved.union(&saved.slots);
             self.snapshots.extend(saved.snapshots);
             saved.obstacle.into_iter().for_each(|obstacle| plan.report(obstacle));
         }

@@ -124,7 +124,7 @@ impl Plan {
 /// Checks that a primary answers, and that no replica is about to replace it.
 fn check_owner(topology: &Topology, owner: NodeId) -> Result<(), Obstacle> {
     let (name, has_replica) = (topology.name(owner), topology.replicas(owner).next().is_some());
-    if let Some(silent) = topology.silent.iter().find(|silent| silent.seen.id == owner) {
+    if let Some(silent) = topology.silent(owner) {
         let reason = format!("{name} has slots and does not answer: {}", silent.why);
         let limit = match (silent.refused, has_replica) {
             (false, true) => STALL_LIMIT,

@@ -103,7 +103,7 @@ impl<F: FnMut(u8, &[u8], KeyInfo<'_>)> Sink for Scanner<'_, F> {
     }
 
     fn slot_import(&mut self, _job: &[u8], slots: SlotSet) {
-        self.importing = self.importing.iter().chain(slots.iter()).collect();
+        self.importing = self.importing.union(&slots);
     }
 
     fn function(&mut self, source: Vec<u8>) -> Result<(), Fault> {

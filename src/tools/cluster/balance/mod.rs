@@ -126,19 +126,18 @@ pub(super) fn take(slots: &[Owned], sources: &[NodeId], target: NodeId, count: u
     // Rounding the running sum makes the parts add up to `count` exactly.
     let (mut seen, mut taken) = (0, 0);
     let mut moves = Vec::with_capacity(count);
-    for (from, owned) in by_source {
+    for owned in by_source.values() {
         seen += owned.len();
         let until = (seen * count).div_ceil(total);
-        moves.extend(owned.into_iter().take(until - taken).map(|owned| Move {
-            slot: owned.slot,
-            from,
-            to: target,
-            size: owned.size,
-            reason: Reason::Asked,
-        }));
+        moves.extend(owned.iter().take(until - taken).map(|owned| requested(owned, target)));
         taken = until;
     }
     moves
+}
+
+/// The move of a slot that the operator has asked for.
+pub(super) fn requested(owned: &Owned, to: NodeId) -> Move {
+    Move { slot: owned.slot, from: owned.owner, to, size: owned.size, reason: Reason::Asked }
 }
 
 /// Collects the slots by source and target, in the order of the moves.

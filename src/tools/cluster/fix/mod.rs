@@ -319,7 +319,7 @@ fn apply(
             // The node may still list an owner for them, which ADDSLOTS would refuse.
             let seen = discovery::ask(&mut link)?;
             let taken: SlotSet = seen.claims().into_values().flat_map(SlotSet::iter).collect();
-            let taken = repair.slots.iter().filter(|slot| taken.contains(*slot)).collect();
+            let taken = repair.slots.intersection(&taken);
             let together = |command: &str, slots: &SlotSet| {
                 let command = split_args(command).into_iter().chain(ranges::to_args(slots));
                 (!slots.is_empty()).then(|| command.collect::<Argv>())

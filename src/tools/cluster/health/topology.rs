@@ -83,8 +83,7 @@ fn several_owners(topology: &Topology, found: &mut Vec<Finding>) {
     let primaries: Vec<_> = topology.primaries().collect();
     for (index, one) in primaries.iter().enumerate() {
         for other in &primaries[index + 1..] {
-            let both: SlotSet =
-                one.slots.iter().filter(|slot| other.slots.contains(*slot)).collect();
+            let both = one.slots.intersection(&other.slots);
             if !both.is_empty() {
                 let (one, other, slots) = (&one.address, &other.address, ranges::show_short(&both));
                 let what = format!("{one} and {other} both own the slots {slots}");
