@@ -45,14 +45,10 @@ struct End {
 
 impl Checker<'_> {
     pub(super) fn file(&mut self, name: &Name<'_>) -> Result<Verdict, Stop> {
-        let mut file = match File::options().read(true).write(true).open(name.path) {
-            Ok(file) => file,
-            Err(error) => {
-                let (path, reason) = (name.path.display(), system_text(&error));
-                writeln!(self.out, "Cannot open file {path}: {reason}, aborting...")?;
-                return Err(Stop::Invalid);
-            }
-        };
+        let mut file = File::options().read(true).write(true).open(name.path).map_err(|error| {
+            let (path, reason) = (name.path.display(), system_text(&error));
+            Stop::Invalid(format!("Cannot open file {path}: {reason}, aborting..."))
+        })?;
         let size = file.metadata()?.len();
         if size == 0 {
             return Ok(Verdict::Empty);
@@ -201,8 +197,7 @@ impl Checker<'_> {
         let (shown, diff) = (name.shown, size - good);
         if !name.is_last {
             let reason = "because it is not the last file";
-            writeln!(self.out, "Failed to truncate AOF {shown} {reason}")?;
-            return Err(Stop::Invalid);
+            return Err(Stop::Invalid(format!("Failed to truncate AOF {shown} {reason}")));
         }
         writeln!(
             self.out,
@@ -213,8 +208,7 @@ impl Checker<'_> {
         let mut answer = String::new();
         self.input.read_line(&mut answer)?;
         if !answer.to_ascii_lowercase().starts_with('y') {
-            writeln!(self.out, "Aborting...")?;
-            return Err(Stop::Invalid);
+            return Err(Stop::Invalid("Aborting...".to_owned()));
         }
         self.shorten(shown, file, good)?;
         Ok(Verdict::Truncated)
@@ -229,31 +223,24 @@ impl Checker<'_> {
         let (path, time) = (name.path.display(), self.mode.until.unwrap_or_default());
         if good == 0 {
             let what = format!("has nothing before timestamp {time}, aborting...");
-            writeln!(self.out, "AOF {path} {what}")?;
-            return Err(Stop::Invalid);
+            return Err(Stop::Invalid(format!("AOF {path} {what}")));
         }
         if !name.is_last {
-            writeln!(
-                self.out,
+            return Err(Stop::Invalid(format!(
                 "Failed to truncate AOF {path} to timestamp {time} to offset {good} because it \
                  is not the last file.\n\
                  If you insist, please delete all files after this file according to the \
                  manifest file and delete the corresponding records in manifest file manually. \
                  Then re-run redis-check-aof."
-            )?;
-            return Err(Stop::Invalid);
+            )));
         }
         self.shorten(name.shown, file, good)?;
         Ok(Verdict::TruncatedTo(time))
     }
 
     fn shorten(&mut self, shown: &str, file: &File, good: u64) -> Result<(), Stop> {
-        if let Err(error) = file.set_len(good).and_then(|()| file.sync_all()) {
-            let reason = system_text(&error);
-            writeln!(self.out, "Failed to truncate AOF {shown}: {reason}")?;
-            return Err(Stop::Invalid);
-        }
-        Ok(())
+        let failed = |error| format!("Failed to truncate AOF {shown}: {}", system_text(&error));
+        file.set_len(good).and_then(|()| file.sync_all()).map_err(failed).map_err(Stop::Invalid)
     }
 }
 
@@ -299,8 +286,7 @@ impl Checker<'_> {
             Err(error) => {
                 writeln!(out, "--- RDB ERROR DETECTED ---")?;
                 writeln!(out, "[offset {}] {}", error.at, error.fault)?;
-                writeln!(out, "RDB preamble of AOF file is not sane, aborting.")?;
-                Err(Stop::Invalid)
+                Err(Stop::Invalid("RDB preamble of AOF file is not sane, aborting.".to_owned()))
             }
         }
     }

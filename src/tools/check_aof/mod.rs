@@ -31,11 +31,11 @@ struct Mode {
     until: Option<u64>,
 }
 
-/// The reason why the check stops early. Findings have already been printed.
+/// The reason why the check stops early. Earlier findings have already been printed.
 #[derive(Debug)]
 enum Stop {
-    /// The files are invalid.
-    Invalid,
+    /// The files are invalid. The text ends the output.
+    Invalid(String),
     /// An I/O error on a file or on the terminal.
     Output(io::Error),
 }
@@ -52,7 +52,7 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
     let (mut input, mut out) = (io::stdin().lock(), io::stdout().lock());
     match check(arguments, &mut input, &mut out) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(Stop::Invalid) => ExitCode::FAILURE,
+        Err(Stop::Invalid(_)) => ExitCode::FAILURE,
         Err(Stop::Output(error)) => {
             eprintln!("redpoll check-aof: {error}");
             ExitCode::FAILURE
@@ -61,16 +61,19 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
 }
 
 fn check(arguments: &[OsString], input: &mut dyn BufRead, out: &mut dyn Write) -> Result<(), Stop> {
-    let (mode, path) = read_arguments(arguments, out)?;
+    let result = examine(arguments, input, out);
+    if let Err(Stop::Invalid(why)) = &result {
+        writeln!(out, "{why}")?;
+    }
+    result
+}
+
+fn examine(args: &[OsString], input: &mut dyn BufRead, out: &mut dyn Write) -> Result<(), Stop> {
+    let (mode, path) = read_arguments(args)?;
     let first = fs::File::open(&path).and_then(|file| head(&file));
-    let first = match first {
-        Ok(first) => first,
-        Err(error) => {
-            let reason = system_text(&error);
-            writeln!(out, "Cannot open file {}: {reason}", path.display())?;
-            return Err(Stop::Invalid);
-        }
-    };
+    let first = first.map_err(|error| {
+        Stop::Invalid(format!("Cannot open file {}: {}", path.display(), system_text(&error)))
+    })?;
     let mut checker =
         Checker { mode, lines: 1, unknown: BTreeMap::new(), has_unknown: false, input, out };
     if !is_rdb(&first) && is_manifest(&first) {
@@ -80,7 +83,7 @@ fn check(arguments: &[OsString], input: &mut dyn BufRead, out: &mut dyn Write) -
     }
 }
 
-fn read_arguments(arguments: &[OsString], out: &mut dyn Write) -> Result<(Mode, PathBuf), Stop> {
+fn read_arguments(arguments: &[OsString]) -> Result<(Mode, PathBuf), Stop> {
     let args: Vec<&[u8]> = arguments.iter().map(|arg| arg.as_bytes()).collect();
     let (mode, path) = match args.as_slice() {
         [path] => (Mode::default(), path),
@@ -88,15 +91,11 @@ fn read_arguments(arguments: &[OsString], out: &mut dyn Write) -> Result<(Mode, 
         [b"--truncate-to-timestamp", time, path] => {
             let time = std::str::from_utf8(time).ok().and_then(|time| time.parse().ok());
             let Some(time @ 1..) = time else {
-                writeln!(out, "Invalid timestamp, aborting...")?;
-                return Err(Stop::Invalid);
+                return Err(Stop::Invalid("Invalid timestamp, aborting...".to_owned()));
             };
             (Mode { fix: false, until: Some(time) }, path)
         }
-        _ => {
-            writeln!(out, "{USAGE}")?;
-            return Err(Stop::Invalid);
-        }
+        _ => return Err(Stop::Invalid(USAGE.to_owned())),
     };
     Ok((mode, PathBuf::from(OsStr::from_bytes(path))))
 }
@@ -150,8 +149,7 @@ impl Checker<'_> {
                     writeln!(self.out, "Reading the manifest file, at line {}", error.line)?;
                     writeln!(self.out, ">>> '{}'", String::from_utf8_lossy(&error.text))?;
                 }
-                writeln!(self.out, "{}", error.rule)?;
-                return Err(Stop::Invalid);
+                return Err(Stop::Invalid(error.rule.to_string()));
             }
         };
         let directory = path.parent().unwrap_or(Path::new(""));
@@ -179,8 +177,9 @@ impl Checker<'_> {
     fn reject_unknown_commands(&mut self) -> Result<(), Stop> {
         if self.has_unknown {
             let advice = "Delete their keys at the source, and rewrite its AOF.";
-            writeln!(self.out, "redpoll cannot load this AOF: it has unknown commands. {advice}")?;
-            return Err(Stop::Invalid);
+            return Err(Stop::Invalid(format!(
+                "redpoll cannot load this AOF: it has unknown commands. {advice}"
+            )));
         }
         Ok(())
     }
@@ -196,8 +195,7 @@ impl Checker<'_> {
             }
             Verdict::Corrupt => {
                 let advice = "Use the --fix option to try fixing it.";
-                writeln!(out, "AOF {name} is not valid. {advice}")?;
-                return Err(Stop::Invalid);
+                return Err(Stop::Invalid(format!("AOF {name} is not valid. {advice}")));
             }
         }
         Ok(())
