@@ -14,7 +14,7 @@ use crate::server::process;
 pub(super) struct Scripts(BTreeMap<JobId, Child>);
 
 impl Scripts {
-    /// Starts a script. Returns the inputs that report the outcome to the state machine.
+    /// Starts a script. Returns the input that reports the outcome to the state machine.
     pub(super) fn run(&mut self, job: JobId, args: &[String]) -> Input {
         let Some((program, arguments)) = args.split_first() else {
             return Input::ScriptEnded { job, end: ScriptEnd::Failed };

@@ -112,7 +112,7 @@ impl Member {
     /// On a replica that refuses its primary: asks the other nodes whether the group has ended. A
     /// primary that was never a member cannot report that.
     pub(super) fn ask_whether_group_ended(&mut self, out: &mut Output) {
-        if self.has_foreign_primary && self.environment.is_cluster {
+        if self.has_foreign_primary {
             let mut nodes = self.entry.as_ref().map(|it| it.lists.members()).unwrap_or_default();
             nodes.extend(self.environment.peers.iter().map(|peer| peer.id));
             nodes.remove(&self.me);
@@ -198,19 +198,19 @@ impl Member {
         }
     }
 
-    /// Under sentinels: tells a candidate that its group has ended, unless a new guarantee has
-    /// started. In a cluster, the transport sends this reply.
+    /// Under sentinels: tells a member that its group has ended. A candidate would go on to lead, so
+    /// it is not told once a new guarantee has started. In a cluster, the transport sends this reply.
     pub(super) fn report_end_of_group(&mut self, request: &ShardMessage) -> Option<MessageKind> {
-        let MessageKind::RequestVote { term, .. } = request.kind else { return None };
-        let former = self.hard_state.group.former(request.group);
-        if let Some(FormerGroup { exit: Exit::Ended, voted_term, .. }) = former
-            && !self.environment.is_cluster
-            && !self.hard_state.requires_quorum
-        {
-            self.seen.number = self.seen.number.max(term.number);
-            return Some(MessageKind::Gone { exit: Exit::Ended, voted_term });
+        let FormerGroup { exit, voted_term, .. } = self.hard_state.group.former(request.group)?;
+        match request.kind {
+            _ if exit != Exit::Ended || self.environment.is_cluster => return None,
+            MessageKind::RequestVote { term, .. } if !self.hard_state.requires_quorum => {
+                self.seen.number = self.seen.number.max(term.number);
+            }
+            MessageKind::Probe => {}
+            _ => return None,
         }
-        None
+        Some(MessageKind::Gone { exit, voted_term })
     }
 
     /// Under sentinels: ends the guarantee on a primary that has missed the end of its group. It

@@ -118,7 +118,7 @@ impl Member {
             Ok(None)
         } else if self.is_primary_named {
             Ok(Some(Exit::Left))
-        } else if groups.exit.is_none() && is_off || is_identified && self.ended_by.is_some() {
+        } else if groups.exit.is_none() && is_off || self.ended_by.is_some() {
             Ok(Some(Exit::Ended))
         } else if groups.exit.is_none() && has_nothing {
             Ok(Some(Exit::Left))

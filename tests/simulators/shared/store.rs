@@ -239,9 +239,16 @@ pub fn has_lost_quorum(shard: &[&Store]) -> bool {
         let is_off = store.data.membership().is_some_and(|it| it.lists.is_off());
         is_off && is_later && vote.is_some_and(|it| it.leader == store.me)
     };
+    // A member that elected another intact one and then lost its data may have acknowledged more.
+    let has_elected_other = |store: &&Store| {
+        let vote = store.member.final_hard_state().voted_term;
+        !store.must_be_intact
+            && vote > entry.map(|it| it.term)
+            && vote.is_some_and(|it| it.leader != best.me && intact.contains(&it.leader))
+    };
     if best.must_be_intact
         && entry.is_some_and(|it| it.term.leader == best.me && is_start(it))
-        && !shard.iter().any(has_given_up)
+        && !shard.iter().any(|it| has_given_up(it) || has_elected_other(it))
         && shard.len() > 1
     {
         return false;

@@ -176,3 +176,18 @@ fn forced_term_is_ahead_of_the_campaigns_that_only_the_sentinels_have_seen() {
     world.step(A, Input::ForceLead);
     assert!(world.nodes[A].disk.voted_term > Some(Term::new(32, id(B))));
 }
+
+#[test]
+fn member_learns_of_the_end_of_its_group_although_its_primary_was_never_in_it() {
+    let mut world = World::grouped(1, 3, 1);
+    for wanted in [0, 1] {
+        world.nodes[P].member.environment.wanted = wanted;
+        world.settle(P, &[A]);
+    }
+    let new = world.add_node();
+    world.settle(P, &[A, new]);
+    assert!(world.elect(new, &[P, A]) && !world.link(B, new));
+    world.tick(B);
+    world.exchange_messages(B, &[A]);
+    assert!(world.link(B, new));
+}
