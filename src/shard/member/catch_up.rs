@@ -84,3 +84,16 @@ impl Pause {
         self.holds(term, now) && self.0.is_some_and(|(_, it)| now.since(it) >= DISCONNECT_TIME)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn request_is_repeated_once_in_each_interval() {
+        let term = Term::new(1, "a".repeat(40).parse().expect("an ID"));
+        let mut catch_up = CatchUp::new(term, Millis::ZERO);
+        let asks = [0, 49, 50, 51].map(|now| catch_up.next_request(Millis(now)).is_some());
+        assert_eq!(asks, [true, false, true, false]);
+    }
+}

@@ -160,3 +160,12 @@ fn an_unreachable_node_is_probed_by_hostname() {
     assert_eq!(fixture.ip_of(id('b')), "10.0.5.5");
     assert!(!fixture.has('b', NodeFlags::FAILING), "it has answered");
 }
+
+#[test]
+fn own_ip_is_not_learned_from_an_outbound_link() {
+    let mut fixture = Fixture::new();
+    fixture.reached_at('b', "10.0.9.1", HeartbeatKind::Meet);
+    let (outbound, header) = (fixture.links[&id('c')].0, fixture.header_of('c'));
+    fixture.receive_on(outbound, header, heartbeat(HeartbeatKind::Meet, vec![]));
+    assert_eq!(fixture.my_ip(), "10.0.9.1");
+}

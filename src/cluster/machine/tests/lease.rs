@@ -85,3 +85,32 @@ fn the_only_voter_needs_no_lease() {
     fixture.advance_clock(Millis(5000), "");
     assert_eq!(fixture.machine.lease(), Millis::MAX);
 }
+
+#[test]
+fn replicas_of_other_primaries_are_not_asked_for_the_lease() {
+    let nodes = format!("{{e}} 10.0.0.5:6379@16379 slave {{c}} 0 0 3 connected\n{MINE}");
+    let mut fixture = Fixture::with(&nodes, Settings::default());
+    fixture.step(Input::Loaded { slots: slots(0..1) });
+    fixture.advance_clock(Millis(3000), "bcde");
+    fixture.now = fixture.now + Millis(3 * TIMEOUT.0);
+    fixture.actions.clear();
+    let Machine { cx, bus, lease, .. } = &mut fixture.machine;
+    cx.now = fixture.now;
+    lease.detect_expiry(cx, fixture.now);
+    lease.renew(cx, bus);
+    let is_asked =
+        |peer| fixture.node(id(peer)).is_some_and(|it| it.ping_sent == Some(fixture.now));
+    assert_eq!(['b', 'c', 'd', 'e'].map(is_asked), [true, true, true, false]);
+}
+
+#[test]
+fn full_coverage_needs_an_owner_for_every_slot() {
+    for (last, is_ok) in [("16383", true), ("16382", false)] {
+        let nodes = MINE.replace("0-99", &format!("0-199 400-{last}"));
+        let mut fixture = Fixture::with(&nodes, Settings::default());
+        fixture.machine.cx.settings.require_full_coverage = true;
+        fixture.step(Input::Loaded { slots: slots(0..1) });
+        fixture.advance_clock(Millis(3000), "bcd");
+        assert_eq!(fixture.machine.is_ok(), is_ok);
+    }
+}

@@ -45,3 +45,21 @@ fn a_leader_without_slots_announces_itself_to_a_rival_while_it_ends_its_group() 
     let leads = Body::ShardMessage(message);
     assert!(fixture.sent_to('b').iter().any(|frame| frame.body == leads));
 }
+
+/// b and its replica e have this node's shard ID, and b has no slots.
+#[test]
+fn replica_of_a_failed_former_primary_is_electable_and_that_of_a_live_one_is_not() {
+    for has_failed in [true, false] {
+        let mut fixture = Fixture::with(&NODES.replace(" 100-199", ""), Settings::default());
+        if has_failed {
+            fixture.receive(fixture.header_of('c'), Body::Fail(id('b')));
+        }
+        let (machine, shard) = (&mut fixture.machine, ReplId::random(&mut Rng::from_seed(1)));
+        for node in ['a', 'b', 'e'] {
+            machine.cx.table.get_mut(id(node)).expect("known").shard = Some(shard);
+        }
+        let tick = machine.bridge.member_tick(&machine.cx, &machine.log, 1);
+        let Some(crate::shard::Input::Tick(environment)) = tick else { panic!("a tick") };
+        assert_eq!(environment.electable.contains(&id('e')), has_failed);
+    }
+}

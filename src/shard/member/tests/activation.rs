@@ -1,6 +1,6 @@
 //! Tests of activating version 2, and of the way back to version 1.
 
-use super::super::{Input, LeaderEligibility};
+use super::super::{FailoverAuthority, Input, LeaderEligibility};
 use super::grouped::{A, ALL, B, P};
 use super::world::{World, id};
 use crate::shard::{HardState, Identity, Problem, Term};
@@ -190,4 +190,16 @@ fn member_learns_of_the_end_of_its_group_although_its_primary_was_never_in_it() 
     world.tick(B);
     world.exchange_messages(B, &[A]);
     assert!(world.link(B, new));
+}
+
+#[test]
+fn only_a_leader_that_no_node_can_replace_without_votes_confirms_reads() {
+    let mut world = World::grouped(1, 3, 1);
+    assert_eq!([P, A].map(|node| world.nodes[node].member.can_confirm_reads()), [true, false]);
+    let leader = &mut world.nodes[P].member;
+    leader.environment.non_members.push(id(7));
+    assert!(!leader.can_confirm_reads());
+    leader.environment.non_members.clear();
+    leader.environment.authority = FailoverAuthority::Learning;
+    assert!(!leader.can_confirm_reads());
 }

@@ -326,3 +326,28 @@ fn messages_round_trip() {
         assert!(format!("{message} 1").parse::<TransferMessage>().is_err());
     }
 }
+
+#[test]
+fn replica_keeps_the_import_for_which_only_its_primary_has_a_job() {
+    let mut world = World::new();
+    world.copy(S, T, 9).expect("a migration");
+    world.nodes[T2].machine.context().table.arriving =
+        world.nodes[T].machine.table().arriving.clone();
+    world.admin(PLAIN, &Admin::AddSlots(vec![slot(300)])).expect("a change of the view");
+    world.run(1000);
+    assert_eq!(world.nodes[T2].machine.table().arriving.len(), 1);
+}
+
+#[test]
+fn source_announces_a_decision_if_its_config_epoch_has_risen_since_the_release() {
+    for has_risen in [true, false] {
+        let mut world = World::new();
+        world.release(S, T);
+        if has_risen {
+            world.admin(S, &Admin::BumpEpoch).expect("a new epoch");
+        }
+        let before = world.frames[S][PLAIN];
+        assert!(world.deliver_grant());
+        assert_eq!(world.frames[S][PLAIN] > before, has_risen);
+    }
+}

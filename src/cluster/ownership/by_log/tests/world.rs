@@ -67,6 +67,8 @@ impl LocalKeys for Node {
 
 pub struct World {
     pub nodes: Vec<Node>,
+    /// The number of frames that each node has sent to each other.
+    pub frames: [[usize; PLAIN + 1]; PLAIN + 1],
     now: Millis,
     /// The node and link at the other end of each link.
     links: BTreeMap<LinkId, (usize, LinkId)>,
@@ -122,7 +124,8 @@ impl World {
         let now = Millis(1_800_000_000_000);
         let nodes = (0..=PLAIN).map(|node| new_node(node, now)).collect();
         let job = (JobId::random(&mut Rng::from_seed(0)), S, T);
-        let mut world = World { nodes, now, links: BTreeMap::new(), actions: VecDeque::new(), job };
+        let (frames, links, actions) = Default::default();
+        let mut world = World { nodes, frames, now, links, actions, job };
         for node in 0..=PLAIN {
             world.step(
                 node,
@@ -192,6 +195,7 @@ impl World {
             Action::Connect { node: peer, ip, bus_port } => self.connect(node, peer, ip, bus_port),
             Action::Send { link, frame } => {
                 let (peer, link) = self.links[&link];
+                self.frames[node][peer] += 1;
                 if !self.nodes[node].is_isolated && !self.nodes[peer].is_isolated {
                     self.step(peer, Input::Received { link, frame });
                 }
