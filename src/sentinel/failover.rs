@@ -169,8 +169,17 @@ impl Group {
         cx.now.since(self.failover().since) > limit
     }
 
+    /// Whether the group requires shard votes, or did so when the failover started.
+    fn has_guarantee(&self) -> bool {
+        self.needs_shard_votes || self.failover().needed_shard_votes
+    }
+
+    /// Ends the attempt. Shard votes make an early retry harmless.
     fn abort(&mut self, cx: &mut Context, reason: &'static str) {
         self.emit(cx, Level::Warning, reason, self.primary);
+        if self.has_guarantee() {
+            self.try_after(cx, SHARD_VOTES_RETRY_AFTER);
+        }
         self.failover = None;
     }
 
@@ -254,11 +263,7 @@ impl Group {
         let is_late = self.has_waited(cx, self.options.failover_timeout)
             || self.failover().is_forced && self.has_waited(cx, MEMBER_STEP_TIMEOUT);
         if !self.needs_shard_votes || is_late || has_primary {
-            self.abort(cx, "-failover-abort-no-good-slave");
-            if self.needs_shard_votes {
-                self.try_after(cx, SHARD_VOTES_RETRY_AFTER);
-            }
-            return;
+            return self.abort(cx, "-failover-abort-no-good-slave");
         }
         let is_stuck =
             self.has_waited(cx, SHARD_VOTES_WARN_AFTER) && !self.failover().is_wait_logged;
@@ -281,18 +286,15 @@ impl Group {
         self.emit(cx, Level::Notice, "+failover-state-wait-promotion", chosen);
     }
 
-    /// Gives up a promotion that is not confirmed in time. Shard votes make an early retry
-    /// harmless. Without them, a pending one keeps a live primary from starting the guarantee.
+    /// Gives up a promotion that is not confirmed in time. A pending one also keeps a live primary
+    /// from starting the guarantee.
     fn wait_for_promotion(&mut self, cx: &mut Context) {
-        let has_votes = self.failover().needed_shard_votes;
+        let has_votes = self.has_guarantee();
         let delays_guarantee =
             self.primary().member.is_some() && !self.seems_down(cx, self.primary());
         let is_late = (has_votes || delays_guarantee) && self.has_waited(cx, MEMBER_STEP_TIMEOUT);
         if is_late || self.has_waited(cx, self.options.failover_timeout) {
             self.abort(cx, "-failover-abort-slave-timeout");
-            if has_votes {
-                self.try_after(cx, SHARD_VOTES_RETRY_AFTER);
-            }
         }
     }
 

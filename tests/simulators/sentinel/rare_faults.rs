@@ -295,3 +295,24 @@ fn empty_server_gets_no_vote_request_that_was_meant_for_its_predecessor() {
         assert_eq!(report(&world, 0).term, None, "seed {seed}");
     }
 }
+
+/// Only one sentinel has a quorum that lets it start a failover.
+#[test]
+fn primary_that_has_returned_during_an_earlier_failover_is_replaced_without_delay() {
+    let shape = Shape { failover_timeout: Millis::from_secs(180), ..Shape::SMALL };
+    let mut world = World::with_guarantee(1, &shape);
+    settle(&mut world);
+    for place in world.sentinels().split_off(1) {
+        world.ask(place, &["set", "m", "quorum", "9"]);
+    }
+    isolate(&mut world, &[0, 1, 2]);
+    world.run_until("a failover waits", LIMIT, |it| it.count("+failover-waits") > 0);
+    world.heal_partition();
+    world.separate(&[1, 2], &world.sentinels(), Millis::from_secs(20));
+    world.run(Millis::from_secs(30));
+    let primary = world.agreed_primary(0).expect("they agree");
+    world.crash(primary);
+    world.run_until("it is replaced", LIMIT, |it| {
+        it.agreed_primary(0).is_some_and(|it| it != primary)
+    });
+}
