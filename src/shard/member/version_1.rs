@@ -115,7 +115,10 @@ impl Member {
             Some(group) if group.is_active => Some(group),
             Some(_) if self.has_version_1_replica() => None,
             Some(group) => {
-                let is_persisted = self.persisted.group.id() == Some(group.id);
+                // After a crash, a log without the proposal would not belong to the active group.
+                let is_synced = matches!(&self.state, State::Leader(leadership)
+                    if self.fsync_limit().is_none_or(|it| Some(it) >= leadership.proposal_end));
+                let is_persisted = is_synced && self.persisted.group.id() == Some(group.id);
                 Some(Group { is_active: is_persisted && is_confirmed(), ..group })
             }
             None if is_confirmed() => self.propose_group(),

@@ -194,3 +194,23 @@ fn member_that_becomes_intact_during_its_shutdown_saves_a_mark() {
     world.notify(A, MemberEvent::DataSaved);
     assert!(world.nodes[A].member.final_hard_state().mark.is_some());
 }
+
+#[test]
+fn fsyncs_of_the_old_data_do_not_count_after_a_full_sync() {
+    let (mut world, _) = synced_shard();
+    assert_eq!(world.nodes[B].member.fsync_limit(), Some(world.end(B)));
+    world.notify(B, MemberEvent::FullSync);
+    world.notify(B, MemberEvent::FullSyncLoaded(None));
+    assert_eq!(world.nodes[B].member.fsync_limit(), Some(0));
+}
+
+#[test]
+fn leader_activates_a_group_only_after_it_has_fsynced_the_proposal() {
+    let mut world = World::upgraded(1, 2, 1);
+    world.fsync(P);
+    world.settle(P, &[A]);
+    assert!(world.has_mark(P) && world.group(P).is_none());
+    world.fsync(P);
+    world.settle(P, &[A]);
+    assert!(world.group(P).is_some());
+}
