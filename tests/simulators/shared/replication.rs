@@ -307,6 +307,9 @@ fn stream(world: &mut impl Deployment, node: usize, link: &mut Link, is_heard: b
             world.reach(node, &format!("applied {step}"));
         }
     }
+    if !world.is_up(node) {
+        return false; // it has crashed while it applied a record
+    }
     let store = world.store(node);
     let (offset, member) = (store.end(), link.is_member.then_some((store.me, link.term)));
     let Ok(may_acknowledge) = store.member.acknowledges(offset) else { return false };

@@ -3,7 +3,7 @@
 //! It is used only in runs where writes wait for replicas (`World::keeps_data`). Other runs model
 //! only offsets and the age of the data.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocols::base::{Millis, NodeId, Rng, Slot, SlotSet};
 use protocols::cluster::migration::{Command, Fields, ImportEvent, Stage, all_of};
@@ -45,6 +45,8 @@ pub struct DataPlane {
     latest_terms: BTreeMap<Option<u64>, Term>,
     /// The nodes of the shards in which the operator has given up the guarantee.
     pub(super) unprotected: Vec<usize>,
+    /// The nodes that have accepted GIVE-UP-DATA, which takes effect only when they are promoted.
+    pub(super) giving_up: BTreeSet<usize>,
     redirected: Vec<Redirected>,
     pub(super) exchanges: Vec<Exchange>,
     /// The slots that the operator has begun to move key by key.
@@ -72,6 +74,7 @@ impl DataPlane {
             is_checked: true,
             latest_terms: BTreeMap::new(),
             unprotected: Vec::new(),
+            giving_up: BTreeSet::new(),
             redirected: Vec::new(),
             exchanges: Vec::new(),
             opened: SlotSet::empty(),
@@ -150,6 +153,9 @@ impl Deployment for World {
             return;
         }
         self.note(format!("node {node}: {step}"));
+        if step == "appended guarantee-off entry" && self.plane.giving_up.remove(&node) {
+            self.plane.clients.history.forget();
+        }
         if let Some((fault, delay)) = self.aim.reach(step) {
             self.schedule(delay, Event::Strike { node, fault });
         }

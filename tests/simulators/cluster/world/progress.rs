@@ -377,6 +377,7 @@ impl World {
         let is_accepted = self.order(node, &Admin::GiveUpData);
         if is_accepted {
             self.accept_loss(&self.shard_of(node));
+            self.plane.giving_up.insert(node);
             self.reach(node, "operator: GiveUpData");
         }
         is_accepted
