@@ -159,6 +159,11 @@ impl Group {
         self.try_after(cx, Millis(self.options.failover_timeout.0.saturating_mul(2)));
     }
 
+    /// Delays the next attempt until the other sentinels have noticed the end of this one.
+    pub fn let_others_try(&mut self, cx: &mut Context) {
+        self.try_after(cx, silence_limit(cx) + Millis(DESYNC_MAX));
+    }
+
     /// Allows the next attempt after `pause` plus a random delay.
     pub fn try_after(&mut self, cx: &mut Context, pause: Millis) {
         self.election.not_before = Some(cx.now + pause + Millis(cx.rng.below(DESYNC_MAX)));

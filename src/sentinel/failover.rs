@@ -16,7 +16,7 @@ const REPORT_TIMEOUT: Millis = Millis::from_secs(1);
 const SHARD_VOTES_WARN_AFTER: Millis = Millis::from_secs(1);
 const SHARD_VOTES_RETRY_AFTER: Millis = Millis::from_secs(1);
 /// With `min-replicas-to-ack`: how long a step may take that keeps this sentinel from repairing the
-/// group: the selection for SENTINEL FAILOVER, the promotion, and the reconfiguration.
+/// group: the selection, the promotion, and the reconfiguration.
 const MEMBER_STEP_TIMEOUT: Millis = Millis::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -261,9 +261,13 @@ impl Group {
             self.send_replicaof(cx, self.primary, None);
         }
         let is_late = self.has_waited(cx, self.options.failover_timeout)
-            || self.failover().is_forced && self.has_waited(cx, MEMBER_STEP_TIMEOUT);
+            || self.has_waited(cx, MEMBER_STEP_TIMEOUT);
         if !self.needs_shard_votes || is_late || has_primary {
-            return self.abort(cx, "-failover-abort-no-good-slave");
+            self.abort(cx, "-failover-abort-no-good-slave");
+            if self.needs_shard_votes && is_late {
+                self.let_others_try(cx); // they may know or reach more members
+            }
+            return;
         }
         let is_stuck =
             self.has_waited(cx, SHARD_VOTES_WARN_AFTER) && !self.failover().is_wait_logged;

@@ -192,6 +192,10 @@ impl Group {
             None if self.servers().all(has_reported) => false,
             None => self.needs_shard_votes,
         };
+        // An absent member's last status would revive the guarantee under the next primary.
+        for server in self.members.values_mut().filter(|it| !needs_votes && it.is_down()) {
+            server.member.take_if(|member| member.answer.requires_quorum);
+        }
         if needs_votes != self.needs_shard_votes {
             self.needs_shard_votes = needs_votes;
             cx.must_save = true;

@@ -316,3 +316,36 @@ fn primary_that_has_returned_during_an_earlier_failover_is_replaced_without_dela
         it.agreed_primary(0).is_some_and(|it| it != primary)
     });
 }
+
+#[test]
+fn leader_that_does_not_reach_a_quorum_lets_another_sentinel_try() {
+    let shape = Shape { failover_timeout: Millis::from_secs(180), ..Shape::SMALL };
+    let mut world = World::with_guarantee(1, &shape);
+    settle(&mut world);
+    world.run(SECOND);
+    let leader = world.sentinels()[0];
+    world.ask(leader, &["set", "m", "quorum", "1", "down-after-milliseconds", "1000"]);
+    world.separate(&[leader], &[0, 1], LIMIT + LIMIT);
+    world.run_until("its failover waits", LIMIT, |it| it.count("+failover-waits") > 0);
+    world.crash(0);
+    world.run_until("a replica is promoted", LIMIT, |it| it.count("+promoted-slave") > 0);
+}
+
+#[test]
+fn last_report_of_an_absent_member_does_not_revive_a_guarantee_that_has_ended() {
+    let mut world = group(1, &[Persistence::Always; 4]);
+    world.crash(3);
+    world.clients.history.forget();
+    (0..4).for_each(|place| world.set_wanted(place, 0));
+    world.run_until("it has ended", LIMIT, |it| it.count("-promise") == 3);
+    world.crash(1);
+    *world.data(1) = Data::new(0, world.rng.fork());
+    world.restart(1);
+    world.server_mut(2).priority += 1;
+    world.run(Millis::from_secs(15));
+    world.ask(world.sentinels()[0], &["failover", "m"]);
+    world.run_until("the new server is named", LIMIT, |it| it.agreed_primary(0) == Some(1));
+    (0..4).for_each(|place| world.set_wanted(place, 1));
+    world.run_until("the guarantee starts", LIMIT, |it| it.stored(1).is_guaranteed());
+    recover(&mut world);
+}
