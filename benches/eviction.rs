@@ -1,41 +1,44 @@
 //! Hit ratios of the eviction policies, using the keyspace's own sampling and queues.
 //!
-//! `cargo bench --bench eviction -- [keys] [requests]` replays traces against a cache that holds a
-//! fraction of all keys. A miss stores the key, and the policy chooses the key to evict. One
-//! request arrives per simulated millisecond, so that LRU clocks and LFU decay run at a realistic
-//! pace. The results cover the second half of the trace, when the cache is warm. They are
-//! deterministic.
+//! `cargo bench --bench eviction -- [keys] [requests]` replays synthetic traces against a cache
+//! that holds a fraction of their bytes. A miss stores the key, and the policy chooses the keys to
+//! evict. One request arrives per simulated millisecond, so that LRU clocks and LFU decay run at a
+//! realistic pace. The results cover the second half of the trace, and are deterministic.
 
 use redpoll::base::{KeyHasher, Millis, Rng, Slot};
 use redpoll::keyspace::{
-    Criteria, Eviction, Evictor, Key, Keyspace, Lifetime, LockedSlots, LruMode, NewStr, Order,
+    Criteria, Evictor, Key, Keyspace, Lifetime, LockedSlots, LruMode, NewStr, Order,
 };
+use redpoll::types::{End, Limits, List};
 
-const START_MICROS: u64 = 1_700_000_000_000_000;
-const MICROS_PER_REQUEST: u64 = 1000;
-const SHARES: [f64; 3] = [0.01, 0.1, 0.3];
-const LFU: LruMode = LruMode::Frequency { log_factor: 10, decay_minutes: 1 };
+const START: Millis = Millis(1_700_000_000_000);
+const PERCENTS: [u64; 3] = [1, 10, 30];
+/// The mean size of a value.
+const VALUE_BYTES: usize = 1000;
 
 /// A policy as the keyspace sees it.
-struct Policy {
-    name: &'static str,
-    order: Order,
-    samples: usize,
-    recording: LruMode,
-}
+type Policy = (&'static str, Order, LruMode);
 
 const POLICIES: [Policy; 5] = [
-    Policy { name: "random", order: Order::Random, samples: 5, recording: LruMode::LastUse },
-    Policy { name: "lru", order: Order::LeastRecent, samples: 5, recording: LruMode::LastUse },
-    Policy {
-        name: "lru, 10 samples",
-        order: Order::LeastRecent,
-        samples: 10,
-        recording: LruMode::LastUse,
-    },
-    Policy { name: "lfu", order: Order::LeastFrequent, samples: 5, recording: LFU },
-    Policy { name: "s3fifo", order: Order::Queued, samples: 5, recording: LruMode::Uses },
+    ("random", Order::Random, LruMode::LastUse),
+    ("lru", Order::LeastRecent, LruMode::LastUse),
+    ("lfu", Order::LeastFrequent, LruMode::Frequency { log_factor: 10, decay_minutes: 1 }),
+    ("s3fifo", Order::Queued, LruMode::Uses),
+    ("adaptive", Order::LowestDensity, LruMode::Adaptive),
 ];
+
+/// The kind of values and writes in a trace.
+#[derive(Clone, Copy, PartialEq)]
+enum Values {
+    Strings,
+    /// Strings with TTLs from one second to two minutes.
+    Expiring,
+    /// Each request also overwrites the key of a request that comes up to five seconds later, or
+    /// a key that is never read.
+    Overwritten,
+    /// Lists of 1 to 19 elements, which are built one element at a time.
+    Lists,
+}
 
 /// Ranks with probabilities proportional to `1 / rank^skew`.
 struct Zipf(Vec<f64>);
@@ -90,74 +93,98 @@ fn traces(keys: u64, requests: usize) -> Vec<Trace> {
     traces
 }
 
-/// A cache of `capacity` keys under one eviction policy.
-struct Cache<'a> {
+/// A cache of `limit` bytes under one eviction policy.
+struct Cache {
     keyspace: Keyspace,
-    policy: &'a Policy,
+    criteria: Criteria,
     evictor: Evictor,
     rng: Rng,
-    capacity: usize,
-    len: usize,
+    limit: u64,
+    now: Millis,
 }
 
-impl Cache<'_> {
-    fn new(policy: &Policy, capacity: usize) -> Cache<'_> {
+impl Cache {
+    fn new((_, order, mode): Policy, limit: u64) -> Cache {
         let mut rng = Rng::from_seed(1);
         let keyspace = Keyspace::new(1, KeyHasher::seeded(&mut rng), 1);
-        keyspace.set_lru_mode(policy.recording);
-        keyspace.set_queues(policy.order == Order::Queued);
-        Cache { keyspace, policy, evictor: Evictor::default(), rng, capacity, len: 0 }
+        keyspace.accounting().set_on(true);
+        keyspace.set_lru_mode(mode);
+        keyspace.set_queues(order == Order::Queued);
+        keyspace.adaptive().configure(if mode == LruMode::Adaptive { limit } else { 0 }, false);
+        let criteria = Criteria { order, volatile_only: false, samples: 5 };
+        Cache { keyspace, criteria, evictor: Evictor::default(), rng, limit, now: START }
     }
 
-    /// Whether the key was there.
-    fn request(&mut self, key: u64, now: Millis) -> bool {
+    /// Runs a command on a key, after the evictions that are due.
+    fn run<R>(&mut self, key: u64, work: impl FnOnce(&mut LockedSlots<'_>, &Key<'_>) -> R) -> R {
+        let Cache { keyspace, rng, .. } = self;
+        keyspace.adaptive().maintain(keyspace, 0, rng);
+        let (tables, estimator) = keyspace.adaptive().bytes();
+        while keyspace.accounting().used() > self.limit.saturating_sub((tables + estimator) as u64)
+        {
+            self.evictor.evict(keyspace, self.criteria, self.now, rng, |_, _| {});
+        }
         let name = key.to_be_bytes();
-        let mut keys = [Key::new(&name, self.keyspace.hash(&name), Slot::of(&name))];
-        let mut locked = LockedSlots::lock(&self.keyspace, 0, &mut keys, now);
-        if locked.read(&keys[0]).is_some() {
-            return true;
-        }
-        drop(locked);
-        let Policy { order, samples, .. } = *self.policy;
-        let criteria = Criteria { order, volatile_only: false, samples };
-        while self.len >= self.capacity {
-            let (keyspace, rng) = (&self.keyspace, &mut self.rng);
-            let done = self.evictor.evict(keyspace, criteria, now, rng, |_, _| {});
-            self.len -= usize::from(matches!(done, Eviction::Done(_)));
-        }
-        let mut locked = LockedSlots::lock(&self.keyspace, 0, &mut keys, now);
-        locked.set_string(&keys[0], NewStr::Bytes(b"value"), Lifetime::Forever);
-        self.len += 1;
-        false
+        let mut keys = [Key::new(&name, keyspace.hash(&name), Slot::of(&name))];
+        work(&mut LockedSlots::lock(keyspace, 0, &mut keys, self.now), &keys[0])
     }
-}
 
-/// The share of requests in the second half that found their key.
-fn hit_ratio(policy: &Policy, capacity: usize, trace: &[u64]) -> f64 {
-    let mut cache = Cache::new(policy, capacity);
-    let warm = trace.len() / 2;
-    let mut hits = 0;
-    for (number, &key) in (0..).zip(trace) {
-        let now = Millis((START_MICROS + number * MICROS_PER_REQUEST) / 1000);
-        let hit = cache.request(key, now);
-        hits += usize::from(hit && number as usize >= warm);
+    fn store(&mut self, number: u64, values: Values) {
+        let lifetime = match values {
+            Values::Expiring => Lifetime::Until(Millis(self.now.0 + (1000 << (number % 8)))),
+            _ => Lifetime::Forever,
+        };
+        self.run(number, |locked, key| {
+            if values != Values::Lists {
+                locked.set_string(key, NewStr::Bytes(&[b'v'; VALUE_BYTES]), lifetime);
+                return;
+            }
+            let limits = Limits::new(locked.keyspace().hasher().clone());
+            for _ in 0..=number % 19 {
+                let mut list = locked.get_or_create::<List>(key).expect("all keys are lists");
+                list.push(End::Back, &[b'v'; VALUE_BYTES / 10], &limits);
+            }
+        });
     }
-    100.0 * hits as f64 / (trace.len() - warm) as f64
+
+    /// The percentage of requests in the second half that found their key.
+    fn replay(&mut self, trace: &[u64], values: Values) -> f64 {
+        let (warm, mut hits, mut rng) = (trace.len() / 2, 0, Rng::from_seed(2));
+        for (number, &key) in trace.iter().enumerate() {
+            self.now.0 += 1;
+            if self.run(key, |locked, key| locked.read(key).is_some()) {
+                hits += usize::from(number >= warm);
+            } else {
+                self.store(key, values);
+            }
+            if values == Values::Overwritten {
+                let later = trace[(number + rng.index(5000)) % trace.len()];
+                self.store(if rng.chance(0.5) { later } else { !later }, values);
+            }
+        }
+        100.0 * hits as f64 / (trace.len() - warm) as f64
+    }
 }
 
 fn main() {
     let mut numbers = std::env::args().filter_map(|arg| arg.parse().ok());
     let keys = numbers.next().unwrap_or(100_000);
     let requests = numbers.next().unwrap_or(500_000) as usize;
-    let names: Vec<&str> = POLICIES.iter().map(|policy| policy.name).collect();
-    println!("| trace | cache | {} |", names.join(" | "));
-    println!("|---|---|{}", "---|".repeat(names.len()));
-    for (name, trace) in traces(keys, requests) {
-        for share in SHARES {
-            let capacity = (keys as f64 * share) as usize;
-            let ratios = POLICIES.iter().map(|policy| hit_ratio(policy, capacity, &trace));
-            let cells: Vec<String> = ratios.map(|ratio| format!("{ratio:.1}")).collect();
-            println!("| {name} | {:.0} % | {} |", share * 100.0, cells.join(" | "));
+    println!("| trace | cache | {} |", POLICIES.map(|policy| policy.0).join(" | "));
+    println!("|---|---|{}", "---|".repeat(POLICIES.len()));
+    let traces = traces(keys, requests);
+    let plain = traces.iter().map(|trace| (trace, "", Values::Strings));
+    let variants = [
+        (&traces[1], " with TTLs", Values::Expiring),
+        (&traces[1], " with overwrites", Values::Overwritten),
+        (&traces[1], " of lists", Values::Lists),
+    ];
+    for ((name, trace), suffix, values) in plain.chain(variants) {
+        for percent in PERCENTS {
+            let limit = keys * VALUE_BYTES as u64 * percent / 100;
+            let ratios = POLICIES.map(|policy| Cache::new(policy, limit).replay(trace, values));
+            let cells = ratios.map(|ratio| format!("{ratio:.1}"));
+            println!("| {name}{suffix} | {percent} % | {} |", cells.join(" | "));
         }
     }
 }

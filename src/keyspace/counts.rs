@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use crate::base::CachePadded;
 
 /// Threads share a stripe only if there are more of them than this.
-const STRIPES: usize = 128;
+pub(super) const STRIPES: usize = 128;
 
 thread_local! {
     static OWN_STRIPE: Cell<usize> = const { Cell::new(0) };
@@ -17,6 +17,12 @@ thread_local! {
 #[inline]
 pub(super) fn use_stripe_of(lane: usize) {
     OWN_STRIPE.set(lane % STRIPES);
+}
+
+/// The index of the calling thread's stripe.
+#[inline]
+pub(super) fn own_stripe() -> usize {
+    OWN_STRIPE.get()
 }
 
 /// The changes that one thread has made. They are negative if it deletes what others have added.

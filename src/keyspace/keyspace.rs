@@ -15,6 +15,7 @@ use arc_swap::{ArcSwapOption, Guard};
 
 use super::access::Expiry;
 use super::accounting::MemoryAccounting;
+use super::adaptive::AdaptivePolicy;
 use super::database::Database;
 use super::hidden::HiddenSlots;
 use super::lock::KeyspaceLock;
@@ -39,6 +40,8 @@ const ITEMS_PER_SLOT: usize = 64;
 
 /// The packed form of [`LruMode::Uses`]. That of [`LruMode::Frequency`] has bit 32 set.
 const USES: u64 = 2;
+/// The packed form of [`LruMode::Adaptive`].
+const ADAPTIVE: u64 = 3;
 
 /// All databases, with the keyspace lock and the state for expiry, eviction and snapshots.
 pub struct Keyspace {
@@ -55,6 +58,7 @@ pub struct Keyspace {
     accounting: MemoryAccounting,
     /// The S3-FIFO queues. They exist only in mode [`LruMode::Uses`] with a memory limit.
     queues: ArcSwapOption<Queues>,
+    adaptive: AdaptivePolicy,
     /// The slots whose keys clients must not see yet.
     hidden: HiddenSlots,
     pub(super) snapshots: Snapshots,
@@ -86,6 +90,7 @@ impl Keyspace {
             ignores_reads: AtomicBool::new(false),
             accounting: MemoryAccounting::default(),
             queues: ArcSwapOption::empty(),
+            adaptive: AdaptivePolicy::default(),
             hidden: HiddenSlots::default(),
             snapshots: Snapshots::default(),
             pins: CellPins::default(),
@@ -269,6 +274,13 @@ impl Keyspace {
         queues.clean(self, slots * ITEMS_PER_SLOT) || is_more
     }
 
+    /// The adaptive eviction policy. Batches report to it in mode [`LruMode::Adaptive`].
+    #[inline]
+    #[must_use]
+    pub fn adaptive(&self) -> &AdaptivePolicy {
+        &self.adaptive
+    }
+
     /// The memory accounting.
     #[must_use]
     pub fn accounting(&self) -> &MemoryAccounting {
@@ -386,14 +398,15 @@ impl Keyspace {
     #[inline]
     #[must_use]
     pub fn lru_mode(&self) -> LruMode {
-        let packed = self.lru_mode.load(Ordering::Relaxed);
-        if packed == 0 {
-            return LruMode::LastUse;
+        match self.lru_mode.load(Ordering::Relaxed) {
+            0 => LruMode::LastUse,
+            USES => LruMode::Uses,
+            ADAPTIVE => LruMode::Adaptive,
+            packed => LruMode::Frequency {
+                log_factor: (packed >> 32) as u32 >> 1,
+                decay_minutes: packed as u32,
+            },
         }
-        if packed == USES {
-            return LruMode::Uses;
-        }
-        LruMode::Frequency { log_factor: (packed >> 32) as u32 >> 1, decay_minutes: packed as u32 }
     }
 
     /// Sets the mode from `maxmemory-policy` and the `lfu-*` settings. The log factor is capped at
@@ -402,6 +415,7 @@ impl Keyspace {
         let packed = match recording {
             LruMode::LastUse => 0,
             LruMode::Uses => USES,
+            LruMode::Adaptive => ADAPTIVE,
             LruMode::Frequency { log_factor, decay_minutes } => {
                 let factor = u64::from(log_factor.min(u32::MAX >> 1));
                 (factor << 1 | 1) << 32 | u64::from(decay_minutes)

@@ -2,8 +2,10 @@
 //!
 //! Under LRU they hold the time of the last access, in seconds modulo 2^24. Under LFU they hold 16
 //! bits for the minute of the last update, and an 8-bit logarithmic counter that decays with time.
-//! Under S3-FIFO they hold a ticket and a two-bit counter (see [`Tally`]).
+//! Under S3-FIFO they hold a ticket and a two-bit counter (see [`Tally`]), and under the adaptive
+//! policies a [`Stamp`].
 
+use super::adaptive::Stamp;
 use super::entry::LRU_BITS;
 use crate::base::Millis;
 
@@ -24,6 +26,8 @@ pub enum LruMode {
     },
     /// The metadata for S3-FIFO; see [`Tally`].
     Uses,
+    /// A [`Stamp`]. [`Clock`] writes it only while there is no memory limit, with seconds as ticks.
+    Adaptive,
 }
 
 /// An entry's metadata under S3-FIFO.
@@ -83,6 +87,7 @@ impl Clock {
             LruMode::LastUse => self.seconds,
             LruMode::Frequency { .. } => self.minutes << 8 | COUNTER_NEW,
             LruMode::Uses => 0,
+            LruMode::Adaptive => self.used(0, 0),
         }
     }
 
@@ -99,6 +104,7 @@ impl Clock {
                 let grows = counter < COUNTER_MAX && random.is_multiple_of(odds);
                 self.minutes << 8 | (counter + u32::from(grows))
             }
+            LruMode::Adaptive => Stamp::of(lru).renewed(self.seconds as u16).bits(),
             LruMode::Uses => {
                 let tally = Tally::of(lru);
                 Tally { uses: tally.uses + 1, ..tally }.pack()
@@ -115,14 +121,13 @@ impl Clock {
     /// The access counter, after decay.
     #[must_use]
     pub fn frequency(&self, lru: u32) -> u8 {
-        if self.recording == LruMode::Uses {
-            return Tally::of(lru).uses as u8;
-        }
         let counter = lru & 0xff;
         let decay = match self.recording {
             LruMode::Frequency { decay_minutes: minutes @ 1.., .. } => {
                 (self.minutes.wrapping_sub(lru >> 8) & 0xffff) / minutes
             }
+            LruMode::Uses => return Tally::of(lru).uses as u8,
+            LruMode::Adaptive => return Stamp::of(lru).level(),
             _ => 0,
         };
         counter.saturating_sub(decay) as u8

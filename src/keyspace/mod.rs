@@ -7,6 +7,7 @@
 
 pub mod access;
 mod accounting;
+mod adaptive;
 mod batch_lock;
 mod cells;
 mod counts;
@@ -42,6 +43,7 @@ pub use access::{
     SideEffectKind, UnlockedSlots, WrongType,
 };
 pub use accounting::MemoryAccounting;
+pub use adaptive::{AdaptivePolicy, HitRatios};
 pub use batch_lock::BatchLock;
 pub use cells::Shrinker;
 pub use defrag::{DefragPass, DefragStep};

@@ -50,6 +50,6 @@ impl<'k> ReadAhead<'k> {
         slots.iter().for_each(|slot| cells.prefetch_any(*slot));
         let stores: SmallVec<[_; WINDOW]> = slots.iter().filter_map(|it| cells.peek(*it)).collect();
         stores.iter().for_each(|store| store.table().prefetch_bucket(0));
-        stores.iter().for_each(|store| store.table().prefetch_first_entries());
+        stores.iter().for_each(|store| store.table().prefetch_heads(0, 0));
     }
 }

@@ -43,6 +43,7 @@ impl Keyspace {
             }
         }
         self.reset_queues();
+        self.adaptive().restart();
         garbage
     }
 }

@@ -236,12 +236,17 @@ fn configure_keyspace(keyspace: &Keyspace, settings: &Settings) {
     keyspace.accounting().set_on(settings.maxmemory > 0);
     let is_queued = settings.maxmemory_policy == MaxmemoryPolicy::AllkeysS3fifo;
     keyspace.set_queues(is_queued && settings.maxmemory > 0);
+    let policy = settings.maxmemory_policy;
+    let limit = if policy.is_adaptive() { settings.maxmemory } else { 0 };
+    keyspace.adaptive().configure(limit, policy.is_volatile());
 }
 
 /// The LRU/LFU metadata that entries must record for `maxmemory-policy`.
 fn lru_mode(settings: &Settings) -> LruMode {
     if settings.maxmemory_policy == MaxmemoryPolicy::AllkeysS3fifo {
         LruMode::Uses
+    } else if settings.maxmemory_policy.is_adaptive() {
+        LruMode::Adaptive
     } else if settings.maxmemory_policy.is_lfu() {
         let (log_factor, decay_minutes) = (settings.lfu_log_factor, settings.lfu_decay_time);
         LruMode::Frequency { log_factor, decay_minutes }

@@ -85,10 +85,11 @@ fn write_together(server: &TestServer, extra: &[&str]) -> (u64, u64) {
     (peak, refused.into_inner())
 }
 
-const POLICIES: [&str; 9] = [
+const POLICIES: [&str; 10] = [
     "allkeys-lru",
     "allkeys-lfu",
     "allkeys-random",
+    "allkeys-adaptive",
     "allkeys-s3fifo",
     "volatile-lru",
     "volatile-lfu",

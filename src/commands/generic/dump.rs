@@ -251,7 +251,7 @@ fn put(
         }
         return Ok(Reply::Ok);
     }
-    let clock = cx.db.clock;
+    let clock = cx.db.clock();
     let history = options.history.and_then(|history| history.recorded(&clock));
     let lru = history.unwrap_or_else(|| clock.fresh());
     cx.db.put(&key, loaded.into_entry(key.bytes, expiry, lru));

@@ -27,6 +27,9 @@ const IDLE_UNKNOWN_UNDER_S3_FIFO: CmdError = CmdError::text(
      time to adjust.",
 );
 
+const IDLE_UNKNOWN_UNDER_ADAPTIVE: CmdError =
+    CmdError::text("ERR An adaptive maxmemory policy is selected, idle time not tracked.");
+
 const HELP: &[&str] = &[
     "OBJECT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "ENCODING <key>",
@@ -114,10 +117,10 @@ fn object_freq(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let Some(lru) = cx.db.inspect(&key, false).map(|entry| entry.lru()) else {
         return Ok(Reply::Nil);
     };
-    match cx.db.clock.recording() {
+    match cx.db.clock().recording() {
         LruMode::LastUse => Err(FREQUENCY_UNKNOWN),
-        LruMode::Frequency { .. } | LruMode::Uses => {
-            Ok(Reply::Int(i64::from(cx.db.clock.frequency(lru))))
+        LruMode::Frequency { .. } | LruMode::Uses | LruMode::Adaptive => {
+            Ok(Reply::Int(i64::from(cx.db.clock().frequency(lru))))
         }
     }
 }
@@ -145,10 +148,11 @@ fn object_idletime(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let Some(lru) = cx.db.inspect(&key, false).map(|entry| entry.lru()) else {
         return Ok(Reply::Nil);
     };
-    match cx.db.clock.recording() {
-        LruMode::LastUse => Ok(Reply::Int(cx.db.clock.idle_secs(lru) as i64)),
+    match cx.db.clock().recording() {
+        LruMode::LastUse => Ok(Reply::Int(cx.db.clock().idle_secs(lru) as i64)),
         LruMode::Frequency { .. } => Err(IDLE_UNKNOWN),
         LruMode::Uses => Err(IDLE_UNKNOWN_UNDER_S3_FIFO),
+        LruMode::Adaptive => Err(IDLE_UNKNOWN_UNDER_ADAPTIVE),
     }
 }
 

@@ -16,6 +16,8 @@ choices! {
         AllkeysS3fifo = "allkeys-s3fifo",
         VolatileLrm = "volatile-lrm",
         AllkeysLrm = "allkeys-lrm",
+        VolatileAdaptive = "volatile-adaptive",
+        AllkeysAdaptive = "allkeys-adaptive",
     }
 }
 
@@ -32,11 +34,18 @@ impl MaxmemoryPolicy {
         matches!(self, MaxmemoryPolicy::VolatileLrm | MaxmemoryPolicy::AllkeysLrm)
     }
 
+    /// Whether eviction learns which keys are reused.
+    #[must_use]
+    pub const fn is_adaptive(self) -> bool {
+        matches!(self, MaxmemoryPolicy::VolatileAdaptive | MaxmemoryPolicy::AllkeysAdaptive)
+    }
+
     /// Whether only keys that expire may be evicted.
     #[must_use]
     pub const fn is_volatile(self) -> bool {
         use MaxmemoryPolicy::{VolatileLfu, VolatileLrm, VolatileLru, VolatileRandom, VolatileTtl};
         matches!(self, VolatileLru | VolatileLrm | VolatileLfu | VolatileRandom | VolatileTtl)
+            || matches!(self, MaxmemoryPolicy::VolatileAdaptive)
     }
 }
 
@@ -60,12 +69,14 @@ macro_rules! memory {
             /// least recently used keys, `lfu` the least frequently used, and `ttl` those that
             /// expire soonest. `s3fifo` (S3-FIFO) keeps keys that are used again soon after their
             /// creation, so scans do not displace the working set; it costs about 30 bytes per key.
-            /// `lrm` evicts the least recently modified keys: reads do not count. `noeviction`
-            /// rejects writes.
+            /// `lrm` evicts the least recently modified keys: reads do not count. `adaptive` learns
+            /// which keys are reused, and evicts those with the fewest expected hits per byte.
+            /// `noeviction` rejects writes.
             maxmemory_policy: MaxmemoryPolicy = MaxmemoryPolicy::NoEviction, Choice, AtRuntime;
 
             /// How many keys are sampled to choose one for eviction. More samples are more accurate
-            /// and slower. Values above 64 act as 64.
+            /// and slower. Values above 64 act as 64. The `adaptive` policies sample three times as
+            /// many.
             maxmemory_samples: u32 = 5, Int(1..=INT_MAX), AtRuntime;
 
             /// How much time eviction may add to a request: 0 is the least, and 100 evicts until

@@ -46,6 +46,11 @@ impl Batch<'_> {
         refs: &mut WorkerRefs<'_>,
     ) -> Option<Allowance> {
         let WorkerRefs { lane, server, settings, clock, .. } = *refs;
+        // A replica learns too, so that it is ready for a promotion.
+        if settings.maxmemory_policy.is_adaptive() && !refs.conditions.contains(Condition::LOADING)
+        {
+            server.keyspace.adaptive().maintain(&server.keyspace, lane, refs.rng);
+        }
         if client.is_trusted() {
             if settings.maxmemory > 0 {
                 eviction::help_defragment_stream(server, settings.maxmemory, lane);

@@ -293,6 +293,7 @@ fn criteria(settings: &Settings) -> Option<Criteria> {
         Policy::AllkeysRandom | Policy::VolatileRandom => Order::Random,
         Policy::VolatileTtl => Order::SoonestExpiry,
         Policy::AllkeysS3fifo => Order::Queued,
+        Policy::AllkeysAdaptive | Policy::VolatileAdaptive => Order::LowestDensity,
     };
     // Sampling for one key is not interrupted. Newer versions of Redis have the same limit.
     let samples = settings.maxmemory_samples.min(64) as usize;

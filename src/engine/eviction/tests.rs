@@ -41,8 +41,8 @@ fn more_tenacity_is_more_time() {
 
 #[test]
 fn every_policy_for_all_keys_keeps_to_the_limit() {
-    use MaxmemoryPolicy::{AllkeysLfu, AllkeysLru, AllkeysRandom, AllkeysS3fifo};
-    for policy in [AllkeysLru, AllkeysLfu, AllkeysRandom, AllkeysS3fifo] {
+    use MaxmemoryPolicy::{AllkeysAdaptive, AllkeysLfu, AllkeysLru, AllkeysRandom, AllkeysS3fifo};
+    for policy in [AllkeysLru, AllkeysLfu, AllkeysRandom, AllkeysS3fifo, AllkeysAdaptive] {
         let mut local = local(policy);
         assert_eq!(overfill(&mut local, &[]), 0);
         assert!(evicted(&local) > LIMIT / 2000);
@@ -55,8 +55,10 @@ fn every_policy_for_all_keys_keeps_to_the_limit() {
 
 #[test]
 fn volatile_policies_refuse_when_nothing_volatile_is_left() {
-    use MaxmemoryPolicy::{VolatileLfu, VolatileLru, VolatileRandom, VolatileTtl};
-    for policy in [VolatileLru, VolatileLfu, VolatileRandom, VolatileTtl] {
+    use MaxmemoryPolicy::{
+        VolatileAdaptive, VolatileLfu, VolatileLru, VolatileRandom, VolatileTtl,
+    };
+    for policy in [VolatileLru, VolatileLfu, VolatileRandom, VolatileTtl, VolatileAdaptive] {
         let mut local = local(policy);
         assert_eq!(overfill(&mut local, &["EX", "1000"]), 0);
         assert!(overfill(&mut local, &[]) > 0);
@@ -96,8 +98,8 @@ fn stale_memory_sample_does_not_cause_oom() {
 
 #[test]
 fn object_freq_and_idletime_depend_on_the_policy() {
-    use MaxmemoryPolicy::{AllkeysLfu, AllkeysLru, AllkeysS3fifo};
-    for policy in [AllkeysLru, AllkeysLfu, AllkeysS3fifo] {
+    use MaxmemoryPolicy::{AllkeysAdaptive, AllkeysLfu, AllkeysLru, AllkeysS3fifo};
+    for policy in [AllkeysLru, AllkeysLfu, AllkeysS3fifo, AllkeysAdaptive] {
         let mut local = local(policy);
         local.check("SET k v => +OK\n GET k => \"v\"");
         let (frequency, idle) =
@@ -106,6 +108,7 @@ fn object_freq_and_idletime_depend_on_the_policy() {
         match policy {
             AllkeysLru => assert!(idle == ":0" && frequency.starts_with("-ERR An LFU"), "{idle}"),
             AllkeysLfu => assert!(frequency == ":6" && idle.starts_with("-ERR An LFU"), "{idle}"),
+            AllkeysAdaptive => assert!(frequency == ":0" && idle.starts_with("-ERR An adaptive")),
             _ => assert!(frequency == ":1" && idle.starts_with("-ERR An S3-FIFO"), "{idle}"),
         }
     }
@@ -113,9 +116,9 @@ fn object_freq_and_idletime_depend_on_the_policy() {
 
 #[test]
 fn a_policy_can_be_changed_with_keys_present() {
-    use MaxmemoryPolicy::{AllkeysLfu, AllkeysLru, AllkeysS3fifo};
+    use MaxmemoryPolicy::{AllkeysAdaptive, AllkeysLfu, AllkeysLru, AllkeysS3fifo};
     let mut local = local(AllkeysLru);
-    for policy in [AllkeysS3fifo, AllkeysLfu, AllkeysS3fifo, AllkeysLru] {
+    for policy in [AllkeysS3fifo, AllkeysLfu, AllkeysAdaptive, AllkeysS3fifo, AllkeysLru] {
         assert_eq!(overfill(&mut local, &[]), 0);
         let before = Settings::clone(&local.server.settings());
         let after = Settings { maxmemory_policy: policy, ..before };

@@ -40,6 +40,7 @@ impl LockedSlots<'_> {
         }
         if keys > 0 {
             self.keyspace.reset_queues();
+            self.keyspace.adaptive().flushed(db);
         }
         keys
     }

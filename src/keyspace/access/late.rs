@@ -77,7 +77,7 @@ impl<'k> LockedSlots<'k> {
         if self.late > UNINDEXED_MAX {
             self.build_index();
         }
-        self.look_up_queues();
+        self.usage.load_policy(self.keyspace, self.now);
         true
     }
 

@@ -2,17 +2,16 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use arc_swap::Guard;
 use parking_lot::MutexGuard;
 use smallvec::SmallVec;
 
+use super::usage::Usage;
 use super::{Counters, Expiry, Garbage, SideEffect};
 use crate::base::{Millis, Slot};
+use crate::keyspace::adaptive::KeyId;
 use crate::keyspace::keyspace::{Keyspace, Place};
-use crate::keyspace::lru::{Clock, LruMode};
-use crate::keyspace::queues::Queues;
+use crate::keyspace::lru::Clock;
 use crate::keyspace::slot_store::SlotStore;
 
 /// The guard index of a key that has not been bound to a slot guard.
@@ -67,20 +66,14 @@ pub struct LockedSlots<'k> {
     /// In exclusive mode and after many late locks: the index of the guard of each locked slot.
     pub(super) index: Option<BTreeMap<Place, u32>>,
     pub now: Millis,
-    pub clock: Clock,
-    /// See [`Keyspace::set_ignores_reads`]. `no_touch` implies it.
-    pub(super) ignores_reads: bool,
-    /// See [`LockedSlots::set_no_touch`].
-    pub(super) no_touch: bool,
+    pub(super) usage: Usage,
     pub expiry: Expiry,
     /// Whether lookups delete expired keys although [`LockedSlots::expiry`] would hide them.
     pub removes_expired: bool,
-    draws: u64,
     /// The epoch of the snapshot in progress, or 0 if there is none.
     snapshot_epoch: u16,
     /// Whether memory accounting is on. `grown` accumulates the slots' growth in bytes.
     pub(super) metered: bool,
-    pub(super) queues: Option<Guard<Option<Arc<Queues>>>>,
     pub(super) grown: i64,
     /// The bytes of the large removed values, as reported to the memory accounting.
     removed: i64,
@@ -109,15 +102,11 @@ impl<'k> LockedSlots<'k> {
             met_reservation: Cell::new(false),
             index: None,
             now,
-            clock: Clock::new(now, keyspace.lru_mode()),
-            ignores_reads: keyspace.ignores_reads(),
-            no_touch: false,
+            usage: Usage::new(keyspace, now),
             expiry: keyspace.expiry(),
             removes_expired: false,
-            draws: now.0,
             snapshot_epoch: keyspace.snapshot_epoch(),
             metered: keyspace.accounting().is_on(),
-            queues: None,
             grown: 0,
             removed: 0,
             counters: Counters::default(),
@@ -151,7 +140,7 @@ impl<'k> LockedSlots<'k> {
         } else {
             self.take_locks(keys);
         }
-        self.look_up_queues();
+        self.usage.load_policy(self.keyspace, self.now);
         // A prefetch stalls on its page's address translation, so it saves time only if several
         // overlap.
         if keys.len() > 1 {
@@ -172,7 +161,7 @@ impl<'k> LockedSlots<'k> {
             self.take_lock(place);
         }
         keys.iter_mut().for_each(|key| self.bind(db, key));
-        self.look_up_queues();
+        self.usage.load_policy(self.keyspace, self.now);
     }
 
     /// Locks several slots in ascending order.
@@ -214,7 +203,7 @@ impl<'k> LockedSlots<'k> {
     /// Like [`LockedSlots::exclusive`], on the result of [`LockedSlots::new`].
     pub fn take_all(&mut self, keys: &mut [Key<'_>]) {
         self.become_exclusive();
-        self.look_up_queues();
+        self.usage.load_policy(self.keyspace, self.now);
         for key in keys {
             self.bind(self.db, key);
         }
@@ -223,7 +212,8 @@ impl<'k> LockedSlots<'k> {
     /// Sets the time by which lookups judge expiry and record accesses.
     #[inline]
     pub fn set_time(&mut self, now: Millis) {
-        (self.now, self.clock, self.draws) = (now, self.clock.at(now), now.0);
+        self.now = now;
+        self.usage.set_time(now);
     }
 
     /// Selects the database that [`LockedSlots::key`] refers to.
@@ -235,19 +225,14 @@ impl<'k> LockedSlots<'k> {
     /// Sets whether accesses leave the LRU/LFU metadata of existing keys alone (CLIENT NO-TOUCH).
     /// Returns the previous mode.
     pub fn set_no_touch(&mut self, on: bool) -> bool {
-        self.ignores_reads = on || self.keyspace.ignores_reads();
-        std::mem::replace(&mut self.no_touch, on)
+        self.usage.ignores_reads = on || self.keyspace.ignores_reads();
+        std::mem::replace(&mut self.usage.no_touch, on)
     }
 
-    /// Loads the S3-FIFO queues. This must happen under the slot locks, so that the batch knows of
-    /// every slot that the queues adopted before it was locked.
-    #[inline]
-    pub(super) fn look_up_queues(&mut self) {
-        let recording = self.keyspace.lru_mode();
-        if recording == LruMode::Uses {
-            self.clock = Clock::new(self.now, recording);
-            self.queues = Some(self.keyspace.queues());
-        }
+    /// The clock of the LRU/LFU metadata.
+    #[must_use]
+    pub fn clock(&self) -> Clock {
+        self.usage.clock
     }
 
     /// The database that the batch works on.
@@ -366,7 +351,7 @@ impl<'k> LockedSlots<'k> {
     #[inline]
     pub(in crate::keyspace) fn next_slot(&self, db: u8, from: usize) -> Option<Slot> {
         let occupied = self.keyspace.next_occupied(db, from);
-        let Some(index) = &self.index else { return occupied };
+        let Some(index) = self.index.as_ref().filter(|it| !it.is_empty()) else { return occupied };
         let first = Place { db, slot: Slot::new(from as u16)? };
         let locked = index.range(first..).next().filter(|(place, _)| place.db == db);
         occupied.into_iter().chain(locked.map(|(place, _)| place.slot)).min()
@@ -383,22 +368,33 @@ impl<'k> LockedSlots<'k> {
         &self.guards[key.lock as usize].store
     }
 
-    /// Mutable access for changes that a snapshot need not see. For all others, use
-    /// [`LockedSlots::change`].
-    #[inline]
-    pub(super) fn store_mut(&mut self, key: &Key<'_>) -> &mut SlotStore {
-        &mut self.guards[key.lock as usize].store
+    /// Mutable access to a key's slot, with the means to record the key's use. Call
+    /// [`LockedSlots::change`] first, unless only the LRU/LFU metadata changes.
+    #[inline(always)]
+    pub(super) fn parts(&mut self, key: &Key<'_>) -> (&mut SlotStore, &mut Usage, KeyId) {
+        let guard = &mut self.guards[key.lock as usize];
+        (&mut guard.store, &mut self.usage, KeyId { db: guard.place.db, hash: key.hash })
     }
 
     /// Mutable access to the slot of a key that is about to be changed or removed. If a snapshot
     /// has not reached the key yet, its old state is captured first (copy-on-write).
     #[inline]
     pub(super) fn change(&mut self, key: &Key<'_>) -> &mut SlotStore {
+        self.note_change(key);
         let guard = &mut self.guards[key.lock as usize];
         if self.snapshot_epoch != 0 && !guard.store.is_captured(self.snapshot_epoch) {
             self.keyspace.before_change(guard.place, &mut guard.store, key.hash);
         }
         &mut guard.store
+    }
+
+    /// Notes for the hit ratio estimate that a key is written or deleted.
+    #[inline]
+    pub(super) fn note_change(&mut self, key: &Key<'_>) {
+        if let Some(recorder) = &mut self.usage.recorder {
+            let db = self.guards[key.lock as usize].place.db;
+            recorder.changing(KeyId { db, hash: key.hash }, key.lock);
+        }
     }
 
     /// The slot of a key, for statistics.
@@ -418,13 +414,6 @@ impl<'k> LockedSlots<'k> {
     #[must_use]
     pub fn place(&self, key: &Key<'_>) -> Place {
         self.guards[key.lock as usize].place
-    }
-
-    /// A cheap pseudo-random number, good enough for the LFU counter.
-    #[inline]
-    pub(super) fn draw(&mut self) -> u64 {
-        self.draws = self.draws.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(1);
-        self.draws >> 16
     }
 
     /// The number of keys in a database, including this batch's changes so far.
@@ -460,6 +449,7 @@ impl<'k> LockedSlots<'k> {
 
     /// Like [`LockedSlots::release`], but in place. All keys must be bound again afterwards.
     pub fn unlock(&mut self) -> Counters {
+        self.usage.unlocking(&self.guards, self.keyspace);
         let (mut db, mut keys, mut expires) = (self.db, 0, 0);
         for guard in self.guards.drain(..) {
             if guard.place.db != db {
@@ -480,6 +470,7 @@ impl<'k> LockedSlots<'k> {
             }
         }
         self.late = 0;
+        self.usage.recorder.iter_mut().for_each(|it| it.report_counts(self.grown));
         self.keyspace.count(db, keys, expires);
         self.keyspace.accounting().add(std::mem::take(&mut self.grown));
         self.counters

@@ -19,13 +19,15 @@ mod locking;
 mod prefetch;
 mod removal;
 mod strings;
+mod usage;
 
 use std::ops::{Deref, DerefMut};
 
 pub use late::UnlockedSlots;
 pub use locking::{Key, LockedSlots};
 
-use super::entry::{Entry, EntryMut, EntryRef};
+use super::adaptive::Use;
+use super::entry::{Entry, EntryRef};
 use super::keyspace::Place;
 use super::slot_store::Tally;
 use super::string::StrRef;
@@ -246,26 +248,33 @@ impl LockedSlots<'_> {
 
     /// Returns the entry after updating its LRU/LFU metadata.
     #[inline(always)]
-    fn used(&mut self, key: &Key<'_>, spot: Spot) -> EntryMut<'_> {
-        let (clock, random) = (self.clock, key.hash ^ self.draw());
-        let mut entry = self.store_mut(key).touch(key.hash, spot);
-        let lru = entry.view().lru();
-        entry.set_lru(clock.used(lru, random));
-        entry
+    fn used(&mut self, key: &Key<'_>, spot: Spot, how: Use) -> EntryRef<'_> {
+        let (store, usage, id) = self.parts(key);
+        let mut entry = store.touch(key.hash, spot);
+        entry.set_lru(usage.used(id, entry.view(), how));
+        entry.into_view()
+    }
+
+    /// Like [`LockedSlots::live`], for a command that needs the key's value.
+    #[inline(always)]
+    fn needed(&mut self, key: &Key<'_>, how: Use) -> Option<Spot> {
+        let spot = self.live(key);
+        if spot.is_none() {
+            let (_, usage, id) = self.parts(key);
+            usage.missed(id, how);
+        }
+        spot
     }
 
     /// Looks a key up for reading. Counts a hit or a miss, and updates the LRU/LFU metadata.
     #[inline]
     pub fn read(&mut self, key: &Key<'_>) -> Option<EntryRef<'_>> {
-        let Some(spot) = self.live(key) else {
+        let Some(spot) = self.needed(key, Use::Read) else {
             self.miss(key);
             return None;
         };
         self.counters.hits += 1;
-        if self.ignores_reads {
-            return Some(self.store(key).at(key.hash, spot));
-        }
-        Some(self.used(key, spot).into_view())
+        Some(self.used(key, spot, Use::Read))
     }
 
     /// Looks a key up for its properties. Counts a hit or a miss, but leaves the LRU/LFU metadata
@@ -310,11 +319,8 @@ impl LockedSlots<'_> {
     /// expiry must go through the other methods, which update the slot's counters.
     #[inline]
     pub fn write(&mut self, key: &Key<'_>) -> Option<EntryRef<'_>> {
-        let spot = self.live(key)?;
-        if self.no_touch {
-            return Some(self.store(key).at(key.hash, spot));
-        }
-        Some(self.used(key, spot).into_view())
+        let spot = self.needed(key, Use::Update)?;
+        Some(self.used(key, spot, Use::Update))
     }
 
     #[inline]
@@ -360,7 +366,7 @@ impl LockedSlots<'_> {
         &mut self,
         key: &Key<'_>,
     ) -> Result<Option<CollectionMut<'_, T>>, WrongType> {
-        let Some(spot) = self.live(key) else { return Ok(None) };
+        let Some(spot) = self.needed(key, Use::Update) else { return Ok(None) };
         self.collection_at(key, spot, false).map(Some)
     }
 
@@ -374,10 +380,10 @@ impl LockedSlots<'_> {
         &mut self,
         key: &Key<'_>,
     ) -> Result<CollectionMut<'_, T>, WrongType> {
-        if let Some(spot) = self.live(key) {
+        if let Some(spot) = self.needed(key, Use::Update) {
             return self.collection_at(key, spot, false);
         }
-        let entry = Entry::collection(key.bytes, T::default(), None, self.clock.fresh());
+        let entry = Entry::collection(key.bytes, T::default(), None, self.clock().fresh());
         let spot = self.insert(key, entry);
         self.collection_at(key, spot, true)
     }
@@ -393,22 +399,16 @@ impl LockedSlots<'_> {
 
     /// Like [`LockedSlots::add`], but records no incident for the creation.
     #[inline]
-    fn add_quietly(&mut self, key: &Key<'_>, entry: Entry) {
+    fn add_quietly(&mut self, key: &Key<'_>, mut entry: Entry) {
         if self.expiry == Expiry::Hide
             && let Some(hidden) = self.store(key).locate(key.hash, key.bytes)
         {
             self.discard(key, hidden);
         }
-        let lru = self
-            .queues
-            .as_ref()
-            .and_then(|queues| queues.as_ref())
-            .map(|queues| queues.admit(self.place(key), key.hash, self.store(key).is_empty()));
+        let (place, is_first) = (self.place(key), self.store(key).is_empty());
+        self.usage.admit(place, key.hash, &mut entry, is_first);
         let hasher = self.keyspace.hasher();
-        let mut entry = self.change(key).insert(key.hash, entry, hasher);
-        if let Some(lru) = lru {
-            entry.set_lru(lru);
-        }
+        self.change(key).insert(key.hash, entry, hasher);
     }
 
     /// Like [`LockedSlots::add`], and returns the entry's position.
@@ -424,12 +424,11 @@ impl LockedSlots<'_> {
         spot: Spot,
         is_new: bool,
     ) -> Result<CollectionMut<'_, T>, WrongType> {
-        let (clock, random) = (self.clock, key.hash ^ self.draw());
-        let is_use = !is_new && !self.no_touch;
-        let (mut entry, tally) = self.change(key).touch_counted(key.hash, spot);
-        if is_use {
-            let lru = entry.view().lru();
-            entry.set_lru(clock.used(lru, random));
+        self.change(key);
+        let (store, usage, id) = self.parts(key);
+        let (mut entry, tally) = store.touch_counted(key.hash, spot);
+        if !is_new {
+            entry.set_lru(usage.used(id, entry.view(), Use::Update));
         }
         let value = entry.get_mut::<T>().ok_or(WrongType)?;
         tally.subtract_bytes(value.heap_bytes() as u64);
@@ -465,7 +464,7 @@ impl LockedSlots<'_> {
             self.remove(key);
             return;
         }
-        let entry = Entry::collection(key.bytes, value, None, self.clock.fresh());
+        let entry = Entry::collection(key.bytes, value, None, self.clock().fresh());
         if self.remove(key) { self.add_quietly(key, entry) } else { self.add(key, entry) }
     }
 
@@ -474,7 +473,7 @@ impl LockedSlots<'_> {
     #[must_use]
     pub fn copy_entry(&self, from: &Key<'_>, to: &Key<'_>) -> Option<Entry> {
         let mut copy = self.peek(from)?.duplicate(to.bytes);
-        copy.edit().set_lru(self.clock.fresh());
+        copy.edit().set_lru(self.clock().fresh());
         Some(copy)
     }
 

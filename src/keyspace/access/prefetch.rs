@@ -4,12 +4,17 @@ use smallvec::SmallVec;
 
 use super::locking::{ELEMENTS_INLINE, GUARDS_INLINE, Key, LockedSlots};
 use crate::base::same_bytes;
+use crate::keyspace::adaptive::KeyId;
 use crate::keyspace::entry::EntryRef;
 
 impl LockedSlots<'_> {
     /// Prefetches the keys' buckets and entries. Consecutive repetitions of a key are prefetched
     /// once.
-    pub(super) fn prefetch_entries(&self, keys: &[Key<'_>]) {
+    pub(super) fn prefetch_entries(&mut self, keys: &[Key<'_>]) {
+        let db = self.db();
+        if let Some(recorder) = &mut self.usage.recorder {
+            recorder.prefetch(keys.iter().map(|key| KeyId { db, hash: key.hash }));
+        }
         let runs = || keys.chunk_by(|one, next| one.hash == next.hash).map(|run| &run[0]);
         for key in runs() {
             self.store(key).table().prefetch_bucket(key.hash);

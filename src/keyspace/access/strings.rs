@@ -2,6 +2,7 @@
 //! amortised growth.
 
 use super::{Key, Lifetime, LockedSlots, WrongType};
+use crate::keyspace::adaptive::Use;
 use crate::keyspace::entry::Entry;
 use crate::keyspace::string::{NewStr, StrRef};
 use crate::keyspace::table::Spot;
@@ -39,11 +40,11 @@ impl LockedSlots<'_> {
                 Lifetime::Until(at) => Some(at),
                 Lifetime::Keep | Lifetime::Forever => None,
             };
-            let entry = Entry::string(key.bytes, value, expiry, self.clock.fresh());
+            let entry = Entry::string(key.bytes, value, expiry, self.clock().fresh());
             self.add(key, entry);
             return true;
         };
-        self.overwrite(key, spot, value, lifetime);
+        self.overwrite(key, spot, value, lifetime, Use::Overwrite);
         false
     }
 
@@ -58,29 +59,35 @@ impl LockedSlots<'_> {
         key: &Key<'_>,
         next: impl FnOnce(Option<StrRef<'_>>) -> Result<NewStr<'static>, E>,
     ) -> Result<(), E> {
-        let Some(spot) = self.live(key) else {
-            let entry = Entry::string(key.bytes, next(None)?, None, self.clock.fresh());
+        let Some(spot) = self.needed(key, Use::Update) else {
+            let entry = Entry::string(key.bytes, next(None)?, None, self.clock().fresh());
             self.add(key, entry);
             return Ok(());
         };
         let old = self.store(key).at(key.hash, spot).string().ok_or(WrongType)?;
         let value = next(Some(old))?;
-        self.overwrite(key, spot, value, Lifetime::Keep);
+        self.overwrite(key, spot, value, Lifetime::Keep, Use::Update);
         Ok(())
     }
 
     #[inline]
-    fn overwrite(&mut self, key: &Key<'_>, spot: Spot, value: NewStr<'_>, lifetime: Lifetime) {
-        let (clock, random) = (self.clock, key.hash ^ self.draw());
-        let no_touch = self.no_touch;
-        let replaced = self.change(key).edit(key.hash, spot, |mut entry| {
+    fn overwrite(
+        &mut self,
+        key: &Key<'_>,
+        spot: Spot,
+        value: NewStr<'_>,
+        lifetime: Lifetime,
+        how: Use,
+    ) {
+        self.change(key);
+        let (store, usage, id) = self.parts(key);
+        let replaced = store.edit(key.hash, spot, |mut entry| {
             let expiry = match lifetime {
                 Lifetime::Keep => entry.view().expiry(),
                 Lifetime::Forever => None,
                 Lifetime::Until(at) => Some(at),
             };
-            let lru = entry.view().lru();
-            let lru = if no_touch { lru } else { clock.used(lru, random) };
+            let lru = usage.used(id, entry.view(), how);
             entry.set_string(value, expiry, lru)
         });
         if let Some(old) = replaced {
@@ -99,17 +106,16 @@ impl LockedSlots<'_> {
         len_min: usize,
         edit: impl FnOnce(&mut [u8]) -> R,
     ) -> Result<R, WrongType> {
-        let is_new = self.live(key).is_none();
+        let is_new = self.needed(key, Use::Update).is_none();
         if is_new {
             self.set_string(key, NewStr::Raw(b""), Lifetime::Forever);
         }
         let spot = self.live(key).ok_or(WrongType)?;
-        let (clock, random) = (self.clock, key.hash ^ self.draw());
-        let is_use = !is_new && !self.no_touch;
-        self.change(key).edit(key.hash, spot, |mut entry| {
-            if is_use {
-                let lru = clock.used(entry.view().lru(), random);
-                entry.set_lru(lru);
+        self.change(key);
+        let (store, usage, id) = self.parts(key);
+        store.edit(key.hash, spot, |mut entry| {
+            if !is_new {
+                entry.set_lru(usage.used(id, entry.view(), Use::Update));
             }
             entry.string_mut(len_min).map(edit).ok_or(WrongType)
         })
@@ -120,7 +126,7 @@ impl LockedSlots<'_> {
     /// # Errors
     /// If the key holds another kind.
     pub fn append(&mut self, key: &Key<'_>, tail: &[u8]) -> Result<usize, WrongType> {
-        let Some(spot) = self.live(key) else {
+        let Some(spot) = self.needed(key, Use::Update) else {
             self.set_string(key, NewStr::Bytes(tail), Lifetime::Forever);
             return Ok(tail.len());
         };

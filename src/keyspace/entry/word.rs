@@ -91,6 +91,17 @@ impl Word {
         old
     }
 
+    /// Prefetches the block's header and a short key. An empty word prefetches itself, which costs
+    /// less than a mispredicted branch.
+    #[inline]
+    pub(in super::super) fn prefetch_head(&self) {
+        let block = self.0.map_addr(|bits| bits & POINTER_BITS).cast_const();
+        let start =
+            std::hint::select_unpredictable(self.is_empty(), ptr::from_ref(self).cast(), block);
+        prefetch(start);
+        prefetch(start.wrapping_add(usize::from(!self.is_empty()) * 31));
+    }
+
     /// Prefetches the first 96 bytes of the block, which hold all of a typical entry.
     #[inline]
     pub(in super::super) fn prefetch(&self) {

@@ -6,14 +6,15 @@
 
 use smallvec::SmallVec;
 
-use super::{Candidate, Criteria, Eviction, Evictor, Order, POOL_MAX, Search};
-use crate::base::{Millis, Rng};
+use super::{Candidate, Search};
 use crate::keyspace::access::Garbage;
-use crate::keyspace::keyspace::{Keyspace, Place};
-use crate::keyspace::lru::Clock;
+use crate::keyspace::adaptive::{KeyId, Stamp};
+use crate::keyspace::keyspace::Place;
 
 /// The maximum number of victims in a batch.
-const VICTIMS_MAX: usize = 16;
+pub(super) const VICTIMS_MAX: usize = 32;
+
+type Victims<T> = SmallVec<[T; VICTIMS_MAX]>;
 
 /// The receiver of a batch's evictions.
 pub trait EvictionSink {
@@ -25,105 +26,80 @@ pub trait EvictionSink {
     fn garbage(&mut self, value: Garbage);
 }
 
-impl Evictor {
-    /// Evicts keys to free up to `wanted` bytes, at least one if it finds any. All large values go
-    /// to the sink. The caller must hold the keyspace lock.
-    pub fn evict_batch(
-        &mut self,
-        keyspace: &Keyspace,
-        (criteria, wanted): (Criteria, u64),
-        now: Millis,
-        rng: &mut Rng,
-        sink: &mut impl EvictionSink,
-    ) -> Eviction {
-        let count = wanted.checked_div(self.victim_bytes).unwrap_or(0).min(VICTIMS_MAX as u64);
-        // S3-FIFO decides about each key under its slot's lock.
-        if count > 1 && criteria.order != Order::Queued && self.criteria == Some(criteria) {
-            let clock = Clock::new(now, keyspace.lru_mode());
-            let mut search = Search { keyspace, criteria, clock, rng, freed: 0 };
-            let victims = self.choose(&mut search, count as usize);
-            if self.remove_all(&mut search, victims, wanted, sink) {
-                return Eviction::Done(None);
-            }
-        }
-        let evicted = |place, key: &[u8]| {
-            sink.evicting(place, key);
-            sink.unlocking();
-        };
-        match self.evict(keyspace, criteria, now, rng, evicted) {
-            Eviction::Done(Some(value)) => {
-                sink.garbage(value);
-                Eviction::Done(None)
-            }
-            other => other,
-        }
+/// The sink for one eviction: a callback for its key, and its value if that is large.
+pub(super) struct Single<F>(pub F, pub Option<Garbage>);
+
+impl<F: FnMut(Place, &[u8])> EvictionSink for Single<F> {
+    fn evicting(&mut self, place: Place, key: &[u8]) {
+        self.0(place, key);
     }
 
-    /// Takes the best candidate after each of `count` rounds of sampling.
-    fn choose(&mut self, search: &mut Search<'_>, count: usize) -> Victims {
-        let mut victims = Victims::new();
-        while victims.len() < count && self.fill_pool(search) {
-            let Some(candidate) = self.pool.pop() else { break };
-            victims.push(candidate);
-        }
-        victims
-    }
+    fn unlocking(&mut self) {}
 
-    /// Deletes victims in order until `wanted` bytes are freed. Returns whether it deleted any.
-    fn remove_all(
-        &mut self,
-        search: &mut Search<'_>,
-        victims: Victims,
-        wanted: u64,
-        sink: &mut impl EvictionSink,
-    ) -> bool {
-        let keyspace = search.keyspace;
-        let mut places: SmallVec<[Place; VICTIMS_MAX]> =
-            victims.iter().map(|it| it.place).collect();
-        places.sort_unstable();
-        places.dedup();
-        let mut locked: SmallVec<[_; VICTIMS_MAX]> = SmallVec::new();
-        for place in places.into_iter().filter(|place| !keyspace.is_reserved(*place)) {
-            let store = keyspace.slot(place).lock();
-            // A script may have reserved the slot while this thread waited for it.
-            if !keyspace.is_reserved(place) {
-                locked.push((place, store.counts(), store.bytes(), store));
-            }
-        }
-        let mut count = 0;
-        for victim in victims {
-            let slot = locked.iter_mut().find(|(place, ..)| *place == victim.place);
-            if search.freed >= wanted && self.pool.len() < POOL_MAX {
-                let at = self.pool.partition_point(|known| known.score < victim.score);
-                self.pool.insert(at, victim);
-                continue;
-            }
-            if let Some((.., store)) = slot.filter(|_| search.freed < wanted) {
-                let mut evicted = |place, key: &[u8]| sink.evicting(place, key);
-                if let Some(garbage) = search.remove_locked(store, &victim, &mut evicted) {
-                    count += 1;
-                    garbage.into_iter().for_each(|value| sink.garbage(value));
-                }
-            }
-            self.spare.push(victim.key);
-        }
-        sink.unlocking();
-        let (mut grown, mut keys, mut expires) = (0, 0, 0);
-        let mut locked = locked.into_iter().peekable();
-        while let Some((place, before, bytes, store)) = locked.next() {
-            keyspace.note_changes(place, before, &store);
-            grown += store.bytes() as i64 - bytes as i64;
-            keys += store.len() as i64 - before.0 as i64;
-            expires += store.expires() as i64 - before.1 as i64;
-            if locked.peek().is_none_or(|(next, ..)| next.db != place.db) {
-                keyspace.count(place.db, keys, expires);
-                (keys, expires) = (0, 0);
-            }
-        }
-        keyspace.accounting().add_external(grown);
-        self.victim_bytes = search.freed.checked_div(count).unwrap_or(self.victim_bytes);
-        count > 0
+    fn garbage(&mut self, value: Garbage) {
+        self.1 = Some(value);
     }
 }
 
-type Victims = SmallVec<[Candidate; VICTIMS_MAX]>;
+/// The result of a batch: of the last `tried` victims, `keys` were deleted, which freed `bytes`.
+pub(super) struct Removal {
+    pub tried: usize,
+    pub keys: usize,
+    pub bytes: u64,
+}
+
+/// Deletes victims, the last first, until `wanted` bytes are freed, and at least one key.
+pub(super) fn remove(
+    search: &Search<'_>,
+    victims: &[Candidate],
+    wanted: u64,
+    sink: &mut impl EvictionSink,
+) -> Removal {
+    let keyspace = search.keyspace;
+    let order = |place: Place| u32::from(place.db) << 16 | u32::from(place.slot.number());
+    let mut places: Victims<Place> = victims.iter().map(|it| it.place).collect();
+    places.sort_unstable_by_key(|place| order(*place));
+    places.dedup();
+    let mut locked = Victims::<_>::new();
+    for &place in places.iter().filter(|place| !keyspace.is_reserved(**place)) {
+        let store = keyspace.slot(place).lock();
+        // A script may have reserved the slot while this thread waited for it.
+        if !keyspace.is_reserved(place) {
+            locked.push((place, store.counts(), store.bytes(), store));
+        }
+    }
+    let (mut tried, mut bytes, mut evicted) = (0, 0, Victims::<_>::new());
+    while let Some(victim) = victims.iter().nth_back(tried).filter(|_| bytes < wanted.max(1)) {
+        tried += 1;
+        let Candidate { place, hash, lru, .. } = *victim;
+        let Ok(at) = locked.binary_search_by_key(&order(place), |it| order(it.0)) else { continue };
+        let store = &mut locked[at].3;
+        let Some(spot) = store.locate_hash(hash, keyspace.hasher()) else { continue };
+        let entry = store.at(hash, spot);
+        if search.confirms(victim, entry) {
+            sink.evicting(place, entry.key());
+            keyspace.before_change(place, store, hash);
+            let before = store.bytes();
+            let removed = store.remove_at(hash, spot, keyspace.hasher());
+            bytes += before.saturating_sub(store.bytes());
+            evicted.push((KeyId { db: place.db, hash }, Stamp::of(lru)));
+            Garbage::if_heavy(removed).into_iter().for_each(|value| sink.garbage(value));
+        }
+    }
+    sink.unlocking();
+    let (mut grown, mut keys, mut expires) = (0, 0, 0);
+    let mut locked = locked.drain(..).peekable();
+    while let Some((place, before, bytes, store)) = locked.next() {
+        keyspace.note_changes(place, before, &store);
+        grown += store.bytes() as i64 - bytes as i64;
+        keys += store.len() as i64 - before.0 as i64;
+        expires += store.expires() as i64 - before.1 as i64;
+        if locked.peek().is_none_or(|(next, ..)| next.db != place.db) {
+            keyspace.count(place.db, keys, expires);
+            (keys, expires) = (0, 0);
+        }
+    }
+    keyspace.accounting().add_external(grown);
+    search.adaptive.inspect(|adaptive| adaptive.remember(&evicted));
+    Removal { tried, keys: evicted.len(), bytes }
+}

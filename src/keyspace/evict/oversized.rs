@@ -2,14 +2,14 @@
 //!
 //! Eviction samples slots uniformly, which is fair to keys only while the slots are about equally
 //! full. The keys of a slot with a thousand times as many would hardly ever be sampled, and all
-//! other keys would be evicted first. So each round also checks a few slots, cycling through all of
-//! them, and remembers the oversized ones. Those are sampled in proportion to their number of keys.
+//! other keys would be evicted first. So each sample also checks a few slots, cycling through all
+//! of them, and remembers the oversized ones. Those are sampled in proportion to their keys.
 
 use crate::base::{Rng, Slot};
 use crate::keyspace::keyspace::{Keyspace, Place};
 
-/// The number of slots checked in each round.
-const CHECKS_PER_ROUND: usize = 4;
+/// The least number of slots that are checked at a time.
+const CHECKS_MIN: usize = 4;
 /// A slot is oversized if it has more than `TIMES_MEAN` times the mean number of keys, plus
 /// `MORE_THAN`.
 const TIMES_MEAN: usize = 8;
@@ -28,9 +28,9 @@ pub(super) struct OversizedSlots {
 }
 
 impl OversizedSlots {
-    /// Checks the next few slots. With `expiring`, only keys with an expiry count.
-    pub(super) fn check_next(&mut self, keyspace: &Keyspace, expiring: bool) {
-        for _ in 0..CHECKS_PER_ROUND {
+    /// Checks the next `count` slots. With `expiring`, only keys with an expiry count.
+    pub(super) fn check_next(&mut self, keyspace: &Keyspace, expiring: bool, count: usize) {
+        for _ in 0..count.max(CHECKS_MIN) {
             let (db, from) = (self.db, usize::from(self.slot));
             let next = keyspace.next_occupied(db, from);
             // The skipped slots are empty now.
@@ -46,6 +46,9 @@ impl OversizedSlots {
                 self.threshold = keyspace.mean_of_slots(self.db, expiring) * TIMES_MEAN + MORE_THAN;
             }
             self.slot = slot.number() + 1;
+            if let Some(slot) = Slot::new(self.slot + CHECKS_MIN as u16) {
+                keyspace.prefetch_slot(Place { db, slot });
+            }
             self.check_slot(keyspace, Place { db: self.db, slot }, expiring);
         }
     }

@@ -259,3 +259,23 @@ fn keys_that_share_a_hash_tag_are_evicted_as_well() {
     }
     assert!((1500..3200).contains(&others), "half of the others would be fair: {others}");
 }
+
+#[test]
+fn victims_are_chosen_in_advance_only_among_many_keys() {
+    for (keys, chosen) in [(2 * KEYS_PER_VICTIM - 1, 0), (4 * KEYS_PER_VICTIM, 3)] {
+        let keyspace = keyspace(1);
+        (0..keys as u64)
+            .for_each(|n| set(&keyspace, 0, &format!("k{n}"), Lifetime::Forever, at(n)));
+        let (mut evictor, mut rng) = (Evictor::default(), Rng::from_seed(1));
+        for _ in 0..2 {
+            evictor.evict(
+                &keyspace,
+                criteria(Order::LeastRecent, false),
+                at(5000),
+                &mut rng,
+                |_, _| {},
+            );
+        }
+        assert_eq!(evictor.pool.best(VICTIMS_MAX).len(), chosen);
+    }
+}

@@ -36,6 +36,16 @@ impl DatabaseWeights {
         self.sums.get(self.sums.partition_point(|(_, sum)| *sum <= point)).map(|(db, _)| *db)
     }
 
+    /// The number of databases that had keys when they were counted.
+    pub(super) fn databases(&self) -> usize {
+        self.sums.len()
+    }
+
+    /// The number of keys when they were counted.
+    pub(super) fn keys(&self) -> usize {
+        self.sums.last().map_or(0, |(_, sum)| *sum as usize)
+    }
+
     fn count(&mut self, keyspace: &Keyspace, expiring: bool) {
         self.sums.clear();
         let mut sum = 0;

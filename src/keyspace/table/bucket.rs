@@ -193,6 +193,10 @@ impl Bucket {
         wanted: impl Fn(EntryRef<'_>) -> bool,
     ) -> Option<Spot> {
         let is_it = |word: &Word| word.tag() == tag && word.entry().is_some_and(&wanted);
+        let first = matches(&self.words, tag).trailing_zeros() as usize;
+        if self.words.get(first).is_some_and(is_it) {
+            return Some(Spot::nth(first));
+        }
         self.words().position(is_it).map(Spot::nth)
     }
 
@@ -308,6 +312,34 @@ impl Bucket {
         self.words().filter_map(|word| Some((word.tag(), word.entry()?)))
     }
 
+    /// Calls `each` for the chain's entries.
+    #[inline]
+    pub(super) fn each(&self, mut each: impl FnMut(EntryRef<'_>)) {
+        let (mut words, mut link) = (&self.words[..], &self.link);
+        loop {
+            for word in words {
+                let Some(entry) = word.entry() else { return };
+                each(entry);
+            }
+            let Some(tail) = link.get() else { return };
+            (words, link) = (&tail.words, &tail.link);
+        }
+    }
+
+    /// See [`super::Table::prefetch_heads`].
+    #[inline]
+    pub(super) fn prefetch_heads(&self, depth: usize) {
+        let node = |words: &[Word], link: &Link| {
+            words.iter().for_each(Word::prefetch_head);
+            prefetch(link.get().map_or(ptr::from_ref(link).cast(), ptr::from_ref));
+        };
+        match depth.checked_sub(1).map(|index| self.tails().nth(index)) {
+            None => node(&self.words, &self.link),
+            Some(Some(tail)) => node(&tail.words, &tail.link),
+            Some(None) => {}
+        }
+    }
+
     /// The entry at an index below [`Bucket::count`].
     pub(super) fn nth_entry(&self, index: usize) -> Option<EntryRef<'_>> {
         self.words().nth(index)?.entry()
@@ -348,7 +380,7 @@ impl Bucket {
 
     /// Prefetches the bucket's entries, without those of its tails.
     pub(super) fn prefetch_all(&self) {
-        self.words.iter().for_each(Word::prefetch);
+        self.words.iter().take_while(|word| !word.is_empty()).for_each(Word::prefetch);
     }
 
     /// Asserts the invariants of the chain.

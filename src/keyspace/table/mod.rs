@@ -25,6 +25,7 @@ mod big;
 mod bucket;
 mod capture;
 mod defrag;
+mod prefetch;
 
 use big::Big;
 use bucket::Bucket;
@@ -33,7 +34,6 @@ pub(super) use capture::Take;
 
 use super::entry::{Entry, EntryMut, EntryRef, Word};
 use crate::base::KeyHasher;
-use crate::types::compact::prefetch;
 use crate::types::memory::allocated;
 
 /// The number of hash bits that determine the order of keys. With the 14 bits of a slot they form a
@@ -232,36 +232,6 @@ impl Table {
         Some(bucket.entry_mut(spot))
     }
 
-    /// Prefetches the entries of the first bucket.
-    pub(super) fn prefetch_first_entries(&self) {
-        if let Some((bucket, _)) = self.head(0) {
-            bucket.prefetch_all();
-        }
-    }
-
-    /// Prefetches the bucket that [`Table::find`] will read first.
-    #[inline]
-    pub fn prefetch_bucket(&self, hash: u64) {
-        if let Some((bucket, _)) = self.head(hash) {
-            prefetch(bucket);
-        }
-    }
-
-    /// Reads the bucket and prefetches the entry that [`Table::find`] will read. Returns true if
-    /// the entry may be in a tail, which needs [`Table::prefetch_below`] as a further step.
-    #[inline]
-    pub fn prefetch_entry(&self, hash: u64) -> bool {
-        self.head(hash).is_some_and(|(bucket, tag)| bucket.prefetch_entry(tag))
-    }
-
-    /// Prefetches an entry that is in its bucket's first tail.
-    #[inline]
-    pub fn prefetch_below(&self, hash: u64) {
-        if let Some((bucket, tag)) = self.head(hash) {
-            bucket.prefetch_below(tag);
-        }
-    }
-
     /// Adds an entry whose key is not in the table. Amortised O(1); no single call moves more than
     /// [`SMALL_MAX`] buckets.
     pub fn insert(&mut self, hash: u64, entry: Entry, hasher: &KeyHasher) -> EntryMut<'_> {
@@ -297,17 +267,28 @@ impl Table {
 
     /// Calls `each` for every entry of the bucket that contains `position`. Returns the start of
     /// the next bucket, or `None` after the last.
-    pub fn scan(&self, position: u64, mut each: impl FnMut(EntryRef<'_>)) -> Option<u64> {
+    #[inline]
+    pub fn scan(&self, position: u64, each: impl FnMut(EntryRef<'_>)) -> Option<u64> {
         if let Some((bucket, _)) = self.head(hash_at(position)) {
             bucket.prefetch_all();
-            bucket.entries().for_each(|(_, entry)| each(entry));
+            bucket.each(each);
         }
         self.after(position)
     }
 
+    /// Calls `each` for every entry of the bucket that `hash` selects, without prefetching.
+    #[inline]
+    pub(super) fn each_in_bucket(&self, hash: u64, each: impl FnMut(EntryRef<'_>)) {
+        if let Some((bucket, _)) = self.head(hash) {
+            bucket.each(each);
+        }
+    }
+
     /// The start of the bucket after the one that contains `position`.
+    #[inline]
     pub(super) fn after(&self, position: u64) -> Option<u64> {
         match &self.repr {
+            Repr::Small(array) if array.len() == 1 => None,
             Repr::Small(array) => {
                 let scheme = Scheme::of(array.len());
                 let next = scheme.bucket(hash_at(position), array.len()) + 1;

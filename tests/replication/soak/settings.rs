@@ -98,7 +98,8 @@ pub fn eviction_of(kind: Kind, rng: &mut Rng) -> &'static str {
         "volatile-random",
         "volatile-ttl",
         "allkeys-s3fifo",
+        "allkeys-adaptive",
     ];
-    let known = if kind == Redpoll { policies.len() } else { policies.len() - 1 };
+    let known = if kind == Redpoll { policies.len() } else { policies.len() - 2 };
     policies[rng.usize(..known)]
 }

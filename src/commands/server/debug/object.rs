@@ -17,7 +17,7 @@ pub fn object(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         entry.encoding(),
         dump::value_len(Object::of(entry), cx.settings.rdbcompression),
         entry.lru(),
-        cx.db.clock.idle_secs(entry.lru()),
+        cx.db.clock().idle_secs(entry.lru()),
     );
     if let Some(nodes) = list_nodes(cx, entry) {
         text.push_str(&nodes);

@@ -115,6 +115,12 @@ pub(super) const FIELDS: &[Field] = &[
         "Free bytes in the threads' allocator caches and buffer pools; not in `used_memory`.",
         |it| it.resources().cached.into(),
     ),
+    gauge("mem_adaptive_eviction", "Bytes of the tables of an adaptive eviction policy.", |it| {
+        it.server.keyspace.adaptive().bytes().0.into()
+    }),
+    gauge("mem_hit_ratio_estimate", "Bytes of the sample for the hit ratio estimates.", |it| {
+        it.server.keyspace.adaptive().bytes().1.into()
+    }),
     gauge("mem_replication_backlog", "Bytes of the replication backlog.", |it| {
         it.memory().log.saturating_sub(it.memory().beyond_backlog).into()
     }),

@@ -136,6 +136,7 @@ fn choose(wanted: &mut [bool], arg: &[u8]) {
 pub(super) fn reset(server: &Server) {
     SECTIONS.iter().flat_map(|section| section.fields).for_each(|field| field.clear(server));
     server.stats.reset_breakdowns();
+    server.keyspace.adaptive().reset_hit_ratios();
 }
 
 /// Resets one worker's counters.

@@ -10,6 +10,7 @@ use crate::base::Millis;
 use crate::cluster::ClusterView;
 use crate::commands::{Ctx, Table};
 use crate::config::Settings;
+use crate::keyspace::HitRatios;
 use crate::state::Server;
 use crate::state::metrics::memory::Resources;
 
@@ -27,6 +28,7 @@ pub(super) struct Reading<'a> {
     pub unix_micros: u64,
     clients: OnceCell<Clients>,
     memory: OnceCell<Memory>,
+    hit_ratios: OnceCell<Option<HitRatios>>,
     saving: OnceCell<Saving>,
     rewriting: OnceCell<Rewriting>,
     replication: OnceCell<ReplicationStatus>,
@@ -56,6 +58,7 @@ impl<'a> Reading<'a> {
             unix_micros,
             clients: OnceCell::new(),
             memory: OnceCell::new(),
+            hit_ratios: OnceCell::new(),
             saving: OnceCell::new(),
             rewriting: OnceCell::new(),
             replication: OnceCell::new(),
@@ -64,6 +67,10 @@ impl<'a> Reading<'a> {
 
     pub(super) fn clients(&self) -> &Clients {
         self.clients.get_or_init(|| Clients::read(self))
+    }
+
+    pub(super) fn hit_ratios(&self) -> Option<HitRatios> {
+        *self.hit_ratios.get_or_init(|| self.server.keyspace.adaptive().hit_ratios())
     }
 
     pub(super) fn memory(&self) -> &Memory {

@@ -2,7 +2,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::field::{Field, Source, always, by_workers, counter, gauge};
+use super::field::{Field, Source, Value, always, by_workers, counter, gauge};
+use super::reading::Reading;
+use crate::keyspace::HitRatios;
 use crate::state::metrics::handshakes::HANDSHAKES;
 
 pub(super) const FIELDS: &[Field] = &[
@@ -81,6 +83,26 @@ pub(super) const FIELDS: &[Field] = &[
     ),
     by_workers("keyspace_hits", "Reads that found their key.", |it| &it.hits),
     by_workers("keyspace_misses", "Reads of a missing key.", |it| &it.misses),
+    gauge(
+        "hit_ratio",
+        "With an adaptive policy: the share of recent reads that found their key, or `unknown`.",
+        |it| hit_ratio(it, |ratios| ratios.measured),
+    ),
+    gauge(
+        "hit_ratio_at_half_memory",
+        "The estimate of `hit_ratio` with half of `maxmemory`, or `unknown`.",
+        |it| hit_ratio(it, |ratios| Some(ratios.estimated?[0])),
+    ),
+    gauge(
+        "hit_ratio_at_2x_memory",
+        "The estimate of `hit_ratio` with twice `maxmemory`, or `unknown`.",
+        |it| hit_ratio(it, |ratios| Some(ratios.estimated?[1])),
+    ),
+    gauge(
+        "hit_ratio_at_4x_memory",
+        "The estimate of `hit_ratio` with four times `maxmemory`, or `unknown`.",
+        |it| hit_ratio(it, |ratios| Some(ratios.estimated?[2])),
+    ),
     gauge("pubsub_channels", "Channels with a subscriber.", |it| {
         it.server.pubsub.channel_counts().0.into()
     }),
@@ -207,4 +229,12 @@ fn millis(micros: &AtomicU64) -> f64 {
 
 fn kib(bytes: u64) -> f64 {
     bytes as f64 / 1024.0
+}
+
+/// One of the ratios. The field is omitted unless an adaptive policy is selected.
+fn hit_ratio(reading: &Reading<'_>, pick: fn(HitRatios) -> Option<f64>) -> Value {
+    if !reading.settings.maxmemory_policy.is_adaptive() {
+        return Value::Missing;
+    }
+    reading.hit_ratios().and_then(pick).map_or("unknown".into(), |it| format!("{it:.4}").into())
 }

@@ -76,6 +76,16 @@ pub struct Totals {
     pub clients: Option<u64>,
     /// The share of recent key lookups that found their key.
     pub hit_percent: Option<f64>,
+    /// `None` unless a primary has an adaptive eviction policy.
+    #[serde(default)]
+    pub hit_estimate: Option<HitEstimate>,
+}
+
+/// The hit ratios that the primaries report for other memory limits.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct HitEstimate {
+    /// With a half, once, twice and four times `maxmemory`. `None` while a primary lacks data.
+    pub percents: Option<[f64; 4]>,
 }
 
 /// Sums over the nodes that answered in one round. Rates are per second.

@@ -1,7 +1,7 @@
 //! Sums over the nodes: totals, the points of the plots, and the usage of the slots. No I/O.
 
 use super::collector::Subject;
-use super::model::{Measure, Point, Shard, SlotUsage, Totals};
+use super::model::{HitEstimate, Measure, Point, Shard, SlotUsage, Totals};
 use super::readings::{Counters, Histogram, Readings, SlotReading};
 use super::rounded;
 use super::shards::DOWN;
@@ -31,7 +31,31 @@ pub(super) fn totals(subjects: &[Subject<'_>], shards: &[Shard]) -> Totals {
         keys: primaries.filter_map(|node| node.keys).reduce(u64::saturating_add),
         clients: nodes().filter_map(|node| node.clients).reduce(u64::saturating_add),
         hit_percent: (hits + misses > 0.0).then(|| rounded(100.0 * hits / (hits + misses))),
+        hit_estimate: hit_estimate(&current),
     }
+}
+
+/// The means over the primaries, weighted by their lookups.
+fn hit_estimate(nodes: &[(bool, &Readings)]) -> Option<HitEstimate> {
+    let primaries = nodes.iter().filter(|node| !node.0).filter_map(|node| node.1.info.as_ref());
+    let infos: Vec<_> = primaries.filter(|info| !info.text("hit_ratio").is_empty()).collect();
+    let mean = |suffix: &str| {
+        let (mut sum, mut weights) = (0.0, 0.0);
+        for info in &infos {
+            let ratio = info.text(&format!("hit_ratio{suffix}")).parse::<f64>().ok();
+            let weight =
+                info.number("keyspace_hits") as f64 + info.number("keyspace_misses") as f64;
+            if weight > 0.0 {
+                sum += weight * ratio.filter(|ratio| (0.0..=1.0).contains(ratio))?;
+                weights += weight;
+            }
+        }
+        (weights > 0.0).then(|| rounded(100.0 * sum / weights))
+    };
+    let all = || {
+        Some([mean("_at_half_memory")?, mean("")?, mean("_at_2x_memory")?, mean("_at_4x_memory")?])
+    };
+    (!infos.is_empty()).then(|| HitEstimate { percents: all() })
 }
 
 /// `None` until a node has answered INFO twice.

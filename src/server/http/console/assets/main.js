@@ -27,6 +27,12 @@ function chosen(id) {
   return byId(id).querySelector('[aria-pressed="true"]')?.getAttribute("value");
 }
 
+/** @param {number[] | null} percents the hit ratios at multiples of `maxmemory` */
+function hitsByMemory(percents) {
+  const factors = ["½", "1", "2", "4"];
+  return percents?.map((it, index) => `${format.percent(it)} at ${factors[index]}×`).join(", ") ?? "unknown";
+}
+
 /** @param {Overview} shown */
 function summary({ health, totals, mode, entry, shards: all }) {
   const problem = totals.nodes_down > 0 ? `${format.plural(totals.nodes_down, "node")} down` : "Errors";
@@ -37,6 +43,7 @@ function summary({ health, totals, mode, entry, shards: all }) {
     totals.keys !== null && `${format.count(totals.keys)} keys`,
     totals.clients !== null && `${format.count(totals.clients)} clients`,
     totals.hit_percent !== null && `${format.percent(totals.hit_percent)} hits`,
+    totals.hit_estimate && `hits by memory: ${hitsByMemory(totals.hit_estimate.percents)}`,
   ];
   document.title = `${state} · ${entry} · redpoll`;
   return [

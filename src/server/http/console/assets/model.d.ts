@@ -34,6 +34,11 @@ export interface Totals {
   keys: number | null;
   clients: number | null;
   hit_percent: number | null;
+  hit_estimate: HitEstimate | null;
+}
+
+export interface HitEstimate {
+  percents: number[] | null;
 }
 
 export interface Point {

@@ -1,0 +1,107 @@
+//! The recording of a batch's accesses for the eviction policy.
+
+use std::sync::Arc;
+
+use arc_swap::Guard;
+
+use super::locking::SlotGuard;
+use crate::base::Millis;
+use crate::keyspace::adaptive::{KeyId, Recorder, Use};
+use crate::keyspace::entry::{Entry, EntryRef};
+use crate::keyspace::keyspace::{Keyspace, Place};
+use crate::keyspace::lru::{Clock, LruMode};
+use crate::keyspace::queues::Queues;
+
+/// The source of the LRU/LFU metadata that a batch writes.
+pub(super) struct Usage {
+    pub clock: Clock,
+    /// See [`Keyspace::set_ignores_reads`]. `no_touch` implies it.
+    pub ignores_reads: bool,
+    /// See [`super::LockedSlots::set_no_touch`].
+    pub no_touch: bool,
+    /// The state of a cheap random number generator, good enough for the LFU counter.
+    draws: u64,
+    queues: Option<Guard<Option<Arc<Queues>>>>,
+    pub recorder: Option<Recorder>,
+}
+
+impl Usage {
+    #[inline(always)]
+    pub(super) fn new(keyspace: &Keyspace, now: Millis) -> Usage {
+        Usage {
+            clock: Clock::new(now, keyspace.lru_mode()),
+            ignores_reads: keyspace.ignores_reads(),
+            no_touch: false,
+            draws: now.0,
+            queues: None,
+            recorder: None,
+        }
+    }
+
+    #[inline]
+    pub(super) fn set_time(&mut self, now: Millis) {
+        (self.clock, self.draws) = (self.clock.at(now), now.0);
+        if let Some(recorder) = &mut self.recorder {
+            recorder.set_time(now);
+        }
+    }
+
+    /// Loads the policy's shared state. This must happen under the slot locks, so that the batch
+    /// knows of every slot that the S3-FIFO queues adopted before it was locked.
+    #[inline]
+    pub(super) fn load_policy(&mut self, keyspace: &Keyspace, now: Millis) {
+        match keyspace.lru_mode() {
+            LruMode::Uses => {
+                self.clock = Clock::new(now, LruMode::Uses);
+                (self.queues, self.recorder) = (Some(keyspace.queues()), None);
+            }
+            LruMode::Adaptive if self.recorder.is_none() => {
+                self.recorder = Recorder::new(keyspace.adaptive().state(), now);
+            }
+            _ => {}
+        }
+    }
+
+    /// Records a use of an existing key, and returns its new metadata.
+    #[inline(always)]
+    pub(super) fn used(&mut self, key: KeyId, entry: EntryRef<'_>, how: Use) -> u32 {
+        if if how == Use::Read { self.ignores_reads } else { self.no_touch } {
+            return entry.lru();
+        }
+        if let Some(recorder) = &mut self.recorder {
+            return recorder.used(key, entry, how);
+        }
+        self.draws = self.draws.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(1);
+        self.clock.used(entry.lru(), key.hash ^ self.draws >> 16)
+    }
+
+    /// Records that a command needed a key that does not exist.
+    #[inline]
+    pub(super) fn missed(&mut self, key: KeyId, how: Use) {
+        if let Some(recorder) = self.recorder.as_mut().filter(|_| !self.no_touch) {
+            recorder.missed(key, how);
+        }
+    }
+
+    /// Reports the batch's changes, before its slots are unlocked.
+    #[inline]
+    pub(super) fn unlocking(&mut self, guards: &[SlotGuard<'_>], keyspace: &Keyspace) {
+        if let Some(recorder) = &mut self.recorder {
+            recorder.report_changes(|guard, hash| {
+                let store = &guards.get(guard as usize)?.store;
+                Some(store.at(hash, store.locate_hash(hash, keyspace.hasher())?))
+            });
+        }
+    }
+
+    /// Records a new key, and sets its metadata if that depends on the policy's shared state.
+    #[inline]
+    pub(super) fn admit(&mut self, place: Place, hash: u64, entry: &mut Entry, is_first: bool) {
+        if let Some(recorder) = &mut self.recorder {
+            let lru = recorder.admit(KeyId { db: place.db, hash }, entry.view().total_bytes());
+            entry.edit().set_lru(lru);
+        } else if let Some(Some(queues)) = self.queues.as_deref() {
+            entry.edit().set_lru(queues.admit(place, hash, is_first));
+        }
+    }
+}

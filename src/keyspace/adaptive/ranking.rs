@@ -1,0 +1,64 @@
+//! The published hit densities and the clock, from which eviction computes a key's score.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU16, AtomicU32, AtomicUsize};
+
+use super::model::Model;
+use super::stamp::{AGE_MAX, Cells, Stamp, band, cells};
+
+/// Younger keys are evicted last, so a new key stays for at least one whole tick.
+const PROTECTED_TICKS: u16 = 2;
+/// From this level on, a key counts as at most [`HOT_SIZE_MAX`] times the mean size. Otherwise no
+/// rate of hits would keep a very large key among small ones. It costs 0.1 % more misses.
+const HOT_LEVEL: u8 = 3;
+const HOT_SIZE_MAX: usize = 16;
+
+/// The inputs of a score. One thread updates them in place, and any mix of old and new is valid.
+pub(super) struct Ranking {
+    /// Read it under the lock that protects a stamp, or the stamp may be from a later tick.
+    pub tick: AtomicU16,
+    pub mean_bytes: AtomicUsize,
+    /// The bits of positive floats.
+    densities: Cells<AtomicU32>,
+}
+
+impl Default for Ranking {
+    fn default() -> Ranking {
+        let ranking = Ranking { tick: 0.into(), mean_bytes: usize::MAX.into(), densities: cells() };
+        ranking.publish(&Model::default());
+        ranking
+    }
+}
+
+impl Ranking {
+    #[inline]
+    pub(super) fn tick(&self) -> u16 {
+        self.tick.load(Relaxed)
+    }
+
+    pub(super) fn publish(&self, model: &Model) {
+        model.densities(|class, densities| {
+            for (cell, density) in self.densities[class].iter().zip(densities) {
+                debug_assert!(density.is_finite() && density > 0.0, "a density is {density}");
+                cell.store(density.to_bits(), Relaxed);
+            }
+        });
+    }
+
+    /// A number that grows with the bytes and time that one hit of this key costs.
+    #[inline]
+    pub(super) fn score(&self, stamp: Stamp, bytes: usize) -> u32 {
+        let age = stamp.age(self.tick());
+        if age > AGE_MAX {
+            return u32::MAX;
+        }
+        let (band, position) = band(age);
+        let row = &self.densities[stamp.class()];
+        let at = |band: usize| row.get(band).map_or(0.0, |it| f32::from_bits(it.load(Relaxed)));
+        let density = at(band) * (1.0 - position) + at(band + 1) * position;
+        let hot_max = self.mean_bytes.load(Relaxed).saturating_mul(HOT_SIZE_MAX);
+        let bytes = if stamp.level() >= HOT_LEVEL { bytes.min(hot_max) } else { bytes };
+        // Positive floats are ordered like their bits.
+        if age < PROTECTED_TICKS { age.into() } else { (bytes as i64 as f32 / density).to_bits() }
+    }
+}

@@ -1,0 +1,53 @@
+//! The length of a tick, the unit of the adaptive policies' logical time.
+//!
+//! A tick needs both accesses and insertions. So a scan ages the other keys little, and time passes
+//! slowly in a cache that takes no new keys.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use crate::base::CachePadded;
+
+/// A tick needs one access per this many keys, and insertions of `1 / LIMIT_PARTS` of the limit.
+const KEYS_PER_ACCESS: u64 = 64;
+pub(super) const LIMIT_PARTS: u64 = 4096;
+/// Insertions of this part of the limit suffice, or a few large keys would all be protected.
+const LIMIT_PARTS_ALONE: u64 = 16;
+/// One access per key suffices, but at least this many, so that the estimator sees reads.
+const ACCESSES_ALONE_MIN: u64 = 1 << 16;
+
+/// The progress of the current tick.
+#[derive(Default)]
+pub(super) struct Ticker {
+    pub limit: AtomicU64,
+    /// The number of keys at the start of the tick.
+    pub keys: AtomicU64,
+    pub is_due: AtomicBool,
+    /// Accesses and inserted bytes.
+    progress: CachePadded<(AtomicU64, AtomicU64)>,
+}
+
+impl Ticker {
+    pub(super) fn add(&self, accesses: u64, bytes: u64) {
+        let add = |sum: &AtomicU64, more| sum.fetch_add(more, Relaxed).saturating_add(more);
+        let sums = &*self.progress;
+        let (accesses, bytes) = (add(&sums.0, accesses), add(&sums.1, bytes));
+        let (keys, limit) = (self.keys.load(Relaxed), self.limit.load(Relaxed));
+        if (accesses >= keys / KEYS_PER_ACCESS && bytes >= limit / LIMIT_PARTS)
+            || accesses >= keys.max(ACCESSES_ALONE_MIN)
+            || bytes >= limit / LIMIT_PARTS_ALONE
+        {
+            self.is_due.store(true, Relaxed);
+        }
+    }
+
+    /// Starts the next tick. Returns the accesses of the one that has ended.
+    pub(super) fn restart(&self, keys: u64) -> u64 {
+        let (accesses, bytes) = &*self.progress;
+        self.keys.store(keys, Relaxed);
+        bytes.store(0, Relaxed);
+        let accesses = accesses.swap(0, Relaxed);
+        self.is_due.store(false, Relaxed);
+        accesses
+    }
+}

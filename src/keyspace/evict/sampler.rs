@@ -1,0 +1,217 @@
+//! Random samples of keys, in whole buckets.
+//!
+//! The keys of a bucket have nothing in common but their hash, so a bucket is as good a sample as
+//! independent keys. Reading one takes dependent cache misses on its cell, on itself and on its
+//! entries, so the sampler reads several at a time and overlaps their misses. It waits for a slot
+//! only while it holds no other.
+
+use smallvec::SmallVec;
+
+use super::oversized::OversizedSlots;
+use super::weights::DatabaseWeights;
+use crate::base::{Rng, Slot};
+use crate::keyspace::entry::EntryRef;
+use crate::keyspace::keyspace::{Keyspace, Place};
+use crate::keyspace::table::{POSITION_BITS, Table};
+
+/// The number of buckets that are read at a time.
+const WINDOW: usize = 32;
+/// Maximum number of buckets read in one slot before another is tried. Keys with an expiry may be
+/// rare in a slot.
+const BUCKETS_MAX: usize = 64;
+/// How often a slot is drawn again if it is hidden.
+const HIDDEN_TRIES: usize = 32;
+/// A census draws a database for each so many keys.
+const KEYS_PER_DATABASE: usize = 64;
+
+/// The keys to sample from, and the source of randomness. The thread holds the keyspace lock.
+pub(in crate::keyspace) struct Draw<'a> {
+    pub keyspace: &'a Keyspace,
+    /// Only keys with an expiry are eligible.
+    pub expiring: bool,
+    pub rng: &'a mut Rng,
+}
+
+/// One thread's knowledge of where the keys are.
+#[derive(Default)]
+pub(in crate::keyspace) struct Sampler {
+    /// The next database in turn.
+    next_db: u8,
+    /// A slot that has eligible keys, and the hash up to which it was searched without finding one.
+    unfinished: Option<(Place, u64)>,
+    oversized: OversizedSlots,
+    weights: DatabaseWeights,
+    /// The recent number of eligible keys in a bucket, or zero.
+    keys_per_bucket: usize,
+}
+
+impl Sampler {
+    /// The recent number of eligible keys, or zero.
+    pub(super) fn keys(&self) -> usize {
+        self.weights.keys()
+    }
+
+    /// Runs `rounds` rounds, each of which samples `keys` keys of at most two databases. One is
+    /// drawn in proportion to its keys. The other is the next in turn, so that the old keys of a
+    /// small database are found too. Returns false if there are no eligible keys.
+    pub(super) fn sample(
+        &mut self,
+        draw: &mut Draw<'_>,
+        (rounds, keys): (usize, usize),
+        each: &mut impl FnMut(Place, EntryRef<'_>),
+    ) -> bool {
+        self.oversized.check_next(draw.keyspace, draw.expiring, rounds);
+        let mut any = false;
+        for left in (1..=rounds).rev() {
+            let drawn = self.weights.draw(draw.keyspace, draw.expiring, draw.rng);
+            let is_only = self.weights.databases() == 1;
+            let wanted = if is_only { left * keys } else { keys };
+            let found = drawn.is_some_and(|db| self.sample_database(draw, db, wanted, each));
+            if found && is_only {
+                return true;
+            }
+            any |= self.sample_next(draw, drawn, keys, each) || found;
+        }
+        any
+    }
+
+    /// Samples one bucket, from each database in turn. Returns false if there are no eligible keys.
+    pub(super) fn pick(
+        &mut self,
+        draw: &mut Draw<'_>,
+        each: &mut impl FnMut(Place, EntryRef<'_>),
+    ) -> bool {
+        self.oversized.check_next(draw.keyspace, draw.expiring, 1);
+        self.sample_next(draw, None, 1, each)
+    }
+
+    /// Samples about `keys` keys, without a preference for small databases.
+    pub(in crate::keyspace) fn census(
+        &mut self,
+        draw: &mut Draw<'_>,
+        keys: usize,
+        each: &mut impl FnMut(Place, EntryRef<'_>),
+    ) {
+        self.oversized.check_next(draw.keyspace, draw.expiring, keys / 2);
+        let parts = keys.div_ceil(KEYS_PER_DATABASE);
+        for _ in 0..parts {
+            if let Some(db) = self.weights.draw(draw.keyspace, draw.expiring, draw.rng) {
+                self.sample_database(draw, db, keys / parts, each);
+            }
+        }
+    }
+
+    /// Samples the next database in turn that has eligible keys, other than `except`.
+    fn sample_next(
+        &mut self,
+        draw: &mut Draw<'_>,
+        except: Option<u8>,
+        wanted: usize,
+        each: &mut impl FnMut(Place, EntryRef<'_>),
+    ) -> bool {
+        let databases = draw.keyspace.databases();
+        (0..databases).any(|_| {
+            let db = self.next_db;
+            self.next_db = if usize::from(db) + 1 < databases { db + 1 } else { 0 };
+            Some(db) != except && self.sample_database(draw, db, wanted, each)
+        })
+    }
+
+    /// Reads buckets until it has seen `wanted` keys, or as many buckets. Returns false if the
+    /// database has no eligible keys.
+    fn sample_database(
+        &mut self,
+        draw: &mut Draw<'_>,
+        db: u8,
+        wanted: usize,
+        each: &mut impl FnMut(Place, EntryRef<'_>),
+    ) -> bool {
+        let (mut seen, mut read) = (0, 0);
+        while seen < wanted && read < wanted && draw.keyspace.is_allocated(db) {
+            let count = (wanted - seen).div_ceil(self.keys_per_bucket.max(1)).min(WINDOW);
+            let mut buckets = SmallVec::<[_; WINDOW]>::new();
+            buckets.extend((0..count).map_while(|_| self.next_bucket(draw, db)));
+            if buckets.is_empty() {
+                break;
+            }
+            seen += self.read_all(draw, &buckets, each);
+            read += buckets.len();
+            self.keys_per_bucket = seen.div_ceil(read);
+        }
+        read > 0
+    }
+
+    /// Picks a slot with eligible keys, and a hash that selects a bucket in it.
+    fn next_bucket(&mut self, draw: &mut Draw<'_>, db: u8) -> Option<(Place, u64)> {
+        if let Some(unfinished) = self.unfinished.take_if(|(place, _)| place.db == db) {
+            return Some(unfinished);
+        }
+        let Draw { keyspace, expiring, .. } = *draw;
+        let mut next = || match self.oversized.draw(keyspace, db, expiring, draw.rng) {
+            Some(slot) => Some(slot),
+            None => keyspace.random_slot(db, expiring, draw.rng),
+        };
+        let is_shown = |slot: &Option<Slot>| slot.is_none_or(|slot| !keyspace.is_hidden(slot));
+        let slot = (0..HIDDEN_TRIES).map(|_| next()).find(is_shown).flatten()?;
+        keyspace.prefetch_slot(Place { db, slot });
+        Some((Place { db, slot }, draw.rng.next_u64()))
+    }
+
+    /// Returns the number of keys seen.
+    fn read_all(
+        &mut self,
+        draw: &Draw<'_>,
+        buckets: &[(Place, u64)],
+        each: &mut impl FnMut(Place, EntryRef<'_>),
+    ) -> usize {
+        let mut locked = SmallVec::<[_; WINDOW]>::new();
+        let mut busy = SmallVec::<[_; WINDOW]>::new();
+        for &(place, hash) in buckets.iter().filter(|it| !draw.keyspace.is_reserved(it.0)) {
+            match draw.keyspace.slot(place).try_lock() {
+                Some(store) => locked.push((place, hash, store)),
+                None => busy.push((place, hash)),
+            }
+        }
+        locked.iter().for_each(|(_, hash, store)| store.table().prefetch_bucket(*hash));
+        for depth in 0..2 {
+            locked.iter().for_each(|(_, hash, store)| store.table().prefetch_heads(*hash, depth));
+        }
+        let mut seen = 0;
+        for (place, hash, store) in &locked {
+            seen += self.read(store.table(), (*place, *hash), draw.expiring, each);
+        }
+        locked.clear();
+        for &bucket in &busy {
+            let store = draw.keyspace.slot(bucket.0).lock();
+            seen += self.read(store.table(), bucket, draw.expiring, each);
+        }
+        seen
+    }
+
+    /// Reads the first bucket from `hash` on that has eligible keys. Returns their number.
+    fn read(
+        &mut self,
+        table: &Table,
+        (place, mut hash): (Place, u64),
+        expiring: bool,
+        each: &mut impl FnMut(Place, EntryRef<'_>),
+    ) -> usize {
+        const SHIFT: u32 = 64 - POSITION_BITS;
+        let (mut seen, mut wraps) = (0, 0);
+        for _ in 0..BUCKETS_MAX {
+            table.each_in_bucket(hash, |entry| {
+                if !expiring || entry.expiry().is_some() {
+                    seen += 1;
+                    each(place, entry);
+                }
+            });
+            if seen > 0 || wraps == 2 {
+                return seen;
+            }
+            hash = table.after(hash >> SHIFT).unwrap_or(0) << SHIFT;
+            wraps += usize::from(hash == 0);
+        }
+        self.unfinished = Some((place, hash));
+        0
+    }
+}
