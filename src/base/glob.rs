@@ -33,6 +33,31 @@ pub fn matches(pattern: &[u8], text: &[u8], ignore_case: bool) -> bool {
     }
 }
 
+/// A case-sensitive pattern for many texts. Its literal prefix is compared in one step.
+#[derive(Clone, Copy)]
+pub struct Pattern<'a> {
+    prefix: &'a [u8],
+    rest: &'a [u8],
+}
+
+impl<'a> Pattern<'a> {
+    #[must_use]
+    pub fn new(pattern: &'a [u8]) -> Pattern<'a> {
+        let literal = pattern.iter().take_while(|byte| !b"*?[\\".contains(byte)).count();
+        let (prefix, rest) = pattern.split_at(literal);
+        Pattern { prefix, rest }
+    }
+
+    #[inline]
+    #[must_use]
+    pub fn matches(self, text: &[u8]) -> bool {
+        text.split_at_checked(self.prefix.len()).is_some_and(|(start, end)| {
+            super::same_bytes(start, self.prefix)
+                && (self.rest == b"*" || matches(self.rest, end, false))
+        })
+    }
+}
+
 /// Matches one byte against the pattern element at `p`; the index after that element if it matches.
 fn match_one(pattern: &[u8], p: usize, byte: u8, ignore_case: bool) -> Option<usize> {
     let fold = |b: u8| if ignore_case { b.to_ascii_lowercase() } else { b };
@@ -122,5 +147,19 @@ mod tests {
     fn many_stars_do_not_take_exponential_time() {
         let pattern = "a*".repeat(200) + "b";
         assert!(!matches(pattern.as_bytes(), "a".repeat(5000).as_bytes(), false));
+    }
+
+    #[test]
+    fn prepared_pattern_equals_the_plain_one() {
+        let mut rng = crate::base::Rng::from_seed(1);
+        let mut word =
+            || -> Vec<u8> { (0..rng.index(5)).map(|_| b"aab*?[]\\"[rng.index(8)]).collect() };
+        for _ in 0..5000 {
+            let (pattern, text) = (word(), word());
+            assert_eq!(
+                super::Pattern::new(&pattern).matches(&text),
+                matches(&pattern, &text, false)
+            );
+        }
     }
 }

@@ -16,9 +16,10 @@ pub fn vectorized<R>(kernel: impl FnOnce() -> R) -> R {
     dispatch!(level(), _ => kernel())
 }
 
+/// The best instruction set, for a kernel that names its vector operations.
 #[cfg(not(test))]
 #[inline]
-fn level() -> Level {
+pub(crate) fn level() -> Level {
     Level::new()
 }
 
@@ -28,7 +29,7 @@ thread_local! {
 }
 
 #[cfg(test)]
-fn level() -> Level {
+pub(crate) fn level() -> Level {
     FORCED.get().unwrap_or_else(Level::new)
 }
 

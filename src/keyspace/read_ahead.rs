@@ -6,6 +6,7 @@
 use smallvec::SmallVec;
 
 use super::keyspace::Keyspace;
+use super::table::Table;
 use crate::base::Slot;
 
 /// The number of slots that are prefetched together.
@@ -51,5 +52,28 @@ impl<'k> ReadAhead<'k> {
         let stores: SmallVec<[_; WINDOW]> = slots.iter().filter_map(|it| cells.peek(*it)).collect();
         stores.iter().for_each(|store| store.table().prefetch_bucket(0));
         stores.iter().for_each(|store| store.table().prefetch_heads(0, 0));
+    }
+}
+
+/// Calls `each` for the table of every visible slot with keys. It prefetches and reads a slot under
+/// one lock, so the thread must hold the exclusive keyspace lock and no slot.
+pub(super) fn each_table(keyspace: &Keyspace, db: u8, mut each: impl FnMut(&Table)) {
+    let Some(database) = keyspace.allocated(db) else { return };
+    let mut slots = database.occupancy(false).iter().filter(|slot| !keyspace.is_hidden(*slot));
+    let (mut window, mut stores) = (Vec::with_capacity(WINDOW), Vec::with_capacity(WINDOW));
+    let is_cached = database.counts().0 < KEYS.start;
+    if is_cached {
+        return slots.for_each(|slot| each(database.cells.lock(slot).table()));
+    }
+    loop {
+        stores.extend(window.drain(..).map(|slot| database.cells.lock(slot)));
+        stores.iter().for_each(|store| store.table().prefetch_bucket(0));
+        window.extend(slots.by_ref().take(WINDOW).inspect(|it| database.cells.prefetch_any(*it)));
+        stores.iter().for_each(|store| store.table().prefetch_heads(0, 0));
+        stores.iter().for_each(|store| each(store.table()));
+        stores.clear();
+        if window.is_empty() {
+            return;
+        }
     }
 }

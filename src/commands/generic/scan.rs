@@ -39,10 +39,10 @@ fn keys(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Ok(Reply::Written);
     }
     let mark = cx.out.begin_deferred();
-    let mut found = 0;
+    let (pattern, mut found) = (glob::Pattern::new(pattern), 0);
     let out = &mut *cx.out;
     let show = |entry: EntryRef<'_>| {
-        if pattern == b"*" || glob::matches(pattern, entry.key(), false) {
+        if pattern.matches(entry.key()) {
             out.bulk(entry.key());
             found += 1;
         }

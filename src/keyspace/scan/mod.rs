@@ -15,7 +15,7 @@ use std::ops::{Deref, DerefMut};
 use super::access::{Expiry, Garbage, LockedSlots};
 use super::entry::EntryRef;
 use super::keyspace::{Keyspace, Place};
-use super::read_ahead::ReadAhead;
+use super::read_ahead::{ReadAhead, each_table};
 use super::slot_store::SlotStore;
 use super::table::{POSITION_BITS, Table};
 use crate::base::{Millis, Rng, Slot};
@@ -232,6 +232,14 @@ impl AllSlots<'_, '_> {
 
     /// Calls `each` for every key of the database. O(keys).
     pub fn each_key(&self, mut each: impl FnMut(EntryRef<'_>)) {
+        if self.is_exclusive() && self.slot_count() == 0 {
+            return each_table(self.keyspace, self.db(), |table| {
+                let mut next = Some(0);
+                while let Some(at) = next {
+                    next = table.scan(at, |entry| _ = self.show(entry, &mut each));
+                }
+            });
+        }
         let mut ahead = ReadAhead::new(self.keyspace, self.db(), usize::MAX);
         for slot in self.slots_from(self.db(), 0) {
             ahead.before(slot);

@@ -1,7 +1,10 @@
 //! The dense encoding: 6-bit registers, packed from the lowest bit of the first byte.
 
+use fearless_simd::prelude::*;
+use fearless_simd::{dispatch, u8x16, u8x32, u32x8};
+
 use super::{REGISTERS, Registers};
-use crate::base::simd::vectorized;
+use crate::base::simd::level;
 
 const BITS: usize = 6;
 const MASK: u16 = (1 << BITS) - 1;
@@ -40,30 +43,48 @@ pub(super) fn raise(bytes: &mut [u8], index: usize, value: u8) -> bool {
 
 /// Raises each of `registers` to the value that `bytes` has for it.
 pub(super) fn merge_into(registers: &mut Registers, bytes: &[u8]) {
-    // Three bytes hold four registers.
-    let groups = registers.as_chunks_mut::<4>().0.iter_mut().zip(bytes.as_chunks::<3>().0);
-    vectorized(
-        #[inline(always)]
-        || {
-            for (old, &[a, b, c]) in groups {
-                let new = [a & 63, (a >> 6 | b << 2) & 63, (b >> 4 | c << 4) & 63, c >> 2];
-                for (old, new) in old.iter_mut().zip(new) {
-                    *old = new.max(*old);
-                }
-            }
-        },
-    );
+    dispatch!(level(), simd => merge_with(simd, registers, bytes));
+}
+
+/// Three bytes hold four registers, so a shuffle moves each three into a lane of 32 bits. The
+/// compiler does not find that by itself.
+#[inline(always)]
+fn merge_with<S: Simd>(simd: S, registers: &mut Registers, bytes: &[u8]) {
+    // The upper half is loaded four bytes early, so that it ends with the block.
+    let source = |at: usize| (at % 16 / 4 * 3 + at % 4 % 3 + at / 16 * 4) as u8;
+    let spread = u8x32::from_slice(simd, &std::array::from_fn::<_, 32, _>(source));
+    for (old, block) in registers.as_chunks_mut::<32>().0.iter_mut().zip(bytes.as_chunks::<24>().0)
+    {
+        let halves =
+            u8x16::from_slice(simd, &block[..16]).combine(u8x16::from_slice(simd, &block[8..]));
+        let lanes: u32x8<S> = halves.swizzle_dyn_within_blocks(spread).bitcast();
+        let new = lanes & 0x3f
+            | (lanes << 2) & 0x3f00
+            | (lanes << 4) & 0x3f_0000
+            | (lanes << 6) & 0x3f00_0000;
+        simd.max_u8x32(new.bitcast(), u8x32::from_slice(simd, old)).store_slice(old);
+    }
 }
 
 /// Overwrites `bytes` with `registers`, whose values must fit into six bits.
 pub(super) fn pack(bytes: &mut [u8], registers: &Registers) {
-    let groups = bytes.as_chunks_mut::<3>().0.iter_mut().zip(registers.as_chunks::<4>().0);
-    vectorized(
-        #[inline(always)]
-        || {
-            for (packed, &[a, b, c, d]) in groups {
-                *packed = [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2];
-            }
-        },
-    );
+    dispatch!(level(), simd => pack_with(simd, bytes, registers));
+}
+
+#[inline(always)]
+fn pack_with<S: Simd>(simd: S, bytes: &mut [u8], registers: &Registers) {
+    let source = |at: usize| (at % 16 * 4 / 3 % 16) as u8;
+    let gather = u8x32::from_slice(simd, &std::array::from_fn::<_, 32, _>(source));
+    for (block, values) in
+        bytes.as_chunks_mut::<24>().0.iter_mut().zip(registers.as_chunks::<32>().0)
+    {
+        let lanes: u32x8<S> = u8x32::from_slice(simd, values).bitcast();
+        let packed = lanes & 0x3f
+            | (lanes >> 2) & 0xfc0
+            | (lanes >> 4) & 0x3_f000
+            | (lanes >> 6) & 0xfc_0000;
+        let (low, high) = packed.bitcast::<u8x32<S>>().swizzle_dyn_within_blocks(gather).split();
+        low.store_slice(&mut block[..16]);
+        block[12..].copy_from_slice(&high.as_slice()[..12]);
+    }
 }
