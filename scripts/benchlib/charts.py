@@ -93,3 +93,23 @@ def ratio_distribution(ratios: Sequence[float]) -> str:
     parts.append(text(RIGHT, 40, f"{slower} take more (orange)", "end"))
     parts.append(text((LEFT + RIGHT) / 2, BOTTOM + 22, "workloads, sorted by ratio; bars end at 1/16", "middle"))
     return document("CPU time of redpoll relative to the better peer", BOTTOM + 32, parts)
+
+
+def grouped_bars(title: str, rows: Mapping[str, Mapping[str, float]]) -> str:
+    """A group of horizontal bars for each row, with one bar for each of up to four servers."""
+    left, y = LEFT + 40, TOP + 6
+    scale = (RIGHT - left) / max(value for row in rows.values() for value in row.values())
+    colours = dict(zip(next(iter(rows.values())), (BLUE, ORANGE, GREEN, GREY)))
+    parts, thick = [], 'stroke-width="9"'
+    for index, (name, colour) in enumerate(colours.items()):
+        x = LEFT + 160 * index
+        parts += [line([(x, 36), (x + 14, 36)], colour, thick), text(x + 20, 40, name)]
+    for label, row in rows.items():
+        parts.append(text(left - 8, y + 5 * len(colours), label, "end"))
+        for name, colour in colours.items():
+            end = left + scale * row[name]
+            parts.append(line([(left, y), (end, y)], colour, thick))
+            parts.append(f'<g font-size="10">{text(end + 4, y + 4, f"{row[name]:.2f}")}</g>')
+            y += 11
+        y += 10
+    return document(title, y, parts)

@@ -31,6 +31,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add("--commit", help="with --publish: the commit of --binary (default HEAD)")
     add("--fresh", action="store_true", help="with --publish: discard the stored results")
     add("--render", action="store_true", help="with --publish: write the page without measuring")
+    add("--traces", type=pathlib.Path, help="the directory of the traces for --suite traces")
+    add("--update", action="store_true", help="with --suite: replace these sections of the page")
     add("--results", default=STORE, help="with --publish: the directory of the raw results")
 
 
@@ -71,7 +73,8 @@ def prepare(options: argparse.Namespace) -> Run:
     templates = {name: f"{it} {LOOPBACK}" for name, it in templates.items()}
     for template in templates.values():
         drop_from_page_cache(shlex.split(template)[0])
-    return Run(templates, options.rounds or published.MIN_ROUNDS, options.scale, options.only)
+    rounds = options.rounds or published.MIN_ROUNDS
+    return Run(templates, rounds, options.scale, options.only, options.traces)
 
 
 def find_origin(run: Run, commit: str | None, records: dict[str, Any]) -> Origin:
@@ -160,6 +163,8 @@ def print_sections(options: argparse.Namespace) -> None:
     """Measures sections and prints them, without storing their results."""
     sections = named_sections(options.suite.split(","))
     run = prepare(options)
+    if options.update and (run.only or run.scale != 1 or run.rounds < published.MIN_ROUNDS):
+        raise BenchError("--update takes neither --only, --scale nor fewer than five --rounds")
     text = ""
     for section in sections:
         data = section.measure(run)
@@ -167,6 +172,8 @@ def print_sections(options: argparse.Namespace) -> None:
         lines = "\n".join([f"## {section.title}", "", *body, ""])
         print(lines, flush=True)
         text += lines
+        if options.update:
+            published.update_section(PAGE, section, data, find_origin(run, options.commit, {}))
         if options.out:
             pathlib.Path(options.out).write_text(text)
             published.write_chart(pathlib.Path(options.out).parent, section, data)

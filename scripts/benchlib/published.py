@@ -16,8 +16,10 @@ from . import (
     replication,
     scripting,
     tables,
+    tail,
     threads,
     tls,
+    traces,
 )
 from .run import Section
 
@@ -36,6 +38,8 @@ SECTIONS = [
     guarantee.SECTION,
     operations.FAILOVER,
     operations.MIGRATION,
+    traces.SECTION,
+    tail.SECTION,
 ]
 MIN_ROUNDS = 5
 README_SUMMARY = re.compile(r"(<!-- scripts/bench --publish -->\n).*?(<!-- end -->)", re.S)
@@ -56,6 +60,9 @@ or from another binary, and refuses to combine results of different machines or 
 | `--suite NAME,…` | measures these sections again: SECTION_NAMES |
 | `--fresh` | discards the stored results first |
 | `--render` | writes the page from the stored results, without measuring |
+
+The section `traces` needs `--traces DIRECTORY`, and includes memcached if that is installed. Without the stored results,
+`scripts/bench --suite NAME --update` replaces one section of this page, which then names its own commit and machine.
 
 `scripts/bench --suite NAME` runs one of those sections or of the following suites without changing this page. The
 following suites compare with the `redis-server` on the PATH, and with `--peers` also with both peers.
@@ -151,6 +158,18 @@ def write_page(path: pathlib.Path, records: dict[str, Any]) -> None:
     path.write_text(page_text(records))
     for section in SECTIONS:
         write_chart(path.parent, section, records.get(section.name, {}).get("data"))
+
+
+def update_section(path: pathlib.Path, section: Section, data: Any, origin: dict[str, Any]) -> None:
+    """Replaces or adds one section and its summary. The section names its own machine."""
+    source = tables.paragraph(f"This section is from commit {origin['commit']}, on {origin['machine']}.")
+    body = "\n".join([*section_lines(section, data), *source, ""])
+    item, title = summary({section.name: {"data": data}})[0], re.escape(section.title)
+    old_body = rf"(?ms)^## {title}\n.*?(?=^## )|(?=^## Running the benchmarks)"
+    text = re.sub(old_body, lambda _: body, path.read_text(), count=1)
+    old_item = rf"(?m)^- \[{title}\].*\n|(?=^\n## Method)"
+    path.write_text(re.sub(old_item, lambda _: f"{item}\n", text, count=1))
+    write_chart(path.parent, section, data)
 
 
 def write_readme_summary(path: pathlib.Path, records: dict[str, Any]) -> None:

@@ -5,7 +5,7 @@ import pathlib
 import tempfile
 import unittest
 
-from benchlib import published, tables, workloads
+from benchlib import published, tables, traces, workloads
 from benchlib.client import BenchError
 from benchlib.results import Results
 
@@ -49,6 +49,24 @@ class Page(unittest.TestCase):
         readme.write_text("a\n<!-- scripts/bench --publish -->\nold\n<!-- end -->\nb\n")
         published.write_readme_summary(readme, self.results.load())
         self.assertRegex(readme.read_text(), r"^a\n<!--.*\n- .*#bytes-per-key\): 0.80 .*\n<!--.*\nb\n$")
+
+    def test_update_adds_a_section_once_and_keeps_the_others(self) -> None:
+        path = self.directory / "page.md"
+        published.write_page(path, self.results.load())
+        for misses in (10, 5):
+            row = {traces.ADAPTIVE: misses, "A": 20}
+            data = [{"trace": "t", "percent": 25, "misses": row, "memory": row, "errors": [1, -4]}]
+            published.update_section(path, traces.SECTION, data, ORIGIN)
+        text = " ".join(path.read_text().split())
+        self.assertEqual(text.count(traces.SECTION.title), 2)
+        for part in ("has 0.25 of the misses of A", "on 0 of 1 traces", "| 8 bytes | 40.0 |"):
+            self.assertIn(part, text)
+
+    def test_truncated_trace_is_reported(self) -> None:
+        path = self.directory / "a.trace"
+        path.write_bytes(bytes([1, 0, 0, 0] * 3))
+        with self.assertRaisesRegex(BenchError, "not a trace"):
+            traces.read_trace(path)
 
     def test_fewer_than_five_rounds_are_marked_as_a_trial(self):
         self.results.save("keys", ORIGIN, 4, KEYS)
