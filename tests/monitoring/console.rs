@@ -9,6 +9,7 @@ use support::{
     program_exists, tls, wait_until_up,
 };
 
+use crate::monitoring::exposition::Metrics;
 use crate::monitoring::http::{self, Reply};
 
 /// A cluster of primaries, followed by one replica of the first.
@@ -374,4 +375,27 @@ fn page_shows_logins_migrations_failovers_and_hostile_keys_in_chromium() {
         .expect("Node.js runs");
     let [out, errors] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
     assert!(output.status.success() && out.contains("all steps passed"), "{out}\n{errors}");
+}
+
+#[test]
+fn hit_ratio_estimates_reach_info_metrics_and_the_console() {
+    let _plain = tls::disable();
+    let (server, port) = http::start(&["--maxmemory", "16mb", "--worker-threads", "2"]);
+    assert!(!info(&server).contains("\nhit_ratio"));
+    run(&server, "CONFIG SET maxmemory-policy allkeys-adaptive");
+    let twice = || Metrics::scrape(port).get("hit_ratio_at_2x_memory");
+    assert!(info(&server).contains("hit_ratio_at_2x_memory:unknown") && twice().is_none());
+    let script = "for key = ARGV[1], ARGV[1] + 49 do \
+        if not redis.call('GET', key) then redis.call('SETRANGE', key, 7000, 'v') end end";
+    let mut client = server.client();
+    for first in (0..15_000).step_by(50) {
+        assert!(!client.call(&["EVAL", script, "0", &(first % 3000).to_string()]).is_error());
+    }
+    assert!(twice().is_some_and(|ratio| ratio > 0.8), "{}", info(&server));
+    Viewer::anonymous(port).sees("the estimates", |overview| {
+        let percents = overview.totals.hit_estimate.as_ref().and_then(|it| it.percents);
+        percents.is_some_and(|it| it.is_sorted() && it[1] < 70.0 && it[2] > 80.0)
+    });
+    run(&server, "CONFIG RESETSTAT");
+    assert!(info(&server).contains("hit_ratio:unknown"));
 }

@@ -47,7 +47,8 @@ impl Batch<'_> {
     ) -> Option<Allowance> {
         let WorkerRefs { lane, server, settings, clock, .. } = *refs;
         // A replica learns too, so that it is ready for a promotion.
-        if settings.maxmemory_policy.is_adaptive() && !refs.conditions.contains(Condition::LOADING)
+        if settings.maxmemory_policy.is_adaptive()
+            && !server.conditions.load().contains(Condition::LOADING)
         {
             server.keyspace.adaptive().maintain(&server.keyspace, lane, refs.rng);
         }

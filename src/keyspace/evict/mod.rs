@@ -27,8 +27,7 @@ const TRIES_MAX: usize = 16;
 /// Cache misses overlap only in a large sample, so victims are chosen in advance: one per so many
 /// keys. Among few keys, the choice would miss too many of the newer ones.
 const KEYS_PER_VICTIM: usize = 512;
-/// The adaptive policies sample this many times the keys, because their scores differ more. With
-/// five keys instead of 15 they miss 5 % more.
+/// The adaptive policies sample this many times the keys, because their scores differ more.
 const ADAPTIVE_SAMPLES: usize = 3;
 
 /// The order in which keys are evicted.
