@@ -70,9 +70,14 @@ impl Member {
                 (self.backoff_until, self.has_pending_transfer) = (now, true);
                 out.start_failover = true;
             }
-            // The candidate for which this leader was holding off has given up.
-            MessageKind::TransferLeadership if self.leader_term().is_some() => {
-                self.backoff_until = now;
+            // The candidate for which this leader was holding off has given up. It may have another
+            // primary, and would then report its vote in no handshake.
+            MessageKind::TransferLeadership => {
+                let is_astray = self.lists(from) && self.peer(from).is_none();
+                if let State::Leader(leadership) = &mut self.state {
+                    leadership.to_ask.extend(is_astray.then_some(from));
+                    self.backoff_until = now;
+                }
             }
             MessageKind::Pause { term } => {
                 if let Some(position) = self.pause(term, end, out) {
@@ -91,10 +96,7 @@ impl Member {
             }
             MessageKind::Released { request } => self.released = Some(request),
             MessageKind::Gone { exit, voted_term } => self.on_member_gone(from, exit, voted_term),
-            MessageKind::RequestVote { .. }
-            | MessageKind::TransferLeadership
-            | MessageKind::Leads { .. }
-            | MessageKind::Probe => {}
+            MessageKind::RequestVote { .. } | MessageKind::Leads { .. } | MessageKind::Probe => {}
         }
     }
 
