@@ -302,7 +302,10 @@ impl World {
 
     fn has_or_imports_slots(&self, node: usize) -> bool {
         let table = self.machine(node).table();
-        self.slot_count(node) > 0 || table.me().is_primary() && !table.importing.is_empty()
+        // Its log may own slots that the other half of a split shard claims.
+        let has_others =
+            !table.importing.is_empty() || !self.machine(node).slot_conflicts().is_empty();
+        self.slot_count(node) > 0 || table.me().is_primary() && has_others
     }
 
     fn has_slot(&self, node: usize, slot: Slot) -> bool {
