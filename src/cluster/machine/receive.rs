@@ -140,7 +140,8 @@ impl Machine {
         self.log.record_slot_log_flag(&self.cx, sender, header);
         self.log.confirm_acquired(&mut self.cx, sender, header);
         let Some(node) = self.cx.table.get(sender) else { return };
-        if node.is_primary() {
+        // A header from before a promotion has the slots of the old primary, and claims none.
+        if node.is_primary() && header.primary.is_none() {
             self.on_claims(sender, header.config_epoch, &header.slots);
         } else if by_epoch::agrees_on_primary(&self.cx, node, header) {
             return;

@@ -151,3 +151,12 @@ fn promoted_node_may_give_way_to_its_old_primary_later() {
     fixture.receive(demoted, news(HeartbeatKind::Ping, None));
     assert!(fixture.has('e', NodeFlags::REPLICA));
 }
+
+#[test]
+fn header_from_before_a_promotion_claims_no_slot() {
+    let mut fixture = siblings();
+    let mut stale = promote_sibling(&mut fixture);
+    stale.slots = stale.slots.union(&slots(900..901));
+    fixture.receive(stale, news(HeartbeatKind::Pong, None));
+    assert_eq!(fixture.owner(900), None);
+}
