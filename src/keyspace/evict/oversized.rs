@@ -8,8 +8,8 @@
 use crate::base::{Rng, Slot};
 use crate::keyspace::keyspace::{Keyspace, Place};
 
-/// The least number of slots that are checked at a time.
-const CHECKS_MIN: usize = 4;
+/// The number of slots that are checked for each round of sampling.
+const CHECKS_PER_ROUND: usize = 4;
 /// A slot is oversized if it has more than `TIMES_MEAN` times the mean number of keys, plus
 /// `MORE_THAN`.
 const TIMES_MEAN: usize = 8;
@@ -25,12 +25,15 @@ pub(super) struct OversizedSlots {
     slot: u16,
     /// The number of keys above which a slot of this database is oversized.
     threshold: usize,
+    has_checked: bool,
 }
 
 impl OversizedSlots {
-    /// Checks the next `count` slots. With `expiring`, only keys with an expiry count.
-    pub(super) fn check_next(&mut self, keyspace: &Keyspace, expiring: bool, count: usize) {
-        for _ in 0..count.max(CHECKS_MIN) {
+    /// Checks the next slots. With `expiring`, only keys with an expiry count. The first call checks
+    /// a database's worth, or the first victims would all come from the ordinary slots.
+    pub(super) fn check_next(&mut self, keyspace: &Keyspace, expiring: bool, rounds: usize) {
+        let is_first = !std::mem::replace(&mut self.has_checked, true);
+        for _ in 0..if is_first { Slot::COUNT } else { rounds * CHECKS_PER_ROUND } {
             let (db, from) = (self.db, usize::from(self.slot));
             let next = keyspace.next_occupied(db, from);
             // The skipped slots are empty now.
@@ -40,13 +43,16 @@ impl OversizedSlots {
                 self.slot = 0;
                 let next = usize::from(self.db) + 1;
                 self.db = if next < keyspace.databases() { next as u8 } else { 0 };
+                if is_first && self.db == 0 {
+                    return;
+                }
                 continue;
             };
             if self.slot == 0 {
                 self.threshold = keyspace.mean_of_slots(self.db, expiring) * TIMES_MEAN + MORE_THAN;
             }
             self.slot = slot.number() + 1;
-            if let Some(slot) = Slot::new(self.slot + CHECKS_MIN as u16) {
+            if let Some(slot) = Slot::new(self.slot + CHECKS_PER_ROUND as u16) {
                 keyspace.prefetch_slot(Place { db, slot });
             }
             self.check_slot(keyspace, Place { db: self.db, slot }, expiring);

@@ -92,7 +92,7 @@ impl Sampler {
         keys: usize,
         each: &mut impl FnMut(Place, EntryRef<'_>),
     ) {
-        self.oversized.check_next(draw.keyspace, draw.expiring, keys / 2);
+        self.oversized.check_next(draw.keyspace, draw.expiring, keys.div_ceil(8));
         let parts = keys.div_ceil(KEYS_PER_DATABASE);
         for _ in 0..parts {
             if let Some(db) = self.weights.draw(draw.keyspace, draw.expiring, draw.rng) {

@@ -261,6 +261,19 @@ fn keys_that_share_a_hash_tag_are_evicted_as_well() {
 }
 
 #[test]
+fn old_keys_that_share_a_hash_tag_are_the_first_victims() {
+    let keyspace = keyspace(1);
+    (0..12_000).for_each(|n| set(&keyspace, 0, &format!("{{a}}{n}"), Lifetime::Forever, START));
+    (0..4000).for_each(|n| set(&keyspace, 0, &format!("k{n}"), Lifetime::Forever, at(100)));
+    let (mut evictor, mut rng, mut recent) = (Evictor::default(), Rng::from_seed(1), 0);
+    for _ in 0..1000 {
+        let evicted = |_, key: &[u8]| recent += usize::from(key[0] == b'k');
+        evictor.evict(&keyspace, criteria(Order::LeastRecent, false), at(200), &mut rng, evicted);
+    }
+    assert!(recent < 20, "{recent}");
+}
+
+#[test]
 fn victims_are_chosen_in_advance_only_among_many_keys() {
     for (keys, chosen) in [(2 * KEYS_PER_VICTIM - 1, 0), (4 * KEYS_PER_VICTIM, 3)] {
         let keyspace = keyspace(1);
