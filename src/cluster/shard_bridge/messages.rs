@@ -84,6 +84,16 @@ pub fn announce_leadership(cx: &mut Context, bus: &Bus) {
 /// request. Replies may come from a member that has left the shard meanwhile.
 pub fn admits(cx: &Context, node: &Node, message: &ShardMessage) -> bool {
     let primary = cx.table.served_by();
+    // A member may have left for the node that has replaced this primary without shard votes. If
+    // this primary continued without it, it would take the slots back from a later group.
+    let theirs = cx.table.primary_of(node);
+    if matches!(message.kind, MessageKind::Gone { exit: Exit::Left, .. })
+        && theirs.is_voter()
+        && cx.table.shares_shard(theirs.id, primary)
+        && cx.table.me().slot_count == 0
+    {
+        return false;
+    }
     let is_in_shard = node.id == primary
         || node.primary == Some(primary)
         || cx.table.shares_shard(node.id, cx.my_id());

@@ -5,6 +5,7 @@ use crate::base::{GroupId, Millis, ReplId, Rng};
 use crate::cluster::frame::{Body, NodeFlags};
 use crate::cluster::io::Input;
 use crate::cluster::settings::Settings;
+use crate::cluster::shard_bridge::messages::admits;
 use crate::shard::{Exit, Group, Leading, MessageKind, Output, ShardMessage, Term};
 
 #[test]
@@ -61,5 +62,20 @@ fn replica_of_a_failed_former_primary_is_electable_and_that_of_a_live_one_is_not
         let tick = machine.bridge.member_tick(&machine.cx, &machine.log, 1);
         let Some(crate::shard::Input::Tick(environment)) = tick else { panic!("a tick") };
         assert_eq!(environment.electable.contains(&id('e')), has_failed);
+    }
+}
+
+#[test]
+fn replaced_primary_ignores_that_a_member_has_left_for_its_successor() {
+    let mut rng = Rng::from_seed(1);
+    let (group, shards) = (GroupId::random(&mut rng), [(); 2].map(|()| ReplId::random(&mut rng)));
+    for (shard, is_admitted) in [(0, false), (1, true)] {
+        let mut fixture = Fixture::with(&NODES.replace(" 0-99", ""), Settings::default());
+        let cx = &mut fixture.machine.cx;
+        cx.table.me_mut().shard = Some(shards[0]);
+        cx.table.get_mut(id('b')).expect("known").shard = Some(shards[shard]);
+        let kind = MessageKind::Gone { exit: Exit::Left, voted_term: None };
+        let (member, gone) = (cx.table.get(id('e')), ShardMessage { group: Some(group), kind });
+        assert_eq!(admits(cx, member.expect("known"), &gone), is_admitted);
     }
 }
