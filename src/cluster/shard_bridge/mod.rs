@@ -91,12 +91,6 @@ impl Bridge {
         let has_data_here = |node: &&Node| {
             in_shard(node) || node.shard.is_some() && node.shard == me.shard && !has_split_off(node)
         };
-        // Without a group, no probe finds such a member.
-        let has_moved = |node: &Node| {
-            cx.shard_hard_state().group.current.is_none()
-                && cx.is_shard_member(node.id)
-                && node.shard.is_some_and(|shard| Some(shard) != me.shard)
-        };
         let replicas = cx.table.iter().filter(|node| node.is_replica() && !node.is_me());
         let reachable = cx.table.iter().filter(|it| it.is_voter() && !it.has(NodeFlags::FAILING));
         Environment {
@@ -119,12 +113,7 @@ impl Bridge {
             peers: peers
                 .map(|node| Peer { id: node.id, has_failed: node.has(NodeFlags::FAIL) })
                 .collect(),
-            barred: cx
-                .table
-                .iter()
-                .filter(|it| !able(it) || has_moved(it))
-                .map(|node| node.id)
-                .collect(),
+            barred: cx.table.iter().filter(|it| is_barred(cx, it)).map(|it| it.id).collect(),
             non_members: non_members.map(|node| node.id).collect(),
             electable: replicas.filter(able).filter(has_data_here).map(|node| node.id).collect(),
             authority: FailoverAuthority::RequiresVotes,
@@ -220,6 +209,14 @@ fn needs_shard_votes(cx: &Context, replica: &Node) -> bool {
     }
     let lacks_list = cx.standing.member.report.as_ref().is_none_or(|it| it.listed.is_empty());
     cx.shard_hard_state().requires_quorum && (lacks_list || cx.is_shard_member(replica.id))
+}
+
+/// Whether a node cannot stay a member. Without a group, no probe finds one that has moved.
+fn is_barred(cx: &Context, node: &Node) -> bool {
+    node.has(NodeFlags::NOFAILOVER)
+        || cx.shard_hard_state().group.current.is_none()
+            && cx.is_shard_member(node.id)
+            && node.shard.is_some_and(|shard| Some(shard) != cx.table.me().shard)
 }
 
 fn is_replica_with_setting(cx: &Context) -> bool {

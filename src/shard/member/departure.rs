@@ -198,8 +198,8 @@ impl Member {
         }
     }
 
-    /// Under sentinels: tells a member that its group has ended. A candidate would go on to lead, so
-    /// it is not told once a new guarantee has started. In a cluster, the transport sends this reply.
+    /// Under sentinels: tells a member that its group has ended. A candidate would go on to lead,
+    /// so it is not told once a new guarantee has started. In a cluster, the transport replies.
     pub(super) fn report_end_of_group(&mut self, request: &ShardMessage) -> Option<MessageKind> {
         let FormerGroup { exit, voted_term, .. } = self.hard_state.group.former(request.group)?;
         match request.kind {

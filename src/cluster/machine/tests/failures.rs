@@ -219,7 +219,10 @@ fn failed_primary_without_slots_is_reported_only_if_it_has_a_replica() {
         fixture.step(Input::Closed { link: fixture.links[&id(failed)].0 });
         fixture.receive(fixture.header_of('c'), Body::Fail(id(failed)));
         (0..10).for_each(|_| fixture.ping_from('c', Vec::new()));
-        let reports = |frame: &Frame| matches!(&frame.body, Body::Heartbeat(it) if it.gossip.iter().any(|it| it.node == id(failed)));
+        let reports = |frame: &Frame| match &frame.body {
+            Body::Heartbeat(it) => it.gossip.iter().any(|it| it.node == id(failed)),
+            _ => false,
+        };
         assert_eq!(fixture.sent_to('c').iter().any(reports), has_replica);
     }
 }

@@ -100,7 +100,7 @@ proptest! {
     ) {
         let log = Log::default();
         log.set_logging(Logging::Local);
-        let file = || Output::new(tempfile::tempfile().expect("a temporary file"), Default::default());
+        let file = || Output::new(tempfile::tempfile().expect("a file"), Default::default());
         let follow = |log: &Log| Incremental::new(file(), log, LogPoint::end_of(log));
         let mut primary = Primary { log: &log, db: None };
         let mut open = follow(&log).expect("it is there");
