@@ -20,7 +20,7 @@ use super::control::config_file::{self, ConfigFile, Loaded};
 use super::control::cron::Cron;
 use super::control::turns::Scheduler;
 use super::control::unsupported::{self, Unsupported};
-use super::control::{ControlError, ControlLoop, certificates};
+use super::control::{ControlError, ControlLoop, Signals, certificates};
 use super::files::file_writer::FileWriter;
 use super::files::{dir, leftovers};
 use super::membership::{HardStateError, HardStateFile, StandaloneMember};
@@ -154,6 +154,7 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     let (workers, threads) = start_workers(&server, replication.replicator())?;
     let aof = AppendOnly::start(&server, loads_aof).map_err(StartError::Thread)?;
     let (background, defrag) = start_maintenance(&server).map_err(StartError::Thread)?;
+    let run_control = prepare_control()?;
     let listeners = Listeners::start(Arc::clone(&server), Arc::clone(&workers), listeners);
     log_listening(&server, workers.len(), &where_to);
     let result = run_control(ControlLoop {
@@ -211,14 +212,18 @@ fn log_listening(server: &Server, workers: usize, addresses: &str) {
     tracing::info!(version, pid, workers, %addresses, "listening");
 }
 
-fn run_control(control: ControlLoop) -> Result<(), StartError> {
-    let server = Arc::clone(&control.server);
+/// Installs the signal handlers, and returns the function that runs the control loop.
+fn prepare_control() -> Result<impl FnOnce(ControlLoop) -> Result<(), StartError>, StartError> {
     let runtime = Builder::new_current_thread().enable_all().build().map_err(StartError::Thread)?;
-    let local = tokio::task::LocalSet::new();
-    let result = local.block_on(&runtime, control.run());
-    // Other threads may wait for suspended scripts, whose partial writes are not persisted.
-    server.scripts.kill_all();
-    Ok(result?)
+    let signals = Signals::install(&runtime)?;
+    Ok(move |control: ControlLoop| {
+        let server = Arc::clone(&control.server);
+        let local = tokio::task::LocalSet::new();
+        let result = local.block_on(&runtime, control.run(signals));
+        // Other threads may wait for suspended scripts, whose partial writes are not persisted.
+        server.scripts.kill_all();
+        Ok(result?)
+    })
 }
 
 /// Sets the initial role and the loading flag. This precedes serving, so no client sees an empty

@@ -59,6 +59,22 @@ pub(super) enum ControlError {
     Thread(#[source] std::io::Error),
 }
 
+/// SIGTERM, SIGINT and SIGHUP. The last is ignored: neither log rotation nor a closed terminal
+/// stops the server.
+pub(super) struct Signals([Signal; 3]);
+
+impl Signals {
+    /// Installs the handlers. This must precede the first client, or a signal could end the process
+    /// without saving what it has acknowledged.
+    pub(super) fn install(runtime: &tokio::runtime::Runtime) -> Result<Signals, ControlError> {
+        let _entered = runtime.enter();
+        let kinds = [SignalKind::terminate(), SignalKind::interrupt(), SignalKind::hangup()];
+        let [terminate, interrupt, hangup] =
+            kinds.map(|it| signal(it).map_err(ControlError::Signals));
+        Ok(Signals([terminate?, interrupt?, hangup?]))
+    }
+}
+
 /// What the control plane owns.
 pub(super) struct ControlLoop {
     pub server: Arc<Server>,
@@ -89,12 +105,8 @@ impl ControlLoop {
     ///
     /// # Errors
     /// On a fatal error at startup or later.
-    pub(super) async fn run(mut self) -> Result<(), ControlError> {
-        let listen_for = |kind| signal(kind).map_err(ControlError::Signals);
-        let mut terminate = listen_for(SignalKind::terminate())?;
-        let mut interrupt = listen_for(SignalKind::interrupt())?;
-        // SIGHUP is ignored: neither log rotation nor a closed terminal stops the server.
-        let mut hangup = listen_for(SignalKind::hangup())?;
+    pub(super) async fn run(mut self, signals: Signals) -> Result<(), ControlError> {
+        let Signals([mut terminate, mut interrupt, mut hangup]) = signals;
         if let Some(bus) = &mut self.bus {
             bus.start(Arc::clone(&self.server), self.replicator.clone())?;
         }
