@@ -94,6 +94,10 @@ pub enum JobError {
     StillDeleting(Slot),
     #[error("Source and target have the same shard ID: repeat the command in a few node timeouts")]
     SameShardId,
+    #[error("Slots cannot move while cluster-single-shard is on")]
+    SingleShard,
+    #[error("Slots cannot move while a database other than 0 is in use: see cluster-single-shard")]
+    OtherDatabases,
 }
 
 /// The error of a CLUSTER subcommand. `Display` is the exact text after the `ERR` code.

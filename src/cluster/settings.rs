@@ -50,6 +50,8 @@ pub struct Settings {
 
     /// `min-replicas-to-ack`: how many replicas must have a write before it is acknowledged.
     pub replicas_to_ack: u32,
+    pub single_shard: bool,
+    pub shard_failover: bool,
 
     /// How long the peer of an atomic slot migration may be silent.
     pub job_timeout: Millis,
@@ -92,6 +94,8 @@ impl Default for Settings {
             repl_ping_replica_period: Millis::from_secs(10),
             empty_primary_wait: None,
             replicas_to_ack: 0,
+            single_shard: false,
+            shard_failover: false,
             job_timeout: Millis::from_secs(60),
             job_pause_max: Millis::from_secs(10),
             jobs_remembered: 1000,

@@ -268,7 +268,9 @@ impl<'a> Batch<'a> {
             if db != client.db {
                 self.needs
                     .places
-                    .extend(self.keys.drain(first..).map(|key| Place { db, slot: key.slot }));
+                    .extend(self.keys[first..].iter().map(|key| Place { db, slot: key.slot }));
+                // A cluster routes the transaction even if all its keys are in other databases.
+                self.keys.truncate(first + usize::from(server.cluster.is_some()));
             }
             self.add_needs(server, command, request);
             self.needs.counts_keys |= command.flags.contains(Flags::READONLY);
@@ -279,10 +281,14 @@ impl<'a> Batch<'a> {
                         && scripts
                             .plan((server, settings, context.table), command, request)
                             .needs_token);
-            } else if command.flags.contains(Flags::SELECTS) && server.cluster.is_none() {
+            } else if command.flags.contains(Flags::SELECTS) {
                 // A queued ACL change may decide whether this SELECT is permitted.
                 self.needs.exclusive |= transaction.flags.contains(Flags::ADMIN);
-                let named = request.get(1).and_then(|db| parse_database(db, keyspace.databases()));
+                let databases = match client.is_trusted() {
+                    true => keyspace.databases(),
+                    false => server.served_databases(settings),
+                };
+                let named = request.get(1).and_then(|db| parse_database(db, databases));
                 db = named
                     .filter(|_| permission::check(command, request, client).is_ok())
                     .unwrap_or(db);

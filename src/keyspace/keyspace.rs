@@ -108,6 +108,11 @@ impl Keyspace {
         (0..=u8::MAX).take(self.databases())
     }
 
+    /// The numbers of the databases that have been used.
+    pub fn allocated_numbers(&self) -> impl Iterator<Item = u8> {
+        self.database_numbers().filter(|db| self.is_allocated(*db))
+    }
+
     #[must_use]
     pub fn keyspace_lock(&self) -> &KeyspaceLock {
         &self.keyspace_lock
@@ -219,7 +224,7 @@ impl Keyspace {
             let change = i64::from(store.subexpiry()) - i64::from(before.2);
             self.database(place.db).key_counts.add_subexpiry(change);
         }
-        if self.hidden.contains(place.slot) {
+        if self.hidden.contains(place.slot) && place.db == 0 {
             self.hidden.record(place.slot, store);
         }
         let due = store.sweep_due();
@@ -301,6 +306,12 @@ impl Keyspace {
         self.cell(db).get().map_or((0, 0), |database| database.counts())
     }
 
+    /// Whether a database other than 0 has keys. It takes no locks.
+    #[must_use]
+    pub fn uses_other_databases(&self) -> bool {
+        self.database_numbers().skip(1).any(|db| self.has_keys(db))
+    }
+
     /// Hides exactly these slots from scans, counts, active expiry and eviction. Lookups are not
     /// affected; the routing layer must refuse them.
     pub fn hide(&self, slots: &SlotSet) {
@@ -320,7 +331,7 @@ impl Keyspace {
     pub fn visible_counts(&self, db: u8) -> (usize, usize) {
         let (mut keys, mut expires) = self.counts(db);
         let mut pin = None;
-        for slot in self.hidden.iter().filter(|_| self.is_allocated(db)) {
+        for slot in self.hidden.iter().filter(|_| db == 0 && self.is_allocated(db)) {
             pin.get_or_insert_with(|| self.pin_cells());
             if let Some(store) = self.slot(Place { db, slot }).try_lock() {
                 self.hidden.record(slot, &store);

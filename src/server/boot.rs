@@ -287,7 +287,7 @@ fn build(
         worker_threads,
         is_sentinel,
     };
-    let databases = if settings.cluster_enabled { 1 } else { settings.databases as usize };
+    let databases = settings.databases as usize;
     let lanes = Lane::count(worker_threads);
     let keyspace = Keyspace::new(databases, KeyHasher::seeded(&mut rng), lanes);
     let stats = Stats::new(Lane::counted(worker_threads), Table::get().all().len());

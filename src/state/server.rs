@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
+use super::conditions::Condition;
 use super::control::migrate_client::MigrateClient;
 use super::defrag::Defragmentation;
 use super::metrics::memory::{MemorySampler, Resources};
@@ -96,7 +97,7 @@ pub struct Server {
     /// What the data plane knows of the cluster; `None` when cluster mode is off.
     pub cluster: Option<Arc<ArcSwap<ClusterView>>>,
     /// The slots paused for an ownership transfer, while
-    /// [`Condition::SLOTS_PAUSED`](super::conditions::Condition) is set.
+    /// [`Condition::SLOTS_PAUSED`] is set.
     pub paused_slots: ArcSwap<PausedSlots>,
     /// The number of outgoing slot migrations that read the replication log.
     pub exports: AtomicUsize,
@@ -114,6 +115,24 @@ impl Server {
             (true, _) => "sentinel",
             (false, Some(_)) => "cluster",
             (false, None) => "standalone",
+        }
+    }
+
+    /// The number of databases that clients may use.
+    #[must_use]
+    pub fn served_databases(&self, settings: &Settings) -> usize {
+        let is_sharded = self.cluster.is_some() && !settings.cluster_single_shard;
+        if is_sharded { 1 } else { self.keyspace.databases() }
+    }
+
+    /// The number of databases that a file or a primary may fill. The replica of a cluster's only
+    /// shard takes all, because its primary may have `cluster-single-shard` before it does.
+    #[must_use]
+    pub fn loadable_databases(&self) -> usize {
+        let is_replica = self.conditions.load().contains(Condition::REPLICA);
+        match self.cluster.as_ref().is_none_or(|view| is_replica && view.load().size <= 1) {
+            true => self.keyspace.databases(),
+            false => self.served_databases(&self.settings.load()),
         }
     }
 

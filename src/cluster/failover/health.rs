@@ -65,7 +65,10 @@ impl Health {
             let why = if size == 0 { Why::Uncovered } else { Why::Minority };
             return State::Down(why);
         }
-        if cx.settings.require_full_coverage && !is_covered(cx) {
+        if cx.settings.single_shard && size > 1 {
+            return State::Down(Why::SeveralShards);
+        }
+        if (cx.settings.require_full_coverage || cx.settings.single_shard) && !is_covered(cx) {
             return State::Down(Why::Uncovered);
         }
         let is_rejoining = !cx.is_ok() && self.is_rejoining(cx);

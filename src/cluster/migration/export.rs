@@ -37,6 +37,9 @@ pub(super) fn may_migrate(cx: &Context) -> Result<(), JobError> {
     if cx.table.me().is_replica() {
         return Err(JobError::OnReplica);
     }
+    if cx.settings.single_shard {
+        return Err(JobError::SingleShard);
+    }
     if cx.lacks_shard_votes() {
         return Err(JobError::NotLeader);
     }

@@ -64,6 +64,9 @@ impl Tasks {
         if cx.table.me().is_replica() {
             return Err(JobError::NotOnReplica.into());
         }
+        if cx.settings.single_shard {
+            return Err(JobError::SingleShard.into());
+        }
         if !cx.table.importing.is_empty() || !cx.table.migrating.is_empty() {
             return Err(JobError::NotStable.into());
         }

@@ -19,6 +19,8 @@ pub enum Why {
     ShardVotes,
     /// A slot has no owner, or its owner is marked FAIL.
     Uncovered,
+    /// `cluster-single-shard` is on, but several shards have slots.
+    SeveralShards,
     /// This node does not reach a majority of the primaries with slots.
     Minority,
     /// This primary has only just rejoined the majority, or its lease has been expired for a while.
@@ -33,6 +35,7 @@ impl fmt::Display for State {
             State::Down(Why::TakeoverWait) => "fail (waiting for a replica to take over)",
             State::Down(Why::ShardVotes) => "fail (waiting for shard votes)",
             State::Down(Why::Uncovered) => "fail (not all slots are covered)",
+            State::Down(Why::SeveralShards) => "fail (several shards despite cluster-single-shard)",
             State::Down(Why::Minority) => "fail (no majority of primaries is reachable)",
             State::Down(Why::Rejoining) => "fail (rejoining the majority)",
         })

@@ -86,6 +86,12 @@ pub struct ClusterView {
     /// The slots that the log owns, has released or imports. Their keys must not be deleted,
     /// whatever node the slot map names.
     pub held: SlotSet,
+    /// The number of primaries with slots.
+    pub size: usize,
+    /// `cluster-single-shard`: the keys of a request may be in any slots.
+    pub is_single_shard: bool,
+    /// One node owns all slots.
+    pub has_sole_owner: bool,
     pub preferred_endpoint_type: EndpointType,
     pub allow_reads_when_down: bool,
     pub allow_pubsubshard_when_down: bool,
@@ -126,6 +132,13 @@ impl ClusterView {
     #[must_use]
     pub fn is_of_my_shard(&self, slot: Slot) -> bool {
         self.is_mine(slot) || self.owner(slot).is_some_and(|owner| Some(owner) == self.my_primary)
+    }
+
+    /// Whether this node's shard takes part in a slot migration of either kind.
+    #[must_use]
+    pub fn has_migration(&self) -> bool {
+        self.is_exporting
+            || !(self.migrating.is_empty() && self.importing.is_empty() && self.arriving.is_empty())
     }
 
     /// Whether this node is new or reset: it knows no other node, and owns no slot.

@@ -21,6 +21,8 @@ use crate::state::conditions::Condition;
 const UNRESOLVED: CmdError = CmdError::text(
     "TRYAGAIN The migration of this key was interrupted, and its target has not answered yet",
 );
+const DATABASE_GONE: CmdError =
+    CmdError::text("ERR cluster-single-shard was turned off, so only database 0 is left: SELECT 0");
 const EXPIRY_PAUSED: CmdError = CmdError::text(
     "TRYAGAIN This key of a migrating slot has expired, and cannot be deleted during a pause",
 );
@@ -40,7 +42,10 @@ pub(super) fn is_simply_served(cx: &Ctx<'_>, keys: &[Key<'_>]) -> bool {
     let (Some(view), [first, rest @ ..]) = (cx.view, keys) else {
         return true;
     };
-    let together = rest.iter().all(|key| key.slot == first.slot);
+    let together = match view.is_single_shard {
+        true => view.has_sole_owner && rest.iter().all(|key| view.is_simply_mine(key.slot)),
+        false => cx.client.db == 0 && rest.iter().all(|key| key.slot == first.slot),
+    };
     let down = cx.conditions.contains(Condition::CLUSTER_DOWN);
     !down && together && view.is_simply_mine(first.slot)
 }
@@ -64,6 +69,9 @@ fn check_in(view: &ClusterView, cx: &mut Ctx<'_>, flags: Flags, keys: &[Key<'_>]
     let is_arriving = |key: &Key<'_>| view.arriving.contains(key.slot);
     if cx.client.flags.contains(ClientFlags::IMPORTS) && keys.iter().all(is_arriving) {
         return Ok(());
+    }
+    if cx.client.db != 0 && !keys.is_empty() && cx.is_sharded() {
+        return Err(DATABASE_GONE);
     }
     if is_unresolved(view, cx, flags, keys) {
         return Err(UNRESOLVED);

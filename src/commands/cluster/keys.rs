@@ -149,7 +149,8 @@ fn cluster_keyslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 
 /// Whether a long script has reserved the slot. If so, the command is retried when the script ends.
 pub(super) fn waits_for_reservation(cx: &mut Ctx<'_>, slot: Slot) -> bool {
-    cx.waits_for_reservation(|reservations| reservations.on(std::iter::once(Place { db: 0, slot })))
+    let place = Place { db: cx.client.db, slot };
+    cx.waits_for_reservation(|reservations| reservations.on(std::iter::once(place)))
 }
 
 fn slot(number: i64) -> Option<Slot> {

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use super::{enabled, forward, rest};
+use super::{enabled, forward, may_move_slots, rest};
 use crate::base::number::parse_i64;
 use crate::base::{ConfigEpoch, JobId, Slot};
 use crate::cluster::Admin;
@@ -57,6 +57,7 @@ pub const CLUSTER_MIGRATESLOTS: Command = Command::new(
 );
 
 fn cluster_migrateslots(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
+    may_move_slots(cx)?;
     forward(cx, args, |argv| Wanted::migrate(argv).map(Admin::Migration))
 }
 
@@ -247,6 +248,7 @@ fn establish(cx: &mut Ctx<'_>, plan: Plan, args: &[&[u8]]) -> CmdResult<Reply> {
     let refused = |error: AdminError| CmdError::owned(format!("ERR {error}"));
     let Fields { job, source, ranges, .. } = Fields::read(args).map_err(refused)?;
     let source = source.filter(|_| !ranges.is_empty()).ok_or(CmdError::Syntax)?;
+    may_move_slots(cx)?;
     let slots = all_of(&ranges);
     // Refuse here: these slots are not emptied, and the log may have given them up by the time the
     // cluster machine gets the request.

@@ -12,6 +12,7 @@ mod slot_stats;
 mod slots;
 
 use super::{Args, Command, Ctx, Reply, help};
+use crate::cluster::migration::JobError;
 use crate::cluster::{Admin, AdminError};
 use crate::spec::{Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
 use crate::state::Request;
@@ -217,7 +218,22 @@ fn refused(error: AdminError) -> CmdError {
 
 /// The facts about the keyspace that the control plane may need. Only SETSLOT uses `keys_in_slot`.
 fn local_key_stats(cx: &Ctx<'_>, keys_in_slot: u64) -> LocalKeyStats {
-    LocalKeyStats { keys_in_slot, is_empty: cx.server.keyspace.counts(0).0 == 0 }
+    let keyspace = &cx.server.keyspace;
+    let is_empty = keyspace.counts(0).0 == 0 && !keyspace.uses_other_databases();
+    LocalKeyStats { keys_in_slot, is_empty }
+}
+
+/// Refuses to move slots from or to a declared single shard. A migration carries only database 0,
+/// so a node that has other keys from a former primary refuses too.
+fn may_move_slots(cx: &Ctx<'_>) -> CmdResult<()> {
+    enabled(cx)?;
+    if cx.settings.cluster_single_shard {
+        return Err(refused(JobError::SingleShard.into()));
+    }
+    match cx.client.db != 0 || cx.server.keyspace.uses_other_databases() {
+        true => Err(refused(JobError::OtherDatabases.into())),
+        false => Ok(()),
+    }
 }
 
 /// The error for too many arguments to a subcommand with optional ones.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::keys::waits_for_reservation;
 use super::moves::{on_replicated_set_slot, propagate_set_slot, setslot_replicas, take_timeout};
-use super::{enabled, forward, local_key_stats, refused, rest};
+use super::{enabled, forward, local_key_stats, may_move_slots, refused, rest};
 use crate::base::{Millis, Slot};
 use crate::cluster::Admin;
 use crate::cluster::admin::{Change, SetSlot, SetSlotPropagation, propagation, validate_set_slot};
@@ -169,6 +169,14 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Ok(Reply::Written); // the engine retries the command
     }
     let change = validate_set_slot(&*view, slot, &action, || keys).map_err(refused)?;
+    let is_move = match change {
+        Change::Migrate(_) | Change::Import(_) => true,
+        Change::Give(to) => view.owner(slot).is_some_and(|owner| view.node(owner).id != to),
+        Change::Close => false,
+    };
+    if is_move {
+        may_move_slots(cx)?;
+    }
     let is_arriving = matches!(change, Change::Import(_)) || change == Change::Give(view.my_id());
     if is_arriving && !view.is_mine(slot) && empty_if_lost(cx, args.plan(), slot)? {
         keys = 0;

@@ -190,7 +190,7 @@ fn read_test<'a>(cx: &Ctx<'_>, name: &[u8], value: &'a [u8]) -> CmdResult<Test<'
         }
         b"DB" => {
             let error = CmdError::text("ERR DB is not an integer or out of range");
-            let (db, last) = (parse_i64(value).ok_or(error)?, cx.server.keyspace.databases() - 1);
+            let (db, last) = (parse_i64(value).ok_or(error)?, cx.databases() - 1);
             let error = || CmdError::owned(format!("ERR DB number should be between 0 and {last}"));
             Test::Db(u8::try_from(db).ok().filter(|db| usize::from(*db) <= last).ok_or_else(error)?)
         }

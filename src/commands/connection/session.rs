@@ -281,10 +281,10 @@ pub const SELECT: Command = Command::new(
 
 fn select(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let db = args.int32()?;
-    if cx.view.is_some() && db != 0 {
+    if cx.is_sharded() && db != 0 {
         return Err(CmdError::text("ERR SELECT is not allowed in cluster mode"));
     }
-    let db = u8::try_from(db).ok().filter(|&db| usize::from(db) < cx.server.keyspace.databases());
+    let db = u8::try_from(db).ok().filter(|&db| usize::from(db) < cx.databases());
     cx.client.select(db.ok_or(CmdError::DbOutOfRange)?);
     Ok(Reply::Ok)
 }

@@ -122,7 +122,7 @@ fn copy(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             _ => return Err(CmdError::Syntax),
         }
     }
-    if cx.view.is_some() && db != 0 {
+    if cx.is_sharded() && db != 0 {
         return Err(CmdError::text(
             "ERR Copying to another database is not allowed in cluster mode",
         ));
@@ -164,7 +164,7 @@ pub const MOVE: Command = Command::new(
 
 fn move_key(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
-    if cx.view.is_some() {
+    if cx.is_sharded() {
         return Err(CmdError::text("ERR MOVE is not allowed in cluster mode"));
     }
     let db = database(cx, args.int32()?)?;
@@ -184,8 +184,9 @@ fn move_key(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 
 /// Validates a database number.
 pub fn database(cx: &Ctx<'_>, number: i32) -> CmdResult<u8> {
-    // A cluster has only database 0, but callers report that with a different error.
-    let known = |number: &usize| *number < cx.settings.databases as usize;
+    // Callers have a different error for the databases that a cluster lacks.
+    let count = if cx.is_sharded() { cx.settings.databases as usize } else { cx.databases() };
+    let known = |number: &usize| *number < count;
     let number = usize::try_from(number).ok().filter(known);
     number.and_then(|number| u8::try_from(number).ok()).ok_or(CmdError::DbOutOfRange)
 }

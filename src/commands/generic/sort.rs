@@ -246,7 +246,7 @@ impl<'a> Query<'a> {
 
 /// Whether, in a cluster, a pattern can name a key in another slot than the sorted key's.
 fn may_leave_slot(cx: &Ctx<'_>, args: &Args<'_>, pattern: &[u8]) -> bool {
-    cx.view.is_some() && Slot::of_pattern(pattern) != Some(Slot::of(args.request().arg(1)))
+    cx.is_sharded() && Slot::of_pattern(pattern) != Some(Slot::of(args.request().arg(1)))
 }
 
 fn run(cx: &mut Ctx<'_>, key: &Key<'_>, mut query: Query<'_>) -> CmdResult<Reply> {

@@ -47,7 +47,7 @@ type Call<'a> = (usize, &'a [u8], Option<Arc<CachedScript>>);
 /// fail anyway, because the other slot may be on another node.
 pub(super) fn may_be_optimistic(server: &Server, settings: &Settings) -> bool {
     match settings.script_locking {
-        ScriptLocking::Auto => server.cluster.is_some(),
+        ScriptLocking::Auto => server.cluster.is_some() && !settings.cluster_single_shard,
         ScriptLocking::Strict => false,
         ScriptLocking::Optimistic => true,
     }

@@ -92,7 +92,7 @@ impl<'r, 'a> Run<'r, 'a> {
         (flags, profile): (ScriptFlags, &'r ScriptProfile),
         keys: RawRequest<'_>,
     ) -> Run<'r, 'a> {
-        let slot = keys.get(0).filter(|_| cx.view.is_some()).map(Slot::of);
+        let slot = keys.get(0).filter(|_| cx.is_sharded()).map(Slot::of);
         let is_timed = !profile.is_quick() || cx.unix_micros.is_multiple_of(TIMED_ONE_IN);
         let began = is_timed.then(cx.read_clock);
         let lap = began.unwrap_or(cx.began);
@@ -275,7 +275,7 @@ impl<'r, 'a> Run<'r, 'a> {
         command: &'static Registered,
         request: RawRequest<'_>,
     ) -> CmdResult<()> {
-        if self.cx.view.is_none() || !command.has_keys {
+        if !self.cx.is_sharded() || !command.has_keys {
             return Ok(());
         }
         let is_free = ScriptFlags::UNDECLARED.union(ScriptFlags::ALLOW_CROSS_SLOT);
@@ -302,7 +302,7 @@ impl<'r, 'a> Run<'r, 'a> {
             );
             crate::commands::admission::node_state::check_nested(self.cx, flags)?;
         }
-        let is_elsewhere = self.cx.view.is_some()
+        let is_elsewhere = self.cx.is_sharded()
             && inner.keys.first().is_some_and(|key| Some(key.slot) != self.declared_slot);
         let routed = match is_elsewhere {
             true => routing::check_latest(self.cx, inner.command.flags, &inner.keys),

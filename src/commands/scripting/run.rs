@@ -55,7 +55,7 @@ fn check_flags(cx: &Ctx<'_>, flags: ScriptFlags, only_reads: bool) -> CmdResult<
         let is_stale = cx.conditions.contains(Condition::STALE);
         return if is_stale { node_state::check_declared(cx, Flags::LOADING) } else { Ok(()) };
     }
-    if cx.view.is_some() && flags.contains(ScriptFlags::NO_CLUSTER) {
+    if cx.is_sharded() && flags.contains(ScriptFlags::NO_CLUSTER) {
         let text = "ERR Can not run script on cluster, 'no-cluster' flag is set.";
         return Err(CmdError::text(text));
     }

@@ -166,7 +166,7 @@ pub const SWAPDB: Command = Command::new(
 );
 
 fn swapdb(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    if cx.view.is_some() {
+    if cx.is_sharded() {
         return Err(CmdError::text("ERR SWAPDB is not allowed in cluster mode"));
     }
     const BAD_FIRST: CmdError = CmdError::text("ERR invalid first DB index");

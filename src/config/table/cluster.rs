@@ -21,9 +21,22 @@ macro_rules! cluster {
             /// The file in which the node saves the cluster state. Do not edit it.
             cluster_config_file: Vec<u8> = text("nodes.conf"), Text, AtStart;
 
-            /// The number of databases in cluster mode. A node refuses to start with more than one.
-            /// The tools of Valkey 9 read this setting.
+            /// Valkey's number of databases in cluster mode, which its tools read. A node refuses
+            /// to start with more than one: see `cluster-single-shard` instead.
             cluster_databases: u32 = 1, Int(1..=INT_MAX), AtStart + NEWER;
+
+            /// Declare that one shard owns all slots, and always will. Commands, transactions and
+            /// scripts may then use any keys and all `databases`, and no slot can migrate.
+            ///
+            /// Set it on every node. It cannot be turned on while a second shard has slots, or off
+            /// while a database other than 0 has keys.
+            cluster_single_shard: bool = false, YesNo, AtRuntime + OURS;
+
+            /// Let a shard fail over by the votes of its own members while no majority of the
+            /// primaries is reachable. A cluster of one or two shards needs this for failover.
+            ///
+            /// It applies only if every node of the cluster has `min-replicas-to-ack`.
+            cluster_shard_failover: bool = false, YesNo, AtRuntime + OURS;
 
             /// The port of the cluster bus; zero is the client port plus 10000.
             ///

@@ -49,7 +49,8 @@ macro_rules! process {
             /// connection moves after every turn, which is slow and meant for tests.
             move_connections: MoveConnections = MoveConnections::Busy, Choice, AtRuntime + OURS;
 
-            /// How many databases SELECT chooses from. A cluster has only database 0.
+            /// How many databases SELECT chooses from. A cluster has only database 0, unless it has
+            /// `cluster-single-shard`.
             databases: u32 = 16, Int(1..=256), AtStart;
 
             /// The working directory, against which relative file names are resolved.

@@ -204,7 +204,7 @@ impl Splitter<'_> {
     fn frame(&mut self, command: &Registered, request: RawRequest<'_>) -> Option<()> {
         if command.flags.contains(Flags::SELECTS) {
             let db = u8::try_from(parse_i64(request.get(1)?)?).ok()?;
-            self.db = (usize::from(db) < self.server.keyspace.databases()).then_some(db)?;
+            self.db = (usize::from(db) < self.server.loadable_databases()).then_some(db)?;
             return Some(());
         }
         let is_expected = match self.in_transaction {

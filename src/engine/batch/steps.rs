@@ -289,11 +289,11 @@ fn admit(
 /// Queues a request for EXEC.
 #[cold]
 fn queue(cx: &mut Ctx<'_>, command: &'static Registered, request: RawRequest<'_>) {
-    let transaction = &mut cx.client.transaction;
     if command.flags.contains(Flags::SELECTS) {
-        let db = request.get(1).and_then(|db| parse_database(db, cx.server.keyspace.databases()));
-        transaction.db = db.or(transaction.db);
+        let db = request.get(1).and_then(|db| parse_database(db, cx.databases()));
+        cx.client.transaction.db = db.or(cx.client.transaction.db);
     }
+    let transaction = &mut cx.client.transaction;
     // If a watched key has changed, EXEC will run nothing.
     if !cx.client.watching.watcher.is_touched() {
         transaction.queue(

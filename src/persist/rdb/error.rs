@@ -33,7 +33,7 @@ pub enum Fault {
     NotAFile,
     #[error("unsupported RDB version {0}")]
     Version(u16),
-    #[error("there is no database {0} here: see the setting databases (cluster mode has only 0)")]
+    #[error("there is no database {0} here: see the settings databases and cluster-single-shard")]
     Database(u64),
     /// A value outside a file: an array, a vector set or another module's type.
     #[error("redpoll does not support the type {0}")]

@@ -150,7 +150,7 @@ fn resume(server: &Server, directory: &AofDir, position: Option<Position>, is_co
     };
     let offset = stored.stamp.offset;
     let id = if is_exact { stored.stamp.replid } else { ReplId::random(&mut rng) };
-    let db = if usize::from(db) < server.keyspace.databases() { db } else { 0 };
+    let db = if usize::from(db) < server.loadable_databases() { db } else { 0 };
     let as_replica =
         replication::restore(server, ReplPosition { id, offset, db }, ReplId::random(&mut rng));
     tracing::info!(offset, as_replica, is_exact, "restored the replication ID and offset");

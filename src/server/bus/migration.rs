@@ -73,7 +73,8 @@ impl Bus {
 /// the slot may have keys. The slot then keeps its owner, and its pause ends.
 async fn count_keys(server: Arc<Server>, slot: Slot) {
     let count = move |server: &Server| {
-        let keys = LockedSlots::in_background(&server.keyspace, 0, |all| all.slot_len(slot));
+        let count = |db| LockedSlots::in_background(&server.keyspace, db, |all| all.slot_len(slot));
+        let keys: usize = server.keyspace.allocated_numbers().map(count).sum();
         report_count(server, slot, keys == 0);
     };
     for _ in 0..COUNT_ATTEMPTS {

@@ -301,7 +301,8 @@ impl Bus {
     /// Reports once to the state machine that loading is done, and which slots contain keys.
     pub(super) fn report_loaded(&mut self) {
         let Some(server) = self.server.as_ref().filter(|_| !self.reported_loaded) else { return };
-        let slots = server.keyspace.occupied_slots(0);
+        let each = server.keyspace.allocated_numbers().map(|db| server.keyspace.occupied_slots(db));
+        let slots = each.reduce(|all, slots| all.union(&slots)).unwrap_or_default();
         self.reported_loaded = true;
         self.step(Input::Loaded { slots });
     }

@@ -128,6 +128,8 @@ pub(super) fn settings(settings: &Settings, bus_port: BusPort) -> cluster::Setti
         repl_ping_replica_period: Millis::from_secs(u64::from(settings.repl_ping_replica_period)),
         empty_primary_wait: u64::try_from(settings.cluster_empty_primary_wait).ok().map(Millis),
         replicas_to_ack: settings.min_replicas_to_ack,
+        single_shard: settings.cluster_single_shard,
+        shard_failover: settings.cluster_shard_failover,
         job_timeout: Millis::from_secs(u64::from(settings.repl_timeout)),
         job_pause_max: Millis(settings.cluster_slot_migration_write_pause_timeout),
         jobs_remembered: usize::try_from(settings.cluster_slot_migration_log_max_len)

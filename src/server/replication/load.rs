@@ -96,7 +96,7 @@ pub(super) fn validate(server: &Server, file: &mut File) -> Result<u64, RdbError
     rewind(file)?;
     let settings = server.settings();
     let limits = limits_of(&settings, &server.keyspace);
-    let databases = server.keyspace.databases();
+    let databases = server.loadable_databases();
     let loading = LoadOptions { limits: &limits, databases, checksum: settings.rdbchecksum };
     Ok(load(file, loading, &mut Validator)?.keys)
 }

@@ -37,7 +37,7 @@ pub(in crate::server) fn holds_keys(server: &Server, file: &mut File) -> Result<
     let mut probe = Probe { holds_keys: false };
     let settings = server.settings();
     let limits = limits_of(&settings, &server.keyspace);
-    let databases = server.keyspace.databases();
+    let databases = server.loadable_databases();
     let loading = LoadOptions { limits: &limits, databases, checksum: false };
     file.rewind().map_err(|error| RdbError { at: 0, fault: Fault::Io(error) })?;
     let outcome = load(file, loading, &mut probe);

@@ -98,7 +98,7 @@ impl Server {
     #[must_use]
     pub fn stream_db(&self, argument: &[u8]) -> u8 {
         let db = parse_i64(argument).and_then(|db| u8::try_from(db).ok());
-        db.filter(|&db| usize::from(db) < self.keyspace.databases()).unwrap_or(0)
+        db.filter(|&db| usize::from(db) < self.loadable_databases()).unwrap_or(0)
     }
 
     /// The number of online redpoll replicas. Only they understand the stream's records about slot

@@ -1,5 +1,6 @@
-//! The databases of a cluster node. Valkey 9 can have several (`cluster-databases`): a node owns a
-//! slot in all of them, but the commands that list or count its keys see only the selected one.
+//! The databases of a cluster node. It has several with `cluster-single-shard`, or with Valkey's
+//! `cluster-databases`. A node owns a slot in all of them, but the commands that list or count its
+//! keys see only the selected one.
 
 use super::status;
 use crate::base::Slot;
@@ -32,6 +33,10 @@ fn may_have_several(link: &mut Link) -> Result<bool, ToolError> {
             }
         }
         Err(error) => return Err(error),
+    }
+    let declared = status::settings(link, "cluster-single-shard").unwrap_or_default();
+    if declared.values().any(|value| value == "yes") {
+        return Ok(true);
     }
     if let Ok(settings) = status::settings(link, "cluster-databases") {
         return Ok(settings.values().any(|count| count != "1"));

@@ -2,7 +2,7 @@
 //!
 //! The decision is a pure function of the view, with the checks in the same order as in Redis
 //! Cluster. The slots of a command's keys come in argument order, so an unassigned first slot is
-//! reported before a CROSSSLOT error.
+//! reported before a CROSSSLOT error. With `cluster-single-shard`, the first slot stands for all.
 
 use bitflags::bitflags;
 
@@ -58,6 +58,8 @@ pub enum Refusal {
     DownForWrites,
     #[error("CLUSTERDOWN Hash slot not served")]
     NotServed,
+    #[error("CLUSTERDOWN cluster-single-shard is on, but no shard owns all slots")]
+    NoSoleOwner,
     #[error("MOVED {slot} {endpoint}:{port}")]
     Moved { slot: Slot, endpoint: String, port: u16 },
     #[error("ASK {slot} {endpoint}:{port}")]
@@ -79,8 +81,17 @@ pub fn decide(
     let mut slots = slots.into_iter();
     let Some(slot) = slots.next() else { return Ok(()) };
     let Some(owner) = view.owner(slot) else { return Err(Refusal::NotServed) };
+    if view.is_single_shard && !view.has_sole_owner {
+        return Err(Refusal::NoSoleOwner);
+    }
     if slots.any(|other| other != slot) {
-        return Err(Refusal::CrossSlot);
+        if !view.is_single_shard {
+            return Err(Refusal::CrossSlot);
+        }
+        // A former primary without the setting may have started a migration.
+        if view.has_migration() {
+            return Err(Refusal::TryAgain);
+        }
     }
     check_state(view, command)?;
 

@@ -23,7 +23,7 @@ fn entry<'a>(cx: &'a mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<EntryRef<'a>
 
 pub fn table_of_database(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let db = parse_i64(args.bytes()?).ok_or(CmdError::NotInteger)?;
-    let db = u8::try_from(db).ok().filter(|&db| usize::from(db) < cx.server.keyspace.databases());
+    let db = u8::try_from(db).ok().filter(|&db| usize::from(db) < cx.databases());
     let db = db.ok_or(CmdError::text("ERR Out of range database"))?;
     let (keys, expiring) = cx.server.keyspace.counts(db);
     let text = format!("[Dictionary HT]\n{}[Expires HT]\n{}", table(keys), table(expiring));

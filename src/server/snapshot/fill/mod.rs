@@ -108,7 +108,7 @@ pub(in crate::server) fn fill<R: Read>(
     let limits = limits_of(&settings, keyspace);
     let loading = LoadOptions {
         limits: &limits,
-        databases: keyspace.databases(),
+        databases: server.loadable_databases(),
         checksum: settings.rdbchecksum,
     };
     let mut placing = Inserter::new(keyspace, &limits);

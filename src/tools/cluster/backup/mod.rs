@@ -31,7 +31,7 @@ use super::plan::failed;
 use super::{Session, show};
 use crate::base::error::with_causes;
 use crate::base::{NodeId, Slot, SlotSet};
-use crate::tools::client::{Address, ToolError, Topology, ranges};
+use crate::tools::client::{Address, Info, ToolError, Topology, ranges};
 use crate::tools::threads::map_concurrently;
 
 /// After the first round, a node's remaining slots are read key by key if there are at most this
@@ -95,7 +95,7 @@ pub(super) fn backup(session: &Session, options: &BackupOptions) -> Result<(), T
 fn keys_without_slots(session: &Session, topology: &Topology) -> Vec<String> {
     let warning = |node: &Address| {
         let before = Observation::before(session, node).ok()?;
-        let keys = session.link(node).ok()?.call(&["DBSIZE"]).ok()?.as_int()?;
+        let keys = Info::section(&mut session.link(node).ok()?, "keyspace").ok()?.keys();
         let interval = Interval { before, after: Observation::after(session, node).ok()? };
         (keys > 0 && Slot::all().all(|slot| interval.is_foreign(slot))).then(|| {
             format!("{node} owns no slots but has {keys} stray keys, which were not saved")

@@ -70,8 +70,13 @@ fn write_refusals(out: &mut Exposition, reading: &Reading<'_>) {
 fn write_databases(out: &mut Exposition, server: &Server) {
     let keyspace = &server.keyspace;
     let counts = |db| if keyspace.is_allocated(db) { keyspace.visible_counts(db) } else { (0, 0) };
-    let all: Vec<(String, (usize, usize))> =
-        keyspace.database_numbers().map(|db| (format!("db{db}"), counts(db))).collect();
+    let served = server.served_databases(&server.settings.load());
+    let is_listed = |db: &u8| usize::from(*db) < served || counts(*db).0 > 0;
+    let all: Vec<(String, (usize, usize))> = keyspace
+        .database_numbers()
+        .filter(is_listed)
+        .map(|db| (format!("db{db}"), counts(db)))
+        .collect();
     let mut family = out.family("db_keys", Kind::Gauge, "Keys in a database.");
     all.iter().for_each(|(db, (keys, _))| family.sample(&[("db", db)], *keys));
     let mut family = out.family("db_keys_expiring", Kind::Gauge, "Keys with a TTL in a database.");

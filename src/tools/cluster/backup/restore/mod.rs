@@ -380,7 +380,7 @@ impl<'a> Restore<'a> {
     }
 }
 
-/// Whether the backup uses several databases, and all primaries have these. Only Valkey can.
+/// Whether the backup uses several databases, and all primaries have these.
 fn has_all_databases(
     session: &Session,
     backup: &Verified,
