@@ -16,6 +16,7 @@ use tracing::{info, warn};
 
 use super::lease::Lease;
 use super::manual::ManualFailover;
+use super::shard_failover;
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Slot};
 use crate::cluster::context::Context;
 use crate::cluster::frame::{Body, Header, HeartbeatKind, MessageFlags, NodeFlags};
@@ -123,6 +124,9 @@ impl Candidacy {
             skip_election(cx);
         } else if !has_slots && !cx.is_guarantee_off() {
             // There are no clients to route, so the shard votes suffice.
+            cx.bump_own_epoch();
+        } else if shard_failover::applies(cx) {
+            warn!(%primary, "failover by shard votes: no majority of the primaries is reachable");
             cx.bump_own_epoch();
         } else {
             self.request_votes(cx, bus, primary, is_manual);

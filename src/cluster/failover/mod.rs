@@ -9,6 +9,7 @@ mod health;
 mod lease;
 pub mod manual;
 pub mod replica_migration;
+mod shard_failover;
 pub mod voter;
 
 pub use self::candidate::Candidacy;
@@ -17,3 +18,4 @@ pub use self::handover::Observation;
 pub use self::health::Health;
 pub use self::lease::Lease;
 pub use self::manual::ManualFailover;
+pub use self::shard_failover::ShardFailover;

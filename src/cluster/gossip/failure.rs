@@ -108,6 +108,15 @@ pub fn on_fail_message(cx: &mut Context, sender: NodeId, id: NodeId) {
     mark_failed(cx, id);
 }
 
+/// Promotes a node's PFAIL flag to FAIL on this node alone, without failure reports or a broadcast.
+pub fn fail_without_quorum(cx: &mut Context, id: NodeId) {
+    if cx.table.get(id).is_some_and(|node| node.has(NodeFlags::PFAIL)) {
+        let addr = cx.table.addr(id);
+        warn!(node = %id, %addr, "marking node as failing (FAIL): cluster-shard-failover");
+        mark_failed(cx, id);
+    }
+}
+
 fn mark_failed(cx: &mut Context, id: NodeId) {
     let now = cx.now;
     let Some(node) = cx.table.get_mut(id) else { return };

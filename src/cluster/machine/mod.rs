@@ -58,7 +58,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::context::Context;
-use super::failover::{Candidacy, Health, Lease, ManualFailover, TakeoverWait};
+use super::failover::{Candidacy, Health, Lease, ManualFailover, ShardFailover, TakeoverWait};
 use super::frame::Body;
 use super::gossip::{Bus, IdentityCheck};
 use super::io::{Action, Input};
@@ -89,6 +89,7 @@ pub struct Machine {
     wait: TakeoverWait,
     manual: ManualFailover,
     candidacy: Candidacy,
+    shard_failover: ShardFailover,
     health: Health,
     tasks: Tasks,
     is_shutting_down: bool,
@@ -127,6 +128,7 @@ impl Machine {
             wait,
             manual: ManualFailover::default(),
             candidacy: Candidacy::default(),
+            shard_failover: ShardFailover::default(),
             health: Health::default(),
             tasks: Tasks::default(),
             is_shutting_down: false,

@@ -56,6 +56,7 @@ impl Machine {
         self.bus.ping_peers(&mut self.cx);
         self.wait.tick(&mut self.cx, &mut self.bus);
         self.manual.tick(&mut self.cx);
+        self.shard_failover.tick(&mut self.cx, &mut self.bus);
         self.campaign();
         self.review_move();
         messages::announce_leadership(&mut self.cx, &self.bus);

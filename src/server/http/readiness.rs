@@ -14,6 +14,7 @@ const CONDITIONS: &[(Condition, &str)] = &[
     (Condition::LEASE_EXPIRED, "no contact with a majority of the primaries"),
 ];
 const SHUTTING_DOWN: &str = "shutting down";
+const NO_WRITE_QUORUM: &str = "no-write-quorum: too few members of the shard are reachable";
 
 /// The reason why the node is not ready, or `None` if it is ready.
 pub(super) fn obstacle(server: &Server) -> Option<&'static str> {
@@ -25,7 +26,7 @@ pub(super) fn obstacle(server: &Server) -> Option<&'static str> {
         return Some(reason);
     }
     if !server.replication.is_replica() {
-        return None;
+        return lacks_write_quorum(server).then_some(NO_WRITE_QUORUM);
     }
     let is_linked = server.replication.lock().is_linked();
     if !is_linked {
@@ -33,4 +34,14 @@ pub(super) fn obstacle(server: &Server) -> Option<&'static str> {
     }
     let shard = server.member().and_then(|member| member.report());
     shard.filter(|shard| !shard.is_intact).map(|_| "recovering the shard's acknowledged writes")
+}
+
+/// Whether this primary cannot commit, and may have been replaced. The primary of a cluster's only
+/// shard has no lease that would show that.
+fn lacks_write_quorum(server: &Server) -> bool {
+    let settings = server.settings.load();
+    let applies = settings.cluster_enabled
+        && (settings.cluster_shard_failover || settings.cluster_single_shard);
+    let report = server.member().filter(|_| applies).and_then(|member| member.report());
+    report.and_then(|report| report.problem).is_some_and(|problem| problem.blocks_writes())
 }

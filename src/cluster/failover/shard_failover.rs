@@ -1,0 +1,103 @@
+//! Failover by shard votes alone (`cluster-shard-failover`), for a replica that reaches no majority
+//! of the primaries.
+//!
+//! With the durability guarantee, shard votes protect the data, and failover votes only route
+//! clients. The replica therefore marks its primary as FAIL by itself, and takes over once it has
+//! the shard votes. A member that still reaches the primary refuses its vote.
+
+use tracing::warn;
+
+use crate::base::{Millis, NodeId};
+use crate::cluster::context::Context;
+use crate::cluster::frame::NodeFlags;
+use crate::cluster::gossip::{Bus, failure};
+use crate::cluster::topology::Node;
+
+/// The reason why a replica does not replace its primary without failover votes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+enum Obstacle {
+    #[error("this shard has no durability guarantee (min-replicas-to-ack)")]
+    NoGuarantee,
+    /// A takeover adds a voter to its side of a partition. Both sides could then have a majority,
+    /// and a shard without the guarantee would have two primaries.
+    #[error("node {0} has no durability guarantee (min-replicas-to-ack)")]
+    UnprotectedNode(NodeId),
+    /// An isolated replica would raise the term, and interrupt a working primary when it returns.
+    #[error("this node reaches no majority of its shard's members")]
+    Isolated,
+}
+
+/// A replica's failure detection without the primaries.
+#[derive(Clone, Debug, Default)]
+pub struct ShardFailover {
+    /// The obstacle that was last logged during this outage.
+    logged: Option<Obstacle>,
+}
+
+impl ShardFailover {
+    /// Marks the primary as FAIL if the rule applies, or logs why it does not.
+    pub fn tick(&mut self, cx: &mut Context, bus: &mut Bus) {
+        let primary = failing_primary(cx);
+        if primary.is_some() || is_primary_late(cx) {
+            ping_members(cx, bus);
+        }
+        let obstacle = primary.and_then(|_| obstacle(cx));
+        let is_new = std::mem::replace(&mut self.logged, obstacle) != obstacle;
+        let Some(primary) = primary else { return };
+        match obstacle {
+            Some(reason) if is_new => warn!(%primary, %reason, "no failover by shard votes"),
+            Some(_) => {}
+            None => failure::fail_without_quorum(cx, primary),
+        }
+    }
+}
+
+/// Whether this replica needs only its shard votes to replace its primary.
+pub(super) fn applies(cx: &Context) -> bool {
+    failing_primary(cx).is_some() && obstacle(cx).is_none()
+}
+
+/// This replica's primary, if the setting is on.
+fn watched_primary(cx: &Context) -> Option<&Node> {
+    cx.table.get(cx.table.me().primary.filter(|_| cx.settings.shard_failover)?)
+}
+
+/// The primary, if it has timed out and too few voters are left for an ordinary election.
+fn failing_primary(cx: &Context) -> Option<NodeId> {
+    let has_failed = |node: &&Node| node.has(NodeFlags::PFAIL) || failure::needs_failover(cx, node);
+    let primary = watched_primary(cx).filter(has_failed)?;
+    let reachable = cx.table.iter().filter(|it| it.is_voter() && !it.has(NodeFlags::FAILING));
+    (reachable.count() < cx.table.majority()).then_some(primary.id)
+}
+
+fn is_primary_late(cx: &Context) -> bool {
+    let pinged = watched_primary(cx).and_then(|primary| primary.ping_sent);
+    pinged.is_some_and(|at| cx.now.since(at) > cx.settings.half_timeout())
+}
+
+fn obstacle(cx: &Context) -> Option<Obstacle> {
+    if cx.is_guarantee_off() || !cx.shard_hard_state().requires_quorum {
+        return Some(Obstacle::NoGuarantee);
+    }
+    let is_unprotected = |it: &&Node| it.has_sent_heartbeat && !it.has(NodeFlags::SHARD_MESSAGES);
+    if let Some(node) = cx.table.iter().find(is_unprotected) {
+        return Some(Obstacle::UnprotectedNode(node.id));
+    }
+    // PFAIL would not do: on an isolated replica, the primary may time out before the members.
+    let is_reached =
+        |it: &&Node| it.is_me() || cx.now.since(it.data_received) <= cx.settings.half_timeout();
+    let reached = members(cx).filter_map(|id| cx.table.get(id)).filter(is_reached).count();
+    (2 * reached <= members(cx).count()).then_some(Obstacle::Isolated)
+}
+
+fn members(cx: &Context) -> impl Iterator<Item = NodeId> {
+    cx.member().report.iter().flat_map(|report| &report.listed).copied()
+}
+
+/// Pings the members often enough that those which answer count as reached.
+fn ping_members(cx: &mut Context, bus: &mut Bus) {
+    let interval = Millis(cx.settings.half_timeout().0 / 4);
+    let is_due = |it: &Node| it.ping_sent.is_none() && cx.now.since(it.data_received) > interval;
+    let due: Vec<NodeId> = members(cx).filter(|id| cx.table.get(*id).is_some_and(is_due)).collect();
+    due.into_iter().for_each(|id| bus.ping(cx, id));
+}
