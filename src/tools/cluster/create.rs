@@ -2,9 +2,10 @@
 
 use serde::Serialize;
 
+use super::few_shards::{self, ACKS, SHARD_FAILOVER, SINGLE_SHARD};
 use super::layout::{self, Place};
 use super::operation::Operation;
-use super::status;
+use super::status::{self, Named};
 use super::{Session, new_node, show, sync};
 use crate::base::SlotSet;
 use crate::tools::client::{Address, Info, Member, Node, ToolError, Topology, ranges, split_args};
@@ -23,6 +24,8 @@ pub(super) struct Options {
 struct Candidate {
     me: Member,
     place: Place,
+    /// The settings that the plan depends on.
+    settings: Named,
 }
 
 /// One shard of the plan.
@@ -87,22 +90,21 @@ fn examine(session: &Session, address: &Address) -> Result<Candidate, ToolError>
     const ZONE: &str = "availability-zone";
     let mut link = session.link_soon(address)?;
     let me = new_node::check_new(&mut link, &Topology::default())?.me;
-    // Only some products have zones.
-    let zone = status::settings(&mut link, ZONE).ok().and_then(|mut found| found.remove(ZONE));
+    // Only some products have these settings.
+    let read = |name| status::settings(&mut link, name).unwrap_or_default();
+    let mut settings: Named =
+        [ZONE, SINGLE_SHARD, SHARD_FAILOVER, ACKS].into_iter().flat_map(read).collect();
+    let zone = settings.remove(ZONE);
     let place = Place { zone: zone.unwrap_or_default(), host: address.host.clone() };
-    Ok(Candidate { me, place })
+    Ok(Candidate { me, place, settings })
 }
 
 fn plan(candidates: &[Candidate], replicas: usize) -> Result<Vec<Planned>, ToolError> {
     let places: Vec<Place> = candidates.iter().map(|node| node.place.clone()).collect();
     let shards = layout::shards(&places, replicas);
+    check_declaration(candidates, shards.len())?;
     if shards.len() < 3 {
-        let needed = 3 * (replicas + 1);
-        return Err(ToolError::Usage(format!(
-            "a cluster needs three primaries, so that two can agree that one is lost: with \
-             {replicas} replicas of each that makes {needed} nodes or more, not {}",
-            candidates.len()
-        )));
+        check_few_shards(candidates, &shards, replicas)?;
     }
     let name = |node: &usize| candidates[*node].me.address.to_string();
     let slots = layout::slots(shards.len());
@@ -114,6 +116,38 @@ fn plan(candidates: &[Candidate], replicas: usize) -> Result<Vec<Planned>, ToolE
         owns,
     });
     Ok(planned.collect())
+}
+
+/// Checks that `cluster-single-shard` is on no node, or on all nodes of the only shard.
+fn check_declaration(candidates: &[Candidate], shards: usize) -> Result<(), ToolError> {
+    let declares = |node: &&Candidate| few_shards::is_on(&node.settings, SINGLE_SHARD);
+    let Some(declaring) = candidates.iter().find(declares) else { return Ok(()) };
+    let problem = match candidates.iter().find(|node| !declares(node)) {
+        Some(other) => format!("but {} does not: set it on all nodes or none", other.me.address),
+        None if shards == 1 => return Ok(()),
+        None => format!("so all nodes form one shard: use --replicas {}", candidates.len() - 1),
+    };
+    Err(ToolError::Usage(format!("{} has {SINGLE_SHARD}, {problem}", declaring.me.address)))
+}
+
+/// Checks that each shard can fail over without the others.
+fn check_few_shards(
+    candidates: &[Candidate],
+    shards: &[Vec<usize>],
+    replicas: usize,
+) -> Result<(), ToolError> {
+    let obstacle = candidates.iter().enumerate().find_map(|(index, node)| {
+        let size = shards.iter().find(|shard| shard.contains(&index)).map_or(0, Vec::len);
+        Some((&node.me.address, few_shards::obstacle(&node.settings, Some(size))?))
+    });
+    let Some((node, obstacle)) = obstacle else { return Ok(()) };
+    let needed = replicas.saturating_add(1).saturating_mul(3);
+    Err(ToolError::Usage(format!(
+        "a cluster needs three primaries, so that two can agree that one is lost: with {replicas} \
+         replicas of each that makes {needed} nodes or more, not {}. Fewer shards must fail over \
+         by their own votes, but {node} {obstacle}",
+        candidates.len()
+    )))
 }
 
 fn print_plan(session: &Session, candidates: &[Candidate], plan: &[Planned]) {

@@ -21,7 +21,7 @@ pub(super) type Shard = Vec<usize>;
 /// holds for hosts. The nodes are sorted by zone and host and assigned to the shards round-robin,
 /// so consecutive nodes go to different shards.
 pub(super) fn shards(places: &[Place], replicas: usize) -> Vec<Shard> {
-    let count = places.len() / (replicas + 1);
+    let count = places.len() / replicas.saturating_add(1);
     let mut order: Vec<usize> = (0..places.len()).collect();
     order.sort_by_key(|index| (&places[*index], *index));
     let mut shards = vec![Shard::new(); count];

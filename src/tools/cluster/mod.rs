@@ -13,6 +13,7 @@ mod create;
 mod databases;
 mod deliver;
 mod failover;
+mod few_shards;
 mod fix;
 mod functions;
 mod health;

@@ -4,6 +4,7 @@
 mod certificates;
 mod node;
 mod sentinel;
+mod shape;
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -15,6 +16,7 @@ use clap::Subcommand;
 
 use self::certificates::Certificates;
 use self::node::{Data, Node, failed};
+use self::shape::Shape;
 use crate::base::Slot;
 use crate::base::error::with_causes;
 use crate::resp::Value;
@@ -38,6 +40,10 @@ pub enum Action {
         /// Start one primary, two replicas and three sentinels instead of a cluster.
         #[arg(long, conflicts_with_all = ["masters", "replicas"])]
         sentinel: bool,
+        /// Start one shard of three nodes, which allows any keys in a command, has all databases,
+        /// and fails over without losing an acknowledged write.
+        #[arg(long, conflicts_with_all = ["masters", "replicas", "sentinel"])]
+        single_shard: bool,
         /// Use TLS on every link, with a new CA. A restarted deployment keeps its certificates.
         #[arg(long)]
         tls: bool,
@@ -86,14 +92,17 @@ enum LocalError {
     Port(u16),
     #[error("the nodes in {0} do not use TLS: run `local down --wipe`, or choose another `--dir`")]
     NotTls(String),
+    #[error("the nodes in {0} are no single shard: run `local down --wipe`, or use `--dir`")]
+    NotSingleShard(String),
 }
 
 /// Runs the subcommand.
 pub fn run(action: Action) -> ExitCode {
     let result = match action {
         Action::Up { sentinel: true, tls, port, dir, .. } => sentinel::up(port, &dir, tls),
-        Action::Up { masters, replicas, tls, port, dir, .. } => {
-            up(masters, replicas, port, &dir, tls)
+        Action::Up { masters, replicas, single_shard, tls, port, dir, .. } => {
+            Shape::choose(masters, replicas, single_shard, &dir)
+                .and_then(|shape| up(shape, port, &dir, tls))
         }
         Action::Down { dir, wipe } => down(&dir, wipe),
     };
@@ -106,7 +115,8 @@ pub fn run(action: Action) -> ExitCode {
     }
 }
 
-fn up(masters: u16, replicas: u16, port: u16, dir: &Path, tls: bool) -> Result<(), LocalError> {
+fn up(shape: Shape, port: u16, dir: &Path, tls: bool) -> Result<(), LocalError> {
+    let Shape { masters, replicas, is_single_shard } = shape;
     let nodes = nodes(dir, port, masters * (1 + replicas))?;
     let to_start: Vec<&Node> = nodes.iter().filter(|node| !node.is_running()).collect();
     to_start.iter().try_for_each(|node| node.check_ports_are_free())?;
@@ -116,19 +126,20 @@ fn up(masters: u16, replicas: u16, port: u16, dir: &Path, tls: bool) -> Result<(
         let listen: Vec<String> =
             listen.flat_map(|(name, value)| [format!("--{name}"), value]).collect();
         let listen: Vec<&str> = listen.iter().map(String::as_str).collect();
-        let cluster = ["--cluster-enabled", "yes", "--cluster-node-timeout", "5000"];
-        node.start(&[&["server"], &listen[..], &cluster].concat())
+        node.start(&[&["server"], &listen[..], &shape.directives()].concat())?;
+        shape.record(node)
     });
-    if let Err(error) = started.and_then(|()| form(&nodes, usize::from(masters))) {
+    if let Err(error) = started.and_then(|()| form(&nodes, shape)) {
         // The nodes that were just started have no unsaved data.
         stop(&to_start, Data::Discard)?;
         return Err(error);
     }
     let replicas = masters * replicas;
-    println!(
-        "{masters} primaries and {replicas} replicas are up, ports {port} to {}",
-        last(&nodes)
-    );
+    let what = match is_single_shard {
+        true => format!("a single shard of {} nodes is up", nodes.len()),
+        false => format!("{masters} primaries and {replicas} replicas are up"),
+    };
+    println!("{what}, ports {port} to {}", last(&nodes));
     println!("  connect:  redis-cli -c -p {port}{}", certificates.options());
     print_http_hint(&nodes);
     print_stop_hint(dir);
@@ -187,7 +198,8 @@ fn dir_option(dir: &Path) -> String {
 }
 
 /// Forms a cluster from new nodes, or waits until restarted nodes have re-formed their cluster.
-fn form(nodes: &[Node], masters: usize) -> Result<(), LocalError> {
+fn form(nodes: &[Node], shape: Shape) -> Result<(), LocalError> {
+    let masters = usize::from(shape.masters);
     nodes.iter().try_for_each(Node::wait_until_loaded)?;
     let are_new = nodes.iter().map(Node::is_new).collect::<Result<Vec<_>, _>>()?;
     let is_new = are_new.iter().all(|new| *new);
@@ -199,6 +211,15 @@ fn form(nodes: &[Node], masters: usize) -> Result<(), LocalError> {
     }
     if is_new {
         replicate(nodes, masters)?;
+    }
+    for node in nodes.iter().filter(|_| shape.is_single_shard) {
+        node.wait("the durability guarantee", |node| {
+            let info = Info::parse(&node.query("INFO", "replication")?);
+            let is_linked = !info.is_replica() || info.is_linked();
+            Ok(is_linked
+                && info.text("shard_problem") == "none"
+                && info.members().count() >= nodes.len())
+        })?;
     }
     Ok(())
 }

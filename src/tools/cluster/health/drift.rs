@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Finding, list};
 use crate::tools::client::Member;
+use crate::tools::cluster::few_shards::SINGLE_SHARD;
 use crate::tools::cluster::status::{Named, Probed, Status};
 
 /// Parts of the names of settings that are not compared.
@@ -44,8 +45,6 @@ const NOT_COMPARED_NAMES: &[&str] = &[
     "replica-priority",
     "socket-mark-id",
     "cluster-replica-no-failover",
-    // Without effect in a cluster.
-    "databases",
     // Compared as the password of the default user.
     "requirepass",
     // Aliases.
@@ -124,7 +123,8 @@ fn settings(nodes: &[Subject<'_>], found: &mut Vec<Finding>) {
     let all = probed(nodes, |status| &status.settings);
     found.extend(not_checked("settings", &all));
     let (together, apart) = (vec![nodes.to_vec()], by_product(nodes));
-    for name in names(&all) {
+    let has_databases = nodes.iter().any(|(_, status)| status.setting(SINGLE_SHARD) == Some("yes"));
+    for name in names(&all).into_iter().filter(|name| *name != "databases" || has_databases) {
         let is_in = |parts: &[&str]| parts.iter().any(|part| name.contains(part));
         if is_in(NOT_COMPARED) || NOT_COMPARED_NAMES.contains(&name) {
             continue;

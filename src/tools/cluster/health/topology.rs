@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Finding, list, refusals};
 use crate::base::{NodeId, Slot, SlotSet};
 use crate::tools::client::{Direction, Health, Member, Topology, ranges};
+use crate::tools::cluster::few_shards::{self, SINGLE_SHARD};
 use crate::tools::cluster::promotion;
-use crate::tools::cluster::status::Statuses;
+use crate::tools::cluster::status::{Named, Statuses};
 
-/// `statuses` only refine the remedies, and may be empty.
+/// `statuses` supply the settings and refine the remedies, and may be empty.
 pub(super) fn examine(topology: &Topology, statuses: &Statuses) -> Vec<Finding> {
     let mut found = Vec::new();
     uncovered(topology, &mut found);
@@ -18,7 +19,8 @@ pub(super) fn examine(topology: &Topology, statuses: &Statuses) -> Vec<Finding> 
     disagreement(topology, &mut found);
     bus_links(topology, &mut found);
     handshakes(topology, &mut found);
-    redundancy(topology, &mut found);
+    redundancy(topology, statuses, &mut found);
+    declaration(topology, statuses, &mut found);
     found
 }
 
@@ -184,7 +186,7 @@ fn handshakes(topology: &Topology, found: &mut Vec<Finding>) {
     }
 }
 
-fn redundancy(topology: &Topology, found: &mut Vec<Finding>) {
+fn redundancy(topology: &Topology, statuses: &Statuses, found: &mut Vec<Finding>) {
     let has_replicas = topology.all_members().any(|member| !member.is_primary());
     for me in topology.primaries().filter(|me| !me.slots.is_empty()) {
         let replicas: Vec<_> = topology.replicas(me.id).collect();
@@ -194,13 +196,52 @@ fn redundancy(topology: &Topology, found: &mut Vec<Finding>) {
         }
     }
     let owners = topology.all_members().filter(|member| !member.slots.is_empty()).count();
-    if has_replicas && owners < 3 {
+    if has_replicas
+        && owners < 3
+        && let Some(obstacle) = shard_failover_obstacle(topology, statuses)
+    {
         let what =
             format!("{owners} primaries with slots: a lost one has no majority to replace it");
-        found.push(Finding::warning(what, "`add-node` and `rebalance` make it three or more"));
+        let remedy = format!(
+            "`add-node` and `rebalance` make it three or more; or let the shards fail over by \
+             their own votes ({obstacle})"
+        );
+        found.push(Finding::warning(what, remedy));
     }
     if !has_replicas {
         let what = "there are no replicas: a lost node takes its data with it".to_owned();
         found.push(Finding::warning(what, "`add-node --replica-of` adds them"));
+    }
+}
+
+/// The nodes whose settings are known.
+fn with_settings<'a>(
+    topology: &'a Topology,
+    statuses: &'a Statuses,
+) -> Vec<(&'a Member, &'a Named)> {
+    let members = topology.nodes.iter().map(|node| &node.me);
+    members.filter_map(|me| Some((me, statuses.get(&me.id)?.settings.as_ref().ok()?))).collect()
+}
+
+/// Why the shards cannot be relied on to fail over by their own votes.
+fn shard_failover_obstacle(topology: &Topology, statuses: &Statuses) -> Option<String> {
+    let nodes = with_settings(topology, statuses);
+    if nodes.is_empty() {
+        return Some("the nodes' settings are unknown".to_owned());
+    }
+    nodes.into_iter().find_map(|(me, settings)| {
+        let replicas = topology.all_members().filter(|it| it.primary == Some(me.id)).count();
+        let size = (!me.slots.is_empty()).then_some(1 + replicas);
+        Some(format!("{} {}", me.address, few_shards::obstacle(settings, size)?))
+    })
+}
+
+/// A `cluster-single-shard` that the slots contradict.
+fn declaration(topology: &Topology, statuses: &Statuses, found: &mut Vec<Finding>) {
+    let mut nodes = with_settings(topology, statuses).into_iter();
+    let is_split = topology.all_members().any(|it| (1..Slot::COUNT).contains(&it.slots.len()));
+    if is_split && let Some((me, _)) = nodes.find(|it| few_shards::is_on(it.1, SINGLE_SHARD)) {
+        let what = format!("{} has {SINGLE_SHARD}, but no shard owns all slots", me.address);
+        found.push(Finding::error(what, "turn the setting off, or give all slots to one shard"));
     }
 }

@@ -1,0 +1,27 @@
+//! The requirements for a cluster of one or two shards. It has no majority of primaries after a
+//! failure, so each shard must fail over by its own votes.
+
+use super::status::Named;
+
+pub(super) const SINGLE_SHARD: &str = "cluster-single-shard";
+pub(super) const SHARD_FAILOVER: &str = "cluster-shard-failover";
+pub(super) const ACKS: &str = "min-replicas-to-ack";
+
+pub(super) fn is_on(settings: &Named, name: &str) -> bool {
+    settings.get(name).is_some_and(|value| value == "yes")
+}
+
+/// What a node lacks for its shard to take writes after the loss of its primary, as text that
+/// follows its name. `shard_size` is the number of the shard's nodes, if it has slots.
+pub(super) fn obstacle(settings: &Named, shard_size: Option<usize>) -> Option<String> {
+    let acks: usize = settings.get(ACKS).and_then(|text| text.parse().ok()).unwrap_or(0);
+    if !is_on(settings, SHARD_FAILOVER) {
+        return Some(format!("lacks {SHARD_FAILOVER}"));
+    }
+    if acks == 0 {
+        return Some(format!("lacks {ACKS}"));
+    }
+    let needed = acks.saturating_add(2);
+    let size = shard_size.filter(|size| *size < needed)?;
+    Some(format!("has {ACKS} {acks}, so its shard needs {needed} nodes, not {size}"))
+}
