@@ -79,6 +79,9 @@ impl Ctx<'_> {
                 "command from the primary or the AOF failed"
             );
         }
+        if matches!(error, CmdError::DbOutOfRange) {
+            tracing::warn!("missing database: see the settings databases and cluster-single-shard");
+        }
         let behavior = self.settings.propagation_error_behavior;
         let is_fatal = match (behavior, from_file) {
             (PropagationError::Ignore, _) | (PropagationError::PanicOnReplicas, true) => false,

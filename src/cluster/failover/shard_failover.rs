@@ -11,6 +11,7 @@ use crate::base::{Millis, NodeId};
 use crate::cluster::context::Context;
 use crate::cluster::frame::NodeFlags;
 use crate::cluster::gossip::{Bus, failure};
+use crate::cluster::settings::CRON_PERIOD;
 use crate::cluster::topology::Node;
 
 /// The reason why a replica does not replace its primary without failover votes.
@@ -32,10 +33,13 @@ enum Obstacle {
 pub struct ShardFailover {
     /// The obstacle that was last logged during this outage.
     logged: Option<Obstacle>,
+    /// The remaining wait after this node was isolated. It may reach a member before it reaches its
+    /// primary, because an attempt to connect can take the node timeout.
+    rejoin_wait: Millis,
 }
 
 impl ShardFailover {
-    /// Marks the primary as FAIL if the rule applies, or logs why it does not.
+    /// Marks the primary as FAIL if the rule applies, or logs why it does not. The cron calls this.
     pub fn tick(&mut self, cx: &mut Context, bus: &mut Bus) {
         let primary = failing_primary(cx);
         if primary.is_some() || is_primary_late(cx) {
@@ -43,11 +47,16 @@ impl ShardFailover {
         }
         let obstacle = primary.and_then(|_| obstacle(cx));
         let is_new = std::mem::replace(&mut self.logged, obstacle) != obstacle;
+        self.rejoin_wait = match (primary, obstacle) {
+            (None, _) => Millis::ZERO,
+            (_, Some(Obstacle::Isolated)) => cx.settings.node_timeout + cx.settings.half_timeout(),
+            _ => self.rejoin_wait.since(CRON_PERIOD),
+        };
         let Some(primary) = primary else { return };
         match obstacle {
             Some(reason) if is_new => warn!(%primary, %reason, "no failover by shard votes"),
-            Some(_) => {}
-            None => failure::fail_without_quorum(cx, primary),
+            None if self.rejoin_wait == Millis::ZERO => failure::fail_without_quorum(cx, primary),
+            _ => {}
         }
     }
 }

@@ -40,7 +40,7 @@ pub fn check(cx: &mut Ctx<'_>, flags: Flags, keys: &[Key<'_>]) -> CmdResult<()> 
 #[inline]
 pub(super) fn is_simply_served(cx: &Ctx<'_>, keys: &[Key<'_>]) -> bool {
     let (Some(view), [first, rest @ ..]) = (cx.view, keys) else {
-        return true;
+        return cx.client.db == 0 || !cx.is_sharded();
     };
     let together = match view.is_single_shard {
         true => view.has_sole_owner && rest.iter().all(|key| view.is_simply_mine(key.slot)),
@@ -70,7 +70,7 @@ fn check_in(view: &ClusterView, cx: &mut Ctx<'_>, flags: Flags, keys: &[Key<'_>]
     if cx.client.flags.contains(ClientFlags::IMPORTS) && keys.iter().all(is_arriving) {
         return Ok(());
     }
-    if cx.client.db != 0 && !keys.is_empty() && cx.is_sharded() {
+    if cx.client.db != 0 && cx.is_sharded() && (!keys.is_empty() || flags.contains(Flags::WRITE)) {
         return Err(DATABASE_GONE);
     }
     if is_unresolved(view, cx, flags, keys) {

@@ -86,7 +86,8 @@ macro_rules! observe {
             /// for 32 runs.
             ///
             /// Such a script can get a deadlock error if it later accesses another slot.
-            /// `optimistic` allows that, `strict` does not, and `auto` allows it in a cluster.
+            /// `optimistic` allows that, `strict` does not, and `auto` allows it in a cluster
+            /// without `cluster-single-shard`.
             /// Scripts that provably use only their declared keys always run in parallel.
             script_locking: ScriptLocking = ScriptLocking::Auto, Choice, AtRuntime + OURS;
         } }
