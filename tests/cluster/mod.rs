@@ -13,6 +13,7 @@ mod reports;
 mod role_changes;
 mod saved_state;
 mod shutdown_failover;
+mod single_shard;
 mod slot_stats;
 mod stale_replica;
 mod stalled_disk;

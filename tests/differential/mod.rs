@@ -105,6 +105,16 @@ fn generated_scripts_have_equal_replies_in_clusters() {
 }
 
 #[test]
+fn a_declared_single_shard_has_the_replies_of_a_standalone_server() {
+    let Some(mut pair) = Pair::start_single_shard() else { return };
+    let first = number_of("REDPOLL_DIFF_SEED").unwrap_or(1);
+    let wanted = Limits::wanted();
+    let limits = Limits { time: wanted.time / 4, scripts: wanted.scripts / 4, ..wanted };
+    let (_, findings) = explore(&mut pair, first, limits);
+    assert!(findings.is_empty(), "{}", report(&findings));
+}
+
+#[test]
 fn the_reference_agrees_with_itself() {
     const DEBUG: [&str; 2] = ["--enable-debug-command", "yes"];
     let oracle = Oracle::newest();

@@ -94,6 +94,18 @@ impl Pair {
         Some(Pair::of(oracle, one(oracle.kind()), one(Kind::Redpoll)))
     }
 
+    /// A standalone oracle, and a cluster of one node with `cluster-single-shard`.
+    #[must_use]
+    pub fn start_single_shard() -> Option<Pair> {
+        const DEBUG: [&str; 2] = ["--enable-debug-command", "yes"];
+        let oracle = Oracle::newest();
+        let cluster = ["--cluster-enabled", "yes", "--cluster-single-shard", "yes"];
+        let subject = TestServer::start(&[&DEBUG[..], &cluster].concat());
+        assert!(subject.client().run("CLUSTER ADDSLOTSRANGE 0 16383").is_ok());
+        support::wait_until_up(&[&subject]);
+        Some(Pair::of(oracle, oracle.start(&DEBUG)?, subject))
+    }
+
     #[must_use]
     pub fn of(oracle: Oracle, reference: TestServer, subject: TestServer) -> Pair {
         Pair {

@@ -18,6 +18,7 @@ mod problems;
 mod redis_replicas;
 mod replication_user;
 mod restarts;
+mod shard_failover;
 mod shards;
 mod slot_transfer;
 mod upgrade;

@@ -156,3 +156,19 @@ fn sentinel_failover_survives_a_restart_of_the_local_deployment() {
     assert_eq!(named(), new);
     assert!(follows(redis_cli(&["-p", &first.to_string(), "ROLE"]).1));
 }
+
+#[test]
+fn a_local_single_shard_stays_one_after_a_restart() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let first = std::iter::repeat_with(two_ports).find(|first| free_port() == first + 2);
+    let local = Local { dir: directory.path(), port: first.expect("three ports in a row") };
+    let port = local.port.to_string();
+    let (ok, output) = local.run(&["up", "--single-shard", "--port", &port]);
+    assert!(ok, "{output}");
+    let run = |command: &[&str]| redis_cli(&[&["-c", "-p", &port, "-n", "3"], command].concat()).1;
+    eventually("the shard takes a write", || run(&["MSET", "a", "1", "b", "2"]) == "OK\n");
+    assert!(local.run(&["down"]).0);
+    let (ok, output) = local.run(&["up", "--port", &port]);
+    assert!(ok && output.contains("a single shard of 3 nodes"), "{output}");
+    assert_eq!(run(&["MGET", "a", "b"]), "1\n2\n");
+}

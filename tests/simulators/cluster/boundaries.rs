@@ -4,6 +4,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use protocols::base::{Millis, Rng};
+use protocols::cluster::Settings;
 use protocols::shard::VERSION;
 
 use crate::cluster::faults::Faults;
@@ -63,12 +64,23 @@ fn settled(seed: u64, version: u8) -> World {
 }
 
 pub fn settled_in(seed: u64, version: u8, layouts: &[Layout]) -> World {
+    settled_with(seed, version, layouts, |_| {})
+}
+
+/// As [`settled_in`]. `configure` changes the settings of all nodes.
+pub fn settled_with(
+    seed: u64,
+    version: u8,
+    layouts: &[Layout],
+    configure: fn(&mut Settings),
+) -> World {
     let mut rng = Rng::from_seed(seed ^ 0x5eed);
     let (wanted, sizes, with_slots) = pick(&mut rng, layouts);
     let mut world = World::keeping_data(seed, Shape { primaries: 0, replicas_each: 0 }, wanted);
     world.settings.require_full_coverage = false;
     world.settings.allow_replica_migration = rng.chance(0.5) && version == VERSION;
     world.settings.blacklist_ttl = Millis::from_secs(5);
+    configure(&mut world.settings);
     world.create_shards(sizes, with_slots, version);
     let (common, is_mixed) = (pick(&mut rng, &Persistence::ALL), rng.chance(0.2));
     for node in 0..world.nodes.len() {
@@ -83,7 +95,7 @@ pub fn settled_in(seed: u64, version: u8, layouts: &[Layout]) -> World {
 }
 
 /// Draws a few of `tasks`, and adds those that they depend on.
-fn draw_tasks(rng: &mut Rng, tasks: &[Task]) -> Vec<Task> {
+pub fn draw_tasks(rng: &mut Rng, tasks: &[Task]) -> Vec<Task> {
     let mut chosen: Vec<Task> = (0..=rng.index(3)).map(|_| pick(rng, tasks)).collect();
     for (task, needed) in [
         (Task::ReturnMachine, Task::LoseMachine),

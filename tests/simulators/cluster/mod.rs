@@ -19,6 +19,7 @@ mod moving_replicas;
 mod network;
 mod scale;
 mod scenarios;
+mod shard_failover;
 mod world;
 
 use faults::Faults;

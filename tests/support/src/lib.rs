@@ -21,6 +21,7 @@ mod program;
 pub mod script;
 mod sentinel;
 mod server;
+pub mod shards;
 pub mod tls;
 mod tools;
 mod value;

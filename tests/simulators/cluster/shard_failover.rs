@@ -1,0 +1,113 @@
+//! Failover by shard votes alone (`cluster-shard-failover`), with one, two and three shards.
+
+use std::collections::BTreeSet;
+
+use protocols::base::{Millis, Rng};
+use protocols::shard::VERSION;
+
+use crate::cluster::boundaries::{
+    Layout, disturb, draw_tasks, settled_in, settled_with, violation,
+};
+use crate::cluster::faults::Faults;
+use crate::cluster::world::{Task, World, keys_of_shard};
+use crate::shared::availability::{LastingFaults, Shard};
+use crate::shared::{pick, seeds, up_to};
+
+const ONE: Layout = (1, &[3], 1);
+const TWO: Layout = (1, &[3, 3], 2);
+const THREE: Layout = (1, &[3, 3, 3], 3);
+const LAYOUTS: [Layout; 6] = [ONE, ONE, (1, &[4], 1), (2, &[5], 1), TWO, THREE];
+/// Some have a shard without slots, into which the cluster grows.
+const CHANGING_LAYOUTS: [Layout; 5] = [ONE, (1, &[3, 3], 1), TWO, (1, &[3, 3, 3], 2), THREE];
+const TASKS: &[Task] = &[
+    Task::AddNode,
+    Task::MoveReplica,
+    Task::RemoveReplica,
+    Task::LoseMachine,
+    Task::ReturnMachine,
+    Task::MoveSlot,
+    Task::Drain,
+    Task::MoveKeys,
+    Task::ToggleGuarantee,
+    Task::ToggleShard,
+    Task::ChangeAcks,
+];
+
+fn settled(seed: u64, layout: Layout) -> World {
+    settled_with(seed, VERSION, &[layout], |settings| settings.shard_failover = true)
+}
+
+/// Kills or partitions the first nodes, which are primaries. All keys must be served without them.
+fn lose_primaries(world: &mut World, count: usize) {
+    world.heal_all_but((0..count).collect());
+    let since = world.now + Millis(500);
+    world
+        .run_until("all keys are served", World::SERVES_WITHIN, |it| it.unserved(since).is_empty());
+}
+
+/// The cluster loses most of its primaries, or a shard is repeatedly left with only a quorum.
+fn stay_available(seed: u64, rng: &mut Rng) {
+    let layout @ (_, _, shards) = pick(rng, &LAYOUTS);
+    let mut world = settled(seed, layout);
+    if shards > 1 && rng.chance(0.5) {
+        lose_primaries(&mut world, shards - rng.index(2));
+    } else {
+        let (shard, timing) =
+            (Shard::of(&mut world, 0, keys_of_shard(0, shards)), world.plane.timing);
+        for _ in 0..3 {
+            if rng.chance(0.5) {
+                world.heal_all_but(BTreeSet::new());
+                world.plane.timing = timing;
+                world.faults = Faults { loses_machine: 0.0, ..Faults::around_shards(rng) };
+                let span = up_to(rng, Millis::from_secs(5));
+                disturb(&mut world, rng, &[Task::ChangeFsync], span);
+            }
+            shard.check(&mut world);
+        }
+    }
+    world.heal_all_but(BTreeSet::new());
+    world.heal_and_check_progress();
+}
+
+fn survive_changes(seed: u64, rng: &mut Rng) {
+    let mut world = settled(seed, pick(rng, &CHANGING_LAYOUTS));
+    let tasks = draw_tasks(rng, TASKS);
+    world.faults = Faults::around_shards(rng);
+    disturb(&mut world, rng, &tasks, Millis::from_secs(10));
+    world.heal_and_check_progress();
+}
+
+#[test]
+fn shards_fail_over_by_their_own_votes_and_lose_no_write() {
+    seeds::run(include_str!("shard_failover_seeds.txt"), |seed| {
+        let mut rng = Rng::from_seed(seed ^ 0x5fa1);
+        if rng.chance(0.6) {
+            stay_available(seed, &mut rng)
+        } else {
+            survive_changes(seed, &mut rng)
+        }
+    });
+}
+
+#[test]
+fn a_lost_majority_of_primaries_is_not_replaced_without_the_setting() {
+    for (layout, lost) in [(ONE, 1), (TWO, 1), (THREE, 2)] {
+        let mut world = settled_in(1, VERSION, &[layout]);
+        assert!(violation(|| lose_primaries(&mut world, lost)).contains("all keys are served"));
+    }
+}
+
+#[test]
+fn a_replica_that_was_partitioned_alone_starts_no_election() {
+    for (seed, layout) in (1..=30).zip([ONE, TWO, THREE].into_iter().cycle()) {
+        let mut world = settled(seed, layout);
+        let replica = world.nodes.len() - 1;
+        let term = world.machine(replica).shard_hard_state().voted_term;
+        world.network.partition(world.nodes.len(), &[replica].into(), false);
+        world.run(Millis(3000 + 37 * seed));
+        assert_eq!(world.machine(replica).shard_hard_state().voted_term, term, "seed {seed}");
+        world.network.heal_partition();
+        world.run(Millis::from_secs(3));
+        assert_eq!(world.machine(replica).shard_hard_state().voted_term, term, "healed {seed}");
+    }
+}
