@@ -82,7 +82,8 @@ fn findings(change: impl FnOnce(&mut [Status; 3])) -> Vec<String> {
     change(&mut statuses);
     let statuses = cluster.nodes.iter().map(|node| node.me.id).zip(statuses).collect();
     let topology = examine(&cluster);
-    let found = examine_all(&cluster, &statuses).into_iter().filter(|one| !topology.contains(one));
+    let is_new = |one: &Finding| topology.iter().all(|known| known.what != one.what);
+    let found = examine_all(&cluster, &statuses).into_iter().filter(is_new);
     let show = |one: Finding| {
         assert!(!one.blocks_moves, "{one:?}");
         format!("{}: {}", if one.is_error { "error" } else { "warning" }, one.what)
