@@ -158,7 +158,8 @@ impl<'a> StrRef<'a> {
 }
 
 /// Borrows a big string mutably, after padding it with zeros to `len_min`. It is copied at most
-/// once: if it is shared, or if it outgrows the size class of its block.
+/// once: if it is shared, or if it outgrows the size class of its block. The classes grow
+/// geometrically, so appending takes linear time in total.
 pub(super) fn big_mut(big: &mut Arc<Vec<u8>>, len_min: usize) -> &mut [u8] {
     if Arc::get_mut(big).is_none() {
         let mut copy = Vec::with_capacity(allocated(big.len().max(len_min)));
@@ -166,9 +167,8 @@ pub(super) fn big_mut(big: &mut Arc<Vec<u8>>, len_min: usize) -> &mut [u8] {
         *big = Arc::new(copy);
     }
     let bytes = Arc::make_mut(big);
-    let usable = allocated(bytes.capacity());
-    if (bytes.capacity() + 1..=usable).contains(&len_min) {
-        bytes.reserve_exact(usable - bytes.len());
+    if len_min > bytes.capacity() {
+        bytes.reserve_exact(allocated(len_min) - bytes.len());
     }
     bytes.resize(bytes.len().max(len_min), 0);
     bytes
@@ -191,8 +191,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn big_string_fills_its_size_class_before_it_doubles() {
-        for (len, capacity) in [(20_000, 20_000), (20_480, 20_480), (20_481, 40_000)] {
+    fn big_string_grows_by_one_size_class_at_a_time() {
+        for (len, capacity) in [(20_000, 20_000), (20_480, 20_480), (20_481, 24_576)] {
             let mut big = Arc::new(vec![1; 20_000]);
             assert_eq!(
                 big_mut(&mut big, len).iter().filter(|&&byte| byte == 0).count(),
