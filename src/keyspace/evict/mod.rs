@@ -29,6 +29,8 @@ const TRIES_MAX: usize = 16;
 const KEYS_PER_VICTIM: usize = 512;
 /// The adaptive policies sample this many times the keys, because their scores differ more.
 const ADAPTIVE_SAMPLES: usize = 3;
+/// They sample no more for a victim than the other policies can.
+const SAMPLES_MAX: usize = 64;
 
 /// The order in which keys are evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -146,7 +148,7 @@ impl Evictor {
         let Evictor { sampler, pool, .. } = self;
         let keys = match search.criteria.order {
             Order::Random | Order::Queued => return self.pick(search, draw, count),
-            Order::LowestDensity => search.criteria.samples * ADAPTIVE_SAMPLES,
+            Order::LowestDensity => SAMPLES_MAX.min(search.criteria.samples * ADAPTIVE_SAMPLES),
             _ => search.criteria.samples,
         };
         let count = count.max(VICTIMS_MAX.min(sampler.keys() / KEYS_PER_VICTIM));

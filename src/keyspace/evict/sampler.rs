@@ -21,6 +21,8 @@ const WINDOW: usize = 32;
 const BUCKETS_MAX: usize = 64;
 /// How often a slot is drawn again if it is hidden.
 const HIDDEN_TRIES: usize = 32;
+/// A sample has at most this many times the keys of its database, and then covers 95 % of them.
+const DRAWS_PER_KEY: usize = 3;
 /// A census draws a database for each so many keys.
 const KEYS_PER_DATABASE: usize = 64;
 
@@ -30,6 +32,20 @@ pub(in crate::keyspace) struct Draw<'a> {
     /// Only keys with an expiry are eligible.
     pub expiring: bool,
     pub rng: &'a mut Rng,
+}
+
+impl Draw<'_> {
+    /// Limits the size of a sample in a small database. Copies of the best few keys would fill the
+    /// pool, so that each large sample yielded only a few victims.
+    fn useful(&self, db: u8, wanted: usize) -> usize {
+        match self.keyspace.allocated(db) {
+            Some(database) if (1..wanted).contains(&database.slot_count(self.expiring)) => {
+                let (keys, expires) = database.counts();
+                wanted.min(DRAWS_PER_KEY * if self.expiring { expires } else { keys }.max(1))
+            }
+            _ => wanted,
+        }
+    }
 }
 
 /// One thread's knowledge of where the keys are.
@@ -126,7 +142,7 @@ impl Sampler {
         wanted: usize,
         each: &mut impl FnMut(Place, EntryRef<'_>),
     ) -> bool {
-        let (mut seen, mut read) = (0, 0);
+        let (wanted, mut seen, mut read) = (draw.useful(db, wanted), 0, 0);
         while seen < wanted && read < wanted && draw.keyspace.is_allocated(db) {
             let count = (wanted - seen).div_ceil(self.keys_per_bucket.max(1)).min(WINDOW);
             let mut buckets = SmallVec::<[_; WINDOW]>::new();

@@ -292,3 +292,12 @@ fn victims_are_chosen_in_advance_only_among_many_keys() {
         assert_eq!(evictor.pool.best(VICTIMS_MAX).len(), chosen);
     }
 }
+
+#[test]
+fn sample_is_not_much_larger_than_its_database() {
+    let (keyspace, mut rng, mut seen) = (keyspace(1), Rng::from_seed(1), 0);
+    (0..20).for_each(|n| set(&keyspace, 0, &format!("k{n}"), Lifetime::Forever, START));
+    let mut draw = Draw { keyspace: &keyspace, expiring: false, rng: &mut rng };
+    Sampler::default().sample(&mut draw, (VICTIMS_MAX, 64), &mut |_, _| seen += 1);
+    assert!((20..100).contains(&seen), "{seen}");
+}
