@@ -365,6 +365,7 @@ impl Keyspace {
         for database in [one, other].into_iter().filter_map(|db| self.cell(db).get()) {
             database.schedule.fill();
         }
+        self.adaptive.swapped(one, other);
         let (one, other) = (&self.order[usize::from(one)], &self.order[usize::from(other)]);
         let index = one.swap(other.load(Ordering::Relaxed), Ordering::Relaxed);
         other.store(index, Ordering::Relaxed);

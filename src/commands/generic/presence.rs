@@ -95,7 +95,7 @@ fn exists(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let mut found = 0;
     while args.left() > 0 {
         let key = args.key()?;
-        found += i64::from(cx.db.inspect(&key, true).is_some());
+        found += i64::from(cx.db.test_presence(&key));
     }
     Ok(Reply::Int(found))
 }

@@ -14,6 +14,7 @@
 
 mod exclusive;
 mod fill;
+mod garbage;
 mod late;
 mod locking;
 mod prefetch;
@@ -23,6 +24,7 @@ mod usage;
 
 use std::ops::{Deref, DerefMut};
 
+pub use garbage::Garbage;
 pub use late::UnlockedSlots;
 pub use locking::{Key, LockedSlots};
 
@@ -30,18 +32,10 @@ use super::adaptive::Use;
 use super::entry::{Entry, EntryRef};
 use super::keyspace::Place;
 use super::slot_store::Tally;
-use super::string::StrRef;
-use super::table::{Spot, Table};
+use super::table::Spot;
 use crate::base::{Millis, same_bytes};
 use crate::spec::CmdError;
-use crate::types::{Collection, Kind, List};
-
-/// A collection with more elements than this is freed lazily, by the owner of the garbage list.
-/// A list must also have more nodes than this, or more bytes than [`LIGHT_STRING_MAX`].
-const LIGHT_ELEMENTS_MAX: usize = 64;
-
-/// A longer string is freed lazily. Freeing a shorter one costs less than waking another thread.
-const LIGHT_STRING_MAX: usize = 1 << 20;
+use crate::types::{Collection, Kind};
 
 /// Up to this many values removed by one script or transaction are always freed in the background.
 const NESTED_GARBAGE_MAX: usize = 16;
@@ -92,37 +86,6 @@ pub enum SideEffectKind {
     Created,
     /// A read did not find the key. Recorded only if [`LockedSlots::report_missed`] is set.
     Missed,
-}
-
-/// A large removed value or table, to be freed where that delays no client (lazy free).
-pub enum Garbage {
-    Entry(Entry),
-    /// A table, with the number of bytes that its entries use.
-    Table(Table, u64),
-}
-
-impl Garbage {
-    /// The number of bytes that freeing it releases.
-    #[must_use]
-    pub fn bytes(&self) -> usize {
-        match self {
-            Garbage::Entry(entry) => entry.view().total_bytes(),
-            Garbage::Table(_, bytes) => *bytes as usize,
-        }
-    }
-
-    /// Wraps a large entry as garbage. A small one is freed at once.
-    pub(super) fn if_heavy(entry: Entry) -> Option<Garbage> {
-        let view = entry.view();
-        let heavy = match view.string() {
-            Some(text) => matches!(text, StrRef::Big(it) if it.capacity() > LIGHT_STRING_MAX),
-            None if view.elements() <= LIGHT_ELEMENTS_MAX => false,
-            None => view.get::<List>().is_none_or(|list| {
-                list.listpacks().len() > LIGHT_ELEMENTS_MAX || list.heap_bytes() > LIGHT_STRING_MAX
-            }),
-        };
-        heavy.then_some(Garbage::Entry(entry))
-    }
 }
 
 /// The keyspace statistics of a batch.
@@ -295,6 +258,14 @@ impl LockedSlots<'_> {
                 None
             }
         }
+    }
+
+    /// The lookup of EXISTS. An adaptive policy counts it as a read: a client that tests before it
+    /// reads would otherwise never seem to miss.
+    #[inline]
+    pub fn test_presence(&mut self, key: &Key<'_>) -> bool {
+        let is_read = self.usage.recorder.is_some();
+        if is_read { self.read(key).is_some() } else { self.inspect(key, true).is_some() }
     }
 
     #[inline]

@@ -3,6 +3,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use proptest::prelude::*;
 
+use super::garbage::LIGHT_STRING_MAX;
 use super::*;
 use crate::base::{KeyHasher, Rng, Slot, SlotSet};
 use crate::keyspace::sweep::Removed;
@@ -592,5 +593,25 @@ fn only_strings_above_a_megabyte_are_freed_lazily() {
     for (len, is_lazy) in [(LIGHT_STRING_MAX, false), (LIGHT_STRING_MAX + 1, true)] {
         let entry = Entry::string(b"key", NewStr::Owned(vec![0; len]), None, 0);
         assert_eq!(Garbage::if_heavy(entry).is_some(), is_lazy);
+    }
+}
+
+#[test]
+fn flush_resets_the_counts_of_locked_and_unlocked_slots() {
+    let keyspace = Keyspace::new(1, KeyHasher::seeded(&mut Rng::from_seed(1)), 1);
+    keyspace.accounting().set_on(true);
+    for (names, flushes) in [(0..500_u32, false), (490..510, true)] {
+        let mut locked = LockedSlots::exclusive(&keyspace, 0, &mut [], Millis(1));
+        for name in names.map(u32::to_le_bytes) {
+            let lifetime = [Lifetime::Forever, Lifetime::Until(Millis(9))][name[0] as usize % 2];
+            let key = locked.key(&name);
+            locked.set_string(&key, NewStr::Int(1), lifetime);
+        }
+        assert!(!flushes || locked.flush(0) == 510);
+    }
+    assert_eq!((keyspace.counts(0), keyspace.accounting().raw_estimate()), ((0, 0), 0));
+    for expiring in [false, true] {
+        assert!(keyspace.database(0).occupancy(expiring).is_empty());
+        assert_eq!(keyspace.database(0).slot_count(expiring), 0);
     }
 }

@@ -13,7 +13,7 @@ use crate::keyspace::keyspace::Keyspace;
 const CENSUS_PART: u64 = 32;
 const CENSUS_MAX: u64 = 256;
 /// New densities are computed after both so many ticks and so many accesses.
-const UPDATE_AFTER: (u64, u64) = (16, 2048);
+const UPDATE_AFTER: (u64, u64) = (4, 2048);
 /// The half-life of observations in ticks and in accesses. The longer one applies.
 const HALF_LIFE: (f32, f32) = (256.0, 50_000.0);
 /// The number of censuses in a moving average.

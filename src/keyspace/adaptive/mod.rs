@@ -200,6 +200,16 @@ impl AdaptivePolicy {
         }
     }
 
+    /// Records that two databases were swapped. The sample identifies a key by its database's
+    /// number, so it has to find their keys again.
+    pub(super) fn swapped(&self, one: u8, other: u8) {
+        if one != other {
+            self.flushed(one);
+            self.flushed(other);
+            self.reset_hit_ratios();
+        }
+    }
+
     /// Ends the current tick if that is due. The thread must hold neither its `lane` nor a slot.
     pub fn maintain(&self, keyspace: &Keyspace, lane: usize, rng: &mut Rng) {
         let Some(state) = &*self.0.load() else { return };

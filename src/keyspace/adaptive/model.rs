@@ -11,6 +11,11 @@ const PRIOR_HITS: f32 = 4.0;
 const PRIOR_RATE: f32 = 0.05;
 /// The weight of a band's observations in the prior of the next band.
 const NEIGHBOR_WEIGHT: f32 = 0.7;
+/// Keys that were reused are assumed to have this many times the rate of all keys.
+const REUSED_PRIOR: f32 = 8.0;
+/// The weights of [`recency_bonus`] for all keys, and for reused keys. Together they cost 0.7 %
+/// more misses on recorded traces.
+const RECENCY: (f32, f32) = (0.5, 0.1);
 /// Rates stay in this range, so that all derived numbers are finite and positive.
 const RATES: (f32, f32) = (1e-12, 16.0);
 
@@ -70,8 +75,13 @@ impl Model {
         });
         for level in 0..LEVELS {
             let classes = (level..CLASSES).step_by(LEVELS);
-            let of_level = rates(&self.sum(classes.clone()), &overall);
-            classes.for_each(|class| each(class, densities(&rates(&self.0[class], &of_level))));
+            let prior = overall.map(|rate| if level > 0 { rate * REUSED_PRIOR } else { rate });
+            let of_level = rates(&self.sum(classes.clone()), &prior);
+            let bonus = recency_bonus(level);
+            for class in classes {
+                let learned = densities(&rates(&self.0[class], &of_level));
+                each(class, std::array::from_fn(|band| learned[band] + bonus[band]));
+            }
         }
     }
 
@@ -85,6 +95,13 @@ impl Model {
         }
         sums
     }
+}
+
+/// The density that a key has whatever was observed. When the workload changes, it keeps recently
+/// used keys as LRU would, until the observations catch up.
+fn recency_bonus(level: usize) -> Curve {
+    let reused = if level > 0 { RECENCY.1 } else { 0.0 };
+    std::array::from_fn(|band| (RECENCY.0 / band_start(band) + reused) / band_start(band))
 }
 
 /// The rates of a subset of the keys. Each prior is the superset's rate, times the ratio of the

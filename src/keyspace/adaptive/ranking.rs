@@ -9,9 +9,9 @@ use super::stamp::{AGE_MAX, Cells, Stamp, band, cells};
 /// Younger keys are evicted last, so a new key stays for at least one whole tick.
 const PROTECTED_TICKS: u16 = 2;
 /// From this level on, a key counts as at most [`HOT_SIZE_MAX`] times the mean size. Otherwise no
-/// rate of hits would keep a very large key among small ones. It costs 0.1 % more misses.
+/// rate of hits would keep a very large key among small ones. It costs 0.8 % more misses.
 const HOT_LEVEL: u8 = 3;
-const HOT_SIZE_MAX: usize = 16;
+const HOT_SIZE_MAX: usize = 4;
 
 /// The inputs of a score. One thread updates them in place, and any mix of old and new is valid.
 pub(super) struct Ranking {

@@ -23,7 +23,7 @@ impl Cache {
     /// A cache with room for about `keys` ordinary keys.
     fn new(keys: u64) -> Cache {
         let (mut rng, limit) = (Rng::from_seed(1), keys * 4110);
-        let keyspace = Keyspace::new(1, KeyHasher::seeded(&mut rng), 1);
+        let keyspace = Keyspace::new(2, KeyHasher::seeded(&mut rng), 1);
         keyspace.accounting().set_on(true);
         keyspace.set_lru_mode(LruMode::Adaptive);
         keyspace.adaptive().configure(limit, false);
@@ -183,6 +183,57 @@ fn large_hot_key_stays_among_small_hot_keys() {
         }
     }
     assert!(misses <= 2, "{misses} of 200 reads");
+}
+
+#[test]
+fn large_key_that_is_read_eight_times_as_often_as_the_others_stays() {
+    let (mut cache, mut misses) = (Cache::new(1000), 0);
+    for round in 0..200 {
+        misses += usize::from(!cache.get(u64::MAX, 64 * VALUE) && round >= 100);
+        cache.read_uniformly(1600, 200);
+    }
+    assert!(misses <= 5, "{misses} of 100 reads");
+}
+
+#[test]
+fn new_keys_get_their_first_read_after_a_period_in_which_none_was_read() {
+    let mut cache = Cache::new(1000);
+    for key in 10_000..20_000 {
+        cache.set(key, VALUE, Lifetime::Forever);
+        cache.read_uniformly(950, 1);
+    }
+    let hits = (20_000..20_500).filter(|key| {
+        cache.set(*key, VALUE, Lifetime::Forever);
+        cache.run(key - 40, |locked, key| locked.read(key).is_some())
+    });
+    let hits = hits.count();
+    assert!(hits >= 480, "LRU has 500 hits: {hits}");
+}
+
+#[test]
+fn keys_that_were_read_outlast_unread_ones_in_a_new_cache() {
+    let mut cache = Cache::new(3500);
+    (0..3000).for_each(|key| cache.set(key, VALUE, Lifetime::Forever));
+    (0..1000).for_each(|key| assert!(cache.get(key, VALUE)));
+    (3000..4500).for_each(|key| cache.set(key, VALUE, Lifetime::Forever));
+    let kept = cache.count(0..1000);
+    assert!(kept >= 980, "LRU keeps 1000: {kept}");
+}
+
+#[test]
+fn tests_for_presence_count_as_reads() {
+    let mut cache = Cache::new(100);
+    cache.set(0, 1, Lifetime::Forever);
+    assert_eq!([0, 1].map(|key| cache.run(key, |it, key| it.test_presence(key))), [true, false]);
+    assert_eq!(cache.keyspace.adaptive().hit_ratios().unwrap().measured, Some(0.5));
+}
+
+#[test]
+fn estimate_is_unknown_after_databases_were_swapped() {
+    let mut cache = Cache::new(1000);
+    assert!(cache.read_uniformly(3000, 8000).estimated.is_some());
+    LockedSlots::exclusive(&cache.keyspace, 0, &mut [], cache.now).swap(0, 1);
+    assert_eq!(cache.keyspace.adaptive().hit_ratios().unwrap().estimated, None);
 }
 
 #[test]
