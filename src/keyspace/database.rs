@@ -42,6 +42,16 @@ impl Database {
         counts.map_or(0, |(old, new)| needed_bytes(new) as i64 - needed_bytes(old) as i64)
     }
 
+    /// Like [`Database::occupy`], for ascending slots that are all empty now.
+    pub(super) fn vacate(&self, slots: &[Slot]) -> i64 {
+        slots.iter().for_each(|slot| self.cells.emptied(*slot));
+        let [occupied, expiring] = &self.slot_counts.0;
+        expiring.fetch_sub(self.expiring.remove_all(slots), Ordering::Relaxed);
+        let removed = self.occupied.remove_all(slots);
+        let old = occupied.fetch_sub(removed, Ordering::Relaxed);
+        needed_bytes(old - removed) as i64 - needed_bytes(old) as i64
+    }
+
     /// Sets a slot's bit in one bitmap. Returns the old and new number of slots if the bit changed.
     fn set_bit(&self, slot: Slot, expiring: bool, on: bool) -> Option<(usize, usize)> {
         let (slots, count) = (self.occupancy(expiring), &self.slot_counts.0[usize::from(expiring)]);

@@ -26,6 +26,20 @@ impl Occupancy {
         }
     }
 
+    /// Removes slots, one word at a time. Returns how many of them were in the set.
+    pub(super) fn remove_all(&self, slots: &[Slot]) -> usize {
+        let remove = |slots: &[Slot]| {
+            let word = &self.0[slots[0].index() / 64];
+            let bits = slots.iter().fold(0, |bits, slot| bits | 1 << (slot.index() % 64));
+            let present = word.load(Ordering::Relaxed) & bits;
+            if present != 0 {
+                word.fetch_and(!present, Ordering::Release);
+            }
+            present.count_ones() as usize
+        };
+        slots.chunk_by(|one, next| one.index() / 64 == next.index() / 64).map(remove).sum()
+    }
+
     pub(super) fn contains(&self, slot: Slot) -> bool {
         self.0[slot.index() / 64].load(Ordering::Relaxed) >> (slot.index() % 64) & 1 == 1
     }

@@ -50,8 +50,7 @@ impl<'k> ReadAhead<'k> {
         let cells = &database.cells;
         slots.iter().for_each(|slot| cells.prefetch_any(*slot));
         let stores: SmallVec<[_; WINDOW]> = slots.iter().filter_map(|it| cells.peek(*it)).collect();
-        stores.iter().for_each(|store| store.table().prefetch_bucket(0));
-        stores.iter().for_each(|store| store.table().prefetch_heads(0, 0));
+        Table::prefetch_starts(stores.iter().map(|store| store.table()));
     }
 }
 
@@ -67,9 +66,8 @@ pub(super) fn each_table(keyspace: &Keyspace, db: u8, mut each: impl FnMut(&Tabl
     }
     loop {
         stores.extend(window.drain(..).map(|slot| database.cells.lock(slot)));
-        stores.iter().for_each(|store| store.table().prefetch_bucket(0));
+        Table::prefetch_starts(stores.iter().map(|store| store.table()));
         window.extend(slots.by_ref().take(WINDOW).inspect(|it| database.cells.prefetch_any(*it)));
-        stores.iter().for_each(|store| store.table().prefetch_heads(0, 0));
         stores.iter().for_each(|store| each(store.table()));
         stores.clear();
         if window.is_empty() {

@@ -9,12 +9,14 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::base::{Slot, SlotSet};
 use crate::cluster::ClusterView;
-use crate::keyspace::Garbage;
+use crate::keyspace::{Garbage, Table};
 use crate::types::Kind;
 
 /// The background thread takes this many values at a time, so that other threads can help free the
 /// rest.
 const BATCH_MAX: usize = 64;
+/// Up to this many freed bytes still count as pending, so that small tables share one update.
+const UNREPORTED_MAX: usize = 16 * 1024;
 
 /// The background thread's work queue. Garbage is memory that is no longer reachable, so it is
 /// bounded by what the keyspace held.
@@ -70,7 +72,10 @@ impl LazyFree {
         let objects = garbage.iter().map(objects).sum();
         self.pending.fetch_add(objects, Ordering::Relaxed);
         self.pending_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
-        self.waiting.lock().garbage.extend(garbage);
+        match &mut self.waiting.lock().garbage {
+            waiting if waiting.is_empty() => *waiting = garbage,
+            waiting => waiting.extend(garbage),
+        }
         self.arrived.notify_one();
     }
 
@@ -123,10 +128,25 @@ impl LazyFree {
         LazyFreeWork { garbage, lost_slots: std::mem::take(&mut waiting.lost_slots) }
     }
 
-    /// Frees one value that was taken from this queue.
-    pub fn free(&self, garbage: Garbage) {
-        let (bytes, objects) = (garbage.bytes(), objects(&garbage));
-        drop(garbage);
+    /// Frees values that were taken from this queue.
+    pub fn free(&self, garbage: Vec<Garbage>) {
+        Table::prefetch_starts(garbage.iter().filter_map(|it| match it {
+            Garbage::Table(table, _) => Some(table),
+            Garbage::Entry(_) => None,
+        }));
+        let (mut bytes, mut count) = (0, 0);
+        for value in garbage {
+            bytes += value.bytes();
+            count += objects(&value);
+            drop(value);
+            if bytes > UNREPORTED_MAX {
+                self.report_freed(std::mem::take(&mut bytes), std::mem::take(&mut count));
+            }
+        }
+        self.report_freed(bytes, count);
+    }
+
+    fn report_freed(&self, bytes: usize, objects: usize) {
         self.pending.fetch_sub(objects, Ordering::Relaxed);
         self.freed.fetch_add(objects as u64, Ordering::Relaxed);
         self.pending_bytes.fetch_sub(bytes as u64, Ordering::Relaxed);
@@ -135,7 +155,7 @@ impl LazyFree {
     /// Frees one queued value on the calling thread. Returns false if there is none.
     pub fn free_one(&self) -> bool {
         let Some(garbage) = self.waiting.lock().garbage.pop() else { return false };
-        self.free(garbage);
+        self.free(vec![garbage]);
         true
     }
 

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use super::{Garbage, LockedSlots};
-use crate::keyspace::keyspace::Place;
-use crate::keyspace::read_ahead::ReadAhead;
+use crate::base::Slot;
+use crate::keyspace::keyspace::{Keyspace, Place};
 use crate::keyspace::slot_store::SlotStore;
 
 /// A flush frees up to this many bytes itself, which is cheaper than waking the background thread.
 const FREED_AT_ONCE_MAX: u64 = 16 * 1024;
+/// A flush empties this many slots at a time.
+const WINDOW: usize = 64;
 
 impl LockedSlots<'_> {
     /// Empties a database and moves most of its tables to the garbage list. Returns the number
@@ -18,26 +20,29 @@ impl LockedSlots<'_> {
     /// Outside exclusive mode.
     pub fn flush(&mut self, db: u8) -> usize {
         assert!(self.is_exclusive(), "the exclusive keyspace lock is required");
+        let (keyspace, mut garbage) = (self.keyspace, std::mem::take(&mut self.garbage));
         let (mut keys, mut freed, mut from) = (0, 0, 0);
-        let mut ahead = ReadAhead::new(self.keyspace, db, usize::MAX);
-        while let Some(slot) = self.next_slot(db, from) {
-            ahead.before(slot);
-            from = slot.index() + 1;
-            let place = Place { db, slot };
-            let keyspace = self.keyspace;
-            let take = |store: &mut SlotStore| {
-                (store.bytes(), store.len(), keyspace.empty_slot(place, store))
-            };
-            let (bytes, count, table) = match self.held_mut(place) {
-                Some(store) => take(store),
-                None => keyspace.with_slot(place, take),
-            };
-            keys += count;
+        let occupied = keyspace.allocated(db).map_or(0, |database| database.slot_count(false));
+        garbage.reserve(occupied);
+        let mut empty = |place: Place, store: &mut SlotStore| {
+            let bytes = store.bytes();
+            keys += store.len();
             freed += bytes;
+            let table = keyspace.empty_slot(place, store);
             if freed > FREED_AT_ONCE_MAX && !table.is_empty() {
-                self.garbage.push(Garbage::Table(table, bytes));
+                garbage.push(Garbage::Table(table, bytes));
+            }
+        };
+        let mut unlocked = Vec::with_capacity(occupied);
+        while let Some(slot) = self.next_slot(db, from) {
+            from = slot.index() + 1;
+            match self.held_mut(Place { db, slot }) {
+                Some(store) => empty(Place { db, slot }, store),
+                None => unlocked.push(slot),
             }
         }
+        unlocked.chunks(WINDOW).for_each(|slots| empty_slots(keyspace, db, slots, &mut empty));
+        self.garbage = garbage;
         if keys > 0 {
             self.keyspace.reset_queues();
             self.keyspace.adaptive().flushed(db);
@@ -55,4 +60,29 @@ impl LockedSlots<'_> {
         self.index = Some(BTreeMap::new());
         self.keyspace.swap(one, other);
     }
+}
+
+/// Locks ascending slots and passes each to `empty`. The database's counts and bitmaps are updated
+/// once for all, because their atomic operations cost more than emptying a slot.
+fn empty_slots(
+    keyspace: &Keyspace,
+    db: u8,
+    slots: &[Slot],
+    empty: &mut impl FnMut(Place, &mut SlotStore),
+) {
+    let database = keyspace.database(db);
+    slots.iter().for_each(|slot| database.cells.prefetch_any(*slot));
+    let places = slots.iter().map(|&slot| Place { db, slot });
+    let mut stores: Vec<_> = places.map(|place| (place, keyspace.slot(place).lock())).collect();
+    let (mut keys, mut expires, mut bytes) = (0, 0, 0);
+    for (place, store) in &mut stores {
+        let subexpiry = store.subexpiry();
+        keys += store.len() as i64;
+        expires += store.expires() as i64;
+        bytes += store.bytes() as i64;
+        empty(*place, store);
+        keyspace.note_changes(*place, (0, 0, subexpiry), store);
+    }
+    keyspace.accounting().add_external(database.vacate(slots) - bytes);
+    keyspace.count(db, -keys, -expires);
 }

@@ -234,10 +234,7 @@ impl AllSlots<'_, '_> {
     pub fn each_key(&self, mut each: impl FnMut(EntryRef<'_>)) {
         if self.is_exclusive() && self.slot_count() == 0 {
             return each_table(self.keyspace, self.db(), |table| {
-                let mut next = Some(0);
-                while let Some(at) = next {
-                    next = table.scan(at, |entry| _ = self.show(entry, &mut each));
-                }
+                table.each(|entry| _ = self.show(entry, &mut each));
             });
         }
         let mut ahead = ReadAhead::new(self.keyspace, self.db(), usize::MAX);

@@ -326,6 +326,15 @@ impl Bucket {
         }
     }
 
+    /// Prefetches the start of the entries in a bucket that probably has at most two.
+    #[inline]
+    pub(super) fn prefetch_first(&self) {
+        match self.words[2].is_empty() {
+            true => self.words[..2].iter().for_each(Word::prefetch_head),
+            false => self.prefetch_heads(0),
+        }
+    }
+
     /// See [`super::Table::prefetch_heads`].
     #[inline]
     pub(super) fn prefetch_heads(&self, depth: usize) {

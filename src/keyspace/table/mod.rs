@@ -276,6 +276,20 @@ impl Table {
         self.after(position)
     }
 
+    /// Calls `each` for every entry. The caller prefetches a table with one bucket.
+    #[inline(always)]
+    pub(super) fn each(&self, mut each: impl FnMut(EntryRef<'_>)) {
+        if let Repr::Small(array) = &self.repr
+            && let [bucket] = &**array
+        {
+            return bucket.each(each);
+        }
+        let mut next = Some(0);
+        while let Some(at) = next {
+            next = self.scan(at, &mut each);
+        }
+    }
+
     /// Calls `each` for every entry of the bucket that `hash` selects, without prefetching.
     #[inline]
     pub(super) fn each_in_bucket(&self, hash: u64, each: impl FnMut(EntryRef<'_>)) {

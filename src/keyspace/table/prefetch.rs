@@ -1,6 +1,6 @@
 //! Prefetching of a table's buckets and entries.
 
-use super::Table;
+use super::{Bucket, Repr, Table};
 use crate::types::compact::prefetch;
 
 impl Table {
@@ -25,6 +25,18 @@ impl Table {
         if let Some((bucket, tag)) = self.head(hash) {
             bucket.prefetch_below(tag);
         }
+    }
+
+    /// Prefetches the first bucket of each table and its entries, which is all of a
+    /// typical table in a small database.
+    #[inline]
+    pub fn prefetch_starts<'t>(tables: impl Iterator<Item = &'t Table> + Clone) {
+        let buckets = tables.filter_map(|table| match &table.repr {
+            Repr::Small(array) => array.first(),
+            Repr::Big(_) => None,
+        });
+        buckets.clone().for_each(|bucket| prefetch(bucket));
+        buckets.for_each(Bucket::prefetch_first);
     }
 
     /// Prefetches the start of each entry in a node of a chain, and the next node. The bucket has

@@ -98,7 +98,7 @@ struct LostSlots {
 /// Frees queued garbage and empties lost slots.
 fn run_lazy_free(server: &Server, lost: &mut LostSlots, timeout: Duration) {
     let work = server.garbage.collect(timeout);
-    work.garbage.into_iter().for_each(|garbage| server.garbage.free(garbage));
+    server.garbage.free(work.garbage);
     // This includes objects that other threads freed because they needed the memory.
     server.stats.lazyfreed_objects.fetch_add(server.garbage.take_freed(), Ordering::Relaxed);
     lost.slots.extend(work.lost_slots);
