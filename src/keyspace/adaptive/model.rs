@@ -11,11 +11,12 @@ const PRIOR_HITS: f32 = 4.0;
 const PRIOR_RATE: f32 = 0.05;
 /// The weight of a band's observations in the prior of the next band.
 const NEIGHBOR_WEIGHT: f32 = 0.7;
-/// Keys that were reused are assumed to have this many times the rate of all keys.
-const REUSED_PRIOR: f32 = 8.0;
 /// The weights of [`recency_bonus`] for all keys, and for reused keys. Together they cost 0.7 %
 /// more misses on recorded traces.
 const RECENCY: (f32, f32) = (0.5, 0.1);
+/// The weight for reused keys in a new model, which has seen first reuses but no second ones yet.
+/// It decays four times as fast as the observations.
+const REUSED_AT_FIRST: f32 = 4.0;
 /// Rates stay in this range, so that all derived numbers are finite and positive.
 const RATES: (f32, f32) = (1e-12, 16.0);
 
@@ -35,30 +36,34 @@ impl Observed {
 }
 
 /// The recent observations.
-pub(super) struct Model(Cells<Observed>);
+pub(super) struct Model {
+    cells: Cells<Observed>,
+    reused_weight: f32,
+}
 
 impl Default for Model {
     fn default() -> Model {
-        Model(cells())
+        Model { cells: cells(), reused_weight: REUSED_AT_FIRST }
     }
 }
 
 impl Model {
     pub(super) fn add_hits(&mut self, class: usize, band: usize, hits: u32) {
-        self.0[class][band].hits += hits as f32;
+        self.cells[class][band].hits += hits as f32;
     }
 
     /// Records that `keys` keys like this one were present during `tick`.
     pub(super) fn expose(&mut self, stamp: Stamp, tick: u16, keys: f32) {
         if let age @ 1.. = stamp.age(tick) {
-            self.0[stamp.class()][band(age).0].exposure += keys;
+            self.cells[stamp.class()][band(age).0].exposure += keys;
         }
     }
 
     pub(super) fn decay(&mut self, factor: f32) {
+        self.reused_weight = RECENCY.1.max(self.reused_weight * factor.powi(4));
         // Subnormal numbers would be slow.
         let decayed = |value: f32| if value < 1e-6 { 0.0 } else { value * factor };
-        for cell in self.0.as_flattened_mut() {
+        for cell in self.cells.as_flattened_mut() {
             *cell = Observed { hits: decayed(cell.hits), exposure: decayed(cell.exposure) };
         }
     }
@@ -75,11 +80,10 @@ impl Model {
         });
         for level in 0..LEVELS {
             let classes = (level..CLASSES).step_by(LEVELS);
-            let prior = overall.map(|rate| if level > 0 { rate * REUSED_PRIOR } else { rate });
-            let of_level = rates(&self.sum(classes.clone()), &prior);
-            let bonus = recency_bonus(level);
+            let of_level = rates(&self.sum(classes.clone()), &overall);
+            let bonus = recency_bonus(if level > 0 { self.reused_weight } else { 0.0 });
             for class in classes {
-                let learned = densities(&rates(&self.0[class], &of_level));
+                let learned = densities(&rates(&self.cells[class], &of_level));
                 each(class, std::array::from_fn(|band| learned[band] + bonus[band]));
             }
         }
@@ -88,7 +92,7 @@ impl Model {
     fn sum(&self, classes: impl Iterator<Item = usize>) -> [Observed; BANDS] {
         let mut sums = [Observed::default(); BANDS];
         for class in classes {
-            for (sum, cell) in sums.iter_mut().zip(&self.0[class]) {
+            for (sum, cell) in sums.iter_mut().zip(&self.cells[class]) {
                 sum.hits += cell.hits;
                 sum.exposure += cell.exposure;
             }
@@ -99,8 +103,7 @@ impl Model {
 
 /// The density that a key has whatever was observed. When the workload changes, it keeps recently
 /// used keys as LRU would, until the observations catch up.
-fn recency_bonus(level: usize) -> Curve {
-    let reused = if level > 0 { RECENCY.1 } else { 0.0 };
+fn recency_bonus(reused: f32) -> Curve {
     std::array::from_fn(|band| (RECENCY.0 / band_start(band) + reused) / band_start(band))
 }
 
