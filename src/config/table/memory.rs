@@ -76,7 +76,7 @@ macro_rules! memory {
 
             /// How many keys are sampled to choose one for eviction. More samples are more accurate
             /// and slower. Values above 64 act as 64. The `adaptive` policies sample three times as
-            /// many.
+            /// many, up to 64.
             maxmemory_samples: u32 = 5, Int(1..=INT_MAX), AtRuntime;
 
             /// How much time eviction may add to a request: 0 is the least, and 100 evicts until
