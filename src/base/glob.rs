@@ -33,27 +33,34 @@ pub fn matches(pattern: &[u8], text: &[u8], ignore_case: bool) -> bool {
     }
 }
 
-/// A case-sensitive pattern for many texts. Its literal prefix is compared in one step.
-#[derive(Clone, Copy)]
+/// A case-sensitive pattern for many texts. Its literal ends are compared in one step each.
+#[derive(Clone, Copy, Debug)]
 pub struct Pattern<'a> {
     prefix: &'a [u8],
     rest: &'a [u8],
+    /// Set if `rest` is one `*` and this literal.
+    suffix: Option<&'a [u8]>,
 }
 
 impl<'a> Pattern<'a> {
     #[must_use]
     pub fn new(pattern: &'a [u8]) -> Pattern<'a> {
-        let literal = pattern.iter().take_while(|byte| !b"*?[\\".contains(byte)).count();
+        let is_literal = |byte: &u8| !b"*?[\\".contains(byte);
+        let literal = pattern.iter().take_while(|byte| is_literal(byte)).count();
         let (prefix, rest) = pattern.split_at(literal);
-        Pattern { prefix, rest }
+        let suffix = rest.strip_prefix(b"*").filter(|it| it.iter().all(is_literal));
+        Pattern { prefix, rest, suffix }
     }
 
     #[inline]
     #[must_use]
     pub fn matches(self, text: &[u8]) -> bool {
         text.split_at_checked(self.prefix.len()).is_some_and(|(start, end)| {
+            let ends_with = |suffix: &[u8]| {
+                super::same_bytes(&end[end.len().saturating_sub(suffix.len())..], suffix)
+            };
             super::same_bytes(start, self.prefix)
-                && (self.rest == b"*" || matches(self.rest, end, false))
+                && self.suffix.map_or_else(|| matches(self.rest, end, false), ends_with)
         })
     }
 }

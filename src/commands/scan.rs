@@ -116,7 +116,8 @@ enum Kinds {
 /// The options after the cursor.
 #[derive(Debug)]
 pub struct Options<'a> {
-    pattern: Option<&'a [u8]>,
+    /// The text of MATCH, and its prepared form.
+    pattern: Option<(&'a [u8], glob::Pattern<'a>)>,
     pub count: usize,
     kinds: Kinds,
     /// Whether the values of a hash or the scores of a sorted set are wanted.
@@ -135,7 +136,10 @@ impl<'a> Options<'a> {
             Options { pattern: None, count: COUNT, kinds: Kinds::All, values: true, slot: None };
         while let Some(token) = args.token() {
             match token.upper() {
-                b"MATCH" => options.pattern = Some(args.bytes()?),
+                b"MATCH" => {
+                    let text = args.bytes()?;
+                    options.pattern = (text != b"*").then(|| (text, glob::Pattern::new(text)));
+                }
                 b"COUNT" => {
                     let count = args.int()?;
                     if count < 1 {
@@ -160,23 +164,20 @@ impl<'a> Options<'a> {
                 _ => return Err(CmdError::Syntax),
             }
         }
-        if options.pattern == Some(b"*") {
-            options.pattern = None;
-        }
         Ok(options)
     }
 
     /// The slot of all keys that match the MATCH pattern, if it determines one.
     #[must_use]
     pub fn pattern_slot(&self) -> Option<Slot> {
-        self.pattern.and_then(Slot::of_pattern)
+        self.pattern.and_then(|(text, _)| Slot::of_pattern(text))
     }
 
     /// Whether the element matches the MATCH pattern.
     #[inline]
     #[must_use]
     pub fn matches(&self, element: &[u8]) -> bool {
-        self.pattern.is_none_or(|pattern| glob::matches(pattern, element, false))
+        self.pattern.is_none_or(|(_, pattern)| pattern.matches(element))
     }
 
     /// Whether a key of this type passes the TYPE filter.

@@ -60,9 +60,19 @@ impl Occupancy {
         Slot::new((index * 64) as u16 + bits.trailing_zeros() as u16)
     }
 
-    /// The slots in the set, ascending.
+    /// The slots in the set, ascending. It reads 64 slots at a time.
+    #[inline]
     pub(super) fn iter(&self) -> impl Iterator<Item = Slot> {
-        std::iter::successors(self.next(0), |slot| self.next(slot.index() + 1))
+        let (mut words, mut bits) = (0, 0_u64);
+        std::iter::from_fn(move || {
+            while bits == 0 {
+                bits = self.0.get(words)?.load(Ordering::Acquire);
+                words += 1;
+            }
+            let number = (words - 1) * 64 + bits.trailing_zeros() as usize;
+            bits &= bits - 1;
+            Slot::new(number as u16)
+        })
     }
 
     /// Whether no slot is in the set.

@@ -34,6 +34,10 @@ impl LockedSlots<'_> {
             }
         };
         let mut unlocked = Vec::with_capacity(occupied);
+        if self.slot_count() == 0 {
+            unlocked.extend(keyspace.occupied(db));
+            from = Slot::COUNT;
+        }
         while let Some(slot) = self.next_slot(db, from) {
             from = slot.index() + 1;
             match self.held_mut(Place { db, slot }) {
