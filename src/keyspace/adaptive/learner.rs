@@ -40,6 +40,12 @@ impl Learner {
     pub(super) fn end_tick(&mut self, state: &Adaptive, keyspace: &Keyspace, rng: &mut Rng) {
         let keys = keyspace.database_numbers().map(|db| keyspace.counts(db).0 as u64).sum();
         let accesses = state.ticker.restart(keys);
+        // The keys of a fuller cache are from another policy, so their levels are arbitrary.
+        let is_filling = keyspace.accounting().used() < state.ticker.limit.load(Relaxed) / 2;
+        if self.censuses == 0.0 && is_filling {
+            self.model = Model::for_new_cache();
+            state.ranking.publish(&self.model);
+        }
         self.census(state, Draw { keyspace, expiring: false, rng }, keys);
         state.ranking.tick.fetch_add(1, Relaxed);
         self.pending = (self.pending.0 + 1, self.pending.1 + accesses);

@@ -14,7 +14,7 @@ const NEIGHBOR_WEIGHT: f32 = 0.7;
 /// The weights of [`recency_bonus`] for all keys, and for reused keys. Together they cost 0.7 %
 /// more misses on recorded traces.
 const RECENCY: (f32, f32) = (0.5, 0.1);
-/// The weight for reused keys in a new model, which has seen first reuses but no second ones yet.
+/// The weight for reused keys in a new cache, which has seen first reuses but no second ones yet.
 /// It decays four times as fast as the observations.
 const REUSED_AT_FIRST: f32 = 4.0;
 /// Rates stay in this range, so that all derived numbers are finite and positive.
@@ -43,11 +43,16 @@ pub(super) struct Model {
 
 impl Default for Model {
     fn default() -> Model {
-        Model { cells: cells(), reused_weight: REUSED_AT_FIRST }
+        Model { cells: cells(), reused_weight: RECENCY.1 }
     }
 }
 
 impl Model {
+    /// The model for a cache that is still filling.
+    pub(super) fn for_new_cache() -> Model {
+        Model { cells: cells(), reused_weight: REUSED_AT_FIRST }
+    }
+
     pub(super) fn add_hits(&mut self, class: usize, band: usize, hits: u32) {
         self.cells[class][band].hits += hits as f32;
     }

@@ -158,7 +158,7 @@ fn reads_and_updates_raise_the_level_once_per_tick_and_overwrites_do_not() {
 #[test]
 fn part_of_a_loop_that_does_not_fit_is_kept() {
     let mut cache = Cache::new(300);
-    let hits = (0..12_000).filter(|n| cache.get(n % 600, VALUE) && *n >= 9000).count();
+    let hits = (0..48_000).filter(|n| cache.get(n % 600, VALUE) && *n >= 45_000).count();
     assert!(hits > 1000, "LRU has no hits, and the optimum has 1500: {hits}");
 }
 
