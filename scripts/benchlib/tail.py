@@ -99,7 +99,8 @@ def render(data: Any) -> list[str]:
             connection sends {RATE:,} requests a second for {SECONDS} seconds, half GET and half
             SET, without waiting for replies. Latency counts from when a request was due. With
             *eviction*, each SET adds a key under `allkeys-lru`. With *expiry*, half of the keys
-            expire at once. With *table growth*, a smaller dataset doubles."""),
+            expire at once. With *table growth*, a smaller dataset doubles.
+            The *steady* row shows the stalls of the machine; differences of that size are noise."""),
     ]
 
 
