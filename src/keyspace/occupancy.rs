@@ -26,6 +26,20 @@ impl Occupancy {
         }
     }
 
+    /// Removes slots, one word at a time. Returns how many of them were in the set.
+    pub(super) fn remove_all(&self, slots: &[Slot]) -> usize {
+        let remove = |slots: &[Slot]| {
+            let word = &self.0[slots[0].index() / 64];
+            let bits = slots.iter().fold(0, |bits, slot| bits | 1 << (slot.index() % 64));
+            let present = word.load(Ordering::Relaxed) & bits;
+            if present != 0 {
+                word.fetch_and(!present, Ordering::Release);
+            }
+            present.count_ones() as usize
+        };
+        slots.chunk_by(|one, next| one.index() / 64 == next.index() / 64).map(remove).sum()
+    }
+
     pub(super) fn contains(&self, slot: Slot) -> bool {
         self.0[slot.index() / 64].load(Ordering::Relaxed) >> (slot.index() % 64) & 1 == 1
     }
@@ -46,9 +60,19 @@ impl Occupancy {
         Slot::new((index * 64) as u16 + bits.trailing_zeros() as u16)
     }
 
-    /// The slots in the set, ascending.
+    /// The slots in the set, ascending. It reads 64 slots at a time.
+    #[inline]
     pub(super) fn iter(&self) -> impl Iterator<Item = Slot> {
-        std::iter::successors(self.next(0), |slot| self.next(slot.index() + 1))
+        let (mut words, mut bits) = (0, 0_u64);
+        std::iter::from_fn(move || {
+            while bits == 0 {
+                bits = self.0.get(words)?.load(Ordering::Acquire);
+                words += 1;
+            }
+            let number = (words - 1) * 64 + bits.trailing_zeros() as usize;
+            bits &= bits - 1;
+            Slot::new(number as u16)
+        })
     }
 
     /// Whether no slot is in the set.
