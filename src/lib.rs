@@ -28,6 +28,7 @@ pub mod state;
 pub mod commands;
 
 pub mod engine;
+mod gateway;
 
 pub mod server;
 pub mod tools;

@@ -13,6 +13,7 @@ mod defrag;
 mod differential;
 mod durability;
 mod eviction;
+mod gateway;
 mod monitoring;
 mod newer_servers;
 mod operations;

@@ -18,6 +18,7 @@ mod deferred_messages;
 mod difference;
 mod durable;
 pub mod expiry;
+pub mod gateway;
 pub mod generic;
 pub mod geo;
 pub mod hash;

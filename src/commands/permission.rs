@@ -8,11 +8,12 @@ use smallvec::SmallVec;
 use super::connection::describe;
 use super::{Args, CallContext, Ctx, NestedCommand, Registered, Table, keys};
 use crate::acl::{Access, DatabaseAccess, Denied, RequiredPermissions, User};
+use crate::base::Millis;
 use crate::base::number::parse_i64;
 use crate::resp::RawRequest;
 use crate::spec::{Categories, Channels, CmdError, CmdResult, DatabaseUse, Flags, KeyFlags};
 use crate::state::acl::{AclEntry, Reason};
-use crate::state::{Client, ClientFlags};
+use crate::state::{Client, ClientFlags, Server};
 
 /// The command, keys and channels for which a request needs permission.
 pub struct AccessRequest<'a> {
@@ -234,6 +235,41 @@ impl Ctx<'_> {
         request: RawRequest<'_>,
         by: &'static Registered,
     ) {
+        self.client.shared.last_command.store(by.index as u32, Ordering::Relaxed);
+        self.denial_log().add(command, request);
+    }
+
+    /// Records a failed authentication in the ACL log. `command` is the command that attempted it.
+    #[cold]
+    pub fn log_failed_auth(&self, command: &'static Registered, user: &[u8]) {
+        self.client.shared.last_command.store(command.index as u32, Ordering::Relaxed);
+        self.denial_log().record(Reason::Auth, command.spec.name.to_uppercase().as_bytes(), user);
+    }
+
+    fn denial_log(&self) -> DenialLog<'_> {
+        let is_queueing = self.client.flags.contains(ClientFlags::MULTI);
+        let context = match self.within {
+            CallContext::Script => "lua",
+            CallContext::Transaction => "multi",
+            CallContext::TopLevel if is_queueing || self.execution.is_some() => "multi",
+            CallContext::TopLevel => "toplevel",
+        };
+        DenialLog { server: self.server, client: self.client, context, now: self.now }
+    }
+}
+
+/// The ACL log, for the denials of one client.
+pub struct DenialLog<'a> {
+    pub server: &'a Server,
+    pub client: &'a Client,
+    /// `toplevel`, `multi` or `lua`.
+    pub context: &'static str,
+    pub now: Millis,
+}
+
+impl DenialLog<'_> {
+    /// Records the part of a request that the client's user is denied.
+    pub fn add(&self, command: &'static Registered, request: RawRequest<'_>) {
         let demand = AccessRequest::of(command, request, self.client);
         let Some(user) = &self.client.user else { return };
         let Err(denied) = demand.check(user) else { return };
@@ -243,18 +279,10 @@ impl Ctx<'_> {
             Denied::Channel(_) => Reason::Channel,
             Denied::Database(_) => Reason::Database,
         };
-        self.client.shared.last_command.store(by.index as u32, Ordering::Relaxed);
-        self.record_denial(reason, &demand.object(denied), &user.name);
+        self.record(reason, &demand.object(denied), &user.name);
     }
 
-    /// Records a failed authentication in the ACL log. `command` is the command that attempted it.
-    #[cold]
-    pub fn log_failed_auth(&self, command: &'static Registered, user: &[u8]) {
-        self.client.shared.last_command.store(command.index as u32, Ordering::Relaxed);
-        self.record_denial(Reason::Auth, command.spec.name.to_uppercase().as_bytes(), user);
-    }
-
-    fn record_denial(&self, reason: Reason, object: &[u8], user: &[u8]) {
+    fn record(&self, reason: Reason, object: &[u8], user: &[u8]) {
         let stats = &self.server.stats;
         let counter = match reason {
             Reason::Command => &stats.acl_access_denied_cmd,
@@ -265,22 +293,15 @@ impl Ctx<'_> {
             Reason::Certificate => &stats.acl_access_denied_tls_cert,
         };
         counter.fetch_add(1, Ordering::Relaxed);
-        let is_queueing = self.client.flags.contains(ClientFlags::MULTI);
-        let context = match self.within {
-            CallContext::Script => "lua",
-            CallContext::Transaction => "multi",
-            CallContext::TopLevel if is_queueing || self.execution.is_some() => "multi",
-            CallContext::TopLevel => "toplevel",
-        };
         let entry = AclEntry {
             count: 1,
             reason,
-            context,
+            context: self.context,
             object: object.to_vec(),
             user: user.to_vec(),
             at: self.now,
-            client: describe(self.table, &self.client.shared, self.now),
+            client: describe(Table::get(), &self.client.shared, self.now),
         };
-        self.server.acl.log.add(entry, self.settings.acllog_max_len as usize);
+        self.server.acl.log.add(entry, self.server.settings.load().acllog_max_len as usize);
     }
 }

@@ -128,7 +128,7 @@ impl CommandRecorder<'_> {
             unix_seconds: self.now.as_secs(),
             micros: amount,
             args: trim_args(request.args(), &command.secrets_in(request), self.settings),
-            peer: self.client.peer.clone(),
+            peer: self.client.address().to_owned(),
             client_name: self.client.details.lock().name.clone(),
         }
     }

@@ -13,6 +13,7 @@ use crate::acl::{Catalog, Entry};
 use crate::resp::RawRequest;
 use crate::spec::{
     Arg, ArgFlags, ArgKind, Begin, Categories, CommandSpec, Find, Flags, Group, KeyFlags, Plan,
+    Route,
 };
 
 /// A group of related commands. A container must precede its subcommands.
@@ -39,6 +40,7 @@ pub const FAMILIES: &[Family] = &[
     super::monitor::COMMANDS,
     super::hyperloglog::COMMANDS,
     super::scripting::COMMANDS,
+    super::gateway::COMMANDS,
 ];
 
 /// A command in the table, with precomputed properties.
@@ -55,6 +57,8 @@ pub struct Registered {
     pub index: usize,
     pub flags: Flags,
     pub categories: Categories,
+    /// Its route on the gateway.
+    pub route: Route,
     pub is_subcommand: bool,
     /// First key, last key (negative counts from the end) and step, if these fully describe the
     /// keys.
@@ -270,6 +274,7 @@ impl Registered {
             index,
             flags,
             categories: spec.all_categories(),
+            route: spec.route().unwrap_or(Route::Refused),
             is_subcommand: spec.subcommand().is_some(),
             key_range: key_range(command),
             has_keys: !spec.keys.is_empty() || command.find_keys.is_some(),

@@ -53,6 +53,18 @@ impl Worker {
         self.settings.load()
     }
 
+    /// The latest cluster view.
+    #[inline]
+    pub fn view(&mut self) -> Option<&Arc<ClusterView>> {
+        self.view.as_mut().map(Cache::load)
+    }
+
+    /// The server, the settings in force and the random number generator, borrowed together.
+    #[inline]
+    pub fn parts(&mut self) -> (&Server, &Settings, &mut Rng) {
+        (&self.server, self.settings.load(), &mut self.rng)
+    }
+
     /// Borrows the eviction driver and the state that a batch's commands need.
     #[inline]
     pub(super) fn lend(&mut self) -> (&mut EvictionDriver, WorkerRefs<'_>) {

@@ -59,4 +59,4 @@ pub use slot_store::SlotStore;
 pub use snapshot::{Chunk, Encode, Preempted, SnapshotIter};
 pub use string::{INLINE_MAX, NewStr, StrRef};
 pub use sweep::{Sweeper, Swept};
-pub use table::Table;
+pub use table::{POSITION_BITS, Table};

@@ -10,6 +10,7 @@ pub mod error;
 pub mod limits;
 pub mod output;
 pub mod request;
+pub mod scanner;
 pub mod value;
 mod whole;
 

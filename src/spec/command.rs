@@ -5,7 +5,7 @@
 
 use bitflags::bitflags;
 
-use super::{Arg, Categories, Channels, Flags};
+use super::{Arg, Categories, Channels, Flags, Route};
 
 /// One command or subcommand. Unset fields come from [`CommandSpec::BASE`].
 #[derive(Debug)]
@@ -29,6 +29,8 @@ pub struct CommandSpec {
     pub history: &'static [(&'static str, &'static str)],
     pub deprecated: Option<Deprecated>,
     pub plan: Plan,
+    /// The route on the gateway, if [`CommandSpec::route`] would not derive it.
+    pub gateway: Option<Route>,
 }
 
 impl CommandSpec {
@@ -50,6 +52,7 @@ impl CommandSpec {
         history: &[],
         deprecated: None,
         plan: Plan::Alone,
+        gateway: None,
     };
 
     /// The container's name for a subcommand, the command's own otherwise.

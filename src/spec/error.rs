@@ -128,6 +128,14 @@ impl CmdError {
         ])
     }
 
+    /// The error for an EXEC that was rejected with this one.
+    #[must_use]
+    pub fn of_exec(&self) -> CmdError {
+        let text = self.to_string();
+        let reason = text.strip_prefix("ERR ").unwrap_or(&text);
+        CmdError::owned(format!("EXECABORT Transaction discarded because of: {reason}"))
+    }
+
     /// The wire text, without `-` and CRLF.
     #[must_use]
     pub fn wire(&self) -> Cow<'_, [u8]> {

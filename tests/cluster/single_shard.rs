@@ -3,18 +3,8 @@
 use support::Kind::Redpoll;
 use support::shards::{self, SINGLE, field, tool};
 use support::{
-    Client, Program, TestCluster, TestServer, binary, eventually, set_node_timeout, wait_until_up,
+    Program, TestCluster, TestServer, binary, eventually, set_node_timeout, wait_until_up,
 };
-
-/// Runs lines of the form `command => a part of the reply`.
-#[track_caller]
-fn check(client: &mut Client, script: &str) {
-    for line in script.lines() {
-        let (command, expected) = line.trim().split_once(" => ").expect("a command and a reply");
-        let reply = client.call(&command.split(' ').collect::<Vec<_>>()).to_string();
-        assert!(reply.contains(expected), "{command}: {reply}");
-    }
-}
 
 fn id(node: &TestServer) -> String {
     node.client().run("CLUSTER MYID").text()
@@ -33,7 +23,7 @@ fn declared_and_undeclared() -> TestCluster {
          CLUSTER MEET 127.0.0.1 {} => +OK",
         cluster.nodes[1].port()
     );
-    check(&mut cluster.nodes[0].client(), &script);
+    cluster.nodes[0].client().check(&script);
     cluster.wait_until_up();
     cluster
 }
@@ -44,7 +34,7 @@ fn declaration_lifts_the_limits_on_keys_and_forbids_migrations() {
     let (mut client, other) = (cluster.nodes[0].client(), id(&cluster.nodes[1]));
     let script = "#!lua flags=no-cluster\nreturn redis.call('MSET', 'b', 1, 'c', 2)";
     assert!(client.call(&["EVAL", script, "1", "a"]).is_ok());
-    check(&mut cluster.nodes[0].client(), "SSUBSCRIBE a b => ssubscribe");
+    cluster.nodes[0].client().check("SSUBSCRIBE a b => ssubscribe");
     let script = format!(
         r#"RPUSH list c b => 2
         SORT list BY * GET * => ["1", "2"]
@@ -65,8 +55,8 @@ fn declaration_lifts_the_limits_on_keys_and_forbids_migrations() {
         SELECT 3 => +QUEUED
         DEL a b => +QUEUED"#
     );
-    check(&mut client, &script);
-    check(&mut cluster.nodes[0].client(), "CLUSTER DELSLOTS 1 => +OK");
+    client.check(&script);
+    cluster.nodes[0].client().check("CLUSTER DELSLOTS 1 => +OK");
     let script = format!(
         "EXEC => no shard owns all slots
          GET a => no shard owns all slots
@@ -85,7 +75,7 @@ fn declaration_lifts_the_limits_on_keys_and_forbids_migrations() {
          CLUSTER SETSLOT 1 NODE {other} => +OK
          CONFIG SET cluster-single-shard yes => several shards have slots"
     );
-    check(&mut client, &script);
+    client.check(&script);
 }
 
 #[test]
@@ -93,17 +83,17 @@ fn node_without_the_declaration_keeps_the_keys_of_database_3() {
     let mut cluster = declared_and_undeclared();
     let [declared, other] = &mut cluster.nodes[..] else { unreachable!() };
     let (mut writer, first) = (declared.client(), id(declared));
-    check(&mut writer, "SELECT 3 => +OK\nSET a 1 => +OK\nCLUSTER RESET => containing keys");
-    check(&mut other.client(), &format!("CLUSTER REPLICATE {first} => +OK"));
+    writer.check("SELECT 3 => +OK\nSET a 1 => +OK\nCLUSTER RESET => containing keys");
+    other.client().check(&format!("CLUSTER REPLICATE {first} => +OK"));
     eventually("the full sync ends", || field(other, "master_link_status") == "up");
-    check(&mut writer, "SELECT 2 => +OK\nSET b 2 => +OK\nMOVE b 3 => 1");
+    writer.check("SELECT 2 => +OK\nSET b 2 => +OK\nMOVE b 3 => 1");
     eventually("the replica has both keys", || has_database_3(other));
-    check(&mut other.client(), "CLUSTER SAVECONFIG => +OK\nSAVE => +OK");
+    other.client().check("CLUSTER SAVECONFIG => +OK\nSAVE => +OK");
     other.kill();
     other.restart();
     eventually("the replica resumes", || field(other, "master_link_status") == "up");
 
-    check(&mut other.client(), "CLUSTER FAILOVER TAKEOVER => +OK");
+    other.client().check("CLUSTER FAILOVER TAKEOVER => +OK");
     eventually("the roles change", || field(declared, "master_link_status") == "up");
     let script = format!(
         r#"CLUSTER MIGRATESLOTS SLOTSRANGE 1 1 NODE {first} => a database other than 0 is in use
@@ -112,8 +102,8 @@ fn node_without_the_declaration_keeps_the_keys_of_database_3() {
         SELECT 3 => +OK
         MGET a b => ["1", "2"]"#
     );
-    check(&mut other.client(), &script);
-    check(&mut writer, "MGET a b => -MOVED 15495\nCLUSTER RESET => +OK");
+    other.client().check(&script);
+    writer.check("MGET a b => -MOVED 15495\nCLUSTER RESET => +OK");
     eventually("a reset replica drops every database", || {
         !writer.run("INFO keyspace").text().contains("keys=")
     });
@@ -123,9 +113,9 @@ fn node_without_the_declaration_keeps_the_keys_of_database_3() {
 fn primary_starts_without_the_declaration_only_after_it_was_turned_off() {
     let plain = ["--cluster-enabled", "yes", "--appendonly", "yes"];
     let mut node = TestServer::start(&[&plain, SINGLE].concat());
-    check(&mut node.client(), "CLUSTER ADDSLOTSRANGE 0 16383 => +OK");
+    node.client().check("CLUSTER ADDSLOTSRANGE 0 16383 => +OK");
     wait_until_up(&[&node]);
-    check(&mut node.client(), "SELECT 3 => +OK\nMSET a 1 b 2 => +OK");
+    node.client().check("SELECT 3 => +OK\nMSET a 1 b 2 => +OK");
     node.stop();
     let (binary, port) = (binary(), node.port().to_string());
     let command = [&binary, "server", "--bind", "127.0.0.1", "--port", &port];
@@ -134,7 +124,7 @@ fn primary_starts_without_the_declaration_only_after_it_was_turned_off() {
 
     node.restart();
     eventually("the keys are loaded", || node.client().run("SWAPDB 0 3").is_ok());
-    check(&mut node.client(), "CONFIG SET cluster-single-shard no => +OK");
+    node.client().check("CONFIG SET cluster-single-shard no => +OK");
     eventually("the AOF is rewritten", || {
         node.client().run("INFO persistence").text().contains("aof_rewrite_in_progress:0")
     });
@@ -156,13 +146,13 @@ fn done(line: &str) -> String {
 fn settle(nodes: &mut [TestServer]) {
     shards::wait_until_guaranteed(nodes);
     nodes.swap(0, shards::primary(nodes));
-    check(&mut nodes[0].client(), "SELECT 3 => +OK\nMGET a b => [\"1\", \"2\"]");
+    nodes[0].client().check("SELECT 3 => +OK\nMGET a b => [\"1\", \"2\"]");
     eventually("every node has the keys", || nodes.iter().all(has_database_3));
 }
 
 fn shard_with_database_3(more: &[&str]) -> Vec<TestServer> {
     let nodes = shards::start(1, &[SINGLE, more].concat()).nodes;
-    check(&mut nodes[0].client(), "SELECT 3 => +OK\nMSET a 1 b 2 => +OK");
+    nodes[0].client().check("SELECT 3 => +OK\nMSET a 1 b 2 => +OK");
     nodes
 }
 
@@ -198,13 +188,13 @@ fn database_3_survives_backup_and_the_replacement_of_nodes() {
     assert_eq!(done(&format!("check {primary} --json")), "[]\n");
     assert!(done(&format!("info {primary}")).contains("2 keys in 1 shard"));
     done(&format!("backup {primary} {}", directory.path().display()));
-    check(&mut nodes[0].client(), "FLUSHALL => +OK");
+    nodes[0].client().check("FLUSHALL => +OK");
     done(&format!("restore {primary} {} --yes", directory.path().display()));
 
     let new = TestServer::start(&shards::directives(&[]));
     let replace = format!("replace-node {primary} {} --yes", new.address());
     assert!(tool(&replace).1.contains("has cluster-single-shard and"));
-    check(&mut new.client(), "CONFIG SET cluster-single-shard yes => +OK");
+    new.client().check("CONFIG SET cluster-single-shard yes => +OK");
     done(&replace);
     nodes[0] = new;
     settle(&mut nodes);
@@ -230,7 +220,7 @@ fn create_names_what_fewer_than_three_shards_lack() {
         (3, "cluster-single-shard yes", 0, "use --replicas 2"),
     ] {
         for node in &cluster.nodes[..nodes] {
-            check(&mut node.client(), &format!("CONFIG SET {setting} => +OK"));
+            node.client().check(&format!("CONFIG SET {setting} => +OK"));
         }
         let addresses = cluster.addresses().join(" ");
         let (is_done, output) = tool(&format!("create --yes --replicas {replicas} {addresses}"));

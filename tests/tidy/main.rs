@@ -40,6 +40,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("state", 5),
     ("commands", 6),
     ("engine", 7),
+    ("gateway", 7),
     ("server", 8),
     ("tools", 9),
 ];

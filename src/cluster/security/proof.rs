@@ -12,11 +12,13 @@
 //! - A proof covers the verifier's fresh nonce, so a recorded proof is useless.
 //! - The role's letter keeps a proof from being sent back as the other side's.
 //! - A process refuses its own ID, so its outbound link cannot be looped to its own bus port.
+//! - A gateway's link has `RPg1` in its hellos, so its proofs are useless on the bus.
 //! - The acceptor proves last, so a connecting stranger gets nothing to test guesses against.
 
 use aws_lc_rs::hmac;
 
 use super::Secret;
+use crate::base::ReplId;
 
 /// The first bytes of a hello. Frames begin with `RCmb`.
 pub const SIGNATURE: [u8; 4] = *b"RPs1";
@@ -27,6 +29,27 @@ const PROOF_LEN: usize = 32;
 pub type ProcessId = [u8; 16];
 /// An unpredictable value that the driver draws for each connection.
 pub type Nonce = [u8; 32];
+
+/// The kind of link that an exchange opens.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    Bus,
+    Gateway,
+}
+
+/// Unpredictable bytes for a driver, or `None` if the system has none.
+#[must_use]
+pub fn random<const N: usize>() -> Option<[u8; N]> {
+    let mut bytes = [0; N];
+    aws_lc_rs::rand::fill(&mut bytes).ok().map(|()| bytes)
+}
+
+/// The ID of the process with this run ID.
+#[must_use]
+pub fn process_id(run_id: ReplId) -> ProcessId {
+    let text = run_id.to_text();
+    std::array::from_fn(|at| text[at])
+}
 
 /// The reason why an exchange failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -65,20 +88,38 @@ pub enum Progress {
 
 impl Exchange {
     /// Starts the dialer's end, and appends its hello to `out`.
-    pub fn dial(secret: Secret, process: &ProcessId, nonce: &Nonce, out: &mut Vec<u8>) -> Exchange {
-        let exchange = Exchange::new(Role::Dialer, vec![secret], process, nonce);
+    pub fn dial(
+        purpose: Purpose,
+        secret: Secret,
+        process: &ProcessId,
+        nonce: &Nonce,
+        out: &mut Vec<u8>,
+    ) -> Exchange {
+        let exchange = Exchange::new(purpose, Role::Dialer, vec![secret], process, nonce);
         out.extend_from_slice(&exchange.hello);
         exchange
     }
 
     /// Starts the acceptor's end.
     #[must_use]
-    pub fn accept(secrets: Vec<Secret>, process: &ProcessId, nonce: &Nonce) -> Exchange {
-        Exchange::new(Role::Acceptor, secrets, process, nonce)
+    pub fn accept(
+        purpose: Purpose,
+        secrets: Vec<Secret>,
+        process: &ProcessId,
+        nonce: &Nonce,
+    ) -> Exchange {
+        Exchange::new(purpose, Role::Acceptor, secrets, process, nonce)
     }
 
-    fn new(role: Role, secrets: Vec<Secret>, process: &ProcessId, nonce: &Nonce) -> Exchange {
-        let hello = [&SIGNATURE[..], process, nonce].concat();
+    fn new(
+        purpose: Purpose,
+        role: Role,
+        secrets: Vec<Secret>,
+        process: &ProcessId,
+        nonce: &Nonce,
+    ) -> Exchange {
+        let signature = if purpose == Purpose::Bus { SIGNATURE } else { *b"RPg1" };
+        let hello = [&signature[..], process, nonce].concat();
         Exchange { role, secrets, hello, peer_hello: None }
     }
 
@@ -113,7 +154,7 @@ impl Exchange {
     }
 
     fn check_hello(&self, hello: &[u8]) -> Result<(), ProofError> {
-        if hello.len() != HELLO_LEN || !hello.starts_with(&SIGNATURE) {
+        if hello.len() != HELLO_LEN || !hello.starts_with(&self.hello[..SIGNATURE.len()]) {
             return Err(ProofError::NoHello);
         }
         let is_own = hello.starts_with(&self.hello[..HELLO_LEN - size_of::<Nonce>()]);

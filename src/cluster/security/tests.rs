@@ -1,4 +1,4 @@
-use super::proof::{Exchange, Progress, ProofError};
+use super::proof::{Exchange, Progress, ProofError, Purpose};
 use super::*;
 
 fn secret(text: &str) -> Secret {
@@ -7,11 +7,16 @@ fn secret(text: &str) -> Secret {
 
 fn dialer(text: &str, nonce: u8) -> (Exchange, Vec<u8>) {
     let mut hello = Vec::new();
-    (Exchange::dial(secret(text), &[1; 16], &[nonce; 32], &mut hello), hello)
+    (Exchange::dial(Purpose::Bus, secret(text), &[1; 16], &[nonce; 32], &mut hello), hello)
 }
 
 fn acceptor(texts: &[&str], nonce: u8) -> Exchange {
-    Exchange::accept(texts.iter().copied().map(secret).collect(), &[2; 16], &[nonce; 32])
+    Exchange::accept(
+        Purpose::Bus,
+        texts.iter().copied().map(secret).collect(),
+        &[2; 16],
+        &[nonce; 32],
+    )
 }
 
 /// Passes a hello to one end. Returns that end and its answer.
@@ -93,7 +98,7 @@ fn reflected_messages_are_refused() {
     assert_eq!(finished(near, &proof), Err(ProofError::WrongSecret));
     let (near, hello) = dialer("current", 3);
     assert_eq!(finished(near, &hello), Err(ProofError::OwnProcess));
-    let same_process = Exchange::accept(vec![secret("current")], &[1; 16], &[9; 32]);
+    let same_process = Exchange::accept(Purpose::Bus, vec![secret("current")], &[1; 16], &[9; 32]);
     assert_eq!(finished(same_process, &hello), Err(ProofError::OwnProcess));
 }
 

@@ -141,10 +141,22 @@ impl ClusterView {
             || !(self.migrating.is_empty() && self.importing.is_empty() && self.arriving.is_empty())
     }
 
+    #[must_use]
+    pub fn has_slots(&self) -> bool {
+        self.owners.contains(&self.me)
+    }
+
+    /// The last of the consecutive slots from `first` on that are [simply](Self::is_simply_mine)
+    /// this node's.
+    #[must_use]
+    pub fn end_of_own_range(&self, first: Slot) -> Option<Slot> {
+        Slot::all().skip(first.index()).take_while(|&slot| self.is_simply_mine(slot)).last()
+    }
+
     /// Whether this node is new or reset: it knows no other node, and owns no slot.
     #[must_use]
     pub fn is_unjoined(&self) -> bool {
-        self.nodes.len() == 1 && self.held.is_empty() && !self.owners.contains(&self.me)
+        self.nodes.len() == 1 && self.held.is_empty() && !self.has_slots()
     }
 
     /// Whether this node must not serve its dataset, because another node may be more up to date.

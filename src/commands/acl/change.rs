@@ -2,7 +2,7 @@
 
 use crate::acl::DEFAULT_USER;
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Route};
 use crate::state::Request;
 use crate::state::control::{AclRequest, Secrets};
 
@@ -121,6 +121,7 @@ pub const ACL_GENPASS: Command = Command::new(
         arity: Arity::AtLeast(2),
         flags: Flags::NO_SCRIPT.union(Flags::LOADING).union(Flags::STALE),
         args: &[Arg::int("bits").optional()],
+        gateway: Some(Route::First),
         ..CommandSpec::BASE
     },
     acl_genpass,

@@ -5,7 +5,7 @@ use crate::acl::Denied;
 use crate::commands::permission::AccessRequest;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::resp::OwnedRequest;
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Group};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Group, Route};
 
 pub const ACL_DRYRUN: Command = Command::new(
     CommandSpec {
@@ -22,6 +22,7 @@ pub const ACL_DRYRUN: Command = Command::new(
             Arg::string("command"),
             Arg::string("arg").optional().multiple(),
         ],
+        gateway: Some(Route::First),
         ..CommandSpec::BASE
     },
     acl_dryrun,

@@ -2,7 +2,7 @@
 
 use super::change::FLAGS;
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::spec::{Arg, Arity, CmdResult, CommandSpec, Group, Plan};
+use crate::spec::{Arg, Arity, CmdResult, CommandSpec, Group, Plan, Route};
 use crate::state::acl::LoggedDenial;
 
 /// The default number of entries shown.
@@ -20,6 +20,7 @@ pub const ACL_LOG: Command = Command::new(
         args: &[Arg::one_of("operation", &[Arg::int("count"), Arg::pure_token("reset", "RESET")])
             .optional()],
         plan: Plan::BySize,
+        gateway: Some(Route::Home),
         ..CommandSpec::BASE
     },
     acl_log,

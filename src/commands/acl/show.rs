@@ -3,7 +3,9 @@
 use super::change::FLAGS;
 use crate::acl::Selector;
 use crate::commands::{Args, Command, Ctx, Reply, help};
-use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
+use crate::spec::{
+    Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, Plan, Route,
+};
 
 pub const ACL: Command = Command::new(
     CommandSpec {
@@ -33,6 +35,7 @@ pub const ACL_CAT: Command = Command::new(
         arity: Arity::AtLeast(2),
         flags: Flags::NO_SCRIPT.union(Flags::LOADING).union(Flags::STALE),
         args: &[Arg::string("categoryname").optional()],
+        gateway: Some(Route::First),
         ..CommandSpec::BASE
     },
     acl_cat,
@@ -76,6 +79,7 @@ pub const ACL_GETUSER: Command = Command::new(
             list to their rule representation.",
             ),
         ],
+        gateway: Some(Route::First),
         ..CommandSpec::BASE
     },
     acl_getuser,
@@ -131,6 +135,7 @@ pub const ACL_LIST: Command = Command::new(
         group: Group::Server,
         arity: Arity::Exact(2),
         flags: FLAGS,
+        gateway: Some(Route::First),
         ..CommandSpec::BASE
     },
     acl_list,
@@ -152,6 +157,7 @@ pub const ACL_USERS: Command = Command::new(
         group: Group::Server,
         arity: Arity::Exact(2),
         flags: FLAGS,
+        gateway: Some(Route::First),
         ..CommandSpec::BASE
     },
     acl_users,
@@ -174,6 +180,7 @@ pub const ACL_WHOAMI: Command = Command::new(
         arity: Arity::Exact(2),
         flags: Flags::NO_SCRIPT.union(Flags::LOADING).union(Flags::STALE),
         plan: Plan::Batch,
+        gateway: Some(Route::First),
         ..CommandSpec::BASE
     },
     acl_whoami,

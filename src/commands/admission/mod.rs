@@ -7,11 +7,13 @@
 
 pub mod confirmation;
 pub(super) mod node_state;
+mod protocol;
 pub mod redirect;
 pub mod routing;
 
 use smallvec::SmallVec;
 
+pub use self::protocol::{report_protocol_error, request_limits};
 use super::{Ctx, Registered, Table, keys, permission, scripting};
 use crate::base::{Slot, same_bytes};
 use crate::keyspace::{Key, Keyspace};
@@ -226,21 +228,35 @@ pub fn add_keys<'a, A>(
 ) where
     A: smallvec::Array<Item = Key<'a>>,
 {
+    each_routed_key(
+        command,
+        request,
+        #[inline(always)]
+        |key| add_key(key, keyspace, keys),
+    );
+}
+
+/// Calls `each` with the request's keys or shard channels, in order. Its arity must be valid.
+#[inline(always)]
+pub fn each_routed_key<'a>(
+    command: &'static Registered,
+    request: RawRequest<'a>,
+    mut each: impl FnMut(&'a [u8]),
+) {
     if !command.has_keys {
         return;
     }
     if let Some(indexes) = keys::evenly_spaced(command, request) {
         for index in indexes {
-            add_key(request.arg(index), keyspace, keys);
+            each(request.arg(index));
         }
     } else if command.flags.contains(Flags::SHARD_CHANNELS) {
         let mut found = keys::Found::new();
         let find = |spec| keys::find_by_spec(spec, request, &mut found);
         drop(command.spec.keys.iter().try_for_each(find));
-        found.iter().for_each(|&(index, _)| add_key(request.arg(index as usize), keyspace, keys));
+        found.iter().for_each(|&(index, _)| each(request.arg(index as usize)));
     } else {
-        keys::in_order(command, request)
-            .for_each(|index| add_key(request.arg(index), keyspace, keys));
+        keys::in_order(command, request).for_each(|index| each(request.arg(index)));
     }
 }
 

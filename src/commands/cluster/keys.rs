@@ -8,7 +8,7 @@ use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::Place;
 use crate::spec::{
     Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, DatabaseUse, Event, Flags, Group,
-    Plan,
+    Plan, Route,
 };
 
 pub const CLUSTER_COUNTKEYSINSLOT: Command = Command::new(
@@ -22,6 +22,7 @@ pub const CLUSTER_COUNTKEYSINSLOT: Command = Command::new(
         flags: Flags::STALE,
         args: &[Arg::int("slot")],
         plan: Plan::AllSlots,
+        gateway: Some(Route::Refused),
         ..CommandSpec::BASE
     },
     cluster_countkeysinslot,
@@ -48,6 +49,7 @@ pub const CLUSTER_GETKEYSINSLOT: Command = Command::new(
         args: &[Arg::int("slot"), Arg::int("count")],
         tips: &["nondeterministic_output"],
         plan: Plan::AllSlots,
+        gateway: Some(Route::Refused),
         ..CommandSpec::BASE
     },
     cluster_getkeysinslot,
@@ -137,6 +139,7 @@ pub const CLUSTER_KEYSLOT: Command = Command::new(
         flags: Flags::STALE,
         args: &[Arg::string("key")],
         plan: Plan::Batch,
+        gateway: Some(Route::Home),
         ..CommandSpec::BASE
     },
     cluster_keyslot,

@@ -3,13 +3,21 @@
 use super::{forward, local_key_stats, refused};
 use crate::cluster::Admin;
 use crate::cluster::report::Topic;
-use crate::commands::{Args, CallContext, Command, Ctx, Reply};
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Deprecated, Flags, Group, Plan};
+use crate::commands::{Args, CallContext, Command, Ctx, Reply, gateway};
+use crate::spec::{
+    Arg, Arity, CmdError, CmdResult, CommandSpec, Deprecated, Flags, Group, Plan, Route,
+};
+use crate::state::ClientFlags;
 use crate::state::Request;
 
 /// Answers from the published report, with the addresses for this client.
 fn answer(cx: &mut Ctx<'_>, topic: Topic) -> CmdResult<Reply> {
     let view = cx.view.ok_or(CmdError::ClusterDisabled)?;
+    if cx.client.flags.contains(ClientFlags::GATEWAY) {
+        let reply = gateway::topology::reply(cx, topic);
+        cx.out.value(&reply);
+        return Ok(Reply::Written);
+    }
     if follows_deferred_command(cx) {
         let (command, key_stats) = (Admin::Report(topic), local_key_stats(cx, 0));
         return cx.post_control_request(Request::Cluster { command, key_stats });
@@ -63,6 +71,7 @@ pub const CLUSTER_INFO: Command = Command::new(
         arity: Arity::Exact(2),
         flags: Flags::LOADING.union(Flags::STALE),
         tips: &["nondeterministic_output"],
+        gateway: Some(Route::Session),
         ..CommandSpec::BASE
     },
     cluster_info,
@@ -82,6 +91,7 @@ pub const CLUSTER_LINKS: Command = Command::new(
         arity: Arity::Exact(2),
         flags: Flags::STALE,
         tips: &["nondeterministic_output"],
+        gateway: Some(Route::Refused),
         ..CommandSpec::BASE
     },
     cluster_links,
@@ -101,6 +111,7 @@ pub const CLUSTER_MYID: Command = Command::new(
         arity: Arity::Exact(2),
         flags: Flags::LOADING.union(Flags::STALE),
         plan: Plan::Batch,
+        gateway: Some(Route::Session),
         ..CommandSpec::BASE
     },
     cluster_myid,
@@ -120,6 +131,7 @@ pub const CLUSTER_MYSHARDID: Command = Command::new(
         arity: Arity::Exact(2),
         flags: Flags::LOADING.union(Flags::STALE),
         plan: Plan::Batch,
+        gateway: Some(Route::Session),
         ..CommandSpec::BASE
     },
     cluster_myshardid,
@@ -139,6 +151,7 @@ pub const CLUSTER_NODES: Command = Command::new(
         arity: Arity::Exact(2),
         flags: Flags::LOADING.union(Flags::STALE),
         tips: &["nondeterministic_output"],
+        gateway: Some(Route::Session),
         ..CommandSpec::BASE
     },
     cluster_nodes,
@@ -184,6 +197,7 @@ pub const CLUSTER_SHARDS: Command = Command::new(
         arity: Arity::Exact(2),
         flags: Flags::LOADING.union(Flags::STALE),
         tips: &["nondeterministic_output"],
+        gateway: Some(Route::Session),
         ..CommandSpec::BASE
     },
     cluster_shards,
@@ -226,6 +240,7 @@ pub const CLUSTER_SLOTS: Command = Command::new(
         ],
         deprecated: Some(Deprecated { since: "7.0.0", replaced_by: "`CLUSTER SHARDS`" }),
         plan: Plan::Batch,
+        gateway: Some(Route::Session),
         ..CommandSpec::BASE
     },
     cluster_slots,

@@ -15,7 +15,7 @@ use crate::commands::{Args, Command, Ctx, Reply, observers};
 use crate::keyspace::{EntryRef, Reservations};
 use crate::spec::{
     Arg, ArgKind, Arity, Categories, CmdError, CmdResult, CommandSpec, Event, Flags, Group,
-    KeyFlags, KeySpec, Plan,
+    KeyFlags, KeySpec, Plan, Route,
 };
 
 pub const CLUSTERSCAN: Command = Command::new(
@@ -38,6 +38,7 @@ pub const CLUSTERSCAN: Command = Command::new(
         ],
         tips: &["nondeterministic_output", "request_policy:special", "response_policy:special"],
         plan: Plan::AllSlots,
+        gateway: Some(Route::Refused),
         ..CommandSpec::BASE
     },
     clusterscan,

@@ -2,7 +2,7 @@
 
 use super::enabled;
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::spec::{Arity, Categories, CmdResult, CommandSpec, Flags, Group, Plan};
+use crate::spec::{Arity, Categories, CmdResult, CommandSpec, Flags, Group, Plan, Route};
 use crate::state::ClientFlags;
 
 pub const ASKING: Command = Command::new(
@@ -15,6 +15,7 @@ pub const ASKING: Command = Command::new(
         arity: Arity::Exact(1),
         flags: Flags::FAST,
         categories: Some(Categories::CONNECTION),
+        gateway: Some(Route::Ignored),
         ..CommandSpec::BASE
     },
     asking,
@@ -37,6 +38,7 @@ pub const READONLY: Command = Command::new(
         flags: Flags::LOADING.union(Flags::STALE).union(Flags::FAST),
         categories: Some(Categories::CONNECTION),
         plan: Plan::Batch,
+        gateway: Some(Route::Ignored),
         ..CommandSpec::BASE
     },
     readonly,
@@ -57,6 +59,7 @@ pub const READWRITE: Command = Command::new(
         flags: Flags::LOADING.union(Flags::STALE).union(Flags::FAST),
         categories: Some(Categories::CONNECTION),
         plan: Plan::Batch,
+        gateway: Some(Route::Ignored),
         ..CommandSpec::BASE
     },
     readwrite,

@@ -6,7 +6,7 @@ use crate::base::number::parse_i64;
 use crate::cluster::ClusterView;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::{AllSlots, Reservations};
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan, Route};
 use crate::state::Server;
 
 pub const CLUSTER_SLOT_STATS: Command = Command::new(
@@ -41,6 +41,7 @@ pub const CLUSTER_SLOT_STATS: Command = Command::new(
         )],
         tips: &["nondeterministic_output", "request_policy:all_shards"],
         plan: Plan::AllSlots,
+        gateway: Some(Route::Refused),
         ..CommandSpec::BASE
     },
     cluster_slot_stats,

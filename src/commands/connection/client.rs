@@ -3,7 +3,9 @@
 use super::describe::describe;
 use super::session::{is_printable_token, set_name};
 use crate::commands::{Args, Command, Ctx, Reply, reply_limit};
-use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
+use crate::spec::{
+    Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, Plan, Route,
+};
 use crate::state::ClientFlags;
 
 pub const CLIENT: Command = Command::new(
@@ -35,6 +37,7 @@ pub const CLIENT_GETNAME: Command = Command::new(
         arity: Arity::Exact(2),
         flags: Flags::NO_SCRIPT.union(Flags::LOADING).union(Flags::STALE),
         plan: Plan::Batch,
+        gateway: Some(Route::Home),
         ..CommandSpec::BASE
     },
     client_getname,
@@ -59,6 +62,7 @@ pub const CLIENT_ID: Command = Command::new(
         arity: Arity::Exact(2),
         flags: Flags::NO_SCRIPT.union(Flags::LOADING).union(Flags::STALE),
         plan: Plan::Batch,
+        gateway: Some(Route::First),
         ..CommandSpec::BASE
     },
     client_id,
@@ -78,6 +82,7 @@ pub const CLIENT_INFO: Command = Command::new(
         arity: Arity::Exact(2),
         flags: Flags::NO_SCRIPT.union(Flags::LOADING).union(Flags::STALE),
         tips: &["nondeterministic_output"],
+        gateway: Some(Route::First),
         ..CommandSpec::BASE
     },
     client_info,
@@ -103,6 +108,7 @@ pub const CLIENT_SETNAME: Command = Command::new(
         args: &[Arg::string("connection-name")],
         plan: Plan::BySize,
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
+        gateway: Some(Route::Session),
         ..CommandSpec::BASE
     },
     client_setname,
@@ -128,6 +134,7 @@ pub const CLIENT_SETINFO: Command = Command::new(
         )],
         plan: Plan::BySize,
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
+        gateway: Some(Route::Session),
         ..CommandSpec::BASE
     },
     client_setinfo,
@@ -169,6 +176,7 @@ pub const CLIENT_REPLY: Command = Command::new(
                 Arg::pure_token("skip", "SKIP"),
             ],
         )],
+        gateway: Some(Route::Refused),
         ..CommandSpec::BASE
     },
     client_reply,
@@ -207,6 +215,7 @@ pub const CLIENT_NO_EVICT: Command = Command::new(
             "enabled",
             &[Arg::pure_token("on", "ON"), Arg::pure_token("off", "OFF")],
         )],
+        gateway: Some(Route::Session),
         ..CommandSpec::BASE
     },
     client_no_evict,
@@ -234,6 +243,7 @@ pub const CLIENT_NO_TOUCH: Command = Command::new(
             "enabled",
             &[Arg::pure_token("on", "ON"), Arg::pure_token("off", "OFF")],
         )],
+        gateway: Some(Route::Session),
         ..CommandSpec::BASE
     },
     client_no_touch,
@@ -256,6 +266,7 @@ pub const CLIENT_CAPA: Command = Command::new(
         arity: Arity::AtLeast(3),
         flags: Flags::NO_SCRIPT.union(Flags::LOADING).union(Flags::STALE).union(Flags::ALLOW_BUSY),
         args: &[Arg::string("capability").multiple()],
+        gateway: Some(Route::Ignored),
         ..CommandSpec::BASE
     },
     client_capa,
@@ -285,6 +296,7 @@ pub const CLIENT_INTERNAL_ADDRESSES: Command = Command::new(
             "enabled",
             &[Arg::pure_token("on", "ON"), Arg::pure_token("off", "OFF")],
         )],
+        gateway: Some(Route::Refused),
         ..CommandSpec::BASE
     },
     client_internal_addresses,

@@ -48,7 +48,7 @@ pub(crate) fn describe(table: &Table, client: &ClientShared, now: Millis) -> Vec
     };
     let number = |value: u64| value.to_string().into_bytes();
     put("id", &number(client.id));
-    put("addr", client.peer.as_bytes());
+    put("addr", client.address().as_bytes());
     put("laddr", client.local.as_bytes());
     put("fd", client.fd.to_string().as_bytes());
     put("name", &details.name);
@@ -82,6 +82,9 @@ pub(crate) fn describe(table: &Table, client: &ClientShared, now: Millis) -> Vec
     put("tot-net-out", &number(client.net_out_bytes.get()));
     put("tot-cmds", &number(client.commands.get()));
     put("capa", if client.flags().contains(ClientFlags::REDIRECTS) { b"r" } else { b"" });
+    if client.flags().contains(ClientFlags::GATEWAY) {
+        put("gateway", if client.is_gateway_link() { client.peer.as_bytes() } else { b"local" });
+    }
     // Client names are validated when set, but a user name or path may contain control characters.
     line.iter_mut().filter(|byte| byte.is_ascii_control()).for_each(|byte| *byte = b'_');
     line

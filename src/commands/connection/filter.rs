@@ -76,9 +76,9 @@ impl Test<'_> {
             Test::IdleSecs(min) => {
                 now.since(Millis(client.last_active.load(Relaxed))).as_secs() >= *min
             }
-            Test::Peer(address) => *address == client.peer.as_bytes(),
+            Test::Peer(address) => *address == client.address().as_bytes(),
             Test::Local(address) => *address == client.local.as_bytes(),
-            Test::Ip(ip) => client.peer.rsplit_once(':').is_some_and(|(host, _)| {
+            Test::Ip(ip) => client.address().rsplit_once(':').is_some_and(|(host, _)| {
                 [host, host.trim_matches(['[', ']'])].iter().any(|it| it.as_bytes() == *ip)
             }),
             Test::User(name) => *name == client.details.lock().user,

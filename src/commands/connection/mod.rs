@@ -8,6 +8,7 @@ mod session;
 mod tracking;
 
 pub(crate) use describe::describe;
+pub(super) use session::is_printable_token;
 
 use super::Command;
 

@@ -9,7 +9,7 @@ use crate::base::number::parse_i64;
 use crate::commands::{Args, CallContext, Command, Ctx, Reply};
 use crate::keyspace::Reservations;
 use crate::resp::Value;
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Route};
 use crate::state::control::{Pause, ReplyHandle};
 use crate::state::{ClientFlags, ClientShared, Mail, Request, Server};
 
@@ -91,6 +91,7 @@ pub const CLIENT_LIST: Command = Command::new(
             ("7.0.0", "Added `resp`, `multi-mem`, `rbs` and `rbp` fields."),
             ("7.0.3", "Added `ssub` field."),
         ],
+        gateway: Some(Route::First),
         ..CommandSpec::BASE
     },
     client_list,
@@ -163,6 +164,7 @@ pub const CLIENT_KILL: Command = Command::new(
             ),
             ("6.2.0", "`LADDR` option."),
         ],
+        gateway: Some(Route::First),
         ..CommandSpec::BASE
     },
     client_kill,
@@ -291,6 +293,7 @@ pub const CLIENT_UNBLOCK: Command = Command::new(
             )
             .optional(),
         ],
+        gateway: Some(Route::First),
         ..CommandSpec::BASE
     },
     client_unblock,

@@ -3,10 +3,13 @@
 use std::sync::Arc;
 
 use crate::acl::DEFAULT_USER;
+use crate::commands::gateway::only_database_0;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::resp::Proto;
 use crate::shard::{MemberEvent, MembershipEntry, RECORD_PREFIX};
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, DatabaseUse, Flags, Group, Plan};
+use crate::spec::{
+    Arg, Arity, CmdError, CmdResult, CommandSpec, DatabaseUse, Flags, Group, Plan, Route,
+};
 use crate::state::ClientFlags;
 
 pub const PING: Command = Command::new(
@@ -21,6 +24,7 @@ pub const PING: Command = Command::new(
         args: &[Arg::string("message").optional()],
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
         plan: Plan::Batch,
+        gateway: Some(Route::Ping),
         ..CommandSpec::BASE
     },
     ping,
@@ -74,6 +78,7 @@ pub const ECHO: Command = Command::new(
         flags: Flags::LOADING.union(Flags::STALE).union(Flags::FAST),
         args: &[Arg::string("message")],
         plan: Plan::Batch,
+        gateway: Some(Route::Home),
         ..CommandSpec::BASE
     },
     echo,
@@ -100,6 +105,7 @@ pub const AUTH: Command = Command::new(
             .union(Flags::ALLOW_BUSY),
         args: &[Arg::string("username").since("6.0.0").optional(), Arg::string("password")],
         history: &[("6.0.0", "Added ACL style (username and password).")],
+        gateway: Some(Route::Session),
         ..CommandSpec::BASE
     },
     auth,
@@ -166,6 +172,7 @@ pub const HELLO: Command = Command::new(
             "`protover` made optional; when called without arguments the command \
             reports the current connection's context.",
         )],
+        gateway: Some(Route::Session),
         ..CommandSpec::BASE
     },
     hello,
@@ -220,7 +227,8 @@ fn hello(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 
 /// Writes HELLO's reply. The server name is `redis`, because clients choose their code paths by it.
 fn greet(cx: &mut Ctx<'_>) {
-    let mode = cx.server.mode();
+    let is_gateway = cx.client.flags.contains(ClientFlags::GATEWAY);
+    let mode = if is_gateway { "standalone" } else { cx.server.mode() };
     let is_sentinel = cx.server.identity.is_sentinel;
     let out = &mut *cx.out;
     let zone = &cx.settings.availability_zone;
@@ -233,7 +241,7 @@ fn greet(cx: &mut Ctx<'_>) {
     out.int(if out.proto() == Proto::Resp3 { 3 } else { 2 });
     out.bulk(b"id");
     out.int(cx.client.shared.id as i64);
-    let role = if cx.server.replication.is_replica() { "replica" } else { "master" };
+    let role = if cx.server.replication.is_replica() && !is_gateway { "replica" } else { "master" };
     let fields = [("mode", mode), ("role", role)];
     for (key, value) in &fields[..if is_sentinel { 1 } else { 2 }] {
         out.bulk(key.as_bytes());
@@ -259,7 +267,7 @@ pub(super) fn set_name(cx: &mut Ctx<'_>, name: &[u8]) -> CmdResult<()> {
 }
 
 /// Whether CLIENT LIST can show it without quoting.
-pub(super) fn is_printable_token(text: &[u8]) -> bool {
+pub(in crate::commands) fn is_printable_token(text: &[u8]) -> bool {
     text.iter().all(|byte| (b'!'..=b'~').contains(byte))
 }
 
@@ -274,6 +282,7 @@ pub const SELECT: Command = Command::new(
         flags: Flags::LOADING.union(Flags::STALE).union(Flags::FAST).union(Flags::SELECTS),
         args: &[Arg::int("index")],
         databases: DatabaseUse::NamedFrom(1),
+        gateway: Some(Route::Session),
         ..CommandSpec::BASE
     },
     select,
@@ -282,7 +291,7 @@ pub const SELECT: Command = Command::new(
 fn select(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let db = args.int32()?;
     if cx.is_sharded() && db != 0 {
-        return Err(CmdError::text("ERR SELECT is not allowed in cluster mode"));
+        return Err(only_database_0(cx, "ERR SELECT is not allowed in cluster mode"));
     }
     let db = u8::try_from(db).ok().filter(|&db| usize::from(db) < cx.databases());
     cx.client.select(db.ok_or(CmdError::DbOutOfRange)?);
@@ -305,6 +314,7 @@ pub const RESET: Command = Command::new(
             .union(Flags::ALLOW_BUSY)
             .union(Flags::NOT_QUEUED)
             .union(Flags::WHILE_SUBSCRIBED),
+        gateway: Some(Route::Reset),
         ..CommandSpec::BASE
     },
     reset,
@@ -320,7 +330,10 @@ fn reset(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
     cx.server.tracking.turn_off(cx.client);
     cx.receive();
     cx.client.publish_subscriptions();
-    let sticky = ClientFlags::UNIX_SOCKET | ClientFlags::BLOCKED | ClientFlags::REDIRECTS;
+    let sticky = ClientFlags::UNIX_SOCKET
+        | ClientFlags::BLOCKED
+        | ClientFlags::REDIRECTS
+        | ClientFlags::GATEWAY;
     let reset = cx.client.flags.difference(sticky);
     cx.client.set(reset, false);
     cx.db.set_no_touch(false);
@@ -348,6 +361,7 @@ pub const QUIT: Command = Command::new(
             .union(Flags::ALLOW_BUSY)
             .union(Flags::NOT_QUEUED)
             .union(Flags::WHILE_SUBSCRIBED),
+        gateway: Some(Route::Session),
         ..CommandSpec::BASE
     },
     quit,

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Route};
 use crate::state::ClientFlags;
 use crate::state::clients::tracking::TrackingOptions;
 
@@ -28,6 +28,7 @@ pub const CLIENT_TRACKING: Command = Command::new(
             Arg::pure_token("optout", "OPTOUT").optional(),
             Arg::pure_token("noloop", "NOLOOP").optional(),
         ],
+        gateway: Some(Route::Tracking),
         ..CommandSpec::BASE
     },
     client_tracking,
@@ -129,6 +130,7 @@ pub const CLIENT_CACHING: Command = Command::new(
         arity: Arity::Exact(3),
         flags: FLAGS,
         args: &[Arg::one_of("mode", &[Arg::pure_token("yes", "YES"), Arg::pure_token("no", "NO")])],
+        gateway: Some(Route::Caching),
         ..CommandSpec::BASE
     },
     client_caching,
@@ -169,6 +171,7 @@ pub const CLIENT_GETREDIR: Command = Command::new(
         group: Group::Connection,
         arity: Arity::Exact(2),
         flags: FLAGS,
+        gateway: Some(Route::First),
         ..CommandSpec::BASE
     },
     client_getredir,
@@ -188,6 +191,7 @@ pub const CLIENT_TRACKINGINFO: Command = Command::new(
         group: Group::Connection,
         arity: Arity::Exact(2),
         flags: FLAGS,
+        gateway: Some(Route::First),
         ..CommandSpec::BASE
     },
     client_trackinginfo,

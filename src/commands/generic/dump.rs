@@ -10,7 +10,7 @@ use crate::persist::rdb::dump::{self, DumpError};
 use crate::persist::rdb::{Fault, Loaded, Object, RdbError};
 use crate::spec::{
     Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags,
-    KeySpec, Plan,
+    KeySpec, Plan, Route,
 };
 use crate::state::conditions::Condition;
 
@@ -175,6 +175,7 @@ pub const RESTORE_ASKING: Command = Command::new(
             ("5.0.0", "Added the `IDLETIME` and `FREQ` options."),
         ],
         plan: Plan::BySize,
+        gateway: Some(Route::Refused),
         ..CommandSpec::BASE
     },
     restore_again,

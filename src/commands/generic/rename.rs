@@ -1,5 +1,6 @@
 //! RENAME, RENAMENX, COPY and MOVE.
 
+use crate::commands::gateway::only_database_0;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::Key;
 use crate::spec::{
@@ -123,7 +124,8 @@ fn copy(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         }
     }
     if cx.is_sharded() && db != 0 {
-        return Err(CmdError::text(
+        return Err(only_database_0(
+            cx,
             "ERR Copying to another database is not allowed in cluster mode",
         ));
     }
@@ -165,7 +167,7 @@ pub const MOVE: Command = Command::new(
 fn move_key(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
     if cx.is_sharded() {
-        return Err(CmdError::text("ERR MOVE is not allowed in cluster mode"));
+        return Err(only_database_0(cx, "ERR MOVE is not allowed in cluster mode"));
     }
     let db = database(cx, args.int32()?)?;
     if db == cx.db.db() {

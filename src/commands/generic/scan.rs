@@ -2,12 +2,14 @@
 
 use crate::base::{Slot, glob};
 use crate::commands::scan::{Extra, Options, Page, read_cursor};
-use crate::commands::{Args, Command, Ctx, Reply, observers};
+use crate::commands::{Args, Command, Ctx, Reply, gateway, observers};
 use crate::keyspace::EntryRef;
 use crate::keyspace::Reservations;
 use crate::spec::{
-    Arg, ArgKind, Arity, Categories, CmdResult, CommandSpec, Event, Flags, Group, Plan,
+    Arg, ArgKind, Arity, Categories, CmdResult, CommandSpec, Event, Flags, Group, Merge, Plan,
+    Route,
 };
+use crate::state::ClientFlags;
 
 pub const KEYS: Command = Command::new(
     CommandSpec {
@@ -76,6 +78,7 @@ pub const SCAN: Command = Command::new(
         tips: &["nondeterministic_output", "request_policy:special", "response_policy:special"],
         history: &[("6.0.0", "Added the `TYPE` subcommand.")],
         plan: Plan::AllSlots,
+        gateway: Some(Route::Scan),
         ..CommandSpec::BASE
     },
     scan,
@@ -87,6 +90,9 @@ fn scan(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     let cursor = read_cursor(args.bytes()?)?;
     let options = Options::read(args, Extra::Type)?;
+    if cx.client.flags.contains(ClientFlags::GATEWAY) {
+        return gateway::scan::page(cx, args, cursor, &options);
+    }
     let mut page = Page::new(cx.out);
     let server = cx.server;
     let show = |entry: EntryRef<'_>| {
@@ -115,6 +121,7 @@ pub const RANDOMKEY: Command = Command::new(
         flags: Flags::READONLY,
         tips: &["request_policy:all_shards", "response_policy:special", "nondeterministic_output"],
         plan: Plan::AllSlots,
+        gateway: Some(Route::AllShards(Merge::Any)),
         ..CommandSpec::BASE
     },
     randomkey,

@@ -3,7 +3,7 @@
 use crate::base::Millis;
 use crate::base::number::parse_i64;
 use crate::commands::{AOF_DISABLED, Args, Command, Ctx, Reply, Report};
-use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Group};
+use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Group, Route};
 use crate::state::replication::durability::Requirement;
 
 pub const WAIT: Command = Command::new(
@@ -18,6 +18,7 @@ pub const WAIT: Command = Command::new(
         categories: Some(Categories::CONNECTION),
         args: &[Arg::int("numreplicas"), Arg::int("timeout")],
         tips: &["request_policy:all_shards", "response_policy:agg_min"],
+        gateway: Some(Route::Wait),
         ..CommandSpec::BASE
     },
     wait,
@@ -49,6 +50,7 @@ pub const WAITAOF: Command = Command::new(
         categories: Some(Categories::CONNECTION),
         args: &[Arg::int("numlocal"), Arg::int("numreplicas"), Arg::int("timeout")],
         tips: &["request_policy:all_shards", "response_policy:agg_min"],
+        gateway: Some(Route::Wait),
         ..CommandSpec::BASE
     },
     waitaof,

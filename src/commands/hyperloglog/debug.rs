@@ -4,7 +4,7 @@ use super::{refuse, store};
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::Key;
 use crate::spec::{
-    Arg, Arity, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec,
+    Arg, Arity, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec, Route,
 };
 use crate::types::hyperloglog;
 
@@ -82,6 +82,7 @@ pub const PFSELFTEST: Command = Command::new(
         group: Group::Hyperloglog,
         arity: Arity::Exact(1),
         flags: Flags::ADMIN.union(Flags::SYSTEM),
+        gateway: Some(Route::First),
         ..CommandSpec::BASE
     },
     pfselftest,

@@ -58,11 +58,11 @@ impl Ctx<'_> {
 
     /// The origin of a command: `lua`, a Unix socket or the client's address.
     fn source(&self) -> String {
-        let peer = &self.client.shared.peer;
+        let peer = self.client.shared.address();
         match self.client.flags.contains(ClientFlags::UNIX_SOCKET) {
             _ if self.within == CallContext::Script => "lua".to_owned(),
             true => format!("unix:{}", peer.trim_end_matches(":0")),
-            false => peer.clone(),
+            false => peer.to_owned(),
         }
     }
 

@@ -1,7 +1,9 @@
 //! PUBSUB: introspection of channels and subscribers.
 
 use crate::commands::{Args, Command, Ctx, Reply, help};
-use crate::spec::{Arg, ArgKind, Arity, Categories, CmdResult, CommandSpec, Flags, Group, Plan};
+use crate::spec::{
+    Arg, ArgKind, Arity, Categories, CmdResult, CommandSpec, Flags, Group, Merge, Plan, Route,
+};
 
 const FLAGS: Flags = Flags::PUBSUB.union(Flags::LOADING).union(Flags::STALE);
 const PATTERN: &[Arg] = &[Arg::new("pattern", ArgKind::Pattern).optional()];
@@ -47,6 +49,7 @@ pub const PUBSUB_SHARDCHANNELS: Command = Command::new(
         arity: Arity::AtLeast(2),
         flags: FLAGS,
         args: PATTERN,
+        gateway: Some(Route::AllShards(Merge::Elements)),
         ..CommandSpec::BASE
     },
     |cx, args| channels(cx, args, true),
@@ -106,6 +109,7 @@ pub const PUBSUB_SHARDNUMSUB: Command = Command::new(
         flags: FLAGS,
         args: &[Arg::string("shardchannel").optional().multiple()],
         plan: Plan::BySize,
+        gateway: Some(Route::AllShards(Merge::Sum)),
         ..CommandSpec::BASE
     },
     |cx, args| subscribers(cx, args, true),

@@ -6,7 +6,7 @@ use crate::commands::{Args, Command, Ctx, Reply};
 use crate::resp::Encoder;
 use crate::spec::{
     Arg, ArgKind, Arity, Channels, CmdError, CmdResult, CommandSpec, Flags, Group, KeyFlags,
-    KeySpec,
+    KeySpec, Route,
 };
 use crate::state::ClientFlags;
 use crate::state::clients::pubsub::{SubscriptionKind, Subscriptions};
@@ -31,6 +31,7 @@ pub const SUBSCRIBE: Command = Command::new(
         flags: FLAGS,
         channels: Channels::All,
         args: &[Arg::string("channel").multiple()],
+        gateway: Some(Route::Subscribe),
         ..CommandSpec::BASE
     },
     |cx, args| begin(cx, args, SubscriptionKind::Channel),
@@ -46,6 +47,7 @@ pub const UNSUBSCRIBE: Command = Command::new(
         arity: Arity::AtLeast(1),
         flags: FLAGS,
         args: &[Arg::string("channel").optional().multiple()],
+        gateway: Some(Route::Unsubscribe),
         ..CommandSpec::BASE
     },
     |cx, args| end(cx, args, SubscriptionKind::Channel),
@@ -62,6 +64,7 @@ pub const PSUBSCRIBE: Command = Command::new(
         flags: FLAGS,
         channels: Channels::Patterns,
         args: &[Arg::block("pattern", &[Arg::new("pattern", ArgKind::Pattern)]).multiple()],
+        gateway: Some(Route::Subscribe),
         ..CommandSpec::BASE
     },
     |cx, args| begin(cx, args, SubscriptionKind::Pattern),
@@ -78,6 +81,7 @@ pub const PUNSUBSCRIBE: Command = Command::new(
         arity: Arity::AtLeast(1),
         flags: FLAGS,
         args: &[Arg::new("pattern", ArgKind::Pattern).optional().multiple()],
+        gateway: Some(Route::Unsubscribe),
         ..CommandSpec::BASE
     },
     |cx, args| end(cx, args, SubscriptionKind::Pattern),
@@ -95,6 +99,7 @@ pub const SSUBSCRIBE: Command = Command::new(
         keys: SHARD_CHANNELS,
         channels: Channels::All,
         args: &[Arg::string("shardchannel").multiple()],
+        gateway: Some(Route::Subscribe),
         ..CommandSpec::BASE
     },
     |cx, args| begin(cx, args, SubscriptionKind::ShardChannel),
@@ -111,6 +116,7 @@ pub const SUNSUBSCRIBE: Command = Command::new(
         flags: SHARD_FLAGS,
         keys: SHARD_CHANNELS,
         args: &[Arg::string("shardchannel").optional().multiple()],
+        gateway: Some(Route::Unsubscribe),
         ..CommandSpec::BASE
     },
     |cx, args| end(cx, args, SubscriptionKind::ShardChannel),
@@ -157,6 +163,7 @@ fn begin(cx: &mut Ctx<'_>, args: &mut Args<'_>, kind: SubscriptionKind) -> CmdRe
     }
     cx.client.set(ClientFlags::SUBSCRIBED, true);
     cx.client.publish_subscriptions();
+    cx.out.end_pushes();
     Ok(Reply::Written)
 }
 
@@ -183,6 +190,7 @@ fn end(cx: &mut Ctx<'_>, args: &mut Args<'_>, kind: SubscriptionKind) -> CmdResu
     let listens = !client.subscriptions.is_empty();
     client.set(ClientFlags::SUBSCRIBED, listens);
     client.publish_subscriptions();
+    cx.out.end_pushes();
     Ok(Reply::Written)
 }
 

@@ -7,7 +7,7 @@ use crate::replication::Phase;
 use crate::replication::role::{Failover, LinkStatus, Upstream};
 use crate::shard::MemberEvent;
 use crate::spec::{
-    Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Deprecated, Flags, Group, Plan,
+    Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Deprecated, Flags, Group, Plan, Route,
 };
 use crate::state::control::ReplicationRequest;
 use crate::state::{ClientFlags, Request};
@@ -110,6 +110,7 @@ pub const ROLE: Command = Command::new(
         arity: Arity::Exact(1),
         flags: Flags::NO_SCRIPT.union(Flags::LOADING).union(Flags::STALE).union(Flags::FAST),
         categories: Some(Categories::ADMIN.union(Categories::DANGEROUS)),
+        gateway: Some(Route::First),
         ..CommandSpec::BASE
     },
     role,

@@ -9,7 +9,7 @@ use crate::base::{Millis, Slot, SlotSet};
 use crate::commands::admission::routing;
 use crate::commands::suspension::LateLockError;
 use crate::commands::{
-    AdmissionChecks, Args, Ctx, NestedCommand, Observers, Registered, Requirements, keys,
+    AdmissionChecks, Args, Ctx, NestedCommand, Observers, Registered, Requirements, gateway, keys,
     permission,
 };
 use crate::keyspace::Key;
@@ -17,6 +17,7 @@ use crate::resp::{Encoder, OwnedRequest, RawRequest};
 use crate::script::header::ScriptFlags;
 use crate::script::{Host, KILLED, PropagationTargets, ScriptLogLevel, ScriptProfile};
 use crate::spec::{CmdError, CmdResult, Flags};
+use crate::state::ClientFlags;
 use crate::state::conditions::Condition;
 use crate::state::scripting::scripts::{Form, Running};
 
@@ -339,6 +340,9 @@ impl<'r, 'a> Run<'r, 'a> {
         self.check(command)?;
         self.check_permission(command, request)?;
         self.check_writing(command)?;
+        if self.cx.client.flags.contains(ClientFlags::GATEWAY) {
+            gateway::check_script_call(self.cx, command, request, self.declared_slot)?;
+        }
         self.check_slots(command, request)?;
         if self.cx.effects.deferred_messages.as_ref().is_some_and(|kept| kept.is_full()) {
             self.flush_messages()?;

@@ -3,7 +3,7 @@
 use super::eval::{compile_and_cache, digest, parse_sha};
 use crate::commands::{Args, Command, Ctx, Reply, help};
 use crate::keyspace::Reservations;
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Route};
 use crate::state::scripting::scripts::{Form, Unkillable};
 
 const BASE: CommandSpec = CommandSpec {
@@ -82,6 +82,7 @@ pub const SCRIPT_SHOW: Command = Command::new(
         since: "8.0.0",
         arity: Arity::Exact(3),
         args: &[Arg::string("sha1")],
+        gateway: Some(Route::First),
         ..BASE
     },
     show,
@@ -189,6 +190,7 @@ pub const SCRIPT_DEBUG: Command = Command::new(
                 Arg::pure_token("no", "NO"),
             ],
         )],
+        gateway: Some(Route::Refused),
         ..BASE
     },
     debug,

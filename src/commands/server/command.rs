@@ -9,7 +9,7 @@ use crate::commands::{Args, Command, Ctx, Registered, Reply, Table, help};
 use crate::resp::{Encoder, Proto};
 use crate::spec::{
     Arg, ArgKind, Arity, Begin, Categories, CmdError, CmdResult, CommandSpec, Find, Flags, Group,
-    KeySpec, Plan,
+    KeySpec, Plan, Route,
 };
 
 pub const COMMAND: Command = Command::new(
@@ -23,6 +23,7 @@ pub const COMMAND: Command = Command::new(
         flags: Flags::LOADING.union(Flags::STALE),
         categories: Some(Categories::CONNECTION),
         tips: &["nondeterministic_output_order"],
+        gateway: Some(Route::Home),
         ..CommandSpec::BASE
     },
     command,
@@ -65,6 +66,7 @@ pub const COMMAND_COUNT: Command = Command::new(
         flags: Flags::LOADING.union(Flags::STALE),
         categories: Some(Categories::CONNECTION),
         plan: Plan::Batch,
+        gateway: Some(Route::Home),
         ..CommandSpec::BASE
     },
     command_count,
@@ -89,6 +91,7 @@ pub const COMMAND_INFO: Command = Command::new(
         tips: &["nondeterministic_output_order"],
         history: &[("7.0.0", "Allowed to be called with no argument to get info on all commands.")],
         plan: Plan::BySize,
+        gateway: Some(Route::Home),
         ..CommandSpec::BASE
     },
     command_info,
@@ -223,6 +226,7 @@ pub const COMMAND_LIST: Command = Command::new(
         .token("FILTERBY")
         .optional()],
         tips: &["nondeterministic_output_order"],
+        gateway: Some(Route::Home),
         ..CommandSpec::BASE
     },
     command_list,
@@ -285,6 +289,7 @@ pub const COMMAND_HELP: Command = Command::new(
         arity: Arity::Exact(2),
         flags: Flags::LOADING.union(Flags::STALE),
         categories: Some(Categories::CONNECTION),
+        gateway: Some(Route::Home),
         ..CommandSpec::BASE
     },
     command_help,

@@ -2,7 +2,7 @@
 
 use super::info;
 use crate::commands::{Args, Command, Ctx, Reply, help};
-use crate::spec::{Arg, Arity, CmdResult, CommandSpec, Flags, Group};
+use crate::spec::{Arg, Arity, CmdResult, CommandSpec, Flags, Group, Route};
 use crate::state::Request;
 use crate::state::control::ConfigRequest;
 
@@ -35,6 +35,7 @@ pub const CONFIG_GET: Command = Command::new(
         flags: Flags::ADMIN.union(Flags::NO_SCRIPT).union(Flags::LOADING).union(Flags::STALE),
         args: &[Arg::block("parameter", &[Arg::string("parameter")]).multiple()],
         history: &[("7.0.0", "Added the ability to pass multiple pattern parameters in one call")],
+        gateway: Some(Route::First),
         ..CommandSpec::BASE
     },
     config_get,

@@ -3,7 +3,7 @@
 use crate::commands::{Args, Command, Ctx, Registered, Reply, Table};
 use crate::resp::Encoder;
 use crate::spec::{
-    Arg, ArgFlags, ArgKind, Arity, Categories, CmdResult, CommandSpec, Flags, Group,
+    Arg, ArgFlags, ArgKind, Arity, Categories, CmdResult, CommandSpec, Flags, Group, Route,
 };
 
 pub const COMMAND_DOCS: Command = Command::new(
@@ -18,6 +18,7 @@ pub const COMMAND_DOCS: Command = Command::new(
         categories: Some(Categories::CONNECTION),
         args: &[Arg::string("command-name").optional().multiple()],
         tips: &["nondeterministic_output_order"],
+        gateway: Some(Route::Home),
         ..CommandSpec::BASE
     },
     command_docs,

@@ -2,7 +2,7 @@
 
 use crate::commands::{Args, Command, Ctx, Reply, Table, keys};
 use crate::resp::OwnedRequest;
-use crate::spec::{Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
+use crate::spec::{Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, Plan, Route};
 
 pub const COMMAND_GETKEYS: Command = Command::new(
     CommandSpec {
@@ -15,6 +15,7 @@ pub const COMMAND_GETKEYS: Command = Command::new(
         flags: Flags::LOADING.union(Flags::STALE),
         categories: Some(Categories::CONNECTION),
         plan: Plan::BySize,
+        gateway: Some(Route::Home),
         ..CommandSpec::BASE
     },
     command_getkeys,
@@ -65,6 +66,7 @@ pub const COMMAND_GETKEYSANDFLAGS: Command = Command::new(
         flags: Flags::LOADING.union(Flags::STALE),
         categories: Some(Categories::CONNECTION),
         plan: Plan::BySize,
+        gateway: Some(Route::Home),
         ..CommandSpec::BASE
     },
     command_getkeysandflags,

@@ -2,11 +2,13 @@
 
 use std::sync::atomic::Ordering;
 
+use crate::commands::gateway::only_database_0;
 use crate::commands::generic::database;
 use crate::commands::{Args, CallContext, Command, Ctx, Reply};
 use crate::keyspace::Reservations;
 use crate::spec::{
     Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, DatabaseUse, Flags, Group, Plan,
+    Route,
 };
 use crate::state::conditions::Condition;
 use crate::state::control::SnapshotRequest;
@@ -160,6 +162,7 @@ pub const SWAPDB: Command = Command::new(
         args: &[Arg::int("index1"), Arg::int("index2")],
         plan: Plan::Exclusive,
         databases: DatabaseUse::NamedFrom(1),
+        gateway: Some(Route::First),
         ..CommandSpec::BASE
     },
     swapdb,
@@ -167,7 +170,7 @@ pub const SWAPDB: Command = Command::new(
 
 fn swapdb(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if cx.is_sharded() {
-        return Err(CmdError::text("ERR SWAPDB is not allowed in cluster mode"));
+        return Err(only_database_0(cx, "ERR SWAPDB is not allowed in cluster mode"));
     }
     const BAD_FIRST: CmdError = CmdError::text("ERR invalid first DB index");
     const BAD_SECOND: CmdError = CmdError::text("ERR invalid second DB index");

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use crate::commands::{Args, Command, Ctx, Reply, help};
 use crate::spec::{
-    Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan,
+    Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan, Route,
 };
 use crate::state::Request;
 use crate::state::control::MemoryRequest;
@@ -72,6 +72,7 @@ pub const MEMORY_STATS: Command = Command::new(
         group: Group::Server,
         arity: Arity::Exact(2),
         tips: &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"],
+        gateway: Some(Route::First),
         ..CommandSpec::BASE
     },
     memory_stats,
@@ -140,6 +141,7 @@ pub const MEMORY_DOCTOR: Command = Command::new(
         group: Group::Server,
         arity: Arity::Exact(2),
         tips: &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"],
+        gateway: Some(Route::First),
         ..CommandSpec::BASE
     },
     memory_doctor,
@@ -178,6 +180,7 @@ pub const MEMORY_MALLOC_STATS: Command = Command::new(
         group: Group::Server,
         arity: Arity::Exact(2),
         tips: &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"],
+        gateway: Some(Route::First),
         ..CommandSpec::BASE
     },
     memory_malloc_stats,

@@ -2,7 +2,7 @@
 
 use crate::base::number::parse_i64;
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan, Route};
 use crate::state::Request;
 use crate::state::control::Shutdown;
 
@@ -39,6 +39,7 @@ pub const LOLWUT: Command = Command::new(
         arity: Arity::AtLeast(1),
         flags: Flags::READONLY.union(Flags::FAST),
         args: &[Arg::int("version").token("VERSION").optional()],
+        gateway: Some(Route::First),
         ..CommandSpec::BASE
     },
     lolwut,

@@ -1,7 +1,9 @@
 //! MODULE: redpoll has no modules and cannot load any.
 
 use crate::commands::{Args, Command, Ctx, Reply, help};
-use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
+use crate::spec::{
+    Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, Plan, Route,
+};
 
 const NOT_LOADED: CmdError = CmdError::text("ERR redpoll does not load modules");
 const NO_SUCH: CmdError =
@@ -40,6 +42,7 @@ pub const MODULE_LIST: Command = Command::new(
         flags: Flags::ADMIN.union(Flags::NO_SCRIPT),
         tips: &["nondeterministic_output_order"],
         plan: Plan::Batch,
+        gateway: Some(Route::First),
         ..CommandSpec::BASE
     },
     module_list,

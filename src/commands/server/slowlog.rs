@@ -2,7 +2,7 @@
 
 use crate::commands::{Args, Command, Ctx, Reply, help};
 use crate::resp::Encoder;
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan, Route};
 use crate::state::SlowEntry;
 
 /// The default number of entries that SLOWLOG GET returns.
@@ -38,6 +38,7 @@ pub const SLOWLOG_GET: Command = Command::new(
         args: &[Arg::int("count").optional()],
         tips: &["request_policy:all_nodes", "nondeterministic_output"],
         history: &[("4.0.0", "Added client IP address, port and name to the reply.")],
+        gateway: Some(Route::First),
         ..CommandSpec::BASE
     },
     slowlog_get,
@@ -81,6 +82,7 @@ pub const SLOWLOG_LEN: Command = Command::new(
         flags: Flags::ADMIN.union(Flags::LOADING).union(Flags::STALE),
         tips: &["request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"],
         plan: Plan::Batch,
+        gateway: Some(Route::First),
         ..CommandSpec::BASE
     },
     slowlog_len,
@@ -100,6 +102,7 @@ pub const SLOWLOG_RESET: Command = Command::new(
         arity: Arity::Exact(2),
         flags: Flags::ADMIN.union(Flags::LOADING).union(Flags::STALE),
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
+        gateway: Some(Route::First),
         ..CommandSpec::BASE
     },
     slowlog_reset,

@@ -9,7 +9,7 @@ use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::Lifetime;
 use crate::spec::{
     Arg, ArgKind, Arity, Begin, CmdError, CmdResult, CommandSpec, Find, Flags, Group, KeyFlags,
-    KeySpec, Plan,
+    KeySpec, Plan, Route,
 };
 
 pub const MSET: Command = Command::new(
@@ -115,6 +115,7 @@ pub const MSETEX: Command = Command::new(
         ],
         tips: &["request_policy:multi_shard", "response_policy:all_succeeded"],
         plan: Plan::ByData,
+        gateway: Some(Route::Keys),
         ..CommandSpec::BASE
     },
     msetex,

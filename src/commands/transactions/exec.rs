@@ -6,7 +6,7 @@ use crate::commands::{
     AdmissionChecks, Args, CallContext, Command, Ctx, DeferredPosition, NestedCommand, Registered,
     Reply,
 };
-use crate::spec::{Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
+use crate::spec::{Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan, Route};
 use crate::state::clients::transaction::{Execution, Queued};
 
 const SELECT_FAILED: CmdError =
@@ -28,6 +28,7 @@ pub const EXEC: Command = Command::new(
             .union(Flags::SKIP_SLOWLOG)
             .union(Flags::NOT_QUEUED),
         plan: Plan::Transaction,
+        gateway: Some(Route::Exec),
         ..CommandSpec::BASE
     },
     exec,

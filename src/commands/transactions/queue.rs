@@ -1,7 +1,7 @@
 //! MULTI and DISCARD.
 
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::spec::{Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
+use crate::spec::{Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan, Route};
 use crate::state::ClientFlags;
 
 /// The flags of all transaction commands except EXEC.
@@ -21,6 +21,7 @@ pub const MULTI: Command = Command::new(
         arity: Arity::Exact(1),
         flags: FLAGS.union(Flags::NOT_QUEUED),
         plan: Plan::Boundary,
+        gateway: Some(Route::Multi),
         ..CommandSpec::BASE
     },
     multi,
@@ -44,6 +45,7 @@ pub const DISCARD: Command = Command::new(
         arity: Arity::Exact(1),
         flags: FLAGS.union(Flags::NOT_QUEUED),
         plan: Plan::Boundary,
+        gateway: Some(Route::Discard),
         ..CommandSpec::BASE
     },
     discard,

@@ -3,7 +3,7 @@
 use super::queue::FLAGS;
 use crate::commands::{Args, Command, Ctx, Observers, Reply};
 use crate::spec::{
-    Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan,
+    Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan, Route,
 };
 use crate::state::ClientFlags;
 
@@ -19,6 +19,7 @@ pub const WATCH: Command = Command::new(
         keys: &[KeySpec::range(1, -1, 1, KeyFlags::RO)],
         args: &[Arg::key("key").multiple()],
         plan: Plan::BySize,
+        gateway: Some(Route::Watch),
         ..CommandSpec::BASE
     },
     watch,
@@ -58,6 +59,7 @@ pub const UNWATCH: Command = Command::new(
         arity: Arity::Exact(1),
         flags: FLAGS,
         plan: Plan::Batch,
+        gateway: Some(Route::Unwatch),
         ..CommandSpec::BASE
     },
     unwatch,

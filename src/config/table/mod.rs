@@ -3,6 +3,7 @@
 mod clients;
 mod cluster;
 mod compat;
+mod gateway;
 mod http;
 mod memory;
 mod network;
@@ -17,6 +18,7 @@ mod types;
 
 pub use cluster::PreferredEndpoint;
 pub use compat::{OomScoreAdj, SyslogFacility};
+pub use gateway::split_endpoint;
 pub use http::HttpTls;
 pub use memory::MaxmemoryPolicy;
 pub use newer::{CertificateUser, LogTimestamp, SaveBehavior, VersionCheck};
@@ -30,6 +32,7 @@ pub use tls::AuthClients;
 use clients::clients;
 use cluster::cluster;
 use compat::compat;
+use gateway::gateway;
 use http::http;
 use memory::memory;
 use network::network;
@@ -63,6 +66,7 @@ fn to_args(values: &[&str]) -> Vec<Vec<u8>> {
 }
 
 network! { {} [
-    clients tls http process security memory types persistence replication cluster observe compat
+    clients tls http process security memory types persistence replication cluster gateway observe
+    compat
     newer
 ] }

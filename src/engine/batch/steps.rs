@@ -7,6 +7,7 @@ use crate::base::Millis;
 use crate::cluster::ClusterView;
 use crate::commands::admission::confirmation::{self, ReplyKind};
 use crate::commands::admission::{self, AdmissionRequest, Refusal};
+use crate::commands::gateway::fence;
 use crate::commands::{Ctx, Observers, Registered, Retry, parse_database, reply_limit};
 use crate::engine::clock::Clock;
 use crate::engine::eviction::Allowance;
@@ -18,7 +19,7 @@ use crate::keyspace::Key;
 use crate::replication::WritePosition;
 use crate::resp::{Mark, RawRequest};
 use crate::shard::ReadIndex;
-use crate::spec::{CmdError, Flags, Group as Family, Plan};
+use crate::spec::{Flags, Group as Family, Plan};
 use crate::state::ClientFlags;
 use crate::state::conditions::Condition;
 use crate::state::replication::durability::{Requirement, Tenure};
@@ -279,6 +280,9 @@ fn admit(
         }
     };
     let asked = AdmissionRequest { command, request: &step.request, flags: step.flags };
+    if cx.client.flags.contains(ClientFlags::GATEWAY) {
+        fence::admit(cx, asked, !keys.is_empty())?;
+    }
     admission::under_locks(cx, asked, keys)?;
     if cx.settings.linearizable_reads && !step.queued {
         confirmation::admit_read(cx, asked, keys)?;
@@ -333,13 +337,8 @@ fn reject(cx: &mut Ctx<'_>, step: &Step<'_>, refusal: &Refusal) {
         cx.propagation_failed(name, error);
     }
     match refusal {
-        Refusal::Condition(error) if executes => {
-            let text = error.to_string();
-            let reason = text.strip_prefix("ERR ").unwrap_or(&text);
-            cx.write_error(&CmdError::owned(format!(
-                "EXECABORT Transaction discarded because of: {reason}"
-            )));
-        }
+        _ if fence::applies(cx, step.command, error) => fence::refuse(cx, error),
+        Refusal::Condition(error) if executes => cx.write_error(&error.of_exec()),
         _ => cx.write_error(error),
     }
 }

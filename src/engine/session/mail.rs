@@ -70,7 +70,7 @@ impl Session {
         self.stop_waiting();
         let (mark, reason) =
             (self.out.mark(), wait.reason_when_served(&reply, logged_to.is_some()));
-        self.out.raw_shared(reply);
+        wait.write_reply(reply, &mut self.out);
         self.drop_unwanted_reply(mark);
         self.client.logged_to = self.client.logged_to.and(logged_to);
         self.deferred_replies =

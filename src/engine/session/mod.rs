@@ -162,11 +162,17 @@ impl Session {
         self.killed
     }
 
-    /// Publishes the buffer sizes for CLIENT LIST.
-    pub fn publish_sizes(&self, output_bytes: usize, output_chunks: usize) {
+    /// Publishes the buffer sizes for CLIENT LIST. `other_input` is the length and the capacity of
+    /// the requests that are kept outside the session.
+    pub fn publish_sizes(
+        &self,
+        other_input: (usize, usize),
+        output_bytes: usize,
+        output_chunks: usize,
+    ) {
         let (shared, parser) = (&self.client.shared, &self.requests.parser);
-        shared.query_bytes.store(parser.buffered() as u64, Ordering::Relaxed);
-        shared.query_capacity.store(parser.capacity() as u64, Ordering::Relaxed);
+        shared.query_bytes.store((parser.buffered() + other_input.0) as u64, Ordering::Relaxed);
+        shared.query_capacity.store((parser.capacity() + other_input.1) as u64, Ordering::Relaxed);
         shared.output_bytes.store(output_bytes as u64, Ordering::Relaxed);
         shared.output_chunks.store(output_chunks as u64, Ordering::Relaxed);
     }

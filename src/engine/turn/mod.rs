@@ -5,14 +5,13 @@ mod deferral;
 mod waits;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use super::batch;
 use super::session::Session;
 use super::stage::Stack;
 use super::wait::Wait;
 use super::worker::Worker;
-use crate::resp::{Limits, ProtocolError};
+use crate::commands::admission;
 use crate::state::ClientFlags;
 
 /// Requests parsed before the first of them runs.
@@ -125,47 +124,23 @@ impl Session {
     /// Parses the next requests; false when there is none to run.
     #[inline]
     fn parse(&mut self, worker: &mut Worker) -> bool {
-        let settings = worker.settings();
-        let limits = if self.client.carries_dataset() {
-            Limits::OF_DATASET
-        } else {
-            Limits {
-                max_bulk_len: settings.proto_max_bulk_len as usize,
-                max_query_buffer: settings.client_query_buffer_limit as usize,
-                max_args: settings.proto_max_multibulk_len as usize,
-                authenticated: self.client.is_authorized(),
-                unauthenticated_args: settings.unauthenticated_max_multibulk_len as usize,
-                unauthenticated_bulk_len: settings.unauthenticated_max_bulk_len as usize,
-                ..Limits::default()
-            }
-        };
+        let limits = admission::request_limits(worker.settings(), &self.client);
         // Before authentication, parse one request at a time: it may change the limits for the
         // next.
         let max = if limits.authenticated { PARSED_MAX } else { 1 };
         match self.requests.parse(&limits, max) {
             Ok(()) => !self.requests.is_done(),
             Err(error) => {
-                self.refuse_stream(worker, error);
+                admission::report_protocol_error(
+                    &worker.server,
+                    &self.client,
+                    error,
+                    &mut self.out,
+                );
+                self.client.set(ClientFlags::CLOSE_AFTER_REPLY, true);
                 false
             }
         }
-    }
-
-    /// Handles a protocol error: reports it, then closes the connection.
-    fn refuse_stream(&mut self, worker: &Worker, error: ProtocolError) {
-        let (client, stats) = (self.client.shared.id, &worker.server.stats);
-        match error.reply() {
-            Some(reply) => {
-                tracing::debug!(client, %error, "protocol error");
-                stats.count_error(worker.index, "ERR");
-                self.out.raw(&reply);
-            }
-            None => {
-                tracing::warn!(client, %error, "client closed");
-                stats.client_query_buffer_limit_disconnections.fetch_add(1, Ordering::Relaxed);
-            }
-        }
-        self.client.set(ClientFlags::CLOSE_AFTER_REPLY, true);
     }
 
     /// Records the statistics of a control plane command once it has completed, using the current

@@ -2,15 +2,18 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::{DeferredReplies, Reason, Replies};
 use crate::base::Millis;
+use crate::commands::gateway::fence::is_retryable;
 use crate::commands::{BlockRequest, Ctx, Registered, Reply};
 use crate::replication::WritePosition;
 use crate::resp::{Encoder, Mark, OwnedRequest, RawRequest};
 use crate::spec::Flags;
 use crate::state::Server;
+use crate::state::clients::client::Peer;
 use crate::state::clients::waiters::{Call, Retry, WaitQueue, Waiter};
 use crate::state::conditions::Condition;
 use crate::state::replication::durability::Tenure;
@@ -23,6 +26,8 @@ pub(in crate::engine) struct KeyWait {
     pub deadline: Option<Millis>,
     /// The reply on timeout.
     pub otherwise: Reply,
+    /// For a gateway: the request with the arguments that the command has resolved, such as `$`.
+    resolved: Option<Box<OwnedRequest>>,
     tenure: Tenure,
     /// The command may write, as BLPOP does and XREAD does not.
     may_write: bool,
@@ -43,6 +48,12 @@ impl KeyWait {
             (_, Some(group)) => WaitQueue::ConsumerGroup(group),
             (Kind::Stream, None) => WaitQueue::Reader,
             (kind, None) => WaitQueue::Elements(kind),
+        };
+        let resolved = wanted.request.as_ref().filter(|_| cx.out.serves_gateway());
+        let resolved = resolved.cloned().map(Box::new);
+        let waited = match cx.client.peer.as_deref() {
+            Some(Peer::Retrying(waited)) => *waited,
+            _ => Millis::ZERO,
         };
         let call = Call {
             request: wanted.request.unwrap_or_else(|| OwnedRequest::from(request)),
@@ -65,12 +76,25 @@ impl KeyWait {
         cx.server.waiters.enter(&waiter);
         KeyWait {
             waiter,
-            deadline: wanted.deadline,
+            deadline: wanted.deadline.map(|deadline| deadline.since(waited)),
+            resolved,
             otherwise: wanted.timeout_reply,
             tenure: cx.server.durability.tenure(),
             may_write: command.flags.contains(Flags::WRITE),
             is_linearizable: cx.settings.linearizable_reads
                 && !cx.conditions.contains(Condition::REPLICA),
+        }
+    }
+
+    /// Writes the reply of the served command. A gateway gets a refusal instead of a redirect. It
+    /// needs no fence, because it sends nothing behind a blocking command.
+    pub fn write_reply(&self, reply: Bytes, out: &mut Encoder) {
+        match reply.strip_prefix(b"-").filter(|it| out.serves_gateway() && is_retryable(it)) {
+            Some(error) => {
+                let retry = self.resolved.as_ref().map(|request| request.as_raw());
+                out.refusal(error.trim_ascii_end(), b"", retry);
+            }
+            None => out.raw_shared(reply),
         }
     }
 

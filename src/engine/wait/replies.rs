@@ -125,6 +125,9 @@ impl Replies {
         }
         for (part, reason) in parts.into_iter().rev() {
             match reason.filter(|_| !part.is_empty()) {
+                Some(Reason::Redirect) if out.serves_gateway() => {
+                    out.refusal(Reason::Redirect.error().as_bytes(), b"", None)
+                }
                 Some(reason) => out.error(reason.error()),
                 None => out.append(part),
             }

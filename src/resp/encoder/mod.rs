@@ -45,6 +45,7 @@ pub struct Encoder {
     pub(super) shared: Vec<(usize, Bytes)>,
     shared_bytes: usize,
     proto: Proto,
+    serves_gateway: bool,
     /// The most bytes that `buf` may have.
     limit: usize,
     /// The offset in `buf` of the first write that was dropped.
@@ -62,7 +63,15 @@ impl Encoder {
     #[must_use]
     pub fn new(proto: Proto) -> Encoder {
         let (buf, shared) = (Vec::new(), Vec::new());
-        Encoder { buf, shared, shared_bytes: 0, proto, limit: usize::MAX, dropped_at: None }
+        Encoder {
+            buf,
+            shared,
+            shared_bytes: 0,
+            proto,
+            serves_gateway: false,
+            limit: usize::MAX,
+            dropped_at: None,
+        }
     }
 
     /// An empty RESP2 encoder with room for `bytes`.
@@ -147,7 +156,8 @@ impl Encoder {
         shared.iter_mut().for_each(|(at, _)| *at -= mark.at);
         let shared_bytes = shared.iter().map(|(_, part)| part.len()).sum();
         self.shared_bytes -= shared_bytes;
-        Encoder { buf, shared, shared_bytes, ..Encoder::new(self.proto) }
+        let serves_gateway = self.serves_gateway;
+        Encoder { buf, shared, shared_bytes, serves_gateway, ..Encoder::new(self.proto) }
     }
 
     /// Appends another encoder's output.
@@ -289,7 +299,7 @@ impl Encoder {
     /// Begins an out-of-band push message.
     #[inline]
     pub fn push(&mut self, len: usize) {
-        self.length(self.pick(b'*', b'>'), len);
+        self.length(if self.serves_gateway { b'>' } else { self.pick(b'*', b'>') }, len);
     }
 
     /// Writes a double, such as a score, in its shortest form.
@@ -446,6 +456,7 @@ impl Encoder {
     }
 }
 
+mod gateway;
 mod limit;
 #[cfg(test)]
 mod tests;

@@ -50,7 +50,10 @@ impl Descriptors {
     /// The descriptors that clients must leave to the node.
     fn reserved(self, settings: &Settings) -> u64 {
         let http = if settings.http_port == 0 { 0 } else { KEPT_FOR_HTTP };
-        let uses_tls = settings.tls_port != 0 || settings.tls_cluster || settings.tls_replication;
+        let uses_tls = settings.tls_port != 0
+            || settings.gateway_tls_port != 0
+            || settings.tls_cluster
+            || settings.tls_replication;
         let tls = if uses_tls { KEPT_FOR_TLS } else { 0 };
         self.own + self.links + KEPT + http + tls
     }
@@ -59,7 +62,9 @@ impl Descriptors {
     /// allows it.
     pub(in crate::server) fn clients_max(self, settings: &Settings) -> u32 {
         let (wanted, others) = (settings.maxclients, self.reserved(settings));
-        let limit = raise_limit(u64::from(wanted) + others);
+        // Each gateway client may need a link to every peer.
+        let links = u64::from(settings.has_gateway()) * self.links / LINKS_PER_PEER;
+        let limit = raise_limit(u64::from(wanted) + others, SPARE + u64::from(wanted) * links);
         u32::try_from(limit.saturating_sub(others)).unwrap_or(u32::MAX).min(wanted)
     }
 
@@ -118,7 +123,7 @@ fn close_newest(server: &Server, capacity: usize) {
 }
 
 /// The number of clients that the descriptor limit allows now.
-pub(super) fn capacity() -> usize {
+pub(in crate::server) fn capacity() -> usize {
     CAPACITY.load(Ordering::Relaxed)
 }
 
@@ -132,11 +137,11 @@ pub(in crate::server) fn may_keep(descriptor: i32) -> bool {
     u64::try_from(descriptor).is_ok_and(|descriptor| descriptor + LAST < soft_limit())
 }
 
-/// Raises the open file limit to `wanted` plus [`SPARE`], or as far as possible. Returns the
+/// Raises the open file limit to `wanted` plus `spare`, or as far as possible. Returns the
 /// resulting limit.
-fn raise_limit(wanted: u64) -> u64 {
+fn raise_limit(wanted: u64, spare: u64) -> u64 {
     let Ok((soft, hard)) = Resource::NOFILE.get() else { return wanted };
-    let generous = (wanted + SPARE).min(hard);
+    let generous = (wanted + spare).min(hard);
     if soft >= wanted.max(generous) {
         return soft;
     }

@@ -79,12 +79,16 @@ impl Admitter {
         let origin = Origin { peer, local, fd, unix_socket: true, tls, ..Origin::here() };
         let admitted = self.admit(&origin, u32::MAX);
         admitted.map_err(|reply| io::Error::other(String::from_utf8_lossy(&reply[1..]).trim()))?;
-        self.assign(accepted, origin);
+        self.assign(accepted, origin, Order::Serve);
         Ok(dialled)
     }
 
     async fn accept_all(&self, listener: Listener) -> io::Result<()> {
-        let is_tls = listener.service() == Some(Service::Tls);
+        let is_tls = matches!(listener.service(), Some(Service::Tls | Service::GatewayTls));
+        let serve = match listener.service() {
+            Some(Service::Gateway | Service::GatewayTls) => Order::ServeGateway,
+            _ => Order::Serve,
+        };
         let mut handshakes = Handshakes::new(listener.attach()?, Port::Clients);
         let policy = || {
             let context = is_tls.then(tls::current).and_then(Result::ok);
@@ -98,7 +102,7 @@ impl Admitter {
                 Ok((stream.detach()?, origin))
             });
             match accepted {
-                Ok((socket, origin)) => self.place(socket, origin),
+                Ok((socket, origin)) => self.place(socket, origin, serve),
                 Err(error) => errors.pause_after(&error).await,
             }
         }
@@ -106,9 +110,9 @@ impl Admitter {
 
     /// Admits a connection and hands it to a worker, or sends an error and closes it. A TLS
     /// connection has completed its handshake, so the client can read the error.
-    fn place(&self, mut socket: Socket, origin: Origin) {
+    fn place(&self, mut socket: Socket, origin: Origin, serve: fn(Socket, Origin) -> Order) {
         match self.admit(&origin, self.server.settings.load().maxclients) {
-            Ok(()) => self.assign(socket, origin),
+            Ok(()) => self.assign(socket, origin, serve),
             // The peer may be gone already.
             Err(reply) => drop(socket.write_all(reply)),
         }
@@ -117,7 +121,8 @@ impl Admitter {
     /// Counts a connection as a client, or returns the error reply for it.
     fn admit(&self, origin: &Origin, max: u32) -> Result<(), &'static [u8]> {
         let Server { settings, acl, clients, stats, .. } = &*self.server;
-        let max = (max as usize).min(descriptors::capacity());
+        let links = stats.gateway.links.load(Ordering::Relaxed);
+        let max = (max as usize).min(descriptors::capacity().saturating_sub(links));
         let open = settings.load().protected_mode && acl.users().default_user().no_password;
         let reply = if !descriptors::may_keep(origin.fd) || !clients.admit(max) {
             FULL
@@ -132,7 +137,7 @@ impl Admitter {
         Err(reply)
     }
 
-    fn assign(&self, socket: Socket, mut origin: Origin) {
+    fn assign(&self, socket: Socket, mut origin: Origin, serve: fn(Socket, Origin) -> Order) {
         let keepalive = Duration::from_secs(u64::from(self.server.settings.load().tcp_keepalive));
         if !keepalive.is_zero()
             && let Err(error) = socket.keep_alive(keepalive)
@@ -140,7 +145,7 @@ impl Admitter {
             tracing::debug!(%error, "keepalive not set");
         }
         origin.worker = self.server.clients.assign();
-        self.workers[origin.worker].order(Order::Serve(socket, origin));
+        self.workers[origin.worker].order(serve(socket, origin));
     }
 }
 
@@ -179,7 +184,11 @@ mod tests {
         let admitter = Admitter { server: Arc::clone(&server), workers: Arc::new([]) };
         let (ours, mut theirs) = UnixStream::pair().expect("two ends");
         let before = server.clients.count();
-        admitter.place(Socket::Unix(ours), Origin { fd: 0, loopback: false, ..Origin::here() });
+        admitter.place(
+            Socket::Unix(ours),
+            Origin { fd: 0, loopback: false, ..Origin::here() },
+            Order::Serve,
+        );
         let mut reply = String::new();
         theirs.read_to_string(&mut reply).expect("the end");
         assert!(reply.starts_with("-DENIED "), "{reply}");

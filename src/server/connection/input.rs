@@ -92,13 +92,18 @@ impl Connection {
 
     #[inline]
     fn note_input(&mut self, read: usize) {
+        self.count_input(read);
+        self.has_read = true;
+        self.runnable = self.progress != Progress::Waiting;
+    }
+
+    #[inline]
+    pub(super) fn count_input(&self, read: usize) {
         let worker = self.context.worker.borrow();
         let stats = worker.server.stats.worker(worker.index);
         stats.reads.add(1);
         stats.net_in_bytes.add(read as u64);
         self.session.client.shared.net_in_bytes.add(read as u64);
-        self.has_read = true;
-        self.runnable = self.progress != Progress::Waiting;
     }
 
     /// Reads from the socket into the session's parser. Zero means end of file.

@@ -1,6 +1,8 @@
 //! One connection's task: moves bytes between its socket and its session.
 
 pub(super) mod clients_cron;
+mod context;
+pub(super) mod gateway;
 mod input;
 mod limit;
 pub(super) mod moving;
@@ -9,8 +11,6 @@ mod slow_reader;
 mod suspension;
 mod timing;
 
-use std::cell::RefCell;
-use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
@@ -21,18 +21,18 @@ use std::time::Duration;
 
 use tokio::time::Sleep;
 
+pub(super) use self::context::WorkerContext;
 use self::input::LARGE_READS_MAX;
 use self::limit::SoftLimitTimer;
 use self::slow_reader::Unsent;
-use self::timing::{Sampler, Timing};
-use super::memory::thread_caches::WorkerCaches;
+use self::timing::Timing;
 use super::net::Stream;
-use super::replication::{self, Replicator};
-use super::workers::balance::{Balancer, Usage};
+use super::replication;
+use super::workers::balance::Usage;
 use crate::base::Millis;
-use crate::engine::{Coroutines, Progress, Session, Suspended, Worker};
-use crate::resp::{BufferPool, OutputQueue};
-use crate::state::{ClientFlags, Mail};
+use crate::engine::{Progress, Session, Suspended};
+use crate::resp::{OutputQueue, scanner};
+use crate::state::ClientFlags;
 
 /// Bytes read ahead of a request that is waiting.
 const READ_AHEAD_MAX: usize = 1024 * 1024;
@@ -45,39 +45,17 @@ const MAIL_KEPT: usize = 256;
 /// The longest timer. A longer wait rechecks the clock and sets another.
 const ALARM_MAX: Duration = Duration::from_secs(3600);
 
-/// The worker context: the state shared by the connections of one worker.
-pub(super) struct WorkerContext {
-    pub worker: RefCell<Worker>,
-    pub replicator: Replicator,
-    pub buffers: RefCell<BufferPool>,
-    pub caches: RefCell<WorkerCaches>,
-    pub balancer: Balancer,
-    pub sampler: Sampler,
-    coroutines: RefCell<Coroutines>,
-    /// Messages on their way from a mailbox to its session; empty in between.
-    mail: RefCell<VecDeque<Mail>>,
-}
-
-impl WorkerContext {
-    pub(super) fn new(worker: Worker, replicator: Replicator, balancer: Balancer) -> WorkerContext {
-        let caches = RefCell::new(WorkerCaches::new(worker.index));
-        let (worker, buffers, mail) =
-            (RefCell::new(worker), RefCell::default(), RefCell::default());
-        WorkerContext {
-            worker,
-            replicator,
-            buffers,
-            caches,
-            balancer,
-            sampler: Sampler::default(),
-            coroutines: RefCell::default(),
-            mail,
-        }
-    }
+/// The bytes that a gateway connection keeps outside its session.
+#[derive(Clone, Copy, Default)]
+struct Relayed {
+    input: usize,
+    input_capacity: usize,
+    /// Replies that are incomplete, or wait for an earlier one.
+    output: usize,
 }
 
 /// The state of a connection's task. Most connections are idle, so they borrow buffers only while
-/// they are active: see [`BufferPool`].
+/// they are active: see [`crate::resp::BufferPool`].
 pub(super) struct Connection {
     stream: Stream,
     session: Session,
@@ -109,6 +87,7 @@ pub(super) struct Connection {
     overdue: SoftLimitTimer,
     /// The timer of the current wait, with its deadline.
     alarm: Option<(Millis, Pin<Box<Sleep>>)>,
+    relayed: Relayed,
     usage: Usage,
     timing: Option<Box<Timing>>,
 }
@@ -141,6 +120,7 @@ impl Connection {
             ended: false,
             overdue: SoftLimitTimer::default(),
             alarm: None,
+            relayed: Relayed::default(),
             usage: Usage::default(),
             timing: None,
         }
@@ -158,6 +138,10 @@ impl Connection {
                 replication::serve_replica(stream, session, &server, &context.replicator).await;
                 server.clients.remove(&client);
             }));
+        }
+        // A gateway would otherwise open a new link, and its client would not notice CLIENT KILL.
+        if client.is_gateway_link() && client.is_killed() && self.backlog.is_none() {
+            drop(self.stream.try_write(scanner::KILLED));
         }
         client.close_mailbox();
         // Unregister before closing, so that a client that reconnects at once fits under
@@ -197,7 +181,10 @@ impl Connection {
                     return Poll::Pending;
                 }
             }
-            if self.session.is_killed() || self.flush(cx).is_err() || self.is_over_output_limit() {
+            if self.session.is_killed()
+                || self.flush(cx, None).is_err()
+                || self.is_over_output_limit()
+            {
                 return Poll::Ready(());
             }
             if self.progress == Progress::Waiting && self.has_timed_out(cx) {
@@ -376,7 +363,8 @@ impl Connection {
     /// Publishes the connection's memory usage and enforces `maxmemory-clients`.
     fn publish_sizes(&mut self) {
         let chunks = self.backlog.as_ref().map_or(0, |backlog| backlog.chunks());
-        self.session.publish_sizes(self.pending(), chunks);
+        let Relayed { input, input_capacity, output } = self.relayed;
+        self.session.publish_sizes((input, input_capacity), self.pending() + output, chunks);
         let is_exempt = self.exempt_output();
         let mut worker = self.context.worker.borrow_mut();
         worker.update_client_memory(&self.session.client.shared, self.retained(), is_exempt);

@@ -90,6 +90,7 @@ impl Connection {
             ended: _,
             alarm: _,
             suspended: _,
+            relayed: _,
             usage: _,
         } = self;
         let socket = match stream.detach() {

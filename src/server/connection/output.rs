@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 use tokio::io::AsyncWrite;
 
 use super::Connection;
+use crate::resp::Encoder;
 use crate::state::ClientFlags;
 
 /// Chunks handed to one gathered write.
@@ -20,12 +21,21 @@ impl Connection {
         self.backlog.as_ref().map_or(0, |backlog| backlog.pending())
     }
 
-    /// Writes as much of the pending output as the socket takes.
-    pub(super) fn flush(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+    /// Writes as much of the pending output as the socket takes. A gateway passes its output as
+    /// `relayed`, which is sent instead of the session's.
+    pub(super) fn flush(
+        &mut self,
+        cx: &mut Context<'_>,
+        relayed: Option<&mut Encoder>,
+    ) -> io::Result<()> {
         self.is_write_postponed = false;
         let mut sent = Sent::default();
-        if !self.session.out().is_empty() && !self.session.holds_output() {
-            self.send_replies(cx, &mut sent)?;
+        let has_replies = match &relayed {
+            Some(out) => !out.is_empty(),
+            None => !self.session.out().is_empty() && !self.session.holds_output(),
+        };
+        if has_replies {
+            self.send_replies(cx, relayed, &mut sent)?;
         }
         if self.backlog.is_some() {
             self.send_backlog(cx, &mut sent)?;
@@ -45,8 +55,13 @@ impl Connection {
 
     /// Writes the session's output. What the socket does not accept, or what is in several chunks,
     /// goes to the backlog.
-    fn send_replies(&mut self, cx: &mut Context<'_>, sent: &mut Sent) -> io::Result<()> {
-        let out = self.session.out();
+    fn send_replies(
+        &mut self,
+        cx: &mut Context<'_>,
+        relayed: Option<&mut Encoder>,
+        sent: &mut Sent,
+    ) -> io::Result<()> {
+        let out = relayed.unwrap_or(self.session.out());
         let mut count = 0;
         if let Some(whole) = out.whole().filter(|_| self.backlog.is_none()) {
             count = sent.record(Pin::new(&mut self.stream).poll_write(cx, whole))?;
@@ -85,7 +100,7 @@ impl Connection {
 
     /// Whether the pending output exceeds `client-output-buffer-limit`.
     pub(super) fn is_over_output_limit(&mut self) -> bool {
-        let pending = (self.pending() + self.session.out().len()) as u64;
+        let pending = (self.pending() + self.session.out().len() + self.relayed.output) as u64;
         let (context, client) = (&self.context, &self.session.client);
         let over = self.overdue.is_exceeded(pending, || {
             let mut worker = context.worker.borrow_mut();

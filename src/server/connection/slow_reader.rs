@@ -42,7 +42,8 @@ impl Connection {
     /// Exempts the unsent output, and the requests that wait behind it. Returns whether the
     /// connection has or had any.
     pub(super) fn exempt_output(&mut self) -> bool {
-        let built = Some(self.session.out().len()).filter(|&bytes| bytes >= LARGE_OUTPUT);
+        let built = self.session.out().len() + self.relayed.output;
+        let built = Some(built).filter(|&bytes| bytes >= LARGE_OUTPUT);
         let output = self.retained() + built.unwrap_or(0);
         if output == 0 {
             return self.unsent.take().is_some();
@@ -51,7 +52,8 @@ impl Connection {
             let share = self.context.worker.borrow().server.memory.output_share();
             Box::new(Unsent { share, exceeded: None })
         });
-        unsent.share.set((output + self.session.parser().buffered().min(output)) as u64);
+        let input = self.session.parser().buffered() + self.relayed.input;
+        unsent.share.set((output + input.min(output)) as u64);
         true
     }
 
@@ -75,7 +77,7 @@ impl Connection {
         matches!(self.progress, Progress::NeedsInput | Progress::Yielded)
             && !(self.ended || self.session.expects_reply())
             && !self.session.client.flags.intersects(listens)
-            && self.session.parser().buffered() <= self.retained()
+            && self.session.parser().buffered() + self.relayed.input <= self.retained()
             && self.exceeded_allowance().is_some()
     }
 

@@ -109,7 +109,8 @@ fn close_idle(server: &Server, now: Millis) {
         // A worker that is busy has not yet seen what its clients have sent since its last tick.
         let seen = Millis(server.stats.worker(client.worker()).ticked_at.load(Ordering::Relaxed));
         let silent_for = now.min(seen).since(Millis(client.last_active.load(Ordering::Relaxed)));
-        if is_to_close(client.flags(), silent_for, timeout) {
+        // The gateway's own node applies `timeout` to the client of a link.
+        if !client.is_gateway_link() && is_to_close(client.flags(), silent_for, timeout) {
             tracing::debug!(client = client.id, "closing idle client");
             client.post(Mail::Kill);
         }

@@ -28,12 +28,19 @@ use crate::state::{Mail, Server};
 
 /// The error for SHUTDOWN callers when the shutdown fails or is aborted.
 const SHUTDOWN_FAILED: CmdError = CmdError::text("ERR Errors trying to SHUTDOWN. Check logs.");
+const GATEWAYS_WAIT_MAX: Millis = Millis(2000);
 
 /// What a shutdown waits for, in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Handover,
-    Replicas { deadline: Millis },
+    /// Gateways close their links to a former primary once their requests are refused.
+    Gateways {
+        deadline: Millis,
+    },
+    Replicas {
+        deadline: Millis,
+    },
     Aof,
     Snapshot,
 }
@@ -134,6 +141,11 @@ impl ControlLoop {
         let handover = self.ending.as_mut().and_then(|ending| ending.handover.as_mut());
         let running = self.bus.as_mut().zip(handover);
         let is_over = running.is_none_or(|(bus, handover)| bus.hand_over(handover, now));
+        let waits = is_over && !self.serves_slots() && self.server.clients.has_gateway_links();
+        if let Some(ending) = self.ending.as_mut().filter(|it| waits && !it.options.now) {
+            ending.stage = Stage::Gateways { deadline: now + GATEWAYS_WAIT_MAX };
+            return true;
+        }
         !is_over || self.stop_writes(now)
     }
 
@@ -172,6 +184,9 @@ impl ControlLoop {
         let Some(ending) = &self.ending else { return true };
         match (ending.stage, self.server.aof.flush()) {
             (Stage::Handover, _) => self.hand_over(now),
+            (Stage::Gateways { deadline }, _) => {
+                (now < deadline && self.server.clients.has_gateway_links()) || self.stop_writes(now)
+            }
             (Stage::Replicas { deadline }, _) => {
                 let is_over = now >= deadline || lagging(&self.server, &ending.goal) == 0;
                 !is_over || self.flush_aof()

@@ -1,7 +1,7 @@
 //! Rejection of settings for unsupported features. A node that ignored them could lose data or
 //! admit clients against its operator's intent.
 
-use crate::config::table::LogFormat;
+use crate::config::table::{LogFormat, split_endpoint};
 use crate::config::{Settings, TABLE};
 use crate::spec::config::ConfigFlags;
 use crate::spec::event::EventClass;
@@ -35,6 +35,21 @@ const RULES: &[Rule] = &[
         "cluster-databases",
         |s| s.cluster_databases > 1 && s.cluster_enabled,
         "a cluster has only database 0: move the keys of the others there, then set it to 1",
+    ),
+    (
+        "cluster-enabled",
+        |s| s.has_gateway() && !s.cluster_enabled,
+        "gateway-port and gateway-tls-port need cluster-enabled yes",
+    ),
+    (
+        "cluster-secret",
+        |s| s.has_gateway() && s.cluster_secret.is_none(),
+        "gateway-port and gateway-tls-port need the same cluster-secret on all nodes",
+    ),
+    (
+        "gateway-announce",
+        |s| s.gateway_announce.as_ref().is_some_and(|it| split_endpoint(it).is_none()),
+        "the value must be host:port",
     ),
 ];
 

@@ -38,7 +38,7 @@ pub(super) fn obstacle(server: &Server) -> Option<&'static str> {
 
 /// Whether this primary cannot commit, and may have been replaced. The primary of a cluster's only
 /// shard has no lease that would show that.
-fn lacks_write_quorum(server: &Server) -> bool {
+pub(in crate::server) fn lacks_write_quorum(server: &Server) -> bool {
     let settings = server.settings.load();
     let applies = settings.cluster_enabled
         && (settings.cluster_shard_failover || settings.cluster_single_shard);

@@ -48,10 +48,13 @@ pub(in crate::server) enum Service {
     Plain,
     Tls,
     Http,
+    Gateway,
+    GatewayTls,
 }
 
 impl Service {
-    pub(in crate::server) const ALL: [Service; 3] = [Service::Plain, Service::Tls, Service::Http];
+    pub(in crate::server) const ALL: [Service; 5] =
+        [Service::Plain, Service::Tls, Service::Http, Service::Gateway, Service::GatewayTls];
 
     /// The name of the port's setting.
     pub(in crate::server) fn setting(self) -> &'static str {
@@ -59,6 +62,8 @@ impl Service {
             Service::Plain => "port",
             Service::Tls => "tls-port",
             Service::Http => "http-port",
+            Service::Gateway => "gateway-port",
+            Service::GatewayTls => "gateway-tls-port",
         }
     }
 
@@ -67,11 +72,13 @@ impl Service {
             Service::Plain => settings.port,
             Service::Tls => settings.tls_port,
             Service::Http => settings.http_port,
+            Service::Gateway => settings.gateway_port,
+            Service::GatewayTls => settings.gateway_tls_port,
         }
     }
 }
 
-/// Opens `port`, `tls-port` and `http-port` on every `bind` address, and the Unix socket.
+/// Opens the port of each [`Service`] on every `bind` address, and the Unix socket.
 ///
 /// # Errors
 /// If an address cannot be bound, unless it is marked optional (`-::1`) and does not exist here.
@@ -82,7 +89,9 @@ pub(in crate::server) fn open_all(settings: &Settings) -> Result<Vec<Listener>, 
     if listeners.is_empty() {
         return Err(ListenError::Nothing);
     }
-    listeners.extend(open(settings, Service::Http)?);
+    for service in [Service::Http, Service::Gateway, Service::GatewayTls] {
+        listeners.extend(open(settings, service)?);
+    }
     Ok(listeners)
 }
 
@@ -135,6 +144,8 @@ pub(in crate::server) fn describe(listeners: &[Listener]) -> String {
         let kind = match listener.service() {
             Some(Service::Tls) => "(tls)",
             Some(Service::Http) => "(http)",
+            Some(Service::Gateway) => "(gateway)",
+            Some(Service::GatewayTls) => "(gateway,tls)",
             _ => "",
         };
         Some(format!("{}{kind}", listener.address().ok()?))

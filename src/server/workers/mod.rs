@@ -16,7 +16,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use self::balance::Balancer;
 use super::accept::Acceptor;
 use super::connection::moving::Moving;
-use super::connection::{Connection, WorkerContext};
+use super::connection::{Connection, WorkerContext, gateway};
 use super::memory::resources::{ThreadCache, thread_cpu_micros};
 use super::net::{Socket, tls};
 use super::replication::Replicator;
@@ -32,6 +32,8 @@ const TICK_EVERY: Millis = Millis(100);
 pub(super) enum Order {
     /// Serve this connection.
     Serve(Socket, Origin),
+    /// Serve this connection to a gateway port.
+    ServeGateway(Socket, Origin),
     /// Serve this connection, which another worker has served so far.
     Adopt(Box<Moving>),
     /// Accept connections here, for all workers.
@@ -88,7 +90,8 @@ async fn run(context: Rc<WorkerContext>, mut orders: UnboundedReceiver<Order>) {
     tokio::task::spawn_local(notify_durable(Rc::clone(&context)));
     while let Some(order) = orders.recv().await {
         match order {
-            Order::Serve(socket, origin) => serve(socket, origin, &context),
+            Order::Serve(socket, origin) => serve(socket, origin, &context, converse),
+            Order::ServeGateway(socket, origin) => serve(socket, origin, &context, gateway::spawn),
             Order::Adopt(moving) => {
                 if let Some(connection) = moving.arrive(&context) {
                     converse(connection);
@@ -113,6 +116,7 @@ async fn tick(context: Rc<WorkerContext>) {
         let busy = runtime.worker_total_busy_duration(0);
         context.balancer.tick(busy);
         context.sampler.tick();
+        context.gateways.tick(&mut context.worker.borrow_mut());
         let (stats, (user, system)) = (context.balancer.stats(), thread_cpu_micros());
         stats.busy_micros.store(busy.as_micros() as u64, Ordering::Relaxed);
         stats.ticked_at.store(unix_millis().0, Ordering::Relaxed);
@@ -140,7 +144,7 @@ async fn notify_durable(context: Rc<WorkerContext>) {
 }
 
 /// Registers a connection, which was admitted when it was accepted, and begins to serve it.
-fn serve(socket: Socket, origin: Origin, context: &Rc<WorkerContext>) {
+fn serve(socket: Socket, origin: Origin, context: &Rc<WorkerContext>, spawn: fn(Connection)) {
     let server = Arc::clone(&context.worker.borrow().server);
     let now = unix_millis();
     let shared = Arc::new(ClientShared::new(server.clients.next_id(), origin, now));
@@ -148,7 +152,7 @@ fn serve(socket: Socket, origin: Origin, context: &Rc<WorkerContext>) {
     let mut client = Client::new(Arc::clone(&shared), false);
     client.log_out(server.acl.users().default_user());
     match tls::log_in(&server, &mut client, &socket, now).and_then(|()| socket.attach()) {
-        Ok(stream) => converse(Connection::new(stream, Session::new(client), Rc::clone(context))),
+        Ok(stream) => spawn(Connection::new(stream, Session::new(client), Rc::clone(context))),
         Err(error) => {
             tracing::warn!(%error, client = shared.id, "client closed");
             server.clients.remove(&shared);

@@ -218,6 +218,11 @@ impl Registry {
         found
     }
 
+    #[must_use]
+    pub fn has_gateway_links(&self) -> bool {
+        self.by_id.iter().any(|client| client.is_gateway_link())
+    }
+
     /// Looks at every connection, in no order.
     pub fn each(&self, mut look: impl FnMut(&ClientShared)) {
         self.by_id.iter().for_each(|client| look(&client));

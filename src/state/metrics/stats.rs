@@ -146,6 +146,7 @@ pub struct Stats {
     workers: CachePadded<Box<[WorkerStats]>>,
     /// The per-slot counters that all workers use if their own would take too much memory.
     pub shared_by_slot: BySlot,
+    pub gateway: super::gateway::GatewayStats,
     pub connections_received: AtomicU64,
     pub connections_rejected: AtomicU64,
     pub client_query_buffer_limit_disconnections: AtomicU64,

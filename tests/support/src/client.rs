@@ -143,6 +143,23 @@ impl Client {
         self.call(&line.split_whitespace().collect::<Vec<_>>())
     }
 
+    /// Runs lines of the form `command => a part of the reply`. A line without a command reads the
+    /// next message.
+    ///
+    /// # Panics
+    /// If a reply lacks that part.
+    #[track_caller]
+    pub fn check(&mut self, script: &str) {
+        for line in script.lines() {
+            let (command, expected) = line.split_once("=> ").expect("a command and a reply");
+            let reply = match command.trim() {
+                "" => self.read().expect("a message"),
+                command => self.run(command),
+            };
+            assert!(reply.to_string().contains(expected), "{}, but got {reply}", line.trim());
+        }
+    }
+
     /// # Errors
     /// If the connection breaks, is garbled or silent for two minutes.
     pub fn try_call<A: AsRef<[u8]>>(&mut self, args: &[A]) -> io::Result<Value> {

@@ -30,10 +30,17 @@ impl TestCluster {
     #[must_use]
     #[track_caller]
     pub fn of(kinds: &[Kind]) -> TestCluster {
-        let cluster = TestCluster::unjoined(kinds);
+        TestCluster::joined(TestCluster::unjoined(kinds).nodes)
+    }
+
+    /// Makes each of these new nodes a primary with an equal share of the slots.
+    #[must_use]
+    #[track_caller]
+    pub fn joined(nodes: Vec<TestServer>) -> TestCluster {
+        let cluster = TestCluster { nodes };
         let first = cluster.nodes[0].port().to_string();
         for (index, node) in cluster.nodes.iter().enumerate() {
-            let (low, high) = slot_range(index, kinds.len());
+            let (low, high) = slot_range(index, cluster.nodes.len());
             let mut client = node.client();
             expect_ok(&mut client, &format!("CLUSTER ADDSLOTSRANGE {low} {high}"));
             expect_ok(&mut client, &format!("CLUSTER SET-CONFIG-EPOCH {}", index + 1));

@@ -10,6 +10,7 @@ mod client;
 mod cluster;
 mod contents;
 mod dataset;
+pub mod gateway;
 pub mod grammar;
 pub mod network;
 mod oracle;

@@ -185,6 +185,12 @@ impl TestServer {
         }
     }
 
+    /// The value that the server is started with for an option, such as `--maxmemory`.
+    #[must_use]
+    pub fn directive(&self, name: &str) -> Option<&str> {
+        self.directives.iter().skip_while(|it| *it != name).nth(1).map(String::as_str)
+    }
+
     #[must_use]
     pub fn port(&self) -> u16 {
         self.port

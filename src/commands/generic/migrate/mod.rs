@@ -21,7 +21,7 @@ use crate::resp::RawRequest;
 use crate::resp::client::encode_command;
 use crate::spec::{
     Arg, ArgKind, Arity, Begin, Categories, CmdError, CmdResult, CommandSpec, Event, Find, Flags,
-    Group, KeyFlags, KeySpec, Plan,
+    Group, KeyFlags, KeySpec, Plan, Route,
 };
 use crate::state::control::migrate_client::{Failure, KeyBatch, MigrateOutcome, MigrateTarget};
 
@@ -95,6 +95,7 @@ pub const MIGRATE: Command = Command::new(
             ("6.0.0", "Added the `AUTH2` option."),
         ],
         plan: Plan::Transfer,
+        gateway: Some(Route::Refused),
         ..CommandSpec::BASE
     },
     migrate,

@@ -5,7 +5,7 @@ use crate::base::glob;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::resp::Encoder;
 use crate::script::{Function, Library};
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Plan};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Plan, Route};
 
 pub const FUNCTION_LIST: Command = Command::new(
     CommandSpec {
@@ -19,6 +19,7 @@ pub const FUNCTION_LIST: Command = Command::new(
         ],
         tips: &["nondeterministic_output_order"],
         plan: Plan::Script,
+        gateway: Some(Route::First),
         ..BASE
     },
     list,
@@ -91,6 +92,7 @@ pub const FUNCTION_STATS: Command = Command::new(
         arity: Arity::Exact(2),
         flags: Flags::NO_SCRIPT.union(Flags::ALLOW_BUSY),
         tips: &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"],
+        gateway: Some(Route::First),
         ..BASE
     },
     stats,

@@ -7,7 +7,7 @@ use crate::commands::{Args, Command, Ctx, Reply};
 use crate::persist::rdb::dump;
 use crate::persist::rdb::functions::{self, PayloadError};
 use crate::script::Policy;
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Route};
 
 pub const FUNCTION_DUMP: Command = Command::new(
     CommandSpec {
@@ -15,6 +15,7 @@ pub const FUNCTION_DUMP: Command = Command::new(
         summary: "Dump all functions into a serialized binary payload",
         complexity: "O(N) where N is the number of functions",
         arity: Arity::Exact(2),
+        gateway: Some(Route::First),
         ..BASE
     },
     |cx, _| {

@@ -113,6 +113,8 @@ pub(super) struct Clients {
     replicas: usize,
     plain: Connections,
     tls: Connections,
+    pub gateway_clients: u64,
+    pub gateway_links: u64,
 }
 
 /// The TCP connections of one kind.
@@ -137,6 +139,9 @@ impl Clients {
                 kind.clients += u64::from(!is_link);
                 kind.replication_links += u64::from(is_link);
             }
+            let is_link = client.is_gateway_link();
+            sum.gateway_links += u64::from(is_link);
+            sum.gateway_clients += u64::from(flags.contains(ClientFlags::GATEWAY) && !is_link);
             sum.subscribed += u64::from(flags.contains(ClientFlags::SUBSCRIBED));
             sum.watching += u64::from(client.watched.load(Ordering::Relaxed) > 0);
             let idle = reading.now.0.saturating_sub(client.last_active.load(Ordering::Relaxed));

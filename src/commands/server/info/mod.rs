@@ -6,6 +6,7 @@
 mod clients;
 mod cpu;
 mod field;
+mod gateway;
 mod groups;
 mod lines;
 mod memory;
@@ -24,7 +25,7 @@ mod tls;
 use self::field::{Field, Lines, Source};
 use self::reading::Reading;
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::spec::{Arg, Arity, Categories, CmdResult, CommandSpec, Flags, Group};
+use crate::spec::{Arg, Arity, Categories, CmdResult, CommandSpec, Flags, Group, Route};
 use crate::state::{Server, WorkerStats};
 
 /// One section: its title, whether plain INFO includes it, and its fields.
@@ -58,6 +59,7 @@ const SECTIONS: &[Section] = &[
     on_request("Latencystats", groups::LATENCIES),
     on_request("Hotkeys", groups::HOT_KEYS),
     section("Cluster", groups::CLUSTER),
+    on_request("Gateway", gateway::FIELDS),
     section("Keyspace", groups::KEYSPACE),
 ];
 
@@ -77,6 +79,7 @@ pub const INFO: Command = Command::new(
         args: &[Arg::string("section").optional().multiple()],
         tips: &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"],
         history: &[("7.0.0", "Added support for taking multiple section arguments.")],
+        gateway: Some(Route::Info),
         ..CommandSpec::BASE
     },
     info,
@@ -110,6 +113,9 @@ fn render<'a>(
         // The TLS section is a default one while TLS is on.
         if cx.server.certificates.load().server.is_some() {
             choose(&mut wanted, b"tls");
+        }
+        if cx.settings.has_gateway() || cx.client.shared.is_gateway_link() {
+            choose(&mut wanted, b"gateway");
         }
     }
     let (mut lines, reading) = (Lines::new(), Reading::new(cx));
@@ -147,4 +153,12 @@ pub fn reset_worker(worker: &WorkerStats) {
         }
     }
     worker.reset_commands();
+}
+
+/// A size as the fields with the suffix `_human` show it.
+#[must_use]
+pub fn human_bytes(bytes: u64) -> String {
+    let mut lines = Lines::new();
+    lines.human(bytes);
+    String::from_utf8_lossy(&lines.into_bytes()).into_owned()
 }

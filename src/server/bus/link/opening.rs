@@ -11,7 +11,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc::Sender;
 use tokio::task::JoinHandle;
@@ -20,7 +19,9 @@ use tokio::time::timeout;
 use super::Event;
 use crate::base::NodeId;
 use crate::cluster::Input;
-use crate::cluster::security::proof::{Exchange, ProcessId, Progress, ProofError, SIGNATURE};
+use crate::cluster::security::proof::{
+    self, Exchange, ProcessId, Progress, ProofError, Purpose, SIGNATURE,
+};
 use crate::cluster::security::{LinkPolicy, Protection, Secret};
 use crate::server::bus::translate;
 use crate::server::net::{
@@ -174,7 +175,7 @@ impl Opener {
             };
         }
         let secrets = policy.secrets().cloned().collect();
-        let exchange = Exchange::accept(secrets, &self.process_id()?, &random()?);
+        let exchange = Exchange::accept(Purpose::Bus, secrets, &self.process_id()?, &random()?);
         let secret = prove(&mut stream, exchange, first, Vec::new()).await?;
         Ok(Some(Connection::new(stream, Some(secret), Vec::new())))
     }
@@ -237,7 +238,8 @@ impl Opener {
 
     async fn prove_as_dialer(&self, stream: &mut Stream, secret: Secret) -> Result<(), AuthError> {
         let mut hello = Vec::new();
-        let exchange = Exchange::dial(secret, &self.process_id()?, &random()?, &mut hello);
+        let exchange =
+            Exchange::dial(Purpose::Bus, secret, &self.process_id()?, &random()?, &mut hello);
         prove(stream, exchange, Vec::new(), hello).await.map(drop)
     }
 
@@ -311,7 +313,5 @@ async fn await_refusal(stream: &mut Stream, limit: Duration) -> io::Result<()> {
 }
 
 fn random<const N: usize>() -> Result<[u8; N], AuthError> {
-    let mut bytes = [0; N];
-    SystemRandom::new().fill(&mut bytes).map_err(|_| AuthError::Random)?;
-    Ok(bytes)
+    proof::random().ok_or(AuthError::Random)
 }

@@ -62,7 +62,10 @@ pub(crate) fn is_wanted(settings: &Settings) -> bool {
 }
 
 fn accepts_tls(settings: &Settings) -> bool {
-    settings.tls_port != 0 || uses_tls_bus(settings) || settings.http_uses_tls()
+    settings.tls_port != 0
+        || settings.gateway_tls_port != 0
+        || uses_tls_bus(settings)
+        || settings.http_uses_tls()
 }
 
 fn uses_tls_bus(settings: &Settings) -> bool {

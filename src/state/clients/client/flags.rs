@@ -54,6 +54,10 @@ bitflags! {
         const REDIRECTS = 1 << 30;
         /// CLIENT INTERNAL-ADDRESSES ON.
         const INTERNAL_ADDRESSES = 1 << 31;
+        /// The session runs the requests of a gateway client, as its home session or on a link.
+        const GATEWAY = 1 << 24;
+        /// The session has refused a gateway's request, and refuses all until PEER RESUME.
+        const FENCED = 1 << 29;
         /// CLIENT TRACKING ON, with its options.
         const TRACKING = 1 << 16;
         const BROADCAST = 1 << 17;

@@ -19,6 +19,8 @@ use super::pubsub::{SubscriptionKind, Subscriptions};
 use super::transaction::Transaction;
 use super::watches::Watching;
 use crate::acl::User;
+use crate::base::Millis;
+use crate::cluster::security::proof::Exchange;
 use crate::config::Caller;
 use crate::replication::{Announced, SyncRequest, WritePosition};
 use crate::resp::Proto;
@@ -53,6 +55,17 @@ pub struct Client {
     pub acknowledge: Option<u64>,
     /// The key prefixes that CLIENT TRACKING follows in broadcasting mode.
     pub prefixes: BTreeSet<Box<[u8]>>,
+    pub peer: Option<Box<Peer>>,
+}
+
+/// The state that a PEER command leaves for the next request.
+#[derive(Debug)]
+pub enum Peer {
+    Proving(Exchange),
+    /// The connection has proved `cluster-secret`, and has not chosen its user yet.
+    Proved,
+    /// The next blocking command has used this much of its timeout on another node.
+    Retrying(Millis),
 }
 
 impl Client {
@@ -76,6 +89,7 @@ impl Client {
             sync: None,
             acknowledge: None,
             prefixes: BTreeSet::new(),
+            peer: None,
         }
     }
 
@@ -142,7 +156,8 @@ impl Client {
     /// How protected settings and commands see this connection.
     #[must_use]
     pub fn caller(&self) -> Caller {
-        if self.shared.loopback { Caller::Local } else { Caller::Remote }
+        let is_local = self.shared.loopback && !self.flags.contains(ClientFlags::GATEWAY);
+        if is_local { Caller::Local } else { Caller::Remote }
     }
 
     /// Sets or clears `flag`, also in the copy that other threads read.

@@ -1,8 +1,8 @@
 //! The shared part of a client's state.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 
 use parking_lot::Mutex;
@@ -21,6 +21,8 @@ pub struct ClientShared {
     pub id: u64,
     /// `ip:port` of the other end, or the Unix socket's path with port 0.
     pub peer: String,
+    /// On a gateway's link: the address of the gateway's client.
+    forwarded_for: OnceLock<Box<str>>,
     /// `ip:port` of this end.
     pub local: String,
     pub fd: i32,
@@ -118,6 +120,7 @@ impl ClientShared {
         ClientShared {
             id,
             peer: origin.peer,
+            forwarded_for: OnceLock::new(),
             local: origin.local,
             fd: origin.fd,
             worker: AtomicUsize::new(origin.worker),
@@ -146,6 +149,22 @@ impl ClientShared {
             details: Mutex::new(details),
             mailbox: Mailbox::default(),
         }
+    }
+
+    /// The address of the client, even if a gateway forwards its requests.
+    #[must_use]
+    pub fn address(&self) -> &str {
+        self.forwarded_for.get().map_or(&self.peer, |address| address)
+    }
+
+    /// Makes the connection a gateway's link for the client at this address.
+    pub fn forward_for(&self, address: &str) {
+        self.forwarded_for.get_or_init(|| address.into());
+    }
+
+    #[must_use]
+    pub fn is_gateway_link(&self) -> bool {
+        self.forwarded_for.get().is_some()
     }
 
     /// Which of a cluster node's addresses this client is given.

@@ -1,0 +1,82 @@
+//! Refusals and the fence.
+//!
+//! A gateway may retry a request only if it has not run. An error text cannot show that, because a
+//! script can return any text after it has written. So the session sends a *refusal* frame instead.
+//! It then refuses every request until PEER RESUME: otherwise a later write could run before the
+//! retry of an earlier one.
+
+use crate::base::{NodeId, Slot};
+use crate::cluster::ClusterView;
+use crate::cluster::state::State;
+use crate::commands::admission::{AdmissionRequest, Refusal};
+use crate::commands::{Ctx, Registered};
+use crate::spec::{CmdError, Flags, Route};
+use crate::state::ClientFlags;
+use crate::state::conditions::Condition;
+
+const FENCED: CmdError = CmdError::text("TRYAGAIN An earlier request was refused");
+const NOT_PRIMARY: CmdError = CmdError::text("TRYAGAIN The node is not a primary with slots");
+const DOWN: CmdError = CmdError::text("CLUSTERDOWN The cluster is down");
+pub(super) const MIGRATING: CmdError = CmdError::text("TRYAGAIN The slot is being migrated");
+
+/// Whether an error of the admission checks may go away on another node or at a later time.
+#[must_use]
+pub fn is_retryable(error: &[u8]) -> bool {
+    const CODES: [&str; 7] =
+        ["MOVED ", "ASK ", "TRYAGAIN ", "CLUSTERDOWN ", "LOADING ", "READONLY ", "MASTERDOWN "];
+    CODES.iter().any(|code| error.starts_with(code.as_bytes()))
+}
+
+/// The first admission check of a gateway's session. Routing covers the requests with keys.
+#[inline]
+pub fn admit(cx: &Ctx<'_>, asked: AdmissionRequest<'_>, has_keys: bool) -> Result<(), Refusal> {
+    if has_keys && !cx.client.flags.contains(ClientFlags::FENCED) && cx.execution.is_none() {
+        return Ok(());
+    }
+    obstacle(cx, asked, has_keys).map_or(Ok(()), |error| Err(Refusal::Redirect(error)))
+}
+
+fn obstacle(cx: &Ctx<'_>, asked: AdmissionRequest<'_>, has_keys: bool) -> Option<CmdError> {
+    let view = cx.view?;
+    // Routing ignores watched keys, but a missing one could be created on a migration's target.
+    let mut watched = cx.execution.iter().flat_map(|it| it.watching.keys.keys());
+    let uses_data = Flags::READONLY | Flags::WRITE | Flags::NO_MANDATORY_KEYS;
+    match asked.command.route {
+        Route::Refused => None, // a PEER command, since the gateway sends no other of these
+        _ if cx.client.flags.contains(ClientFlags::FENCED) => Some(FENCED),
+        _ if watched.any(|name| !view.is_simply_mine(Slot::of(&name.key))) => Some(MIGRATING),
+        // EXEC is checked for its whole transaction.
+        _ if has_keys || cx.client.flags.contains(ClientFlags::MULTI) => None,
+        Route::Home | Route::Session | Route::Reset | Route::Ping | Route::Info | Route::Multi => {
+            None
+        }
+        _ if cx.conditions.contains(Condition::REPLICA) => Some(NOT_PRIMARY),
+        Route::Wait => None,
+        _ if !view.has_slots() => Some(NOT_PRIMARY),
+        _ => (view.state != State::Ok && asked.flags.intersects(uses_data)).then_some(DOWN),
+    }
+}
+
+/// Whether a rejected request gets a refusal instead of its error. MULTI always does, because the
+/// commands behind it would otherwise run one by one.
+#[must_use]
+pub fn applies(cx: &Ctx<'_>, command: Option<&Registered>, error: &CmdError) -> bool {
+    cx.client.flags.contains(ClientFlags::GATEWAY)
+        && (is_retryable(&error.wire()) || command.is_some_and(|it| it.route == Route::Multi))
+}
+
+/// Refuses the current request, which has had no effect, and sets the fence.
+pub fn refuse(cx: &mut Ctx<'_>, error: &CmdError) {
+    cx.client.set(ClientFlags::FENCED, true);
+    // The address in a redirect's text is the one for clients, so the refusal has the node's ID.
+    let error = error.wire();
+    let node = cx.server.cluster.as_ref().and_then(|view| redirected_to(&view.load(), &error));
+    cx.out.refusal(&error, node.map(NodeId::to_text).as_ref().map_or(&[], |id| id), None);
+}
+
+fn redirected_to(view: &ClusterView, error: &[u8]) -> Option<NodeId> {
+    let mut fields = std::str::from_utf8(error).ok()?.split(' ');
+    let (code, slot) = (fields.next()?, Slot::new(fields.next()?.parse().ok()?)?);
+    let node = if code == "ASK" { view.migrating_to(slot) } else { view.owner(slot) };
+    node.map(|node| view.node(node).id)
+}

@@ -1,0 +1,86 @@
+//! A node's part in serving a gateway: the behaviour of the sessions that run its clients'
+//! requests. [`crate::gateway`] has the other end.
+
+pub mod fence;
+mod peer;
+pub mod scan;
+pub(super) mod topology;
+
+use super::admission::each_routed_key;
+use super::{Command, Ctx, Registered};
+use crate::base::Slot;
+use crate::resp::RawRequest;
+use crate::spec::{CmdError, CmdResult, Flags, Route};
+use crate::state::ClientFlags;
+
+pub const COMMANDS: &[&Command] =
+    &[&peer::PEER, &peer::LOGIN, &peer::AS, &peer::STATE, &peer::NEXT, &peer::RESUME];
+
+pub const CROSS_SLOT: CmdError = CmdError::text(
+    "CROSSSLOT Keys in request don't hash to the same slot. Give them the same {hash tag}, or use \
+     a cluster with cluster-single-shard yes",
+);
+const UNDECLARED_KEY: CmdError = CmdError::text(
+    "CROSSSLOT Script attempted to access a key outside the slot of its declared keys. Declare a \
+     key with the same {hash tag}, or use a cluster with cluster-single-shard yes",
+);
+
+/// The error for a command that needs another database. A node's own port has Redis' `text`.
+pub(super) fn only_database_0(cx: &Ctx<'_>, text: &'static str) -> CmdError {
+    CmdError::text(match cx.client.flags.contains(ClientFlags::GATEWAY) {
+        true => "ERR This cluster has only database 0. The others need cluster-single-shard yes",
+        false => text,
+    })
+}
+
+/// The error for a command with [`Route::Refused`].
+#[must_use]
+pub fn not_offered(command: &Registered) -> CmdError {
+    let name = command.spec.name;
+    CmdError::owned(format!(
+        "ERR '{name}' is not available on the gateway: use the node's own port"
+    ))
+}
+
+/// Checks that a gateway client's transaction or script may contain a command.
+///
+/// # Errors
+/// The cause and the remedy.
+pub fn check_nested(command: &Registered, is_sharded: bool) -> CmdResult<()> {
+    let reason = match command.route {
+        Route::Refused => return Err(not_offered(command)),
+        Route::AllShards(_) | Route::Scan | Route::Info | Route::Wait if is_sharded => {
+            "it would see only one shard. Send it by itself, or use a cluster with \
+             cluster-single-shard yes"
+        }
+        Route::Session
+        | Route::Ignored
+        | Route::Subscribe
+        | Route::Unsubscribe
+        | Route::Tracking => "it concerns the connection. Send it by itself",
+        _ => return Ok(()),
+    };
+    let name = command.spec.name;
+    Err(CmdError::owned(format!(
+        "ERR The gateway does not allow '{name}' in a transaction or script, because {reason}"
+    )))
+}
+
+/// Checks a call of a gateway client's script. It must keep to the slot of the `declared` keys even
+/// if this node has the other one too, because it would otherwise fail after a rebalancing.
+pub(super) fn check_script_call(
+    cx: &Ctx<'_>,
+    command: &'static Registered,
+    request: RawRequest<'_>,
+    declared: Option<Slot>,
+) -> CmdResult<()> {
+    // A script's SELECT ends with the script.
+    if !command.flags.contains(Flags::SELECTS) {
+        check_nested(command, cx.is_sharded())?;
+    }
+    let mut is_declared = true;
+    if cx.is_sharded() {
+        each_routed_key(command, request, |key| is_declared &= Some(Slot::of(key)) == declared);
+    }
+    is_declared.then_some(()).ok_or(UNDECLARED_KEY)
+}

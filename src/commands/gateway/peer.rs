@@ -1,0 +1,223 @@
+//! PEER: the commands with which a gateway controls its sessions.
+//!
+//! ACL rules do not apply to them. Instead, a connection must first prove `cluster-secret`.
+
+use std::sync::Arc;
+
+use crate::base::Millis;
+use crate::cluster::security::Secret;
+use crate::cluster::security::proof::{self, Exchange, Progress, Purpose};
+use crate::commands::connection::is_printable_token;
+use crate::commands::{Args, Command, Ctx, Reply, parse_database, permission};
+use crate::resp::Proto;
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
+use crate::state::ClientFlags;
+use crate::state::clients::client::Peer;
+
+const NOT_PROVED: CmdError = CmdError::text(
+    "NOPERM PEER is for the cluster's own nodes, and needs proof of cluster-secret: PEER LOGIN",
+);
+/// Longer than any IP address with its port.
+const ADDRESS_LEN_MAX: usize = 128;
+
+const INTERNAL: CommandSpec = CommandSpec {
+    since: "8.8.0",
+    complexity: "O(1)",
+    group: Group::Connection,
+    flags: Flags::ADMIN
+        .union(Flags::SYSTEM)
+        .union(Flags::NO_AUTH)
+        .union(Flags::NO_SCRIPT)
+        .union(Flags::NO_MULTI)
+        .union(Flags::LOADING)
+        .union(Flags::STALE)
+        .union(Flags::ALLOW_BUSY)
+        .union(Flags::WHILE_SUBSCRIBED)
+        .union(Flags::SKIP_MONITOR)
+        .union(Flags::SKIP_SLOWLOG),
+    plan: Plan::Alone,
+    ..CommandSpec::BASE
+};
+
+pub const PEER: Command = Command::new(
+    CommandSpec {
+        name: "peer",
+        summary: "A container for the internal commands of a gateway's links",
+        arity: Arity::AtLeast(2),
+        ..INTERNAL
+    },
+    |_, args| Err(args.wrong_arity()),
+);
+
+pub const LOGIN: Command = Command::new(
+    CommandSpec {
+        name: "peer|login",
+        summary: "Exchange one message of the mutual proof of cluster-secret",
+        arity: Arity::Exact(4),
+        args: &[Arg::string("node-id"), Arg::string("message")],
+        ..INTERNAL
+    },
+    login,
+);
+
+fn login(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
+    let view = cx.view.ok_or(CmdError::ClusterDisabled)?;
+    if args.bytes()? != view.my_id().to_text() {
+        return Err(CmdError::text("ERR Another node has this address"));
+    }
+    let exchange = match cx.client.peer.take().map(|peer| *peer) {
+        Some(Peer::Proving(exchange)) => exchange,
+        _ => begin_proof(cx)?,
+    };
+    let mut answer = Vec::new();
+    let progress = exchange.step(args.bytes()?, &mut answer).map_err(|error| {
+        cx.log_failed_auth(args.command(), b"");
+        CmdError::owned(format!("WRONGPASS {error}"))
+    })?;
+    cx.client.peer = Some(Box::new(match progress {
+        Progress::Waiting(exchange) => Peer::Proving(exchange),
+        Progress::Proved(_) => Peer::Proved,
+    }));
+    cx.out.bulk(&answer);
+    Ok(Reply::Written)
+}
+
+fn begin_proof(cx: &Ctx<'_>) -> CmdResult<Exchange> {
+    let secrets = [&cx.settings.cluster_secret, &cx.settings.cluster_secret_alternate];
+    let secrets: Vec<_> = secrets.into_iter().flatten().filter_map(|it| Secret::new(it)).collect();
+    if secrets.is_empty() {
+        return Err(CmdError::text("ERR This node has no cluster-secret"));
+    }
+    let nonce = proof::random().ok_or(CmdError::text("ERR The random number generator failed"))?;
+    let process = proof::process_id(cx.server.identity.run_id);
+    Ok(Exchange::accept(Purpose::Gateway, secrets, &process, &nonce))
+}
+
+pub const AS: Command = Command::new(
+    CommandSpec {
+        name: "peer|as",
+        summary: "Make the connection a link for one gateway client",
+        arity: Arity::Exact(5),
+        args: &[Arg::string("username"), Arg::string("address"), Arg::int("has-password")],
+        ..INTERNAL
+    },
+    act_as,
+);
+
+fn act_as(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
+    let is_link = cx.client.flags.contains(ClientFlags::GATEWAY);
+    if is_link || !matches!(cx.client.peer.take().as_deref(), Some(Peer::Proved)) {
+        return Err(NOT_PROVED);
+    }
+    let (name, address, has_password) = (args.bytes()?, printable(args)?, args.int()? != 0);
+    if address.len() > ADDRESS_LEN_MAX {
+        return Err(CmdError::Syntax);
+    }
+    // A gateway on which the user needs no password must not open a node on which it does.
+    let users = cx.users();
+    let Some(user) = users.get(name).filter(|it| it.enabled && (has_password || it.no_password))
+    else {
+        cx.log_failed_auth(args.command(), name);
+        return Err(CmdError::text(
+            "NOPERM The user is missing or disabled on the node that serves this request, or \
+             needs a password only there. Define the same users on all nodes",
+        ));
+    };
+    cx.client.authenticated = true;
+    cx.client.become_user(Arc::clone(user));
+    cx.client.shared.forward_for(&String::from_utf8_lossy(address));
+    cx.client.set(ClientFlags::GATEWAY, true);
+    cx.out.serve_gateway();
+    Ok(Reply::Ok)
+}
+
+pub const STATE: Command = Command::new(
+    CommandSpec {
+        name: "peer|state",
+        summary: "Copy a gateway client's database, protocol, names and options to its link",
+        arity: Arity::Exact(9),
+        args: &[
+            Arg::int("db"),
+            Arg::int("protover"),
+            Arg::int("no-evict"),
+            Arg::int("no-touch"),
+            Arg::string("name"),
+            Arg::string("lib-name"),
+            Arg::string("lib-ver"),
+        ],
+        ..INTERNAL
+    },
+    |cx, args| {
+        check_session(cx)?;
+        // The requests that follow must not run in another database.
+        state(cx, args).inspect_err(|_| cx.client.set(ClientFlags::FENCED, true))
+    },
+);
+
+fn state(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
+    let may_run = |name| permission::may_run_one_of(&[name], cx.client);
+    let db = parse_database(args.bytes()?, cx.databases());
+    let db = db.filter(|&db| db == 0 || db == cx.client.db || may_run("select"));
+    let db = db.ok_or(CmdError::text(
+        "ERR The node that serves this request does not allow the selected database. Give all \
+         nodes the same users, and the same values of databases and cluster-single-shard",
+    ))?;
+    let proto = if args.int()? == 3 { Proto::Resp3 } else { Proto::Resp2 };
+    let no_evict = args.int()? != 0 && may_run("client|no-evict");
+    let no_touch = args.int()? != 0 && may_run("client|no-touch");
+    let names = [printable(args)?, printable(args)?, printable(args)?].map(<[u8]>::to_vec);
+    cx.client.select(db);
+    cx.client.set_proto(proto);
+    cx.out.set_proto(proto);
+    cx.client.set(ClientFlags::NO_EVICT, no_evict);
+    cx.client.set(ClientFlags::NO_TOUCH, no_touch);
+    let details = &mut *cx.client.shared.details.lock();
+    [details.name, details.lib_name, details.lib_version] = names;
+    Ok(Reply::Ok)
+}
+
+pub const NEXT: Command = Command::new(
+    CommandSpec {
+        name: "peer|next",
+        summary: "Prepare a gateway's session for the next request",
+        arity: Arity::Exact(6),
+        args: &[Arg::int("asking"), Arg::int("caching"), Arg::int("unwatch"), Arg::int("waited")],
+        ..INTERNAL
+    },
+    next,
+);
+
+/// Does what ASKING, CLIENT CACHING and UNWATCH do, without needing the user's permission for them.
+fn next(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
+    check_session(cx)?;
+    cx.client.set(ClientFlags::ASKING_NEXT, args.int()? != 0);
+    cx.client.set(ClientFlags::CACHING, args.int()? != 0);
+    if args.int()? != 0 {
+        cx.end_transaction();
+    }
+    let waited = args.int()?.unsigned_abs();
+    cx.client.peer = (waited > 0).then(|| Box::new(Peer::Retrying(Millis(waited))));
+    Ok(Reply::Ok)
+}
+
+pub const RESUME: Command = Command::new(
+    CommandSpec {
+        name: "peer|resume",
+        summary: "Accept a gateway's requests again after a refusal",
+        arity: Arity::Exact(2),
+        ..INTERNAL
+    },
+    |cx, _| {
+        check_session(cx)?;
+        cx.client.set(ClientFlags::FENCED, false);
+        Ok(Reply::Ok)
+    },
+);
+
+fn check_session(cx: &Ctx<'_>) -> CmdResult<()> {
+    cx.client.flags.contains(ClientFlags::GATEWAY).then_some(()).ok_or(NOT_PROVED)
+}
+
+fn printable<'a>(args: &mut Args<'a>) -> CmdResult<&'a [u8]> {
+    Some(args.bytes()?).filter(|it| is_printable_token(it)).ok_or(CmdError::Syntax)
+}

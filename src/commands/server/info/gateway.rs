@@ -1,0 +1,39 @@
+//! INFO's Gateway section.
+
+use std::sync::atomic::Ordering;
+
+use super::field::{Field, counter, gauge};
+
+pub(super) const FIELDS: &[Field] = &[
+    gauge("gateway_clients", "Clients on this node's gateway ports.", |it| {
+        it.clients().gateway_clients.into()
+    }),
+    gauge("gateway_links_out", "Links to other nodes, for this node's gateway clients.", |it| {
+        it.server.stats.gateway.links.load(Ordering::Relaxed).into()
+    }),
+    gauge("gateway_links_in", "Links from the gateways of other nodes.", |it| {
+        it.clients().gateway_links.into()
+    }),
+    gauge("gateway_waiting_clients", "Gateway clients whose requests wait for a shard.", |it| {
+        it.server.stats.gateway.waiting.load(Ordering::Relaxed).into()
+    }),
+    counter("gateway_retries", "Retries after a redirect, a refusal or a failed dial.", |it| {
+        &it.stats.gateway.retries
+    }),
+    counter("gateway_timeouts", "Waits for a shard that reached `gateway-timeout`.", |it| {
+        &it.stats.gateway.timeouts
+    }),
+    counter("gateway_closed_lost_link", "Gateway clients closed because a link was lost.", |it| {
+        &it.stats.gateway.closed_lost_link
+    }),
+    counter(
+        "gateway_closed_primary_changed",
+        "Gateway clients closed because the primaries of their subscriptions or tracking changed.",
+        |it| &it.stats.gateway.closed_primary_changed,
+    ),
+    counter(
+        "gateway_closed_isolated",
+        "Gateway clients closed because this node had no majority, lease or write quorum.",
+        |it| &it.stats.gateway.closed_isolated,
+    ),
+];

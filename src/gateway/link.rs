@@ -1,0 +1,284 @@
+//! A link: a gateway connection's protocol state with its session on one node.
+
+use std::collections::VecDeque;
+
+use super::round::Payload;
+use crate::base::{Millis, NodeId};
+use crate::resp::scanner::{KILLED, Malformed, REFUSAL, Scanner};
+use crate::resp::{Batch, Encoder, Proto, encode_command};
+use crate::state::{Client, ClientFlags};
+
+/// The capacity that an idle link's queue keeps.
+const AWAITED_KEPT: usize = 16;
+
+/// The state that a node keeps for the client, and that ends with the link.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Remote {
+    /// The number of subscribed channels and patterns.
+    pub channels: u32,
+    pub shard_channels: u32,
+    pub tracks: bool,
+    pub has_written: bool,
+}
+
+impl Remote {
+    pub fn is_subscribed(self) -> bool {
+        self.channels > 0 || self.shard_channels > 0
+    }
+}
+
+/// The arguments of PEER NEXT.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Hints {
+    pub is_asking: bool,
+    pub is_caching: bool,
+    pub unwatches: bool,
+    /// The part of a blocking request's timeout that earlier attempts have used.
+    pub waited: Millis,
+}
+
+/// The meaning of a frame from the node.
+pub(super) enum Event<'a> {
+    Push(&'a [u8]),
+    /// The reply of the part with this index.
+    Reply(usize, &'a [u8]),
+    Refused(usize, &'a [u8]),
+}
+
+/// A reply that the node owes.
+#[derive(Debug)]
+enum Awaited {
+    /// That of a PEER command.
+    Peer,
+    /// That of MULTI or of a queued command.
+    Queued,
+    Part(u32),
+}
+
+#[derive(Debug)]
+pub(crate) struct Link<T> {
+    pub node: NodeId,
+    /// The driver's connection to the node.
+    pub transport: T,
+    /// The requests that the driver must send.
+    pub out: Encoder,
+    pub(super) framer: Framer,
+    pub(super) remote: Remote,
+    /// The node's session may have watched keys.
+    pub(super) watches: bool,
+    /// The latest request of this round that the node has answered. Its pushes follow that one.
+    pub(super) answered: Option<usize>,
+    /// The version of the client's state that the node has got.
+    state_version: u64,
+    is_fenced: bool,
+    has_hints: bool,
+    awaited: VecDeque<Awaited>,
+    /// The frame that has made the current transaction fail.
+    failure: Vec<u8>,
+    /// The error with which the node has rejected the client's state.
+    rejection: Vec<u8>,
+}
+
+impl<T: Default> Link<T> {
+    pub(super) fn new(node: NodeId) -> Link<T> {
+        Link {
+            node,
+            transport: T::default(),
+            out: Encoder::default(),
+            framer: Framer::default(),
+            remote: Remote::default(),
+            watches: false,
+            answered: None,
+            state_version: 0,
+            is_fenced: false,
+            has_hints: false,
+            awaited: VecDeque::new(),
+            failure: Vec::new(),
+            rejection: Vec::new(),
+        }
+    }
+
+    /// The indexes of the parts in flight.
+    pub(super) fn parts(&self) -> impl Iterator<Item = usize> {
+        self.awaited.iter().filter_map(|awaited| match awaited {
+            Awaited::Part(index) => Some(*index as usize),
+            Awaited::Peer | Awaited::Queued => None,
+        })
+    }
+
+    /// Gives up on the parts in flight, and returns their indexes.
+    pub(super) fn take_parts(&mut self) -> Vec<usize> {
+        let parts = self.parts().collect();
+        self.awaited.clear();
+        parts
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.awaited.is_empty()
+    }
+
+    pub(super) fn is_rejected(&self) -> bool {
+        !self.rejection.is_empty()
+    }
+
+    pub(super) fn end_round(&mut self) {
+        self.answered = None;
+        self.awaited.shrink_to(AWAITED_KEPT);
+    }
+
+    /// Sends the client's state, unless the node has this version.
+    #[inline]
+    pub(super) fn update_state(&mut self, client: &Client, version: u64) {
+        if std::mem::replace(&mut self.state_version, version) == version {
+            return;
+        }
+        self.resume();
+        let (details, db) = (client.shared.details.lock(), client.db.to_string());
+        self.command(&[
+            b"STATE",
+            db.as_bytes(),
+            if client.proto == Proto::Resp3 { b"3" } else { b"2" },
+            digit(client.flags.contains(ClientFlags::NO_EVICT)),
+            digit(client.flags.contains(ClientFlags::NO_TOUCH)),
+            &details.name,
+            &details.lib_name,
+            &details.lib_version,
+        ]);
+    }
+
+    /// Lifts the fence, unless it protects the database that a rejected state would have changed.
+    #[inline]
+    fn resume(&mut self) {
+        if self.is_fenced && !self.is_rejected() {
+            debug_assert!(self.parts().next().is_none(), "a retry waits for all replies");
+            self.is_fenced = false;
+            self.command(&[b"RESUME"]);
+        }
+    }
+
+    #[inline]
+    pub(super) fn send(
+        &mut self,
+        (index, payload): (usize, &Payload),
+        hints: Hints,
+        (batch, input): (&Batch, &[u8]),
+    ) {
+        self.resume();
+        let has_hints = hints != Hints::default();
+        if std::mem::replace(&mut self.has_hints, has_hints) || has_hints {
+            let [asking, caching, unwatch] =
+                [hints.is_asking, hints.is_caching, hints.unwatches].map(digit);
+            self.command(&[
+                b"NEXT",
+                asking,
+                caching,
+                unwatch,
+                hints.waited.0.to_string().as_bytes(),
+            ]);
+            self.watches &= !hints.unwatches;
+        }
+        match payload {
+            Payload::Request(request) => self.out.request(batch.request(input, *request).args()),
+            Payload::Encoded(bytes, count) => {
+                self.out.raw(bytes);
+                self.awaited.extend((1..*count).map(|_| Awaited::Queued));
+            }
+        }
+        self.awaited.push_back(Awaited::Part(index as u32));
+    }
+
+    #[cold]
+    fn command(&mut self, args: &[&[u8]]) {
+        self.out.raw(&encode_command(&[&[&b"PEER"[..]], args].concat()));
+        self.awaited.push_back(Awaited::Peer);
+    }
+
+    /// Interprets the node's next frame. The event may borrow `scratch`.
+    ///
+    /// # Errors
+    /// If the session was killed, or the frame answers no request.
+    #[inline]
+    pub(super) fn interpret<'a>(
+        &mut self,
+        frame: &'a [u8],
+        scratch: &'a mut Vec<u8>,
+    ) -> Result<Option<Event<'a>>, Malformed> {
+        match frame[0] {
+            b'>' => return Ok(Some(Event::Push(frame))),
+            kind if kind == KILLED[0] => return Err(Malformed),
+            kind => self.is_fenced |= kind == REFUSAL,
+        }
+        match (self.awaited.pop_front().ok_or(Malformed)?, frame[0]) {
+            (Awaited::Part(index), kind) if kind != REFUSAL && self.failure.is_empty() => {
+                return Ok(Some(Event::Reply(index as usize, frame)));
+            }
+            (Awaited::Part(index), _) => {
+                *scratch = self.explain(frame);
+                let event = if scratch[0] == REFUSAL { Event::Refused } else { Event::Reply };
+                return Ok(Some(event(index as usize, scratch)));
+            }
+            (Awaited::Peer, b'-') => self.rejection = frame.to_vec(),
+            (Awaited::Queued, b'-' | REFUSAL) if self.failure.is_empty() => {
+                self.failure = frame.to_vec();
+            }
+            (Awaited::Peer | Awaited::Queued, _) => {}
+        }
+        Ok(None)
+    }
+
+    /// Replaces the last frame of a part that has not run with the original cause.
+    #[cold]
+    fn explain(&mut self, last: &[u8]) -> Vec<u8> {
+        let failure = std::mem::take(&mut self.failure);
+        match (&failure[..], last[0]) {
+            (_, REFUSAL) if self.is_rejected() => self.rejection.clone(),
+            ([REFUSAL, ..], REFUSAL) => failure,
+            ([b'-', cause @ ..], b'-') => {
+                [b"-EXECABORT Transaction discarded because of: ", cause].concat()
+            }
+            _ => last.to_vec(),
+        }
+    }
+}
+
+fn digit(is_set: bool) -> &'static [u8] {
+    if is_set { b"1" } else { b"0" }
+}
+
+/// The start of a frame whose rest has not arrived.
+#[derive(Debug, Default)]
+pub(super) struct Framer {
+    partial: Vec<u8>,
+    scanner: Scanner,
+}
+
+impl Framer {
+    pub fn buffered(&self) -> usize {
+        self.partial.len()
+    }
+
+    /// Passes each frame that `bytes` complete to `each`.
+    ///
+    /// # Errors
+    /// If the bytes are not RESP, or `each` fails.
+    #[inline]
+    pub fn feed(
+        &mut self,
+        bytes: &[u8],
+        mut each: impl FnMut(&[u8]) -> Result<(), Malformed>,
+    ) -> Result<(), Malformed> {
+        let mut rest = bytes;
+        if !self.partial.is_empty() {
+            self.partial.extend_from_slice(bytes);
+            rest = &self.partial;
+        }
+        while let Some(len) = self.scanner.frame_len(rest)? {
+            each(&rest[..len])?;
+            rest = &rest[len..];
+        }
+        if rest.len() != self.partial.len() {
+            self.partial = rest.to_vec();
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,86 @@
+//! Merging of the replies that several nodes give to one request.
+
+use bytes::BytesMut;
+
+use crate::resp::scanner::{self, END_OF_PUSHES};
+use crate::resp::{Encoder, ReplyDecoder, Value};
+use crate::spec::Merge;
+
+const UNEXPECTED: &str = "ERR The shards changed during the request, or their replies differ";
+
+fn first_error(frames: &[Vec<u8>]) -> Option<&Vec<u8>> {
+    frames.iter().find(|frame| frame[0] == b'-')
+}
+
+pub(super) fn merge(how: Merge, frames: &[Vec<u8>], out: &mut Encoder) {
+    let is_nil = |frame: &&Vec<u8>| matches!(&frame[..], b"_\r\n" | b"$-1\r\n");
+    let chosen = match (how, first_error(frames)) {
+        // The error of a node that has a script to kill says more than those of the others.
+        (Merge::OneSucceeded, _) => {
+            frames.iter().min_by_key(|it| (it[0] == b'-', it.starts_with(b"-NOTBUSY")))
+        }
+        (_, Some(error)) => Some(error),
+        (Merge::Any, None) => frames.iter().min_by_key(is_nil),
+        (Merge::Sum, None) => return fold(frames.iter(), i64::saturating_add, out),
+        (Merge::Min, None) => return fold(frames.iter(), i64::min, out),
+        (Merge::Elements, None) => {
+            out.array(frames.iter().map(|frame| scanner::elements(frame).count()).sum());
+            return frames.iter().for_each(|frame| out.raw(scanner::body(frame)));
+        }
+    };
+    match chosen {
+        Some(frame) if frame == END_OF_PUSHES => {}
+        Some(frame) => out.raw(frame),
+        None => out.error(UNEXPECTED),
+    }
+}
+
+/// Writes an array that takes each element from the frame with the index in `order`.
+pub(super) fn by_key(order: &[usize], frames: &[Vec<u8>], out: &mut Encoder) {
+    if let Some(error) = first_error(frames) {
+        return out.raw(error);
+    }
+    let mut parts: Vec<_> = frames.iter().map(|frame| scanner::elements(frame)).collect();
+    out.array(order.len());
+    for &part in order {
+        match parts.get_mut(part).and_then(Iterator::next) {
+            Some(element) => out.raw(element),
+            None => out.error(UNEXPECTED),
+        }
+    }
+}
+
+/// Writes a reply of the same shape, in which all integers are zero.
+pub(super) fn zero(frames: &[Vec<u8>], out: &mut Encoder) {
+    match first_error(frames) {
+        Some(error) => out.raw(error),
+        None => fold(frames.iter().cycle().take(2), |_, _| 0, out),
+    }
+}
+
+pub(super) fn decode(frame: &[u8]) -> Option<Value> {
+    ReplyDecoder::new().decode(&mut BytesMut::from(frame)).ok()?
+}
+
+fn fold<'a>(
+    frames: impl Iterator<Item = &'a Vec<u8>>,
+    with: fn(i64, i64) -> i64,
+    out: &mut Encoder,
+) {
+    let values = frames.map(|frame| decode(frame));
+    match values.reduce(|all, next| Some(combine(all?, next?, with))).flatten() {
+        Some(value) => out.value(&value),
+        None => out.error(UNEXPECTED),
+    }
+}
+
+fn combine(left: Value, right: Value, with: fn(i64, i64) -> i64) -> Value {
+    match (left, right) {
+        (Value::Int(left), Value::Int(right)) => Value::Int(with(left, right)),
+        (Value::Array(left), Value::Array(right)) => {
+            let pairs = left.into_iter().zip(right);
+            Value::Array(pairs.map(|(left, right)| combine(left, right, with)).collect())
+        }
+        (left, _) => left,
+    }
+}

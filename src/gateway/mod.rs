@@ -1,0 +1,45 @@
+//! The gateway (layer 7): the state machine, without I/O, that shows a client the cluster as one
+//! standalone server. `docs/internals/gateway.md` has the rules and their reasons.
+//!
+//! | module | job |
+//! |---|---|
+//! | `layout` | the primaries of a cluster view |
+//! | `plan` | turns the client's requests into a round, by their routes |
+//! | `round` | the requests in progress, and the order of their replies |
+//! | `merge`, `info` | combine the replies of several nodes |
+//! | `retry` | decides when and where to send a refused request again |
+//! | `link` | the protocol with one node's session |
+//! | `pushes` | subscriptions and invalidations from several nodes |
+//! | `router` | one connection: it joins the above |
+
+mod info;
+mod layout;
+mod link;
+mod merge;
+mod plan;
+mod pushes;
+mod retry;
+mod round;
+mod router;
+
+pub(crate) use layout::Layout;
+pub(crate) use link::Link;
+pub(crate) use router::{Closure, HOME, LinkFailure, Router};
+
+use crate::base::Millis;
+use crate::commands::Table;
+use crate::config::Settings;
+use crate::resp::BufferPool;
+use crate::state::{Client, Server};
+
+/// What the driver lends to a [`Router`] for one step.
+pub(crate) struct Context<'a> {
+    pub server: &'a Server,
+    pub settings: &'a Settings,
+    pub table: &'static Table,
+    /// The client of the home session, which has the user, the database and the protocol.
+    pub client: &'a mut Client,
+    pub buffers: &'a mut BufferPool,
+    pub rng: &'a mut crate::base::Rng,
+    pub now: Millis,
+}

@@ -1,0 +1,74 @@
+//! Pushes: the messages, confirmations and invalidations of several nodes, as those of one server.
+//!
+//! Channels and patterns are subscribed on the first primary. Keyspace events stay on the node that
+//! has the key, so a subscription that can match one is also made on the other primaries.
+
+use super::link::Remote;
+use crate::resp::scanner;
+
+/// The start of the channels of all keyspace events.
+const EVENTS: &[u8] = b"__key";
+/// The invalidation of everything that a RESP3 client has cached.
+pub(super) const INVALIDATE_ALL: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
+
+/// Whether a subscription may get keyspace events.
+pub(super) fn may_match_events(name: &[u8], is_pattern: bool) -> bool {
+    let wildcard = name.iter().position(|byte| is_pattern && b"*?[\\".contains(byte));
+    name.starts_with(EVENTS) || wildcard.is_some_and(|at| EVENTS.starts_with(&name[..at]))
+}
+
+pub(super) enum Push {
+    /// The client gets the same from the first primary.
+    Duplicate,
+    /// A message or confirmation that only this node sends.
+    Message,
+    /// A keyspace event from another node than the first primary.
+    Event,
+    /// The confirmation for a shard channel. The frame's last bytes count one node's channels.
+    ShardChange {
+        count_len: usize,
+        is_end: bool,
+    },
+    Tracking,
+}
+
+/// Classifies a push, and records the number of subscriptions that a confirmation reports.
+pub(super) fn read(frame: &[u8], remote: &mut Remote, is_first: bool) -> Push {
+    let mut elements = scanner::elements(frame);
+    let kind = scanner::text(elements.next().unwrap_or_default());
+    let mut element = |index| elements.nth(index).unwrap_or_default();
+    let count = |it| scanner::integer(it).and_then(|it| u32::try_from(it).ok()).unwrap_or(0);
+    match kind {
+        b"smessage" => Push::Message,
+        b"message" | b"pmessage" if is_first => Push::Message,
+        b"message" | b"pmessage" => {
+            let channel = scanner::text(element(usize::from(kind == b"pmessage")));
+            if channel.starts_with(EVENTS) { Push::Event } else { Push::Duplicate }
+        }
+        b"subscribe" | b"psubscribe" | b"unsubscribe" | b"punsubscribe" => {
+            remote.channels = count(element(1));
+            if is_first { Push::Message } else { Push::Duplicate }
+        }
+        b"ssubscribe" | b"sunsubscribe" => {
+            let last = element(1);
+            remote.shard_channels = count(last);
+            Push::ShardChange { count_len: last.len(), is_end: kind == b"sunsubscribe" }
+        }
+        _ => Push::Tracking,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_subscriptions_that_can_match_an_event_need_all_shards() {
+        for pattern in ["*", "__*", "_?key*", "[_]_keyspace*", "\\__key*", "__keyevent@0__:del"] {
+            assert!(may_match_events(pattern.as_bytes(), true), "{pattern}");
+        }
+        for (name, is_pattern) in [("news.*", true), ("__k", true), ("", true), ("*", false)] {
+            assert!(!may_match_events(name.as_bytes(), is_pattern), "{name}");
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! The router's handling of failed links and of changes in the cluster.
+//!
+//! The router never repeats a request that may have run, and never lets a subscription or tracking
+//! end silently. In both cases it closes the connection, as a server that restarts would.
+
+use std::rc::Rc;
+
+use super::{Closure, HOME, Router};
+use crate::gateway::Layout;
+use crate::gateway::pushes::INVALIDATE_ALL;
+use crate::gateway::retry::Refusal;
+use crate::gateway::round::{Kind, State, Tracking};
+use crate::resp::Proto;
+
+/// The way in which a link has failed.
+#[derive(Debug)]
+pub(crate) enum LinkFailure {
+    /// It could not be opened, for this reason. No request was sent.
+    Unreachable(String),
+    /// The node has rejected the user, with this encoded error. No request was sent.
+    Denied(Vec<u8>),
+    /// It has closed, or its node is marked FAIL.
+    Lost,
+    /// The node has ended the client's session, for example because of CLIENT KILL.
+    Ended,
+}
+
+impl<T: Default> Router<T> {
+    /// Removes the link at this index, and decides about its parts.
+    #[cold]
+    pub fn fail(&mut self, at: usize, failure: &LinkFailure) {
+        if matches!(failure, LinkFailure::Ended) {
+            self.close(Closure::Ordinary);
+        }
+        for index in self.links[at].take_parts() {
+            match failure {
+                LinkFailure::Unreachable(reason) => {
+                    self.refuse(index, || Refusal::local(reason.clone()));
+                }
+                LinkFailure::Denied(error) => self.round.answer(index, error, &mut self.out),
+                LinkFailure::Lost if self.round.kind == Some(Kind::Info) => {
+                    self.round.set(index, State::Skipped);
+                }
+                LinkFailure::Lost | LinkFailure::Ended => {
+                    self.round.set(index, State::Lost);
+                    self.close(Closure::LostLink);
+                }
+            }
+        }
+        self.round.write_replies(&mut self.out);
+        self.drop_link(at, Closure::LostLink);
+    }
+
+    /// Gives up the state that a node keeps for the client. The home session itself stays.
+    pub(super) fn drop_link(&mut self, at: usize, closure: Closure) {
+        let remote = std::mem::take(&mut self.links[at].remote);
+        self.modes.lose_watch(self.links[at].node);
+        self.modes.has_lost_writes |= remote.has_written;
+        if remote.is_subscribed() || remote.tracks {
+            self.close(closure);
+        }
+        if at != HOME {
+            self.links.remove(at);
+        }
+    }
+
+    /// Drops the links to replicas, so that a former primary can shut down without losing a
+    /// request, and those whose node has rejected the client's state.
+    pub(super) fn drop_unusable_links(&mut self) {
+        for at in (0..self.links.len()).rev() {
+            let link = &self.links[at];
+            let is_replica = !self.layout.is_primary(link.node)
+                && self.layout.node(link.node).is_none_or(|node| node.is_replica);
+            if (is_replica || link.is_rejected()) && link.parts().next().is_none() {
+                self.drop_link(at, Closure::PrimaryChanged);
+            }
+        }
+    }
+
+    /// Adopts a newer layout for the following attempts.
+    #[cold]
+    pub fn adopt(&mut self, layout: Rc<Layout>) {
+        let old = std::mem::replace(&mut self.layout, layout);
+        self.links[HOME].node = self.layout.view.my_id();
+        // A request that no node has got can still go to the new primary.
+        let has_begun = self.round.in_flight() > 0 || self.round.parts.len() > 1;
+        let kind = self.round.kind.filter(|_| has_begun);
+        let has_channels = self.links.iter().any(|link| link.remote.channels > 0)
+            || matches!(kind, Some(Kind::Subscribe | Kind::Unsubscribe));
+        let needs_all = self.modes.wants_events
+            || self.modes.tracking != Tracking::Off
+            || matches!(kind, Some(Kind::Tracking(_)));
+        if (has_channels && !self.layout.has_first_of(&old))
+            || (needs_all && !self.layout.has_primaries_of(&old))
+        {
+            self.close(Closure::PrimaryChanged);
+        }
+        // The new owner of a slot does not know which of its keys the client has cached.
+        let caches = !matches!(self.modes.tracking, Tracking::Off | Tracking::Broadcast);
+        let has_moved = old.slots_version != self.layout.slots_version;
+        if caches && has_moved && self.out.proto() == Proto::Resp3 {
+            self.out.raw(INVALIDATE_ALL);
+            self.is_cache_stale = self.is_busy();
+        }
+        self.drop_unusable_links();
+    }
+}

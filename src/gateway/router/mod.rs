@@ -1,0 +1,281 @@
+//! The router: the state machine of one gateway connection.
+//!
+//! Its driver feeds it the client's bytes, the nodes' bytes and new layouts, calls
+//! [`Router::advance`], and sends what is in [`Router::out`] and in each link's output.
+
+mod dispatch;
+mod losses;
+mod receive;
+
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+
+pub(crate) use self::losses::LinkFailure;
+use super::link::{Link, Remote};
+use super::plan::{Modes, Planned, Planner};
+use super::pushes::INVALIDATE_ALL;
+use super::retry::{Decision, Retry};
+use super::round::{Kind, Round, Target};
+use super::{Context, Layout};
+use crate::base::Millis;
+use crate::commands::admission;
+use crate::resp::{Batch, Encoder, Parser};
+use crate::state::{Client, ClientFlags};
+
+/// The index of the link to the home session.
+pub(crate) const HOME: usize = 0;
+/// A round ends with this many requests, or once they have this many bytes.
+const ROUND_REQUESTS_MAX: usize = 1024;
+const ROUND_BYTES_MAX: u64 = 1 << 20;
+
+/// The reason why the router closes its connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Closure {
+    /// A node would have closed it too, for example after QUIT or a protocol error.
+    Ordinary,
+    /// A link with unanswered requests, subscriptions or tracking was lost.
+    LostLink,
+    /// The subscriptions or the tracking no longer cover the right nodes.
+    PrimaryChanged,
+}
+
+/// The state of one gateway connection. `T` is the driver's state for a link.
+pub(crate) struct Router<T> {
+    pub parser: Parser,
+    /// The output for the client.
+    pub out: Encoder,
+    pub links: Vec<Link<T>>,
+    layout: Rc<Layout>,
+    /// The parsed requests. They stay until their round ends, for retries.
+    batch: Batch,
+    /// The number of those that are planned.
+    planned: usize,
+    round: Round,
+    retry: Option<Box<Retry>>,
+    modes: Modes,
+    /// The pushes that wait for the end of the round; those of the first buffer come first.
+    deferred: [Vec<u8>; 2],
+    /// The number of parts of this round that have succeeded, if it changes the nodes' sessions.
+    successes: usize,
+    /// The ID of the user as which the links have logged in.
+    user: Option<u64>,
+    /// Increases when the client's database, protocol, names or options may have changed.
+    state_version: u64,
+    /// Slots have moved during this round, so the client must drop its cache again afterwards.
+    is_cache_stale: bool,
+    /// Once this is set, no further request is sent.
+    closure: Option<Closure>,
+}
+
+impl<T: Default> Router<T> {
+    pub fn new(layout: Rc<Layout>, client: &Client) -> Router<T> {
+        Router {
+            parser: Parser::new(),
+            out: Encoder::default(),
+            links: vec![Link::new(layout.view.my_id())],
+            layout,
+            batch: Batch::new(),
+            planned: 0,
+            round: Round::default(),
+            retry: None,
+            modes: Modes::default(),
+            deferred: Default::default(),
+            successes: 0,
+            user: user_of(client),
+            state_version: 0,
+            is_cache_stale: false,
+            closure: None,
+        }
+    }
+
+    pub fn layout(&self) -> &Rc<Layout> {
+        &self.layout
+    }
+
+    /// Whether a round is in progress.
+    pub fn is_busy(&self) -> bool {
+        !self.round.is_empty()
+    }
+
+    /// Whether a request waits for its shard to become available.
+    pub fn is_waiting(&self) -> bool {
+        self.retry.as_ref().is_some_and(|it| it.is_waiting())
+            && !(self.is_blocked() && self.round.in_flight() > 0)
+    }
+
+    /// Whether a request may wait for as long as the client has asked for.
+    pub fn is_blocked(&self) -> bool {
+        matches!(self.round.kind, Some(Kind::Blocking | Kind::Wait))
+    }
+
+    /// Whether more replies are about to follow, so that one write can take them all.
+    pub fn expects_replies(&self) -> bool {
+        self.round.kind == Some(Kind::Slots) && self.round.is_half_written() && self.retry.is_none()
+    }
+
+    /// When [`Router::advance`] must be called even if nothing arrives.
+    pub fn deadline(&self) -> Option<Millis> {
+        self.retry.as_ref().and_then(|retry| retry.pause_end()).filter(|_| self.closure.is_none())
+    }
+
+    /// The reason to close the connection, once no more replies will be written.
+    pub fn closure(&self) -> Option<Closure> {
+        self.closure.filter(|_| self.round.in_flight() == 0 || self.is_blocked())
+    }
+
+    /// The bytes of requests that the router keeps.
+    pub fn input_bytes(&self) -> usize {
+        self.parser.capacity() + self.modes.queued_bytes()
+    }
+
+    /// The bytes of replies and pushes that cannot be sent to the client yet.
+    pub fn held_bytes(&self) -> usize {
+        let partial: usize = self.links.iter().map(|link| link.framer.buffered()).sum();
+        partial + self.round.held() + self.deferred[0].len() + self.deferred[1].len()
+    }
+
+    /// Ends the round, retries it or starts the next one, as far as possible. Returns whether
+    /// another call may get further without new input.
+    pub fn advance(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.round.in_flight() > 0 {
+            return false;
+        }
+        if self.is_busy() && self.round.is_done() {
+            self.end_round(cx.client);
+        }
+        let has_acted = self.closure.is_none()
+            && if self.is_busy() { self.retry(cx) } else { self.begin_round(cx) };
+        self.round.write_replies(&mut self.out);
+        has_acted && self.round.in_flight() == 0
+    }
+
+    fn close(&mut self, closure: Closure) {
+        self.closure.get_or_insert(closure);
+    }
+
+    fn begin_round(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.planned == self.batch.len() && !self.parse(cx) {
+            return false;
+        }
+        let Router { links, batch, parser, layout, modes, round, .. } = self;
+        *round = Round::new((batch.len() - self.planned).min(64), cx.now);
+        let nodes_with = &|has: fn(Remote) -> bool| {
+            links
+                .iter()
+                .filter(|link| has(link.remote))
+                .map(|link| Target::Node(link.node))
+                .collect()
+        };
+        let mut planner = Planner { cx, layout, nodes_with, modes, round, latest: None };
+        let (mut bytes, mut last) = (0, Planned::Added);
+        while self.planned < batch.len() && bytes < ROUND_BYTES_MAX && !planner.round.is_full() {
+            last = planner.plan(batch.request(parser.input(), self.planned), self.planned);
+            if last != Planned::Added {
+                break;
+            }
+            bytes += batch.wire_len(self.planned);
+            self.planned += 1;
+        }
+        self.dispatch(cx, usize::MAX, None);
+        if last == Planned::Fatal {
+            let client = cx.client.shared.id;
+            tracing::warn!(client, "client closed: an HTTP request, or too large a transaction");
+            self.close(Closure::Ordinary);
+        }
+        true
+    }
+
+    /// Replaces the planned requests with the next ones. Returns whether there are any.
+    fn parse(&mut self, cx: &mut Context<'_>) -> bool {
+        self.parser.consume(&mut self.batch);
+        self.planned = 0;
+        if self.parser.buffered() > 0 || self.parser.has_failed() {
+            let limits = admission::request_limits(cx.settings, cx.client);
+            // A login changes the limits for the next request.
+            let max = if limits.authenticated { ROUND_REQUESTS_MAX } else { 1 };
+            self.batch.borrow(cx.buffers);
+            if let Err(error) = self.parser.parse(&limits, max, &mut self.batch) {
+                admission::report_protocol_error(cx.server, cx.client, error, &mut self.out);
+                self.close(Closure::Ordinary);
+            }
+        }
+        self.batch.give_back(cx.buffers);
+        !self.batch.is_empty()
+    }
+
+    #[cold]
+    fn retry(&mut self, cx: &mut Context<'_>) -> bool {
+        let (stats, is_blocking) = (&cx.server.stats.gateway, self.is_blocked());
+        let retry = self.retry.get_or_insert_default();
+        match retry.decide(cx.now, cx.settings.gateway_timeout, is_blocking) {
+            Decision::Pause => return false,
+            Decision::Send(count, redirect) => {
+                stats.retries.fetch_add(1, Ordering::Relaxed);
+                self.dispatch(cx, count, redirect);
+            }
+            Decision::TimeOut(reason) => {
+                stats.timeouts.fetch_add(1, Ordering::Relaxed);
+                self.round.time_out(&reason);
+            }
+        }
+        true
+    }
+
+    fn end_round(&mut self, client: &mut Client) {
+        let round = std::mem::take(&mut self.round);
+        self.links.iter_mut().for_each(Link::end_round);
+        if std::mem::take(&mut self.is_cache_stale) {
+            self.out.raw(INVALIDATE_ALL);
+        }
+        if round.is_full() {
+            self.apply_effects(&round, client);
+        }
+        self.retry = None;
+        self.drop_unusable_links();
+    }
+
+    /// Applies what a finished request has changed in the connection's state.
+    fn apply_effects(&mut self, round: &Round, client: &mut Client) {
+        // Some shards would send their messages or invalidations, and others would not.
+        if (1..round.parts.len()).contains(&std::mem::take(&mut self.successes)) {
+            return self.close(Closure::LostLink);
+        }
+        std::mem::take(&mut self.deferred).iter().for_each(|pushes| self.out.raw(pushes));
+        match round.kind {
+            Some(Kind::Wait) => self.modes.has_lost_writes = false,
+            Some(Kind::WatchedExec) => self.modes.watch = None,
+            Some(Kind::Session) => self.follow_session(client),
+            Some(Kind::Reset) => {
+                self.modes.reset();
+                for link in &mut self.links {
+                    link.remote =
+                        Remote { has_written: link.remote.has_written, ..Remote::default() };
+                }
+                self.user = None;
+                self.follow_session(client);
+            }
+            _ => {}
+        }
+        let is_subscribed = self.links.iter().any(|link| link.remote.is_subscribed());
+        client.set(ClientFlags::SUBSCRIBED, is_subscribed);
+        self.modes.wants_events &= is_subscribed;
+    }
+
+    /// Passes the state of the home session on to the links. A link cannot change its user.
+    fn follow_session(&mut self, client: &Client) {
+        if std::mem::replace(&mut self.user, user_of(client)) != self.user {
+            while self.links.len() > 1 {
+                self.drop_link(self.links.len() - 1, Closure::Ordinary);
+            }
+        }
+        self.out.set_proto(client.proto);
+        self.state_version += 1;
+        for link in self.links.iter_mut().skip(1).filter(|link| link.is_idle()) {
+            link.update_state(client, self.state_version);
+        }
+    }
+}
+
+fn user_of(client: &Client) -> Option<u64> {
+    client.user.as_ref().map(|user| user.id)
+}

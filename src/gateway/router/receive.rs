@@ -1,0 +1,93 @@
+//! The router's handling of the frames that nodes send.
+
+use super::{Closure, Router};
+use crate::gateway::link::Event;
+use crate::gateway::pushes::{self, Push};
+use crate::gateway::retry::Refusal;
+use crate::gateway::round::{Kind, Payload, Tracking};
+use crate::resp::Proto;
+use crate::resp::scanner::{self, Malformed};
+
+impl<T: Default> Router<T> {
+    /// Takes bytes from the node of the link at this index.
+    ///
+    /// # Errors
+    /// If the link is unusable. The driver must then report [`super::LinkFailure::Ended`].
+    pub fn receive(&mut self, at: usize, bytes: &[u8]) -> Result<(), Malformed> {
+        let (mut framer, mut scratch) = (std::mem::take(&mut self.links[at].framer), Vec::new());
+        framer.feed(bytes, |frame| {
+            match self.links[at].interpret(frame, &mut scratch)? {
+                Some(Event::Reply(part, reply)) => self.on_reply(at, part, reply),
+                Some(Event::Refused(part, refusal)) => self.on_refusal(part, refusal),
+                Some(Event::Push(push)) => self.on_push(at, push),
+                None => {}
+            }
+            Ok(())
+        })?;
+        self.links[at].framer = framer;
+        Ok(())
+    }
+
+    #[inline]
+    fn on_reply(&mut self, at: usize, index: usize, reply: &[u8]) {
+        let (link, part) = (&mut self.links[at], &self.round.parts[index]);
+        link.answered = link.answered.max(Some(part.request));
+        link.remote.has_written |= part.traits.may_write;
+        match self.round.kind.filter(|_| reply[0] != b'-') {
+            Some(Kind::Watch) => {
+                link.watches = true;
+                self.modes.add_watch(part.target, link.node);
+            }
+            Some(Kind::WatchedExec) => link.watches = false,
+            Some(Kind::Subscribe | Kind::Unsubscribe) => self.successes += 1,
+            Some(Kind::Tracking(mode)) => {
+                (link.remote.tracks, self.modes.tracking) = (mode != Tracking::Off, mode);
+                self.successes += 1;
+            }
+            _ => {}
+        }
+        self.round.answer(index, reply, &mut self.out);
+    }
+
+    #[cold]
+    fn on_refusal(&mut self, index: usize, frame: &[u8]) {
+        // A blocked XREAD must continue from the ID that its `$` stood for.
+        if let Some(request) = scanner::elements(frame).nth(2) {
+            self.round.parts[index].payload = Payload::Encoded(request.to_vec(), 1);
+        }
+        self.refuse(index, || Refusal::of_frame(frame));
+        self.round.write_replies(&mut self.out);
+    }
+
+    fn on_push(&mut self, at: usize, frame: &[u8]) {
+        let (link, is_resp2) = (&mut self.links[at], self.out.proto() == Proto::Resp2);
+        let push = pushes::read(frame, &mut link.remote, self.layout.is_first(link.node));
+        let (after, kind) = (link.answered, self.round.kind);
+        let (mut body, mut count) = (&frame[1..], String::new());
+        match push {
+            Push::Duplicate => return,
+            Push::Tracking if is_resp2 => return,
+            // The channel's slot has moved. A client of a standalone server would not resubscribe.
+            Push::ShardChange { is_end: true, .. } if kind != Some(Kind::Unsubscribe) => {
+                return self.close(Closure::PrimaryChanged);
+            }
+            Push::ShardChange { count_len, .. } => {
+                let counts = self.links.iter().map(|link| u64::from(link.remote.shard_channels));
+                count = format!(":{}\r\n", counts.sum::<u64>());
+                body = &body[..body.len() - count_len];
+            }
+            Push::Message | Push::Event | Push::Tracking => {}
+        }
+        let pieces = [if is_resp2 { &b"*"[..] } else { b">" }, body, count.as_bytes()];
+        // A confirmation waits until all nodes have subscribed. The events of other nodes follow
+        // the confirmation of a subscription, and precede that of its end.
+        let is_event = matches!(push, Push::Event);
+        let buffer = match kind {
+            Some(Kind::Subscribe) => &mut self.deferred[usize::from(is_event)],
+            Some(Kind::Unsubscribe) => &mut self.deferred[usize::from(!is_event)],
+            Some(Kind::Reset) if self.round.is_done() => return,
+            _ => return self.round.push(after, &pieces, &mut self.out),
+        };
+        pieces.iter().for_each(|piece| buffer.extend_from_slice(piece));
+    }
+}

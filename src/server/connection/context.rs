@@ -1,0 +1,49 @@
+//! The state that the connections of one worker share.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+
+use super::gateway::Gateways;
+use super::timing::Sampler;
+use crate::engine::{Coroutines, Worker};
+use crate::resp::BufferPool;
+use crate::server::memory::thread_caches::WorkerCaches;
+use crate::server::replication::Replicator;
+use crate::server::workers::balance::Balancer;
+use crate::state::Mail;
+
+pub(in crate::server) struct WorkerContext {
+    pub worker: RefCell<Worker>,
+    pub replicator: Replicator,
+    pub buffers: RefCell<BufferPool>,
+    pub caches: RefCell<WorkerCaches>,
+    pub balancer: Balancer,
+    pub sampler: Sampler,
+    pub gateways: Gateways,
+    pub(super) coroutines: RefCell<Coroutines>,
+    /// Messages on their way from a mailbox to its session; empty in between.
+    pub(super) mail: RefCell<VecDeque<Mail>>,
+}
+
+impl WorkerContext {
+    pub(in crate::server) fn new(
+        worker: Worker,
+        replicator: Replicator,
+        balancer: Balancer,
+    ) -> WorkerContext {
+        let caches = RefCell::new(WorkerCaches::new(worker.index));
+        let (worker, buffers, mail) =
+            (RefCell::new(worker), RefCell::default(), RefCell::default());
+        WorkerContext {
+            worker,
+            replicator,
+            buffers,
+            caches,
+            balancer,
+            sampler: Sampler::default(),
+            gateways: Gateways::default(),
+            coroutines: RefCell::default(),
+            mail,
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! Pub/sub, keyspace events and invalidations from several shards.
+
+use support::gateway::{self, client};
+
+use super::{SLOT_A, move_slots};
+
+#[test]
+fn subscriber_gets_each_message_and_each_shards_events_once() {
+    let cluster = gateway::primaries(&["--notify-keyspace-events", "E$"]);
+    for (node, protocol) in cluster.nodes.iter().zip([2, 3, 2]) {
+        let (mut reader, mut writer) = (client(node), client(&cluster.nodes[1]));
+        reader.check(&format!("HELLO {protocol} => proto\nPSUBSCRIBE * => (integer) 1"));
+        for key in ["a", "b", "c"] {
+            writer.check(&format!("PUBLISH news about-{key} => 1"));
+            reader.check(&format!(r#"=> ["pmessage", "*", "news", "about-{key}"]"#));
+            writer.check(&format!("SET {key} 1 => +OK"));
+            reader.check(&format!(r#"=> "__keyevent@0__:set", "{key}"]"#));
+        }
+        reader.check("PING here => here\nSSUBSCRIBE a => 1\nSSUBSCRIBE b => 2");
+        assert_eq!(reader.run("GET a").is_error(), protocol == 2);
+        writer.check("SPUBLISH a sharded => 1");
+        reader.check(
+            r#"=> ["smessage", "a", "sharded"]
+            PUNSUBSCRIBE => ["punsubscribe", "*", (integer) 0]
+            SUNSUBSCRIBE => (integer) 1]
+            => (integer) 0]
+            GET a => "1""#,
+        );
+    }
+}
+
+#[test]
+fn tracking_covers_all_shards_and_moved_slots() {
+    let cluster = gateway::primaries(&[]);
+    let mut writer = client(&cluster.nodes[0]);
+    writer.check("MSET a 1 b 1 c 1 => +OK\nCLIENT TRACKING on REDIRECT 1 => cluster-single-shard");
+    for (mode, before) in [("", "PING"), ("BCAST", "PING"), ("OPTIN", "CLIENT CACHING yes")] {
+        let mut reader = client(&cluster.nodes[1]);
+        reader.check(&format!("HELLO 3 => proto\nCLIENT TRACKING on {mode} => +OK"));
+        reader.check(&format!("{before} => +\nMGET a b c => 1"));
+        for key in ["a", "b", "c"] {
+            writer.check(&format!("SET {key} 1 => +OK"));
+            reader.check(&format!(r#"=> ["invalidate", ["{key}"]]"#));
+        }
+    }
+    let (mut reader, mut subscriber) = (client(&cluster.nodes[1]), client(&cluster.nodes[1]));
+    reader.check("HELLO 3 => proto\nCLIENT TRACKING on => +OK\nGET {a}missing => (null)");
+    subscriber.check("SSUBSCRIBE a => ssubscribe");
+    move_slots(SLOT_A, &cluster.nodes[0], "atomic");
+    reader.check(r#"=> ["invalidate", (null)]"#);
+    assert!(subscriber.is_closed_after_draining());
+}
