@@ -10,6 +10,7 @@ from . import (
     defrag,
     drift,
     footprint,
+    gateway,
     guarantee,
     operations,
     probe,
@@ -40,6 +41,7 @@ SECTIONS = [
     operations.MIGRATION,
     traces.SECTION,
     tail.SECTION,
+    gateway.SECTION,
 ]
 MIN_ROUNDS = 5
 README_SUMMARY = re.compile(r"(<!-- scripts/bench --publish -->\n).*?(<!-- end -->)", re.S)

@@ -2,7 +2,7 @@
 //! files and functions may be, what may not be called where.
 //!
 //! Works on text: comments and literals are blanked first, so a rule never fires on prose. Every
-//! rule has a test below that feeds it a violation.
+//! rule has a test in `violations.rs`.
 
 mod docs;
 mod scripts;
@@ -12,6 +12,7 @@ mod stale_rules;
 mod structure;
 mod terms;
 mod threads;
+mod violations;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -419,83 +420,4 @@ fn every_file_passes_the_lint_rules() {
         .map(|Breach { rule, path, line, what }| format!("{path}:{line}: {rule}: {what}"))
         .collect();
     assert!(list.is_empty(), "{} breaches\n{}", list.len(), list.join("\n"));
-}
-
-fn rules_broken(path: &str, text: &str) -> Vec<&'static str> {
-    check(&Source::new(path, text)).into_iter().map(|breach| breach.rule).collect()
-}
-
-#[test]
-fn imports_of_the_same_or_a_higher_layer_are_found() {
-    let broken = |text| rules_broken("src/cluster/machine.rs", text);
-    assert_eq!(broken("use crate::base::Slot;\nuse crate::keyspace::Key;"), [""; 0]);
-    assert_eq!(broken("use super::machine::Machine;"), [""; 0]);
-    assert_eq!(broken("use crate::server::Clock;"), ["layers"]);
-    assert_eq!(broken("use crate::sentinel::Quorum;"), ["layers"]);
-    assert_eq!(broken("use super::super::engine::Batch;"), ["layers"]);
-    assert_eq!(broken("use crate::{\n    base::{Slot, engine},\n    engine::X,\n};"), ["layers"]);
-    assert_eq!(broken("fn f() { crate::commands::run() }"), ["layers"]);
-    assert_eq!(broken("#[cfg(test)]\nmod tests {\n    use crate::server::Clock;\n}"), [""; 0]);
-    assert_eq!(rules_broken("src/unheard/mod.rs", ""), ["layers"]);
-}
-
-#[test]
-fn imports_against_the_order_of_the_engine_are_found() {
-    let broken = |text| rules_broken("src/engine/serve.rs", text);
-    assert_eq!(broken("use super::stage::{self, Locks};\nuse super::Clock;"), [""; 0]);
-    assert_eq!(broken("use super::batch::run;"), ["engine"]);
-    assert_eq!(broken("use crate::engine::{stage, turn};"), ["engine"]);
-    let deeper = |text| rules_broken("src/engine/batch/steps.rs", text);
-    assert_eq!(deeper("use super::turn;\nuse crate::engine::serve;"), [""; 0]);
-    assert_eq!(deeper("use crate::engine::turn::Progress;"), ["engine"]);
-}
-
-#[test]
-fn excess_length_is_found() {
-    let lines = |n: usize| "let x = 1;\n".repeat(n);
-    let function = |n: usize| format!("fn f() {{\n{}}}\n", lines(n - 2));
-    assert_eq!(rules_broken("src/base/a.rs", &function(70)), [""; 0]);
-    assert_eq!(rules_broken("src/base/a.rs", &function(71)), ["function length"]);
-    assert_eq!(rules_broken("src/engine/a.rs", &function(60)), [""; 0]);
-    assert_eq!(rules_broken("src/engine/a.rs", &function(61)), ["function length"]);
-    assert_eq!(rules_broken("src/engine/a.rs", &lines(401)), ["file length"]);
-    assert_eq!(rules_broken("src/base/a.rs", &lines(500)), [""; 0]);
-    assert_eq!(rules_broken("src/base/a.rs", &lines(501)), ["file length"]);
-    let with_tests = format!("{}#[cfg(test)]\nmod tests {{\n{}}}\n", lines(500), lines(300));
-    assert_eq!(rules_broken("src/base/a.rs", &with_tests), [""; 0]);
-    assert_eq!(rules_broken("src/base/a.rs", &format!("//{}", "é".repeat(98))), [""; 0]);
-    assert_eq!(rules_broken("src/base/a.rs", &format!("//{}", "é".repeat(99))), ["line length"]);
-}
-
-#[test]
-fn banned_calls_are_found_in_code_only() {
-    let broken = |text| rules_broken("src/types/set.rs", text);
-    assert_eq!(broken("let t = Instant::now();"), ["banned call"]);
-    assert_eq!(broken("let m = HashMap::new();"), ["banned call"]);
-    assert_eq!(broken("let r = fastrand::u64(..);"), ["banned call"]);
-    assert_eq!(broken("// Instant::now\nlet a = \"thread_rng\"; let b = r#\"todo!\"#;"), [""; 0]);
-    assert_eq!(broken("let a = '\"'; todo!(); let b = '\"';"), ["unfinished"]);
-    assert_eq!(broken("unsafe { f() }"), ["unsafe"]);
-    assert_eq!(rules_broken("src/keyspace/entry/mod.rs", "unsafe { f() }"), [""; 0]);
-    assert_eq!(rules_broken("src/engine/clock.rs", "Instant::now()"), [""; 0]);
-    assert_eq!(rules_broken("tests/cluster/mod.rs", "thread::sleep(x)"), ["sleep"]);
-    assert_eq!(rules_broken("tests/support/src/wait.rs", "thread::sleep(x)"), [""; 0]);
-}
-
-#[test]
-fn sockets_outside_the_transport_are_found() {
-    let broken = |path| rules_broken(path, "use tokio::net::{TcpSocket, UnixListener};");
-    assert_eq!(broken("src/server/migrate_client.rs"), ["socket", "socket"]);
-    assert_eq!(broken("src/server/net/dial.rs"), [""; 0]);
-    assert_eq!(broken("tests/config/mod.rs"), [""; 0]);
-    let in_test = "#[cfg(test)]\nmod tests {\n    use std::net::TcpListener;\n}";
-    assert_eq!(rules_broken("src/server/migrate_client.rs", in_test), [""; 0]);
-}
-
-#[test]
-fn forbidden_text_is_found() {
-    let marks = |text| check_words("docs/a.md", text).len();
-    assert_eq!(marks(concat!("// FIX", "ME: later")), 1);
-    assert_eq!(marks(concat!("see /wo", "rk/notes")), 1);
-    assert_eq!(marks(concat!("AXX", "XB and mktemp a.XX", "XXXX")), 0);
 }

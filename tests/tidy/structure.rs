@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use crate::source::{Source, words};
-use crate::{Breach, repository_files, root, rules_broken};
+use crate::violations::rules_broken;
+use crate::{Breach, repository_files, root};
 
 /// The parts of the cluster module: each imports only those that come before it.
 const CLUSTER: &[&str] = &[
