@@ -6,6 +6,7 @@
 //! fails the test unless `REDPOLL_CLIENTS` is `none`.
 
 mod failover;
+mod gateway;
 mod moving;
 mod rolling_restart;
 mod sentinels;

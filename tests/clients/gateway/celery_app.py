@@ -1,0 +1,21 @@
+"""A Celery application for `celery worker`. As a program, it is the producer."""
+
+from celery import Celery
+from producer import URL, produce, report
+
+app = Celery("celery_app", broker=f"{URL}/1", backend=f"{URL}/1")
+app.conf.update(
+    broker_channel_error_retry=True,
+    worker_enable_remote_control=False,
+    # With the defaults, a prefetched task can wait for an hour after a closed connection.
+    broker_transport_options={"visibility_timeout": 10, "unacked_restore_throttle": 1},
+)
+
+
+@app.task
+def job(number):
+    report(f"ran {number}")
+
+
+if __name__ == "__main__":
+    produce(job.delay)
