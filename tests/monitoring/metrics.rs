@@ -47,6 +47,7 @@ fn info_fields_become_metrics_in_base_units() {
     assert_eq!(metrics.types["redis_slowlog_commands_time_seconds_max"], "gauge");
     assert_eq!(metrics.types["redis_cgroup_memory_limit_bytes"], "gauge");
     assert_eq!(metrics.get("tls_server_cert_expires_in_seconds"), None);
+    assert_eq!(metrics.get("gateway_clients"), None);
     let mut replica = TestServer::start(&["--replicaof", "127.0.0.1", &server.port().to_string()]);
     assert!(client.run("CONFIG SET repl-diskless-sync-delay 0").is_ok());
     eventually("the replica is online", || client.run("INFO").text().contains("state=online"));

@@ -10,9 +10,11 @@ use ratatui::crossterm::event::KeyCode;
 use redpoll::base::Slot;
 use redpoll::tools::cluster::overview::model::{Level, Mode, Node, Overview, Shard};
 use redpoll::tools::top::Screen;
-use support::{DEFAULT_TIMEOUT, Kind, TestCluster, TestServer, binary, eventually, tls};
+use support::{DEFAULT_TIMEOUT, Kind, TestCluster, TestServer, binary, eventually, gateway, tls};
 
 use crate::monitoring::console::{address, cluster_with_replica, is_in_state, node, run};
+use crate::monitoring::exposition::Metrics;
+use crate::monitoring::http::enable;
 
 /// A running `redpoll top --json`.
 struct Top {
@@ -368,4 +370,25 @@ fn reset_of_a_replica_is_no_promotion() {
     let info = || cluster.nodes[1].client().run("INFO replication").text();
     eventually("it is a primary", || info().contains("role:master"));
     assert!(info().contains("total_promotions:0\r"), "{}", info());
+}
+
+#[test]
+fn a_gateway_client_counts_once_and_gateway_ports_may_differ() {
+    let cluster = gateway::primaries(&[]);
+    // A node without the port serves links too.
+    run(&cluster.nodes[2], "CONFIG SET gateway-port 0 gateway-tls-port 0");
+    let (is_ok, output) = support::shards::tool(&format!("check {}", address(&cluster.nodes[0])));
+    assert!(is_ok && !output.contains("gateway"), "{output}");
+    let mut clients = [(); 5].map(|()| gateway::client(&cluster.nodes[0]));
+    assert!(clients.iter_mut().all(|client| client.run("MSET a 1 b 2 c 3").is_ok()));
+    // The tool has a connection to each node.
+    let overview = Top::start(&cluster.nodes[0], &[]).sees("each client once", |overview| {
+        (overview.totals.clients, overview.totals.gateway_clients) == (Some(8), Some(5))
+    });
+    let shown = draw(&mut screen_of(&overview), KeyCode::Char('1'), (120, 24));
+    assert!(shown.contains("8 clients · 5 via gateway") && shown.contains("6 (5 gw)"), "{shown}");
+    for (node, expected) in cluster.nodes.iter().zip([[5.0, 0.0], [0.0, 5.0], [0.0, 5.0]]) {
+        let metrics = Metrics::scrape(enable(node));
+        assert_eq!(["gateway_clients", "gateway_links_in"].map(|it| metrics.value(it)), expected);
+    }
 }

@@ -1,6 +1,7 @@
 //! `redpoll local`: a cluster on this machine.
 
 use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -33,6 +34,16 @@ impl Local<'_> {
     fn up(&self) -> (bool, String) {
         let port = self.port.to_string();
         self.run(&["up", "--masters", "1", "--replicas", "1", "--port", &port])
+    }
+
+    /// Starts two primaries instead, and returns the output.
+    #[track_caller]
+    fn up_two_shards(&self, options: &[&str]) -> String {
+        let port = self.port.to_string();
+        let up = ["up", "--masters", "2", "--replicas", "0", "--port", &port];
+        let (ok, output) = self.run(&[&up, options].concat());
+        assert!(ok, "{output}");
+        output
     }
 }
 
@@ -171,4 +182,56 @@ fn a_local_single_shard_stays_one_after_a_restart() {
     let (ok, output) = local.run(&["up", "--port", &port]);
     assert!(ok && output.contains("a single shard of 3 nodes"), "{output}");
     assert_eq!(run(&["MGET", "a", "b"]), "1\n2\n");
+}
+
+#[test]
+fn up_prints_first_a_gateway_that_serves_all_shards() {
+    for (options, scheme) in [(&[][..], "redis"), (&["--tls"], "rediss")] {
+        let directory = tempfile::tempdir().expect("a directory");
+        // Connections of other tests may have both gateway ports as their local ports.
+        let (local, output) = loop {
+            let local = Local { dir: directory.path(), port: two_ports() };
+            let output = local.up_two_shards(options);
+            if output.matches("no gateway port").count() < 2 {
+                break (local, output);
+            }
+        };
+        let first = output.lines().find(|line| line.starts_with(' ')).expect("an address");
+        assert!(first.starts_with(&format!("  gateway:  {scheme}://127.0.0.1:")), "{output}");
+        assert!(local.up_two_shards(&[]).contains(first));
+        let line = output.lines().find_map(|line| line.split_once("redis-cli -p "));
+        let connect = line.expect("a command without -c").1;
+        let run = |line| redis_cli(&Vec::from_iter(format!("-p {connect} {line}").split(' '))).1;
+        assert_eq!(run("MSET a 1 b 2"), "OK\n");
+        assert_eq!(run("MGET a b"), "1\n2\n");
+        let secret = std::fs::metadata(local.dir.join("local-secret.conf")).expect("a file");
+        assert_eq!(secret.permissions().mode() & 0o777, 0o600);
+    }
+}
+
+#[test]
+fn a_cluster_without_a_secret_gets_one_only_if_all_its_nodes_do() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let local = Local { dir: directory.path(), port: two_ports() };
+    let run = |line: &str| Client::connect(local.port).run(line);
+    let has_secret = || !run("CONFIG GET cluster-secret").items()[1].text().is_empty();
+    assert!(!local.up_two_shards(&["--no-gateway"]).contains("gateway"));
+    assert!(run("SET b kept").is_ok());
+    assert!(local.up_two_shards(&[]).contains("nodes are running"));
+
+    assert!(local.run(&["down"]).0);
+    let path = local.dir.join(format!("{}/nodes.conf", local.port));
+    let (known, port) = (std::fs::read_to_string(&path).expect("a file"), free_port());
+    let (id, bus) = ("a".repeat(40), port + 10_000);
+    let added = format!("{id} 127.0.0.1:{port}@{bus} master - 0 0 0 disconnected\n{known}");
+    std::fs::write(&path, added).expect("a file");
+    assert!(local.up_two_shards(&[]).contains("does not start") && !has_secret());
+
+    for port in [local.port, local.port + 1] {
+        Client::connect(port).call(&["CLUSTER", "FORGET", &id]);
+    }
+    assert!(local.run(&["down"]).0);
+    local.up_two_shards(&[]);
+    assert!(has_secret());
+    assert_eq!(run("GET b").text(), "kept");
 }

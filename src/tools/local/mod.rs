@@ -2,6 +2,7 @@
 //! or a primary with replicas and sentinels. The nodes' files are in `./.redpoll/` by default.
 
 mod certificates;
+mod gateway;
 mod node;
 mod sentinel;
 mod shape;
@@ -15,6 +16,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 
 use self::certificates::Certificates;
+use self::gateway::Gateway;
 use self::node::{Data, Node, failed};
 use self::shape::Shape;
 use crate::base::Slot;
@@ -47,7 +49,11 @@ pub enum Action {
         /// Use TLS on every link, with a new CA. A restarted deployment keeps its certificates.
         #[arg(long)]
         tls: bool,
-        /// The first node's port; the others are consecutive. Each HTTP port is 20000 higher.
+        /// Open no gateway and create no cluster-secret, so that Redis and Valkey nodes can join.
+        #[arg(long, conflicts_with = "sentinel")]
+        no_gateway: bool,
+        /// The first node's port; the others are consecutive. Each HTTP port is 20000 higher, and
+        /// each gateway port 30000.
         #[arg(long, default_value_t = 7001)]
         port: u16,
         /// The directory for the nodes' files.
@@ -100,9 +106,9 @@ enum LocalError {
 pub fn run(action: Action) -> ExitCode {
     let result = match action {
         Action::Up { sentinel: true, tls, port, dir, .. } => sentinel::up(port, &dir, tls),
-        Action::Up { masters, replicas, single_shard, tls, port, dir, .. } => {
+        Action::Up { masters, replicas, single_shard, tls, no_gateway, port, dir, .. } => {
             Shape::choose(masters, replicas, single_shard, &dir)
-                .and_then(|shape| up(shape, port, &dir, tls))
+                .and_then(|shape| up(shape, port, &dir, tls, !no_gateway))
         }
         Action::Down { dir, wipe } => down(&dir, wipe),
     };
@@ -115,14 +121,15 @@ pub fn run(action: Action) -> ExitCode {
     }
 }
 
-fn up(shape: Shape, port: u16, dir: &Path, tls: bool) -> Result<(), LocalError> {
+fn up(shape: Shape, port: u16, dir: &Path, tls: bool, gateway: bool) -> Result<(), LocalError> {
     let Shape { masters, replicas, is_single_shard } = shape;
     let nodes = nodes(dir, port, masters * (1 + replicas))?;
     let to_start: Vec<&Node> = nodes.iter().filter(|node| !node.is_running()).collect();
     to_start.iter().try_for_each(|node| node.check_ports_are_free())?;
     let certificates = prepare_certificates(dir, tls)?;
+    let gateway = Gateway::prepare(dir, gateway, certificates.exist())?;
     let started = to_start.iter().try_for_each(|node| {
-        let listen = node.listen_directives().into_iter();
+        let listen = node.listen_directives().into_iter().chain(gateway.directives(node));
         let listen: Vec<String> =
             listen.flat_map(|(name, value)| [format!("--{name}"), value]).collect();
         let listen: Vec<&str> = listen.iter().map(String::as_str).collect();
@@ -140,8 +147,9 @@ fn up(shape: Shape, port: u16, dir: &Path, tls: bool) -> Result<(), LocalError> 
         false => format!("{masters} primaries and {replicas} replicas are up"),
     };
     println!("{what}, ports {port} to {}", last(&nodes));
-    println!("  connect:  redis-cli -c -p {port}{}", certificates.options());
+    print_connect_hint(port, gateway.port(&nodes), &certificates);
     print_http_hint(&nodes);
+    gateway.print_join_hint(dir);
     print_stop_hint(dir);
     Ok(())
 }
@@ -173,6 +181,18 @@ fn nodes(dir: &Path, port: u16, count: u16) -> Result<Vec<Node>, LocalError> {
         return Err(LocalError::Port(port));
     }
     Ok((0..count).map(|index| Node::new(dir, port + index)).collect())
+}
+
+fn print_connect_hint(port: u16, gateway: Option<i64>, certificates: &Certificates) {
+    let options = certificates.options();
+    if let Some(gateway) = gateway {
+        let scheme = if certificates.exist() { "rediss" } else { "redis" };
+        println!("  gateway:  {scheme}://127.0.0.1:{gateway} (the whole cluster, for any client)");
+    }
+    println!("  connect:  redis-cli -c -p {port}{options}");
+    if let Some(gateway) = gateway {
+        println!("       or:  redis-cli -p {gateway}{options}");
+    }
 }
 
 fn print_http_hint(nodes: &[Node]) {
@@ -285,6 +305,7 @@ fn down(dir: &Path, wipe: bool) -> Result<(), LocalError> {
             fs::remove_dir_all(node.dir()).map_err(failed)?;
         }
         Certificates::of(dir).delete()?;
+        gateway::delete_secret(dir)?;
         drop(fs::remove_dir(dir));
     } else if !running.is_empty() {
         println!("their data is kept in {}, for the next `local up`", dir.display());

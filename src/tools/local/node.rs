@@ -23,7 +23,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 const SHUTDOWN_FAILURES_MAX: u32 = 100;
 const POLL_EVERY: Duration = Duration::from_millis(50);
 /// The distance from a node's client port to its cluster bus port.
-const BUS_OFFSET: u16 = 10_000;
+pub(super) const BUS_OFFSET: u16 = 10_000;
 /// The distance from a node's client port to its HTTP port.
 const HTTP_OFFSET: u16 = 20_000;
 
@@ -64,14 +64,26 @@ impl Node {
         directives
     }
 
-    /// The options that open the HTTP port. The port is a convenience, so a node starts without it
-    /// if another process has it.
-    fn http_options(&self) -> Vec<String> {
-        let Some(wanted) = self.port().checked_add(HTTP_OFFSET) else { return Vec::new() };
-        let port = check_port_is_free(wanted).map(|()| wanted).unwrap_or_else(|error| {
-            eprintln!("port {}: no HTTP port, because of port {wanted}: {error}", self.port());
+    /// The port at `offset` above the node's own, or 0 if that is unavailable. Such a port is a
+    /// convenience, so the node then starts without it.
+    pub(super) fn optional_port(&self, what: &str, offset: u16) -> u16 {
+        let wanted = u32::from(self.port()) + u32::from(offset);
+        let port = u16::try_from(wanted).map_err(|_| io::Error::other("it is above 65535"));
+        port.and_then(|port| check_port_is_free(port).map(|()| port)).unwrap_or_else(|error| {
+            eprintln!("port {}: no {what} port, because of port {wanted}: {error}", self.port());
             0
-        });
+        })
+    }
+
+    /// The value of a port setting of the running node, unless it is 0.
+    pub(super) fn configured_port(&self, setting: &str) -> Option<i64> {
+        let reply = self.call(&["CONFIG", "GET", setting]).ok()?;
+        reply.items()?.get(1)?.as_int().filter(|&port| port != 0)
+    }
+
+    /// The options that open the HTTP port.
+    fn http_options(&self) -> Vec<String> {
+        let port = self.optional_port("HTTP", HTTP_OFFSET);
         let mut options = vec!["--http-port".to_owned(), port.to_string()];
         if self.certificates.exist() {
             // A browser has no client certificate, and does not trust the deployment's CA.
@@ -82,8 +94,7 @@ impl Node {
 
     /// The URL of the running node's HTTP port, if it has one.
     pub(super) fn http_url(&self) -> Option<String> {
-        let reply = self.call(&["CONFIG", "GET", "http-port"]).ok()?;
-        let port = reply.items()?.get(1)?.as_int().filter(|&port| port != 0)?;
+        let port = self.configured_port("http-port")?;
         Some(format!("http://{}:{port}", self.address.ip()))
     }
 

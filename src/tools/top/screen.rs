@@ -165,6 +165,8 @@ fn headline(overview: &Overview) -> Line<'static> {
         facts.extend(totals.keys.map(|keys| format!("{} keys", format::count(keys))));
     }
     facts.extend(totals.clients.map(|clients| format!("{} clients", format::count(clients))));
+    let on_gateways = totals.gateway_clients.filter(|clients| *clients > 0);
+    facts.extend(on_gateways.map(|clients| format!("{} via gateway", format::count(clients))));
     facts.extend(totals.hit_percent.map(|percent| format!("{percent:.0}% hits")));
     Line::from(vec![
         state.fg(format::color(overview.health)).reversed().bold(),

@@ -125,10 +125,18 @@ fn node(shard: &Shard, node: &Node) -> Row {
         place.into(),
         known(node.errors, format::count).into(),
         known(node.cpu_percent, |percent| format!("{percent:.0}%")).into(),
-        known(node.clients, format::count).into(),
+        clients(node).into(),
         known(node.evictions, format::count).into(),
         node.version.clone().unwrap_or_default().dim(),
     ]
+}
+
+fn clients(node: &Node) -> String {
+    let all = known(node.clients, format::count);
+    match node.gateway_clients {
+        None | Some(0) => all,
+        Some(clients) => format!("{all} ({} gw)", format::count(clients)),
+    }
 }
 
 pub(super) fn events(overview: &Overview, width: usize) -> Lines {

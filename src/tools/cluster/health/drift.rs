@@ -32,6 +32,8 @@ const NOT_COMPARED_NAMES: &[&str] = &[
     "port",
     "tls-port",
     "cluster-port",
+    "gateway-port",
+    "gateway-tls-port",
     "http-port",
     "http-allowed-hosts",
     "dir",

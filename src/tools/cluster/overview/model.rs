@@ -74,6 +74,9 @@ pub struct Totals {
     /// On the primaries.
     pub keys: Option<u64>,
     pub clients: Option<u64>,
+    /// Those of the clients that use a gateway port.
+    #[serde(default)]
+    pub gateway_clients: Option<u64>,
     /// The share of recent key lookups that found their key.
     pub hit_percent: Option<f64>,
     /// `None` unless a primary has an adaptive eviction policy.
@@ -140,7 +143,11 @@ pub struct Node {
     pub keys: Option<u64>,
     pub memory: Option<u64>,
     pub max_memory: Option<u64>,
+    /// Without the links of other nodes' gateways, whose clients count there.
     pub clients: Option<u64>,
+    /// Those of the clients that use a gateway port.
+    #[serde(default)]
+    pub gateway_clients: Option<u64>,
     pub commands: Option<u64>,
     /// Per second, as in [`Point`].
     pub errors: Option<u64>,

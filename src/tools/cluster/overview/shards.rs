@@ -83,6 +83,7 @@ fn describe(subject: Subject<'_>, primary: Option<Subject<'_>>) -> Node {
     };
     let is_current = |subject: &Subject<'_>| subject.probe.is_none_or(|probe| !probe.is_slow());
     let end = primary.filter(|it| is_current(it) && is_current(&subject)).and_then(info);
+    let links = number("gateway_links_in").unwrap_or(0);
     Node {
         id: printable(&listed.id),
         address: subject.name(),
@@ -95,7 +96,8 @@ fn describe(subject: Subject<'_>, primary: Option<Subject<'_>>) -> Node {
         keys: own.map(Info::keys),
         memory: number("used_memory"),
         max_memory: number("maxmemory").filter(|limit| *limit > 0),
-        clients: number("connected_clients"),
+        clients: number("connected_clients").map(|all| all.saturating_sub(links)),
+        gateway_clients: number("gateway_clients"),
         commands: rates.map(|rates| rates.commands.round() as u64),
         errors: rates.map(|rates| rates.errors.ceil() as u64),
         evictions: rates.map(|rates| rates.evictions.ceil() as u64),

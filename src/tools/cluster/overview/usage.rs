@@ -30,6 +30,7 @@ pub(super) fn totals(subjects: &[Subject<'_>], shards: &[Shard]) -> Totals {
         nodes_down: nodes().filter(|node| node.state == DOWN).count(),
         keys: primaries.filter_map(|node| node.keys).reduce(u64::saturating_add),
         clients: nodes().filter_map(|node| node.clients).reduce(u64::saturating_add),
+        gateway_clients: nodes().filter_map(|it| it.gateway_clients).reduce(u64::saturating_add),
         hit_percent: (hits + misses > 0.0).then(|| rounded(100.0 * hits / (hits + misses))),
         hit_estimate: hit_estimate(&current),
     }

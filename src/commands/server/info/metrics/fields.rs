@@ -32,10 +32,11 @@ static EXPORTED: LazyLock<Vec<Exported>> = LazyLock::new(|| {
 
 pub(super) fn write(out: &mut Exposition, reading: &Reading<'_>, primary: Option<&Primary>) {
     let has_tls = reading.server.certificates.load().server.is_some();
+    let has_gateway = reading.settings.has_gateway() || reading.clients().gateway_links > 0;
     let is_shown = |section: &str| {
         let is_offered =
             !reading.server.identity.is_sentinel || SENTINEL_SECTIONS.contains(&section);
-        is_offered && (has_tls || section != "TLS")
+        is_offered && (has_tls || section != "TLS") && (has_gateway || section != "Gateway")
     };
     let address = primary.map(Primary::labels);
     for Exported { field, metric, help, .. } in EXPORTED.iter().filter(|it| is_shown(it.section)) {

@@ -42,6 +42,7 @@ function summary({ health, totals, mode, entry, shards: all }) {
     format.plural(totals.nodes, "node"),
     totals.keys !== null && `${format.count(totals.keys)} keys`,
     totals.clients !== null && `${format.count(totals.clients)} clients`,
+    Boolean(totals.gateway_clients) && `${format.count(totals.gateway_clients)} via gateway`,
     totals.hit_percent !== null && `${format.percent(totals.hit_percent)} hits`,
     totals.hit_estimate && `hits by memory: ${hitsByMemory(totals.hit_estimate.percents)}`,
   ];

@@ -33,6 +33,7 @@ export interface Totals {
   nodes_down: number;
   keys: number | null;
   clients: number | null;
+  gateway_clients: number | null;
   hit_percent: number | null;
   hit_estimate: HitEstimate | null;
 }
@@ -76,6 +77,7 @@ export interface Member {
   memory: number | null;
   max_memory: number | null;
   clients: number | null;
+  gateway_clients: number | null;
   commands: number | null;
   errors: number | null;
   evictions: number | null;

@@ -43,7 +43,7 @@ function nodeCells(node) {
     number(format.count(node.errors)),
     number(format.count(node.evictions)),
     number(format.percent(node.cpu_percent)),
-    number(format.count(node.clients)),
+    number(format.count(node.clients) + (node.gateway_clients ? ` (${format.count(node.gateway_clients)} gw)` : "")),
   ];
 }
 
