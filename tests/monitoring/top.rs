@@ -392,3 +392,15 @@ fn a_gateway_client_counts_once_and_gateway_ports_may_differ() {
         assert_eq!(["gateway_clients", "gateway_links_in"].map(|it| metrics.value(it)), expected);
     }
 }
+
+#[test]
+fn tools_refuse_a_gateway_port() {
+    let cluster = TestCluster::joined(vec![gateway::node(&["--cluster-enabled", "yes"])]);
+    let entry = format!("127.0.0.1:{}", gateway::port(&cluster.nodes[0]));
+    let options = tls::client_options_if_enabled();
+    for tool in ["top --json --count 1", "cluster check"] {
+        let args = tool.split(' ').chain(options.iter().chain([&entry]).map(String::as_str));
+        let (is_ok, output) = support::run_to_end(&binary(), &args.collect::<Vec<_>>());
+        assert!(!is_ok && output.contains("is a gateway"), "{tool}: {output}");
+    }
+}

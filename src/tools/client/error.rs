@@ -62,6 +62,13 @@ fn outcome(state: &str, why: &str) -> String {
 const CANCELLED: &str = "cancelled";
 
 impl ToolError {
+    /// The error for the address of a gateway, where a tool would see a false topology.
+    pub fn gateway(address: &Address) -> ToolError {
+        ToolError::Usage(format!(
+            "{address} is a gateway, which hides the nodes: use a node's own port"
+        ))
+    }
+
     /// Adds what the command had changed before it failed, and how to continue.
     pub fn after(self, changes: impl Into<String>) -> ToolError {
         ToolError::Partial { error: Box::new(self), changes: changes.into() }

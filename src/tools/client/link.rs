@@ -278,10 +278,13 @@ impl Link {
     /// [`Link::use_internal_addresses`] and [`Link::call`], in one round trip.
     ///
     /// # Errors
-    /// If the connection breaks.
+    /// If the connection breaks, or leads to a gateway.
     pub fn call_with_internal_addresses(&mut self, command: &[&str]) -> Result<Value, ToolError> {
         self.send(&[encode_command(&INTERNAL_ADDRESSES), encode_command(command)].concat())?;
         let first = self.read_reply_to(command)?;
+        if first.error().is_some_and(|it| String::from_utf8_lossy(it).contains("on the gateway")) {
+            return self.read_reply_to(command).and(Err(ToolError::gateway(&self.address)));
+        }
         // A node that refuses the connection, as in protected mode, sends one error and closes it.
         let is_refusal = first.error().is_some_and(|error| {
             !String::from_utf8_lossy(error).to_uppercase().contains(INTERNAL_ADDRESSES[1])

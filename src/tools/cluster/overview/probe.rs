@@ -169,6 +169,8 @@ pub(super) fn connect(address: &Address, login: &Login) -> Result<(Link, Value),
     if field(&hello, "mode").is_some_and(|mode| lossy(mode) == "cluster") {
         // The addresses for clients may be unreachable from here. Redis and Valkey refuse this.
         link.use_internal_addresses()?;
+    } else if lossy(&link.call(&["INFO"])?).contains("\n# Gateway\r") {
+        return Err(ToolError::gateway(address));
     }
     Ok((link, hello))
 }
