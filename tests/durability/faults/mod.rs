@@ -4,11 +4,14 @@
 //! partition of any shape (also one-way). Meanwhile an operator moves slots or replaces a node, and
 //! clients write, retry and read. No acknowledged write may be lost, no read may be stale or show a
 //! write that is lost, and every shard must recover unless two nodes have lost their data.
+//! Further clients send pipelines to the gateways, which must not repeat or reorder a request.
 //!
 //! `REDPOLL_FAULT_SECONDS` sets the duration (30); at least one round runs. `REDPOLL_ROUNDS_SEED`
 //! is the first round's seed (1), and each later round uses the next. A failure names its seed. The
 //! seed fixes the faults, but not their exact timing.
 
+mod gateway;
+mod history;
 mod plan;
 mod site;
 
@@ -22,6 +25,7 @@ use std::time::{Duration, Instant};
 use support::network::rerun_in_namespaces;
 use support::{TestServer, until};
 
+use self::gateway::Pipelines;
 use self::plan::{Fault, FaultKind, Operation, Plan};
 use self::site::{Node, Site, remove_files, tool};
 use super::cluster::NODE_TIMEOUT;
@@ -181,17 +185,27 @@ fn execute(site: &mut Site, plan: &Plan) -> String {
 
 /// Runs a round under load, until the cluster has recovered. Returns the kind of round, or `None`
 /// if a shard waited for a forced failover.
-fn round(site: &mut Site, plan: &Plan, verifier: &Verifier, name: &str) -> Option<String> {
+fn round(
+    site: &mut Site,
+    plan: &Plan,
+    (verifier, pipelines): (&Verifier, &Pipelines),
+    name: &str,
+) -> Option<String> {
     let nodes: Vec<SocketAddr> = site.addresses();
     let may_wait = plan.losses() > 1;
     let (kind, is_healthy) = verifier.during(&nodes, Replies::Confirmed, || {
-        let kind = execute(site, plan);
-        let limit = if may_wait { UNCERTAIN_RECOVERY_TIMEOUT } else { RECOVERY_TIMEOUT };
-        (kind, site.is_healthy_within(limit))
+        pipelines.during(&site.gateways(), || {
+            let kind = execute(site, plan);
+            let limit = if may_wait { UNCERTAIN_RECOVERY_TIMEOUT } else { RECOVERY_TIMEOUT };
+            (kind, site.is_healthy_within(limit))
+        })
     });
     let violations = verifier.take_violations();
     if !violations.is_empty() {
         site.fail(&format!("{name}: reads are not linearizable: {violations:#?}"));
+    }
+    if let Some(reply) = pipelines.unexpected.lock().first() {
+        site.fail(&format!("{name}: a gateway client got {reply}"));
     }
     if !is_healthy && may_wait {
         // Too few intact members remain. The shard waits for an operator instead of losing data.
@@ -212,8 +226,8 @@ fn no_acknowledged_write_is_lost_under_random_faults() {
     }
     let lasts = Duration::from_secs(variable("REDPOLL_FAULT_SECONDS", 30));
     let (begun, mut site) = (Instant::now(), Site::start());
-    let (mut verifiers, mut kinds) = (VecDeque::<Verifier>::new(), BTreeMap::<String, u64>::new());
-    let (mut writes, mut reads) = (0, 0);
+    let (mut verifiers, mut kinds) = (VecDeque::new(), BTreeMap::<String, u64>::new());
+    let (mut writes, mut reads, mut forwarded) = (0, 0, BTreeMap::new());
     for seed in variable("REDPOLL_ROUNDS_SEED", 1).. {
         let (name, shards) = (format!("seed {seed}"), site.shards());
         let plan = Plan::draw(seed, &shards);
@@ -221,18 +235,27 @@ fn no_acknowledged_write_is_lost_under_random_faults() {
         println!("{:.0?} {name}, hosts {hosts:?}, shards {shards:?}, {plan:?}", begun.elapsed());
         site.set_persistence(plan.persistence);
         let verifier = Verifier::begin(&seed.to_string(), &mut Router::new(&site.addresses()));
-        let kind = round(&mut site, &plan, &verifier, &name);
+        let pipelines = Pipelines::new(seed);
+        let kind = round(&mut site, &plan, (&verifier, &pipelines), &name);
+        pipelines.count(&mut forwarded);
         writes += verifier.writes.load(Ordering::Relaxed);
         reads += verifier.reads.load(Ordering::Relaxed);
-        verifiers.push_back(verifier);
+        verifiers.push_back((verifier, pipelines));
         let mut router = Router::new(&site.addresses());
         let kept = if kind.is_some() { KEPT_ROUNDS } else { 0 };
         while verifiers.len() > kept {
-            verifiers.pop_front().expect("it is not empty").end(&mut router);
+            let (verifier, pipelines) = verifiers.pop_front().expect("it is not empty");
+            verifier.end(&mut router);
+            pipelines.end(&mut router);
         }
-        let lost: Vec<String> = verifiers.iter().flat_map(|it| it.verify(&mut router)).collect();
+        let lost: Vec<String> = verifiers.iter().flat_map(|it| it.0.verify(&mut router)).collect();
         if !lost.is_empty() {
             site.fail(&format!("{name}: acknowledged writes are lost: {lost:#?}"));
+        }
+        let mut router = Router::new(&site.gateways());
+        let wrong: Vec<String> = verifiers.iter().flat_map(|it| it.1.verify(&mut router)).collect();
+        if !wrong.is_empty() {
+            site.fail(&format!("{name}: violations for gateway clients: {wrong:#?}"));
         }
         site.expect_equal_replicas(&name);
         *kinds.entry(kind.unwrap_or("forced failover".to_owned())).or_default() += 1;
@@ -242,4 +265,6 @@ fn no_acknowledged_write_is_lost_under_random_faults() {
     }
     println!("{writes} acknowledged writes, {reads} linearizable reads, rounds: {kinds:?}");
     assert!(writes > 0 && reads > 0, "the clients were not served");
+    println!("requests of gateway clients: {forwarded:?}");
+    assert!(forwarded.contains_key("writes") && forwarded.contains_key("reads"));
 }

@@ -5,6 +5,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use support::gateway::SECRET;
 use support::network::Machine;
 use support::{DEFAULT_TIMEOUT, Kind, TestServer, binary, eventually, run_to_end, until};
 
@@ -14,6 +15,10 @@ use crate::durability::cluster::{NODE_TIMEOUT, has_fsync_mark, info};
 /// The slots of each shard at the start. Two shards have three nodes, and one has two.
 const SLOTS: [&str; 3] = ["0 5460", "5461 10922", "10923 16383"];
 const NODES: usize = 8;
+/// The gateway port on every host.
+const GATEWAY_PORT: u16 = 6380;
+/// Some failovers take longer than this many milliseconds, and others do not.
+const GATEWAY_TIMEOUT: u64 = 3 * NODE_TIMEOUT / 2;
 /// The admin tool is interrupted after this many seconds.
 const TOOL_SECONDS: &str = "60";
 
@@ -57,7 +62,8 @@ fn with_directives<R>(persistence: Persistence, work: impl FnOnce(&[&str]) -> R)
         "--cluster-enabled yes --cluster-node-timeout {NODE_TIMEOUT} --repl-diskless-sync-delay 0 \
          --worker-threads 1 --min-replicas-to-ack 1 --min-replicas-ack-timeout 500 \
          --linearizable-reads yes --cluster-require-full-coverage no --enable-debug-command yes \
-         --shutdown-timeout 1 --auto-aof-rewrite-min-size 16kb"
+         --shutdown-timeout 1 --auto-aof-rewrite-min-size 16kb --cluster-secret {SECRET} \
+         --gateway-port {GATEWAY_PORT} --gateway-timeout {GATEWAY_TIMEOUT}"
     );
     work(&text.split(' ').chain(settings(persistence)).collect::<Vec<_>>())
 }
@@ -124,6 +130,10 @@ impl Site {
 
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.servers().map(TestServer::address).collect()
+    }
+
+    pub fn gateways(&self) -> Vec<SocketAddr> {
+        self.servers().map(|server| SocketAddr::new(server.address().ip(), GATEWAY_PORT)).collect()
     }
 
     /// The nodes of each shard, the primary first.
