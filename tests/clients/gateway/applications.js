@@ -40,7 +40,12 @@ const applications = {
     const recovery = { lockDuration: 10000, stalledInterval: 1000, maxStalledCount: 10 };
     new Worker("jobs", run, { connection: address, ...recovery }).on("error", report);
     const queue = new Queue("jobs", { connection: address }).on("error", report);
-    return produce((number) => queue.add("job", { number }));
+    return produce(async (number) => {
+      while (number % 5 === 0 && (await queue.getWaitingCount()) > 2) {
+        await sleep(200);
+      }
+      await queue.add("job", { number });
+    });
   },
 
   ioredis() {

@@ -18,4 +18,4 @@ def job(number):
 
 
 if __name__ == "__main__":
-    produce(job.delay)
+    produce(job.delay, lambda: app.backend.client.llen("celery"))

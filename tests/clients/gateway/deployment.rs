@@ -16,15 +16,16 @@ pub struct Deployment {
     pub proxy: Haproxy,
     pub nodes: Vec<TestServer>,
     tools: PathBuf,
+    _plain_text: tls::Override,
 }
 
 impl Deployment {
     pub fn start(tools: PathBuf, shard_count: usize, more: &[&str]) -> Deployment {
-        let _plain_text = tls::disable();
+        let plain_text = tls::disable();
         let node = |_| {
             let own = format!(
                 "--appendonly yes --shutdown-on-sigterm failover --shutdown-timeout 60 \
-                 --http-port {}",
+                 --worker-threads 1 --http-port {}",
                 free_port()
             );
             let own: Vec<&str> = own.split(' ').collect();
@@ -33,7 +34,7 @@ impl Deployment {
         let nodes = shards::create((0..3 * shard_count).map(node).collect()).nodes;
         let proxy = Haproxy::start(&nodes);
         proxy.set_state(nodes.len() - 1, "drain");
-        Deployment { applications: Vec::new(), proxy, nodes, tools }
+        Deployment { applications: Vec::new(), proxy, nodes, tools, _plain_text: plain_text }
     }
 
     pub fn url(&self) -> String {

@@ -12,9 +12,12 @@ def report(line):
     os.write(1, f"{line}\n".encode())
 
 
-def produce(submit, interval=0.05):
+def produce(submit, backlog=lambda: 0, interval=0.05):
+    """Submits jobs, but no faster than the worker of a busy machine runs them."""
     for number in itertools.count():
         try:
+            while number % 5 == 0 and backlog() > 2:
+                time.sleep(0.2)
             submit(number)
             report(f"accepted {number}")
         except Exception as error:

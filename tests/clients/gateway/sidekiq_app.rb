@@ -17,6 +17,7 @@ end
 
 unless Sidekiq.server?
   (0..).each do |number|
+    sleep 0.2 while number % 5 == 0 && Sidekiq.redis { |it| it.llen("queue:default") } > 2
     Job.perform_async(number)
     puts "accepted #{number}"
   rescue Redis::BaseError => error
