@@ -11,6 +11,7 @@ mod corrected;
 mod coverage;
 mod data;
 mod encodings;
+mod gateway;
 mod info_fields;
 mod known;
 mod metadata;
@@ -115,6 +116,28 @@ fn a_declared_single_shard_has_the_replies_of_a_standalone_server() {
 }
 
 #[test]
+fn the_gateway_of_a_replica_has_the_replies_of_a_standalone_server() {
+    explore_gateway(gateway::on_replica(Oracle::newest()));
+}
+
+#[test]
+fn the_gateway_of_three_shards_has_equal_replies_within_a_slot() {
+    explore_gateway(gateway::on_three_shards(Oracle::newest()));
+}
+
+fn explore_gateway(pair: Option<Pair>) {
+    let Some(mut pair) = pair else { return };
+    let first = number_of("REDPOLL_DIFF_SEED").unwrap_or(1);
+    let (wanted, in_cluster) = (Limits::wanted(), pair.tag().is_some());
+    let limits = Limits { in_cluster, scripts: wanted.scripts / 12, ..wanted };
+    let (scripts, findings) = explore(&mut pair, first, limits);
+    let never = pair.coverage.never(&pair.names);
+    println!("{scripts} scripts of {} steps, never accepted: {never:?}", script::STEPS);
+    assert!(findings.is_empty(), "{}", report(&findings));
+    assert!(never.len() < pair.names.len() / 2 || scripts < 5, "never accepted: {never:?}");
+}
+
+#[test]
 fn the_reference_agrees_with_itself() {
     const DEBUG: [&str; 2] = ["--enable-debug-command", "yes"];
     let oracle = Oracle::newest();
@@ -190,7 +213,7 @@ fn explore(pair: &mut Pair, first: u64, limits: Limits) -> (u64, Vec<Finding>) {
         let mut mode = Mode::of(seed);
         // DEBUG is enabled only on the standalone reference.
         mode.crosses &= !limits.in_cluster;
-        let steps = generator.script(seed);
+        let steps = pair.script(&mut generator, seed);
         if let Err(mismatch) = pair.run(&steps, mode) {
             let kind = mismatch.what.split(' ').next().unwrap_or_default().to_ascii_uppercase();
             findings.entry(kind).or_insert_with(|| {

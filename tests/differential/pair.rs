@@ -7,14 +7,17 @@ use std::time::{Duration, Instant};
 use support::{Kind, Oracle, TestCluster, TestServer};
 
 use crate::differential::coverage::Coverage;
+use crate::differential::gateway::{Cluster, Endpoint, TAGS};
 use crate::differential::known::Known;
 use crate::differential::run::Run;
-use support::script::Step;
+use support::script::{Generator, Step};
 
 pub struct Pair {
     pub oracle: Oracle,
     pub reference: TestServer,
     pub subject: TestServer,
+    /// Set if clients use the subject's gateway.
+    pub cluster: Option<Cluster>,
     pub known: Known,
     pub coverage: Coverage,
     /// The subject stopped replying and must be restarted before the next script.
@@ -112,11 +115,38 @@ impl Pair {
             oracle,
             reference,
             subject,
+            cluster: None,
             known: Known::read(include_str!("known.txt"), oracle),
             coverage: Coverage::default(),
             silent: false,
             names: BTreeSet::new(),
         }
+    }
+
+    /// The reference's endpoint and the subject's.
+    pub fn endpoints(&self) -> [Endpoint; 2] {
+        let is_restricted = self.cluster.is_some();
+        let [reference, mut subject] = [self.reference.port(), self.subject.port()]
+            .map(|port| Endpoint { port, nodes: vec![port], is_restricted });
+        if let Some(cluster) = &self.cluster {
+            subject.port = support::gateway::port(&self.subject);
+            subject.nodes.splice(..0, cluster.others.iter().map(TestServer::port));
+        }
+        [reference, subject]
+    }
+
+    /// The current hash tag, if the subject has several shards.
+    pub fn tag(&self) -> Option<&'static str> {
+        self.cluster.as_ref()?.tag
+    }
+
+    /// The script of a seed. Several shards take turns, independently of [`Mode::of`].
+    pub fn script(&mut self, generator: &mut Generator, seed: u64) -> Vec<Step> {
+        if let Some(Cluster { tag: Some(tag), .. }) = &mut self.cluster {
+            *tag = TAGS[(seed + seed / 3) as usize % TAGS.len()];
+            (generator.in_cluster, generator.tag) = (true, *tag);
+        }
+        generator.script(seed)
     }
 
     /// Runs a script on both, from empty databases; compares each reply, then all that is stored.

@@ -9,6 +9,7 @@ use support::{Client, Oracle, Value, until};
 use crate::differential::compare::{self, comparable, equal, rule};
 use crate::differential::coverage::Coverage;
 use crate::differential::data;
+use crate::differential::gateway::{Endpoint, Filter, TAGS, without_remedies};
 use crate::differential::known::{Known, Part, is_left_out, sets_past_expiry};
 use crate::differential::pair::{Mode, Pair};
 use support::script::{How, Step};
@@ -30,6 +31,10 @@ pub struct Both {
     pub subject: Client,
     /// When the script began.
     pub since: Instant,
+    endpoint: Endpoint,
+    filter: Option<Filter>,
+    /// If the subject has several shards, a connection to the own port of each primary.
+    shards: Vec<Client>,
 }
 
 /// A script's connections and what a transaction has queued on them.
@@ -53,15 +58,34 @@ pub struct Run<'a> {
 
 impl Both {
     fn connect(pair: &Pair) -> Both {
-        let (reference, subject) = (pair.reference.client(), pair.subject.client());
-        let mut both = Both { reference, subject, since: Instant::now() };
+        let ([_, endpoint], filter) = (pair.endpoints(), Filter::of(pair, false));
+        let (reference, subject) = (pair.reference.client(), endpoint.client());
+        let shards = endpoint.nodes.iter().filter(|_| pair.tag().is_some());
+        let shards = shards.map(|port| Client::connect(*port)).collect();
+        let mut both = Both { reference, subject, since: Instant::now(), endpoint, filter, shards };
         both.subject.set_read_limit(REPLY_TIMEOUT);
         both
     }
 
     pub fn ask<A: AsRef<[u8]>>(&mut self, args: &[A]) -> io::Result<Replies> {
         let reference = self.reference.call(args);
-        Ok((reference, self.subject.try_call(args)?))
+        let subject = self.endpoint.call(&mut self.subject, args)?;
+        Ok(match self.shards.is_empty() {
+            true => (reference, subject),
+            false => (without_remedies(reference), without_remedies(subject)),
+        })
+    }
+
+    /// Makes every shard send an end marker after its events. Returns the number of markers.
+    fn mark_end_of_events(&mut self) -> io::Result<usize> {
+        if self.shards.is_empty() {
+            return self.run("PUBLISH __key__:end x").map(|_| 1);
+        }
+        // A miss has a keyspace event and a keyevent event.
+        for tag in TAGS {
+            self.run(&format!("GET {tag}__key__:end"))?;
+        }
+        Ok(2 * TAGS.len())
     }
 
     fn run(&mut self, line: &str) -> io::Result<Replies> {
@@ -107,6 +131,11 @@ impl<'a> Run<'a> {
     /// Runs a step on both servers. Returns `Some` if the replies or notifications differ for no
     /// known reason.
     pub fn compared(&mut self, step: &Step) -> io::Result<Option<Shown>> {
+        let Both { reference, filter, .. } = &mut self.other;
+        let filter = if step.how == How::ByOther { filter } else { &mut self.main.filter };
+        if filter.as_mut().is_some_and(|filter| !filter.admits(&step.args, reference)) {
+            return Ok(None);
+        }
         let is_exec = step.args[0].eq_ignore_ascii_case(b"EXEC");
         let executed = if is_exec { self.queued.clone() } else { vec![step.clone()] };
         let replies = self.step(step)?;
@@ -250,9 +279,11 @@ impl<'a> Run<'a> {
     /// Reads all events up to now; `Some` if they differ. `executed` are the step's commands.
     fn events(&mut self, step: &Step, executed: &[Step]) -> io::Result<Option<Shown>> {
         let Some(listeners) = &mut self.listeners else { return Ok(None) };
-        self.other.run("PUBLISH __key__:end x")?;
-        let mut reported =
-            (read_events(&mut listeners.reference)?, read_events(&mut listeners.subject)?);
+        let markers = self.other.mark_end_of_events()?;
+        let mut reported = (
+            read_events(&mut listeners.reference, markers)?,
+            read_events(&mut listeners.subject, markers)?,
+        );
         if step.how == How::UntilExpired {
             // The expiry time may already be past when it is set; the key is then deleted at once.
             return self.changes();
@@ -350,12 +381,14 @@ impl<'a> Run<'a> {
 /// `rdb_changes_since_last_save` of both servers.
 fn changes(other: &mut Both) -> io::Result<(i64, i64)> {
     let (reference, subject) = other.run("INFO persistence")?;
-    let count = |info: &Value| {
+    let count = |info: &Value| -> i64 {
         let text = info.text();
         let line = text.lines().find_map(|l| l.strip_prefix("rdb_changes_since_last_save:"));
         line.and_then(|count| count.trim().parse().ok()).expect("INFO counts changes")
     };
-    Ok((count(&reference), count(&subject)))
+    // A gateway reports only the first primary's.
+    let further = other.shards.iter_mut().skip(1).map(|it| count(&it.run("INFO persistence")));
+    Ok((count(&reference), count(&subject) + further.sum::<i64>()))
 }
 
 /// The key of an `expired` event.
@@ -375,17 +408,19 @@ fn is_end_of(expired: &BTreeSet<String>, event: &str) -> bool {
     }
 }
 
-/// Reads the events before the end marker, as `channel=message`.
-fn read_events(listener: &mut Client) -> io::Result<Vec<String>> {
+/// Reads the events before the last end marker, as `channel=message`.
+fn read_events(listener: &mut Client, mut markers: usize) -> io::Result<Vec<String>> {
     let mut events = Vec::new();
-    loop {
+    while markers > 0 {
         let items = listener.read()?.items();
         let event = format!("{}={}", items[2], items[3]);
         if event.contains("__key__:end") {
-            return Ok(events);
+            markers -= 1;
+        } else {
+            events.push(event);
         }
-        events.push(event);
     }
+    Ok(events)
 }
 
 /// All elements of a scan that starts with this first page, without repetitions.

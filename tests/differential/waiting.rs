@@ -1,7 +1,8 @@
 //! Blocking commands: the same multi-connection scenario on both servers.
 
-use support::{Client, TestServer, encode, eventually};
+use support::{Client, Oracle, encode, eventually};
 
+use crate::differential::gateway::{self, Endpoint};
 use crate::differential::pair::Pair;
 
 /// The blocking commands, and the commands that another connection runs meanwhile.
@@ -73,22 +74,30 @@ fn woken_commands_run_again_as_on_redis() {
     Pair::start_newer().inspect(|pair| compare(pair, RUN_AGAIN));
 }
 
+#[test]
+fn clients_blocked_through_a_gateway_are_served_as_on_redis() {
+    let Some(pair) = gateway::on_replica(Oracle::newest()) else { return };
+    compare(&pair, LISTS);
+    if pair.oracle != Oracle::Redis70 {
+        compare(&pair, RUN_AGAIN);
+    }
+}
+
 fn compare(pair: &Pair, scenarios: &[Scenario]) {
     for protocol in [2, 3] {
         for scenario in scenarios {
-            let reference = play(&pair.reference, protocol, scenario);
-            let subject = play(&pair.subject, protocol, scenario);
+            let [reference, subject] = pair.endpoints().map(|it| play(&it, protocol, scenario));
             assert_eq!(subject, reference, "{scenario:?} in RESP{protocol}");
         }
     }
 }
 
 /// Runs a scenario and returns all replies and keyspace events.
-fn play(server: &TestServer, protocol: u8, (waits, acts): &Scenario) -> Vec<String> {
+fn play(server: &Endpoint, protocol: u8, (waits, acts): &Scenario) -> Vec<String> {
     let mut actor = server.client();
     actor.run("FLUSHALL");
     actor.run("XGROUP CREATE x g 0 MKSTREAM");
-    actor.run("CONFIG SET notify-keyspace-events EA");
+    server.call(&mut actor, &["CONFIG", "SET", "notify-keyspace-events", "EA"]).expect("a reply");
     let mut listener = server.client();
     listener.run("PSUBSCRIBE __keyevent@*");
     let mut waiters = Vec::new();

@@ -9,6 +9,7 @@ use support::script::How;
 use support::{Oracle, Value};
 
 use crate::differential::compare::{comparable, equal, rule};
+use crate::differential::gateway::{self, Filter, without_remedies};
 use crate::differential::generator;
 use crate::differential::known::is_left_out;
 use crate::differential::pair::Pair;
@@ -33,17 +34,31 @@ fn show(value: &Value) -> String {
     shown
 }
 
+type Start = fn(Oracle) -> Option<Pair>;
+
+/// The pairs that run the listed scripts and commands.
+fn pairs() -> [(&'static str, Start, Oracle); 3] {
+    [
+        ("a node", Pair::start_with, Oracle::newest()),
+        ("a node", Pair::start_with, Oracle::Redis70),
+        ("a gateway", gateway::on_replica, Oracle::newest()),
+    ]
+}
+
 /// Sends the same commands to both servers and lists the differing replies.
-fn compare(oracle: Oracle, commands: &[Vec<Vec<u8>>]) -> Vec<String> {
+fn compare(start: Start, oracle: Oracle, commands: &[Vec<Vec<u8>>]) -> Vec<String> {
     let mut found = Vec::new();
     for protocol in ["2", "3"] {
         // Random state and library settings persist, so each protocol gets new servers.
-        let Some(pair) = Pair::start_with(oracle) else { return found };
-        let (mut reference, mut subject) = (pair.reference.client(), pair.subject.client());
+        let Some(pair) = start(oracle) else { return found };
+        let ([_, endpoint], mut filter) = (pair.endpoints(), Filter::of(&pair, false));
+        let (mut reference, mut subject) = (pair.reference.client(), endpoint.client());
         reference.call(&["HELLO", protocol]);
         subject.call(&["HELLO", protocol]);
-        for args in commands {
-            let (theirs, ours) = (show(&reference.call(args)), show(&subject.call(args)));
+        for args in commands.iter().filter(|args| filter.as_mut().is_none_or(|it| it.offers(args)))
+        {
+            let ours = endpoint.call(&mut subject, args).expect("a reply");
+            let (theirs, ours) = (show(&reference.call(args)), show(&ours));
             if oracle.comparable(theirs.clone()) != oracle.comparable(ours.clone()) {
                 let line = args.join(&b' ').escape_ascii().to_string();
                 found.push(format!("{line}\n  reference {theirs}\n  redpoll   {ours}"));
@@ -57,20 +72,20 @@ fn compare(oracle: Oracle, commands: &[Vec<Vec<u8>>]) -> Vec<String> {
 fn listed_scripts_have_equal_replies() {
     let script = |line: &str| line.replace('¶', "\n").into_bytes();
     let command = |line| vec![b"EVAL".to_vec(), script(line), b"0".to_vec()];
-    for oracle in [Oracle::newest(), Oracle::Redis70] {
+    for (subject, start, oracle) in pairs() {
         let commands: Vec<_> = lines(include_str!("lines.txt"), oracle).map(command).collect();
-        let found = compare(oracle, &commands);
-        assert!(found.is_empty(), "{oracle:?}: {}", found.join("\n"));
+        let found = compare(start, oracle, &commands);
+        assert!(found.is_empty(), "{subject} and {oracle:?}: {}", found.join("\n"));
     }
 }
 
 #[test]
 fn scripting_commands_have_equal_replies() {
     let args = |line: &str| tokens::split(line.as_bytes()).expect("balanced quotes");
-    for oracle in [Oracle::newest(), Oracle::Redis70] {
+    for (subject, start, oracle) in pairs() {
         let commands: Vec<_> = lines(include_str!("commands.txt"), oracle).map(args).collect();
-        let found = compare(oracle, &commands);
-        assert!(found.is_empty(), "{oracle:?}: {}", found.join("\n"));
+        let found = compare(start, oracle, &commands);
+        assert!(found.is_empty(), "{subject} and {oracle:?}: {}", found.join("\n"));
     }
 }
 
@@ -90,21 +105,32 @@ fn needs_newer_scripts(args: &[Vec<u8>]) -> bool {
 
 #[test]
 fn commands_called_from_scripts_have_equal_replies() {
-    const SCRIPTS: u64 = 12;
-    let Some(pair) = Pair::start() else { return };
-    let generator = generator(&pair);
+    compare_calls(Pair::start(), 12);
+}
+
+#[test]
+fn commands_called_from_scripts_have_equal_replies_through_gateways() {
+    compare_calls(gateway::on_replica(Oracle::newest()), 2);
+    compare_calls(gateway::on_three_shards(Oracle::newest()), 2);
+}
+
+fn compare_calls(pair: Option<Pair>, scripts: u64) {
+    let Some(mut pair) = pair else { return };
+    let mut generator = generator(&pair);
     let mut found = Vec::new();
-    for seed in 1..=SCRIPTS {
-        let (mut reference, mut subject) = (pair.reference.client(), pair.subject.client());
+    for seed in 1..=scripts {
+        let [mut reference, mut subject] = pair.endpoints().map(|it| it.client());
         reference.run("FLUSHALL");
         subject.run("FLUSHALL");
         let began = Instant::now();
-        for (index, step) in generator.script(seed).into_iter().enumerate() {
+        for (index, step) in pair.script(&mut generator, seed).into_iter().enumerate() {
             let is_random = step.how != How::Once || step.is_lex_range();
             let is_refused = pair.oracle == Oracle::Redis70 && needs_newer_scripts(&step.args);
             if is_random
                 || pair.known.covers(&step)
                 || is_refused
+                || Filter::of(&pair, true)
+                    .is_some_and(|mut it| !it.admits(&step.args, &mut reference))
                 || is_left_out(pair.oracle, &step)
             {
                 continue;
@@ -112,10 +138,14 @@ fn commands_called_from_scripts_have_equal_replies() {
             // Lua's tables do not keep the order of a map, and XINFO has fields that vary.
             let is_info = step.args[0].eq_ignore_ascii_case(b"XINFO");
             let relay = RELAYS[if is_info { 0 } else { index % RELAYS.len() }].as_bytes().to_vec();
-            let mut args = vec![b"EVAL".to_vec(), relay, b"0".to_vec()];
+            let keys = Vec::from_iter(pair.tag().map(Vec::from));
+            let mut args = vec![b"EVAL".to_vec(), relay, keys.len().to_string().into()];
+            args.extend(keys);
             args.extend(step.args.iter().cloned());
             let [theirs, ours] = [&mut reference, &mut subject]
-                .map(|client| comparable(pair.oracle, &pair.known, &step, &client.call(&args)));
+                .map(|client| client.call(&args))
+                .map(|reply| if pair.tag().is_some() { without_remedies(reply) } else { reply })
+                .map(|reply| comparable(pair.oracle, &pair.known, &step, &reply));
             if !equal(rule(&step, began.elapsed()), &theirs, &ours, || false) {
                 let line = step.show();
                 found.push(format!("{seed}: {line}\n  reference {theirs}\n  redpoll   {ours}"));

@@ -4,6 +4,7 @@ use redpoll::base::Rng;
 use support::Oracle;
 
 use super::compare;
+use crate::differential::pair::Pair;
 
 const SCRIPTS: usize = 1500;
 const DEPTH_MAX: usize = 4;
@@ -56,7 +57,8 @@ fn random_scripts_have_equal_replies() {
         let args = ["EVAL", &script, "2", "string", "hash"].into_iter();
         args.chain(std::iter::repeat_n("5", rng.index(20))).map(Vec::from).collect()
     };
+    let commands: Vec<_> = (0..SCRIPTS).map(command).collect();
     // Fractions become arguments as in Redis 7.0.
-    let found = compare(Oracle::Redis70, &(0..SCRIPTS).map(command).collect::<Vec<_>>());
+    let found = compare(Pair::start_with, Oracle::Redis70, &commands);
     assert!(found.is_empty(), "{} differ\n{}", found.len(), found.join("\n"));
 }

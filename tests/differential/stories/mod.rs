@@ -5,13 +5,16 @@
 //! `name: close`, `sleep SECONDS`, or `outlive KEY` to wait for a key's expiry time. `$name` is the
 //! id of a connection. The scenario continues after a short time if a command blocks. The prefix
 //! `[7.0]` or `[8.8]` limits a line to one oracle.
+//!
+//! Each scenario also runs through a replica's gateway, without the lines that it does not offer.
 
 use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
 
-use support::{Client, DEFAULT_TIMEOUT, Oracle, TestServer, Value, encode, eventually, until};
+use support::{Client, DEFAULT_TIMEOUT, Oracle, Value, encode, eventually, until};
 
+use crate::differential::gateway::{self, Endpoint, Filter};
 use crate::differential::pair::Pair;
 
 const SCENARIOS: &[(&str, &str)] = &[
@@ -31,30 +34,41 @@ fn scenarios_have_equal_replies() {
     support::run_alone();
     // Scenarios mostly wait, so they run concurrently, each on its own servers.
     let failures: Vec<String> = thread::scope(|scope| {
-        let all: Vec<_> = SCENARIOS.iter().map(|story| scope.spawn(|| failure(*story))).collect();
+        let mut all = Vec::new();
+        for start in [Pair::start_with, gateway::on_replica] {
+            for story in SCENARIOS {
+                all.push(scope.spawn(move || failure(&start(Oracle::newest())?, *story)));
+            }
+        }
         all.into_iter().filter_map(|one| one.join().expect("a story ends")).collect()
     });
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
-/// The first difference in a scenario.
-fn failure((name, story): (&str, &str)) -> Option<String> {
-    let pair = Pair::start()?;
-    let lines: Vec<&str> = story.lines().filter_map(|line| pair.oracle.select(line)).collect();
+/// Each connection's first difference in a scenario.
+fn failure(pair: &Pair, (name, story): (&str, &str)) -> Option<String> {
+    let [reference, subject] = pair.endpoints();
+    let mut lines: Vec<&str> = story.lines().filter_map(|line| pair.oracle.select(line)).collect();
+    let mut filters = BTreeMap::<&str, Filter>::new();
+    lines.retain(|line| match line.split_once(':').filter(|_| subject.is_restricted) {
+        Some((name, command)) => filters.entry(name).or_default().offers(&split_args(command)),
+        None => true,
+    });
+    let way = if subject.is_restricted { " through a gateway" } else { "" };
     let story = &lines.join("\n");
     let (reference, subject) = thread::scope(|scope| {
-        let reference = scope.spawn(|| Stage::play(&pair.reference, story));
-        let subject = Stage::play(&pair.subject, story);
+        let reference = scope.spawn(|| Stage::play(&reference, story));
+        let subject = Stage::play(&subject, story);
         (reference.join().expect("a story ends"), subject)
     });
-    difference(pair.oracle, &reference, &subject).map(|found| format!("{name}: {found}"))
+    difference(pair.oracle, &reference, &subject).map(|found| format!("{name}{way}: {found}"))
 }
 
 /// The replies that each connection received, each with the current scenario line.
 type Transcript = BTreeMap<String, Vec<(String, String)>>;
 
 fn difference(oracle: Oracle, reference: &Transcript, subject: &Transcript) -> Option<String> {
-    let none = Vec::new();
+    let (none, mut report) = (Vec::new(), String::new());
     for (name, theirs) in reference {
         let mine = subject.get(name).unwrap_or(&none);
         for at in 0..theirs.len().max(mine.len()) {
@@ -62,24 +76,25 @@ fn difference(oracle: Oracle, reference: &Transcript, subject: &Transcript) -> O
             let [expected, found] =
                 [a, b].map(|it| it.map(|(_, what)| oracle.comparable(what.clone())));
             if expected != found {
-                return Some(format!("{name} was told\n  reference {a:?}\n  redpoll   {b:?}"));
+                report += &format!("{name} was told\n  reference {a:?}\n  redpoll   {b:?}\n");
+                break;
             }
         }
     }
-    None
+    (!report.is_empty()).then_some(report)
 }
 
 /// Connections to every worker of a server.
 struct Barrier(Vec<Client>);
 
 impl Barrier {
-    fn new(server: &TestServer) -> Barrier {
-        let mut clients = vec![server.client()];
+    fn new(port: u16) -> Barrier {
+        let mut clients = vec![Client::connect(port)];
         let info = clients[0].run("INFO server").text();
         let workers = info.lines().find_map(|line| line.strip_prefix("worker_threads:"));
         let workers: usize = workers.map_or(1, |count| count.parse().expect("a number"));
         // A connection goes to the worker with the fewest, and a closed one may still count.
-        clients.resize_with(2 * workers, || server.client());
+        clients.resize_with(if workers == 1 { 1 } else { 2 * workers }, || Client::connect(port));
         Barrier(clients)
     }
 
@@ -98,6 +113,12 @@ impl Barrier {
     }
 }
 
+/// Waits until all input has passed from the clients' node to the primary, and its effects back.
+fn settle(barriers: &mut [Barrier]) {
+    barriers[1..].iter_mut().for_each(Barrier::wait);
+    barriers.iter_mut().for_each(Barrier::wait);
+}
+
 /// Whether a command never blocks in a scenario, but may wait for a thread that is no worker.
 fn is_administrative(command: &str) -> bool {
     ["CONFIG ", "CLIENT ", "FLUSHALL"].iter().any(|name| command.starts_with(*name))
@@ -105,7 +126,7 @@ fn is_administrative(command: &str) -> bool {
 }
 
 /// Waits until the server's clock has passed a key's expiry time, without deleting the key.
-fn outlive(server: &TestServer, key: &str) {
+fn outlive(server: &Endpoint, key: &str) {
     let mut client = server.client();
     let expiry = client.call(&["PEXPIRETIME", key]).int();
     eventually("the key has expired", || {
@@ -116,17 +137,18 @@ fn outlive(server: &TestServer, key: &str) {
 }
 
 struct Stage<'a> {
-    server: &'a TestServer,
-    barrier: Barrier,
+    server: &'a Endpoint,
+    /// One for each node.
+    barriers: Vec<Barrier>,
     clients: BTreeMap<String, (Client, i64)>,
     transcript: Transcript,
 }
 
 impl Stage<'_> {
-    fn play(server: &TestServer, story: &str) -> Transcript {
+    fn play(server: &Endpoint, story: &str) -> Transcript {
         let (clients, reported) = (BTreeMap::new(), Transcript::new());
-        let mut stage =
-            Stage { server, barrier: Barrier::new(server), clients, transcript: reported };
+        let barriers = server.nodes.iter().copied().map(Barrier::new).collect();
+        let mut stage = Stage { server, barriers, clients, transcript: reported };
         let lines = story.lines().map(str::trim);
         for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
             match (line.strip_prefix("sleep "), line.split_once(':')) {
@@ -137,7 +159,7 @@ impl Stage<'_> {
                 (None, Some((name, command))) => stage.act(name, command.trim(), line),
                 (None, None) => outlive(server, line.strip_prefix("outlive ").expect(line)),
             }
-            stage.barrier.wait();
+            settle(&mut stage.barriers);
             stage.listen(line, Duration::from_millis(1));
         }
         stage.listen("the end", REPLY_TIMEOUT);
@@ -157,10 +179,15 @@ impl Stage<'_> {
         let args: Vec<String> =
             split_args(command).into_iter().map(|arg| self.named(arg)).collect();
         let (client, _) = self.clients.get_mut(name).expect("it was just connected");
+        if self.server.is_for_nodes(&args) {
+            let reply = self.server.call(client, &args).expect("a reply").to_string();
+            self.transcript.entry("the operator".into()).or_default().push((line.into(), reply));
+            return;
+        }
         if !args.is_empty() && client.send(&encode(&args)).is_err() {
             return;
         }
-        self.barrier.wait();
+        settle(&mut self.barriers);
         let limit = if is_administrative(command) { DEFAULT_TIMEOUT } else { REPLY_TIMEOUT };
         client.set_read_limit(limit);
         if let Some(what) = read(client) {

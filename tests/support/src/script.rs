@@ -90,13 +90,12 @@ const GROUPS: &[(&str, u32)] = &[
 const EXTRAS: &[&str] =
     &["echo", "ping", "select", "dbsize", "flushdb", "flushall", "swapdb", "publish", "spublish"];
 
-/// The tag that most keys have in a cluster.
-const TAG: &[u8] = b"{k}";
-
 /// Makes scripts from the grammars of the commands that both servers know.
 pub struct Generator {
     /// Whether keys should be in one slot.
     pub in_cluster: bool,
+    /// The hash tag that most keys then have.
+    pub tag: &'static str,
     /// By group, in the order of `GROUPS`; the last is `EXTRAS`.
     groups: Vec<(Vec<Grammar>, u32)>,
 }
@@ -119,7 +118,7 @@ impl Generator {
         groups.retain(|(grammars, _)| !grammars.is_empty());
         // The entries that XREADGROUP claims, and its reply, depend on the clock.
         groups.iter_mut().flat_map(|(all, _)| all).for_each(|it| it.remove_option("CLAIM"));
-        Generator { in_cluster: false, groups }
+        Generator { in_cluster: false, tag: "{k}", groups }
     }
 
     /// The commands that scripts are made of.
@@ -155,7 +154,7 @@ impl Generator {
             }
         }
         if self.in_cluster {
-            steps.iter_mut().for_each(|step| into_one_slot(&mut rng, step));
+            steps.iter_mut().for_each(|step| into_one_slot(&mut rng, self.tag, step));
         }
         steps
     }
@@ -289,14 +288,14 @@ pub fn has_unspecified_order(command: &[Vec<u8>]) -> bool {
 }
 
 /// Gives all keys of a step the same tag, with few exceptions.
-fn into_one_slot(rng: &mut Rng, step: &mut Step) {
+fn into_one_slot(rng: &mut Rng, tag: &str, step: &mut Step) {
     // A cleanup step must use the same key as the step before it.
     let is_cleaned = step.args[0] == b"DEL" || step.args[0].eq_ignore_ascii_case(b"SPOP");
     if !is_cleaned && pools::chance(rng, 6) {
         return;
     }
     for arg in step.args.iter_mut().skip(1).filter(|arg| pools::is_key(arg)) {
-        *arg = [TAG, arg].concat();
+        *arg = [tag.as_bytes(), arg].concat();
     }
 }
 
