@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::model::Model;
-use super::stamp::{BANDS, Stamp};
+use super::stamp::BANDS;
 use super::{Adaptive, KEY_OVERHEAD};
 use crate::base::Rng;
 use crate::keyspace::evict::{Draw, Sampler};
@@ -40,14 +40,14 @@ impl Learner {
     pub(super) fn end_tick(&mut self, state: &Adaptive, keyspace: &Keyspace, rng: &mut Rng) {
         let keys = keyspace.database_numbers().map(|db| keyspace.counts(db).0 as u64).sum();
         let accesses = state.ticker.restart(keys);
-        // The keys of a fuller cache are from another policy, so their levels are arbitrary.
+        // The keys of a fuller cache are from another policy, so their reuses are unknown.
         let is_filling = keyspace.accounting().used() < state.ticker.limit.load(Relaxed) / 2;
         if self.censuses == 0.0 && is_filling {
             self.model = Model::for_new_cache();
             state.ranking.publish(&self.model);
         }
         self.census(state, Draw { keyspace, expiring: false, rng }, keys);
-        state.ranking.tick.fetch_add(1, Relaxed);
+        state.ranking.advance();
         self.pending = (self.pending.0 + 1, self.pending.1 + accesses);
         if self.pending.0 >= UPDATE_AFTER.0 && self.pending.1 >= UPDATE_AFTER.1 {
             self.update(state);
@@ -59,7 +59,7 @@ impl Learner {
         state.ghosts.load().census(tick, |stamp, count| self.model.expose(stamp, tick, count));
         let (mut stamps, mut bytes) = (Vec::with_capacity(2 * wanted as usize), 0);
         self.sampler.census(&mut draw, wanted as usize, &mut |_, entry| {
-            stamps.push(Stamp::of(entry.lru()));
+            stamps.push(state.ranking.stamp(entry.lru()));
             bytes += entry.total_bytes() + KEY_OVERHEAD;
         });
         if stamps.is_empty() {

@@ -114,14 +114,16 @@ impl Adaptive {
         if entry.expiry().is_some_and(|at| at.is_over(now)) {
             return u32::MAX;
         }
-        self.ranking.score(Stamp::of(entry.lru()), entry.total_bytes() + KEY_OVERHEAD)
+        self.ranking.score(self.ranking.stamp(entry.lru()), entry.total_bytes() + KEY_OVERHEAD)
     }
 
     /// Makes ghosts of evicted keys.
     pub(super) fn remember(&self, evicted: &[(KeyId, Stamp)]) {
         let ghosts = self.ghosts.load();
         evicted.iter().for_each(|(key, _)| ghosts.prefetch(key.id()));
-        evicted.iter().for_each(|(key, stamp)| ghosts.insert(key.id(), *stamp));
+        for (key, stamp) in evicted {
+            ghosts.insert(key.id(), self.ranking.stamp(stamp.bits()));
+        }
     }
 
     #[inline]

@@ -17,6 +17,8 @@ const HOT_SIZE_MAX: usize = 4;
 pub(super) struct Ranking {
     /// Read it under the lock that protects a stamp, or the stamp may be from a later tick.
     pub tick: AtomicU16,
+    /// The number of ticks since the policy started, up to `u16::MAX`.
+    elapsed: AtomicU16,
     pub mean_bytes: AtomicUsize,
     /// The bits of positive floats.
     densities: Cells<AtomicU32>,
@@ -24,7 +26,12 @@ pub(super) struct Ranking {
 
 impl Default for Ranking {
     fn default() -> Ranking {
-        let ranking = Ranking { tick: 0.into(), mean_bytes: usize::MAX.into(), densities: cells() };
+        let ranking = Ranking {
+            tick: 0.into(),
+            elapsed: 0.into(),
+            mean_bytes: usize::MAX.into(),
+            densities: cells(),
+        };
         ranking.publish(&Model::default());
         ranking
     }
@@ -34,6 +41,20 @@ impl Ranking {
     #[inline]
     pub(super) fn tick(&self) -> u16 {
         self.tick.load(Relaxed)
+    }
+
+    pub(super) fn advance(&self) {
+        self.elapsed.store(self.elapsed.load(Relaxed).saturating_add(1), Relaxed);
+        self.tick.fetch_add(1, Relaxed);
+    }
+
+    /// The stamp in an entry's metadata. A key that is older than the policy counts as never
+    /// reused, because its class would be the high bits of the LRU clock.
+    #[inline]
+    pub(super) fn stamp(&self, bits: u32) -> Stamp {
+        let stamp = Stamp::of(bits);
+        let is_inherited = stamp.age(self.tick()) > self.elapsed.load(Relaxed);
+        if is_inherited { stamp.without_reuses() } else { stamp }
     }
 
     pub(super) fn publish(&self, model: &Model) {

@@ -113,7 +113,7 @@ impl Recorder {
         self.accesses += 1;
         self.reads[0] += u64::from(how == Use::Read);
         let state = self.state();
-        let (old, tick) = (Stamp::of(entry.lru()), state.ranking.tick());
+        let (old, tick) = (state.ranking.stamp(entry.lru()), state.ranking.tick());
         if old.age(tick) == 0 {
             return entry.lru();
         }

@@ -73,6 +73,11 @@ impl Stamp {
         (self.class() % LEVELS) as u8
     }
 
+    #[inline]
+    pub(super) fn without_reuses(self) -> Stamp {
+        Stamp(self.0 - (u32::from(self.level()) << 16))
+    }
+
     /// The same class at another tick.
     #[inline]
     pub(in crate::keyspace) fn renewed(self, tick: u16) -> Stamp {

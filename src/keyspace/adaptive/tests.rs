@@ -249,6 +249,21 @@ fn idle_times_of_lru_carry_over() {
     assert_eq!(cache.count(200..500), 300);
 }
 
+#[test]
+fn inherited_keys_are_evicted_alike_on_every_date() {
+    let kept = |level: u64| {
+        let mut cache = Cache::new(1000);
+        cache.now = Millis::from_secs(1 << 30 | level << 16);
+        cache.keyspace.set_lru_mode(LruMode::LastUse);
+        (0..1000).for_each(|key| cache.set(key, VALUE, Lifetime::Forever));
+        cache.keyspace.set_lru_mode(LruMode::Adaptive);
+        (1000..3000).for_each(|key| cache.set(key, VALUE, Lifetime::Forever));
+        cache.count(0..1000)
+    };
+    let counts = [0, 1, 7].map(kept);
+    assert!(counts.iter().all(|count| *count < 50), "{counts:?}");
+}
+
 /// With uniform reads, the hit ratio of any policy is the share of the keys that fit.
 #[test]
 fn estimates_match_the_ratios_of_uniform_reads() {
