@@ -178,7 +178,10 @@ impl<T: Default> Link<T> {
             self.watches &= !hints.unwatches;
         }
         match payload {
-            Payload::Request(request) => self.out.request(batch.request(input, *request).args()),
+            Payload::Request(request) => match batch.encoded(input, *request) {
+                Some(encoded) => self.out.raw(encoded),
+                None => self.out.request(batch.request(input, *request).args()),
+            },
             Payload::Encoded(bytes, count) => {
                 self.out.raw(bytes);
                 self.awaited.extend((1..*count).map(|_| Awaited::Queued));

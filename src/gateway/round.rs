@@ -150,7 +150,7 @@ impl Round {
         !matches!(self.kind, None | Some(Kind::Slots | Kind::First | Kind::Home))
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn add(
         &mut self,
         reply: Reply,
@@ -192,7 +192,7 @@ impl Round {
     }
 
     /// Changes the state of an unfinished part.
-    #[inline]
+    #[inline(always)]
     pub fn set(&mut self, index: usize, state: State) {
         let part = &mut self.parts[index];
         debug_assert!(matches!(part.state, State::Unsent | State::Sent), "it finishes once");
@@ -210,7 +210,7 @@ impl Round {
     }
 
     /// Takes the reply of a part that was sent.
-    #[inline]
+    #[inline(always)]
     pub fn answer(&mut self, index: usize, frame: &[u8], out: &mut Encoder) {
         let request = self.parts[index].request;
         if request == self.written && matches!(self.requests[request].reply, Reply::Relayed) {

@@ -64,6 +64,8 @@ pub struct Batch {
     pub(super) spans: Vec<Span>,
     requests: Vec<Entry>,
     bigs: Vec<Arc<Vec<u8>>>,
+    /// A request has taken the parser's slow path, so the input may no longer have it as RESP.
+    has_assembled: bool,
 }
 
 /// The span capacity that a cleared batch retains.
@@ -148,8 +150,22 @@ impl Batch {
         self.requests[index].wire
     }
 
+    /// Request number `index` as the client has encoded it, if it is an array and in one piece.
+    #[inline]
+    #[must_use]
+    pub fn encoded<'a>(&self, input: &'a [u8], index: usize) -> Option<&'a [u8]> {
+        let Entry { first, count, .. } =
+            *self.requests.get(index).filter(|_| !self.has_assembled)?;
+        let (name, last) = (self.spans[first as usize], self.spans[(first + count - 1) as usize]);
+        // The fast path accepts no leading zeros.
+        let header = |number: u32| number.max(1).ilog10() + 4;
+        let start = name.start - header(name.len) - header(count);
+        input.get(start as usize..(last.start + last.len + 2) as usize)
+    }
+
     /// Removes the requests and releases their big arguments.
     pub fn clear(&mut self) {
+        self.has_assembled = false;
         self.requests.clear();
         self.bigs.clear();
         self.spans.clear();
@@ -177,6 +193,7 @@ impl Batch {
         let (first, bigs) = (self.spans.len(), self.bigs.len());
         self.spans.extend(parts.spans.drain(..).map(|span| span.shifted(begin, bigs)));
         self.bigs.append(&mut parts.bigs);
+        self.has_assembled = true;
         parts.big_bytes = 0;
         if parts.spans.capacity() > SPANS_KEPT_MAX {
             parts.spans = Vec::new();

@@ -30,7 +30,7 @@ impl Scanner {
     ///
     /// # Errors
     /// If the bytes are no frame.
-    #[inline]
+    #[inline(always)]
     pub fn frame_len(&mut self, input: &[u8]) -> Result<Option<usize>, Malformed> {
         loop {
             let rest = &input[self.at..];

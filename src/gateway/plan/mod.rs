@@ -160,7 +160,7 @@ impl<'p> Planner<'p, '_> {
         })
     }
 
-    #[inline]
+    #[inline(always)]
     fn add(
         &mut self,
         (kind, flags): (Kind, Flags),

@@ -37,6 +37,13 @@ fn parse_in_reads(
                 assert!(batch.is_empty() && parser.has_failed());
                 parsed.error = Some(error);
             }
+            for (index, request) in batch.iter(parser.input()).enumerate() {
+                if let Some(encoded) = batch.encoded(parser.input(), index) {
+                    let again = Batch::of_whole_requests(encoded, 1);
+                    assert_eq!(collect(again.request(encoded, 0)), collect(request));
+                    assert_eq!(again.wire_len(0), encoded.len() as u64);
+                }
+            }
             if batch.is_empty() {
                 break;
             }
