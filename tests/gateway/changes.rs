@@ -137,6 +137,22 @@ fn no_client_is_left_in_silence_by_a_failover() {
 }
 
 #[test]
+fn wait_that_a_failover_interrupts_reports_zero() {
+    let nodes = gateway::shards(1, SINGLE).nodes;
+    let mut clients = [client(&nodes[0]), client(&nodes[1])];
+    nodes[2].pause();
+    for client in &mut clients {
+        client.check("SET k v => +OK");
+        send(client, "WAIT 2 0");
+    }
+    wait_for(&nodes[0], "blocked_clients", 2);
+    nodes[1].client().check("CLUSTER FAILOVER => +OK");
+    eventually("it is demoted", || support::shards::field(&nodes[0], "role") == "slave");
+    nodes[2].resume();
+    clients.iter_mut().for_each(|client| client.check("=> (integer) 0\nGET k => v"));
+}
+
+#[test]
 fn scan_finds_every_key_while_slots_move_and_gateways_alternate() {
     let nodes = gateway::primaries(&[]).nodes;
     let mut clients: Vec<_> = nodes.iter().map(client).collect();

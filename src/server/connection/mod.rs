@@ -140,7 +140,8 @@ impl Connection {
             }));
         }
         // A gateway would otherwise open a new link, and its client would not notice CLIENT KILL.
-        if client.is_gateway_link() && client.is_killed() && self.backlog.is_none() {
+        let is_ended = client.is_killed() || self.progress == Progress::Closing;
+        if client.is_gateway_link() && is_ended && self.backlog.is_none() {
             drop(self.stream.try_write(scanner::KILLED));
         }
         client.close_mailbox();
