@@ -1,8 +1,8 @@
 //! A running application, and the counts of its jobs.
 //!
 //! An application numbers its jobs. It prints `accepted N` when the library has confirmed a job,
-//! `ran N` when a worker runs it, and `wrong …` for an incorrect reply. Any other line is an error,
-//! unless it is indented, as in a stack trace.
+//! `ran N` when a worker runs it, and `wrong …` for an incorrect reply. Any other line is an
+//! error, unless it is indented, as in a stack trace.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,6 +12,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use support::{Client, Program, eventually};
 use tempfile::TempDir;
+
+/// Celery's warning when a failover closes its subscriptions. It then requeues its unacknowledged
+/// tasks, so one that has just started can run twice.
+const RESUBSCRIBING: &str = "WARNING/MainProcess] consumer: Connection to broker lost.";
 
 /// A process or thread of an application. Calling it returns its output, and dropping it stops it.
 pub type Part = Box<dyn Fn() -> String>;
@@ -47,7 +51,7 @@ pub fn thread(pause_millis: u64, mut submit: impl FnMut(usize) -> String + Send 
 /// The evidence that a job ran.
 #[derive(Clone, Copy)]
 pub enum Jobs {
-    /// A `ran` line. Each time that its connections close, the worker may lose its `pops` in flight.
+    /// A `ran` line. Whenever its connections close, the worker may lose its `pops` in flight.
     Printed { pops: usize },
     /// Its number in one of the lists `{a}NAME:jobs`, `{b}NAME:jobs` and `{c}NAME:jobs`.
     Stored,
@@ -155,8 +159,11 @@ impl Application {
             let (accepted, lost, errors) =
                 (phase.accepted.len(), self.lost(phase), phase.errors.len());
             let repeated = phase.accepted.iter().filter(|it| self.runs.get(it) > Some(&1)).count();
-            let is_good =
-                lost <= self.may_lose(phase) && (phase.disruptions > 0 || repeated + errors == 0);
+            let is_undisturbed = match &phase.errors[..] {
+                [] => repeated == 0,
+                lines => lines.iter().all(|line| line.contains(RESUBSCRIBING)),
+            };
+            let is_good = lost <= self.may_lose(phase) && (phase.disruptions > 0 || is_undisturbed);
             println!(
                 "{name:16}{:22} accepted {accepted:4}, lost {lost}, repeated {repeated}, \
                  error lines {errors}{}",

@@ -14,7 +14,7 @@ const keys = ["a", "b", "c"].map((tag) => `{${tag}}${name}`);
 async function produce(submit) {
   for (let number = 0; ; number += 1) {
     await submit(number).then(() => console.log(`accepted ${number}`), report);
-    await sleep(50);
+    await sleep(80);
   }
 }
 

@@ -114,6 +114,8 @@ impl Deployment {
 
     /// Prints and checks the counts of all applications.
     pub fn report(mut self) {
+        // A job that is still queued would count as lost.
+        self.wait_for_progress();
         let mut gateway = Client::connect(self.proxy.port);
         let results: Vec<_> =
             self.applications.iter_mut().map(|it| it.report(&mut gateway)).collect();

@@ -13,8 +13,7 @@ use application::{Application, Jobs, Part, process, thread};
 use deployment::{Deployment, manage, number};
 
 /// `-W ignore` hides the warning about running as root.
-const CELERY_WORKER: &str =
-    "python -W ignore -m celery -q -A celery_app worker -c 2 --without-gossip --without-mingle";
+const CELERY_WORKER: &str = "python -W ignore -m celery -q -A celery_app worker -c 2";
 
 /// Each queue's name, its worker's concurrent pops, and its processes.
 const QUEUES: [(&str, usize, &[&str]); 4] = [

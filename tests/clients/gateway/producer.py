@@ -12,7 +12,7 @@ def report(line):
     os.write(1, f"{line}\n".encode())
 
 
-def produce(submit, backlog=lambda: 0, interval=0.05):
+def produce(submit, backlog=lambda: 0, interval=0.08):
     """Submits jobs, but no faster than the worker of a busy machine runs them."""
     for number in itertools.count():
         try:

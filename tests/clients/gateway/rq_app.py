@@ -14,4 +14,4 @@ if sys.argv[1] == "worker":
     Worker([queue], connection=connection).work(logging_level="WARNING")
 else:
     # The worker forks and connects for each job, so jobs are expensive.
-    produce(lambda number: queue.enqueue(report, f"ran {number}"), lambda: queue.count, interval=0.2)
+    produce(lambda number: queue.enqueue(report, f"ran {number}"), lambda: queue.count, 0.2)

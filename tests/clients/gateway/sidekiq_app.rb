@@ -23,6 +23,6 @@ unless Sidekiq.server?
   rescue Redis::BaseError => error
     puts error.inspect
   ensure
-    sleep 0.05
+    sleep 0.08
   end
 end
