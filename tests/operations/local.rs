@@ -210,28 +210,12 @@ fn up_prints_first_a_gateway_that_serves_all_shards() {
 }
 
 #[test]
-fn a_cluster_without_a_secret_gets_one_only_if_all_its_nodes_do() {
+fn a_node_without_the_secret_can_join() {
     let directory = tempfile::tempdir().expect("a directory");
     let local = Local { dir: directory.path(), port: two_ports() };
-    let run = |line: &str| Client::connect(local.port).run(line);
-    let has_secret = || !run("CONFIG GET cluster-secret").items()[1].text().is_empty();
-    assert!(!local.up_two_shards(&["--no-gateway"]).contains("gateway"));
-    assert!(run("SET b kept").is_ok());
-    assert!(local.up_two_shards(&[]).contains("nodes are running"));
-
-    assert!(local.run(&["down"]).0);
-    let path = local.dir.join(format!("{}/nodes.conf", local.port));
-    let (known, port) = (std::fs::read_to_string(&path).expect("a file"), free_port());
-    let (id, bus) = ("a".repeat(40), port + 10_000);
-    let added = format!("{id} 127.0.0.1:{port}@{bus} master - 0 0 0 disconnected\n{known}");
-    std::fs::write(&path, added).expect("a file");
-    assert!(local.up_two_shards(&[]).contains("does not start") && !has_secret());
-
-    for port in [local.port, local.port + 1] {
-        Client::connect(port).call(&["CLUSTER", "FORGET", &id]);
-    }
-    assert!(local.run(&["down"]).0);
     local.up_two_shards(&[]);
-    assert!(has_secret());
-    assert_eq!(run("GET b").text(), "kept");
+    let node = support::TestServer::start(&["--cluster-enabled", "yes"]);
+    let (is_done, output) =
+        support::shards::tool(&format!("add-node {} 127.0.0.1:{}", node.address(), local.port));
+    assert!(is_done, "{output}");
 }

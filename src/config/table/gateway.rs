@@ -29,6 +29,12 @@ impl Settings {
     pub fn has_gateway(&self) -> bool {
         self.gateway_port != 0 || self.gateway_tls_port != 0
     }
+
+    /// The secret that this node proves in PEER LOGIN. The alternate alone leaves the bus open.
+    #[must_use]
+    pub fn peer_secret(&self) -> Option<&[u8]> {
+        self.cluster_secret.as_deref().or(self.cluster_secret_alternate.as_deref())
+    }
 }
 
 /// Splits `host:port` or `[address]:port`.

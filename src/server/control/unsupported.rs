@@ -43,7 +43,7 @@ const RULES: &[Rule] = &[
     ),
     (
         "cluster-secret",
-        |s| s.has_gateway() && s.cluster_secret.is_none(),
+        |s| s.has_gateway() && s.peer_secret().is_none(),
         "gateway-port and gateway-tls-port need the same cluster-secret on all nodes",
     ),
     (

@@ -1,45 +1,47 @@
-//! The gateway of a local cluster, and the `cluster-secret` that it needs.
+//! The gateway of a local cluster, and the secret that it needs.
 //!
-//! The nodes include the secret from a file, because every user can read a command line.
+//! The nodes include the secret from a file, because every user can read a command line. It is
+//! their `cluster-secret-alternate`, so that nodes without it, such as Redis nodes, can still join.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use super::node::{BUS_OFFSET, Node, failed};
+use super::node::{Node, failed};
 use super::{LocalError, existing_nodes};
 
-/// The file with the `cluster-secret` directive, next to the nodes' directories.
+/// The file with the secret, next to the nodes' directories.
 const SECRET_FILE: &str = "local-secret.conf";
 /// The distance from a node's client port to its gateway port.
 const GATEWAY_OFFSET: u16 = 30_000;
 
 /// The gateway settings of a deployment's nodes.
 pub(super) struct Gateway {
-    is_wanted: bool,
     has_secret: bool,
     /// The setting for the port.
     setting: &'static str,
 }
 
 impl Gateway {
-    /// Creates the secret if the gateway needs one, and all nodes of the cluster will get it.
+    /// Creates the secret unless a running node would lack it.
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub(super) fn prepare(dir: &Path, is_wanted: bool, tls: bool) -> Result<Gateway, LocalError> {
+    pub(super) fn prepare(dir: &Path, tls: bool) -> Result<Gateway, LocalError> {
         let path = dir.join(SECRET_FILE);
-        if is_wanted && !path.exists() {
-            match obstacle(&existing_nodes(dir).unwrap_or_default()) {
-                Some(why) => eprintln!("no gateway: it needs a new cluster-secret, but {why}"),
-                None => fs::create_dir_all(dir)
+        if !path.exists() {
+            match existing_nodes(dir).unwrap_or_default().iter().any(Node::is_running) {
+                true => {
+                    eprintln!("no gateway: the running nodes lack its secret; run `local down`")
+                }
+                false => fs::create_dir_all(dir)
                     .and_then(|()| create_secret(&path))
                     .map_err(|it| failed(format!("could not create {}", path.display()), it))?,
             }
         }
         let setting = if tls { "gateway-tls-port" } else { "gateway-port" };
-        Ok(Gateway { is_wanted, has_secret: path.exists(), setting })
+        Ok(Gateway { has_secret: path.exists(), setting })
     }
 
     /// The directives, as names and values, for a node that is about to start.
@@ -47,10 +49,8 @@ impl Gateway {
         let mut directives = Vec::new();
         if self.has_secret {
             directives.push(("include", format!("../{SECRET_FILE}")));
-            if self.is_wanted {
-                let port = node.optional_port("gateway", GATEWAY_OFFSET);
-                directives.push((self.setting, port.to_string()));
-            }
+            let port = node.optional_port("gateway", GATEWAY_OFFSET);
+            directives.push((self.setting, port.to_string()));
         }
         directives
     }
@@ -60,7 +60,7 @@ impl Gateway {
         nodes.iter().find_map(|node| node.configured_port(self.setting))
     }
 
-    /// Prints the option without which a further node cannot join.
+    /// Prints the option without which the gateway cannot use a further node.
     pub(super) fn print_join_hint(&self, dir: &Path) {
         if self.has_secret {
             println!(
@@ -81,20 +81,6 @@ pub(super) fn delete_secret(dir: &Path) -> Result<(), LocalError> {
     }
 }
 
-/// The reason why a new secret would partition the cluster of these nodes.
-fn obstacle(nodes: &[Node]) -> Option<&'static str> {
-    if nodes.iter().any(Node::is_running) {
-        return Some("nodes are running; run `local down` first");
-    }
-    let bus_port = |line: &str| line.split_once('@')?.1.split([',', ' ']).next()?.parse().ok();
-    let is_ours = |bus| nodes.iter().any(|node| node.port().checked_add(BUS_OFFSET) == Some(bus));
-    let knows_others = |node: &Node| {
-        let known = fs::read_to_string(node.dir().join("nodes.conf")).unwrap_or_default();
-        !known.lines().filter_map(bus_port).all(is_ours)
-    };
-    nodes.iter().any(knows_others).then_some("the cluster has nodes that `local up` does not start")
-}
-
 /// Creates the whole file, or none.
 fn create_secret(path: &Path) -> io::Result<()> {
     let mut random = [0; 32];
@@ -103,7 +89,7 @@ fn create_secret(path: &Path) -> io::Result<()> {
     let unfinished = path.with_extension("new");
     drop(fs::remove_file(&unfinished));
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&unfinished)?;
-    writeln!(file, "cluster-secret {secret}")?;
+    writeln!(file, "cluster-secret-alternate {secret}")?;
     file.sync_all()?;
     fs::rename(unfinished, path)
 }

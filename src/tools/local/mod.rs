@@ -49,9 +49,6 @@ pub enum Action {
         /// Use TLS on every link, with a new CA. A restarted deployment keeps its certificates.
         #[arg(long)]
         tls: bool,
-        /// Open no gateway and create no cluster-secret, so that Redis and Valkey nodes can join.
-        #[arg(long, conflicts_with = "sentinel")]
-        no_gateway: bool,
         /// The first node's port; the others are consecutive. Each HTTP port is 20000 higher, and
         /// each gateway port 30000.
         #[arg(long, default_value_t = 7001)]
@@ -106,9 +103,9 @@ enum LocalError {
 pub fn run(action: Action) -> ExitCode {
     let result = match action {
         Action::Up { sentinel: true, tls, port, dir, .. } => sentinel::up(port, &dir, tls),
-        Action::Up { masters, replicas, single_shard, tls, no_gateway, port, dir, .. } => {
+        Action::Up { masters, replicas, single_shard, tls, port, dir, .. } => {
             Shape::choose(masters, replicas, single_shard, &dir)
-                .and_then(|shape| up(shape, port, &dir, tls, !no_gateway))
+                .and_then(|shape| up(shape, port, &dir, tls))
         }
         Action::Down { dir, wipe } => down(&dir, wipe),
     };
@@ -121,13 +118,13 @@ pub fn run(action: Action) -> ExitCode {
     }
 }
 
-fn up(shape: Shape, port: u16, dir: &Path, tls: bool, gateway: bool) -> Result<(), LocalError> {
+fn up(shape: Shape, port: u16, dir: &Path, tls: bool) -> Result<(), LocalError> {
     let Shape { masters, replicas, is_single_shard } = shape;
     let nodes = nodes(dir, port, masters * (1 + replicas))?;
     let to_start: Vec<&Node> = nodes.iter().filter(|node| !node.is_running()).collect();
     to_start.iter().try_for_each(|node| node.check_ports_are_free())?;
     let certificates = prepare_certificates(dir, tls)?;
-    let gateway = Gateway::prepare(dir, gateway, certificates.exist())?;
+    let gateway = Gateway::prepare(dir, certificates.exist())?;
     let started = to_start.iter().try_for_each(|node| {
         let listen = node.listen_directives().into_iter().chain(gateway.directives(node));
         let listen: Vec<String> =

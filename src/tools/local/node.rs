@@ -23,7 +23,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 const SHUTDOWN_FAILURES_MAX: u32 = 100;
 const POLL_EVERY: Duration = Duration::from_millis(50);
 /// The distance from a node's client port to its cluster bus port.
-pub(super) const BUS_OFFSET: u16 = 10_000;
+const BUS_OFFSET: u16 = 10_000;
 /// The distance from a node's client port to its HTTP port.
 const HTTP_OFFSET: u16 = 20_000;
 

@@ -92,7 +92,7 @@ async fn connect(server: &Arc<Server>, node: &ViewNode) -> io::Result<Opened> {
 }
 
 async fn prove_secret(server: &Server, node: &ViewNode, stream: &mut Stream) -> io::Result<()> {
-    let secret = server.settings.load().cluster_secret.as_deref().and_then(Secret::new);
+    let secret = server.settings.load().peer_secret().and_then(Secret::new);
     let secret = secret.ok_or_else(|| io::Error::other("cluster-secret is not set"))?;
     let nonce = proof::random().ok_or_else(|| io::Error::other("no random numbers"))?;
     let (process, mut message) = (proof::process_id(server.identity.run_id), Vec::new());
