@@ -33,7 +33,7 @@ pub(super) struct Hints {
     pub is_asking: bool,
     pub is_caching: bool,
     pub unwatches: bool,
-    /// The part of a blocking request's timeout that earlier attempts have used.
+    /// The time that earlier attempts have taken, for a request that is alone in its round.
     pub waited: Millis,
 }
 

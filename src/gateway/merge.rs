@@ -8,7 +8,7 @@ use crate::spec::Merge;
 
 const UNEXPECTED: &str = "ERR The shards changed during the request, or their replies differ";
 
-fn first_error(frames: &[Vec<u8>]) -> Option<&Vec<u8>> {
+pub(super) fn first_error(frames: &[Vec<u8>]) -> Option<&Vec<u8>> {
     frames.iter().find(|frame| frame[0] == b'-')
 }
 
@@ -24,8 +24,12 @@ pub(super) fn merge(how: Merge, frames: &[Vec<u8>], out: &mut Encoder) {
         (Merge::Sum, None) => return fold(frames.iter(), i64::saturating_add, out),
         (Merge::Min, None) => return fold(frames.iter(), i64::min, out),
         (Merge::Elements, None) => {
-            out.array(frames.iter().map(|frame| scanner::elements(frame).count()).sum());
-            return frames.iter().for_each(|frame| out.raw(scanner::body(frame)));
+            // Two nodes have the keys of a slot that has just moved.
+            let mut all: Vec<_> = frames.iter().flat_map(|it| scanner::elements(it)).collect();
+            all.sort_unstable();
+            all.dedup();
+            out.array(all.len());
+            return all.iter().for_each(|element| out.raw(element));
         }
     };
     match chosen {
@@ -82,5 +86,17 @@ fn combine(left: Value, right: Value, with: fn(i64, i64) -> i64) -> Value {
             Value::Array(pairs.map(|(left, right)| combine(left, right, with)).collect())
         }
         (left, _) => left,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_that_two_nodes_have_is_listed_once() {
+        let (both, mut out) = (b"*2\r\n$1\r\na\r\n$1\r\nb\r\n".to_vec(), Encoder::default());
+        merge(Merge::Elements, &[both.clone(), b"*1\r\n$1\r\na\r\n".to_vec()], &mut out);
+        assert_eq!(out.into_bytes(), both);
     }
 }

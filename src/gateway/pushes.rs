@@ -6,15 +6,19 @@
 use super::link::Remote;
 use crate::resp::scanner;
 
-/// The start of the channels of all keyspace events.
-const EVENTS: &[u8] = b"__key";
+/// The starts of the channels of keyspace events.
+const EVENTS: [&[u8]; 2] = [b"__keyspace@", b"__keyevent@"];
 /// The invalidation of everything that a RESP3 client has cached.
 pub(super) const INVALIDATE_ALL: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
 
 /// Whether a subscription may get keyspace events.
 pub(super) fn may_match_events(name: &[u8], is_pattern: bool) -> bool {
     let wildcard = name.iter().position(|byte| is_pattern && b"*?[\\".contains(byte));
-    name.starts_with(EVENTS) || wildcard.is_some_and(|at| EVENTS.starts_with(&name[..at]))
+    is_event(name) || wildcard.is_some_and(|at| EVENTS.iter().any(|it| it.starts_with(&name[..at])))
+}
+
+fn is_event(channel: &[u8]) -> bool {
+    EVENTS.iter().any(|start| channel.starts_with(start))
 }
 
 pub(super) enum Push {
@@ -43,7 +47,7 @@ pub(super) fn read(frame: &[u8], remote: &mut Remote, is_first: bool) -> Push {
         b"message" | b"pmessage" if is_first => Push::Message,
         b"message" | b"pmessage" => {
             let channel = scanner::text(element(usize::from(kind == b"pmessage")));
-            if channel.starts_with(EVENTS) { Push::Event } else { Push::Duplicate }
+            if is_event(channel) { Push::Event } else { Push::Duplicate }
         }
         b"subscribe" | b"psubscribe" | b"unsubscribe" | b"punsubscribe" => {
             remote.channels = count(element(1));
@@ -67,7 +71,9 @@ mod tests {
         for pattern in ["*", "__*", "_?key*", "[_]_keyspace*", "\\__key*", "__keyevent@0__:del"] {
             assert!(may_match_events(pattern.as_bytes(), true), "{pattern}");
         }
-        for (name, is_pattern) in [("news.*", true), ("__k", true), ("", true), ("*", false)] {
+        for (name, is_pattern) in
+            [("news.*", true), ("__keyboard*", true), ("", true), ("*", false)]
+        {
             assert!(!may_match_events(name.as_bytes(), is_pattern), "{name}");
         }
     }

@@ -18,7 +18,8 @@ const BLOCKED_MIN: Millis = Millis(500);
 pub(super) struct Refusal {
     reason: String,
     redirect: Option<Redirect>,
-    is_from_node: bool,
+    /// The node may have served the request for a while, until it lost the slot.
+    ends_service: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -38,7 +39,7 @@ impl Refusal {
         let reason = String::from_utf8_lossy(fields.next().unwrap_or_default()).into_owned();
         let node = fields.next().and_then(|id| NodeId::from_text(id).ok());
         let redirect = node.map(|node| Redirect { node, is_ask: reason.starts_with("ASK ") });
-        Refusal { reason, redirect, is_from_node: true }
+        Refusal { ends_service: !reason.starts_with("TRYAGAIN "), reason, redirect }
     }
 }
 
@@ -84,7 +85,7 @@ impl Retry {
         };
         if self.pause_end.is_none() {
             let was_served =
-                is_blocking && refusal.is_from_node && now.since(self.sent_at) >= BLOCKED_MIN;
+                is_blocking && refusal.ends_service && now.since(self.sent_at) >= BLOCKED_MIN;
             self.waiting.take_if(|waiting| waiting.0 != *part || was_served);
             let (_, since, refusals) = self.waiting.get_or_insert((*part, now, 0));
             *refusals = refusals.saturating_add(1);

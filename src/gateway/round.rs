@@ -277,7 +277,16 @@ impl Round {
             Reply::Ready(reply) => out.raw(reply),
             Reply::Relayed if frames.is_empty() => out.null_array(),
             Reply::Relayed => out.raw(&frames[0]),
-            Reply::Merged(how) => merge::merge(*how, &frames, out),
+            Reply::Merged(how) => match merge::first_error(&frames) {
+                // The error alone, such as OOM, would say that nothing has changed.
+                Some(error)
+                    if parts[0].traits.may_write && frames.iter().any(|it| it[0] != b'-') =>
+                {
+                    out.raw(b"-NOACK Only a part of the request has run. The rest got: ");
+                    out.raw(&error[1..]);
+                }
+                _ => merge::merge(*how, &frames, out),
+            },
             Reply::ByKey(order) => merge::by_key(order, &frames, out),
             Reply::Info => info::merge(&frames, out),
             Reply::Wait { is_lost: false } => merge::merge(Merge::Min, &frames, out),

@@ -53,7 +53,7 @@ pub enum Merge {
     Sum,
     /// The minimum of integers; in arrays, position by position.
     Min,
-    /// The elements of all arrays. For a split command they follow the order of its keys.
+    /// The distinct elements of all arrays. For a split command: one for each of its keys.
     Elements,
 }
 

@@ -94,6 +94,13 @@ fn fence_keeps_the_order_in_a_half_moved_slot() {
     wait_for(&nodes[1], "gateway_waiting_clients", 1);
     own.check(&format!("GET a => 1\nMIGRATE 127.0.0.1 {} a 0 60000 => +OK", nodes[0].port()));
     waiting.check("=> [\"1\", \"2\"]\n=> +OK\nGET a => 3");
+    // The target flushes only after the source has.
+    own.check("CLIENT PAUSE 3600000 WRITE => +OK");
+    send(&mut waiting, "FLUSHALL");
+    wait_for(&nodes[2], "blocked_clients", 1);
+    nodes[0].client().check("DBSIZE => 2");
+    own.check("CLIENT UNPAUSE => +OK");
+    waiting.check("=> +OK\nDBSIZE => 0");
 }
 
 #[test]
@@ -134,6 +141,19 @@ fn no_client_is_left_in_silence_by_a_failover() {
     }
     assert!(closing.into_iter().flatten().all(|mut client| client.is_closed_after_draining()));
     assert_eq!(number(&nodes[2], "gateway_closed_primary_changed"), 3);
+}
+
+#[test]
+fn blocking_timeout_that_is_not_confirmed_is_retried() {
+    let more = ["--linearizable-reads", "yes", "--gateway-timeout", "3600000"];
+    let nodes = gateway::shards(1, &more).nodes;
+    nodes[0].client().check("CONFIG SET min-replicas-ack-timeout 600 => +OK");
+    nodes[1..].iter().for_each(support::TestServer::pause);
+    let mut client = client(&nodes[0]);
+    send(&mut client, "BLPOP queue 0.01");
+    eventually("it is retried", || number(&nodes[0], "gateway_retries") > 0);
+    nodes[1..].iter().for_each(support::TestServer::resume);
+    client.check("=> (null array)");
 }
 
 #[test]

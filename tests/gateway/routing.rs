@@ -46,6 +46,8 @@ fn several_shards_look_like_one_server() {
     }
     cluster.nodes[1].client().check("SCRIPT FLUSH => +OK");
     client.check(&format!("SCRIPT EXISTS {sha} => [(integer) 0]"));
+    cluster.nodes[2].client().check("CONFIG SET maxmemory 1 => +OK");
+    client.check("MSET a 1 d 1 => -OOM\nMSET a 1 b 1 => -NOACK Only a part");
 }
 
 #[test]

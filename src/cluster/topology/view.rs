@@ -141,6 +141,12 @@ impl ClusterView {
             || !(self.migrating.is_empty() && self.importing.is_empty() && self.arriving.is_empty())
     }
 
+    /// Whether a slot is IMPORTING.
+    #[must_use]
+    pub fn is_importing_keys(&self) -> bool {
+        !self.importing.is_empty()
+    }
+
     #[must_use]
     pub fn has_slots(&self) -> bool {
         self.owners.contains(&self.me)

@@ -41,6 +41,7 @@ fn obstacle(cx: &Ctx<'_>, asked: AdmissionRequest<'_>, has_keys: bool) -> Option
     // Routing ignores watched keys, but a missing one could be created on a migration's target.
     let mut watched = cx.execution.iter().flat_map(|it| it.watching.keys.keys());
     let uses_data = Flags::READONLY | Flags::WRITE | Flags::NO_MANDATORY_KEYS;
+    let is_first_write = asked.flags.contains(Flags::WRITE) && cx.client.peer.is_none();
     match asked.command.route {
         Route::Refused => None, // a PEER command, since the gateway sends no other of these
         _ if cx.client.flags.contains(ClientFlags::FENCED) => Some(FENCED),
@@ -53,6 +54,9 @@ fn obstacle(cx: &Ctx<'_>, asked: AdmissionRequest<'_>, has_keys: bool) -> Option
         _ if cx.conditions.contains(Condition::REPLICA) => Some(NOT_PRIMARY),
         Route::Wait => None,
         _ if !view.has_slots() => Some(NOT_PRIMARY),
+        // A migration's source must flush first, or it would send keys to a flushed target. The
+        // gateway retries after all shards have replied.
+        Route::AllShards(_) if is_first_write && view.is_importing_keys() => Some(MIGRATING),
         _ => (view.state != State::Ok && asked.flags.intersects(uses_data)).then_some(DOWN),
     }
 }

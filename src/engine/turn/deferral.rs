@@ -75,7 +75,7 @@ impl Session {
         let (_, refs) = worker.lend();
         let (server, settings) = (refs.server, refs.settings);
         let (replies, log) = (replies.up_to(&self.out), &server.log);
-        let is_linearizable = replies.has(Reason::LinearizableRead);
+        let is_linearizable = replies.has(Reason::LinearizableRead) || replies.has(Reason::Timeout);
         let need = need_of_writes(log.wants_propagation(), server, settings).unwrap_or_default();
         let need =
             if is_local { Requirement { replicas: 0, is_committed: false, ..need } } else { need };

@@ -115,7 +115,7 @@ impl KeyWait {
 
     /// The reason for deferring the reply to a timeout, which is a read.
     pub fn reason_on_timeout(&self) -> Option<Reason> {
-        self.is_linearizable.then_some(Reason::LinearizableRead)
+        self.is_linearizable.then_some(Reason::Timeout)
     }
 
     /// Defers the command's reply, which is in `out` from `at` on.

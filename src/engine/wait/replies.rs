@@ -27,6 +27,8 @@ pub(in crate::engine) enum Reason {
     /// The reply is an ASK redirect.
     Redirect,
     LinearizableRead,
+    /// The linearizable read that is a blocking command's timeout.
+    Timeout,
 }
 
 impl Reason {
@@ -45,7 +47,9 @@ impl Reason {
                 "TRYAGAIN The key has been moved, but too few replicas acknowledged the move in \
                  time"
             }
-            Reason::LinearizableRead => "TRYAGAIN The shard's replicas did not confirm this read",
+            Reason::LinearizableRead | Reason::Timeout => {
+                "TRYAGAIN The shard's replicas did not confirm this read"
+            }
         }
     }
 }
@@ -125,8 +129,9 @@ impl Replies {
         }
         for (part, reason) in parts.into_iter().rev() {
             match reason.filter(|_| !part.is_empty()) {
-                Some(Reason::Redirect) if out.serves_gateway() => {
-                    out.refusal(Reason::Redirect.error().as_bytes(), b"", None)
+                // No later request has run: the session is fenced, or the request was alone.
+                Some(reason @ (Reason::Redirect | Reason::Timeout)) if out.serves_gateway() => {
+                    out.refusal(reason.error().as_bytes(), b"", None)
                 }
                 Some(reason) => out.error(reason.error()),
                 None => out.append(part),

@@ -79,12 +79,16 @@ impl<T: Default> Router<T> {
         if at != HOME {
             link.update_state(cx.client, self.state_version);
         }
-        let is_blocking = self.round.kind == Some(Kind::Blocking);
+        let reports_wait = self.retry.is_some() && self.round.is_full();
         let hints = Hints {
             is_asking,
             is_caching: part.traits.is_caching,
             unwatches: link.watches && !self.modes.watches_on(node),
-            waited: if is_blocking { cx.now.since(self.round.began) } else { Millis::ZERO },
+            waited: if reports_wait {
+                cx.now.since(self.round.began).max(Millis(1))
+            } else {
+                Millis::ZERO
+            },
         };
         link.send((index, &part.payload), hints, (&self.batch, self.parser.input()));
         self.round.set(index, State::Sent);

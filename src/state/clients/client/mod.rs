@@ -64,7 +64,7 @@ pub enum Peer {
     Proving(Exchange),
     /// The connection has proved `cluster-secret`, and has not chosen its user yet.
     Proved,
-    /// The next blocking command has used this much of its timeout on another node.
+    /// The next request is a retry. If it blocks, it has used this much of its timeout.
     Retrying(Millis),
 }
 
