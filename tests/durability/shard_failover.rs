@@ -124,3 +124,10 @@ fn a_valkey_shard_prevents_the_takeover() {
         assert!(field(node, "role") == "slave" && !node.log().contains("(FAIL)"));
     }
 }
+
+#[test]
+fn nodes_that_all_announce_hostnames_get_the_guarantee() {
+    let cluster = support::shards::start(1, &["--cluster-announce-hostname", "localhost"]);
+    let shard_id = cluster.nodes[0].client().run("CLUSTER MYSHARDID");
+    assert_eq!(cluster.nodes[2].client().run("CLUSTER MYSHARDID"), shard_id);
+}
