@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use protocols::base::{Millis, Rng};
+use protocols::cluster::state::{State, Why};
 use protocols::shard::VERSION;
 
 use crate::cluster::boundaries::{
@@ -110,4 +111,17 @@ fn a_replica_that_was_partitioned_alone_starts_no_election() {
         world.run(Millis::from_secs(3));
         assert_eq!(world.machine(replica).shard_hard_state().voted_term, term, "healed {seed}");
     }
+}
+
+#[test]
+fn the_new_primary_of_the_only_shard_has_no_rejoin_delay() {
+    let mut world = settled(1, ONE);
+    world.heal_all_but([0].into());
+    world.run_until("a new primary serves", World::SERVES_WITHIN, |world| {
+        (1..3).any(|node| {
+            let state = world.nodes[node].view.as_ref().map(|view| view.state);
+            assert_ne!(state, Some(State::Down(Why::Rejoining)));
+            world.machine(node).table().me().is_primary() && state == Some(State::Ok)
+        })
+    });
 }
