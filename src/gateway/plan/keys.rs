@@ -16,7 +16,7 @@ impl Planner<'_, '_> {
     /// # Errors
     /// CROSSSLOT.
     #[inline]
-    pub(super) fn slot_of(&self, call: Call<'_>) -> CmdResult<Option<Slot>> {
+    pub(super) fn slot_of(&self, call: &Call<'_>) -> CmdResult<Option<Slot>> {
         let (mut first, mut is_one) = (None, true);
         if self.is_sharded() {
             admission::each_routed_key(call.command, call.request, |key| {
@@ -28,8 +28,8 @@ impl Planner<'_, '_> {
     }
 
     /// Plans one part for each slot of a request whose arguments are keys, or keys with values.
-    pub(super) fn split(&mut self, call: Call<'_>, merge: Merge) -> CmdResult<Planned> {
-        let Call { command, request, .. } = call;
+    pub(super) fn split(&mut self, call: &Call<'_>, merge: Merge) -> CmdResult<Planned> {
+        let Call { command, request, .. } = *call;
         let step = usize::from(command.key_range.ok_or(CROSS_SLOT)?.2);
         if !(request.len() - 1).is_multiple_of(step) {
             return Err(CmdError::WrongArity { command: command.spec.name });

@@ -17,6 +17,7 @@ use crate::commands::scan::read_cursor;
 use crate::commands::{Registered, permission};
 use crate::resp::{Encoder, RawRequest, encode_command};
 use crate::spec::{Channels, CmdError, CmdResult, Flags, Group, Merge, Route};
+use crate::types::compact::prefetch;
 
 const OK: &[u8] = b"+OK\r\n";
 const NO_REDIRECT: CmdError = CmdError::text(
@@ -49,7 +50,6 @@ pub(super) enum Planned {
 }
 
 /// A request with a known command, and its index in the parsed batch.
-#[derive(Clone, Copy)]
 struct Call<'r> {
     command: &'static Registered,
     request: RawRequest<'r>,
@@ -76,7 +76,7 @@ impl<'p> Planner<'p, '_> {
             Err(error) => return self.reject(None, error),
         };
         self.latest = Some(Latest { name: request.arg(0), command });
-        let call = Call { command, request, index };
+        let call = &Call { command, request, index };
         let admitted = admission::before_keys(command, request, self.cx.client);
         let planned = match admitted.and_then(|()| self.route(call)) {
             Ok(planned) => planned,
@@ -96,7 +96,7 @@ impl<'p> Planner<'p, '_> {
     }
 
     #[inline]
-    fn route(&mut self, call: Call<'_>) -> CmdResult<Planned> {
+    fn route(&mut self, call: &Call<'_>) -> CmdResult<Planned> {
         if self.modes.transaction.is_some() && !call.command.flags.contains(Flags::NOT_QUEUED) {
             return self.queue(call);
         }
@@ -107,6 +107,7 @@ impl<'p> Planner<'p, '_> {
             (Err(_), Route::Split(merge)) => return self.split(call, merge),
             (slot, _) => slot?,
         };
+        slot.inspect(|slot| prefetch(self.layout.view.owner_entry(*slot)));
         let kind = match slot {
             _ if call.command.flags.contains(Flags::BLOCKING) => Kind::Blocking,
             // A message must follow the writes that it announces.
@@ -118,7 +119,7 @@ impl<'p> Planner<'p, '_> {
     }
 
     #[inline(never)]
-    fn route_without_keys(&mut self, call: Call<'_>) -> CmdResult<Planned> {
+    fn route_without_keys(&mut self, call: &Call<'_>) -> CmdResult<Planned> {
         Ok(match call.command.route {
             Route::Refused => return Err(not_offered(call.command)),
             Route::AllShards(merge) if self.is_sharded() => {
@@ -177,14 +178,14 @@ impl<'p> Planner<'p, '_> {
     }
 
     #[inline]
-    fn relay(&mut self, call: Call<'_>, kind: Kind, target: Target) -> Planned {
+    fn relay(&mut self, call: &Call<'_>, kind: Kind, target: Target) -> Planned {
         self.fan_out(call, kind, Reply::Relayed, [target])
     }
 
     #[inline]
     fn fan_out(
         &mut self,
-        call: Call<'_>,
+        call: &Call<'_>,
         kind: Kind,
         reply: Reply,
         targets: impl IntoIterator<Item = Target>,
@@ -211,8 +212,8 @@ impl<'p> Planner<'p, '_> {
 
     /// Adds the error of a request that may not run. That also fails the open transaction.
     #[cold]
-    fn reject(&mut self, call: Option<Call<'_>>, error: CmdError) -> Planned {
-        if let Some(Call { command, request, .. }) = call.filter(|_| error.is_noperm()) {
+    fn reject(&mut self, call: Option<&Call<'_>>, error: CmdError) -> Planned {
+        if let Some(&Call { command, request, .. }) = call.filter(|_| error.is_noperm()) {
             let Context { server, client, now, .. } = &*self.cx;
             let context = if self.modes.transaction.is_some() { "multi" } else { "toplevel" };
             client.shared.record_command(command.index);
@@ -227,13 +228,13 @@ impl<'p> Planner<'p, '_> {
         or_first(self.layout.primaries.iter().map(|&(id, slot)| Target::Shard(id, slot)).collect())
     }
 
-    fn wait(&mut self, call: Call<'_>) -> Planned {
+    fn wait(&mut self, call: &Call<'_>) -> Planned {
         let nodes = or_first((self.nodes_with)(|it| it.has_written));
         self.fan_out(call, Kind::Wait, Reply::Wait { is_lost: self.modes.has_lost_writes }, nodes)
     }
 
-    fn subscribe(&mut self, call: Call<'_>) -> CmdResult<Planned> {
-        let Call { command, request, index } = call;
+    fn subscribe(&mut self, call: &Call<'_>) -> CmdResult<Planned> {
+        let Call { command, request, index } = *call;
         let mut parts = vec![(owner_of(self.slot_of(call)?), Payload::Request(index))];
         let is_pattern = command.spec.channels == Channels::Patterns;
         let mut events = vec![request.arg(0)];
@@ -248,7 +249,7 @@ impl<'p> Planner<'p, '_> {
         Ok(planned)
     }
 
-    fn unsubscribe(&mut self, call: Call<'_>) -> CmdResult<Planned> {
+    fn unsubscribe(&mut self, call: &Call<'_>) -> CmdResult<Planned> {
         let nodes = match self.slot_of(call)? {
             Some(slot) => vec![Target::Slot(slot)],
             None if call.command.has_keys => (self.nodes_with)(|it| it.shard_channels > 0),
@@ -258,7 +259,7 @@ impl<'p> Planner<'p, '_> {
     }
 
     /// Plans CLIENT TRACKING. The mode takes effect if the nodes accept the arguments.
-    fn tracking(&mut self, call: Call<'_>) -> CmdResult<Planned> {
+    fn tracking(&mut self, call: &Call<'_>) -> CmdResult<Planned> {
         let (mut mode, mut options) = (Tracking::On, call.request.args().skip(3));
         while let Some(option) = options.next() {
             match &option.to_ascii_uppercase()[..] {
@@ -275,7 +276,7 @@ impl<'p> Planner<'p, '_> {
         Ok(self.fan_out(call, kind, Reply::Merged(Merge::Any), self.shards()))
     }
 
-    fn caching(&mut self, call: Call<'_>) -> Planned {
+    fn caching(&mut self, call: &Call<'_>) -> Planned {
         match (self.modes.tracking, &call.request.arg(2).to_ascii_uppercase()[..]) {
             (Tracking::OptIn, b"YES") | (Tracking::OptOut, b"NO") => {
                 self.modes.is_caching = true;

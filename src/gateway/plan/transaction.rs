@@ -55,7 +55,7 @@ impl Modes {
 }
 
 impl Planner<'_, '_> {
-    pub(super) fn multi(&mut self, call: Call<'_>) -> Planned {
+    pub(super) fn multi(&mut self, call: &Call<'_>) -> Planned {
         if self.modes.transaction.is_some() {
             return self.fail(&CmdError::text("ERR MULTI calls can not be nested"));
         }
@@ -68,7 +68,7 @@ impl Planner<'_, '_> {
     }
 
     #[inline(never)]
-    pub(super) fn queue(&mut self, call: Call<'_>) -> CmdResult<Planned> {
+    pub(super) fn queue(&mut self, call: &Call<'_>) -> CmdResult<Planned> {
         check_nested(call.command, self.is_sharded())?;
         let slot = self.slot_of(call)?;
         if let Some(transaction) = self.modes.transaction.as_mut().filter(|it| !it.has_failed) {
@@ -83,7 +83,7 @@ impl Planner<'_, '_> {
         Ok(self.reply(b"+QUEUED\r\n"))
     }
 
-    pub(super) fn exec(&mut self, call: Call<'_>) -> Planned {
+    pub(super) fn exec(&mut self, call: &Call<'_>) -> Planned {
         let Some(mut transaction) = self.modes.transaction.take() else {
             return self.fail(&CmdError::text("ERR EXEC without MULTI"));
         };
@@ -114,7 +114,7 @@ impl Planner<'_, '_> {
         }
     }
 
-    pub(super) fn watch(&mut self, call: Call<'_>) -> CmdResult<Planned> {
+    pub(super) fn watch(&mut self, call: &Call<'_>) -> CmdResult<Planned> {
         if self.modes.transaction.is_some() {
             return Ok(self.fail(&CmdError::text("ERR WATCH inside MULTI is not allowed")));
         }
@@ -131,7 +131,7 @@ impl Planner<'_, '_> {
     /// Fails the open transaction because a request was rejected. Returns that request's error.
     pub(super) fn abort_transaction(
         &mut self,
-        call: Option<Call<'_>>,
+        call: Option<&Call<'_>>,
         error: CmdError,
     ) -> CmdError {
         if call.is_none_or(|call| call.command.route != Route::Exec) {
