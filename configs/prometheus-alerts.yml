@@ -92,6 +92,18 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The shard of {{ $labels.instance }} refuses writes ({{ $labels.problem }}); see shard_remedy in INFO"
+      - alert: RedpollAutopilotBlocked
+        expr: redis_autopilot_state{state="blocked"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The autopilot of {{ $labels.instance }} needs an operator; see autopilot_reason in INFO"
+      - alert: RedpollAutopilotUnfinished
+        expr: redis_autopilot_state{state="ok"} == 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "The cluster of {{ $labels.instance }} lacks its desired shape; see autopilot_reason in INFO"
       - alert: RedpollSaveFailed
         expr: redis_rdb_last_bgsave_status == 0
         for: 1m

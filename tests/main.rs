@@ -1,6 +1,7 @@
 //! The integration tests, one module per suite. They are one binary, because each further binary
 //! links the whole server again. `docs/testing.md` describes the suites.
 
+mod autopilot;
 mod bad_input;
 mod clients;
 mod cluster;

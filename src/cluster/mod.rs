@@ -17,11 +17,14 @@
 //! | [`migration`] | the protocols of atomic and key-by-key slot migration |
 //! | [`admin`] | the CLUSTER subcommands |
 //! | `machine` | the owner of all components, which routes inputs and changes this node's role |
+//! | [`balance`], [`autopilot`] | the plans of the cluster tool and of the autopilot |
 //!
 //! This module never reads a clock, opens a socket or uses unseeded randomness. The simulator runs
 //! clusters of these state machines under injected faults, and a seed reproduces a run.
 
 pub mod admin;
+pub mod autopilot;
+pub mod balance;
 mod context;
 mod error;
 mod failover;

@@ -8,6 +8,7 @@
 pub mod acl;
 pub mod admission;
 mod args;
+pub mod autopilot;
 pub mod bitmap;
 mod blocking;
 mod call;

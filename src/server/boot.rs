@@ -126,6 +126,7 @@ pub fn run(arguments: &[OsString], mode: Mode) -> ExitCode {
 fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     let Loaded { mut settings, file, watched } = loaded;
     let is_sentinel = watched.is_some();
+    settings.apply_autopilot();
     unsupported::check(&settings, None)?;
     install_commands(is_sentinel, &settings)?;
     enter_dir(&mut settings)?;

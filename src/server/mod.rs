@@ -3,6 +3,7 @@
 
 mod accept;
 mod aof;
+mod autopilot;
 mod background;
 mod boot;
 mod bus;
@@ -15,6 +16,7 @@ mod memory;
 mod migrate_client;
 mod migration;
 pub(crate) mod net;
+mod peer;
 mod process;
 mod replication;
 mod sentinel;

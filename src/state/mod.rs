@@ -5,6 +5,7 @@
 //! cache line between cores.
 
 pub mod acl;
+pub mod autopilot;
 pub mod clients;
 pub mod conditions;
 pub mod control;

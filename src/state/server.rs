@@ -75,6 +75,7 @@ pub struct Server {
     pub shard: OnceLock<SharedMember>,
     pub own_expiries: OwnExpiries,
     pub aof: Aof,
+    pub autopilot: super::autopilot::Autopilot,
     pub loading: Loading,
     /// Held while the whole dataset is replaced, and while the primary's stream is applied, which
     /// nothing else would block during a replacement. Taken before the keyspace lock.
@@ -172,6 +173,7 @@ impl Server {
             shard: OnceLock::new(),
             own_expiries: OwnExpiries::default(),
             aof: Aof::default(),
+            autopilot: Default::default(),
             loading: Loading::default(),
             replacing: Mutex::default(),
             monitors: Monitors::default(),

@@ -364,3 +364,26 @@ tests:
           - exp_labels: { job: "redpoll", instance: "a:1", reason: "out-of-memory", severity: "critical" }
             exp_annotations:
               summary: "a:1 refuses or delays commands (out-of-memory)"
+  - interval: 1m
+    input_series:
+      - series: 'redis_autopilot_state{job="redpoll",instance="a:1",state="blocked"}'
+        values: 1+0x70
+      - series: 'redis_autopilot_state{job="redpoll",instance="a:1",state="ok"}'
+        values: 0+0x70
+      - series: 'redis_autopilot_state{job="redpoll",instance="b:1",state="blocked"}'
+        values: 0+0x70
+      - series: 'redis_autopilot_state{job="redpoll",instance="b:1",state="ok"}'
+        values: 1+0x70
+    alert_rule_test:
+      - alertname: RedpollAutopilotBlocked
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", state: "blocked", severity: "critical" }
+            exp_annotations:
+              summary: "The autopilot of a:1 needs an operator; see autopilot_reason in INFO"
+      - alertname: RedpollAutopilotUnfinished
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", state: "ok", severity: "warning" }
+            exp_annotations:
+              summary: "The cluster of a:1 lacks its desired shape; see autopilot_reason in INFO"

@@ -26,6 +26,8 @@ const CLUSTER: &[&str] = &[
     "migration",
     "admin",
     "machine",
+    "balance",
+    "autopilot",
 ];
 
 /// Each field of the cluster's `Standing`, and the only place outside `context/` that may name it.

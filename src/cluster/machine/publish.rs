@@ -157,6 +157,12 @@ impl Machine {
         self.lease.until()
     }
 
+    /// The shard member's latest report, if this node has `min-replicas-to-ack`.
+    #[must_use]
+    pub fn shard_report(&self) -> Option<&crate::shard::Report> {
+        self.cx.member().report.as_ref()
+    }
+
     /// The migrations of slots that this node knows of.
     #[must_use]
     pub fn jobs(&self) -> &Jobs {

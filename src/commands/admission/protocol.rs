@@ -16,7 +16,7 @@ pub fn request_limits(settings: &Settings, client: &Client) -> Limits {
         max_bulk_len: settings.proto_max_bulk_len as usize,
         max_query_buffer: settings.client_query_buffer_limit as usize,
         max_args: settings.proto_max_multibulk_len as usize,
-        authenticated: client.is_authorized(),
+        authenticated: client.is_authorized() || client.has_proved_secret(),
         unauthenticated_args: settings.unauthenticated_max_multibulk_len as usize,
         unauthenticated_bulk_len: settings.unauthenticated_max_bulk_len as usize,
         ..Limits::default()

@@ -217,7 +217,7 @@ fn refused(error: AdminError) -> CmdError {
 }
 
 /// The facts about the keyspace that the control plane may need. Only SETSLOT uses `keys_in_slot`.
-fn local_key_stats(cx: &Ctx<'_>, keys_in_slot: u64) -> LocalKeyStats {
+pub(super) fn local_key_stats(cx: &Ctx<'_>, keys_in_slot: u64) -> LocalKeyStats {
     let keyspace = &cx.server.keyspace;
     let is_empty = keyspace.counts(0).0 == 0 && !keyspace.uses_other_databases();
     LocalKeyStats { keys_in_slot, is_empty }
@@ -225,7 +225,7 @@ fn local_key_stats(cx: &Ctx<'_>, keys_in_slot: u64) -> LocalKeyStats {
 
 /// Refuses to move slots from or to a declared single shard. A migration carries only database 0,
 /// so a node that has other keys from a former primary refuses too.
-fn may_move_slots(cx: &Ctx<'_>) -> CmdResult<()> {
+pub(super) fn may_move_slots(cx: &Ctx<'_>) -> CmdResult<()> {
     enabled(cx)?;
     if cx.settings.cluster_single_shard {
         return Err(refused(JobError::SingleShard.into()));

@@ -2,19 +2,28 @@
 //! requests. [`crate::gateway`] has the other end.
 
 pub mod fence;
-mod peer;
+pub(super) mod peer;
 pub mod scan;
 pub(super) mod topology;
 
 use super::admission::each_routed_key;
-use super::{Command, Ctx, Registered};
+use super::{Command, Ctx, Registered, autopilot};
 use crate::base::Slot;
 use crate::resp::RawRequest;
 use crate::spec::{CmdError, CmdResult, Flags, Route};
 use crate::state::ClientFlags;
 
-pub const COMMANDS: &[&Command] =
-    &[&peer::PEER, &peer::LOGIN, &peer::AS, &peer::STATE, &peer::NEXT, &peer::RESUME];
+pub const COMMANDS: &[&Command] = &[
+    &peer::PEER,
+    &peer::LOGIN,
+    &peer::AS,
+    &peer::STATE,
+    &peer::NEXT,
+    &peer::RESUME,
+    &autopilot::STATUS,
+    &autopilot::IF,
+    &autopilot::FUNCTIONS,
+];
 
 pub const CROSS_SLOT: CmdError = CmdError::text(
     "CROSSSLOT Keys in request don't hash to the same slot. Give them the same {hash tag}, or use \

@@ -20,7 +20,7 @@ const NOT_PROVED: CmdError = CmdError::text(
 /// Longer than any IP address with its port.
 const ADDRESS_LEN_MAX: usize = 128;
 
-const INTERNAL: CommandSpec = CommandSpec {
+pub const INTERNAL: CommandSpec = CommandSpec {
     since: "8.8.0",
     complexity: "O(1)",
     group: Group::Connection,
@@ -42,7 +42,7 @@ const INTERNAL: CommandSpec = CommandSpec {
 pub const PEER: Command = Command::new(
     CommandSpec {
         name: "peer",
-        summary: "A container for the internal commands of a gateway's links",
+        summary: "A container for the internal commands of gateways and autopilots",
         arity: Arity::AtLeast(2),
         ..INTERNAL
     },
@@ -62,7 +62,8 @@ pub const LOGIN: Command = Command::new(
 
 fn login(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let view = cx.view.ok_or(CmdError::ClusterDisabled)?;
-    if args.bytes()? != view.my_id().to_text() {
+    let expected = args.bytes()?;
+    if !expected.is_empty() && expected != view.my_id().to_text() {
         return Err(CmdError::text("ERR Another node has this address"));
     }
     let exchange = match cx.client.peer.take().map(|peer| *peer) {
@@ -213,6 +214,11 @@ pub const RESUME: Command = Command::new(
         Ok(Reply::Ok)
     },
 );
+
+/// Checks that the connection has proved `cluster-secret`, and has not become a link.
+pub fn check_proof(cx: &Ctx<'_>) -> CmdResult<()> {
+    cx.client.has_proved_secret().then_some(()).ok_or(NOT_PROVED)
+}
 
 fn check_session(cx: &Ctx<'_>) -> CmdResult<()> {
     cx.client.flags.contains(ClientFlags::GATEWAY).then_some(()).ok_or(NOT_PROVED)

@@ -1,5 +1,6 @@
 //! The table of settings, with one page (file) per topic. `Settings` and `TABLE` are derived here.
 
+mod autopilot;
 mod clients;
 mod cluster;
 mod compat;
@@ -29,6 +30,7 @@ pub use replication::{DisklessLoad, PropagationError};
 pub use security::{EnableFor, PubsubDefault, SanitizeDump};
 pub use tls::AuthClients;
 
+use autopilot::autopilot;
 use clients::clients;
 use cluster::cluster;
 use compat::compat;
@@ -66,7 +68,8 @@ fn to_args(values: &[&str]) -> Vec<Vec<u8>> {
 }
 
 network! { {} [
-    clients tls http process security memory types persistence replication cluster gateway observe
+    clients tls http process security memory types persistence replication cluster gateway autopilot
+    observe
     compat
     newer
 ] }

@@ -14,6 +14,9 @@ use crate::state::{ClientFlags, Mail};
 #[cold]
 pub(super) fn may_continue(session: &mut Session, worker: &mut Worker) -> bool {
     let Session { client, requests, out, .. } = session;
+    if client.has_proved_secret() {
+        return true;
+    }
     let (_, refs) = worker.lend();
     let (settings, stats) = (refs.settings, &refs.server.stats);
     let shared = &client.shared;

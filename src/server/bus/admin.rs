@@ -2,12 +2,14 @@
 
 use super::Bus;
 use crate::cluster::admin::AdminContext;
+use crate::cluster::autopilot::Status;
 use crate::cluster::{Admin, Input};
+use crate::commands::autopilot::OUTDATED;
 use crate::engine::unix_millis;
 use crate::resp::Value;
 use crate::server::control::answer_to;
 use crate::spec::CmdError;
-use crate::state::control::{LocalKeyStats, ReplyHandle};
+use crate::state::control::{AutopilotRequest, LocalKeyStats, ReplyHandle};
 
 /// A deferred reply that waits for a save of `nodes.conf`.
 pub(super) struct Answer {
@@ -49,6 +51,26 @@ impl Bus {
         match awaited {
             Some(save) => self.answers.push(Answer { save, waiting, answer }),
             None => answer_to(waiting, answer),
+        }
+    }
+
+    /// Replies with the node's status, or runs a command if its token fits that status.
+    pub(in crate::server) fn serve_autopilot(
+        &mut self,
+        request: AutopilotRequest,
+        waiting: Option<ReplyHandle>,
+    ) {
+        let status = Status::of(&self.machine, request.local, unix_millis());
+        match request.command {
+            Some((token, command)) if status.accepts(token) => {
+                let keys = LocalKeyStats { keys_in_slot: 0, is_empty: !status.local.has_keys };
+                self.admin(&command, keys, waiting);
+            }
+            Some(_) => answer_to(waiting, Err(CmdError::text(OUTDATED))),
+            None => {
+                let text = serde_json::to_vec(&status).expect("a status has no maps");
+                answer_to(waiting, Ok(Value::Bulk(text.into())));
+            }
         }
     }
 

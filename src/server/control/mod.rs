@@ -183,6 +183,7 @@ impl ControlLoop {
             bus.report_loaded();
         }
         self.saver.tick(&self.server, now);
+        super::autopilot::start_if_wanted(&self.server);
         if !self.advance_shutdown(now) {
             return false;
         }
@@ -202,6 +203,10 @@ impl ControlLoop {
             Request::Acl(request) => acl::serve(&self.server, &self.file_writer, request, waiting),
             Request::Cluster { command, key_stats } => match &mut self.bus {
                 Some(bus) => bus.admin(&command, key_stats, waiting),
+                None => answer_to(waiting, Err(CmdError::ClusterDisabled)),
+            },
+            Request::Autopilot(request) => match &mut self.bus {
+                Some(bus) => bus.serve_autopilot(*request, waiting),
                 None => answer_to(waiting, Err(CmdError::ClusterDisabled)),
             },
             Request::Sentinel(request) => {

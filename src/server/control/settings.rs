@@ -51,6 +51,15 @@ impl<N> ConfigHook<N> {
 const HOOKS: &[ConfigHook<ControlLoop>] = &[
     ConfigHook {
         prepare: |_, change| {
+            if !change.before.has_autopilot() {
+                Arc::make_mut(&mut change.after).apply_autopilot();
+            }
+            Ok(())
+        },
+        ..ConfigHook::NONE
+    },
+    ConfigHook {
+        prepare: |_, change| {
             let refused = unsupported::check(&change.after, Some(&change.before));
             refused.map_err(|refusal| SetError::not_applied(refusal.setting, refusal.reason))
         },

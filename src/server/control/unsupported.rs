@@ -51,6 +51,32 @@ const RULES: &[Rule] = &[
         |s| s.gateway_announce.as_ref().is_some_and(|it| split_endpoint(it).is_none()),
         "the value must be host:port",
     ),
+    ("autopilot-seeds", |s| s.seeds().any(|it| it.is_none()), "a seed must be host or host:port"),
+    (
+        "autopilot-seeds",
+        |s| s.has_autopilot() && (!s.cluster_enabled || s.cluster_secret.is_none()),
+        "the autopilot needs cluster-enabled yes, and the same cluster-secret on all nodes",
+    ),
+    (
+        "autopilot-seeds",
+        |s| s.has_autopilot() && (!s.cluster_shard_failover || s.cluster_allow_replica_migration),
+        "the autopilot needs cluster-shard-failover yes and cluster-allow-replica-migration no",
+    ),
+    (
+        "autopilot-shards",
+        |s| s.has_autopilot() && s.autopilot_shards < 3 && s.min_replicas_to_ack == 0,
+        "fewer than three shards can fail over only with min-replicas-to-ack",
+    ),
+    (
+        "autopilot-shards",
+        |s| s.has_autopilot() && s.autopilot_shards > 1 && s.cluster_single_shard,
+        "cluster-single-shard yes needs autopilot-shards 1",
+    ),
+    (
+        "autopilot-replicas",
+        |s| s.has_autopilot() && s.min_replicas_to_ack >= u32::from(s.autopilot_replicas).max(1),
+        "it must be above min-replicas-to-ack, or the loss of one node would stop all writes",
+    ),
 ];
 
 /// Values that are accepted with a warning, although all or a part of what they ask for is missing.

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
+use crate::base::Slot;
+use crate::cluster::ClusterView;
 use crate::state::Server;
 use crate::state::conditions::Condition;
 
@@ -24,6 +26,11 @@ pub(super) fn obstacle(server: &Server) -> Option<&'static str> {
     let conditions = server.conditions.load();
     if let Some(&(_, reason)) = CONDITIONS.iter().find(|it| conditions.intersects(it.0)) {
         return Some(reason);
+    }
+    let has_unowned = |view: &ClusterView| Slot::all().any(|slot| view.owner(slot).is_none());
+    let view = server.cluster.as_ref().filter(|_| server.settings.load().has_autopilot());
+    if view.is_some_and(|view| has_unowned(&view.load())) {
+        return Some("some slots have no owner");
     }
     if !server.replication.is_replica() {
         return lacks_write_quorum(server).then_some(NO_WRITE_QUORUM);

@@ -27,6 +27,7 @@ pub enum Request {
         command: Admin,
         key_stats: LocalKeyStats,
     },
+    Autopilot(Box<AutopilotRequest>),
     Replication(ReplicationRequest),
     /// A request to the sentinel state machine.
     Sentinel(crate::sentinel::Request),
@@ -45,6 +46,13 @@ pub enum Request {
     /// CLIENT PAUSE until then; `None` ends a pause.
     Pause(Option<Pause>),
     Shutdown(Shutdown),
+}
+
+/// PEER STATUS, or with a command PEER IF.
+#[derive(Debug)]
+pub struct AutopilotRequest {
+    pub local: crate::cluster::autopilot::Local,
+    pub command: Option<(crate::cluster::autopilot::Token, Admin)>,
 }
 
 /// A request from a CONFIG command.

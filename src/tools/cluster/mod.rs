@@ -5,7 +5,6 @@
 
 mod arguments;
 mod backup;
-mod balance;
 mod call;
 mod check;
 mod connection;
@@ -43,6 +42,7 @@ mod tls;
 mod users;
 
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -51,8 +51,9 @@ pub use self::arguments::parse;
 use self::connection::ConnectionOptions;
 use self::show::Show;
 use crate::base::error::with_causes;
+use crate::cluster::balance;
 use crate::tools::client::{
-    Address, DEFAULT_PORT, EXIT_CODES, Link, Links, Login, REPLY_LIMIT, ToolError, Topology,
+    Address, DEFAULT_PORT, EXIT_CODES, Info, Link, Links, Login, REPLY_LIMIT, ToolError, Topology,
     discovery, retry,
 };
 
@@ -129,11 +130,20 @@ enum Action {
     Call(call::Options),
 }
 
+impl Action {
+    fn changes_shape(&self) -> bool {
+        use Action::{AddNode, DelNode, Rebalance, ReplaceNode, Reshard};
+        matches!(self, Reshard(_) | Rebalance(_) | AddNode(_) | DelNode(_) | ReplaceNode(_))
+    }
+}
+
 /// The context of a command.
 struct Session {
     common: Common,
     show: Show,
     login: Login,
+    /// The command changes the cluster's shape, and has not yet looked for an autopilot.
+    may_be_undone: AtomicBool,
 }
 
 /// Runs the command.
@@ -141,7 +151,9 @@ pub fn run(arguments: Arguments) -> ExitCode {
     let Arguments { common, action } = arguments;
     let show = Show::new(common.json, common.yes);
     let login = common.connection.login();
-    let done = login.and_then(|login| dispatch(Session { common, show, login }, action));
+    let may_be_undone = action.changes_shape().into();
+    let done =
+        login.and_then(|login| dispatch(Session { common, show, login, may_be_undone }, action));
     match done.and_then(|()| show::output_result()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -212,7 +224,18 @@ impl Session {
     }
 
     fn fetch_topology(&self, named: Option<&Address>) -> Result<Topology, ToolError> {
-        discovery::fetch_topology(&self.entry(named), &self.login)
+        let topology = discovery::fetch_topology(&self.entry(named), &self.login)?;
+        if self.may_be_undone.swap(false, Ordering::Relaxed)
+            && let Ok(info) = Info::fetch(&self.entry(named), &self.login)
+            && !info.text("autopilot_state").is_empty()
+            && !info.text("autopilot_reason").contains("autopilot-paused")
+        {
+            show::notice(&show::warning(
+                "the autopilot will undo what differs from its desired shape. Change \
+                 autopilot-shards or autopilot-replicas instead, or set autopilot-paused yes",
+            ));
+        }
+        Ok(topology)
     }
 
     /// Connections on which a reply may take long.

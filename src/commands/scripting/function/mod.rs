@@ -15,6 +15,7 @@ use crate::state::scripting::functions::Sources;
 use crate::state::scripting::scripts::Form;
 
 pub use list::{FUNCTION_LIST, FUNCTION_STATS};
+pub(in crate::commands) use payload::restore_libraries;
 pub use payload::{FUNCTION_DUMP, FUNCTION_RESTORE};
 
 pub(super) const BASE: CommandSpec = CommandSpec {

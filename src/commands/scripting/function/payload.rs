@@ -64,6 +64,21 @@ fn restore(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if args.left() > 0 {
         return Err(args.unknown_form());
     }
+    let sources = restore_libraries(cx, payload, policy)?;
+    if !dump::has_portable_version(payload) {
+        // A replica refuses a newer RDB version than its own.
+        let payload = functions::write(&sources, cx.settings.rdbcompression);
+        cx.propagate(&[b"FUNCTION", b"RESTORE", &payload, name.as_bytes()]);
+    }
+    Ok(Reply::Ok)
+}
+
+/// Loads the libraries of a payload, and returns their sources.
+pub(in crate::commands) fn restore_libraries(
+    cx: &mut Ctx<'_>,
+    payload: &[u8],
+    policy: Policy,
+) -> CmdResult<Vec<Arc<[u8]>>> {
     let sources = functions::read(payload).map_err(|error| match error {
         PayloadError::Footer => CmdError::text("ERR DUMP payload version or checksum are wrong"),
         PayloadError::Kind => CmdError::text("ERR given type is not a function"),
@@ -79,13 +94,7 @@ fn restore(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     functions.publish(&libraries);
     drop(libraries);
     cx.effects.changes += 1;
-    if !dump::has_portable_version(payload) {
-        // A replica refuses a newer RDB version than its own.
-        let sources: Vec<Arc<[u8]>> = sources.into_iter().map(Arc::from).collect();
-        let payload = functions::write(&sources, cx.settings.rdbcompression);
-        cx.propagate(&[b"FUNCTION", b"RESTORE", &payload, name.as_bytes()]);
-    }
-    Ok(Reply::Ok)
+    Ok(sources.into_iter().map(Arc::from).collect())
 }
 
 /// In the errors of FUNCTION RESTORE, the name of an existing library has no quotes.

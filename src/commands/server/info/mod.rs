@@ -3,6 +3,7 @@
 //! Each field is declared once, in its section's file (see [`field`]). The reply, the fields that
 //! CONFIG RESETSTAT resets, the [`metrics`] and `docs/info.md` are derived from these declarations.
 
+mod autopilot;
 mod clients;
 mod cpu;
 mod field;
@@ -60,6 +61,7 @@ const SECTIONS: &[Section] = &[
     on_request("Hotkeys", groups::HOT_KEYS),
     section("Cluster", groups::CLUSTER),
     on_request("Gateway", gateway::FIELDS),
+    on_request("Autopilot", autopilot::FIELDS),
     section("Keyspace", groups::KEYSPACE),
 ];
 
@@ -113,6 +115,9 @@ fn render<'a>(
         // The TLS section is a default one while TLS is on.
         if cx.server.certificates.load().server.is_some() {
             choose(&mut wanted, b"tls");
+        }
+        if cx.settings.has_autopilot() {
+            choose(&mut wanted, b"autopilot");
         }
         if cx.settings.has_gateway() || cx.client.shared.is_gateway_link() {
             choose(&mut wanted, b"gateway");

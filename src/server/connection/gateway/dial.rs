@@ -6,22 +6,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::BytesMut;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
-use crate::cluster::security::Secret;
-use crate::cluster::security::proof::{self, Exchange, Progress, Purpose};
 use crate::cluster::view::ViewNode;
 use crate::gateway::LinkFailure;
-use crate::resp::{ReplyDecoder, Value, encode_command};
+use crate::resp::{Value, encode_command};
 use crate::server::accept::descriptors;
 use crate::server::net::{Dialer, Source, Stream};
+use crate::server::peer::{LOGIN_REPLY_MAX, call, prove_secret};
 use crate::state::{Client, Server};
 
 /// The longest time for opening a link.
 const TIME_LIMIT: Duration = Duration::from_secs(5);
-/// The longest reply during the login, when the peer is not trusted yet.
-const REPLY_LEN_MAX: usize = 4096;
 
 pub(super) type Opening = Pin<Box<dyn Future<Output = Result<Opened, LinkFailure>>>>;
 
@@ -61,8 +55,8 @@ pub(super) fn open(server: &Arc<Server>, node: &ViewNode, client: &Client) -> Op
         let limit = TIME_LIMIT.min(server.settings.load().gateway_timeout.to_duration());
         let opening = async {
             let mut opened = connect(&server, &node).await?;
-            prove_secret(&server, &node, &mut opened.stream).await?;
-            io::Result::Ok((call(&mut opened.stream, &act_as).await?, opened))
+            prove_secret(&server, Some(node.id), &mut opened.stream).await?;
+            io::Result::Ok((call(&mut opened.stream, &act_as, LOGIN_REPLY_MAX).await?, opened))
         };
         let result = tokio::time::timeout(limit, opening).await;
         match result.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
@@ -89,38 +83,4 @@ async fn connect(server: &Arc<Server>, node: &ViewNode) -> io::Result<Opened> {
         drop(socket.keep_alive(Duration::from_secs(settings.tcp_keepalive.into())));
     }
     Ok(Opened { stream: socket.attach()?, _descriptor: descriptor })
-}
-
-async fn prove_secret(server: &Server, node: &ViewNode, stream: &mut Stream) -> io::Result<()> {
-    let secret = server.settings.load().cluster_secret.as_deref().and_then(Secret::new);
-    let secret = secret.ok_or_else(|| io::Error::other("cluster-secret is not set"))?;
-    let nonce = proof::random().ok_or_else(|| io::Error::other("no random numbers"))?;
-    let (process, mut message) = (proof::process_id(server.identity.run_id), Vec::new());
-    let exchange = Exchange::dial(Purpose::Gateway, secret, &process, &nonce, &mut message);
-    let mut progress = Progress::Waiting(exchange);
-    while let Progress::Waiting(exchange) = progress {
-        let login = encode_command(&[b"PEER", &b"LOGIN"[..], &node.id.to_text(), &message]);
-        let reply = call(stream, &login).await?;
-        if let Some(error) = reply.error() {
-            // The error for an unknown command quotes the binary message.
-            let text = error.split(|&byte| byte == b',').next().unwrap_or_default();
-            return Err(io::Error::other(String::from_utf8_lossy(text)));
-        }
-        message.clear();
-        let step = exchange.step(reply.text().unwrap_or_default(), &mut message);
-        progress = step.map_err(io::Error::other)?;
-    }
-    Ok(())
-}
-
-async fn call(stream: &mut Stream, request: &[u8]) -> io::Result<Value> {
-    stream.write_all(request).await?;
-    let (mut input, mut decoder) = (BytesMut::with_capacity(256), ReplyDecoder::new());
-    let mut stream = stream.take(REPLY_LEN_MAX as u64);
-    while stream.read_buf(&mut input).await? > 0 {
-        if let Some(reply) = decoder.decode(&mut input).map_err(io::Error::other)? {
-            return Ok(reply);
-        }
-    }
-    Err(io::ErrorKind::UnexpectedEof.into())
 }

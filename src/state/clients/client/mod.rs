@@ -69,6 +69,12 @@ pub enum Peer {
 }
 
 impl Client {
+    /// Whether the connection has proved `cluster-secret`, and has not become a gateway's link.
+    #[must_use]
+    pub fn has_proved_secret(&self) -> bool {
+        matches!(self.peer.as_deref(), Some(Peer::Proved))
+    }
+
     #[must_use]
     pub fn new(shared: Arc<ClientShared>, authenticated: bool) -> Client {
         let flags = ClientFlags::from_bits_truncate(shared.flags.load(Ordering::Relaxed));

@@ -1,6 +1,7 @@
 //! Diagnosis of a cluster: its problems and their remedies. Except for [`stranded`], pure
 //! functions of what the nodes reported.
 
+mod autopilot;
 pub(super) mod drift;
 pub(super) mod refusals;
 mod replication;
@@ -68,6 +69,7 @@ pub(super) fn examine_all(topology: &Topology, statuses: &Statuses) -> Vec<Findi
     let nodes =
         topology.nodes.iter().filter_map(|node| Some((&node.me, statuses.get(&node.me.id)?)));
     found.extend(drift::examine(&nodes.collect::<Vec<_>>()));
+    found.extend(autopilot::examine(statuses));
     found.sort_by_key(|finding| !finding.is_error);
     found
 }

@@ -6,6 +6,7 @@ use super::fields::parse;
 use super::names::by_rule;
 use crate::base::Slot;
 use crate::cluster::admin::SetSlot;
+use crate::cluster::autopilot::{State, Verdict};
 use crate::cluster::report::Topic;
 use crate::cluster::{Audience, ClusterView};
 use crate::resp::Value;
@@ -71,5 +72,13 @@ fn write_migrations(out: &mut Exposition, view: &ClusterView, migrations: Option
     for (field, name, help) in PROGRESS {
         let values = exports.iter().filter_map(|job| field_of(job, field)?.as_int());
         out.gauge(name, help, values.fold(0, i64::saturating_add));
+    }
+}
+
+pub(super) fn write_autopilot(out: &mut Exposition, verdict: Option<Verdict>) {
+    let Some(verdict) = verdict else { return };
+    let mut family = out.family("autopilot_state", Kind::Gauge, "1 for the autopilot's state.");
+    for state in State::NAMES {
+        family.sample(&[("state", state)], state == verdict.state.name());
     }
 }

@@ -44,6 +44,7 @@ pub fn render(server: &Server, unix_micros: u64, replies: &ControlReplies) -> St
         replication::write(&mut out, reading, primary.as_ref());
     }
     if let Some(view) = reading.view {
+        cluster::write_autopilot(&mut out, server.autopilot.verdict(&settings));
         cluster::write(&mut out, view, replies.migrations.as_ref());
     }
     if let Some(replies) = &replies.sentinel {

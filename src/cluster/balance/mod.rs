@@ -12,7 +12,7 @@ use crate::base::{NodeId, Slot, SlotSet};
 
 /// A slot with its owner and size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Owned {
+pub struct Owned {
     pub slot: Slot,
     pub owner: NodeId,
     pub size: u64,
@@ -20,7 +20,7 @@ pub(super) struct Owned {
 
 /// A node's weight. Its share of the total is proportional to it.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Share {
+pub struct Share {
     pub node: NodeId,
     pub weight: f64,
 }
@@ -28,7 +28,7 @@ pub(super) struct Share {
 /// Why a slot moves. Moves that have already started sort first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Reason {
+pub enum Reason {
     /// A key-by-key move of it is unfinished.
     Begun,
     /// An atomic migration of it is running.
@@ -43,7 +43,7 @@ pub(super) enum Reason {
 
 /// A slot that is to move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Move {
+pub struct Move {
     pub slot: Slot,
     pub from: NodeId,
     pub to: NodeId,
@@ -53,7 +53,7 @@ pub(super) struct Move {
 
 /// How exact the result is to be.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Precision {
+pub struct Precision {
     /// Nothing moves while every node is within this many percent of its share.
     pub threshold: f64,
     /// Once slots move, the percentage to reach. It is below the threshold, so that the next few
@@ -74,7 +74,7 @@ struct Account {
 /// The moves that bring each node as close to its share as the slot sizes allow.
 ///
 /// Slots of nodes without a share stay where they are; a weight of zero takes all slots away.
-pub(super) fn balance(slots: &[Owned], shares: &[Share], precision: Precision) -> Vec<Move> {
+pub fn balance(slots: &[Owned], shares: &[Share], precision: Precision) -> Vec<Move> {
     let mut accounts = accounts(slots, shares);
     if accounts.iter().all(|account| account.weight <= 0.0) {
         return Vec::new();
@@ -85,12 +85,7 @@ pub(super) fn balance(slots: &[Owned], shares: &[Share], precision: Precision) -
 }
 
 /// The slots that, after the moves, alone exceed their owner's share by more than `percent`.
-pub(super) fn oversized(
-    slots: &[Owned],
-    shares: &[Share],
-    moves: &[Move],
-    percent: f64,
-) -> Vec<Owned> {
+pub fn oversized(slots: &[Owned], shares: &[Share], moves: &[Move], percent: f64) -> Vec<Owned> {
     let targets: BTreeMap<Slot, NodeId> = moves.iter().map(|one| (one.slot, one.to)).collect();
     let wants: BTreeMap<NodeId, f64> =
         accounts(slots, shares).iter().map(|account| (account.node, account.wants)).collect();
@@ -106,7 +101,7 @@ pub(super) fn oversized(
 }
 
 /// The moves that empty the nodes of weight zero, and change nothing else.
-pub(super) fn evacuate(slots: &[Owned], shares: &[Share]) -> Vec<Move> {
+pub fn evacuate(slots: &[Owned], shares: &[Share]) -> Vec<Move> {
     let mut accounts = accounts(slots, shares);
     if accounts.iter().any(|account| account.weight > 0.0) {
         drain(&mut accounts);
@@ -115,7 +110,7 @@ pub(super) fn evacuate(slots: &[Owned], shares: &[Share]) -> Vec<Move> {
 }
 
 /// Moves `count` slots to `target`, from each source in proportion to the slots that it has.
-pub(super) fn take(slots: &[Owned], sources: &[NodeId], target: NodeId, count: usize) -> Vec<Move> {
+pub fn take(slots: &[Owned], sources: &[NodeId], target: NodeId, count: usize) -> Vec<Move> {
     let is_source = |owned: &&Owned| owned.owner != target && sources.contains(&owned.owner);
     let mut by_source: BTreeMap<NodeId, Vec<Owned>> = BTreeMap::new();
     for owned in slots.iter().filter(is_source) {
@@ -136,12 +131,12 @@ pub(super) fn take(slots: &[Owned], sources: &[NodeId], target: NodeId, count: u
 }
 
 /// The move of a slot that the operator has asked for.
-pub(super) fn requested(owned: &Owned, to: NodeId) -> Move {
+pub fn requested(owned: &Owned, to: NodeId) -> Move {
     Move { slot: owned.slot, from: owned.owner, to, size: owned.size, reason: Reason::Asked }
 }
 
 /// Collects the slots by source and target, in the order of the moves.
-pub(super) fn by_pair(moves: &[Move]) -> Vec<(NodeId, NodeId, SlotSet)> {
+pub fn by_pair(moves: &[Move]) -> Vec<(NodeId, NodeId, SlotSet)> {
     let mut pairs: Vec<(NodeId, NodeId, SlotSet)> = Vec::new();
     for one in moves {
         let known = pairs.iter_mut().find(|(from, to, _)| (*from, *to) == (one.from, one.to));

@@ -1,0 +1,65 @@
+//! The last step of reconciliation: one migration that drains a shard or evens out the slots.
+
+use super::roster::{Roster, Shard};
+use super::status::Status;
+use super::step::{Plan, State, Step};
+use crate::base::{Slot, SlotSet};
+use crate::cluster::balance::{self, Owned, Precision, Share};
+use crate::cluster::topology::nodes_conf::ranges;
+
+/// Slots move if a shard is more than so many percent off its share.
+const TOLERANCE: usize = 2;
+/// A migration has this many slots, or more if those have at most this many bytes.
+const BATCH_SLOTS: u64 = 256;
+const BATCH_BYTES: u64 = 32 << 20;
+
+pub(super) fn plan(roster: &Roster<'_>) -> Option<Plan> {
+    let is_draining = roster.others.iter().any(|shard| shard.slots > 0);
+    let share = Slot::COUNT / roster.targets.len().max(1);
+    let is_off = |shard: &Shard<'_>| shard.slots.abs_diff(share) > (share * TOLERANCE / 100).max(1);
+    if !is_draining && !roster.targets.iter().any(is_off) {
+        return None;
+    }
+    let (from, to, slots) = next_pair(roster)?;
+    let (source, target, has) = (from.me.name(), to.me.name(), from.me.slot_count());
+    // Gateways load functions only on shards with slots. So a new shard first gets one slot, and
+    // its functions are compared before and after that.
+    if to.me.slot_count() <= 1 && to.local.functions != roster.me.local.functions {
+        return Some(Plan::step(
+            to,
+            Step::CopyFunctions,
+            format!("copying the functions to {target}"),
+        ));
+    }
+    let slot_bytes = (from.local.used_memory / has.max(1) as u64).max(1);
+    let most = if to.me.slots.is_empty() { 1 } else { BATCH_SLOTS.max(BATCH_BYTES / slot_bytes) };
+    let slots: SlotSet = slots.iter().take(most as usize).collect();
+    let needed = to.local.used_memory.saturating_add(slot_bytes.saturating_mul(slots.len() as u64));
+    // A cache fills every shard by itself, and loses no memory unless a shard is drained.
+    if (1..needed).contains(&to.local.maxmemory) && (is_draining || !to.local.evicts_any_key) {
+        let remedy = "raise maxmemory or autopilot-shards, or delete keys";
+        let reason = format!("{target} lacks the memory for the slots of {source}: {remedy}");
+        return Some(State::Blocked.because(reason).into());
+    }
+    let slots = ranges(&slots).iter().map(|it| (it.0.number(), it.1.number())).collect();
+    let doing = format!("moving slots from {source}, which has {has}, to {target}");
+    Some(Plan::step(from, Step::Migrate { to: to.me.id, slots }, doing))
+}
+
+/// Of the moves that balance the cluster, those for the shard with the fewest slots.
+fn next_pair<'a>(roster: &Roster<'a>) -> Option<(&'a Status, &'a Status, SlotSet)> {
+    let (mut owned, mut shares) = (Vec::new(), Vec::new());
+    for (shards, weight) in [(&roster.targets, 1.0), (&roster.others, 0.0)] {
+        for entry in shards.iter().map(|shard| shard.primary.entry) {
+            owned.extend(entry.each_slot().map(|slot| Owned { slot, owner: entry.id, size: 1 }));
+            shares.push(Share { node: entry.id, weight });
+        }
+    }
+    // The same order in each round keeps the ranges of consecutive migrations together.
+    shares.sort_by_key(|share| share.node);
+    let moves = balance::balance(&owned, &shares, Precision { threshold: 0.0, target: 0.0 });
+    let status = |id| roster.survey.get(id);
+    let pairs = balance::by_pair(&moves).into_iter();
+    let pairs = pairs.filter_map(|(from, to, slots)| Some((status(from)?, status(to)?, slots)));
+    pairs.min_by_key(|(_, to, _)| to.me.slot_count())
+}

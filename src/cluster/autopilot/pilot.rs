@@ -1,0 +1,229 @@
+//! One node's autopilot. Nothing of its state is saved: after a restart it only waits longer.
+
+use std::collections::BTreeMap;
+
+use super::reconcile;
+use super::roster::Roster;
+use super::status::{Entry, Status, Token};
+use super::step::{Order, Plan, State, Step, Verdict};
+use super::survey::Survey;
+use crate::base::{Millis, NodeId};
+
+/// The number of attempts at one step after which the autopilot asks for an operator.
+const ATTEMPTS_MAX: u32 = 3;
+const PAUSED: &str = "run CONFIG SET autopilot-paused no to continue";
+
+#[derive(Clone, Copy, Debug)]
+pub struct Timeouts {
+    pub replace_after: Millis,
+    pub node_timeout: Millis,
+}
+
+/// The result of a round. The driver publishes the verdict and [`Pilot::is_founding`], and sends
+/// the orders, before it begins the next survey.
+#[derive(Clone, Debug)]
+pub struct Decision {
+    pub verdict: Verdict,
+    pub order: Option<Order>,
+    /// Orders for this node itself, whose results do not matter.
+    pub meetings: Vec<Order>,
+}
+
+/// The latest step.
+#[derive(Debug)]
+struct Attempts {
+    doing: String,
+    count: u32,
+    next_at: Millis,
+    error: Option<String>,
+}
+
+#[derive(Debug, Default)]
+pub struct Pilot {
+    /// The nodes of the previous survey, while this node is about to found the cluster.
+    founding: Option<Vec<NodeId>>,
+    dead_since: BTreeMap<NodeId, Millis>,
+    blocked_since: Option<Millis>,
+    attempts: Option<Attempts>,
+}
+
+impl Pilot {
+    #[must_use]
+    pub fn is_founding(&self) -> bool {
+        self.founding.is_some()
+    }
+
+    /// Decides one round of the node `me`. `now` is from a monotonic clock.
+    pub fn decide(
+        &mut self,
+        now: Millis,
+        me: NodeId,
+        survey: &Survey,
+        timeouts: Timeouts,
+    ) -> Decision {
+        let founding = self.founding.take();
+        let Some(me) = survey.get(me) else {
+            let reason = format!("this node is not among the seeds that answer{}", silence(survey));
+            return Decision {
+                verdict: State::Waiting.because(reason),
+                order: None,
+                meetings: vec![],
+            };
+        };
+        let dead = me.others.iter().filter(|it| it.is_failing && survey.get(it.id).is_none());
+        let since = |it: &Entry| (it.id, self.dead_since.get(&it.id).copied().unwrap_or(now));
+        self.dead_since = dead.map(since).collect();
+        let (clusters, mut meetings) = (survey.clusters(), reconnections(me, survey));
+        let mut plan = match &clusters[..] {
+            _ if me.local.is_paused => paused(me).into(),
+            [] => self.found(me, survey, founding),
+            [cluster] if me.is_empty() => {
+                meetings.extend(cluster.iter().map(|it| Order::new(me, survey.meeting(it))));
+                let advice = "if this lasts, check the cluster bus ports";
+                State::Working.because(format!("joining the cluster; {advice}")).into()
+            }
+            _ => match survey.coordinator_of(me).filter(|it| it.me.id != me.me.id) {
+                Some(it) if clusters.len() == 1 => return self.follow(me, it, meetings),
+                _ => self.coordinate(now, me, survey, timeouts.replace_after),
+            },
+        };
+        self.limit_attempts(now, survey, &mut plan);
+        if let [one, other, ..] = &clusters[..] {
+            plan.verdict = State::Blocked.because(format!(
+                "{} and {} are in different clusters: take one cluster out of autopilot-seeds",
+                one[0].me.name(),
+                other[0].me.name()
+            ));
+        }
+        let verdict = self.delay_alarm(now, plan.verdict, timeouts.node_timeout);
+        Decision { verdict, order: plan.order, meetings }
+    }
+
+    /// Records that the node has refused the latest order, or has not answered.
+    pub fn on_error(&mut self, error: String) {
+        self.attempts.iter_mut().for_each(|it| it.error = Some(error.clone()));
+    }
+
+    /// Records that the latest order has not run, because its token was outdated.
+    pub fn on_outdated(&mut self) {
+        if let Some(it) = &mut self.attempts {
+            (it.count, it.next_at) = (it.count.saturating_sub(1), Millis::ZERO);
+        }
+    }
+
+    fn follow(&mut self, me: &Status, coordinator: &Status, meetings: Vec<Order>) -> Decision {
+        (self.attempts, self.blocked_since) = (None, None);
+        let verdict = match &coordinator.local {
+            it if it.shape == me.local.shape || it.verdict.state == State::Blocked => {
+                it.verdict.clone()
+            }
+            _ => reconcile::other_shape(coordinator, me),
+        };
+        Decision { verdict, order: None, meetings }
+    }
+
+    /// Founds the cluster after two surveys, between which this node has shown its flag. Of two
+    /// founders, at least one sees the other's flag or slot.
+    fn found(&mut self, me: &Status, survey: &Survey, before: Option<Vec<NodeId>>) -> Plan {
+        let ids: Vec<_> = survey.all().map(|it| it.me.id).collect();
+        let (found, wanted) = (ids.len(), me.local.shape.unwrap_or_default().nodes());
+        if let Some(other) = survey.all().find(|it| it.local.shape != me.local.shape) {
+            return reconcile::other_shape(me, other).into();
+        }
+        if found != wanted || !survey.silent.is_empty() {
+            let needs = format!("a new cluster needs exactly {wanted} seeds, and all must answer");
+            return State::Waiting
+                .because(format!("{needs}, but {found} do{}", silence(survey)))
+                .into();
+        }
+        let doing = "founding the cluster";
+        if ids[0] == me.me.id && survey.all().skip(1).all(|it| !it.local.is_founding) {
+            self.founding = Some(ids);
+            if self.founding == before && me.local.is_founding {
+                return Plan::step(me, Step::Found, doing.to_owned());
+            }
+        }
+        State::Working.because(doing).into()
+    }
+
+    /// The coordinator's plan, or the findings of a node that has no coordinator.
+    fn coordinate(&self, now: Millis, me: &Status, survey: &Survey, replace_after: Millis) -> Plan {
+        let is_overdue =
+            |id| self.dead_since.get(&id).is_some_and(|at| now.since(*at) >= replace_after);
+        let roster = Roster::new(me, survey, is_overdue);
+        let is_named = me.coordinator().is_some()
+            && roster.live().filter_map(Status::coordinator).all(|it| it.id == me.me.id);
+        match roster.live().find(|it| it.local.is_paused) {
+            Some(node) => paused(node).into(),
+            None if is_named && me.has_lease && !me.lacks_quorum() => reconcile::plan(&roster),
+            None => Plan::from(reconcile::damage(&roster).unwrap_or_else(|| {
+                State::Waiting.because(
+                    "this node has no coordinator, which is the primary of slot 0; if this lasts, \
+                     check that the primary has autopilot-seeds, and run `redpoll cluster check`",
+                )
+            })),
+        }
+    }
+
+    /// Repeats a step only when the previous attempt can no longer start.
+    fn limit_attempts(&mut self, now: Millis, survey: &Survey, plan: &mut Plan) {
+        let Verdict { state, reason: doing } = plan.verdict.clone();
+        self.attempts
+            .take_if(|it| state == State::Ok || (plan.order.is_some() && it.doing != doing));
+        let Some(order) = &plan.order else { return };
+        let first = Attempts { doing, count: 0, next_at: now, error: None };
+        let attempts = self.attempts.get_or_insert(first);
+        if attempts.count >= ATTEMPTS_MAX {
+            let source =
+                survey.get(order.to).filter(|_| matches!(order.step, Step::Migrate { .. }));
+            let error =
+                attempts.error.as_deref().or(source.and_then(|it| it.migration_failure.as_deref()));
+            plan.verdict = State::Blocked.because(format!(
+                "{} keeps failing ({}): remove the cause, which the nodes' logs show",
+                attempts.doing,
+                error.unwrap_or("it has no effect")
+            ));
+            self.blocked_since = Some(Millis::ZERO);
+        }
+        if now < attempts.next_at {
+            plan.order = None;
+        } else {
+            attempts.count = attempts.count.saturating_add(1);
+            (attempts.next_at, attempts.error) = (now + Token::LIFETIME, None);
+        }
+    }
+
+    /// Reports `blocked` only after a failover would have ended the problem.
+    fn delay_alarm(&mut self, now: Millis, verdict: Verdict, node_timeout: Millis) -> Verdict {
+        let is_blocked = verdict.state == State::Blocked;
+        self.blocked_since = is_blocked.then(|| self.blocked_since.unwrap_or(now));
+        match self.blocked_since {
+            Some(at) if now.since(at).0 / 2 < node_timeout.0 => {
+                State::Waiting.because(verdict.reason)
+            }
+            _ => verdict,
+        }
+    }
+}
+
+fn paused(node: &Status) -> Verdict {
+    State::Waiting.because(format!("the autopilot is paused on {}: {PAUSED}", node.me.name()))
+}
+
+fn silence(survey: &Survey) -> String {
+    let first = survey.silent.first().map_or(String::new(), |it| format!(" ({it})"));
+    format!("{first}: check autopilot-seeds and the running nodes")
+}
+
+/// Meets the known nodes that have moved to another address, or have forgotten this node.
+fn reconnections(me: &Status, survey: &Survey) -> Vec<Order> {
+    let meeting = |entry: &Entry| {
+        let node = survey.get(entry.id)?;
+        let step = survey.meeting(node);
+        let known = Step::Meet { ip: entry.ip.clone(), port: entry.port, bus_port: entry.bus_port };
+        let has_moved = step != known && (entry.is_failing || !entry.is_connected);
+        let has_forgotten = node.entry(me.me.id).is_none() && !me.local.is_paused;
+        (has_moved || has_forgotten).then(|| Order::new(me, step))
+    };
+    me.others.iter().filter_map(meeting).collect()
+}

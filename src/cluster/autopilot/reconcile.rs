@@ -1,0 +1,243 @@
+//! Reconciliation: the pure function from a roster to the coordinator's next step.
+
+use std::cmp::Reverse;
+
+use super::moves;
+use super::roster::{Roster, Shard};
+use super::status::{Entry, Status};
+use super::step::{Plan, State, Step, Verdict};
+use crate::base::Slot;
+
+/// The first step that applies. Only the first two run while a node is down or a shard is damaged.
+pub(super) fn plan(roster: &Roster<'_>) -> Plan {
+    let plan = add_replica(roster)
+        .or_else(|| forget(roster))
+        .or_else(|| damage(roster).or_else(|| unsettled(roster)).map(Plan::from))
+        .or_else(|| move_replica(roster))
+        .or_else(|| unready(roster).map(Plan::from))
+        .or_else(|| take_slots(roster))
+        .or_else(|| replace_surplus_primary(roster))
+        .or_else(|| moves::plan(roster));
+    plan.unwrap_or_else(|| result(roster).into())
+}
+
+/// The kept nodes of unused shards. Replicas leave first, because their primary must release them.
+fn free_nodes<'a>(roster: &Roster<'a>) -> Vec<&'a Status> {
+    let of_shard = |shard: &Shard<'a>| {
+        let is_last = shard.primary.is_kept && shard.kept().count() == 1;
+        shard.kept_replicas().chain(shard.primary.live.filter(|_| is_last)).collect::<Vec<_>>()
+    };
+    // Gossip may lag behind a migration or failover, so the coordinator's table must agree.
+    let is_known = |node: &&Status| roster.me.entry(node.me.id).is_some_and(|it| agree(it, node));
+    roster.others.iter().filter(|it| it.is_unused()).flat_map(of_shard).filter(is_known).collect()
+}
+
+fn agree(entry: &Entry, node: &Status) -> bool {
+    (entry.primary, &entry.slots) == (node.me.primary, &node.me.slots)
+}
+
+fn add_replica(roster: &Roster<'_>) -> Option<Plan> {
+    // New shards wait for all nodes, because the choice of zones depends on them.
+    let is_due = |it: &&Shard<'_>| roster.missing() == 0 || (it.slots > 0 && !roster.is_forming());
+    let shards = roster.incomplete().filter(is_due).filter(|it| it.primary.live.is_some());
+    let shard =
+        shards.min_by_key(|it| if it.slots > 0 { it.kept().count() } else { usize::MAX })?;
+    let free = free_nodes(roster);
+    // The zone with most nodes still to be placed goes first, or the last shard would get two.
+    let node = free.iter().min_by_key(|node| {
+        let zone = &node.me.zone;
+        let placed: usize = roster.incomplete().map(|it| it.kept_in(zone)).sum();
+        (
+            shard.kept_in(zone),
+            Reverse(placed + free.iter().filter(|it| it.me.zone == *zone).count()),
+        )
+    })?;
+    Some(replicate(node, shard))
+}
+
+fn replicate(node: &Status, shard: &Shard<'_>) -> Plan {
+    let (primary, name) = (shard.primary.entry.id, node.me.name());
+    if node.entry(primary).is_none_or(|it| it.is_replica) {
+        return learning(node, shard.primary.entry).into();
+    }
+    Plan::step(
+        node,
+        Step::Replicate(primary),
+        format!("making {name} a replica of {}", shard.name()),
+    )
+}
+
+fn learning(node: &Status, of: &Entry) -> Verdict {
+    let (name, other) = (node.me.name(), of.name());
+    State::Working.because(format!(
+        "waiting until {name} hears from {other}; if this lasts, check their cluster bus ports"
+    ))
+}
+
+/// Forgets a lost node once nothing depends on it. Its shard has then replaced it by itself, so
+/// this never shrinks a quorum.
+fn forget(roster: &Roster<'_>) -> Option<Plan> {
+    let is_needed = |entry: &Entry| {
+        let id = entry.id;
+        let used = roster.shards().filter(|it| !it.is_unused()).flat_map(|it| &it.members);
+        let mut lists = used.filter_map(|member| member.live?.membership.as_ref());
+        // The last copy of a shard without a live primary may be on any of its nodes.
+        let is_down = |it: &&Shard<'_>| it.slots > 0 && it.primary.live.is_none();
+        roster.live().filter_map(|node| node.entry(id)).any(|it| !it.slots.is_empty())
+            || roster.members.iter().any(|it| !it.is_lost && it.entry.primary == Some(id))
+            || lists.any(|it| it.listed.contains(&id))
+            || roster
+                .shards()
+                .filter(is_down)
+                .flat_map(|it| &it.members)
+                .any(|it| it.entry.id == id)
+    };
+    let lost = roster.shards().flat_map(|shard| {
+        shard.members.iter().filter(|member| member.is_lost).map(|member| {
+            let primary = shard.primary.live.filter(|it| it.entry(member.entry.id).is_some());
+            (primary.unwrap_or(roster.me), member.entry)
+        })
+    });
+    // A node that was down has missed what the others forgot meanwhile.
+    let entries = roster.live().flat_map(|node| node.others.iter().map(move |it| (node, it)));
+    let missed = entries.filter(|(_, it)| {
+        it.is_failing && roster.me.entry(it.id).is_none() && roster.survey.get(it.id).is_none()
+    });
+    let (on, entry) = lost.chain(missed).find(|(_, entry)| !is_needed(entry))?;
+    let doing = format!("making {} forget the lost node {}", on.me.name(), entry.id);
+    Some(Plan::step(on, Step::Forget(entry.id), doing))
+}
+
+/// A problem that the autopilot could end only by giving up data.
+pub(super) fn damage(roster: &Roster<'_>) -> Option<Verdict> {
+    let of_shard = |shard: &Shard<'_>| {
+        let name = shard.name();
+        match shard.primary.live {
+            None if shard.slots > 0 && shard.primary.entry.is_failing => Some(format!(
+                "the primary {name} is down, and no replica has taken over: start its shard's \
+                 nodes, or run `redpoll cluster check` for the ways to go on without them"
+            )),
+            Some(it) if it.lacks_quorum() && !shard.is_unused() => Some(format!(
+                "in the shard of {name}, {}",
+                it.membership.as_ref()?.problem.as_ref()?
+            )),
+            Some(it) if it.has_open_slots => {
+                Some(format!("{name} has a half-moved slot: run `redpoll cluster fix`"))
+            }
+            _ => None,
+        }
+    };
+    let unowned = Slot::COUNT.saturating_sub(roster.me.entries().map(Entry::slot_count).sum());
+    let reason = roster.shards().find_map(of_shard).or_else(|| {
+        let remedy = "start the nodes that had them, or run `redpoll cluster fix`";
+        (unowned > 0 && !roster.is_forming())
+            .then(|| format!("{unowned} slots have no owner: {remedy}"))
+    });
+    reason.map(|reason| State::Blocked.because(reason))
+}
+
+/// Why the nodes do not show one state and one desired shape, as during a rolling update.
+fn unsettled(roster: &Roster<'_>) -> Option<Verdict> {
+    if let Some(down) = roster.members.iter().find(|it| !it.is_lost && it.live.is_none()) {
+        let remedy = match down.entry.is_failing {
+            true => "start it, or wait for autopilot-replace-after",
+            false => "check that it runs this release, and that its client port is reachable",
+        };
+        return Some(
+            State::Waiting.because(format!("{} does not answer: {remedy}", down.entry.name())),
+        );
+    }
+    if let Some(node) = roster.live().find(|node| node.local.shape != Some(roster.shape)) {
+        return Some(other_shape(roster.me, node));
+    }
+    if let Some(node) = roster.live().find(|node| node.is_migrating && node.me.primary.is_none()) {
+        let (name, command) = (node.me.name(), "`redpoll cluster migrations`");
+        return Some(State::Working.because(format!("{name} is migrating slots; see {command}")));
+    }
+    roster.live().find_map(|node| {
+        let is_known = |other: &&Status| node.entry(other.me.id).is_some_and(|it| agree(it, other));
+        roster.live().find(|other| !is_known(other)).map(|other| learning(node, &other.me))
+    })
+}
+
+pub(super) fn other_shape(one: &Status, other: &Status) -> Verdict {
+    State::Waiting.because(format!(
+        "{} and {} want different shapes: give all nodes autopilot-seeds, and the same \
+         autopilot-shards and autopilot-replicas",
+        one.me.name(),
+        other.me.name()
+    ))
+}
+
+/// Takes a replica from a shard with too many, for a shard with too few or for a new one.
+fn move_replica(roster: &Roster<'_>) -> Option<Plan> {
+    let has_spare =
+        |it: &&Shard<'_>| it.kept().count() > roster.shape.shard_size() && it.weakness().is_none();
+    let spares = roster.targets.iter().filter(has_spare).flat_map(|shard| {
+        shard.kept_replicas().map(|node| (node, Reverse(shard.kept_in(&node.me.zone))))
+    });
+    if let Some(to) = roster.incomplete().find(|it| it.slots > 0 || roster.missing() == 0) {
+        let (node, _) = spares.min_by_key(|(node, rank)| (to.kept_in(&node.me.zone), *rank))?;
+        return Some(replicate(node, to));
+    }
+    let lacks_shard = roster.targets.len() < roster.shape.shards.into() && roster.missing() == 0;
+    let node = free_nodes(roster).pop().or(spares.min_by_key(|it| it.1).map(|it| it.0));
+    let node = node.filter(|_| lacks_shard)?;
+    Some(Plan::step(node, Step::Leave, format!("beginning a new shard with {}", node.me.name())))
+}
+
+/// Why the target shards cannot take slots yet.
+fn unready(roster: &Roster<'_>) -> Option<Verdict> {
+    if roster.missing() > 0 {
+        let (missing, all) = (roster.missing(), roster.shape.nodes());
+        let reason = format!("the cluster lacks {missing} of its {all} nodes: start them");
+        return Some(State::Waiting.because(reason));
+    }
+    if roster.targets.len() < roster.shape.shards.into()
+        || roster.incomplete().any(|shard| shard.slots == 0 || roster.is_forming())
+    {
+        return Some(no_free_node());
+    }
+    let used = roster.targets.iter().chain(roster.others.iter().filter(|it| it.slots > 0));
+    used.filter_map(Shard::weakness).next().map(|reason| State::Working.because(reason))
+}
+
+fn no_free_node() -> Verdict {
+    State::Blocked.because(
+        "a shard lacks nodes, and the nodes without slots still have keys: run `redpoll cluster \
+         check` to find those keys",
+    )
+}
+
+/// The founder's shard takes all slots, and migrations then spread them. So no two commands can
+/// give a slot to different shards.
+fn take_slots(roster: &Roster<'_>) -> Option<Plan> {
+    let doing = "assigning the slots".to_owned();
+    roster.is_forming().then(|| Plan::step(roster.me, Step::TakeSlots, doing))
+}
+
+fn replace_surplus_primary(roster: &Roster<'_>) -> Option<Plan> {
+    let mut shards = roster.targets.iter().filter(|it| it.slots > 0 && !it.primary.is_kept);
+    let node = shards.find_map(|shard| shard.kept_replicas().next())?;
+    let doing = format!("promoting {} in place of a surplus primary", node.me.name());
+    Some(Plan::step(node, Step::Failover, doing))
+}
+
+/// The verdict when no step applies.
+fn result(roster: &Roster<'_>) -> Verdict {
+    if roster.incomplete().next().is_some() {
+        return no_free_node();
+    }
+    let used = roster.targets.iter().flat_map(|shard| &shard.members);
+    if let Some(lost) = used.into_iter().find(|member| member.is_lost) {
+        let reason = format!("waiting until its shard drops the lost node {}", lost.entry.id);
+        return State::Working.because(reason);
+    }
+    let surplus = roster.members.iter().filter(|member| !member.is_kept && !member.is_lost);
+    State::Ok.because(match &surplus.map(|it| it.entry.name()).collect::<Vec<_>>()[..] {
+        [] => "the cluster has its desired shape".to_owned(),
+        names => {
+            format!("the cluster has its desired shape, and does not need {}", names.join(" "))
+        }
+    })
+}

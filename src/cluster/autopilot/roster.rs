@@ -1,0 +1,178 @@
+//! The roster: a cluster's nodes and shards, as one survey shows them.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use super::status::{Entry, Shape, Status};
+use super::survey::Survey;
+use crate::base::NodeId;
+
+#[derive(Clone, Copy)]
+pub(super) struct Member<'a> {
+    /// Its own entry if it is live, and otherwise the surveying node's.
+    pub entry: &'a Entry,
+    /// Its status if it is *live*: it has answered, and the bus reaches it.
+    pub live: Option<&'a Status>,
+    /// It has been dead for `autopilot-replace-after`, or another node has its name.
+    pub is_lost: bool,
+    /// It is among the first nodes by name that the shape needs. Others are *surplus* or lost.
+    pub is_kept: bool,
+}
+
+/// A primary and its replicas. A new node is a shard of one, and so is a replica without a primary.
+pub(super) struct Shard<'a> {
+    pub primary: Member<'a>,
+    /// In the order of their names, with the primary.
+    pub members: Vec<Member<'a>>,
+    pub slots: usize,
+}
+
+impl<'a> Shard<'a> {
+    pub fn name(&self) -> String {
+        self.primary.entry.name()
+    }
+
+    pub fn kept(&self) -> impl Iterator<Item = &Member<'a>> {
+        self.members.iter().filter(|member| member.is_kept)
+    }
+
+    pub fn kept_in(&self, zone: &str) -> usize {
+        self.kept().filter(|member| member.entry.zone == zone).count()
+    }
+
+    pub fn kept_replicas(&self) -> impl Iterator<Item = &'a Status> {
+        self.kept().filter(|it| it.entry.id != self.primary.entry.id).filter_map(|it| it.live)
+    }
+
+    /// Whether the shard has no slots or keys, and is not about to get any.
+    pub fn is_unused(&self) -> bool {
+        let mut live = self.members.iter().filter_map(|member| member.live);
+        self.slots == 0 && live.all(|it| !it.is_migrating && !it.local.has_keys)
+    }
+
+    /// Why the shard is not *healthy*: a live node is not in sync, or the guarantee is not active.
+    pub fn weakness(&self) -> Option<String> {
+        let membership = self.primary.live.and_then(|it| it.membership.as_ref());
+        self.members.iter().filter_map(|member| member.live).find_map(|node| {
+            let is_listed = membership.is_none_or(|it| it.members.contains(&node.me.id));
+            let problem = (node.local.is_loading.then_some("it is loading its dataset"))
+                .or(node.local.link_problem.as_deref())
+                .or(node.membership.as_ref().and_then(|it| it.problem.as_deref()))
+                .or((!is_listed).then_some("it is not yet a member of its shard"))?;
+            Some(format!("waiting for {}: {problem}", node.me.name()))
+        })
+    }
+}
+
+pub(super) struct Roster<'a> {
+    pub me: &'a Status,
+    pub survey: &'a Survey,
+    pub shape: Shape,
+    /// In the order of their names.
+    pub members: Vec<Member<'a>>,
+    /// The shards that the cluster is to have.
+    pub targets: Vec<Shard<'a>>,
+    pub others: Vec<Shard<'a>>,
+}
+
+impl<'a> Roster<'a> {
+    /// `is_overdue` tells whether a node has been dead for `autopilot-replace-after`.
+    pub fn new(me: &'a Status, survey: &'a Survey, is_overdue: impl Fn(NodeId) -> bool) -> Self {
+        let member = |entry: &'a Entry| {
+            let live = survey.get(entry.id).filter(|_| !entry.is_failing);
+            let is_dead = entry.is_failing && survey.get(entry.id).is_none();
+            let is_replaced = || survey.all().any(|new| has_name_of(&new.me, entry));
+            let is_lost = is_dead && (is_overdue(entry.id) || is_replaced());
+            Member { entry: live.map_or(entry, |it| &it.me), live, is_lost, is_kept: false }
+        };
+        let shape = me.local.shape.unwrap_or_default();
+        let mut members: Vec<_> = me.entries().map(member).collect();
+        members.sort_by_cached_key(|it| (sort_key(&it.entry.name()), it.entry.id));
+        let present = members.iter_mut().filter(|member| !member.is_lost);
+        present.take(shape.nodes()).for_each(|member| member.is_kept = true);
+        let mut others = shards(&members);
+        let targets = take_targets(&mut others, shape);
+        Roster { me, survey, shape, members, targets, others }
+    }
+
+    pub fn shards(&self) -> impl Iterator<Item = &Shard<'a>> {
+        self.targets.iter().chain(&self.others)
+    }
+
+    pub fn live(&self) -> impl Iterator<Item = &'a Status> {
+        self.members.iter().filter_map(|member| member.live)
+    }
+
+    /// The target shards with too few kept nodes.
+    pub fn incomplete(&self) -> impl Iterator<Item = &Shard<'a>> {
+        self.targets.iter().filter(|shard| shard.kept().count() < self.shape.shard_size())
+    }
+
+    /// The number of nodes that the shape still needs.
+    pub fn missing(&self) -> usize {
+        self.shape.nodes() - self.members.iter().filter(|member| member.is_kept).count()
+    }
+
+    /// Whether the cluster is new: only its founder's slot has an owner.
+    pub fn is_forming(&self) -> bool {
+        self.live().flat_map(Status::entries).flat_map(|it| &it.slots).all(|it| *it == (0, 0))
+    }
+}
+
+/// Whether `new` has the name of `old`. The bus drops an address at which another node answers.
+fn has_name_of(new: &Entry, old: &Entry) -> bool {
+    if old.ip.is_empty() { new.hostname == old.hostname } else { new.name() == old.name() }
+}
+
+/// Sorts numbers by their value, so that `node-9` precedes `node-10`.
+fn sort_key(name: &str) -> Vec<(usize, Vec<u8>)> {
+    let runs = name.as_bytes().chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit());
+    runs.map(|run| (if run[0].is_ascii_digit() { run.len() } else { 0 }, run.to_vec())).collect()
+}
+
+/// The shards, in the order of their primaries' names.
+fn shards<'a>(members: &[Member<'a>]) -> Vec<Shard<'a>> {
+    let by_id: BTreeMap<_, _> = members.iter().map(|it| (it.entry.id, it.entry)).collect();
+    // After a failover, a replica may still name the former primary.
+    let head = |member: &Member<'a>| {
+        let chain = std::iter::successors(Some(member.entry), |it| Some(*by_id.get(&it.primary?)?));
+        chain.take(members.len()).find(|it| !it.is_replica).unwrap_or(member.entry).id
+    };
+    let heads: Vec<_> = members.iter().map(|member| (head(member), *member)).collect();
+    let shard = |&(id, primary): &(NodeId, Member<'a>)| Shard {
+        primary,
+        members: heads.iter().filter(|it| it.0 == id).map(|it| it.1).collect(),
+        slots: primary.entry.slot_count(),
+    };
+    heads.iter().filter(|(head, member)| *head == member.entry.id).map(shard).collect()
+}
+
+/// Takes the shards that need the fewest changes. Among new nodes, it spreads the primaries over
+/// the zones, because a failover without the guarantee needs a majority of them.
+fn take_targets<'a>(shards: &mut Vec<Shard<'a>>, shape: Shape) -> Vec<Shard<'a>> {
+    let mut targets: Vec<Shard<'a>> = Vec::new();
+    while targets.len() < usize::from(shape.shards) {
+        let is_usable = |(_, it): &(usize, &Shard<'a>)| {
+            let has_primary = !it.primary.is_lost && !it.primary.entry.is_replica;
+            it.slots > 0 || (has_primary && it.kept().next().is_some())
+        };
+        let rank = |(_, it): &(usize, &Shard<'a>)| {
+            let zone = &it.primary.entry.zone;
+            let in_zone = targets.iter().filter(|other| other.primary.entry.zone == *zone).count();
+            (Reverse((it.slots > 0, it.kept().count(), it.slots)), in_zone)
+        };
+        let best = shards.iter().enumerate().filter(is_usable).min_by_key(rank);
+        let Some((at, _)) = best else { break };
+        targets.push(shards.remove(at));
+    }
+    targets
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn names_sort_by_the_values_of_their_numbers() {
+        let names = ["a-2.x:1", "a-10.x:1", "b-1:9", "b-1:10", "10.0.0.9:1", "10.0.0.10:1"];
+        assert!(names.is_sorted_by_key(|name| super::sort_key(name)));
+    }
+}

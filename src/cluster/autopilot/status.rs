@@ -1,0 +1,240 @@
+//! A node's status, which is its reply to PEER STATUS.
+//!
+//! Nodes of different releases exchange it during an upgrade, so a missing field has a default.
+
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use serde::{Deserialize, Serialize};
+
+use super::step::Verdict;
+use crate::base::{Millis, NodeId, Slot};
+use crate::cluster::frame::NodeFlags;
+use crate::cluster::machine::Machine;
+use crate::cluster::migration::Stage;
+use crate::cluster::topology::Node;
+use crate::shard;
+
+/// The desired shape: `autopilot-shards` and `autopilot-replicas`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Shape {
+    pub shards: u16,
+    pub replicas: u16,
+}
+
+impl Shape {
+    #[must_use]
+    pub fn shard_size(self) -> usize {
+        usize::from(self.replicas) + 1
+    }
+
+    #[must_use]
+    pub fn nodes(self) -> usize {
+        usize::from(self.shards) * self.shard_size()
+    }
+}
+
+/// One line of a node table.
+#[derive(Clone, Debug, Default, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Entry {
+    pub id: NodeId,
+    pub hostname: String,
+    /// Empty, like the ports, after another node has answered at this address.
+    pub ip: String,
+    pub port: u16,
+    pub bus_port: u16,
+    pub zone: String,
+    pub is_replica: bool,
+    pub primary: Option<NodeId>,
+    pub epoch: u64,
+    /// The first and last slot of each range, in ascending order.
+    pub slots: Vec<(u16, u16)>,
+    /// It is marked PFAIL or FAIL, or has no address.
+    pub is_failing: bool,
+    pub is_connected: bool,
+}
+
+impl Entry {
+    fn of(node: &Node) -> Entry {
+        Entry {
+            id: node.id,
+            hostname: node.hostname.clone(),
+            ip: node.address.ip.clone(),
+            port: node.address.client_port(false),
+            bus_port: node.address.bus_port,
+            zone: node.announcement.zone.clone(),
+            is_replica: node.is_replica(),
+            primary: node.primary,
+            epoch: node.config_epoch.0,
+            slots: Vec::new(),
+            is_failing: node.has(NodeFlags::FAILING | NodeFlags::NOADDR),
+            is_connected: node.is_me() || node.outbound.is_some(),
+        }
+    }
+
+    #[must_use]
+    pub fn name(&self) -> String {
+        match (if self.hostname.is_empty() { &self.ip } else { &self.hostname }, self.port) {
+            (host, _) if host.is_empty() => self.id.to_string(),
+            (host, 0) => host.clone(),
+            (host, port) => format!("{host}:{port}"),
+        }
+    }
+
+    pub(super) fn slot_count(&self) -> usize {
+        self.slots.iter().map(|&(first, last)| (first..=last).len()).sum()
+    }
+
+    pub(super) fn each_slot(&self) -> impl Iterator<Item = Slot> {
+        self.slots.iter().flat_map(|&(first, last)| first..=last).filter_map(Slot::new)
+    }
+}
+
+/// The part of a status that the cluster state machine does not know.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Local {
+    /// `None` if the node has no autopilot.
+    pub shape: Option<Shape>,
+    pub is_paused: bool,
+    pub is_founding: bool,
+    pub verdict: Verdict,
+    pub is_loading: bool,
+    pub has_keys: bool,
+    /// On a replica whose link to its primary is down: the reason.
+    pub link_problem: Option<String>,
+    pub used_memory: u64,
+    pub maxmemory: u64,
+    pub evicts_any_key: bool,
+    /// A digest of the function libraries.
+    pub functions: u64,
+}
+
+/// The state of a node that has `min-replicas-to-ack`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Membership {
+    pub members: BTreeSet<NodeId>,
+    /// The members, and during a change those of the next list too.
+    pub listed: BTreeSet<NodeId>,
+    /// The reason and the remedy, unless the guarantee is in force.
+    pub problem: Option<String>,
+    pub lacks_quorum: bool,
+}
+
+impl Membership {
+    fn of(report: &shard::Report) -> Membership {
+        let problem = report.problem.as_ref();
+        Membership {
+            members: report.members.iter().copied().collect(),
+            listed: report.listed.clone(),
+            problem: problem.map(|it| format!("{}; {}", it.reason(), it.remedy(true))),
+            lacks_quorum: problem.is_some_and(shard::Problem::blocks_writes),
+        }
+    }
+}
+
+/// Proof that a command was planned from a recent and unchanged status of the node that gets it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Token {
+    at: u64,
+    digest: u64,
+}
+
+impl Token {
+    pub const LIFETIME: Millis = Millis(5000);
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Status {
+    pub me: Entry,
+    pub others: Vec<Entry>,
+    pub token: Token,
+    pub has_lease: bool,
+    pub membership: Option<Membership>,
+    /// An atomic migration from or to this node is unfinished.
+    pub is_migrating: bool,
+    /// Why the latest migration has failed.
+    pub migration_failure: Option<String>,
+    /// A slot is MIGRATING or IMPORTING, or two shards claim it.
+    pub has_open_slots: bool,
+    pub local: Local,
+}
+
+impl Status {
+    #[must_use]
+    pub fn of(machine: &Machine, local: Local, now: Millis) -> Status {
+        let (table, jobs) = (machine.table(), machine.jobs());
+        let others = table.iter().filter(|node| !node.is_me() && !node.is_handshake());
+        let failed = jobs.iter().next().filter(|job| job.stage == Stage::Failed);
+        let mut status = Status {
+            me: Entry::of(table.me()),
+            others: others.map(Entry::of).collect(),
+            token: Token::default(),
+            has_lease: now < machine.lease(),
+            membership: machine.shard_report().map(Membership::of),
+            is_migrating: jobs.iter().any(|job| !job.stage.is_over()),
+            migration_failure: failed.map(|job| job.message.clone()),
+            has_open_slots: table.me().is_primary()
+                && !(table.migrating.is_empty()
+                    && table.importing.is_empty()
+                    && machine.slot_conflicts().is_empty()),
+            local,
+        };
+        let mut end = 0;
+        for (count, owner) in table.shares() {
+            let mut entries = status.others.iter_mut().chain([&mut status.me]);
+            if let Some(entry) = entries.find(|entry| Some(entry.id) == owner) {
+                entry.slots.push((end, end + count as u16 - 1));
+            }
+            end += count as u16;
+        }
+        status.token = Token { at: now.0, digest: status.digest() };
+        status
+    }
+
+    fn digest(&self) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        for it in self.entries() {
+            (it.id, it.primary, it.epoch, &it.slots, it.is_failing).hash(&mut hasher);
+        }
+        let (listed, local) = (self.membership.as_ref().map(|it| &it.listed), &self.local);
+        (listed, self.is_migrating, local.shape, local.is_paused, local.is_founding)
+            .hash(&mut hasher);
+        hasher.finish()
+    }
+
+    /// Whether the node, whose current status this is, runs a command with this token.
+    #[must_use]
+    pub fn accepts(&self, token: Token) -> bool {
+        let age = self.token.at.checked_sub(token.at);
+        token.digest == self.token.digest && age.is_some_and(|age| age <= Token::LIFETIME.0)
+    }
+
+    pub fn entries(&self) -> impl Iterator<Item = &Entry> {
+        [&self.me].into_iter().chain(&self.others)
+    }
+
+    #[must_use]
+    pub fn entry(&self, id: NodeId) -> Option<&Entry> {
+        self.entries().find(|entry| entry.id == id)
+    }
+
+    /// The owner of slot 0 in this node's table.
+    #[must_use]
+    pub fn coordinator(&self) -> Option<&Entry> {
+        self.entries().find(|entry| matches!(entry.slots.first(), Some((0, _))))
+    }
+
+    /// Whether the node has no keys, and knows no owner of a slot.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        !self.local.has_keys && self.entries().all(|entry| entry.slots.is_empty())
+    }
+
+    pub(super) fn lacks_quorum(&self) -> bool {
+        self.membership.as_ref().is_some_and(|it| it.lacks_quorum)
+    }
+}

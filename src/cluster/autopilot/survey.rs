@@ -1,0 +1,80 @@
+//! A survey: the answers of the seeds and of the known nodes in one round.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::status::Status;
+use super::step::Step;
+use crate::base::NodeId;
+
+#[derive(Clone, Debug, Default)]
+pub struct Survey {
+    answers: BTreeMap<NodeId, Status>,
+    /// The IP addresses at which the nodes answered.
+    found_at: BTreeMap<NodeId, String>,
+    /// For each address or name without an answer, that address and the reason.
+    pub silent: Vec<String>,
+}
+
+impl Survey {
+    pub fn add(&mut self, ip: &str, mut status: Status) {
+        if status.me.ip.is_empty() {
+            ip.clone_into(&mut status.me.ip);
+        }
+        // It is not yet known whether such a node has keys.
+        if status.local.is_loading && status.is_empty() {
+            return self.silent.push(format!("{}: it is loading", status.me.name()));
+        }
+        self.found_at.insert(status.me.id, ip.to_owned());
+        self.answers.insert(status.me.id, status);
+    }
+
+    #[must_use]
+    pub fn get(&self, id: NodeId) -> Option<&Status> {
+        self.answers.get(&id)
+    }
+
+    /// The answers, in the order of the nodes' IDs.
+    pub fn all(&self) -> impl ExactSizeIterator<Item = &Status> {
+        self.answers.values()
+    }
+
+    /// The step that meets a node where it has answered.
+    pub(super) fn meeting(&self, node: &Status) -> Step {
+        let ip = self.found_at[&node.me.id].clone();
+        Step::Meet { ip, port: node.me.port, bus_port: node.me.bus_port }
+    }
+
+    /// Groups the nodes that are not empty. Nodes whose tables share a node are of one cluster.
+    #[must_use]
+    pub fn clusters(&self) -> Vec<Vec<&Status>> {
+        let mut clusters: Vec<(BTreeSet<NodeId>, Vec<&Status>)> = Vec::new();
+        for status in self.all().filter(|status| !status.is_empty()) {
+            let listed: BTreeSet<_> = status.entries().map(|entry| entry.id).collect();
+            let mut joined = (listed.clone(), Vec::new());
+            for (ids, nodes) in clusters.extract_if(.., |it| !it.0.is_disjoint(&listed)) {
+                joined.0.extend(ids);
+                joined.1.extend(nodes);
+            }
+            joined.1.push(status);
+            clusters.push(joined);
+        }
+        clusters.into_iter().map(|cluster| cluster.1).collect()
+    }
+
+    /// Whether the answers of this node and of its coordinator are all that it needs. An idle
+    /// cluster's surveys therefore grow with the number of nodes, and not with its square.
+    #[must_use]
+    pub fn suffices_for(&self, me: NodeId) -> bool {
+        self.get(me).is_some_and(|me| {
+            me.others.iter().all(|entry| entry.is_connected && !entry.is_failing)
+                && self.coordinator_of(me).is_some_and(|it| it.me.id != me.me.id)
+        })
+    }
+
+    /// The coordinator that a node names, if it agrees and knows that node.
+    pub(super) fn coordinator_of(&self, node: &Status) -> Option<&Status> {
+        let named = self.get(node.coordinator()?.id)?;
+        let is_active = named.local.shape.is_some() && named.coordinator()?.id == named.me.id;
+        (is_active && named.entry(node.me.id).is_some()).then_some(named)
+    }
+}

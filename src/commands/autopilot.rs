@@ -1,0 +1,118 @@
+//! The PEER subcommands with which autopilots survey and change a node.
+
+use std::sync::atomic::Ordering;
+
+use super::gateway::peer::{INTERNAL, check_proof};
+use super::scripting::function::restore_libraries;
+use super::{Args, Command, Ctx, Reply, cluster};
+use crate::base::Slot;
+use crate::cluster::Admin;
+use crate::cluster::autopilot::{Local, Step, Token};
+use crate::config::table::MaxmemoryPolicy;
+use crate::script::Policy;
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Plan};
+use crate::state::conditions::Condition;
+use crate::state::control::{AutopilotRequest, Request};
+
+pub const OUTDATED: &str = "TRYAGAIN The node has changed since its status was read";
+
+pub const STATUS: Command = Command::new(
+    CommandSpec {
+        name: "peer|status",
+        summary: "Report the node's table and state to an autopilot",
+        complexity: "O(N) where N is the number of nodes",
+        arity: Arity::Exact(2),
+        ..INTERNAL
+    },
+    |cx, _| {
+        check_proof(cx)?;
+        post(cx, None)
+    },
+);
+
+pub const IF: Command = Command::new(
+    CommandSpec {
+        name: "peer|if",
+        summary: "Take an autopilot's step, unless the node has changed since its status",
+        complexity: "O(N) where N is the number of nodes",
+        arity: Arity::Exact(4),
+        args: &[Arg::string("token"), Arg::string("step")],
+        ..INTERNAL
+    },
+    take_step,
+);
+
+fn take_step(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
+    check_proof(cx)?;
+    let token = serde_json::from_slice(args.bytes()?).map_err(|_| CmdError::Syntax)?;
+    let step: Step = serde_json::from_slice(args.bytes()?).map_err(|_| CmdError::Syntax)?;
+    match step {
+        Step::Meet { .. } => {}
+        _ if is_loading(cx) => return Err(CmdError::Loading),
+        Step::Migrate { .. } => cluster::may_move_slots(cx)?,
+        _ => {}
+    }
+    post(cx, Some((token, step.command().map_err(|_| CmdError::Syntax)?)))
+}
+
+pub const FUNCTIONS: Command = Command::new(
+    CommandSpec {
+        name: "peer|functions",
+        summary: "Give a new shard the function libraries of the autopilot's coordinator",
+        complexity: "O(N) where N is the number of functions on the payload",
+        arity: Arity::Exact(3),
+        flags: INTERNAL
+            .flags
+            .difference(Flags::LOADING.union(Flags::STALE).union(Flags::ALLOW_BUSY))
+            .union(Flags::WRITE),
+        args: &[Arg::string("serialized-value")],
+        plan: Plan::Exclusive,
+        ..INTERNAL
+    },
+    |cx, args| {
+        check_proof(cx)?;
+        let view = cx.view.ok_or(CmdError::ClusterDisabled)?;
+        if Slot::all().filter(|slot| view.is_mine(*slot)).count() > 1 {
+            return Err(CmdError::text(OUTDATED));
+        }
+        let payload = args.bytes()?;
+        restore_libraries(cx, payload, Policy::Flush)?;
+        cx.propagate(&[b"FUNCTION", b"RESTORE", payload, b"FLUSH"]);
+        Ok(Reply::Ok)
+    },
+);
+
+fn is_loading(cx: &Ctx<'_>) -> bool {
+    cx.conditions.intersects(Condition::LOADING | Condition::ASYNC_LOADING)
+}
+
+fn post(cx: &mut Ctx<'_>, command: Option<(Token, Admin)>) -> CmdResult<Reply> {
+    let (server, settings) = (cx.server, cx.settings);
+    let role = server.replication.lock();
+    let link_problem = role.upstream.as_ref().filter(|_| !role.is_linked()).map(|primary| {
+        let error = primary.last_error.as_ref().map(|it| format!(" (last error: {it})"));
+        format!("it is not in sync with its primary{}", error.unwrap_or_default())
+    });
+    drop(role);
+    let digest = |source: &[u8]| crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Redis, source);
+    let policy = settings.maxmemory_policy;
+    let local = Local {
+        shape: crate::state::autopilot::shape(settings),
+        is_paused: settings.autopilot_paused,
+        is_founding: server.autopilot.is_founding.load(Ordering::SeqCst),
+        verdict: server.autopilot.verdict(settings).unwrap_or_default(),
+        is_loading: is_loading(cx),
+        has_keys: !cluster::local_key_stats(cx, 0).is_empty,
+        link_problem,
+        used_memory: server.read_memory(cx.now).allocated,
+        maxmemory: settings.maxmemory,
+        evicts_any_key: policy != MaxmemoryPolicy::NoEviction && !policy.is_volatile(),
+        functions: server
+            .functions
+            .sources()
+            .iter()
+            .map(|it| digest(it))
+            .fold(0, u64::wrapping_add),
+    };
+    cx.post_control_request(Request::Autopilot(Box::new(AutopilotRequest { local, command })))
+}

@@ -1,0 +1,62 @@
+//! Settings of the autopilot.
+
+use super::split_endpoint;
+use crate::config::Settings;
+
+macro_rules! autopilot {
+    ($done:tt $later:tt) => {
+        $crate::config::declare::collect! { $done $later "Autopilot" {
+            /// Names or addresses that together resolve to all nodes, as `host` or `host:port`.
+            /// The default port is this node's. This turns the autopilot and
+            /// `cluster-shard-failover` on, and `cluster-allow-replica-migration` off.
+            autopilot_seeds: Vec<Vec<u8>> = Vec::new(),
+                ArgList { max: 1000, if_more: "Too many seeds specified." }, AtRuntime + OURS;
+
+            /// The number of shards that the autopilot maintains.
+            autopilot_shards: u16 = 3, Int(1..=1000), AtRuntime + OURS;
+
+            /// The number of replicas that the autopilot gives each primary.
+            autopilot_replicas: u16 = 2, Int(0..=15), AtRuntime + OURS;
+
+            /// Seconds for which a dead node keeps its place, before the autopilot replaces it.
+            autopilot_replace_after: u32 = 300, Int(1..=INT_MAX), AtRuntime + OURS;
+
+            /// Stops the autopilot of the whole cluster, for work by hand.
+            autopilot_paused: bool = false, YesNo, AtRuntime + OURS;
+        } }
+    };
+}
+pub(super) use autopilot;
+
+impl Settings {
+    #[must_use]
+    pub fn has_autopilot(&self) -> bool {
+        self.seeds().next().is_some()
+    }
+
+    /// The host and port of each seed, or `None` for one that is invalid. Commas separate seeds too.
+    pub fn seeds(&self) -> impl Iterator<Item = Option<(String, u16)>> {
+        let own_port = if self.dials_peers_with_tls() { self.tls_port } else { self.port };
+        let seeds =
+            self.autopilot_seeds.iter().flat_map(|it| it.split(|byte| b", ".contains(byte)));
+        seeds.filter(|seed| !seed.is_empty()).map(move |seed| {
+            let text = std::str::from_utf8(seed).ok()?;
+            let is_ipv6 = text.trim_matches(['[', ']']).parse::<std::net::Ipv6Addr>().is_ok();
+            let has_port = text.contains(':') && !is_ipv6;
+            let text = if has_port { text.to_owned() } else { format!("{text}:{own_port}") };
+            split_endpoint(text.as_bytes()).map(|(host, port)| (host.to_owned(), port))
+        })
+    }
+
+    #[must_use]
+    pub fn dials_peers_with_tls(&self) -> bool {
+        self.tls_cluster || self.port == 0
+    }
+
+    /// Sets what `autopilot-seeds` implies.
+    pub fn apply_autopilot(&mut self) {
+        if self.has_autopilot() {
+            (self.cluster_shard_failover, self.cluster_allow_replica_migration) = (true, false);
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! The autopilot's thread: surveys the nodes, lets the [`Pilot`] decide, and sends its orders.
+
+mod peers;
+mod surveyor;
+
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use self::peers::Peers;
+use self::surveyor::Surveyor;
+use crate::base::Millis;
+use crate::cluster::ClusterView;
+use crate::cluster::autopilot::{Order, Pilot, Shape, State, Step, Timeouts, Verdict};
+use crate::commands::autopilot::OUTDATED;
+use crate::persist::rdb::functions;
+use crate::resp::encode_command;
+use crate::state::{Server, autopilot};
+
+/// The pauses between rounds: after a step or a change, while something is to be done, and
+/// otherwise.
+const SOON: Duration = Duration::from_millis(200);
+const BUSY: Duration = Duration::from_secs(1);
+const IDLE: Duration = Duration::from_secs(10);
+/// CLUSTER REPLICATE may wait for five seconds, and then for the disk.
+const STEP_LIMIT: Duration = Duration::from_secs(10);
+
+/// Starts the thread once `autopilot-seeds` is set. After a failure, the next call tries again.
+pub(super) fn start_if_wanted(server: &Arc<Server>) {
+    let is_started = &server.autopilot.is_started;
+    if is_started.load(Ordering::Relaxed) {
+        return;
+    }
+    let Some(shape) = autopilot::shape(&server.settings.load()) else { return };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let (thread, shared) =
+        (std::thread::Builder::new().name("autopilot".to_owned()), Arc::clone(server));
+    let started = runtime.and_then(|runtime| {
+        thread.spawn(move || tokio::task::LocalSet::new().block_on(&runtime, run(shared)))
+    });
+    is_started.store(started.is_ok(), Ordering::Relaxed);
+    if let Err(error) = started {
+        let reason = format!("its thread cannot start ({error}): raise the process's limits");
+        publish(server, shape, State::Blocked.because(reason));
+    }
+}
+
+async fn run(server: Arc<Server>) {
+    let Some(views) = server.cluster.clone() else { return };
+    let peers = Rc::new(Peers::new(Arc::clone(&server)));
+    let surveyor = Surveyor { peers, addresses: Default::default() };
+    let mut driver = Driver { surveyor, pilot: Pilot::default(), started: Instant::now() };
+    loop {
+        let (view, settings) = (views.load_full(), server.settings());
+        let pause = match autopilot::shape(&settings) {
+            Some(shape) => driver.round(&server, &view, shape).await,
+            None => IDLE,
+        };
+        let end = Instant::now() + pause;
+        loop {
+            tokio::time::sleep(if pause == IDLE { BUSY } else { SOON }).await;
+            let is_same =
+                views.load().version == view.version && Arc::ptr_eq(&settings, &server.settings());
+            if !is_same || Instant::now() >= end {
+                break;
+            }
+        }
+    }
+}
+
+struct Driver {
+    surveyor: Surveyor,
+    pilot: Pilot,
+    started: Instant,
+}
+
+impl Driver {
+    /// Runs one round, and returns the pause before the next.
+    async fn round(&mut self, server: &Server, view: &ClusterView, shape: Shape) -> Duration {
+        let (survey, settings) = (self.surveyor.survey(view).await, server.settings());
+        let timeouts = Timeouts {
+            replace_after: Millis::from_secs(settings.autopilot_replace_after.into()),
+            node_timeout: settings.cluster_node_timeout,
+        };
+        let now = Millis(self.started.elapsed().as_millis() as u64);
+        let decision = self.pilot.decide(now, view.my_id(), &survey, timeouts);
+        server.autopilot.is_founding.store(self.pilot.is_founding(), Ordering::SeqCst);
+        let state = decision.verdict.state;
+        publish(server, shape, decision.verdict);
+        if let Some(order) = &decision.order {
+            match self.send(server, order).await.map_err(|error| error.to_string()) {
+                Ok(()) => {
+                    tracing::info!(node = %order.to, step = ?order.step, "autopilot step taken")
+                }
+                Err(error) if error == OUTDATED => self.pilot.on_outdated(),
+                Err(error) => {
+                    tracing::warn!(node = %order.to, step = ?order.step, error, "autopilot step failed");
+                    self.pilot.on_error(error);
+                }
+            }
+        }
+        for meeting in &decision.meetings {
+            drop(self.send(server, meeting).await);
+        }
+        match state {
+            _ if decision.order.is_some() || self.pilot.is_founding() => SOON,
+            State::Ok if decision.meetings.is_empty() => IDLE,
+            _ => BUSY,
+        }
+    }
+
+    async fn send(&self, server: &Server, order: &Order) -> io::Result<()> {
+        let request = if order.step == Step::CopyFunctions {
+            let payload = functions::write(&server.functions.sources(), false);
+            encode_command(&[b"PEER", &b"FUNCTIONS"[..], &payload])
+        } else {
+            let (token, step) =
+                (serde_json::to_vec(&order.token)?, serde_json::to_vec(&order.step)?);
+            encode_command(&[b"PEER", &b"IF"[..], &token, &step])
+        };
+        let address = self.surveyor.addresses.get(&order.to).ok_or(io::ErrorKind::NotFound)?;
+        self.surveyor.peers.call(*address, &request, STEP_LIMIT).await.map(drop)
+    }
+}
+
+fn publish(server: &Server, shape: Shape, verdict: Verdict) {
+    // The reason may quote a peer, and becomes a line of INFO.
+    let verdict = verdict.state.because(verdict.reason.replace(char::is_control, " "));
+    if server.autopilot.publish(shape, &verdict) {
+        let (state, reason) = (verdict.state.name(), verdict.reason);
+        match verdict.state {
+            State::Blocked => tracing::warn!(state, reason, "autopilot needs an operator"),
+            _ => tracing::info!(state, reason, "autopilot state changed"),
+        }
+    }
+}

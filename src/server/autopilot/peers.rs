@@ -1,0 +1,73 @@
+//! The autopilot's connections to the nodes, its own included.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use crate::resp::Value;
+use crate::server::net::{Dialer, Source, Stream};
+use crate::server::peer::{call, prove_secret};
+use crate::state::Server;
+
+const REPLY_MAX: u64 = 16 << 20;
+
+pub(super) struct Peers {
+    pub server: Arc<Server>,
+    dialer: Dialer,
+    /// Connections that have logged in, and await no reply.
+    idle: RefCell<BTreeMap<SocketAddr, Stream>>,
+}
+
+impl Peers {
+    pub fn new(server: Arc<Server>) -> Peers {
+        let dialer = Dialer::new(Source::new(&server.settings(), Vec::new()));
+        Peers { server, dialer, idle: RefCell::default() }
+    }
+
+    /// The addresses of a host. IPv4 hides IPv6, because each address must lead to a node.
+    pub async fn resolve(
+        &self,
+        host: &str,
+        port: u16,
+        limit: Duration,
+    ) -> io::Result<Vec<SocketAddr>> {
+        if let Ok(ip) = host.parse() {
+            return Ok(vec![SocketAddr::new(ip, port)]);
+        }
+        let found = timeout(limit, self.dialer.look_up(host)).await??;
+        let has_ipv4 = found.iter().any(SocketAddr::is_ipv4);
+        let usable = found.iter().filter(|it| it.is_ipv4() == has_ipv4);
+        Ok(usable.map(|it| SocketAddr::new(it.ip(), port)).collect())
+    }
+
+    /// Sends a request that is safe to repeat. An error reply becomes an error with its text.
+    pub async fn call(&self, to: SocketAddr, request: &[u8], limit: Duration) -> io::Result<Value> {
+        let idle = self.idle.borrow_mut().remove(&to);
+        let exchange = async {
+            if let Some(mut stream) = idle
+                && let Ok(reply) = call(&mut stream, request, REPLY_MAX).await
+            {
+                return io::Result::Ok((reply, stream));
+            }
+            let (ip, is_tls) = (to.ip().to_string(), self.server.settings().dials_peers_with_tls());
+            let mut stream = self.dialer.dial_link(&ip, to.port(), limit, is_tls).await?;
+            prove_secret(&self.server, None, &mut stream).await?;
+            Ok((call(&mut stream, request, REPLY_MAX).await?, stream))
+        };
+        let (reply, stream) = timeout(limit, exchange).await??;
+        self.idle.borrow_mut().insert(to, stream);
+        match reply.error() {
+            Some(text) => Err(io::Error::other(String::from_utf8_lossy(text))),
+            None => Ok(reply),
+        }
+    }
+
+    pub fn close_unless(&self, is_needed: impl Fn(&SocketAddr) -> bool) {
+        self.idle.borrow_mut().retain(|address, _| is_needed(address));
+    }
+}

@@ -1,0 +1,79 @@
+//! The I/O of a survey: resolves the seeds, and asks each address for its status.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::task::spawn_local;
+
+use super::peers::Peers;
+use crate::base::{NodeId, Slot};
+use crate::cluster::ClusterView;
+use crate::cluster::autopilot::{Status, Survey};
+use crate::resp::encode_command;
+
+/// The limit for a lookup or a status. A survey with silent nodes must end while its tokens hold.
+const TIME_LIMIT: Duration = Duration::from_secs(2);
+
+pub(super) struct Surveyor {
+    pub peers: Rc<Peers>,
+    /// The addresses at which the nodes have answered the latest survey.
+    pub addresses: BTreeMap<NodeId, SocketAddr>,
+}
+
+impl Surveyor {
+    pub async fn survey(&mut self, view: &ClusterView) -> Survey {
+        let first = Slot::new(0).and_then(|slot| view.owner(slot)).filter(|it| *it != view.me);
+        let few = first.iter().flat_map(|first| [view.me, *first]);
+        let few = few.filter_map(|node| self.addresses.get(&view.node(node).id).copied());
+        let mut survey = self.ask(few.collect(), Vec::new()).await;
+        if !survey.suffices_for(view.my_id()) {
+            let (all, unresolved) = self.resolve(view).await;
+            survey = self.ask(all, unresolved).await;
+        }
+        self.peers.close_unless(|address| self.addresses.values().any(|it| it == address));
+        survey
+    }
+
+    /// The addresses of the seeds and of the known nodes, and the names that have none.
+    async fn resolve(&self, view: &ClusterView) -> (BTreeSet<SocketAddr>, Vec<String>) {
+        let settings = self.peers.server.settings();
+        let is_tls = settings.dials_peers_with_tls();
+        // Only the seeds count for founding a cluster.
+        let known = view.nodes.iter().filter(|node| view.size > 0 && !node.ip.is_empty());
+        let known = known.map(|node| (node.ip.clone(), node.client_port(is_tls)));
+        let (mut all, mut unresolved) = (BTreeSet::new(), Vec::new());
+        for (host, port) in settings.seeds().flatten().chain(known).collect::<BTreeSet<_>>() {
+            match self.peers.resolve(&host, port, TIME_LIMIT).await {
+                Ok(addresses) => all.extend(addresses),
+                Err(error) => unresolved.push(format!("{host}: {error}")),
+            }
+        }
+        (all, unresolved)
+    }
+
+    async fn ask(&mut self, all: BTreeSet<SocketAddr>, unresolved: Vec<String>) -> Survey {
+        let start = |address| (address, spawn_local(status(Rc::clone(&self.peers), address)));
+        let (tasks, mut survey): (Vec<_>, _) =
+            (all.into_iter().map(start).collect(), Survey::default());
+        survey.silent = unresolved;
+        self.addresses.clear();
+        for (address, task) in tasks {
+            match task.await.unwrap_or_else(|error| Err(error.into())) {
+                Ok(status) => {
+                    self.addresses.insert(status.me.id, address);
+                    survey.add(&address.ip().to_string(), status);
+                }
+                Err(error) => survey.silent.push(format!("{address}: {error}")),
+            }
+        }
+        survey
+    }
+}
+
+async fn status(peers: Rc<Peers>, address: SocketAddr) -> io::Result<Status> {
+    let reply = peers.call(address, &encode_command(&["PEER", "STATUS"]), TIME_LIMIT).await?;
+    Ok(serde_json::from_slice(reply.text().unwrap_or_default())?)
+}

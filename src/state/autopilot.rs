@@ -1,0 +1,42 @@
+//! The state that the autopilot's thread publishes.
+
+use std::sync::atomic::AtomicBool;
+
+use parking_lot::Mutex;
+
+use crate::cluster::autopilot::{Shape, State, Verdict};
+use crate::config::Settings;
+
+#[derive(Debug, Default)]
+pub struct Autopilot {
+    pub is_started: AtomicBool,
+    pub is_founding: AtomicBool,
+    /// The latest verdict, and the shape for which it holds.
+    verdict: Mutex<Option<(Shape, Verdict)>>,
+}
+
+/// The desired shape, if the autopilot is on.
+#[must_use]
+pub fn shape(settings: &Settings) -> Option<Shape> {
+    let (shards, replicas) = (settings.autopilot_shards, settings.autopilot_replicas);
+    settings.has_autopilot().then_some(Shape { shards, replicas })
+}
+
+impl Autopilot {
+    /// Returns whether the verdict is new.
+    pub fn publish(&self, shape: Shape, verdict: &Verdict) -> bool {
+        let before = self.verdict.lock().replace((shape, verdict.clone()));
+        before.is_none_or(|before| before.1 != *verdict)
+    }
+
+    /// `None` if the autopilot is off. An `ok` for an earlier shape is never returned, because an
+    /// operator waits for `ok` before it stops nodes.
+    #[must_use]
+    pub fn verdict(&self, settings: &Settings) -> Option<Verdict> {
+        let wanted = shape(settings)?;
+        Some(match &*self.verdict.lock() {
+            Some((shape, verdict)) if *shape == wanted => verdict.clone(),
+            _ => State::Working.because("surveying the nodes"),
+        })
+    }
+}

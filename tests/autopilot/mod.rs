@@ -1,0 +1,6 @@
+//! The autopilot, on clusters of processes.
+
+mod fleet;
+mod formation;
+mod repair;
+mod scaling;

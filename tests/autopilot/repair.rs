@@ -1,0 +1,40 @@
+//! The replacement of lost nodes.
+
+use super::fleet::{DURABLE, Fleet};
+
+#[test]
+fn node_without_its_disk_is_replaced() {
+    for (shards, replicas, more) in [(1, 2, DURABLE), (3, 1, "")] {
+        let mut fleet = Fleet::formed(shards, replicas, more);
+        // First a replica loses its disk, and then the coordinator.
+        for (count, role) in [(1, 1), (2, 0)] {
+            let script = format!("INCR a => {count}\nINCR b => {count}\nINCR c => {count}");
+            fleet.client().check(&format!("{script}\nWAIT {replicas} 0 => {replicas}"));
+            let at = fleet.shards()[0][role];
+            fleet.wipe([at]);
+            fleet.start([at]);
+            fleet.wait_for_shape(shards, replicas);
+        }
+        fleet.client().check(r#"MGET a b c => ["2", "2", "2"]"#);
+    }
+}
+
+#[test]
+fn spare_replaces_a_dead_node_which_later_returns() {
+    let mut fleet = Fleet::formed(1, 2, &format!("{DURABLE} --cluster-blacklist-ttl 5"));
+    fleet.client().check("SET k v => +OK");
+    let dead = fleet.shards()[0][1];
+    fleet.nodes[dead].kill();
+    fleet.wait_for("waiting", "autopilot-replace-after");
+    fleet.set("autopilot-replace-after", 1);
+    fleet.wait_for("waiting", "lacks 1 of its 3 nodes");
+    let members = |node| support::shards::field(node, "shard_members").split(',').count();
+    assert!(fleet.running().all(|node| members(node) == 3), "the replacement joins first");
+    fleet.add(1);
+    fleet.start([3]);
+    fleet.wait_for_shape(1, 2);
+    fleet.start([dead]);
+    fleet.wait_for_shape(1, 3);
+    fleet.wait_for("ok", "does not need node-3");
+    fleet.client().check("GET k => v");
+}

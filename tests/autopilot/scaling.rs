@@ -1,0 +1,57 @@
+//! Growing and shrinking.
+
+use support::shards::tool;
+
+use super::fleet::{DURABLE, Fleet, under_writes};
+
+fn grow_and_shrink(mut fleet: Fleet, (small, large): (usize, usize), replicas: usize) {
+    let (kept, all) = (small * (replicas + 1), large * (replicas + 1));
+    let library = "#!lua name=lib\nredis.register_function('f', function() return 8 end)";
+    assert_eq!(fleet.client().call(&["FUNCTION", "LOAD", library]).text(), "lib");
+    // No node fails here, so a stalled machine must not cause a failover.
+    fleet.set("cluster-node-timeout", 30_000);
+    under_writes(fleet.client(), || {
+        fleet.add(all - kept);
+        fleet.start(kept..all);
+        fleet.wait_for_shape(small, replicas);
+        fleet.set("autopilot-shards", large);
+        fleet.wait_for_shape(large, replicas);
+        fleet.running().for_each(|node| node.client().check("FUNCTION LIST => lib"));
+        fleet.set("autopilot-shards", small);
+        fleet.wait_for_shape(small, replicas);
+        assert!(fleet.shards().concat().iter().all(|at| *at < kept));
+        fleet.nodes.truncate(kept);
+    });
+    fleet.set("cluster-node-timeout", 3000);
+    fleet.set("autopilot-replace-after", 1);
+    fleet.wait_for_shape(small, replicas);
+}
+
+#[test]
+fn three_shards_become_five_and_three_again() {
+    grow_and_shrink(Fleet::formed(3, 1, ""), (3, 5), 1);
+}
+
+#[test]
+fn one_durable_shard_becomes_two_and_one_again() {
+    grow_and_shrink(Fleet::formed(1, 2, DURABLE), (1, 2), 2);
+}
+
+#[test]
+fn slots_stay_while_the_autopilot_is_paused_or_memory_is_short() {
+    let mut fleet = Fleet::formed(4, 0, "");
+    let rebalance = format!("rebalance --dry-run {}", fleet.nodes[0].address());
+    assert!(tool(&rebalance).1.contains("set autopilot-paused yes"));
+    fleet.nodes[0].client().check("CONFIG SET autopilot-shards 3 => +OK");
+    fleet.wait_for("waiting", "different shapes");
+    fleet.nodes[1].client().check("CONFIG SET autopilot-paused yes => +OK");
+    fleet.set("autopilot-shards", 3);
+    fleet.wait_for("waiting", "paused on node-1");
+    assert!(!tool(&rebalance).1.contains("autopilot-paused"));
+    fleet.set("maxmemory", 1);
+    fleet.set("autopilot-paused", "no");
+    fleet.wait_for("blocked", "raise maxmemory");
+    assert_eq!(fleet.shards().len(), 4);
+    fleet.set("maxmemory", 0);
+    fleet.wait_for_shape(3, 0);
+}
