@@ -21,7 +21,7 @@ pub(super) async fn prove_secret(
     expected: Option<NodeId>,
     stream: &mut Stream,
 ) -> io::Result<()> {
-    let secret = server.settings.load().cluster_secret.as_deref().and_then(Secret::new);
+    let secret = server.settings.load().peer_secret().and_then(Secret::new);
     let secret = secret.ok_or_else(|| io::Error::other("cluster-secret is not set"))?;
     let nonce = proof::random().ok_or_else(|| io::Error::other("no random numbers"))?;
     let process = expected.map(|_| proof::process_id(server.identity.run_id)).unwrap_or_default();

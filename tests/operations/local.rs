@@ -1,6 +1,7 @@
 //! `redpoll local`: a cluster on this machine.
 
 use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -33,6 +34,16 @@ impl Local<'_> {
     fn up(&self) -> (bool, String) {
         let port = self.port.to_string();
         self.run(&["up", "--masters", "1", "--replicas", "1", "--port", &port])
+    }
+
+    /// Starts two primaries instead, and returns the output.
+    #[track_caller]
+    fn up_two_shards(&self, options: &[&str]) -> String {
+        let port = self.port.to_string();
+        let up = ["up", "--masters", "2", "--replicas", "0", "--port", &port];
+        let (ok, output) = self.run(&[&up, options].concat());
+        assert!(ok, "{output}");
+        output
     }
 }
 
@@ -171,4 +182,40 @@ fn a_local_single_shard_stays_one_after_a_restart() {
     let (ok, output) = local.run(&["up", "--port", &port]);
     assert!(ok && output.contains("a single shard of 3 nodes"), "{output}");
     assert_eq!(run(&["MGET", "a", "b"]), "1\n2\n");
+}
+
+#[test]
+fn up_prints_first_a_gateway_that_serves_all_shards() {
+    for (options, scheme) in [(&[][..], "redis"), (&["--tls"], "rediss")] {
+        let directory = tempfile::tempdir().expect("a directory");
+        // Connections of other tests may have both gateway ports as their local ports.
+        let (local, output) = loop {
+            let local = Local { dir: directory.path(), port: two_ports() };
+            let output = local.up_two_shards(options);
+            if output.matches("no gateway port").count() < 2 {
+                break (local, output);
+            }
+        };
+        let first = output.lines().find(|line| line.starts_with(' ')).expect("an address");
+        assert!(first.starts_with(&format!("  gateway:  {scheme}://127.0.0.1:")), "{output}");
+        assert!(local.up_two_shards(&[]).contains(first));
+        let line = output.lines().find_map(|line| line.split_once("redis-cli -p "));
+        let connect = line.expect("a command without -c").1;
+        let run = |line| redis_cli(&Vec::from_iter(format!("-p {connect} {line}").split(' '))).1;
+        assert_eq!(run("MSET a 1 b 2"), "OK\n");
+        assert_eq!(run("MGET a b"), "1\n2\n");
+        let secret = std::fs::metadata(local.dir.join("local-secret.conf")).expect("a file");
+        assert_eq!(secret.permissions().mode() & 0o777, 0o600);
+    }
+}
+
+#[test]
+fn a_node_without_the_secret_can_join() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let local = Local { dir: directory.path(), port: two_ports() };
+    local.up_two_shards(&[]);
+    let node = support::TestServer::start(&["--cluster-enabled", "yes"]);
+    let (is_done, output) =
+        support::shards::tool(&format!("add-node {} 127.0.0.1:{}", node.address(), local.port));
+    assert!(is_done, "{output}");
 }
