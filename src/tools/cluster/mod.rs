@@ -225,6 +225,11 @@ impl Session {
 
     fn fetch_topology(&self, named: Option<&Address>) -> Result<Topology, ToolError> {
         let topology = discovery::fetch_topology(&self.entry(named), &self.login)?;
+        self.warn_of_autopilot(named);
+        Ok(topology)
+    }
+
+    fn warn_of_autopilot(&self, named: Option<&Address>) {
         if self.may_be_undone.swap(false, Ordering::Relaxed)
             && let Ok(info) = Info::fetch(&self.entry(named), &self.login)
             && !info.text("autopilot_state").is_empty()
@@ -235,7 +240,6 @@ impl Session {
                  autopilot-shards or autopilot-replicas instead, or set autopilot-paused yes",
             ));
         }
-        Ok(topology)
     }
 
     /// Connections on which a reply may take long.
