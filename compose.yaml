@@ -1,10 +1,12 @@
 # A cluster of three primaries with one replica each. See docs/install.md.
 #
 #   docker compose up --build --detach
-#   redis-cli -c -p 7001 SET greeting hello
+#   docker compose wait create
+#   redis-cli -p 37001 SET greeting hello
+#   redis-cli -c -p 7001 GET greeting
 #
 # Clients on the host are redirected to 127.0.0.1. For clients in other containers, set
-# REDPOLL_CLIENT_IP to the empty string.
+# REDPOLL_CLIENT_IP to the empty string. Set REDPOLL_CLUSTER_SECRET before you rely on passwords.
 name: redpoll
 
 x-node: &node
@@ -24,13 +26,16 @@ x-node: &node
       exec docker-entrypoint.sh --port "$$PORT" --cluster-enabled yes --appendonly yes
       --cluster-announce-hostname "$$NODE" --shutdown-on-sigterm failover
       --cluster-announce-client-ipv4 "${REDPOLL_CLIENT_IP-127.0.0.1}"
+      --cluster-secret "${REDPOLL_CLUSTER_SECRET-public-default-of-the-compose-file}"
+      --gateway-port "3$$PORT" --autopilot-shards 3 --autopilot-replicas 1
+      --autopilot-seeds node1:7001 node2:7002 node3:7003 node4:7004 node5:7005 node6:7006
 
 services:
   node1:
     <<: *node
     build: .
     environment: { NODE: node1, PORT: 7001 }
-    ports: ["127.0.0.1:7001:7001"]
+    ports: ["127.0.0.1:7001:7001", "127.0.0.1:37001:37001"]
     volumes: ["node1:/data"]
   node2:
     <<: *node
@@ -58,7 +63,7 @@ services:
     ports: ["127.0.0.1:7006:7006"]
     volumes: ["node6:/data"]
 
-  # Creates the cluster, unless the volumes already hold one.
+  # Waits until the autopilot has formed the cluster, or has adopted the one in the volumes.
   create:
     image: redpoll
     pull_policy: never
@@ -72,10 +77,17 @@ services:
     command:
       - sh
       - -c
-      - >-
-        redis-cli -h node1 -p 7001 CLUSTER INFO | grep -q '^cluster_slots_assigned:16384' ||
-        redpoll cluster create node1:7001 node2:7002 node3:7003 node4:7004 node5:7005 node6:7006
-        --replicas 1 --yes
+      - |
+        for second in $$(seq 600); do
+          state=$$(redis-cli -h node1 -p 7001 INFO autopilot)
+          case $$state in
+          *autopilot_state:ok*) exit 0 ;;
+          *autopilot_state:blocked*) break ;;
+          esac
+          sleep 1
+        done
+        echo "$$state" >&2
+        exit 1
 
 volumes:
   node1:

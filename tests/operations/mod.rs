@@ -1,6 +1,7 @@
 //! Operating a node: the local cluster, supervisors, log rotation, crash reports and the manual's
 //! recipes.
 
+mod chart;
 mod crash;
 mod drop_in;
 mod local;

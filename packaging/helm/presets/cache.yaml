@@ -1,0 +1,8 @@
+# A cache. A failover can lose the latest writes, and a restart of all pods loses all keys.
+shards: 3
+replicasPerShard: 1
+# The volume holds only nodes.conf and the shared configuration.
+volumeSize: 1Gi
+config:
+  maxmemory-policy: allkeys-adaptive
+  repl-diskless-load: flushdb

@@ -1,0 +1,9 @@
+# Queues and locks. Every acknowledged write is on the disks of two nodes.
+shards: 1
+replicasPerShard: 2
+volumeSize: 8Gi
+config:
+  cluster-single-shard: "yes"
+  min-replicas-to-ack: 1
+  appendonly: "yes"
+  appendfsync: always

@@ -1,0 +1,43 @@
+{{/* Refuses values with which the nodes would not start, or would not work. */}}
+{{- define "redpoll.checkValues" -}}
+{{- $cluster := include "redpoll.cluster" . | fromYaml }}
+{{- $acks := get $cluster.config "min-replicas-to-ack" | int }}
+{{- if and (eq (get $cluster.config "cluster-single-shard" | lower) "yes") (gt (int $cluster.shards) 1) }}
+  {{- fail "cluster-single-shard allows only one shard: set config.cluster-single-shard=no if your applications keep each transaction and script within one slot" }}
+{{- end }}
+{{- if and (not $acks) (lt (int $cluster.shards) 3) }}
+  {{- fail "fewer than three shards cannot fail over without min-replicas-to-ack: raise shards, or use preset=durable" }}
+{{- end }}
+{{- if and $acks (le (int $cluster.replicasPerShard) $acks) }}
+  {{- fail (printf "min-replicas-to-ack %d needs replicasPerShard of at least %d" $acks (add1 $acks)) }}
+{{- end }}
+{{- if and (get $cluster.config "maxmemory" | hasSuffix "%") (not ((.Values.resources).limits).memory) }}
+  {{- fail "maxmemory is a percentage: set resources.limits.memory, or a size in config.maxmemory" }}
+{{- end }}
+{{- if and .Values.tls.authClients (not .Values.tls.existingSecret) }}
+  {{- fail "tls.authClients needs tls.existingSecret" }}
+{{- end }}
+{{- range keys $cluster.config }}
+  {{- if regexMatch "^(.*-port|port|dir|aclfile|requirepass|(primary|master)(user|auth)|availability-zone|autopilot-(seeds|shards|replicas)|cluster-(enabled|secret|announce-ip|announce-hostname))$" . }}
+    {{- fail (printf "config.%s conflicts with the chart's own directives: see values.yaml" .) }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Refuses changes that would lose data or never finish, by the running StatefulSet's annotations. */}}
+{{- define "redpoll.checkChanges" -}}
+{{- $nodes := (include "redpoll.cluster" . | fromYaml).nodes }}
+{{- if and .Release.IsInstall .Values.spares }}
+  {{- fail "a new cluster forms only without spares: add them in an upgrade" }}
+{{- end }}
+{{- with ((lookup "apps/v1" "StatefulSet" .Release.Namespace (include "redpoll.fullname" .)).metadata).annotations }}
+  {{- $leaving := sub (get . "redpoll/nodes") $nodes }}
+  {{- if ne (get . "redpoll/preset") $.Values.preset }}
+    {{- fail (printf "the preset cannot change: set preset=%s, or install another release" (get . "redpoll/preset")) }}
+  {{- else if ne (get . "redpoll/tls") (empty $.Values.tls.existingSecret | ternary "no" "yes") }}
+    {{- fail "a rolling update cannot turn TLS on or off: see docs/kubernetes.md" }}
+  {{- else if lt (int $.Values.spares) $leaving }}
+    {{- fail (printf "this would remove pods that have data: first upgrade with spares=%d, and wait for autopilot_state:ok" $leaving) }}
+  {{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,29 @@
+{{/* The configuration of all nodes. files/start.sh adds the secrets and each pod's own directives. */}}
+{{- define "redpoll.config" -}}
+{{- $cluster := include "redpoll.cluster" . | fromYaml -}}
+dir /data
+http-port 9121
+{{- if .Values.tls.existingSecret }}
+port 0
+tls-port 6379
+gateway-tls-port 6380
+tls-cert-file /tls/tls.crt
+tls-key-file /tls/tls.key
+tls-ca-cert-file /tls/ca.crt
+tls-auth-clients {{ ternary "yes" "no" .Values.tls.authClients }}
+tls-cluster yes
+tls-replication yes
+{{- else }}
+port 6379
+gateway-port 6380
+{{- end }}
+cluster-enabled yes
+autopilot-seeds {{ include "redpoll.nodesHost" . }}
+autopilot-shards {{ $cluster.shards }}
+autopilot-replicas {{ $cluster.replicasPerShard }}
+{{- range $name, $value := $cluster.config }}
+{{- range kindIs "slice" $value | ternary $value (list $value) }}
+{{ $name }} {{ toString . | default `""` }}
+{{- end }}
+{{- end }}
+{{- end }}

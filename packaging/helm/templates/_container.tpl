@@ -1,0 +1,55 @@
+{{/* A pod's only container. */}}
+{{- define "redpoll.container" -}}
+{{- $secret := include "redpoll.secretName" . -}}
+name: redpoll
+image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+command: [sh, /etc/redpoll/start.sh]
+env:
+  - name: POD_IP
+    valueFrom: { fieldRef: { fieldPath: status.podIP } }
+  - name: POD_NAME
+    valueFrom: { fieldRef: { fieldPath: metadata.name } }
+  - name: POD_DOMAIN
+    value: {{ include "redpoll.nodesHost" . }}
+  - name: HOST_NAME
+    valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
+  {{- if eq .Values.failureDomain "zone" }}
+  - name: ZONE
+    valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
+  {{- end }}
+  # Under this name, redis-cli and the cluster tool find the password in `kubectl exec`.
+  - name: REDISCLI_AUTH
+    valueFrom: { secretKeyRef: { name: {{ $secret }}, key: password } }
+  - name: REPLICATION_PASSWORD
+    valueFrom: { secretKeyRef: { name: {{ $secret }}, key: replication-password } }
+  - name: METRICS_PASSWORD
+    valueFrom: { secretKeyRef: { name: {{ $secret }}, key: metrics-password, optional: true } }
+  - name: CLUSTER_SECRET
+    valueFrom: { secretKeyRef: { name: {{ $secret }}, key: cluster-secret } }
+ports:
+  - { name: node, containerPort: 6379 }
+  - { name: gateway, containerPort: 6380 }
+  - { name: http, containerPort: 9121 }
+  - { name: bus, containerPort: 16379 }
+livenessProbe:
+  httpGet: { path: /healthz, port: http }
+  {{- toYaml .Values.livenessProbe | nindent 2 }}
+readinessProbe:
+  httpGet: { path: /readyz, port: http }
+  {{- toYaml .Values.readinessProbe | nindent 2 }}
+lifecycle:
+  preStop:
+    exec:
+      command: [sleep, {{ .Values.preStopSeconds | quote }}]
+resources:
+  {{- toYaml .Values.resources | nindent 2 }}
+securityContext:
+  {{- toYaml .Values.securityContext | nindent 2 }}
+volumeMounts:
+  - { name: data, mountPath: /data }
+  - { name: config, mountPath: /etc/redpoll, readOnly: true }
+  {{- if .Values.tls.existingSecret }}
+  - { name: tls, mountPath: /tls, readOnly: true }
+  {{- end }}
+{{- end }}

@@ -1,0 +1,55 @@
+{{/* The objects' name. A StatefulSet with more than 52 characters cannot create pods. */}}
+{{- define "redpoll.fullname" -}}
+{{- $name := contains .Chart.Name .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name .Chart.Name) }}
+{{- .Values.fullnameOverride | default $name | trunc 52 | trimSuffix "-" }}
+{{- end }}
+
+{{/* The DNS name for applications. */}}
+{{- define "redpoll.host" -}}
+{{ include "redpoll.fullname" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{/* The DNS name of all pods, ready or not. */}}
+{{- define "redpoll.nodesHost" -}}
+{{ include "redpoll.fullname" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{- define "redpoll.secretName" -}}
+{{ .Values.auth.existingSecret | default (include "redpoll.fullname" .) }}
+{{- end }}
+
+{{- define "redpoll.selectorLabels" -}}
+app.kubernetes.io/name: {{ .Chart.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "redpoll.labels" -}}
+{{ include "redpoll.selectorLabels" . }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
+{{- end }}
+
+{{/* The name, namespace and labels of an object. The labels come last, so that more can follow. */}}
+{{- define "redpoll.metadata" -}}
+name: {{ include "redpoll.fullname" . }}
+namespace: {{ .Release.Namespace | quote }}
+labels:
+  {{- include "redpoll.labels" . | nindent 2 }}
+{{- end }}
+
+{{/* The preset with the values applied, and `nodes`, the number of nodes in its shape. As YAML. */}}
+{{- define "redpoll.cluster" -}}
+{{- $cluster := .Files.Get (printf "presets/%s.yaml" .Values.preset) | fromYaml }}
+{{- range $name, $value := pick .Values "shards" "replicasPerShard" }}
+  {{- if not (kindIs "invalid" $value) }}{{ $_ := set $cluster $name $value }}{{ end }}
+{{- end }}
+{{- $_ := set $cluster.config "gateway-announce" (printf "%s:%v" (include "redpoll.host" .) .Values.service.port) }}
+{{- range $name, $value := .Values.config }}
+  {{- /* YAML reads yes and no as booleans, and Helm would print a large number with an exponent. */}}
+  {{- if kindIs "bool" $value }}{{ $value = ternary "yes" "no" $value }}{{ end }}
+  {{- if not (kindIs "slice" $value) }}{{ $value = kindIs "string" $value | ternary $value (toJson $value) }}{{ end }}
+  {{- $_ := set $cluster.config $name $value }}
+{{- end }}
+{{- set $cluster "nodes" (mul $cluster.shards (add1 $cluster.replicasPerShard)) | toYaml }}
+{{- end }}

@@ -1,0 +1,26 @@
+{{- if .Values.networkPolicy.enabled }}
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  {{- include "redpoll.metadata" . | nindent 2 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- include "redpoll.selectorLabels" . | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels:
+              {{- include "redpoll.selectorLabels" . | nindent 14 }}
+    {{- with .Values.networkPolicy.clients }}
+    - ports: [{ port: 6380 }]
+      from:
+        {{- toYaml . | nindent 8 }}
+    {{- end }}
+    {{- with .Values.networkPolicy.monitoring }}
+    - ports: [{ port: 9121 }]
+      from:
+        {{- toYaml . | nindent 8 }}
+    {{- end }}
+{{- end }}

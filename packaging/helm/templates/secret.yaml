@@ -1,0 +1,11 @@
+{{- if not .Values.auth.existingSecret }}
+{{- $previous := (lookup "v1" "Secret" .Release.Namespace (include "redpoll.fullname" .)).data | default dict }}
+apiVersion: v1
+kind: Secret
+metadata:
+  {{- include "redpoll.metadata" . | nindent 2 }}
+data:
+  {{- range list "password" "replication-password" "metrics-password" "cluster-secret" }}
+  {{ . }}: {{ get $previous . | default (randAlphaNum 32 | b64enc) | quote }}
+  {{- end }}
+{{- end }}

@@ -1,0 +1,46 @@
+{{- if .Values.serviceMonitor.enabled }}
+# A ServiceMonitor reads even the user's name from a Secret.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ include "redpoll.fullname" . }}-metrics
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- include "redpoll.labels" . | nindent 4 }}
+data:
+  username: {{ b64enc "metrics" }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  {{- include "redpoll.metadata" . | nindent 2 }}
+    {{- with .Values.serviceMonitor.labels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+spec:
+  selector:
+    matchLabels:
+      {{- include "redpoll.selectorLabels" . | nindent 6 }}
+  endpoints:
+    - port: http
+      interval: {{ .Values.serviceMonitor.interval }}
+      basicAuth:
+        username: { name: {{ include "redpoll.fullname" . }}-metrics, key: username }
+        password: { name: {{ include "redpoll.secretName" . }}, key: metrics-password }
+      # The alert rules expect one job per cluster, whose name begins with "redpoll".
+      relabelings:
+        - targetLabel: job
+          replacement: redpoll-{{ .Release.Namespace }}-{{ .Release.Name }}
+      {{- with .Values.tls.existingSecret }}
+      scheme: https
+      tlsConfig:
+        serverName: {{ include "redpoll.host" $ }}
+        ca:
+          secret: { name: {{ . }}, key: ca.crt }
+        {{- if $.Values.tls.authClients }}
+        cert:
+          secret: { name: {{ . }}, key: tls.crt }
+        keySecret: { name: {{ . }}, key: tls.key }
+        {{- end }}
+      {{- end }}
+{{- end }}

@@ -1,0 +1,74 @@
+{{- include "redpoll.checkValues" . }}
+{{- if .Values.checkChanges }}{{ include "redpoll.checkChanges" . }}{{ end }}
+{{- $cluster := include "redpoll.cluster" . | fromYaml }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  {{- include "redpoll.metadata" . | nindent 2 }}
+  annotations:
+    redpoll/preset: {{ .Values.preset }}
+    redpoll/nodes: {{ $cluster.nodes | quote }}
+    redpoll/tls: {{ empty .Values.tls.existingSecret | ternary "no" "yes" | quote }}
+spec:
+  serviceName: {{ include "redpoll.fullname" . }}-nodes
+  replicas: {{ add $cluster.nodes .Values.spares }}
+  # No pod of a new or restarted cluster becomes ready alone.
+  podManagementPolicy: Parallel
+  minReadySeconds: {{ .Values.minReadySeconds }}
+  selector:
+    matchLabels:
+      {{- include "redpoll.selectorLabels" . | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- include "redpoll.selectorLabels" . | nindent 8 }}
+        {{- with .Values.podLabels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+      annotations:
+        checksum/config: {{ print (include "redpoll.config" .) (.Files.Get "files/start.sh") | sha256sum }}
+        {{- with .Values.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      securityContext:
+        {{- toYaml .Values.podSecurityContext | nindent 8 }}
+      {{- range $name, $value := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "affinity" "priorityClassName" }}
+      {{- if $value }}
+      {{- dict $name $value | toYaml | nindent 6 }}
+      {{- end }}
+      {{- end }}
+      topologySpreadConstraints:
+        {{- range .Values.topologySpreadConstraints }}
+        - labelSelector:
+            matchLabels:
+              {{- include "redpoll.selectorLabels" $ | nindent 14 }}
+          {{- omit . "labelSelector" | toYaml | nindent 10 }}
+        {{- end }}
+      containers:
+        - {{ include "redpoll.container" . | indent 10 | trim }}
+      volumes:
+        - name: config
+          configMap:
+            name: {{ include "redpoll.fullname" . }}
+        {{- with .Values.tls.existingSecret }}
+        - name: tls
+          secret:
+            secretName: {{ . }}
+        {{- end }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .Values.persistence.size | default $cluster.volumeSize }}

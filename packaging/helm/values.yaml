@@ -1,0 +1,135 @@
+# The manual is docs/kubernetes.md.
+
+# -- `durable` for queues and locks, or `cache`; see presets/. An upgrade cannot change it.
+preset: durable
+# -- The number of shards. By default the preset's: 1 for durable, 3 for cache.
+shards: null
+# -- The replicas of each primary. By default the preset's: 2 for durable, 1 for cache.
+replicasPerShard: null
+# -- Further pods. While the cluster shrinks, they keep the nodes running that still have data.
+spares: 0
+# -- Refuse spares at installation, and upgrades that would lose data. Turn it off to shrink with a
+# tool that renders every change as an installation, as `helm template` does.
+checkChanges: true
+
+# -- Directives of docs/config.md, which override the preset's. A list repeats its directive.
+# They are stored in a ConfigMap, so give a user's password as a hash.
+config:
+  # The percentage is of resources.limits.memory.
+  maxmemory: 75%
+  # Raise it together with resources.requests.cpu.
+  worker-threads: 2
+  cluster-node-timeout: 5000
+  cluster-require-full-coverage: "no"
+  repl-diskless-sync-delay: 0
+  shutdown-on-sigterm: failover
+  save: ""
+
+image:
+  # -- No image is published. Build the Dockerfile, and push it to your registry.
+  repository: redpoll
+  # -- By default the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+auth:
+  # -- A Secret with the keys password, replication-password and cluster-secret, and for the
+  # ServiceMonitor metrics-password. By default the chart generates one, and upgrades keep it.
+  existingSecret: ""
+
+tls:
+  # -- A Secret with the keys tls.crt, tls.key and ca.crt. With it, clients and nodes use only TLS.
+  existingSecret: ""
+  # -- Require certificates from clients too.
+  authClients: false
+
+# -- The Service for applications, which leads to the gateways.
+service:
+  type: ClusterIP
+  port: 6379
+  annotations: {}
+clusterDomain: cluster.local
+
+# -- Each pod's volume. Kubernetes does not let an upgrade change these values.
+persistence:
+  # -- By default the preset's: 8Gi for durable, 1Gi for cache.
+  size: ""
+  # -- By default the Kubernetes cluster's default class.
+  storageClass: ""
+
+resources:
+  requests:
+    cpu: 250m
+  limits:
+    memory: 1Gi
+
+serviceMonitor:
+  # -- Create a ServiceMonitor for the Prometheus operator.
+  enabled: false
+  interval: 30s
+  # -- The labels by which Prometheus selects it.
+  labels: {}
+
+networkPolicy:
+  # -- Admit only the release's own pods, and the peers below.
+  enabled: false
+  # -- The peers that may use the gateway. By default all pods of the namespace.
+  clients:
+    - podSelector: {}
+  # -- The peers that may use the metrics and the console.
+  monitoring: []
+
+podDisruptionBudget:
+  # -- Let a drain evict only one pod at a time.
+  enabled: true
+
+# -- What each shard is spread over: `zone` or `host`. A pod without the label
+# topology.kubernetes.io/zone, as before Kubernetes 1.35, uses its host in either case.
+failureDomain: zone
+# -- The chart adds the labelSelector. DoNotSchedule makes a constraint strict.
+topologySpreadConstraints:
+  - { topologyKey: topology.kubernetes.io/zone, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway }
+  - { topologyKey: kubernetes.io/hostname, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway }
+nodeSelector: {}
+tolerations: []
+affinity: {}
+priorityClassName: ""
+podLabels: {}
+podAnnotations: {}
+
+# -- All nodes of a single shard are unready during a failover. The Service keeps them, and requests
+# wait, if periodSeconds × failureThreshold is longer: allow four times cluster-node-timeout.
+readinessProbe:
+  periodSeconds: 2
+  timeoutSeconds: 2
+  failureThreshold: 10
+# -- The probe also succeeds while a node loads its dataset.
+livenessProbe:
+  periodSeconds: 10
+  timeoutSeconds: 5
+  failureThreshold: 6
+# -- The pause of a rolling update after each pod.
+minReadySeconds: 10
+# -- How long a stopping pod still accepts clients, while it is taken out of the Service.
+preStopSeconds: 5
+# -- It must cover preStopSeconds, twice shutdown-timeout, and ten more seconds.
+terminationGracePeriodSeconds: 60
+
+# -- These two meet the restricted Pod Security Standard. 999 is the image's user.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 999
+  runAsGroup: 999
+  fsGroup: 999
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+
+# -- The name of the objects. By default RELEASE-redpoll, or RELEASE if that contains "redpoll".
+fullnameOverride: ""

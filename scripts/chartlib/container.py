@@ -1,0 +1,129 @@
+"""A stand-in for the container engine: it runs a pod's command in namespaces on one bridge."""
+
+import base64
+import ipaddress
+import itertools
+import os
+import shutil
+import subprocess
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from chartlib.tools import Json, run
+
+NETWORK = ipaddress.ip_network("10.244.0.0/16")
+# The pods have no control group, so the nodes read their memory limit from a directory.
+STAND_IN_VALUES = "config.cgroup-dir=/cgroup,config.worker-threads=1"
+# Returns an object by its resource and name.
+Lookup = Callable[[str, str], Json]
+
+
+@dataclass(frozen=True)
+class Container:
+    process: subprocess.Popen[bytes]
+    ip: str
+    log: Path
+    started_at: float
+
+    def signal(self, number: int) -> None:
+        """Signals the container's process 1, if it still runs."""
+        pid = self.process.pid
+        with suppress(FileNotFoundError, ProcessLookupError):
+            for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
+                os.kill(int(child), number)
+
+
+class Engine:
+    def __init__(self, binary: Path, work: Path) -> None:
+        assert os.getpid() == 1, "run scripts/check-chart, which creates the namespaces"
+        os.umask(0o022)
+        self.work = work
+        self.numbers = itertools.count(2)
+        write_files(work / "dns", {"hosts": ""})
+        (work / "bin").mkdir()
+        shutil.copyfile(binary, work / "bin/redpoll")
+        (work / "bin/redpoll").chmod(0o755)
+        # A bridge without a MAC address of its own changes it when a pod leaves.
+        run("ip", "-batch", "-", stdin=f"""link set lo up
+            link add name pods address 02:00:00:00:00:01 up type bridge
+            address add {NETWORK[1]}/{NETWORK.prefixlen} dev pods\n""")
+
+    def publish_hosts(self, lines: list[str]) -> None:
+        """Replaces the hosts file of all containers."""
+        write_files(self.work / "dns", {"next": "".join(f"{line}\n" for line in lines)})
+        (self.work / "dns/next").replace(self.work / "dns/hosts")
+
+    def start(self, pod: Json, lookup: Lookup) -> Container:
+        """Starts a pod at an address that no pod has had before."""
+        number, (spec,) = next(self.numbers), pod["spec"]["containers"]
+        ip, home = str(NETWORK[number]), self.work / f"{pod['metadata']['name']}.{number}"
+        make_root(home / "root", spec["resources"]["limits"]["memory"])
+        mounts: list[str | Path] = [self.work / "bin", "/opt", "ro", self.work / "dns", "/dns", "ro"]
+        for mount in spec["volumeMounts"]:
+            source = self.volume(pod, home / mount["name"], lookup)
+            mounts += [source, mount["mountPath"], "ro" if mount.get("readOnly") else "rw"]
+        variables = {it["name"]: variable(it, pod, ip, lookup) for it in spec["env"]}
+        user = ["setpriv", "--no-new-privs", "--bounding-set=-all"]
+        if context := pod["spec"].get("securityContext"):
+            user += "--reuid={runAsUser} --regid={runAsGroup} --groups={fsGroup}".format(**context).split()
+        with (home / "log").open("w") as log:
+            process = subprocess.Popen(
+                ["unshare", "--net", "--pid", "--fork", "--mount-proc", Path(__file__).with_name("enter.sh"),
+                 home / "root", f"{ip}/{NETWORK.prefixlen}", *mounts, "--", *user, *spec["command"]],
+                env={"PATH": "/usr/sbin:/sbin:/opt:/usr/bin:/bin", **variables},
+                stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log)
+        assert process.stdin and process.stdout and process.stdout.readline(), (home / "log").read_text()
+        run(*f"ip link add name pod{number} up master pods type veth peer name eth0 netns {process.pid}".split())
+        process.stdin.close()
+        return Container(process, ip, home / "log", time.monotonic())
+
+    def volume(self, pod: Json, directory: Path, lookup: Lookup) -> Path:
+        """Prepares the volume with the directory's name. A claim's directory outlives the pod."""
+        (volume,) = (it for it in pod["spec"]["volumes"] if it["name"] == directory.name)
+        if "configMap" in volume:
+            write_files(directory, lookup("configmaps", volume["configMap"]["name"])["data"])
+        elif "secret" in volume:
+            write_files(directory, decode(lookup("secrets", volume["secret"]["secretName"])))
+        else:
+            if claim := volume.get("persistentVolumeClaim"):
+                directory = self.claimed(lookup("persistentvolumeclaims", claim["claimName"]))
+            directory.mkdir(parents=True, exist_ok=True)
+            os.chown(directory, 0, pod["spec"].get("securityContext", {}).get("fsGroup", 0))
+            directory.chmod(0o2770)
+        return directory
+
+    def claimed(self, claim: Json) -> Path:
+        return self.work / "volumes" / "{name}.{uid}".format(**claim["metadata"])
+
+
+def make_root(root: Path, memory: str) -> None:
+    write_files(root / "etc", {"nsswitch.conf": "hosts: files\n", "host.conf": "multi on\n"})
+    (root / "etc/hosts").symlink_to("/dns/hosts")
+    limit = int(memory[:-2]) << {"Mi": 20, "Gi": 30}[memory[-2:]]
+    write_files(root / "cgroup", {"memory.max": f"{limit}\n"})
+
+
+def variable(entry: Json, pod: Json, ip: str, lookup: Lookup) -> str:
+    if "value" in entry:
+        return str(entry["value"])
+    if reference := entry["valueFrom"].get("secretKeyRef"):
+        secret = decode(lookup("secrets", reference["name"]))
+        return secret.get(reference["key"], "") if reference.get("optional") else secret[reference["key"]]
+    path = entry["valueFrom"]["fieldRef"]["fieldPath"]
+    if path.startswith("metadata.labels"):
+        return str(pod["metadata"]["labels"].get(path.split("'")[1], ""))
+    section, field = path.split(".")
+    return ip if path == "status.podIP" else str(pod[section][field])
+
+
+def decode(secret: Json) -> dict[str, str]:
+    return {key: base64.b64decode(value).decode() for key, value in secret["data"].items()}
+
+
+def write_files(directory: Path, files: dict[str, str]) -> None:
+    directory.mkdir(parents=True, exist_ok=True)
+    for name, text in files.items():
+        (directory / name).write_text(text)

@@ -1,0 +1,123 @@
+"""A stand-in for the scheduler, the kubelet and the cluster's DNS."""
+
+import json
+import signal
+import time
+import urllib.request
+from dataclasses import dataclass
+from functools import partial
+
+from chartlib.container import Container, Engine
+from chartlib.control_plane import ControlPlane
+from chartlib.tools import Json, background, eventually, run
+
+HOSTS = ["host-a", "host-b", "host-c"]
+TICK = 0.1
+
+
+@dataclass
+class Probe:
+    """An HTTP probe, with the kubelet's period and thresholds."""
+
+    spec: Json
+    ports: dict[str, int]
+    passes: bool
+    contrary_results: int = 0
+    due_at: float = 0
+
+    def update(self, ip: str) -> bool:
+        """Probes if that is due, and returns whether the verdict has changed."""
+        if time.monotonic() < self.due_at:
+            return False
+        self.due_at = time.monotonic() + self.spec["periodSeconds"]
+        self.contrary_results = 0 if self.succeeds(ip) == self.passes else self.contrary_results + 1
+        if self.contrary_results < self.spec["failureThreshold" if self.passes else "successThreshold"]:
+            return False
+        self.passes, self.contrary_results = not self.passes, 0
+        return True
+
+    def succeeds(self, ip: str) -> bool:
+        url = f"http://{ip}:{self.ports[self.spec['httpGet']['port']]}{self.spec['httpGet']['path']}"
+        try:
+            urllib.request.urlopen(url, timeout=self.spec["timeoutSeconds"]).close()
+        except OSError:
+            return False
+        return True
+
+
+class Kubelet:
+    """It restarts no container: one that exits or fails its liveness probe fails the check."""
+
+    def __init__(self, api: ControlPlane, engine: Engine) -> None:
+        self.api, self.engine = api, engine
+        for host in HOSTS:
+            node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": host}}
+            run("kubectl", "create", "-f", "-", stdin=json.dumps(node))
+        self.pods, self.slices = api.watch("pods"), api.watch("endpointslices")
+        self.containers: dict[str, Container] = {}
+        background(self.follow)
+
+    def endpoints(self, service: str) -> list[tuple[str, int]]:
+        """The addresses to which a Service with one port leads."""
+        return [(endpoint["addresses"][0], it["ports"][0]["port"]) for it, endpoint in self.ready_endpoints()
+                if it["metadata"]["labels"]["kubernetes.io/service-name"] == service]
+
+    def ready_endpoints(self) -> list[tuple[Json, Json]]:
+        return [(it, endpoint) for it in self.slices.copy().values()
+                for endpoint in it["endpoints"] or [] if endpoint["conditions"]["ready"]]
+
+    def hosts(self) -> list[str]:
+        """The DNS records of the headless Services."""
+        lines = []
+        for it, endpoint in self.ready_endpoints():
+            if "hostname" in endpoint:
+                name = it["metadata"]["labels"]["kubernetes.io/service-name"] + ".default.svc.cluster.local"
+                lines.append(f"{endpoint['addresses'][0]} {endpoint['hostname']}.{name} {name}")
+        return lines
+
+    def follow(self) -> None:
+        seen: set[str] = set()
+        published: list[str] = []
+        while True:
+            for uid, pod in self.pods.copy().items():
+                if uid not in seen:
+                    seen.add(uid)
+                    background(partial(self.run_pod, pod))
+            if (hosts := self.hosts()) != published:
+                self.engine.publish_hosts(published := hosts)
+            time.sleep(TICK)
+
+    def schedule(self, name: str) -> Json:
+        eventually(f"{name} has its volume",
+                   lambda: "deletionTimestamp" not in self.api.get("persistentvolumeclaims", f"data-{name}")["metadata"])
+        host = HOSTS[int(name.rsplit("-", 1)[1]) % len(HOSTS)]
+        self.api.request("POST", "pods", f"/{name}/binding", {"metadata": {"name": name}, "target": {"name": host}})
+        return self.api.get("pods", name)
+
+    def run_pod(self, pod: Json) -> None:
+        name, uid, (spec,) = pod["metadata"]["name"], pod["metadata"]["uid"], pod["spec"]["containers"]
+        self.containers[name] = container = self.engine.start(self.schedule(name), self.api.get)
+        ports = {it["name"]: it["containerPort"] for it in spec["ports"]}
+        ready, alive = Probe(spec["readinessProbe"], ports, False), Probe(spec["livenessProbe"], ports, True)
+        self.report(name, container.ip, False)
+        while "deletionTimestamp" not in self.pods[uid]["metadata"]:
+            assert container.process.poll() is None and not alive.update(container.ip), f"see {container.log}"
+            if ready.update(container.ip):
+                self.report(name, container.ip, ready.passes)
+            time.sleep(TICK)
+        if self.pods[uid]["metadata"]["deletionGracePeriodSeconds"] == 1:  # kubectl delete --now
+            container.signal(signal.SIGKILL)
+            container.process.wait()
+        else:
+            deadline = time.monotonic() + pod["spec"]["terminationGracePeriodSeconds"]
+            run(*spec["lifecycle"]["preStop"]["exec"]["command"])
+            container.signal(signal.SIGTERM)
+            assert container.process.wait(deadline - time.monotonic()) == 0, f"see {container.log}"
+        del self.containers[name]
+        self.api.request("DELETE", "pods", f"/{name}", {"gracePeriodSeconds": 0, "preconditions": {"uid": uid}})
+
+    def report(self, name: str, ip: str, is_ready: bool) -> None:
+        now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+        condition = {"type": "Ready", "status": str(is_ready), "lastTransitionTime": now}
+        status = {"phase": "Running", "podIP": ip, "podIPs": [{"ip": ip}], "conditions": [condition]}
+        self.api.request("PATCH", "pods", f"/{name}/status", {"status": status})

@@ -1,0 +1,102 @@
+"""The quick check: lint, the refusals, and one running node of each rendered variant."""
+
+import base64
+import json
+import sys
+import tomllib
+from pathlib import Path
+
+import yaml  # type: ignore[import-untyped]
+
+from chartlib.client import GATEWAY_PORT, Login
+from chartlib.container import STAND_IN_VALUES, Engine, decode
+from chartlib.tools import CHART, Json, eventually, expect_refusal, make_certificate, run
+
+REFUSALS = {
+    "shards=3": "allows only one shard",
+    "preset=cache,config.cluster-single-shard=true": "allows only one shard",
+    "preset=cache,shards=2": "fewer than three shards",
+    "replicasPerShard=1": "replicasPerShard of at least 2",
+    "spares=1": "only without spares",
+    "resources.limits=null": "set resources.limits.memory",
+    "tls.authClients=true": "needs tls.existingSecret",
+    "config.requirepass=x": "config.requirepass conflicts",
+    "preset=fast": "/preset",
+    "replicaCount=3": "'replicaCount' not allowed",
+}
+OPTIONS = {
+    "preset": "cache",
+    "replicasPerShard": 0,
+    "auth": {"existingSecret": "logins"},
+    "tls": {"existingSecret": "certificates", "authClients": True},
+    "serviceMonitor": {"enabled": True, "labels": {"release": "prometheus"}},
+    "networkPolicy": {"enabled": True, "monitoring": [{"namespaceSelector": {}}]},
+    "failureDomain": "host",
+    "tolerations": [{"operator": "Exists"}],
+    "podLabels": {"team": "a"},
+    "config": {"maxmemory": 100_000_000, "activedefrag": False, "hash-max-listpack-entries": 0,
+               "user": ["a off", "b off"]},
+}
+# Each variant's values, its number of pods, and settings that its nodes must report.
+VARIANTS: list[tuple[Json, int, dict[str, str]]] = [
+    ({}, 3, {"cluster-single-shard": "yes", "min-replicas-to-ack": "1", "appendonly": "yes",
+             "appendfsync": "always", "maxmemory": str(768 << 20), "availability-zone": "zone-a"}),
+    ({"preset": "cache"}, 6, {"maxmemory-policy": "allkeys-adaptive", "appendonly": "no", "save": "",
+                              "min-replicas-to-ack": "0"}),
+    ({"shards": 3, "config": {"cluster-single-shard": False}}, 9, {"autopilot-shards": "3"}),
+    (OPTIONS, 3, {"port": "0", "maxmemory": "100000000", "activedefrag": "no", "tls-auth-clients": "yes",
+                  "hash-max-listpack-entries": "0", "availability-zone": "host-a"}),
+]
+AWKWARD_PASSWORD = "a \"long\" 'password' with $(signs), \\n, # and ü"
+
+
+def secret(data: dict[str, str]) -> Json:
+    return {"data": {key: base64.b64encode(text.encode()).decode() for key, text in data.items()}}
+
+
+def first_pod(stateful_set: Json) -> Json:
+    pod: Json = stateful_set["spec"]["template"]
+    pod["metadata"]["name"] = "redpoll-0"
+    pod["metadata"]["labels"]["topology.kubernetes.io/zone"] = "zone-a"
+    pod["spec"]["nodeName"] = "host-a"
+    pod["spec"]["volumes"].append({"name": "data", "emptyDir": {}})
+    del pod["spec"]["securityContext"]  # this user namespace has only one user
+    return pod
+
+
+def check_variant(engine: Engine, values: Json, pods: int, settings: dict[str, str]) -> None:
+    options = [CHART, "--set", STAND_IN_VALUES, "--values", "-"]
+    run("helm", "lint", "--strict", *options, stdin=json.dumps(values))
+    rendered = yaml.safe_load_all(run("helm", "template", "redpoll", *options, stdin=json.dumps(values)))
+    objects = {(it["kind"].lower() + "s", it["metadata"]["name"]): it for it in rendered}
+    certificates = engine.work / "certificates"
+    objects["secrets", "certificates"] = secret({it.name: it.read_text() for it in certificates.iterdir()})
+    keys = ["password", "replication-password", "metrics-password", "cluster-secret"]
+    objects["secrets", "logins"] = secret({key: key + AWKWARD_PASSWORD for key in keys})
+    assert objects["statefulsets", "redpoll"]["spec"]["replicas"] == pods, values
+
+    node = engine.start(first_pod(objects["statefulsets", "redpoll"]), lambda kind, name: objects[kind, name])
+    passwords = decode(objects["secrets", "logins" if "auth" in values else "redpoll"])
+    login = Login(passwords["password"], certificates if "tls" in values else None)
+    eventually("the node answers", lambda: node.process.poll() is not None or login.call(node.ip, "PING"), pause=0.05)
+    assert node.process.poll() is None, node.log.read_text()
+    found = {name: login.call(node.ip, "CONFIG", "GET", name)[1] for name in settings}
+    assert found == settings, found
+    login.connect(node.ip, GATEWAY_PORT).close()
+    Login(passwords["metrics-password"], login.certificates, "metrics").info(node.ip, "server")
+    Login(passwords["replication-password"], login.certificates, "replication").call(node.ip, "PING")
+
+
+def main() -> None:
+    engine = Engine(Path(sys.argv[1]), Path(sys.argv[2]))
+    version = tomllib.loads(Path("Cargo.toml").read_text())["package"]["version"]
+    assert yaml.safe_load(Path(CHART, "Chart.yaml").read_text())["appVersion"] == version, "appVersion is stale"
+    for values, reason in REFUSALS.items():
+        expect_refusal(reason, "helm", "template", CHART, "--set", values)
+    make_certificate(engine.work / "certificates", "DNS:redpoll")
+    for variant in VARIANTS:
+        check_variant(engine, *variant)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,115 @@
+"""The deep check: what a user does to a release, with only helm and kubectl."""
+
+import sys
+import time
+from pathlib import Path
+
+from chartlib.client import GATEWAY_PORT
+from chartlib.container import Engine
+from chartlib.control_plane import ControlPlane
+from chartlib.kubelet import Kubelet
+from chartlib.release import Release
+from chartlib.tools import eventually, expect_refusal, make_certificate, run
+
+
+def delete_pods(release: Release, pods: list[str], *options: str) -> None:
+    """Deletes pods, and waits until their successors run."""
+    containers = release.kubelet.containers
+    before = {pod: containers[pod] for pod in pods}
+    run("kubectl", "delete", "pod", "--wait=false", *pods, *options)
+    eventually("the pods are replaced", lambda: all(containers.get(pod, it) != it for pod, it in before.items()))
+
+
+def replace_coordinator(release: Release, *options: str) -> None:
+    pod = release.slot_owners()[0][0]
+    run("kubectl", "delete", "pvc", f"data-{pod}", "--wait=false")
+    delete_pods(release, [pod], *options)
+    eventually("full redundancy", release.is_redundant)
+    print(f"  from the replacement's start to full redundancy: {time.monotonic() - release.last_start():.1f} s")
+
+
+def check_spread(release: Release) -> None:
+    infos = release.infos()
+    for pods in release.slot_owners():
+        assert len({infos[pod]["availability_zone"] for pod in pods}) == len(pods), f"{pods} share a host"
+
+
+def disturb(release: Release, is_cache: bool) -> None:
+    check_spread(release)
+    with release.step("delete a primary's pod"):
+        delete_pods(release, release.slot_owners()[0][:1])
+    with release.step("delete a primary's pod and volume"):
+        replace_coordinator(release)
+    with release.step("kill a primary, and delete its volume", is_crash=True, may_lose=is_cache):
+        replace_coordinator(release, "--now")
+    for title, options in ("delete all pods", []), ("kill all pods", ["--now"]):
+        with release.step(title, is_outage=True, may_lose=is_cache):
+            delete_pods(release, list(release.kubelet.containers), *options)
+    with release.step("upgrade"):
+        run(*release.upgrade, "config.maxmemory=50%")
+    for container in release.kubelet.containers.values():
+        assert release.login.info(container.ip, "memory")["maxmemory"] == str(512 << 20)
+
+
+def durable(kubelet: Kubelet) -> Release:
+    release = Release(kubelet, "durable", "preset=durable", (1, 2))
+    # The check for lost writes must notice one.
+    key, (ip, _) = min(release.writer.acknowledged.copy()), kubelet.endpoints(release.name)[0]
+    release.login.call(ip, "DEL", key, port=GATEWAY_PORT)
+    assert release.writer.take_lost() == [key]
+    expect_refusal("the preset cannot change", *release.upgrade, "preset=cache")
+    expect_refusal("cannot turn TLS on", *release.upgrade, "tls.existingSecret=certificates")
+    disturb(release, is_cache=False)
+    return release
+
+
+def cache(kubelet: Kubelet) -> Release:
+    release = Release(kubelet, "cache", "preset=cache", (3, 1))
+    disturb(release, is_cache=True)
+    files = {it.name for it in kubelet.engine.work.glob(f"volumes/data-{release.name}-*/**/*")}
+    assert "nodes.conf" in files and not any(it.endswith((".rdb", ".aof")) for it in files), files
+    return release
+
+
+def tls(kubelet: Kubelet) -> Release:
+    certificates = kubelet.engine.work / "certificates"
+    make_certificate(certificates, "DNS:redpoll-tls.default.svc.cluster.local")
+    run("kubectl", "create", "secret", "generic", "certificates", "--from-file", certificates)
+    values = "preset=cache,tls.existingSecret=certificates,tls.authClients=true,networkPolicy.enabled=true"
+    release = Release(kubelet, "tls", values, (3, 1), certificates)
+    with release.step("delete a primary's pod and volume"):
+        replace_coordinator(release)
+    return release
+
+
+def scaling(kubelet: Kubelet) -> Release:
+    values = "shards=3,config.cluster-single-shard=no,config.autopilot-replace-after=30,preStopSeconds=1"
+    release = Release(kubelet, "scaling", values, (3, 2))
+    with release.step("grow to five shards"):
+        release.shards = 5
+        run(*release.upgrade, "shards=5")
+    check_spread(release)
+    expect_refusal("first upgrade with spares=6", *release.upgrade, "shards=3")
+    with release.step("shrink to three shards"):
+        release.shards = 3
+        run(*release.upgrade, "shards=3,spares=6")
+    with release.step("remove the spares"):
+        run(*release.upgrade, "spares=0")
+        ip = kubelet.containers[f"{release.name}-0"].ip
+        eventually("the spares are forgotten", lambda: release.login.call(ip, "CLUSTER", "NODES").count("\n") == 9)
+    return release
+
+
+def main() -> None:
+    binary, work, *names = sys.argv[1:]
+    scenarios = {it.__name__: it for it in (durable, cache, tls, scaling)}
+    if not scenarios.keys() >= set(names):
+        sys.exit(f"the scenarios are {', '.join(scenarios)}")
+    engine = Engine(Path(binary), Path(work))
+    kubelet = Kubelet(ControlPlane(Path(work)), engine)
+    for name in names or scenarios:
+        scenarios[name](kubelet).uninstall()
+
+
+if __name__ == "__main__":
+    main()
