@@ -17,6 +17,7 @@ mod databases;
 mod error;
 mod file;
 mod selector;
+mod shared;
 #[cfg(test)]
 mod tests;
 mod user;
@@ -27,5 +28,6 @@ pub use databases::DatabaseAccess;
 pub use error::{RuleError, SetUserError};
 pub use file::FileError;
 pub use selector::{Access, Denied, RequiredPermissions, Selector};
+pub use shared::replication_user;
 pub use user::{Digest, User};
 pub use users::{DEFAULT_USER, NewUsers, Users};

@@ -90,7 +90,7 @@ impl Users {
         User::new(new.catalog, self.next_id, name, new.all_channels)
     }
 
-    pub(super) fn put(&mut self, user: User) {
+    pub(crate) fn put(&mut self, user: User) {
         let user = Arc::new(user);
         if *user.name == *DEFAULT_USER {
             self.default = Arc::clone(&user);

@@ -1,10 +1,12 @@
-//! The PEER subcommands with which autopilots survey and change a node.
+//! The PEER subcommands with which autopilots survey and change a node, and the commands' access to
+//! the shared configuration.
 
 use std::sync::atomic::Ordering;
 
 use super::gateway::peer::{INTERNAL, check_proof};
 use super::scripting::function::restore_libraries;
 use super::{Args, Command, Ctx, Reply, cluster};
+use crate::acl::replication_user;
 use crate::base::Slot;
 use crate::cluster::Admin;
 use crate::cluster::autopilot::{Local, Step, Token};
@@ -12,7 +14,9 @@ use crate::config::table::MaxmemoryPolicy;
 use crate::script::Policy;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Plan};
 use crate::state::conditions::Condition;
-use crate::state::control::{AutopilotRequest, Request};
+use crate::state::control::{AutopilotRequest, Request, Secrets, SharedRequest};
+use crate::state::shared_config::{Edit, Verb};
+use crate::state::{Client, Server};
 
 pub const OUTDATED: &str = "TRYAGAIN The node has changed since its status was read";
 
@@ -82,6 +86,51 @@ pub const FUNCTIONS: Command = Command::new(
     },
 );
 
+pub const SHARED: Command = Command::new(
+    CommandSpec {
+        name: "peer|shared",
+        summary: "Read the shared configuration, or take part in a change of it",
+        complexity: "O(N) where N is the size of the shared configuration",
+        arity: Arity::Exact(4),
+        args: &[Arg::string("node-id"), Arg::string("message")],
+        ..INTERNAL
+    },
+    |cx, args| {
+        check_proof(cx)?;
+        if args.bytes()? != cx.view.ok_or(CmdError::ClusterDisabled)?.my_id().to_text() {
+            return Err(CmdError::text("ERR Another node has this address"));
+        }
+        let message = serde_json::from_slice(args.bytes()?).map_err(|_| CmdError::Syntax)?;
+        post_shared(cx, SharedRequest::Peer(message))
+    },
+);
+
+/// Runs a subcommand as a change of the shared configuration.
+pub(super) fn share(cx: &mut Ctx<'_>, args: &Args<'_>, verb: Verb) -> CmdResult<Reply> {
+    let args = Secrets(args.request().args().skip(2).map(<[u8]>::to_vec).collect());
+    let author = cx.client.user.iter().map(|it| String::from_utf8_lossy(&it.name)).collect();
+    let checked_under = std::sync::Arc::clone(&cx.server.autopilot.overlay.load().document);
+    post_shared(cx, SharedRequest::Edit(Edit { verb, args, author, checked_under }))
+}
+
+fn post_shared(cx: &mut Ctx<'_>, request: SharedRequest) -> CmdResult<Reply> {
+    if !cx.settings.has_autopilot() {
+        return Err(CmdError::text(
+            "ERR Shared users and settings need autopilot-seeds on every node. Without it, change \
+             them on each node's own port",
+        ));
+    }
+    cx.post_control_request(Request::Shared(Box::new(request)))
+}
+
+/// Whether this starting node may have missed the revocation of a client's user.
+#[must_use]
+pub fn may_be_revoked(server: &Server, client: &Client) -> bool {
+    // A client whose user has changed is killed before the condition ends.
+    (server.conditions.load().contains(Condition::USERS_UNCONFIRMED) || client.shared.is_killed())
+        && client.user.as_ref().is_some_and(|it| *it.name != *replication_user(&server.settings()))
+}
+
 fn is_loading(cx: &Ctx<'_>) -> bool {
     cx.conditions.intersects(Condition::LOADING | Condition::ASYNC_LOADING)
 }
@@ -104,6 +153,7 @@ fn post(cx: &mut Ctx<'_>, command: Option<(Token, Admin)>) -> CmdResult<Reply> {
         is_loading: is_loading(cx),
         has_keys: !cluster::local_key_stats(cx, 0).is_empty,
         link_problem,
+        shared_version: server.autopilot.overlay.load().document.version,
         used_memory: server.read_memory(cx.now).allocated,
         maxmemory: settings.maxmemory,
         evicts_any_key: policy != MaxmemoryPolicy::NoEviction && !policy.is_volatile(),

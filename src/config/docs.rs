@@ -101,6 +101,9 @@ fn properties(setting: &Setting, defaults: &Settings) -> String {
         }
         When::AtRuntime => {}
     }
+    if setting.is_shareable() {
+        properties.push("Can be [shared](shared-configuration.md).".to_owned());
+    }
     if flagged(ConfigFlags::SENSITIVE) {
         properties.push("Never logged.".to_owned());
     }

@@ -18,6 +18,7 @@ pub mod kind;
 mod maxmemory;
 pub mod rewrite;
 mod set;
+pub mod shared;
 pub mod table;
 #[cfg(test)]
 mod tests;

@@ -12,6 +12,7 @@ use tokio::runtime::Builder;
 
 use super::accept::listeners::Listeners;
 use super::aof::{AppendOnly, Incomplete};
+use super::autopilot::shared::store::Unreadable;
 use super::background::BackgroundThread;
 use super::bus::{Bus, BusError};
 use super::connection::clients_cron::ClientsCron;
@@ -20,7 +21,7 @@ use super::control::config_file::{self, ConfigFile, Loaded};
 use super::control::cron::Cron;
 use super::control::turns::Scheduler;
 use super::control::unsupported::{self, Unsupported};
-use super::control::{ControlError, ControlLoop, Signals, certificates};
+use super::control::{ControlError, ControlLoop, Signals, certificates, shared_config};
 use super::files::file_writer::FileWriter;
 use super::files::{dir, leftovers};
 use super::membership::{HardStateError, HardStateFile, StandaloneMember};
@@ -71,6 +72,8 @@ enum StartError {
     Tls(#[from] tls::ConfigError),
     #[error(transparent)]
     Users(#[from] UsersError),
+    #[error(transparent)]
+    Shared(#[from] Unreadable),
     #[error(transparent)]
     Rename(#[from] RenameError),
     #[error(transparent)]
@@ -130,6 +133,7 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     unsupported::check(&settings, None)?;
     install_commands(is_sentinel, &settings)?;
     enter_dir(&mut settings)?;
+    let (shared, overlay) = shared_config::open(&mut settings)?;
     logging::start(&settings).map_err(StartError::Log)?;
     crash::install();
     unsupported::log_ineffective(&settings, None);
@@ -148,6 +152,7 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     crash::attach(&server);
     hard_state.iter().for_each(|file| drop(server.shard.set(file.member())));
     acl::load_at_start(&server, &server.settings())?;
+    shared_config::start(&server, overlay);
     let loads_aof = set_initial_role(&server);
     let replication = ReplicationThread::start(Arc::clone(&server)).map_err(StartError::Thread)?;
     let membership =
@@ -166,6 +171,7 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
         clients_cron: ClientsCron::default(),
         file_writer: FileWriter::start().map_err(StartError::Thread)?,
         file,
+        shared,
         bus,
         membership,
         watch,

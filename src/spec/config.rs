@@ -13,7 +13,7 @@ pub enum When {
 
 bitflags! {
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    pub struct ConfigFlags: u8 {
+    pub struct ConfigFlags: u16 {
         /// CONFIG GET returns it only for its exact name, not for a pattern.
         const HIDDEN = 1;
         /// Parsed, validated and reported so that existing files and tools work, but without
@@ -30,6 +30,10 @@ bitflags! {
         const OURS = 1 << 5;
         /// Redis 7.0 has no such setting, but later versions or Valkey do.
         const NEWER = 1 << 6;
+        /// The shared configuration may have it. No hook may refuse a change of such a setting.
+        const SHARED = 1 << 7;
+        /// It cannot be shared, although its section can.
+        const LOCAL = 1 << 8;
     }
 }
 

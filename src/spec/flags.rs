@@ -44,6 +44,8 @@ bitflags! {
         const MIGRATES = 1 << 24;
         /// Internal: documented as such, not meant for applications.
         const SYSTEM = 1 << 25;
+        /// On the gateway it changes the shared configuration, instead of being refused.
+        const SHARES = 1 << 28;
     }
 }
 

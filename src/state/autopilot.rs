@@ -2,8 +2,10 @@
 
 use std::sync::atomic::AtomicBool;
 
+use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
+use super::shared_config::Overlay;
 use crate::cluster::autopilot::{Shape, State, Verdict};
 use crate::config::Settings;
 
@@ -11,6 +13,8 @@ use crate::config::Settings;
 pub struct Autopilot {
     pub is_started: AtomicBool,
     pub is_founding: AtomicBool,
+    /// Only the control plane replaces it.
+    pub overlay: ArcSwap<Overlay>,
     /// The latest verdict, and the shape for which it holds.
     verdict: Mutex<Option<(Shape, Verdict)>>,
 }

@@ -56,6 +56,8 @@ bitflags! {
         /// Some slots are paused for an ownership transfer: see
         /// [`Server::paused_slots`](super::Server).
         const SLOTS_PAUSED = 1 << 20;
+        /// This starting node may have missed a change of the shared configuration.
+        const USERS_UNCONFIRMED = 1 << 21;
         /// The replication log must not grow. These are checked again under the keyspace lock.
         const WRITES_WAIT = Self::MANUAL_FAILOVER.bits() | Self::SHUTTING_DOWN.bits();
         /// Any of these freezes the dataset: no key is removed by expiry or eviction.
@@ -86,11 +88,12 @@ pub enum Obstacle {
     Failover,
     Shutdown,
     LeaseExpired,
+    UsersUnconfirmed,
 }
 
 impl Obstacle {
     /// Every obstacle, with its name.
-    pub const NAMES: [(Obstacle, &str); 15] = [
+    pub const NAMES: [(Obstacle, &str); 16] = [
         (Obstacle::OutOfMemory, "out-of-memory"),
         (Obstacle::SaveFailed, "save-failed"),
         (Obstacle::AofFailed, "aof-failed"),
@@ -106,6 +109,7 @@ impl Obstacle {
         (Obstacle::Failover, "failover"),
         (Obstacle::Shutdown, "shutdown"),
         (Obstacle::LeaseExpired, "lease-expired"),
+        (Obstacle::UsersUnconfirmed, "users-unconfirmed"),
     ];
 }
 

@@ -17,6 +17,7 @@ pub mod persistence;
 pub mod replication;
 pub mod scripting;
 pub mod server;
+pub mod shared_config;
 pub mod tls;
 
 pub use acl::Acl;

@@ -109,6 +109,8 @@ pub struct Local {
     pub evicts_any_key: bool,
     /// A digest of the function libraries.
     pub functions: u64,
+    /// The version of the shared configuration.
+    pub shared_version: crate::config::shared::Version,
 }
 
 /// The state of a node that has `min-replicas-to-ack`.
@@ -121,6 +123,7 @@ pub struct Membership {
     /// The reason and the remedy, unless the guarantee is in force.
     pub problem: Option<String>,
     pub lacks_quorum: bool,
+    pub has_foreign_primary: bool,
 }
 
 impl Membership {
@@ -131,6 +134,7 @@ impl Membership {
             listed: report.listed.clone(),
             problem: problem.map(|it| format!("{}; {}", it.reason(), it.remedy(true))),
             lacks_quorum: problem.is_some_and(shard::Problem::blocks_writes),
+            has_foreign_primary: problem == Some(&shard::Problem::ForeignPrimary),
         }
     }
 }

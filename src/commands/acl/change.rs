@@ -1,10 +1,12 @@
 //! ACL subcommands that change users or need the operating system. The control plane runs them.
 
 use crate::acl::DEFAULT_USER;
+use crate::commands::autopilot::share;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Route};
-use crate::state::Request;
 use crate::state::control::{AclRequest, Secrets};
+use crate::state::shared_config::Verb;
+use crate::state::{ClientFlags, Request};
 
 /// The flags of these subcommands, except GENPASS.
 pub(super) const FLAGS: Flags =
@@ -18,7 +20,7 @@ pub const ACL_SETUSER: Command = Command::new(
         complexity: "O(N). Where N is the number of rules provided.",
         group: Group::Server,
         arity: Arity::AtLeast(3),
-        flags: FLAGS,
+        flags: FLAGS.union(Flags::SHARES),
         args: &[Arg::string("username"), Arg::string("rule").optional().multiple()],
         history: &[
             ("6.2.0", "Added Pub/Sub channel patterns."),
@@ -31,6 +33,9 @@ pub const ACL_SETUSER: Command = Command::new(
 );
 
 fn acl_setuser(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
+    if cx.client.flags.contains(ClientFlags::GATEWAY) {
+        return share(cx, args, Verb::SetUser);
+    }
     let name = args.bytes()?.to_vec();
     let rules = Secrets(args.request().args().skip(3).map(<[u8]>::to_vec).collect());
     cx.post_control_request(Request::Acl(AclRequest::SetUser { name, rules }))
@@ -44,7 +49,7 @@ pub const ACL_DELUSER: Command = Command::new(
         complexity: "O(1) amortized time considering the typical user.",
         group: Group::Server,
         arity: Arity::AtLeast(3),
-        flags: FLAGS,
+        flags: FLAGS.union(Flags::SHARES),
         args: &[Arg::string("username").multiple()],
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         ..CommandSpec::BASE
@@ -56,6 +61,9 @@ fn acl_deluser(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let names: Vec<Vec<u8>> = args.request().args().skip(2).map(<[u8]>::to_vec).collect();
     if names.iter().any(|name| name == DEFAULT_USER) {
         return Err(CmdError::text("ERR The 'default' user cannot be removed"));
+    }
+    if cx.client.flags.contains(ClientFlags::GATEWAY) {
+        return share(cx, args, Verb::DelUser);
     }
     cx.post_control_request(Request::Acl(AclRequest::DelUser(names)))
 }

@@ -1,7 +1,7 @@
 //! Admission checks on the node's state: memory, disk, replication, loading and pauses.
 
 use super::Refusal;
-use crate::commands::{Ctx, Registered};
+use crate::commands::{Ctx, Registered, autopilot};
 use crate::spec::{CmdError, CmdResult, Flags};
 use crate::state::conditions::{Condition, Obstacle};
 
@@ -45,6 +45,11 @@ const CHECKS: &[Check] = &[
     },
     Check { on: Condition::LOADING, run: check_loading, obstacle: Some(Obstacle::Loading) },
     Check { on: Condition::ASYNC_LOADING, run: check_async_loading, obstacle: None },
+    Check {
+        on: Condition::USERS_UNCONFIRMED,
+        run: check_users,
+        obstacle: Some(Obstacle::UsersUnconfirmed),
+    },
 ];
 
 /// Conditions under which some commands wait.
@@ -216,4 +221,19 @@ fn check_loading(_: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
 
 fn check_async_loading(_: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
     refuse(flags, Flags::NO_ASYNC_LOADING, CmdError::Loading)
+}
+
+/// A user that may be revoked can only log in and read the node's state. PEER needs no user.
+fn check_users(cx: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
+    let uses_data = Flags::READONLY | Flags::WRITE | Flags::NO_MANDATORY_KEYS | Flags::PUBSUB;
+    let is_harmless = !flags.intersects(uses_data | Flags::ADMIN)
+        && flags.intersects(Flags::LOADING | Flags::STALE | Flags::HEALTH_CHECK);
+    let is_peer = flags.contains(Flags::NO_AUTH | Flags::NO_MULTI | Flags::SYSTEM);
+    if is_harmless || is_peer || !autopilot::may_be_revoked(cx.server, cx.client) {
+        return Ok(());
+    }
+    Err(CmdError::text(
+        "LOADING Waiting for the other nodes, which may have newer users. Only the replication \
+         user works meanwhile",
+    ))
 }

@@ -42,7 +42,7 @@ fn obstacle(cx: &Ctx<'_>, asked: AdmissionRequest<'_>, has_keys: bool) -> Option
     let mut watched = cx.execution.iter().flat_map(|it| it.watching.keys.keys());
     let uses_data = Flags::READONLY | Flags::WRITE | Flags::NO_MANDATORY_KEYS;
     match asked.command.route {
-        Route::Refused => None, // a PEER command, since the gateway sends no other of these
+        Route::Refused => None, // a PEER command, or a change of the shared configuration
         _ if cx.client.flags.contains(ClientFlags::FENCED) => Some(FENCED),
         _ if watched.any(|name| !view.is_simply_mine(Slot::of(&name.key))) => Some(MIGRATING),
         // EXEC is checked for its whole transaction.

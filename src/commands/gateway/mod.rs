@@ -22,6 +22,7 @@ pub const COMMANDS: &[&Command] = &[
     &peer::RESUME,
     &autopilot::STATUS,
     &autopilot::IF,
+    &autopilot::SHARED,
     &autopilot::FUNCTIONS,
 ];
 
@@ -57,6 +58,7 @@ pub fn not_offered(command: &Registered) -> CmdError {
 /// The cause and the remedy.
 pub fn check_nested(command: &Registered, is_sharded: bool) -> CmdResult<()> {
     let reason = match command.route {
+        _ if command.flags.contains(Flags::SHARES) => "it changes all nodes. Send it by itself",
         Route::Refused => return Err(not_offered(command)),
         Route::AllShards(_) | Route::Scan | Route::Info | Route::Wait if is_sharded => {
             "it would see only one shard. Send it by itself, or use a cluster with \

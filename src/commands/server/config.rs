@@ -1,10 +1,12 @@
 //! CONFIG: reading and changing settings at run time.
 
 use super::info;
+use crate::commands::autopilot::share;
 use crate::commands::{Args, Command, Ctx, Reply, help};
 use crate::spec::{Arg, Arity, CmdResult, CommandSpec, Flags, Group, Route};
-use crate::state::Request;
 use crate::state::control::ConfigRequest;
+use crate::state::shared_config::Verb;
+use crate::state::{ClientFlags, Request};
 
 pub const CONFIG: Command = Command::new(
     CommandSpec {
@@ -60,7 +62,11 @@ pub const CONFIG_SET: Command = Command::new(
         complexity: "O(N) when N is the number of configuration parameters provided",
         group: Group::Server,
         arity: Arity::AtLeast(4),
-        flags: Flags::ADMIN.union(Flags::NO_SCRIPT).union(Flags::LOADING).union(Flags::STALE),
+        flags: Flags::ADMIN
+            .union(Flags::NO_SCRIPT)
+            .union(Flags::LOADING)
+            .union(Flags::STALE)
+            .union(Flags::SHARES),
         args: &[Arg::block("parameter_value", &[Arg::string("parameter"), Arg::string("value")])
             .multiple()],
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
@@ -74,6 +80,9 @@ fn config_set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if !args.left().is_multiple_of(2) {
         return Err(args.wrong_arity());
     }
+    if cx.client.flags.contains(ClientFlags::GATEWAY) {
+        return share(cx, args, Verb::Set);
+    }
     let mut pairs = Vec::with_capacity(args.left() / 2);
     while args.left() > 0 {
         let (name, value) = (args.bytes()?, args.bytes()?);
@@ -82,6 +91,21 @@ fn config_set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let caller = cx.client.caller();
     cx.post_control_request(Request::Config(ConfigRequest::Set { pairs, caller }))
 }
+
+pub const CONFIG_UNSET: Command = Command::new(
+    CommandSpec {
+        name: "config|unset",
+        summary: "Remove parameters from the cluster's shared configuration",
+        since: "8.8.0",
+        complexity: "O(N) where N is the number of nodes",
+        group: Group::Server,
+        arity: Arity::AtLeast(3),
+        flags: CONFIG_SET.spec.flags.union(Flags::NO_MULTI),
+        args: &[Arg::string("parameter").multiple()],
+        ..CommandSpec::BASE
+    },
+    |cx, args| share(cx, args, Verb::Unset),
+);
 
 pub const CONFIG_RESETSTAT: Command = Command::new(
     CommandSpec {

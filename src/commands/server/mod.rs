@@ -36,6 +36,7 @@ pub const COMMANDS: &[&Command] = &[
     &config::CONFIG,
     &config::CONFIG_GET,
     &config::CONFIG_HELP,
+    &config::CONFIG_UNSET,
     &config::CONFIG_RESETSTAT,
     &config::CONFIG_REWRITE,
     &config::CONFIG_SET,

@@ -19,10 +19,10 @@ macro_rules! autopilot {
             autopilot_replicas: u16 = 2, Int(0..=15), AtRuntime + OURS;
 
             /// Seconds for which a dead node keeps its place, before the autopilot replaces it.
-            autopilot_replace_after: u32 = 300, Int(1..=INT_MAX), AtRuntime + OURS;
+            autopilot_replace_after: u32 = 300, Int(1..=INT_MAX), AtRuntime + OURS + SHARED;
 
             /// Stops the autopilot of the whole cluster, for work by hand.
-            autopilot_paused: bool = false, YesNo, AtRuntime + OURS;
+            autopilot_paused: bool = false, YesNo, AtRuntime + OURS + SHARED;
         } }
     };
 }

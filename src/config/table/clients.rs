@@ -26,13 +26,15 @@ macro_rules! clients {
             proto_max_bulk_len: u64 = 512 * MIB, Memory(MIB..=i64::MAX as u64), AtRuntime;
 
             /// The most arguments of a request.
-            proto_max_multibulk_len: u32 = 2_147_483_647, Int(1_024..=INT_MAX), AtRuntime + OURS;
+            proto_max_multibulk_len: u32 = 2_147_483_647, Int(1_024..=INT_MAX),
+                AtRuntime + OURS + LOCAL;
 
             /// The longest argument of a request from a client that has not authenticated.
-            unauthenticated_max_bulk_len: u64 = 16 * KIB, Memory(KIB..=MIB), AtRuntime + OURS;
+            unauthenticated_max_bulk_len: u64 = 16 * KIB, Memory(KIB..=MIB),
+                AtRuntime + OURS + LOCAL;
 
             /// The most arguments of a request from a client that has not authenticated.
-            unauthenticated_max_multibulk_len: u32 = 10, Int(10..=1_024), AtRuntime + OURS;
+            unauthenticated_max_multibulk_len: u32 = 10, Int(10..=1_024), AtRuntime + OURS + LOCAL;
 
             /// How many keys are tracked for client-side caching. Zero means no limit.
             ///

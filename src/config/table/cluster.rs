@@ -92,17 +92,17 @@ macro_rules! cluster {
             cluster_allow_replica_migration: bool = true, YesNo, AtRuntime;
 
             /// Stop serving all keys while any slot has no working owner.
-            cluster_require_full_coverage: bool = true, YesNo, AtRuntime;
+            cluster_require_full_coverage: bool = true, YesNo, AtRuntime + SHARED;
 
             /// Serve reads while the cluster is down.
-            cluster_allow_reads_when_down: bool = false, YesNo, AtRuntime;
+            cluster_allow_reads_when_down: bool = false, YesNo, AtRuntime + SHARED;
 
             /// Serve sharded channels while the cluster is down.
-            cluster_allow_pubsubshard_when_down: bool = true, YesNo, AtRuntime;
+            cluster_allow_pubsubshard_when_down: bool = true, YesNo, AtRuntime + SHARED;
 
             /// The rate limit for the snapshot of an atomic slot migration, in bytes per second.
             /// Zero means no limit.
-            cluster_migration_max_rate: u64 = 0, Memory::ANY, AtRuntime + OURS;
+            cluster_migration_max_rate: u64 = 0, Memory::ANY, AtRuntime + OURS + SHARED;
 
             /// The size of a cluster bus link's send buffer at which the link is dropped. Zero
             /// means no limit.

@@ -14,7 +14,7 @@ macro_rules! gateway {
 
             /// Milliseconds for which a gateway request waits for its shard. Keep it above
             /// `cluster-node-timeout`, so that it outlasts a failover.
-            gateway_timeout: Millis = Millis(30_000), Int(1..=i64::MAX), AtRuntime + OURS;
+            gateway_timeout: Millis = Millis(30_000), Int(1..=i64::MAX), AtRuntime + OURS + SHARED;
 
             /// The `host:port` that the gateway gives to cluster clients, such as a load
             /// balancer's. By default it is the local address of the client's connection.

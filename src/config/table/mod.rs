@@ -53,6 +53,10 @@ use crate::base::Millis;
 use crate::spec::config::{ConfigFlags, ConfigSpec, When};
 use crate::spec::event::EventClass;
 
+/// The sections whose settings can be shared, unless they are `LOCAL`. Others need `SHARED`.
+pub(super) const SHARED_SECTIONS: &[&str] =
+    &["Client limits", "Memory", "Data types", "Observation"];
+
 /// The bounds of settings that Redis stores in a C `int`.
 const INT_MAX: i64 = i32::MAX as i64;
 const INT_MIN: i64 = i32::MIN as i64;

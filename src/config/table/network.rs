@@ -37,12 +37,12 @@ macro_rules! network {
             ///
             /// Unit: seconds. Zero disables the timeout. Replicas, subscribers and blocked clients
             /// are exempt.
-            timeout: u32 = 0, Int(0..=INT_MAX), AtRuntime;
+            timeout: u32 = 0, Int(0..=INT_MAX), AtRuntime + SHARED;
 
             /// The TCP keepalive interval, which detects dead peers on idle connections.
             ///
             /// Unit: seconds. Zero disables keepalive.
-            tcp_keepalive: u32 = 300, Int(0..=INT_MAX), AtRuntime;
+            tcp_keepalive: u32 = 300, Int(0..=INT_MAX), AtRuntime + SHARED;
 
             /// How many clients may be connected at the same time; more are refused with an error.
             maxclients: u32 = 10_000, Int(1..=4_294_967_295), AtRuntime;

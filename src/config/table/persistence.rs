@@ -23,7 +23,7 @@ macro_rules! persistence {
                 SavePoint { seconds: 3_600, changes: 1 },
                 SavePoint { seconds: 300, changes: 100 },
                 SavePoint { seconds: 60, changes: 10_000 },
-            ], SavePoints, AtRuntime;
+            ], SavePoints, AtRuntime + SHARED;
 
             /// The name of the snapshot (RDB) file.
             dbfilename: Vec<u8> = text("dump.rdb"), FileName {
@@ -31,10 +31,10 @@ macro_rules! persistence {
             }, AtRuntime + PROTECTED;
 
             /// Reject writes after a failed background save, so that the failure is noticed.
-            stop_writes_on_bgsave_error: bool = true, YesNo, AtRuntime;
+            stop_writes_on_bgsave_error: bool = true, YesNo, AtRuntime + SHARED;
 
             /// Compress strings in snapshots.
-            rdbcompression: bool = true, YesNo, AtRuntime;
+            rdbcompression: bool = true, YesNo, AtRuntime + SHARED;
 
             /// Write and verify a checksum over the whole snapshot.
             rdbchecksum: bool = true, YesNo, AtStart;
@@ -83,10 +83,10 @@ macro_rules! persistence {
 
             /// Rewrite the AOF when it has grown by this percentage. Zero disables automatic
             /// rewrites.
-            auto_aof_rewrite_percentage: u32 = 100, Int(0..=INT_MAX), AtRuntime;
+            auto_aof_rewrite_percentage: u32 = 100, Int(0..=INT_MAX), AtRuntime + SHARED;
 
             /// Do not rewrite an append-only file that is smaller than this.
-            auto_aof_rewrite_min_size: u64 = 64 * MIB, Memory::SIGNED, AtRuntime;
+            auto_aof_rewrite_min_size: u64 = 64 * MIB, Memory::SIGNED, AtRuntime + SHARED;
 
             /// Start even if the end of the AOF is truncated, with the data before that point.
             aof_load_truncated: bool = true, YesNo, AtRuntime;

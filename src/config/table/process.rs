@@ -68,7 +68,7 @@ macro_rules! process {
             pidfile: Option<Vec<u8>> = None, OptionalText, AtStart;
 
             /// The least important messages that are logged.
-            loglevel: LogLevel = LogLevel::Notice, Choice, AtRuntime;
+            loglevel: LogLevel = LogLevel::Notice, Choice, AtRuntime + SHARED;
 
             /// The file to log to; empty is the standard output.
             logfile: Vec<u8> = Vec::new(), Text, AtStart;
@@ -77,7 +77,7 @@ macro_rules! process {
             log_format: LogFormat = LogFormat::Text, Choice, AtStart + OURS;
 
             /// How many times per second periodic background tasks run.
-            hz: u32 = 10, Rounded { accepts: 0..=INT_MAX, to: 1..=500 }, AtRuntime;
+            hz: u32 = 10, Rounded { accepts: 0..=INT_MAX, to: 1..=500 }, AtRuntime + SHARED;
 
             /// How long a shutdown waits for replicas that are behind, in seconds. Zero does not
             /// wait. A shutdown with a failover first tries for that long to find a successor.

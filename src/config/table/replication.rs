@@ -80,17 +80,18 @@ macro_rules! replication {
             replica_announce_port also "slave-announce-port": u16 = 0, Int(0..=65_535), AtRuntime;
 
             /// The timeout of a silent replication link, in seconds.
-            repl_timeout: u32 = 60, Int(1..=INT_MAX), AtRuntime;
+            repl_timeout: u32 = 60, Int(1..=INT_MAX), AtRuntime + SHARED;
 
             /// How often a primary pings its replicas, in seconds.
             repl_ping_replica_period also "repl-ping-slave-period": u32
                 = 10, Int(1..=INT_MAX), AtRuntime;
 
             /// The size of the replication backlog, which allows partial resyncs; at least 16 KiB.
-            repl_backlog_size: u64 = MIB, AtLeast { accepts: 1, raised_to: 16 * KIB }, AtRuntime;
+            repl_backlog_size: u64 = MIB, AtLeast { accepts: 1, raised_to: 16 * KIB },
+                AtRuntime + SHARED;
 
             /// How long the backlog is kept without replicas, in seconds. Zero means forever.
-            repl_backlog_ttl: u64 = 3_600, Int(0..=i64::MAX), AtRuntime;
+            repl_backlog_ttl: u64 = 3_600, Int(0..=i64::MAX), AtRuntime + SHARED;
 
             /// Collect small writes to replicas into larger packets, for up to 40 ms. A change
             /// applies to replicas that connect after it.
@@ -100,7 +101,7 @@ macro_rules! replication {
             repl_diskless_sync: bool = true, YesNo, AtRuntime;
 
             /// How long to wait for more replicas before a diskless full sync starts, in seconds.
-            repl_diskless_sync_delay: u32 = 5, Int(0..=INT_MAX), AtRuntime;
+            repl_diskless_sync_delay: u32 = 5, Int(0..=INT_MAX), AtRuntime + SHARED;
 
             /// Start a diskless full sync at once when this many replicas are waiting. With zero,
             /// the full delay always applies.

@@ -41,7 +41,7 @@ macro_rules! security {
             acl_pubsub_default: PubsubDefault = PubsubDefault::ResetChannels, Choice, AtRuntime;
 
             /// How many entries ACL LOG keeps.
-            acllog_max_len: u64 = 128, Int(0..=i64::MAX), AtRuntime;
+            acllog_max_len: u64 = 128, Int(0..=i64::MAX), AtRuntime + SHARED;
 
             /// The connections that may use DEBUG.
             enable_debug_command: EnableFor = EnableFor::NoClient, Choice, AtStart;

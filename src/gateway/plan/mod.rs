@@ -120,6 +120,9 @@ impl<'p> Planner<'p, '_> {
     #[inline(never)]
     fn route_without_keys(&mut self, call: Call<'_>) -> CmdResult<Planned> {
         Ok(match call.command.route {
+            Route::Refused if call.command.flags.contains(Flags::SHARES) => {
+                self.relay(call, Kind::Barrier, Target::Home)
+            }
             Route::Refused => return Err(not_offered(call.command)),
             Route::AllShards(merge) if self.is_sharded() => {
                 // RANDOMKEY takes the first key, so the order is random.

@@ -1,6 +1,7 @@
 //! The autopilot's thread: surveys the nodes, lets the [`Pilot`] decide, and sends its orders.
 
 mod peers;
+pub(super) mod shared;
 mod surveyor;
 
 use std::io;
@@ -10,13 +11,17 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use self::peers::Peers;
+use self::shared::Sharer;
+use self::shared::store::Store;
 use self::surveyor::Surveyor;
+use super::http::data_obstacle;
 use crate::base::Millis;
 use crate::cluster::ClusterView;
-use crate::cluster::autopilot::{Order, Pilot, Shape, State, Step, Timeouts, Verdict};
+use crate::cluster::autopilot::{Order, Pilot, Shape, State, Step, Survey, Timeouts, Verdict};
 use crate::commands::autopilot::OUTDATED;
 use crate::persist::rdb::functions;
 use crate::resp::encode_command;
+use crate::state::conditions::Condition;
 use crate::state::{Server, autopilot};
 
 /// The pauses between rounds: after a step or a change, while something is to be done, and
@@ -28,7 +33,7 @@ const IDLE: Duration = Duration::from_secs(10);
 const STEP_LIMIT: Duration = Duration::from_secs(10);
 
 /// Starts the thread once `autopilot-seeds` is set. After a failure, the next call tries again.
-pub(super) fn start_if_wanted(server: &Arc<Server>) {
+pub(super) fn start_if_wanted(server: &Arc<Server>, store: &Arc<Store>) {
     let is_started = &server.autopilot.is_started;
     if is_started.load(Ordering::Relaxed) {
         return;
@@ -37,8 +42,9 @@ pub(super) fn start_if_wanted(server: &Arc<Server>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let (thread, shared) =
         (std::thread::Builder::new().name("autopilot".to_owned()), Arc::clone(server));
+    let store = Arc::clone(store);
     let started = runtime.and_then(|runtime| {
-        thread.spawn(move || tokio::task::LocalSet::new().block_on(&runtime, run(shared)))
+        thread.spawn(move || tokio::task::LocalSet::new().block_on(&runtime, run(shared, store)))
     });
     is_started.store(started.is_ok(), Ordering::Relaxed);
     if let Err(error) = started {
@@ -47,16 +53,21 @@ pub(super) fn start_if_wanted(server: &Arc<Server>) {
     }
 }
 
-async fn run(server: Arc<Server>) {
+async fn run(server: Arc<Server>, store: Arc<Store>) {
     let Some(views) = server.cluster.clone() else { return };
     let peers = Rc::new(Peers::new(Arc::clone(&server)));
+    let sharer = Rc::new(Sharer { peers: Rc::clone(&peers), store, turn: Default::default() });
+    tokio::task::spawn_local(Rc::clone(&sharer).serve());
     let surveyor = Surveyor { peers, addresses: Default::default() };
-    let mut driver = Driver { surveyor, pilot: Pilot::default(), started: Instant::now() };
+    let mut driver = Driver { surveyor, sharer, pilot: Pilot::default(), started: Instant::now() };
     loop {
         let (view, settings) = (views.load_full(), server.settings());
         let pause = match autopilot::shape(&settings) {
             Some(shape) => driver.round(&server, &view, shape).await,
-            None => IDLE,
+            None => {
+                server.conditions.set(Condition::USERS_UNCONFIRMED, false);
+                IDLE
+            }
         };
         let end = Instant::now() + pause;
         loop {
@@ -72,6 +83,7 @@ async fn run(server: Arc<Server>) {
 
 struct Driver {
     surveyor: Surveyor,
+    sharer: Rc<Sharer>,
     pilot: Pilot,
     started: Instant,
 }
@@ -79,13 +91,21 @@ struct Driver {
 impl Driver {
     /// Runs one round, and returns the pause before the next.
     async fn round(&mut self, server: &Server, view: &ClusterView, shape: Shape) -> Duration {
-        let (survey, settings) = (self.surveyor.survey(view).await, server.settings());
+        let ((survey, copied), settings) = (self.survey(server, view).await, server.settings());
         let timeouts = Timeouts {
             replace_after: Millis::from_secs(settings.autopilot_replace_after.into()),
             node_timeout: settings.cluster_node_timeout,
         };
         let now = Millis(self.started.elapsed().as_millis() as u64);
-        let decision = self.pilot.decide(now, view.my_id(), &survey, timeouts);
+        let mut decision = self.pilot.decide(now, view.my_id(), &survey, timeouts);
+        if let Err(error) = copied
+            && decision.verdict.state != State::Blocked
+        {
+            let reason = format!("this node cannot copy the shared configuration ({error})");
+            decision.verdict = State::Waiting.because(reason + ": remove the cause");
+            // A new node must have the users before it joins.
+            decision.meetings.retain(|_| view.size > 0);
+        }
         server.autopilot.is_founding.store(self.pilot.is_founding(), Ordering::SeqCst);
         let state = decision.verdict.state;
         publish(server, shape, decision.verdict);
@@ -106,9 +126,31 @@ impl Driver {
         }
         match state {
             _ if decision.order.is_some() || self.pilot.is_founding() => SOON,
+            _ if server.conditions.load().contains(Condition::USERS_UNCONFIRMED) => BUSY,
             State::Ok if decision.meetings.is_empty() => IDLE,
             _ => BUSY,
         }
+    }
+
+    /// Surveys the nodes, and copies a newer shared configuration from them.
+    ///
+    /// A starting node then trusts its users if a majority has answered, because one of those nodes
+    /// has every acknowledged change. A cluster can also serve with a minority of its nodes; there
+    /// it waits for the others until `cluster-node-timeout`.
+    async fn survey(&mut self, server: &Server, view: &ClusterView) -> (Survey, io::Result<()>) {
+        let is_starting = server.conditions.load().contains(Condition::USERS_UNCONFIRMED);
+        if is_starting {
+            self.surveyor.addresses.clear(); // so that it asks all nodes
+        }
+        let has_waited = is_starting
+            && self.started.elapsed() > server.settings().cluster_node_timeout.to_duration()
+            && data_obstacle(server).is_none();
+        let survey = self.surveyor.survey(view).await;
+        let copied = self.sharer.catch_up(view, &survey, &self.surveyor).await;
+        if is_starting && copied.is_ok() && (has_waited || has_majority(view, &survey)) {
+            server.conditions.set(Condition::USERS_UNCONFIRMED, false);
+        }
+        (survey, copied)
     }
 
     async fn send(&self, server: &Server, order: &Order) -> io::Result<()> {
@@ -123,6 +165,18 @@ impl Driver {
         let address = self.surveyor.addresses.get(&order.to).ok_or(io::ErrorKind::NotFound)?;
         self.surveyor.peers.call(*address, &request, STEP_LIMIT).await.map(drop)
     }
+}
+
+/// Whether this node is in a cluster, and most of its nodes have answered. The other nodes' tables
+/// count too, because that of a joining node is incomplete.
+fn has_majority(view: &ClusterView, survey: &Survey) -> bool {
+    let mut tables = view.nodes.iter().filter_map(|node| survey.get(node.id)).peekable();
+    let has_answered = |id| survey.get(id).is_some();
+    view.size > 0
+        && tables.peek().is_some()
+        && tables.all(|it| {
+            it.entries().filter(|it| has_answered(it.id)).count() * 2 > it.entries().count()
+        })
 }
 
 fn publish(server: &Server, shape: Shape, verdict: Verdict) {

@@ -15,6 +15,7 @@ use crate::config::Settings;
 use crate::config::kind::Lines;
 use crate::resp::Value;
 use crate::server::control::answer_to;
+use crate::server::control::shared_config::edit_overlay;
 use crate::server::files::file_writer::FileWriter;
 use crate::server::files::replace::{New, replace};
 use crate::spec::CmdError;
@@ -106,6 +107,7 @@ pub(in crate::server) fn apply_requirepass(
         let new = server.acl.new_users(after);
         let users = server.acl.users().with_default_password(password, new);
         server.put_changed_users(users, &[DEFAULT_USER]);
+        edit_overlay(server, |it| it.own_users.remove(DEFAULT_USER));
     }
 }
 
@@ -123,6 +125,7 @@ pub(in crate::server) fn serve(
             let new = server.acl.new_users(&settings);
             match server.acl.users().with_rules(&name, &rules.0, new) {
                 Ok(users) => {
+                    edit_overlay(server, |it| it.own_users.remove(&name));
                     if server.acl.users().get(&name).is_some() {
                         return replace_users(server, users, waiting, Value::ok());
                     }
@@ -134,10 +137,16 @@ pub(in crate::server) fn serve(
         }
         AclRequest::DelUser(names) => {
             let (users, removed) = server.acl.users().without(&names);
+            edit_overlay(server, |it| {
+                names.iter().for_each(|name| drop(it.own_users.remove(name)))
+            });
             return replace_users(server, users, waiting, Value::Int(removed as i64));
         }
         AclRequest::Load => match load(server, &settings) {
             Ok(users) => {
+                let users = edit_overlay(server, |it| {
+                    it.apply_to_loaded(&users, &server.acl.users(), server.acl.catalog)
+                });
                 replace_users(server, users, waiting, Value::ok());
                 tracing::info!("ACL file loaded");
                 return warn_about_requirepass(server, &settings);
@@ -149,6 +158,7 @@ pub(in crate::server) fn serve(
         },
         AclRequest::Save => {
             let (users, catalog) = (server.acl.users(), server.acl.catalog);
+            let users = server.autopilot.overlay.load().own(&users, catalog);
             let save = move || answer_to(waiting, save(&users.to_text(catalog), &settings));
             return file_writer.submit(save);
         }
@@ -162,7 +172,12 @@ pub(in crate::server) fn serve(
 
 /// Puts `users` in force. Sends `reply` when the connections are closed whose user was removed or
 /// has lost a subscribed channel. The requesting connection closes by itself after its reply.
-fn replace_users(server: &Server, users: Users, waiting: Option<ReplyHandle>, reply: Value) {
+pub(super) fn replace_users(
+    server: &Server,
+    users: Users,
+    waiting: Option<ReplyHandle>,
+    reply: Value,
+) {
     let before = server.acl.users();
     server.put_users(users);
     let (users, own) = (server.acl.users(), waiting.as_ref().map(|waiting| waiting.client.id));

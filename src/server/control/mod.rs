@@ -8,6 +8,7 @@ pub(super) mod config_file;
 pub(super) mod cron;
 mod pauses;
 mod settings;
+pub(super) mod shared_config;
 pub(super) mod shutdown;
 pub(super) mod turns;
 pub(super) mod unsupported;
@@ -27,6 +28,7 @@ use self::pauses::Pauses;
 use self::shutdown::PendingShutdown;
 use self::turns::{Scheduler, Work};
 use super::accept::listeners::Listeners;
+use super::autopilot::shared::store::Store;
 use super::bus::{Bus, BusError};
 use super::connection::clients_cron::ClientsCron;
 use super::files::file_writer::FileWriter;
@@ -85,6 +87,7 @@ pub(super) struct ControlLoop {
     /// What CONFIG REWRITE writes; `None` without a configuration file.
     pub file: Option<ConfigFile>,
     pub file_writer: FileWriter,
+    pub shared: Arc<Store>,
     /// `None` when cluster mode is off.
     pub bus: Option<Bus>,
     /// `None` in clusters, and on a sentinel.
@@ -133,6 +136,10 @@ impl ControlLoop {
                         bus.catch_up().await;
                     }
                     self.tick()
+                }
+                update = self.shared.updates.next() => {
+                    shared_config::apply(&mut self, update);
+                    true
                 }
                 work = poll_fn(|cx| {
                     let control = &self.server.control;
@@ -183,7 +190,7 @@ impl ControlLoop {
             bus.report_loaded();
         }
         self.saver.tick(&self.server, now);
-        super::autopilot::start_if_wanted(&self.server);
+        super::autopilot::start_if_wanted(&self.server, &self.shared);
         if !self.advance_shutdown(now) {
             return false;
         }
@@ -209,6 +216,7 @@ impl ControlLoop {
                 Some(bus) => bus.serve_autopilot(*request, waiting),
                 None => answer_to(waiting, Err(CmdError::ClusterDisabled)),
             },
+            Request::Shared(request) => self.shared.post(&self.server, *request, waiting),
             Request::Sentinel(request) => {
                 if let Some(watch) = &mut self.watch {
                     watch.request(request, waiting);

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use super::certificates::ConfigSet;
+use super::shared_config::edit_overlay;
 use super::{ControlLoop, answer_to};
 use super::{acl, unsupported};
-use crate::config::{SetError, Settings};
+use crate::config::shared::swap_settings;
+use crate::config::{SetError, Setting, Settings};
 use crate::engine::unix_millis;
 use crate::resp::Value;
 use crate::server::files::dir;
@@ -209,7 +211,17 @@ impl ControlLoop {
         for hook in HOOKS {
             (hook.apply)(self, &mut change);
         }
+        for setting in pairs.iter().filter_map(|pair| Setting::find(pair.0)) {
+            edit_overlay(&self.server, |it| it.own_settings.remove(setting.spec.name));
+        }
         answer_to(change.waiting, Ok(Value::ok()));
+    }
+
+    /// Applies a change of shared settings, which no hook needs to prepare.
+    pub(super) fn put_shared_settings(&mut self, after: Settings) {
+        let (before, after) = (self.server.settings(), Arc::new(after));
+        let mut change = Change { before, after, pairs: &[], waiting: None };
+        HOOKS.iter().for_each(|hook| (hook.apply)(self, &mut change));
     }
 
     fn config_rewrite(&self, waiting: Option<ReplyHandle>) {
@@ -219,8 +231,10 @@ impl ControlLoop {
         };
         let mut settings = Settings::clone(&self.server.settings.load());
         let (users, catalog) = (self.server.acl.users(), self.server.acl.catalog);
+        let overlay = self.server.autopilot.overlay.load_full();
         self.file_writer.submit(move || {
-            settings.user = acl::lines(&users, catalog, &settings);
+            swap_settings(&mut settings, &overlay.own_settings);
+            settings.user = acl::lines(&overlay.own(&users, catalog), catalog, &settings);
             answer_to(waiting, file.rewrite_and_log(&settings));
         });
     }

@@ -14,6 +14,7 @@ use std::path::Path;
 use super::data_file::Replacement;
 use super::replace;
 use crate::config::Settings;
+use crate::server::autopilot::shared::store::Store;
 use crate::server::{aof, membership};
 
 /// Removes the abandoned temporary files of snapshots, AOF rewrites and rewritten text files.
@@ -25,7 +26,8 @@ pub(in crate::server) fn remove_all(settings: &Settings, config_file: Option<&Pa
     aof::remove_leftovers(settings);
     let member_file = membership::path_for(settings);
     let texts = [path_of(&settings.cluster_config_file), path_of(&settings.aclfile), &member_file];
-    for path in texts.into_iter().chain(config_file) {
+    let shared = Store::path_for(settings);
+    for path in texts.into_iter().chain([&*shared]).chain(config_file) {
         let Ok(path) = replace::target(path) else { continue };
         remove_named(replace::parent_of(&path), |name| replace::writer_of(name, &path));
     }

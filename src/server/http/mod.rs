@@ -21,7 +21,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
 
 pub use self::console::{ConsoleAccess, set_console_collector};
-pub(super) use self::readiness::lacks_write_quorum;
+pub(super) use self::readiness::{data_obstacle, lacks_write_quorum};
 use self::routes::Routes;
 use super::accept::Admitter;
 use super::net::Listener;

@@ -20,6 +20,12 @@ const NO_WRITE_QUORUM: &str = "no-write-quorum: too few members of the shard are
 
 /// The reason why the node is not ready, or `None` if it is ready.
 pub(super) fn obstacle(server: &Server) -> Option<&'static str> {
+    let is_unconfirmed = server.conditions.load().contains(Condition::USERS_UNCONFIRMED);
+    data_obstacle(server).or(is_unconfirmed.then_some("waiting for the shared configuration"))
+}
+
+/// The same, whatever the node's users are.
+pub(in crate::server) fn data_obstacle(server: &Server) -> Option<&'static str> {
     if server.shutdown_at.load(Ordering::Relaxed) > 0 {
         return Some(SHUTTING_DOWN);
     }

@@ -28,6 +28,7 @@ pub enum Request {
         key_stats: LocalKeyStats,
     },
     Autopilot(Box<AutopilotRequest>),
+    Shared(Box<SharedRequest>),
     Replication(ReplicationRequest),
     /// A request to the sentinel state machine.
     Sentinel(crate::sentinel::Request),
@@ -53,6 +54,13 @@ pub enum Request {
 pub struct AutopilotRequest {
     pub local: crate::cluster::autopilot::Local,
     pub command: Option<(crate::cluster::autopilot::Token, Admin)>,
+}
+
+/// A request about the shared configuration, which the autopilot's thread serves.
+#[derive(Debug)]
+pub enum SharedRequest {
+    Edit(super::shared_config::Edit),
+    Peer(crate::config::shared::Message),
 }
 
 /// A request from a CONFIG command.

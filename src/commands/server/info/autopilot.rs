@@ -1,6 +1,6 @@
 //! INFO's Autopilot section.
 
-use super::field::{Field, text};
+use super::field::{Field, Value, text};
 
 pub(super) const FIELDS: &[Field] = &[
     text(
@@ -11,4 +11,25 @@ pub(super) const FIELDS: &[Field] = &[
     text("autopilot_reason", "The reason for that state in one sentence, with the remedy.", |it| {
         it.server.autopilot.verdict(it.settings).map(|it| it.reason).into()
     }),
+    text("shared_version", "The version of the shared configuration, if there is one.", |it| {
+        let version = it.server.autopilot.overlay.load().document.version;
+        (version.0 > 0).then(|| format!("{}-{}", version.0, version.1)).into()
+    }),
+    text("shared_settings", "The names of the shared settings.", |it| {
+        names(it.server.autopilot.overlay.load().document.settings.keys())
+    }),
+    text(
+        "shared_overrides",
+        "Those that hide a value of this node other than the default.",
+        |it| names(it.server.autopilot.overlay.load().overrides()),
+    ),
+    text("shared_invalid", "The shared settings and users that this node cannot apply.", |it| {
+        let overlay = it.server.autopilot.overlay.load();
+        names(overlay.invalid_settings.iter().chain(&overlay.invalid_users))
+    }),
 ];
+
+fn names<'a>(names: impl Iterator<Item = &'a String>) -> Value {
+    let names: Vec<_> = names.map(|it| it.escape_debug().to_string()).collect();
+    (!names.is_empty()).then(|| names.join(",")).into()
+}

@@ -46,6 +46,11 @@ impl Drop for Descriptor {
 
 /// Opens a link to a node, as the client's user.
 pub(super) fn open(server: &Arc<Server>, node: &ViewNode, client: &Client) -> Opening {
+    // The other node would not notice a revoked password.
+    if crate::commands::autopilot::may_be_revoked(server, client) {
+        let reason = "this node waits for the other nodes, which may have newer users".to_owned();
+        return Box::pin(async { Err(LinkFailure::Unreachable(reason)) });
+    }
     let user = client.user.as_ref().expect("an accepted client has a user");
     let has_password: &[u8] = if user.no_password { b"0" } else { b"1" };
     let address = client.shared.peer.as_bytes();

@@ -1,5 +1,7 @@
 //! The findings of the nodes' autopilots.
 
+use std::collections::BTreeSet;
+
 use super::Finding;
 use crate::tools::cluster::show::escaped;
 use crate::tools::cluster::status::Statuses;
@@ -12,5 +14,28 @@ pub(super) fn examine(statuses: &Statuses) -> Option<Finding> {
         let finding =
             Finding::warning(format!("the autopilot is {state}"), escaped(reason.as_bytes()));
         Some(Finding { is_error: state == "blocked", ..finding })
+    })
+}
+
+/// The entries of the shared configuration that hide a node's own value, or that it cannot apply.
+pub(super) fn examine_shared(statuses: &Statuses) -> impl Iterator<Item = Finding> {
+    let checks = [
+        (
+            "shared_overrides",
+            "shared settings override a node's own value",
+            "remove them with CONFIG UNSET, or from the nodes' files",
+        ),
+        (
+            "shared_invalid",
+            "a node cannot apply shared settings or users",
+            "run the same release on all nodes, or change them on the gateway",
+        ),
+    ];
+    checks.into_iter().filter_map(|(field, what, remedy)| {
+        let infos = statuses.values().filter_map(|status| status.info.as_ref().ok());
+        let names: BTreeSet<_> =
+            infos.flat_map(|it| it.text(field).split_terminator(',')).collect();
+        let names = escaped(Vec::from_iter(names).join(", ").as_bytes());
+        (!names.is_empty()).then(|| Finding::warning(format!("{what}: {names}"), remedy))
     })
 }

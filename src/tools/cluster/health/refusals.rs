@@ -138,6 +138,10 @@ fn describe(obstacle: Obstacle) -> Finding {
             "delays writes: it is shutting down",
             "wait until it has ended, or send SHUTDOWN ABORT",
         ),
+        Obstacle::UsersUnconfirmed => warning(
+            "serves only the replication user (LOADING): it may lack shared users",
+            "start the other nodes",
+        ),
         Obstacle::LeaseExpired => warning(
             "delays writes: it has no contact with a majority of the primaries",
             "check the other primaries and the network",
@@ -170,7 +174,7 @@ fn is_inferred(obstacle: Obstacle, info: &Info, status: Option<&Status>) -> bool
         | Obstacle::ClusterDown
         | Obstacle::ReadsNotGuaranteed => false,
         // Such a server refuses INFO while it is busy, and has no lease.
-        Obstacle::Busy | Obstacle::LeaseExpired => false,
+        Obstacle::Busy | Obstacle::LeaseExpired | Obstacle::UsersUnconfirmed => false,
     }
 }
 

@@ -1,0 +1,46 @@
+//! Users as entries of the shared configuration.
+
+use super::{Catalog, DEFAULT_USER, NewUsers, User, Users};
+use crate::config::Settings;
+use crate::config::shared::UserEntries;
+
+/// The user as whom this node replicates and migrates slots. It cannot be shared.
+#[must_use]
+pub fn replication_user(settings: &Settings) -> &[u8] {
+    let logs_in = settings.masterauth.as_ref().is_some_and(|it| !it.is_empty());
+    settings.masteruser.as_deref().filter(|it| logs_in && !it.is_empty()).unwrap_or(DEFAULT_USER)
+}
+
+impl Users {
+    /// Returns the table with the entries applied, and the names of those that this node cannot
+    /// parse. Such a user is disabled and has no permissions, because its entry may revoke some.
+    #[must_use]
+    pub fn with_entries(&self, entries: &UserEntries, catalog: &Catalog) -> (Users, Vec<String>) {
+        let (mut users, mut invalid) = (self.clone(), Vec::new());
+        for (text, rules) in entries {
+            let name = text.as_bytes();
+            let user = rules.as_ref().map(|rules| {
+                let mut user = User::new(catalog, 0, name, false);
+                if user.apply_all(catalog, &rules.split(' ').collect::<Vec<_>>(), false).is_err() {
+                    invalid.push(text.clone());
+                    return User::new(catalog, 0, name, false);
+                }
+                user
+            });
+            users.assign(name, user, catalog);
+        }
+        (users, invalid)
+    }
+
+    /// Replaces or deletes a user. An existing one keeps its ID, and so its connections.
+    pub fn assign(&mut self, name: &[u8], user: Option<User>, catalog: &Catalog) {
+        let Some(mut user) = user else { return *self = self.without(&[name]).0 };
+        user.id = match self.get(name) {
+            Some(old) => old.id,
+            None => self.fresh(name, NewUsers { catalog, all_channels: false }).id,
+        };
+        if self.get(name).is_none_or(|old| **old != user) {
+            self.put(user);
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! The shared configuration: the users and settings that are set once for a whole cluster.
+//!
+//! This module has the document and its settings, and `agreement` the protocol that changes it.
+//! `docs/shared-configuration.md` has the rules.
+
+mod agreement;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::agreement::{Answer, Message, Proposal, Record, Setback, Voter};
+use super::table::SHARED_SECTIONS;
+use super::{Caller, SetError, Setting, Settings};
+use crate::base::{NodeId, tokens};
+use crate::spec::config::{ConfigFlags, When};
+
+/// A counter, and the node that chose it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Version(pub u64, pub NodeId);
+
+/// The full rules of each user, or `None` for a deleted one.
+pub type UserEntries = BTreeMap<String, Option<String>>;
+/// The value of each setting, as CONFIG SET takes it.
+pub type SettingEntries = BTreeMap<String, String>;
+
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Document {
+    pub version: Version,
+    pub users: UserEntries,
+    pub settings: SettingEntries,
+}
+
+/// Shows only the version, because the users have password hashes.
+impl std::fmt::Debug for Document {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.version.fmt(f)
+    }
+}
+
+impl Setting {
+    /// Whether the shared configuration may have this setting.
+    #[must_use]
+    pub fn is_shareable(&self) -> bool {
+        let (spec, never) = (&self.spec, ConfigFlags::LOCAL | ConfigFlags::SENSITIVE);
+        (spec.flags.contains(ConfigFlags::SHARED) || SHARED_SECTIONS.contains(&spec.section))
+            && spec.when == When::AtRuntime
+            && !spec.flags.intersects(never)
+    }
+
+    /// The argument of CONFIG SET that gives this value. Unlike CONFIG GET, it keeps a percentage.
+    #[must_use]
+    pub fn argument(&self, settings: &Settings) -> String {
+        let args = tokens::split(&(self.lines)(settings).join(&b' ')).unwrap_or_default();
+        String::from_utf8_lossy(&args.join(&b' ')).into_owned()
+    }
+}
+
+/// Sets each entry that this node accepts, and returns the values that they have replaced.
+pub fn swap_settings(settings: &mut Settings, entries: &SettingEntries) -> SettingEntries {
+    let swap = |(name, value): (&String, &String)| {
+        let before =
+            Setting::find(name.as_bytes()).filter(|it| it.is_shareable())?.argument(settings);
+        settings.set(&[(name.as_bytes(), value.as_bytes())], Caller::Remote).ok()?;
+        Some((name.clone(), before))
+    };
+    entries.iter().filter_map(swap).collect()
+}
+
+/// The entries for a CONFIG SET that changes `settings`.
+///
+/// # Errors
+/// If a setting cannot be shared, or a value is invalid.
+pub fn entries_for(
+    mut settings: Settings,
+    pairs: &[(&[u8], &[u8])],
+) -> Result<SettingEntries, SetError> {
+    let named = pairs.iter().filter_map(|pair| Setting::find(pair.0));
+    if let Some(local) = named.clone().find(|it| !it.is_shareable()) {
+        let cause = "it cannot be shared: set it in each node's file, or on the node's own port";
+        return Err(SetError::not_applied(local.spec.name, cause));
+    }
+    settings.set(pairs, Caller::Remote)?;
+    Ok(named.map(|it| (it.spec.name.to_owned(), it.argument(&settings))).collect())
+}

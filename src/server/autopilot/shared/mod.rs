@@ -1,0 +1,160 @@
+//! The driver of the shared configuration: makes changes, answers other nodes, and copies newer
+//! documents. [`crate::config::shared`] decides.
+
+pub(in crate::server) mod store;
+
+use std::io;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::Mutex;
+use tokio::task::spawn_local;
+
+use self::store::Store;
+use super::peers::Peers;
+use super::surveyor::Surveyor;
+use crate::base::{NodeId, Rng};
+use crate::cluster::ClusterView;
+use crate::cluster::autopilot::Survey;
+use crate::config::shared::{Answer, Message, Proposal, Record, Setback, Voter};
+use crate::resp::{Value, encode_command};
+use crate::spec::CmdError;
+use crate::state::control::{ReplyHandle, SharedRequest};
+use crate::state::shared_config::{Base, Edit};
+
+/// The time for an answer, and for that of a node that is marked FAIL but may be back.
+const LIMIT: Duration = Duration::from_secs(5);
+const FAILED_LIMIT: Duration = Duration::from_millis(300);
+
+pub(super) struct Sharer {
+    pub peers: Rc<Peers>,
+    pub store: Arc<Store>,
+    /// This node makes one change at a time.
+    pub turn: Mutex<()>,
+}
+
+impl Sharer {
+    pub async fn serve(self: Rc<Self>) {
+        loop {
+            let ((request, waiting), this) = (self.store.requests.next().await, Rc::clone(&self));
+            spawn_local(async move {
+                let reply = match request {
+                    SharedRequest::Edit(edit) => this.change(&edit, &waiting).await,
+                    SharedRequest::Peer(it) => {
+                        this.answer(it).await.map_err(|it| format!("ERR {it}"))
+                    }
+                };
+                waiting.reply(reply.map_err(|it| CmdError::owned(it.replace(['\r', '\n'], " "))));
+            });
+        }
+    }
+
+    async fn answer(&self, message: Message) -> io::Result<Value> {
+        let answer = self.store.update(|record| record.answer(message)).await?;
+        Ok(Value::Bulk(serde_json::to_vec(&answer)?.into()))
+    }
+
+    /// Attempts a change until `gateway-timeout`, by which time a dead node is marked FAIL.
+    async fn change(self: &Rc<Self>, edit: &Edit, waiting: &ReplyHandle) -> Result<Value, String> {
+        let (server, began) = (&self.peers.server, Instant::now());
+        let _turn = self.turn.lock().await;
+        let (mut proposal, mut first_reply, mut setback) =
+            (Proposal::default(), None, Setback::Conflict);
+        let (mut rng, mut pause_max) = (Rng::from_entropy(), 10);
+        while began.elapsed() < server.settings().gateway_timeout.to_duration()
+            && !waiting.client.is_killed()
+        {
+            let view = server.cluster.as_ref().map(|it| it.load_full()).filter(|it| it.size > 0);
+            let view = view.ok_or("ERR This node is not in a cluster yet: see INFO autopilot")?;
+            let promise = proposal.begin(view.my_id(), &*self.store.record.lock().await);
+            setback = match proposal.end_round(self.ask_all(&view, promise).await) {
+                Ok(newest) => {
+                    let (settings, users) = (&*server.settings(), &*server.acl.users());
+                    let base = Base { settings, users, new: server.acl.new_users(settings) };
+                    let (document, reply) = edit.apply(newest, &base)?;
+                    // A later attempt may find its own deletions, and count none.
+                    let reply = first_reply.get_or_insert(reply);
+                    match proposal.end_round(self.ask_all(&view, Message::Store(document)).await) {
+                        Ok(_) => return Ok(reply.clone()),
+                        Err(setback) => setback,
+                    }
+                }
+                Err(setback) => setback,
+            };
+            pause_max = (pause_max * 2).min(1000);
+            tokio::time::sleep(Duration::from_millis(rng.below(pause_max))).await;
+        }
+        Err(format!("NOACK Too few nodes have confirmed the change ({setback}): repeat it"))
+    }
+
+    async fn ask_all(self: &Rc<Self>, view: &ClusterView, message: Message) -> Vec<Voter> {
+        let (me, is_tls) = (view.my_id(), self.peers.server.settings().dials_peers_with_tls());
+        let tasks = view.nodes.iter().cloned().map(|node| {
+            let (this, message) = (Rc::clone(self), message.clone());
+            spawn_local(async move {
+                if node.id == me {
+                    return this.store.update(|record| record.answer(message)).await;
+                }
+                let limit = if node.failed { FAILED_LIMIT } else { LIMIT };
+                let found = this.peers.resolve(&node.ip, node.client_port(is_tls), limit).await?;
+                this.ask(node.id, found.first(), &message, limit).await
+            })
+        });
+        let mut voters = Vec::new();
+        for (node, task) in view.nodes.iter().zip(tasks.collect::<Vec<_>>()) {
+            let answer = task.await.unwrap_or_else(|error| Err(error.into()));
+            let answer =
+                answer.map_err(|it| format!("{}:{}: {it}", node.ip, node.client_port(is_tls)));
+            voters.push(Voter { is_failed: node.failed, answer });
+        }
+        voters
+    }
+
+    async fn ask(
+        &self,
+        node: NodeId,
+        at: Option<&SocketAddr>,
+        message: &Message,
+        limit: Duration,
+    ) -> io::Result<Answer> {
+        let (at, message) = (at.ok_or(io::ErrorKind::NotFound)?, serde_json::to_vec(message)?);
+        let request = encode_command(&[b"PEER", &b"SHARED"[..], &node.to_text(), &message]);
+        let reply = self.peers.call(*at, &request, limit).await?;
+        Ok(serde_json::from_slice(reply.text().unwrap_or_default())?)
+    }
+
+    /// Copies the newest document of this node's cluster, or of the one that it is about to join.
+    pub async fn catch_up(
+        &self,
+        view: &ClusterView,
+        survey: &Survey,
+        from: &Surveyor,
+    ) -> io::Result<()> {
+        let is_empty = survey.get(view.my_id()).is_some_and(|me| me.is_empty());
+        let mut clusters = survey.clusters();
+        if !is_empty || clusters.len() > 1 {
+            let is_known = |id| view.nodes.iter().any(|node| node.id == id);
+            clusters.retain(|cluster| cluster.iter().any(|it| is_known(it.me.id)));
+        }
+        let sources = clusters.into_iter().flatten().filter(|it| it.local.shape.is_some());
+        let Some(source) = sources.max_by_key(|it| it.local.shared_version) else { return Ok(()) };
+        let (own, id) = (self.store.record.lock().await.document.version, source.me.id);
+        // After CLUSTER RESET, a node may still have the document of another cluster.
+        let is_stranger = is_empty && view.nodes.len() == 1;
+        if source.local.shared_version == own || (source.local.shared_version < own && !is_stranger)
+        {
+            return Ok(());
+        }
+        let answer = self.ask(id, from.addresses.get(&id), &Message::Read, LIMIT).await?;
+        let Answer::Document(document) = answer else {
+            return Err(io::ErrorKind::InvalidData.into());
+        };
+        let copy = |record: &mut Record| match is_stranger && record.document.version == own {
+            true => record.document = document,
+            false => record.copy(document),
+        };
+        self.store.update(copy).await
+    }
+}

@@ -1,0 +1,105 @@
+//! The file of the shared configuration, and the channels between the control loop and the
+//! autopilot's thread.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::{fs, io};
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Mutex, mpsc, oneshot};
+
+use crate::config::Settings;
+use crate::config::shared::{Document, Record};
+use crate::server::files::replace::{New, replace};
+use crate::spec::CmdError;
+use crate::state::Server;
+use crate::state::control::{ReplyHandle, SharedRequest};
+
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "format")]
+enum File {
+    #[serde(rename = "1")]
+    First(Record),
+}
+
+/// The node does not start, because its own files may have a revoked user.
+#[derive(Debug, thiserror::Error)]
+#[error("could not read {0} ({1}): replace it with another node's copy")]
+pub(in crate::server) struct Unreadable(String, io::Error);
+
+/// A document for the control loop, which drops the sender once it is in force.
+pub(in crate::server) type Update = (Arc<Document>, oneshot::Sender<()>);
+
+/// An unbounded channel. A connection has at most one request in it.
+pub(in crate::server) struct Queue<T>(mpsc::UnboundedSender<T>, Mutex<mpsc::UnboundedReceiver<T>>);
+
+impl<T> Queue<T> {
+    fn new() -> Queue<T> {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        Queue(sender, Mutex::new(receiver))
+    }
+
+    pub async fn next(&self) -> T {
+        self.1.lock().await.recv().await.expect("the queue has a sender")
+    }
+}
+
+pub(in crate::server) struct Store {
+    path: PathBuf,
+    /// As in the file. It stays locked until a new document is in force.
+    pub(super) record: Mutex<Record>,
+    pub(super) requests: Queue<(SharedRequest, ReplyHandle)>,
+    pub updates: Queue<Update>,
+}
+
+impl Store {
+    pub fn path_for(settings: &Settings) -> PathBuf {
+        OsStr::from_bytes(&[&settings.cluster_config_file[..], b".shared"].concat()).into()
+    }
+
+    /// Reads the file, even without `autopilot-seeds`: a revoked user stays revoked.
+    pub fn open(settings: &Settings) -> Result<(Store, Document), Unreadable> {
+        let path = Store::path_for(settings);
+        let unreadable = |error| Unreadable(path.display().to_string(), error);
+        let File::First(record) = match settings.cluster_enabled.then(|| fs::read(&path)) {
+            Some(Ok(text)) => serde_json::from_slice(&text).map_err(|it| unreadable(it.into()))?,
+            Some(Err(it)) if it.kind() != io::ErrorKind::NotFound => return Err(unreadable(it)),
+            _ => File::First(Record::default()),
+        };
+        let (path, document) =
+            (std::path::absolute(&path).map_err(unreadable)?, record.document.clone());
+        let (requests, updates) = (Queue::new(), Queue::new());
+        Ok((Store { path, record: Mutex::new(record), requests, updates }, document))
+    }
+
+    /// Passes a request to the autopilot's thread.
+    pub fn post(&self, server: &Server, request: SharedRequest, waiting: Option<ReplyHandle>) {
+        let Some(waiting) = waiting else { return };
+        match server.autopilot.is_started.load(Ordering::Relaxed) {
+            true => drop(self.requests.0.send((request, waiting))),
+            false => waiting.reply(Err(CmdError::text("ERR The autopilot has not started"))),
+        }
+    }
+
+    /// Changes the record, saves it, and waits until its document is in force.
+    pub(super) async fn update<T>(&self, change: impl FnOnce(&mut Record) -> T) -> io::Result<T> {
+        let mut record = self.record.lock().await;
+        let mut next = record.clone();
+        let result = change(&mut next);
+        if next != *record {
+            let text = serde_json::to_string_pretty(&File::First(next.clone()))? + "\n";
+            replace(&self.path, text.as_bytes(), New::Private, true).map_err(|error| {
+                io::Error::other(format!("could not save {}: {error}", self.path.display()))
+            })?;
+        }
+        if std::mem::replace(&mut *record, next).document != record.document {
+            let (done, applied) = oneshot::channel();
+            drop(self.updates.0.send((Arc::new(record.document.clone()), done)));
+            drop(applied.await);
+        }
+        Ok(result)
+    }
+}
