@@ -4,3 +4,5 @@ mod fleet;
 mod formation;
 mod repair;
 mod scaling;
+mod shared;
+mod shared_file;
