@@ -24,7 +24,7 @@ pub(super) fn add_announcement(
     let announcement = &cx.table.me().announcement;
     if peer.and_then(|id| cx.table.get(id)).is_some_and(|node| node.reads_announcements) {
         extensions.extend(announcement.extensions());
-    } else if !announcement.is_empty() {
+    } else if !announcement.is_empty() || matches!(extensions[..], [Extension::Hostname(_)]) {
         header.message_flags |= MessageFlags::ANNOUNCEMENT_WITHHELD;
     }
 }

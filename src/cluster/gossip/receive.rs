@@ -260,9 +260,11 @@ pub fn copy_flags(cx: &mut Context, sender: NodeId, header: &Header, heartbeat: 
     let before = node.flags;
     node.has_sent_heartbeat = true;
     node.flags.set(NodeFlags::NOFAILOVER, header.flags.contains(NodeFlags::NOFAILOVER));
-    // Redis 7.0 sets the flag too, but only along with its hostname.
-    let only_hostname = matches!(heartbeat.extensions[..], [Extension::Hostname(_)]);
-    if header.message_flags.contains(MessageFlags::EXT_DATA) && !only_hostname {
+    // Redis 7.0 sets the flag too, but only along with its hostname. It sets no redpoll flag.
+    let own_flags = MessageFlags::ANNOUNCEMENT_WITHHELD | MessageFlags::SHARD_MESSAGES;
+    let may_be_7_0 = matches!(heartbeat.extensions[..], [Extension::Hostname(_)])
+        && !header.message_flags.intersects(own_flags);
+    if header.message_flags.contains(MessageFlags::EXT_DATA) && !may_be_7_0 {
         node.flags |= NodeFlags::EXTENSIONS;
     }
     node.flags.set(
