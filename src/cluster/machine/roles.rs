@@ -3,7 +3,7 @@
 use tracing::info;
 
 use super::Machine;
-use crate::base::{NodeId, ReplId};
+use crate::base::{ConfigEpoch, NodeId, ReplId};
 use crate::cluster::failover::{Candidacy, candidate, manual};
 use crate::cluster::frame::NodeFlags;
 use crate::cluster::io::Action;
@@ -132,6 +132,11 @@ impl Machine {
     /// Makes this replica the empty primary of a new shard.
     pub(super) fn leave_for_own_shard(&mut self) {
         info!("reconfiguring this replica as an empty primary");
+        // A replica does not save its own config epoch, but its peers remember it.
+        if self.cx.table.me().config_epoch == ConfigEpoch(0) {
+            self.cx.defer_claims(true);
+            self.cx.bump_own_epoch();
+        }
         self.leave_any_group();
         self.cx.table.me_mut().shard = Some(ReplId::random(&mut self.cx.rng));
         self.stop_replicating();
