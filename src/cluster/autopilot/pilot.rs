@@ -80,7 +80,10 @@ impl Pilot {
             [cluster] if me.is_empty() => {
                 meetings.extend(cluster.iter().map(|it| Order::new(me, survey.meeting(it))));
                 let advice = "if this lasts, check the cluster bus ports";
-                State::Working.because(format!("joining the cluster; {advice}")).into()
+                let joining = State::Working.because(format!("joining the cluster; {advice}"));
+                // A node learns of no slots while all their owners are down.
+                let mut verdicts = cluster.iter().map(|it| &it.local.verdict);
+                verdicts.find(|it| it.state == State::Blocked).cloned().unwrap_or(joining).into()
             }
             _ => match survey.coordinator_of(me).filter(|it| it.me.id != me.me.id) {
                 Some(it) if clusters.len() == 1 => return self.follow(me, it, meetings),

@@ -4,20 +4,22 @@ use std::cmp::Reverse;
 
 use super::moves;
 use super::roster::{Roster, Shard};
-use super::status::{Entry, Status};
+use super::status::{Entry, Membership, Status};
 use super::step::{Plan, State, Step, Verdict};
 use crate::base::Slot;
 
-/// The first step that applies. Only the first two run while a node is down or a shard is damaged.
+/// The first step that applies. Only the first three run while a node is down or a shard damaged.
 pub(super) fn plan(roster: &Roster<'_>) -> Plan {
-    let plan = add_replica(roster)
-        .or_else(|| forget(roster))
+    let plan = forget(roster)
+        .or_else(|| add_replica(roster))
+        .or_else(|| rejoin(roster))
         .or_else(|| damage(roster).or_else(|| unsettled(roster)).map(Plan::from))
         .or_else(|| move_replica(roster))
         .or_else(|| unready(roster).map(Plan::from))
         .or_else(|| take_slots(roster))
         .or_else(|| replace_surplus_primary(roster))
-        .or_else(|| moves::plan(roster));
+        .or_else(|| moves::plan(roster))
+        .or_else(|| release_orphan(roster));
     plan.unwrap_or_else(|| result(roster).into())
 }
 
@@ -55,6 +57,14 @@ fn add_replica(roster: &Roster<'_>) -> Option<Plan> {
     Some(replicate(node, shard))
 }
 
+/// A failover while a new shard starts its guarantee can leave a node in a group of its own.
+fn rejoin(roster: &Roster<'_>) -> Option<Plan> {
+    let new = roster.targets.iter().filter(|it| it.slots == 0 || roster.is_forming());
+    new.filter(|it| it.primary.live.is_some()).find_map(|shard| {
+        Some(replicate(shard.foreign_replica().filter(|it| !it.local.has_keys)?, shard))
+    })
+}
+
 fn replicate(node: &Status, shard: &Shard<'_>) -> Plan {
     let (primary, name) = (shard.primary.entry.id, node.me.name());
     if node.entry(primary).is_none_or(|it| it.is_replica) {
@@ -74,9 +84,16 @@ fn learning(node: &Status, of: &Entry) -> Verdict {
     ))
 }
 
-/// Forgets a lost node once nothing depends on it. Its shard has then replaced it by itself, so
-/// this never shrinks a quorum.
+/// Forgets a lost node once nothing depends on it. A shard with data has then replaced it. An
+/// unused shard may be unable to release its other nodes before this.
 fn forget(roster: &Roster<'_>) -> Option<Plan> {
+    // A list of 2W + 1 drops no member by itself, even if the shape has smaller shards.
+    let is_complete = |list: &Membership| {
+        let live = roster.live().filter(|node| list.members.contains(&node.me.id));
+        list.problem.is_none()
+            && list.listed == list.members
+            && live.count() >= roster.shape.shard_size().max(list.members.len() / 2 + 1)
+    };
     let is_needed = |entry: &Entry| {
         let id = entry.id;
         let used = roster.shards().filter(|it| !it.is_unused()).flat_map(|it| &it.members);
@@ -85,7 +102,7 @@ fn forget(roster: &Roster<'_>) -> Option<Plan> {
         let is_down = |it: &&Shard<'_>| it.slots > 0 && it.primary.live.is_none();
         roster.live().filter_map(|node| node.entry(id)).any(|it| !it.slots.is_empty())
             || roster.members.iter().any(|it| !it.is_lost && it.entry.primary == Some(id))
-            || lists.any(|it| it.listed.contains(&id))
+            || lists.any(|it| it.listed.contains(&id) && !is_complete(it))
             || roster
                 .shards()
                 .filter(is_down)
@@ -112,19 +129,27 @@ fn forget(roster: &Roster<'_>) -> Option<Plan> {
 pub(super) fn damage(roster: &Roster<'_>) -> Option<Verdict> {
     let of_shard = |shard: &Shard<'_>| {
         let name = shard.name();
+        let is_target = roster.targets.iter().any(|it| std::ptr::eq(it, shard));
         match shard.primary.live {
             None if shard.slots > 0 && shard.primary.entry.is_failing => Some(format!(
                 "the primary {name} is down, and no replica has taken over: start its shard's \
                  nodes, or run `redpoll cluster check` for the ways to go on without them"
             )),
-            Some(it) if it.lacks_quorum() && !shard.is_unused() => Some(format!(
+            Some(it) if it.lacks_quorum() && (is_target || !shard.is_unused()) => Some(format!(
                 "in the shard of {name}, {}",
                 it.membership.as_ref()?.problem.as_ref()?
             )),
             Some(it) if it.has_open_slots => {
                 Some(format!("{name} has a half-moved slot: run `redpoll cluster fix`"))
             }
-            _ => None,
+            _ => {
+                let node = shard.foreign_replica().filter(|_| is_target || shard.slots > 0)?;
+                Some(format!(
+                    "on {}, {}",
+                    node.me.name(),
+                    node.membership.as_ref()?.problem.as_ref()?
+                ))
+            }
         }
     };
     let unowned = Slot::COUNT.saturating_sub(roster.me.entries().map(Entry::slot_count).sum());
@@ -154,9 +179,14 @@ fn unsettled(roster: &Roster<'_>) -> Option<Verdict> {
         let (name, command) = (node.me.name(), "`redpoll cluster migrations`");
         return Some(State::Working.because(format!("{name} is migrating slots; see {command}")));
     }
+    // A new node may never learn of a lost primary.
+    let is_orphan = |it: &Status| it.me.primary.is_some_and(|id| roster.survey.get(id).is_none());
     roster.live().find_map(|node| {
         let is_known = |other: &&Status| node.entry(other.me.id).is_some_and(|it| agree(it, other));
-        roster.live().find(|other| !is_known(other)).map(|other| learning(node, &other.me))
+        roster
+            .live()
+            .find(|it| !is_known(it) && !is_orphan(it))
+            .map(|other| learning(node, &other.me))
     })
 }
 
@@ -223,17 +253,24 @@ fn replace_surplus_primary(roster: &Roster<'_>) -> Option<Plan> {
     Some(Plan::step(node, Step::Failover, doing))
 }
 
+/// Detaches a surplus replica from a lost primary without slots, which can then be forgotten.
+fn release_orphan(roster: &Roster<'_>) -> Option<Plan> {
+    let orphaned = roster.others.iter().filter(|it| it.primary.is_lost && it.is_unused());
+    let node = orphaned.flat_map(|it| &it.members).find_map(|member| member.live)?;
+    let doing = format!("detaching {} from its lost primary", node.me.name());
+    Some(Plan::step(node, Step::Leave, doing))
+}
+
 /// The verdict when no step applies.
 fn result(roster: &Roster<'_>) -> Verdict {
     if roster.incomplete().next().is_some() {
         return no_free_node();
     }
-    let used = roster.targets.iter().flat_map(|shard| &shard.members);
-    if let Some(lost) = used.into_iter().find(|member| member.is_lost) {
+    if let Some(lost) = roster.members.iter().find(|member| member.is_lost) {
         let reason = format!("waiting until its shard drops the lost node {}", lost.entry.id);
         return State::Working.because(reason);
     }
-    let surplus = roster.members.iter().filter(|member| !member.is_kept && !member.is_lost);
+    let surplus = roster.members.iter().filter(|member| !member.is_kept);
     State::Ok.because(match &surplus.map(|it| it.entry.name()).collect::<Vec<_>>()[..] {
         [] => "the cluster has its desired shape".to_owned(),
         names => {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::status::{Entry, Shape, Status};
 use super::survey::Survey;
-use crate::base::NodeId;
+use crate::base::{NodeId, Slot};
 
 #[derive(Clone, Copy)]
 pub(super) struct Member<'a> {
@@ -25,6 +25,9 @@ pub(super) struct Shard<'a> {
     /// In the order of their names, with the primary.
     pub members: Vec<Member<'a>>,
     pub slots: usize,
+    /// Its primary is lost, and live primaries serve all slots. Its replicas' keys are then left
+    /// over from an earlier shard or migration.
+    is_obsolete: bool,
 }
 
 impl<'a> Shard<'a> {
@@ -44,10 +47,17 @@ impl<'a> Shard<'a> {
         self.kept().filter(|it| it.entry.id != self.primary.entry.id).filter_map(|it| it.live)
     }
 
+    /// A replica that refuses its primary's log.
+    pub fn foreign_replica(&self) -> Option<&'a Status> {
+        let mut live = self.members.iter().filter_map(|member| member.live);
+        live.find(|node| node.membership.as_ref().is_some_and(|it| it.has_foreign_primary))
+    }
+
     /// Whether the shard has no slots or keys, and is not about to get any.
     pub fn is_unused(&self) -> bool {
         let mut live = self.members.iter().filter_map(|member| member.live);
-        self.slots == 0 && live.all(|it| !it.is_migrating && !it.local.has_keys)
+        self.slots == 0
+            && live.all(|it| self.is_obsolete || !(it.is_migrating || it.local.has_keys))
     }
 
     /// Why the shard is not *healthy*: a live node is not in sync, or the guarantee is not active.
@@ -139,10 +149,14 @@ fn shards<'a>(members: &[Member<'a>]) -> Vec<Shard<'a>> {
         chain.take(members.len()).find(|it| !it.is_replica).unwrap_or(member.entry).id
     };
     let heads: Vec<_> = members.iter().map(|member| (head(member), *member)).collect();
+    let live = members.iter().filter_map(|member| member.live);
+    let steady = live.filter(|it| !it.is_migrating && !it.has_open_slots && !it.lacks_quorum());
+    let is_covered = steady.map(|it| it.me.slot_count()).sum::<usize>() == Slot::COUNT;
     let shard = |&(id, primary): &(NodeId, Member<'a>)| Shard {
         primary,
         members: heads.iter().filter(|it| it.0 == id).map(|it| it.1).collect(),
         slots: primary.entry.slot_count(),
+        is_obsolete: primary.is_lost && is_covered,
     };
     heads.iter().filter(|(head, member)| *head == member.entry.id).map(shard).collect()
 }

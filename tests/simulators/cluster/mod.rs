@@ -7,6 +7,7 @@
 //! `REDPOLL_SIM_SEEDS=n` sets the number of seeds. `REDPOLL_SIM_SEED=x` sets the first seed, or
 //! replays only that one. A failure prints its seed, and with `REDPOLL_SIM_LOG=1` the nodes' logs.
 
+mod autopilot;
 mod availability;
 mod boundaries;
 mod checkers;

@@ -8,12 +8,17 @@ const DEFAULT_SEEDS: u64 = 300;
 /// Runs `test` for each selected seed: by default those in `recorded`, and 1 to 300. It
 /// continues after a failure, and then fails with the list of failed seeds.
 pub fn run<T>(recorded: &str, test: impl Fn(u64) -> T) -> Vec<T> {
+    run_up_to(DEFAULT_SEEDS, recorded, test)
+}
+
+/// As [`run`], for a test whose default run ends with the seed `last`.
+pub fn run_up_to<T>(last: u64, recorded: &str, test: impl Fn(u64) -> T) -> Vec<T> {
     if std::env::var_os("REDPOLL_SIM_LOG").is_some() {
         let log = tracing_subscriber::fmt().with_max_level(tracing::Level::DEBUG);
         drop(log.without_time().with_ansi(false).with_target(false).with_test_writer().try_init());
     }
     let (mut results, mut failed) = (Vec::new(), Vec::new());
-    for seed in selected(recorded) {
+    for seed in selected(last, recorded) {
         match catch_unwind(AssertUnwindSafe(|| test(seed))) {
             Ok(result) => results.push(result),
             Err(_) => {
@@ -26,7 +31,7 @@ pub fn run<T>(recorded: &str, test: impl Fn(u64) -> T) -> Vec<T> {
     results
 }
 
-fn selected(recorded: &str) -> Vec<u64> {
+fn selected(last: u64, recorded: &str) -> Vec<u64> {
     let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>());
     let count = number("REDPOLL_SIM_SEEDS").map(|count| count.expect("a number"));
     if let Some(first) = number("REDPOLL_SIM_SEED") {
@@ -36,5 +41,5 @@ fn selected(recorded: &str) -> Vec<u64> {
     let recorded = recorded.lines().filter(|line| !line.starts_with('#'));
     let recorded = recorded.filter_map(|line| line.split_ascii_whitespace().next());
     let recorded = recorded.map(|seed| seed.parse().expect("a recorded seed is a number"));
-    recorded.chain(1..=count.unwrap_or(DEFAULT_SEEDS)).collect()
+    recorded.chain(1..=count.unwrap_or(last)).collect()
 }

@@ -39,6 +39,10 @@ pub fn keys_of_shard(shard: usize, with_slots: usize) -> Vec<Key> {
 pub struct DataPlane {
     pub clients: Clients,
     pub timing: Timing,
+    /// No node or link fails in this run, so the history is checked even without the guarantee.
+    pub is_lossless: bool,
+    /// Whether an operator finishes or closes open slots.
+    pub(super) has_operator: bool,
     /// Whether the history is checked again when the guarantee is active again.
     pub(super) is_checked: bool,
     /// The highest term that a node has led, for each lineage of logs.
@@ -71,6 +75,8 @@ impl DataPlane {
         DataPlane {
             clients: Clients::new(KEYS),
             timing: Timing::QUICK,
+            is_lossless: false,
+            has_operator: true,
             is_checked: true,
             latest_terms: BTreeMap::new(),
             unprotected: Vec::new(),
@@ -265,7 +271,7 @@ impl World {
         self.exchange_keys();
         // A slow operator leaves time for faults and for clients between two steps.
         let is_slow = self.faults.downtime_max > Millis::ZERO && self.plane.clients.rate > 0.5;
-        if self.rng.chance(if is_slow { 0.15 } else { 0.5 }) {
+        if self.plane.has_operator && self.rng.chance(if is_slow { 0.15 } else { 0.5 }) {
             self.advance_open_slot();
         }
         let mut clients = std::mem::replace(&mut self.plane.clients, Clients::new(0));
@@ -316,7 +322,7 @@ impl World {
     }
 
     /// Whether a node leads the highest term that any node of its shard has led.
-    fn is_latest_leader(&self, node: usize) -> bool {
+    pub(super) fn is_latest_leader(&self, node: usize) -> bool {
         let store = self.stored(node);
         let latest = self.plane.latest_terms.get(&store.data.lineage());
         latest.is_some() && store.member.leader_term().as_ref() == latest
@@ -357,7 +363,8 @@ impl World {
         let is_guaranteed = self.plane.is_checked
             && self.is_latest_leader(node)
             && self.stored(node).is_guaranteed()
-            && (0..self.nodes.len()).all(|node| self.stored(node).wanted > 0);
+            && (0..self.nodes.len()).all(|node| self.stored(node).wanted > 0)
+            || self.plane.is_lossless;
         let store = self.nodes[node].store.as_mut().expect("it runs");
         self.plane.clients.run(self.now, (node, store), request, is_guaranteed);
     }

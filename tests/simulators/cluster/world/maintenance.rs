@@ -96,14 +96,14 @@ impl World {
     }
 
     /// The running nodes that consider themselves primaries.
-    pub(super) fn primaries(&self) -> Vec<usize> {
+    pub fn primaries(&self) -> Vec<usize> {
         let mut nodes = self.running();
         nodes.retain(|node| self.machine(*node).table().me().is_primary());
         nodes
     }
 
     /// The running nodes that consider themselves replicas of a node.
-    pub(super) fn replicas_of(&self, primary: usize) -> Vec<usize> {
+    pub fn replicas_of(&self, primary: usize) -> Vec<usize> {
         let (mut nodes, id) = (self.running(), self.stored(primary).me);
         nodes.retain(|node| self.machine(*node).table().me().primary == Some(id));
         nodes

@@ -325,7 +325,7 @@ impl World {
     fn copy_keys(&mut self, client: u64) {
         let Some(link) = self.migrations.links.get(&client) else { return };
         let (source, target, slots) = (link.source.0, link.target.0, link.slots.clone());
-        for slot in slots.iter() {
+        for slot in World::written_slots().filter(|slot| slots.contains(*slot)) {
             let keys = self.nodes[source].keys.get(&slot).cloned();
             let view = self.nodes[target].view.as_ref();
             if view.is_some_and(|view| view.arriving.contains(slot)) {

@@ -5,6 +5,7 @@ mod convergence;
 mod data;
 mod event;
 mod fault_injection;
+pub mod fleet;
 mod hash;
 mod key_migration;
 mod maintenance;

@@ -24,12 +24,12 @@ const TAKEOVER_EVERY: usize = 8;
 
 impl World {
     /// The nodes that the operator has not taken away.
-    fn present(&self) -> Vec<usize> {
+    pub(super) fn present(&self) -> Vec<usize> {
         (0..self.nodes.len()).filter(|node| !self.nodes[*node].is_retired).collect()
     }
 
     /// The number of slots that a running node considers its own.
-    fn slot_count(&self, node: usize) -> usize {
+    pub(super) fn slot_count(&self, node: usize) -> usize {
         self.machine(node).table().me().slot_count
     }
 

@@ -1,0 +1,157 @@
+//! The planner on surveys that are made by hand: zones, and the thresholds of migrations.
+
+use std::collections::BTreeSet;
+
+use protocols::base::{Millis, NodeId, Rng};
+use protocols::cluster::autopilot::{Order, Pilot, Shape, State, Status, Step, Survey, Timeouts};
+
+/// The empty primaries of a shape.
+fn nodes(shards: u16, replicas: u16) -> Vec<Status> {
+    let (shape, mut rng) = (Shape { shards, replicas }, Rng::from_seed(1));
+    let node = |number| {
+        let mut it = Status { has_lease: true, ..Status::default() };
+        (it.me.id, it.me.hostname) = (NodeId::random(&mut rng), format!("node-{number}"));
+        (it.me.is_connected, it.local.shape) = (true, Some(shape));
+        it
+    };
+    (0..shape.nodes()).map(node).collect()
+}
+
+/// The coordinator's decision, when all nodes know each other's state.
+fn decide(nodes: &[Status]) -> (State, Option<Order>) {
+    let mut survey = Survey::default();
+    for node in nodes {
+        let others = nodes.iter().filter(|it| it.me.id != node.me.id).map(|it| it.me.clone());
+        survey.add("10.0.0.1", Status { others: others.collect(), ..node.clone() });
+    }
+    let me = nodes.iter().find_map(Status::coordinator).expect("slot 0 has an owner").id;
+    let timeouts = Timeouts { replace_after: Millis(1000), node_timeout: Millis::ZERO };
+    let decision = Pilot::default().decide(Millis(1), me, &survey, timeouts);
+    (decision.verdict.state, decision.order)
+}
+
+/// All ways to put nodes into zones of equal size, up to the zones' names.
+fn assignments(nodes: usize, zones: usize) -> Vec<Vec<usize>> {
+    (0..nodes).fold(vec![Vec::new()], |starts, _| {
+        let mut longer = Vec::new();
+        for start in starts {
+            let used = start.iter().max().map_or(0, |zone| zone + 1);
+            let has_room =
+                |zone: &usize| start.iter().filter(|it| *it == zone).count() < nodes / zones;
+            let open = (0..zones.min(used + 1)).filter(has_room);
+            longer.extend(open.map(|zone| [&start[..], &[zone]].concat()));
+        }
+        longer
+    })
+}
+
+/// Takes the steps of a formation until the slots are to be assigned.
+fn form(nodes: &mut [Status]) {
+    for _ in 0..nodes.len() {
+        let Order { to, step, .. } = decide(nodes).1.expect("a step");
+        let Step::Replicate(primary) = step else { return assert_eq!(step, Step::TakeSlots) };
+        let node = nodes.iter_mut().find(|it| it.me.id == to).expect("a node");
+        (node.me.is_replica, node.me.primary) = (true, Some(primary));
+    }
+    panic!("a node has moved twice");
+}
+
+#[test]
+fn shards_and_primaries_are_spread_over_equal_zones_in_any_order() {
+    let cases = [(3, 1, 2, 10), (3, 1, 3, 15), (2, 2, 2, 10), (2, 2, 3, 15), (3, 2, 3, 280)];
+    let of_eight = [(4, 1, 2, 35), (4, 1, 4, 105), (2, 3, 2, 35)];
+    for (shards, replicas, zones, ways) in cases.into_iter().chain(of_eight) {
+        let empty = nodes(shards, replicas);
+        let all = assignments(empty.len(), zones);
+        assert_eq!(all.len(), ways);
+        for (assignment, founder) in all.iter().flat_map(|it| (0..it.len()).map(move |n| (it, n))) {
+            let mut nodes = empty.clone();
+            nodes.iter_mut().zip(assignment).for_each(|(it, zone)| it.me.zone = zone.to_string());
+            nodes[founder].me.slots = vec![(0, 0)];
+            form(&mut nodes);
+            let is_even = |is_in: &dyn Fn(&Status) -> bool| {
+                let mut counts = vec![0; zones];
+                nodes
+                    .iter()
+                    .zip(assignment)
+                    .filter(|it| is_in(it.0))
+                    .for_each(|it| counts[*it.1] += 1);
+                counts.iter().all(|one| counts.iter().all(|other| one - other <= 1))
+            };
+            let case = format!("{shards} shards in {assignment:?}, founder {founder}");
+            assert!(is_even(&|it| !it.me.is_replica), "the primaries of {case}");
+            for id in nodes.iter().filter_map(|it| it.me.primary).collect::<BTreeSet<_>>() {
+                assert!(is_even(&|it| it.me.primary.unwrap_or(it.me.id) == id), "{case}");
+            }
+        }
+    }
+}
+
+/// Primaries with so many slots each, which want to be `shards` shards.
+fn owners(shards: u16, counts: &[u16]) -> Vec<Status> {
+    let (mut nodes, mut first) = (nodes(counts.len() as u16, 0), 0);
+    for (node, count) in nodes.iter_mut().zip(counts) {
+        node.me.slots.extend((*count > 0).then(|| (first, first + count - 1)));
+        node.local.shape = Some(Shape { shards, replicas: 0 });
+        first += count;
+    }
+    nodes
+}
+
+/// The size of the next migration, or the state if there is none.
+fn moved(nodes: &[Status]) -> Result<u16, State> {
+    match decide(nodes) {
+        (_, Some(Order { step: Step::Migrate { slots, .. }, .. })) => {
+            Ok(slots.iter().map(|(first, last)| last - first + 1).sum())
+        }
+        (state, _) => Err(state),
+    }
+}
+
+#[test]
+fn slots_move_only_beyond_two_percent_or_to_drain_a_shard() {
+    // Two percent of 4096 are 81.9.
+    assert_eq!(moved(&owners(4, &[4177, 4015, 4096, 4096])), Err(State::Ok));
+    assert_eq!(moved(&owners(4, &[4178, 4055, 4055, 4096])), Ok(41));
+    assert_eq!(moved(&owners(4, &[4014, 4137, 4137, 4096])), Ok(41));
+    assert_eq!(moved(&owners(2, &[8192, 8191, 1])), Ok(1));
+    assert_eq!(moved(&owners(2, &[8193, 8191, 0])), Err(State::Ok));
+}
+
+#[test]
+fn a_migration_has_256_slots_or_32_megabytes() {
+    let fits_257 = (32 << 20) / 257;
+    for (slot_bytes, slots) in [(1 << 20, 256), (fits_257 + 1, 256), (fits_257, 257), (0, 8191)] {
+        let mut nodes = owners(2, &[16383, 1]);
+        nodes[0].local.used_memory = 16383 * slot_bytes;
+        assert_eq!(moved(&nodes), Ok(slots));
+    }
+}
+
+#[test]
+fn a_new_shard_gets_the_functions_before_and_after_its_first_slot() {
+    assert_eq!(moved(&owners(2, &[16384, 0])), Ok(1));
+    for (slots, copies) in [(0, true), (1, true), (2, false)] {
+        let mut nodes = owners(2, &[16384 - slots, slots]);
+        nodes[0].local.functions = 1;
+        assert_eq!(decide(&nodes).1.expect("a step").step == Step::CopyFunctions, copies);
+    }
+}
+
+#[test]
+fn a_migration_must_fit_into_maxmemory_unless_a_cache_is_balanced() {
+    let needed = (4000 + 256) << 20;
+    for (shards, evicts, maxmemory, fits) in [
+        (2, false, 0, true),
+        (2, false, needed, true),
+        (2, false, needed - 1, false),
+        (2, true, needed - 1, true),
+        (1, true, needed, true),
+        (1, true, needed - 1, false),
+    ] {
+        let mut nodes = owners(shards, &[4000, 12384]);
+        (nodes[0].local.used_memory, nodes[1].local.used_memory) = (4000 << 20, 12384 << 20);
+        (nodes[0].local.maxmemory, nodes[0].local.evicts_any_key) = (maxmemory, evicts);
+        assert_eq!(moved(&nodes), if fits { Ok(256) } else { Err(State::Blocked) });
+    }
+}

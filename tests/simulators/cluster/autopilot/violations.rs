@@ -1,0 +1,102 @@
+//! A violation for each of the autopilot's checkers.
+
+use protocols::base::Millis;
+use protocols::cluster::autopilot::{Shape, State, Status, Step};
+
+use crate::cluster::boundaries::violation;
+use crate::cluster::world::fleet::{Fleet, Setup};
+use crate::shared::Deployment;
+use crate::shared::files::Persistence;
+
+/// Runs `act` on a cluster at rest, with one shard's primary and replicas. A checker must fail.
+fn finds(expected: &str, acks: u32, act: impl FnOnce(&mut Fleet, usize, &[usize])) {
+    let (persistence, replace_after) = (Persistence::Always, Millis(3000));
+    let setup = Setup { acks, persistence, has_hostnames: true, zones: 1, replace_after };
+    let (shards, replicas) = if acks == 0 { (3, 1) } else { (1, 2) };
+    let mut fleet = Fleet::new(1, setup, Shape { shards, replicas });
+    fleet.world.plane.is_lossless = true;
+    for _ in 0..fleet.shape.nodes() {
+        fleet.add();
+    }
+    assert!(fleet.settle());
+    fleet.check_rest();
+    let primary = fleet.owners()[0];
+    let replicas = fleet.world.replicas_of(primary);
+    let report = violation(|| act(&mut fleet, primary, &replicas));
+    assert!(report.contains(expected), "{report}");
+}
+
+#[test]
+fn a_second_cluster_is_found() {
+    finds("a second cluster", 1, |fleet, _, _| {
+        let node = fleet.add();
+        drop(fleet.take_step(node, &Step::Found));
+    });
+}
+
+#[test]
+fn a_step_that_removes_the_last_copy_is_found() {
+    finds("the last copy", 0, |fleet, primary, replicas| {
+        fleet.remove(primary);
+        drop(fleet.take_step(replicas[0], &Step::Leave));
+    });
+    finds("forgets an owner", 0, |fleet, primary, _| {
+        drop(fleet.take_step(fleet.owners()[1], &Step::Forget(fleet.world.id(primary))));
+    });
+}
+
+#[test]
+fn a_step_that_removes_a_quorum_is_found() {
+    finds("shrinks a quorum", 1, |fleet, primary, replicas| {
+        drop(fleet.take_step(primary, &Step::Forget(fleet.world.id(replicas[0]))));
+    });
+    finds("without a quorum", 1, |fleet, _, replicas| {
+        replicas.iter().for_each(|node| drop(fleet.take_step(*node, &Step::Leave)));
+        fleet.run(Millis(3000));
+    });
+}
+
+#[test]
+fn a_shape_that_is_not_reached_is_found() {
+    finds("the wrong nodes", 1, |fleet, _, _| {
+        fleet.shape.replicas += 1;
+        fleet.settle();
+    });
+}
+
+#[test]
+fn a_fleet_that_is_blocked_without_a_loss_is_found() {
+    finds("loss: None; Some(\"16383 slots have no owner", 1, |fleet, primary, _| {
+        let slots = protocols::base::Slot::all().filter(|slot| slot.number() != 1).collect();
+        drop(fleet.world.admin(primary, &protocols::cluster::Admin::DelSlots(slots)));
+        fleet.run(Millis(500));
+        fleet.settle();
+    });
+}
+
+#[test]
+fn a_command_at_rest_is_found() {
+    finds("gets a command", 1, |fleet, _, _| {
+        fleet.add();
+        fleet.check_rest();
+    });
+}
+
+#[test]
+fn an_ok_beside_a_dead_node_is_found() {
+    finds("reports ok", 1, |fleet, _, _| {
+        let mut status = Status { others: vec![Default::default()], ..Status::default() };
+        status.others[0].is_failing = true;
+        fleet.check_verdict(&status, State::Ok);
+    });
+}
+
+#[test]
+fn a_lost_write_is_found_with_and_without_the_guarantee() {
+    for acks in [0, 1] {
+        finds("found None in key", acks, |fleet, primary, _| {
+            fleet.world.store(primary).data.keys.clear();
+            fleet.check_rest();
+        });
+    }
+}

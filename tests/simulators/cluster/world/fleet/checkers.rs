@@ -1,0 +1,285 @@
+//! The autopilot's checkers. They read the nodes' tables and logs, and share no code with it.
+
+use std::collections::BTreeSet;
+
+use protocols::base::{Millis, NodeId, ReplId, Slot};
+use protocols::cluster::autopilot::{State, Status, Step};
+use protocols::shard::JointMembership;
+
+use super::{Fleet, Hazards};
+use crate::shared::store::{Store, has_lost_quorum};
+use crate::shared::{Deployment, POLL, Timing};
+
+/// The time within which a healed fleet must have its shape.
+const SETTLES_WITHIN: Millis = Millis::from_secs(90);
+/// A fleet that has lost a shard must be `blocked` for this long.
+const BLOCKED_FOR: Millis = Millis::from_secs(5);
+
+/// What a node had when it was told to leave a shard with slots.
+#[derive(Clone, Copy)]
+pub(super) struct Departure {
+    shard: Option<ReplId>,
+    lineage: Option<u64>,
+    has_keys: bool,
+    is_intact: bool,
+}
+
+/// The member lists in the most advanced of these logs, if the guarantee is on there.
+fn latest_lists<'a>(stores: &[&'a Store]) -> Option<&'a JointMembership> {
+    let entries = stores.iter().filter_map(|it| Some((it.data.membership()?, it.end())));
+    let (entry, _) = entries.max_by_key(|(entry, end)| (entry.term, *end))?;
+    Some(&entry.lists).filter(|lists| !lists.is_off())
+}
+
+/// Safety.
+impl Fleet {
+    fn fail(&self, what: &str) -> ! {
+        let mut report = what.to_owned();
+        for node in self.world.running() {
+            let Status { me, others, local, is_migrating, .. } = self.status(node);
+            let failing = others.iter().filter(|it| it.is_failing);
+            let failing: Vec<_> = failing.filter_map(|it| self.world.find(it.id)).collect();
+            let shard = self.world.machine(node).shard_report().map(|it| {
+                let listed = it.listed.iter().filter_map(|id| self.world.find(*id));
+                (it.problem_name(), listed.collect::<Vec<_>>())
+            });
+            report += &format!(
+                "\n> {node} {} {} of {:?}, slots {}, keys {}, migrates {is_migrating}, knows {}, \
+                 failing {failing:?}, {shard:?}, {:?}: {}",
+                me.id,
+                me.name(),
+                me.primary.and_then(|id| self.world.find(id)),
+                self.world.slot_count(node),
+                local.has_keys,
+                others.len(),
+                local.verdict.state,
+                local.verdict.reason
+            );
+        }
+        self.world.fail(&report)
+    }
+
+    fn serves_slots(&self, node: usize) -> bool {
+        let table = self.world.machine(node).table();
+        table.primary_of(table.me()).slot_count > 0
+    }
+
+    /// Checks a step that a node is about to take.
+    pub(super) fn check_step(&mut self, node: usize, step: &Step) {
+        let (table, store) = (self.world.machine(node).table(), self.world.stored(node));
+        match step {
+            Step::Found if self.present().into_iter().any(|it| self.knows_slots(it)) => {
+                self.fail(&format!("node {node} founds a second cluster"))
+            }
+            Step::Forget(id) if table.get(*id).is_some_and(|it| it.slot_count > 0) => {
+                self.fail(&format!("node {node} forgets an owner of slots"))
+            }
+            Step::Forget(id) => {
+                let mut owners = self.owners().into_iter();
+                // A deposed primary cannot know that its successor has listed the node again.
+                let is_deposed = table.me().slot_count > 0 && !self.world.is_latest_leader(node);
+                let needs = |lists: &JointMembership| {
+                    let members = lists.members();
+                    let is_short = members.len() <= self.smallest_shard && !is_deposed;
+                    lists.starting().is_none()
+                        && members.contains(id)
+                        && (is_short || !lists.can_commit_without(&[*id].into()))
+                };
+                let needs = |it| latest_lists(&[self.world.stored(it)]).is_some_and(needs);
+                if owners.any(|it| self.world.is_latest_leader(it) && needs(it)) {
+                    self.fail(&format!("node {node} forgets a member, and so shrinks a quorum"));
+                }
+            }
+            Step::Replicate(_) | Step::Leave => {
+                self.hosts[node].departure = self.serves_slots(node).then(|| Departure {
+                    shard: table.me().shard,
+                    lineage: store.data.lineage(),
+                    has_keys: !store.data.keys.is_empty(),
+                    is_intact: store.must_be_intact,
+                });
+            }
+            _ => {}
+        }
+    }
+
+    /// Checks what is left of a shard at the moment at which a step takes a node out of it.
+    pub(super) fn check_departure(&mut self, node: usize) {
+        let Some(had) = self.hosts[node].departure else { return };
+        let world = &self.world;
+        let has_left = |it| world.is_up(it) && world.machine(it).table().me().shard != had.shard;
+        if !(world.is_up(node) && world.machine(node).is_departing()) {
+            self.hosts[node].departure = None;
+        }
+        if !has_left(node) {
+            return;
+        }
+        let rest =
+            self.present().into_iter().filter(|it| !has_left(*it)).map(|it| world.stored(it));
+        let rest: Vec<_> = rest.filter(|it| it.data.lineage() == had.lineage).collect();
+        if had.has_keys && rest.is_empty() {
+            self.fail(&format!("node {node} leaves with the last copy of its keys"));
+        }
+        let Some(lists) = latest_lists(&rest).filter(|_| had.is_intact) else { return };
+        let without: BTreeSet<_> =
+            rest.iter().filter(|it| it.must_be_intact).map(|it| it.me).collect();
+        let me = BTreeSet::from([world.id(node)]);
+        let was_needed = lists.has_quorum(&(&without | &me)) && !lists.has_quorum(&without);
+        if was_needed || !lists.can_commit_without(&me) {
+            self.fail(&format!("node {node} leaves its shard without a quorum"));
+        }
+    }
+
+    /// Checks a coordinator's verdict against the status from which it has decided.
+    pub fn check_verdict(&self, status: &Status, state: State) {
+        if state == State::Ok && status.others.iter().any(|it| it.is_failing) {
+            self.fail("the coordinator reports ok with a dead node in its table");
+        }
+    }
+}
+
+/// Progress.
+impl Fleet {
+    /// Ends the faults. Returns true once the fleet has its shape, and false if it has lost a shard
+    /// and says so.
+    pub fn settle(&mut self) -> bool {
+        self.world.heal();
+        (self.hazards, self.world.plane.timing) = (Hazards::default(), Timing::QUICK);
+        let (healed_at, mut unblocked_at) = (self.world.now, self.world.now);
+        while let Some(flaw) = self.flaw() {
+            let loss = self.is_blocked().then(|| self.loss()).flatten();
+            match loss {
+                Some(loss) if self.world.now.since(unblocked_at) > BLOCKED_FOR => {
+                    self.world.note(format!("fleet: blocked, {loss}"));
+                    self.count(&format!("blocked, {loss}"));
+                    return false;
+                }
+                Some(_) => {}
+                None => unblocked_at = self.world.now,
+            }
+            if self.world.now.since(healed_at) > SETTLES_WITHIN {
+                let verdict = self.coordinator.map(|it| it.0).filter(|it| self.world.is_up(*it));
+                let verdict = verdict.map(|it| self.status(it).local.verdict.reason);
+                self.fail(&format!("no progress: {flaw}; loss: {:?}; {verdict:?}", self.loss()));
+            }
+            self.run(Millis(200));
+        }
+        true
+    }
+
+    fn reports(&self, node: usize, state: State) -> bool {
+        let host = &self.hosts[node];
+        host.driver.verdict(host.shape).is_some_and(|it| it.state == state)
+    }
+
+    fn is_blocked(&self) -> bool {
+        self.present()
+            .into_iter()
+            .all(|it| self.world.is_up(it) && self.reports(it, State::Blocked))
+    }
+
+    /// How the cluster differs from its desired shape, if it does.
+    fn flaw(&self) -> Option<&'static str> {
+        let (world, nodes, owners) = (&self.world, self.present(), self.owners());
+        let kept = &nodes[..self.shape.nodes().min(nodes.len())];
+        let share = Slot::COUNT / usize::from(self.shape.shards);
+        let is_complete = |owner: &usize| {
+            let replicas = world.replicas_of(*owner).into_iter().filter(|it| kept.contains(it));
+            kept.contains(owner) && replicas.count() == usize::from(self.shape.replicas)
+        };
+        let is_connected = |node: &usize| {
+            let ip_of = |id| world.find(id).map(|it| &world.nodes[it].ip);
+            let mut others = self.status(*node).others.into_iter();
+            others.all(|it| it.is_connected && !it.is_failing && ip_of(it.id) == Some(&it.ip))
+        };
+        let is_weak = |node: &usize| match world.stored(*node) {
+            store if self.setup.acks > 0 => store.problem().is_some(),
+            store => store.upstream.is_some() && !store.link.iter().any(|link| link.is_up()),
+        };
+        Some(if !world.knows_all() || !world.agree() || !nodes.iter().all(is_connected) {
+            "the tables differ, or have a lost node"
+        } else if owners.len() != usize::from(self.shape.shards) || !owners.iter().all(is_complete)
+        {
+            "the shards have the wrong nodes"
+        } else if owners.iter().map(|it| world.slot_count(*it)).sum::<usize>() != Slot::COUNT
+            || owners.iter().any(|it| world.slot_count(*it).abs_diff(share) * 50 > share)
+        {
+            "the slots are uneven"
+        } else if nodes.iter().filter(|it| self.serves_slots(**it)).any(is_weak) {
+            "a shard is not healthy"
+        } else if !self.commands.is_empty() || !owners.iter().all(|it| world.takes_writes(*it)) {
+            "a command is on its way, or a primary does not serve"
+        } else if nodes.iter().any(|it| world.stored(*it).is_shutting_down) {
+            "a node shuts down"
+        } else if !nodes.iter().all(|node| self.hosts[*node].driver.is_asleep()) {
+            "a survey from before may be open"
+        } else if !nodes.iter().all(|node| self.reports(*node, State::Ok)) {
+            "a node does not report ok"
+        } else {
+            return None;
+        })
+    }
+
+    /// What the faults have destroyed, if the manual lets the cluster wait for an operator.
+    pub fn loss(&self) -> Option<&'static str> {
+        let world = &self.world;
+        let gone = (0..world.nodes.len()).filter(|it| world.nodes[*it].is_retired);
+        let gone: BTreeSet<NodeId> = gone.map(|it| world.stored(it).me).collect();
+        let tables = world.running().into_iter().map(|it| world.machine(it).table());
+        let voters = tables.flat_map(|it| it.iter()).filter(|it| it.slot_count > 0);
+        let voters: BTreeSet<NodeId> = voters.map(|it| it.id).collect();
+        // A shard whose log has slots, or must decide a transfer, counts like one that claims them.
+        let logs = || (0..world.nodes.len()).filter_map(|it| world.stored(it).member.slot_state());
+        let is_awaited =
+            |id| logs().flat_map(|it| it.releases.values()).any(|it| it.target_log == Some(id));
+        let has_slots = |node: &usize| {
+            let log = world.stored(*node).member.slot_state();
+            voters.contains(&world.stored(*node).me)
+                || log.is_some_and(|it| !it.is_drained() || is_awaited(it.id))
+        };
+        let cannot_elect = |node: usize| {
+            let shard = world.shard_of(node).into_iter().filter(|it| world.is_up(*it));
+            let shard: Vec<_> = shard.map(|it| world.stored(it)).collect();
+            world.stored(node).member.requires_quorum() && has_lost_quorum(&shard)
+        };
+        let loss = (0..world.nodes.len()).filter(has_slots).find_map(|node| {
+            let own = world.stored(node);
+            let shard = world.shard_of(node).into_iter().filter(|it| world.is_up(*it));
+            let shard: Vec<_> = shard.map(|it| world.stored(it)).collect();
+            let is_orphaned = gone.contains(&own.me) && voters.contains(&own.me);
+            let lacks_majority = 2 * (&voters & &gone).len() >= voters.len();
+            match latest_lists(&shard) {
+                _ if shard.iter().all(|it| it.data.lineage() != own.data.lineage()) => {
+                    (is_orphaned || self.setup.acks > 0).then_some("all copies lost")
+                }
+                Some(lists) if !lists.can_commit_without(&gone) => Some("write quorum lost"),
+                _ if self.setup.acks > 0 && has_lost_quorum(&shard) => Some("election quorum lost"),
+                None if is_orphaned && lacks_majority => Some("most primaries lost"),
+                _ => None,
+            }
+        });
+        loss.or(world
+            .running()
+            .into_iter()
+            .any(cannot_elect)
+            .then_some("empty shard's quorum lost"))
+    }
+
+    /// Fails if a node sends a command in its next rounds, or if a key is not served.
+    pub fn check_rest(&mut self) {
+        let (sent, since) = (self.sent, self.world.now);
+        self.world.plane.clients.rate = 1.0;
+        self.hosts.iter_mut().for_each(|host| host.driver.rounds = 0);
+        while self.present().into_iter().any(|node| self.hosts[node].driver.rounds < 3)
+            || !self.world.plane.clients.unserved(since).is_empty()
+        {
+            self.hosts.iter_mut().for_each(|host| host.driver.wake());
+            self.run(Millis(30 * POLL.0));
+            if self.sent > sent {
+                self.fail("a cluster in its desired shape gets a command");
+            }
+            if self.world.now.since(since) > Millis::from_secs(10) {
+                self.fail("a cluster in its desired shape does not serve all keys");
+            }
+        }
+    }
+}

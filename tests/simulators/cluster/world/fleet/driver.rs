@@ -1,0 +1,316 @@
+//! The counterpart of `src/server/autopilot/` and of PEER IF: each node's rounds, and its commands.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use protocols::base::{Millis, NodeId, Slot};
+use protocols::cluster::autopilot::{Order, Pilot, Shape, State, Step, Survey, Timeouts, Verdict};
+
+use super::Fleet;
+use crate::cluster::world::NODE_TIMEOUT;
+use crate::shared::aim::variant;
+use crate::shared::{Deployment, up_to};
+
+const SOON: Millis = Millis(200);
+const BUSY: Millis = Millis(1000);
+const IDLE: Millis = Millis(10_000);
+const STATUS_LIMIT: Millis = Millis(2000);
+const STEP_LIMIT: Millis = Millis(10_000);
+const OUTDATED: &str = "outdated token";
+
+#[derive(Default)]
+pub(super) struct Driver {
+    pub pilot: Pilot,
+    incarnation: u64,
+    started: Millis,
+    verdict: Option<(Shape, Verdict)>,
+    addresses: BTreeMap<NodeId, String>,
+    /// The view's version and the shape at the start of the round.
+    basis: (u64, Shape),
+    phase: Phase,
+    /// The pause after this round.
+    pause: Millis,
+    pub rounds: u64,
+}
+
+#[derive(Default)]
+enum Phase {
+    #[default]
+    Starting,
+    Asking(Asking),
+    Sending(VecDeque<Order>),
+    /// It waits for the reply to a command, and then sends the rest.
+    Awaiting {
+        number: u64,
+        until: Millis,
+        is_step: bool,
+        rest: VecDeque<Order>,
+    },
+    Sleeping {
+        looks_at: Millis,
+        until: Millis,
+    },
+}
+
+/// A survey in progress. Each node answers at a time of its own.
+struct Asking {
+    survey: Survey,
+    open: Vec<(Millis, String)>,
+    until: Millis,
+    is_full: bool,
+}
+
+/// A command on its way. It may outlive its sender, and reach another node than the intended one.
+pub(super) struct Command {
+    number: u64,
+    from: usize,
+    ip: String,
+    order: Order,
+    sent_at: Millis,
+    due: Millis,
+    /// The node that has accepted it, and replies when its shard has released it.
+    waits_on: Option<usize>,
+}
+
+impl Driver {
+    pub fn verdict(&self, shape: Shape) -> Option<&Verdict> {
+        self.verdict.as_ref().filter(|it| it.0 == shape).map(|it| &it.1)
+    }
+
+    pub fn is_asleep(&self) -> bool {
+        matches!(self.phase, Phase::Sleeping { .. })
+    }
+
+    /// Ends the pause between two rounds.
+    pub fn wake(&mut self) {
+        if self.is_asleep() {
+            self.phase = Phase::Starting;
+        }
+    }
+
+    fn sleep(&self, now: Millis, until: Millis) -> Phase {
+        Phase::Sleeping { looks_at: now + if self.pause == IDLE { BUSY } else { SOON }, until }
+    }
+
+    fn on_reply(&mut self, to: u64, reply: Result<(), String>) {
+        let Phase::Awaiting { number, is_step, rest, .. } = &mut self.phase else { return };
+        if *number == to {
+            match reply.err().filter(|_| *is_step) {
+                Some(error) if error == OUTDATED => self.pilot.on_outdated(),
+                Some(error) => self.pilot.on_error(error),
+                None => {}
+            }
+            self.phase = Phase::Sending(std::mem::take(rest));
+        }
+    }
+}
+
+impl Fleet {
+    /// Advances a node's round.
+    pub(super) fn drive(&mut self, node: usize) {
+        let (now, sim, host) = (self.world.now, &self.world.nodes[node], &mut self.hosts[node]);
+        let driver = &mut host.driver;
+        if driver.incarnation != sim.incarnation {
+            *driver = Driver { incarnation: sim.incarnation, started: now, ..Driver::default() };
+        }
+        let Some(view) = sim.view.as_ref().filter(|_| self.world.is_awake(node)) else { return };
+        let basis = (view.version, host.shape);
+        if let Phase::Awaiting { number, until, .. } = driver.phase
+            && now >= until
+        {
+            driver.on_reply(number, Err("timed out".to_owned()));
+        }
+        self.hosts[node].driver.phase = match std::mem::take(&mut driver.phase) {
+            Phase::Starting => {
+                driver.basis = basis;
+                let first = Slot::new(0).and_then(|it| view.owner(it)).filter(|it| *it != view.me);
+                let few = first.iter().flat_map(|first| [view.me, *first]);
+                let few = few.filter_map(|it| driver.addresses.get(&view.node(it).id).cloned());
+                let few = few.collect();
+                Phase::Asking(self.ask(node, few, false))
+            }
+            Phase::Asking(asking) => self.collect_answers(node, asking),
+            Phase::Sending(mut orders) => match orders.pop_front() {
+                Some(order) => self.send(node, order, orders),
+                None => driver.sleep(now, now + driver.pause),
+            },
+            Phase::Sleeping { looks_at, until } if now >= looks_at => {
+                let is_over = basis != driver.basis || now >= until;
+                if is_over { Phase::Starting } else { driver.sleep(now, until) }
+            }
+            waiting => waiting,
+        };
+    }
+
+    fn latency(&mut self, is_late: f64, longest: Millis) -> Millis {
+        let world = &mut self.world;
+        if world.rng.chance(is_late) { up_to(&mut world.rng, longest) } else { world.delay() }
+    }
+
+    fn ask(&mut self, node: usize, all: BTreeSet<String>, is_full: bool) -> Asking {
+        self.hosts[node].driver.addresses.clear();
+        let (now, is_late) = (self.world.now, self.hazards.late_status);
+        let open = all.into_iter().map(|ip| (now + self.latency(is_late, Millis(2400)), ip));
+        Asking {
+            survey: Survey::default(),
+            open: open.collect(),
+            until: now + STATUS_LIMIT,
+            is_full,
+        }
+    }
+
+    fn ask_all(&mut self, node: usize) -> Asking {
+        let mut all = self.look_up_seeds(self.hosts[node].shape);
+        let failure = all.is_empty().then(|| "the seeds have no address".to_owned());
+        let view = self.world.nodes[node].view.as_ref().expect("it runs");
+        let known = view.nodes.iter().filter(|it| view.size > 0 && !it.ip.is_empty());
+        all.extend(known.map(|it| it.ip.clone()));
+        let mut asking = self.ask(node, all, true);
+        asking.survey.silent.extend(failure);
+        asking
+    }
+
+    fn listener(&self, ip: &str) -> Option<usize> {
+        self.world.nodes.iter().position(|node| node.machine.is_some() && node.ip == ip)
+    }
+
+    fn answers(&self, from: usize, to: usize) -> bool {
+        let world = &self.world;
+        let has_started = self.hosts[to].driver.incarnation == world.nodes[to].incarnation;
+        has_started && world.is_awake(to) && world.can_pass(from, to) && world.can_pass(to, from)
+    }
+
+    fn collect_answers(&mut self, node: usize, mut asking: Asking) -> Phase {
+        let now = self.world.now;
+        asking.open.retain(|(due, ip)| {
+            match self.listener(ip).filter(|_| now < asking.until) {
+                Some(to) if now < *due || !self.answers(node, to) => return true,
+                Some(to) => {
+                    self.hosts[node].driver.addresses.insert(self.world.id(to), ip.clone());
+                    asking.survey.add(ip, self.status(to));
+                }
+                None => asking.survey.silent.push(ip.clone()),
+            }
+            false
+        });
+        if !asking.open.is_empty() {
+            Phase::Asking(asking)
+        } else if asking.is_full || asking.survey.suffices_for(self.world.id(node)) {
+            self.decide(node, &asking.survey)
+        } else {
+            Phase::Asking(self.ask_all(node))
+        }
+    }
+
+    fn decide(&mut self, node: usize, survey: &Survey) -> Phase {
+        let (now, me, driver) = (self.world.now, self.world.id(node), &mut self.hosts[node].driver);
+        let timeouts =
+            Timeouts { replace_after: self.setup.replace_after, node_timeout: NODE_TIMEOUT };
+        let decision = driver.pilot.decide(now.since(driver.started), me, survey, timeouts);
+        let state = decision.verdict.state;
+        driver.rounds += 1;
+        driver.pause = match state {
+            _ if decision.order.is_some() || driver.pilot.is_founding() => SOON,
+            State::Ok if decision.meetings.is_empty() => IDLE,
+            _ => BUSY,
+        };
+        if driver.verdict(driver.basis.1) != Some(&decision.verdict) {
+            let ms = now.since(crate::cluster::world::START).0;
+            tracing::debug!(ms, node, "verdict {state:?}: {}", decision.verdict.reason);
+        }
+        driver.verdict = Some((driver.basis.1, decision.verdict));
+        if let Some(status) = survey.get(me)
+            && status.has_lease
+            && status.coordinator().is_some_and(|it| it.id == me)
+        {
+            self.coordinator = Some((node, now));
+            self.check_verdict(status, state);
+        }
+        Phase::Sending(decision.order.into_iter().chain(decision.meetings).collect())
+    }
+
+    fn send(&mut self, from: usize, order: Order, rest: VecDeque<Order>) -> Phase {
+        let is_step = !matches!(order.step, Step::Meet { .. });
+        let is_late = self.hazards.late_command / if is_step { 1.0 } else { 8.0 };
+        let mut delay = self.latency(is_late, Millis(7000));
+        if is_step && self.world.rng.chance(self.hazards.frozen_sender) {
+            delay = NODE_TIMEOUT + up_to(&mut self.world.rng, Millis(5000));
+            self.world.pause(from, delay);
+        }
+        self.sent += 1;
+        let (ip, now) = (self.hosts[from].driver.addresses[&order.to].clone(), self.world.now);
+        let (number, due) = (self.sent, now + delay);
+        self.commands.push(Command { number, from, ip, order, sent_at: now, due, waits_on: None });
+        Phase::Awaiting { number, until: now + STEP_LIMIT, is_step, rest }
+    }
+
+    pub(super) fn deliver_commands(&mut self) {
+        for mut command in std::mem::take(&mut self.commands) {
+            match self.deliver(&mut command) {
+                Some(reply) => self.hosts[command.from].driver.on_reply(command.number, reply),
+                None => self.commands.push(command),
+            }
+        }
+    }
+
+    /// Returns the reply to a command, once there is one.
+    fn deliver(&mut self, command: &mut Command) -> Option<Result<(), String>> {
+        if let Some(node) = command.waits_on {
+            let Some(machine) = &mut self.world.nodes[node].machine else {
+                return Some(Err("connection closed".to_owned()));
+            };
+            let result = (!machine.is_departing()).then(|| machine.take_departure())?;
+            return Some(result.unwrap_or(Ok(())).map_err(|error| error.to_string()));
+        }
+        (self.world.now >= command.due).then_some(())?;
+        let Some(to) = self.listener(&command.ip) else {
+            return Some(Err("connection refused".to_owned()));
+        };
+        let (from, step) = (command.from, &command.order.step);
+        self.answers(from, to).then_some(())?;
+        let reply = self.serve(from, to, &command.order);
+        match &reply {
+            Ok(()) => self.world.reach(from, &format!("autopilot: {}", variant(step))),
+            Err(error) => {
+                self.world.note(format!("pilot {from}: node {to} refuses {step:?}: {error}"));
+                self.count(if error == OUTDATED { OUTDATED } else { "refused step" });
+            }
+        }
+        let has_rival = self.coordinator.is_some_and(|it| it.0 != from && it.1 > command.sent_at);
+        if has_rival && !matches!(step, Step::Meet { .. }) {
+            self.count("two coordinators");
+        }
+        let may_wait = reply.is_ok() && matches!(step, Step::Replicate(_) | Step::Leave);
+        let waits = may_wait && self.world.nodes[to].machine.iter().any(|it| it.is_departing());
+        command.waits_on = waits.then_some(to);
+        (!waits).then_some(reply)
+    }
+
+    /// PEER IF and PEER FUNCTIONS.
+    fn serve(&mut self, from: usize, to: usize, order: &Order) -> Result<(), String> {
+        let status = self.status(to);
+        match &order.step {
+            step if status.local.is_loading && !matches!(step, Step::Meet { .. }) => {
+                Err("LOADING".to_owned())
+            }
+            Step::CopyFunctions if status.me.is_replica => Err("READONLY".to_owned()),
+            Step::CopyFunctions if self.world.slot_count(to) <= 1 => {
+                let [from, to] = [from, to].map(|node| self.world.stored(node).data.lineage());
+                self.functions.insert(to, self.functions.get(&from).copied().unwrap_or(0));
+                Ok(())
+            }
+            step if *step != Step::CopyFunctions && status.accepts(order.token) => {
+                self.world.note(format!("pilot {from}: node {to} takes {step:?}"));
+                self.take_step(to, step)
+            }
+            _ => Err(OUTDATED.to_owned()),
+        }
+    }
+
+    /// Runs a step on a node, under the checkers.
+    pub fn take_step(&mut self, node: usize, step: &Step) -> Result<(), String> {
+        self.check_step(node, step);
+        let reply = self.world.submit(node, &step.command().expect("a valid step"));
+        self.check_departure(node);
+        reply.map(drop).map_err(|error| error.to_string())
+    }
+}

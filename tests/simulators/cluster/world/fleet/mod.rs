@@ -1,0 +1,250 @@
+//! A fleet: nodes that run the autopilot, their seeds, and whoever starts and stops the processes.
+
+mod checkers;
+mod driver;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocols::base::Millis;
+use protocols::cluster::autopilot::{Local, Shape, State, Status};
+
+use self::checkers::Departure;
+use self::driver::{Command, Driver};
+use super::{Event, World};
+use crate::shared::files::Persistence;
+use crate::shared::{Deployment, POLL, pick};
+
+/// The configuration that all nodes share.
+#[derive(Clone, Copy, Debug)]
+pub struct Setup {
+    /// `min-replicas-to-ack`.
+    pub acks: u32,
+    pub persistence: Persistence,
+    pub has_hostnames: bool,
+    pub zones: usize,
+    pub replace_after: Millis,
+}
+
+/// The probabilities of the faults that only the autopilot meets.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Hazards {
+    /// A lookup of the seeds fails, or is partial or stale.
+    pub wrong_seeds: f64,
+    pub late_status: f64,
+    pub late_command: f64,
+    /// A node is paused between a decision and its command.
+    pub frozen_sender: f64,
+}
+
+struct Host {
+    /// The number in its host name.
+    name: usize,
+    shape: Shape,
+    driver: Driver,
+    departure: Option<Departure>,
+}
+
+pub struct Fleet {
+    pub world: World,
+    pub setup: Setup,
+    pub hazards: Hazards,
+    /// The shape of the next node that starts.
+    pub shape: Shape,
+    /// The fewest nodes per shard that any node has wanted.
+    smallest_shard: usize,
+    hosts: Vec<Host>,
+    commands: Vec<Command>,
+    sent: u64,
+    /// The latest node that has decided as a coordinator, and when.
+    coordinator: Option<(usize, Millis)>,
+    /// Earlier answers to a lookup of the seeds.
+    old_seeds: Vec<BTreeSet<String>>,
+    /// The digest of the functions in each lineage of logs.
+    functions: BTreeMap<Option<u64>, u64>,
+    addresses_used: usize,
+}
+
+impl Fleet {
+    pub fn new(seed: u64, setup: Setup, shape: Shape) -> Fleet {
+        // The logs are simulated also without the guarantee.
+        let empty = super::Shape { primaries: 0, replicas_each: 0 };
+        let mut world = World::keeping_data(seed, empty, 1);
+        world.settings.replicas_to_ack = setup.acks;
+        world.settings.shard_failover = true;
+        world.settings.require_full_coverage = false;
+        world.settings.blacklist_ttl = Millis::from_secs(5);
+        world.plane.has_operator = false;
+        world.plane.clients.rate = 0.1;
+        Fleet {
+            world,
+            setup,
+            hazards: Hazards::default(),
+            shape,
+            smallest_shard: shape.shard_size(),
+            hosts: Vec::new(),
+            commands: Vec::new(),
+            sent: 0,
+            coordinator: None,
+            old_seeds: Vec::new(),
+            functions: BTreeMap::new(),
+            addresses_used: 0,
+        }
+    }
+
+    pub fn run(&mut self, span: Millis) {
+        let end = self.world.now + span;
+        while self.world.now < end {
+            self.world.run(POLL);
+            for node in 0..self.hosts.len() {
+                self.check_departure(node);
+                self.drive(node);
+            }
+            self.deliver_commands();
+        }
+    }
+
+    pub fn count(&mut self, event: &str) {
+        self.world.aim.coverage.count(&format!("autopilot: {event}"));
+    }
+
+    /// The nodes that run or will restart, in the order of their names.
+    pub fn present(&self) -> Vec<usize> {
+        let mut nodes = self.world.present();
+        let address = |node: usize| self.world.nodes[node].ip.parse::<std::net::IpAddr>().ok();
+        match self.setup.has_hostnames {
+            true => nodes.sort_by_key(|node| self.hosts[*node].name),
+            false => nodes.sort_by_key(|node| address(*node)),
+        }
+        nodes
+    }
+
+    fn new_address(&mut self) -> String {
+        self.addresses_used += 1;
+        format!("10.1.0.{}", self.addresses_used)
+    }
+
+    /// Starts an empty node under a new name.
+    pub fn add(&mut self) -> usize {
+        let ip = self.new_address();
+        self.start(self.hosts.len(), ip)
+    }
+
+    fn start(&mut self, name: usize, ip: String) -> usize {
+        let (world, Setup { has_hostnames, zones, .. }) = (&mut self.world, self.setup);
+        if has_hostnames {
+            world.settings.announce_hostname = format!("node-{name}");
+        }
+        if zones > 1 {
+            world.settings.announcement.zone = format!("zone-{}", name % zones);
+        }
+        let node = world.add_node();
+        world.note(format!("fleet: node {node} is node-{name} at {ip}"));
+        world.nodes[node].ip = ip;
+        world.store(node).configure(self.setup.persistence);
+        let driver = Driver::default();
+        self.hosts.push(Host { name, shape: self.shape, driver, departure: None });
+        node
+    }
+
+    /// Stops a node for good.
+    pub fn remove(&mut self, node: usize) {
+        self.world.note(format!("fleet: node {node} is gone"));
+        self.world.crash(node);
+        self.world.nodes[node].is_retired = true;
+    }
+
+    /// Replaces a node by an empty one with its host name.
+    pub fn wipe(&mut self, node: usize, keeps_address: bool) {
+        self.remove(node);
+        let ip = if keeps_address { self.world.nodes[node].ip.clone() } else { self.new_address() };
+        self.start(self.hosts[node].name, ip);
+    }
+
+    /// Restarts nodes cleanly, with new addresses or with each other's.
+    pub fn readdress(&mut self, nodes: &[usize], swaps: bool) {
+        let mut ips: Vec<_> = nodes.iter().map(|it| self.world.nodes[*it].ip.clone()).collect();
+        ips.rotate_left(1);
+        self.world.absent.extend(nodes);
+        for &node in nodes {
+            if self.world.is_up(node) {
+                self.world.shut_down_for(node, POLL);
+            }
+        }
+        while nodes.iter().any(|node| self.world.is_up(*node)) {
+            self.run(POLL);
+        }
+        self.world.absent.clear();
+        for (&node, ip) in nodes.iter().zip(ips) {
+            let ip = if swaps { ip } else { self.new_address() };
+            self.world.note(format!("fleet: node {node} moves to {ip}"));
+            self.world.nodes[node].ip = ip;
+            let downtime = Millis(self.world.rng.below(1500));
+            self.world.schedule(downtime, Event::Restart { node });
+        }
+    }
+
+    /// Gives the fleet's shape to one more node, and returns that node.
+    pub fn roll(&mut self) -> Option<usize> {
+        let mut old = self.present();
+        old.retain(|node| self.hosts[*node].shape != self.shape);
+        let node = (!old.is_empty()).then(|| pick(&mut self.world.rng, &old))?;
+        self.hosts[node].shape = self.shape;
+        self.smallest_shard = self.smallest_shard.min(self.shape.shard_size());
+        Some(node)
+    }
+
+    /// Loads a function on the shards with slots, as a gateway does.
+    pub fn load_function(&mut self) {
+        for node in self.owners() {
+            self.functions.insert(self.world.stored(node).data.lineage(), 1);
+        }
+    }
+
+    /// The running nodes that consider slots their own.
+    pub fn owners(&self) -> Vec<usize> {
+        self.world.running().into_iter().filter(|it| self.world.slot_count(*it) > 0).collect()
+    }
+
+    fn knows_slots(&self, node: usize) -> bool {
+        self.world.nodes[node].view.as_ref().is_some_and(|view| view.size > 0)
+    }
+
+    /// One lookup of the seeds. It never lists a cluster's worth of empty nodes and hides others.
+    fn look_up_seeds(&mut self, shape: Shape) -> BTreeSet<String> {
+        let nodes = self.world.present();
+        let all: BTreeSet<_> = nodes.iter().map(|it| self.world.nodes[*it].ip.clone()).collect();
+        if self.old_seeds.last() != Some(&all) {
+            self.old_seeds.push(all.clone());
+        }
+        let empty = nodes.iter().filter(|node| !self.knows_slots(**node)).count();
+        let could_mislead = empty >= shape.nodes() && nodes.len() > shape.nodes();
+        if could_mislead || !self.world.rng.chance(self.hazards.wrong_seeds) {
+            return all;
+        }
+        self.count("wrong seeds");
+        let rng = &mut self.world.rng;
+        match rng.index(3) {
+            0 => BTreeSet::new(),
+            1 => all.into_iter().filter(|_| rng.chance(0.7)).collect(),
+            _ => self.old_seeds[rng.index(self.old_seeds.len())].clone(),
+        }
+    }
+
+    /// A running node's reply to PEER STATUS.
+    fn status(&self, node: usize) -> Status {
+        let (Host { shape, driver, .. }, store) = (&self.hosts[node], self.world.stored(node));
+        let is_linked = store.upstream.is_none() || store.link.iter().any(|link| link.is_up());
+        let verdict = driver.verdict(*shape).cloned();
+        let local = Local {
+            shape: Some(*shape),
+            is_founding: driver.pilot.is_founding(),
+            verdict: verdict.unwrap_or_else(|| State::Working.because("surveying the nodes")),
+            is_loading: store.is_loading(),
+            has_keys: !store.data.keys.is_empty(),
+            link_problem: (!is_linked).then(|| "it is not in sync with its primary".to_owned()),
+            functions: self.functions.get(&store.data.lineage()).copied().unwrap_or(0),
+            ..Local::default()
+        };
+        Status::of(self.world.machine(node), local, self.world.local_now(node))
+    }
+}
