@@ -12,7 +12,7 @@ use tokio::runtime::Builder;
 
 use super::accept::listeners::Listeners;
 use super::aof::{AppendOnly, Incomplete};
-use super::autopilot::shared::store::Unreadable;
+use super::autopilot::shared::store::{Store, Unreadable};
 use super::background::BackgroundThread;
 use super::bus::{Bus, BusError};
 use super::connection::clients_cron::ClientsCron;
@@ -47,6 +47,7 @@ use crate::config::Settings;
 use crate::engine::unix_millis;
 use crate::keyspace::Keyspace;
 use crate::state::conditions::Condition;
+use crate::state::shared_config::Overlay;
 use crate::state::{Control, Identity, Lane, Server, Stats};
 
 /// Why a node could not start. Each leaves the machine as it was.
@@ -129,14 +130,7 @@ pub fn run(arguments: &[OsString], mode: Mode) -> ExitCode {
 fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     let Loaded { mut settings, file, watched } = loaded;
     let is_sentinel = watched.is_some();
-    settings.apply_autopilot();
-    unsupported::check(&settings, None)?;
-    install_commands(is_sentinel, &settings)?;
-    enter_dir(&mut settings)?;
-    let (shared, overlay) = shared_config::open(&mut settings)?;
-    logging::start(&settings).map_err(StartError::Log)?;
-    crash::install();
-    unsupported::log_ineffective(&settings, None);
+    let (shared, overlay) = prepare_process(&mut settings, is_sentinel)?;
     certificates::load_at_start(&settings)?;
     let listeners = listen::open_all(&settings)?;
     let where_to = listen::describe(&listeners);
@@ -189,6 +183,22 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     let flushed = aof.stop();
     clean_up(&server.settings.load());
     result.and(flushed.map_err(StartError::from))
+}
+
+/// Completes and checks the settings, enters the directory, and starts the log.
+fn prepare_process(
+    settings: &mut Settings,
+    is_sentinel: bool,
+) -> Result<(Arc<Store>, Overlay), StartError> {
+    settings.apply_autopilot();
+    unsupported::check(settings, None)?;
+    install_commands(is_sentinel, settings)?;
+    enter_dir(settings)?;
+    let shared = shared_config::open(settings)?;
+    logging::start(settings).map_err(StartError::Log)?;
+    crash::install();
+    unsupported::log_ineffective(settings, None);
+    Ok(shared)
 }
 
 /// Moves to the background if `daemonize` applies, and writes the pid file. The ports are already

@@ -69,7 +69,7 @@ pub struct Voter {
 
 /// The reason why a round has failed.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Setback {
+pub enum RoundError {
     #[error("another change is in progress")]
     Conflict,
     #[error("{0}")]
@@ -98,8 +98,8 @@ impl Proposal {
     ///
     /// # Errors
     /// Unless a majority has agreed, and every node that is not marked FAIL.
-    pub fn end_round(&mut self, voters: Vec<Voter>) -> Result<Document, Setback> {
-        let (mut newest, mut agreed, mut setback) = (Record::default(), 0, None);
+    pub fn end_round(&mut self, voters: Vec<Voter>) -> Result<Document, RoundError> {
+        let (mut newest, mut agreed, mut failure) = (Record::default(), 0, None);
         let majority = voters.len() / 2 + 1;
         for Voter { is_failed, answer } in voters {
             match answer {
@@ -109,13 +109,13 @@ impl Proposal {
                 }
                 Ok(Answer::Stored) => agreed += 1,
                 Ok(Answer::Refused(version)) => {
-                    (self.seen, setback) = (self.seen.max(version), Some(Setback::Conflict));
+                    (self.seen, failure) = (self.seen.max(version), Some(RoundError::Conflict));
                 }
                 Err(_) if is_failed => {}
-                Err(reason) => setback = Some(Setback::Silent(reason)),
+                Err(reason) => failure = Some(RoundError::Silent(reason)),
             }
         }
-        let setback = setback.or((agreed < majority).then_some(Setback::Minority));
-        setback.map_or(Ok(Document { version: self.version, ..newest.document }), Err)
+        let failure = failure.or((agreed < majority).then_some(RoundError::Minority));
+        failure.map_or(Ok(Document { version: self.version, ..newest.document }), Err)
     }
 }

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::agreement::{Answer, Message, Proposal, Record, Setback, Voter};
+pub use self::agreement::{Answer, Message, Proposal, Record, RoundError, Voter};
 use super::table::SHARED_SECTIONS;
 use super::{Caller, SetError, Setting, Settings};
 use crate::base::{NodeId, tokens};

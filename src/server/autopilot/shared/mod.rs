@@ -18,7 +18,7 @@ use super::surveyor::Surveyor;
 use crate::base::{NodeId, Rng};
 use crate::cluster::ClusterView;
 use crate::cluster::autopilot::Survey;
-use crate::config::shared::{Answer, Message, Proposal, Record, Setback, Voter};
+use crate::config::shared::{Answer, Message, Proposal, Record, RoundError, Voter};
 use crate::resp::{Value, encode_command};
 use crate::spec::CmdError;
 use crate::state::control::{ReplyHandle, SharedRequest};
@@ -60,8 +60,8 @@ impl Sharer {
     async fn change(self: &Rc<Self>, edit: &Edit, waiting: &ReplyHandle) -> Result<Value, String> {
         let (server, began) = (&self.peers.server, Instant::now());
         let _turn = self.turn.lock().await;
-        let (mut proposal, mut first_reply, mut setback) =
-            (Proposal::default(), None, Setback::Conflict);
+        let (mut proposal, mut first_reply, mut failure) =
+            (Proposal::default(), None, RoundError::Conflict);
         let (mut rng, mut pause_max) = (Rng::from_entropy(), 10);
         while began.elapsed() < server.settings().gateway_timeout.to_duration()
             && !waiting.client.is_killed()
@@ -69,7 +69,7 @@ impl Sharer {
             let view = server.cluster.as_ref().map(|it| it.load_full()).filter(|it| it.size > 0);
             let view = view.ok_or("ERR This node is not in a cluster yet: see INFO autopilot")?;
             let promise = proposal.begin(view.my_id(), &*self.store.record.lock().await);
-            setback = match proposal.end_round(self.ask_all(&view, promise).await) {
+            failure = match proposal.end_round(self.ask_all(&view, promise).await) {
                 Ok(newest) => {
                     let (settings, users) = (&*server.settings(), &*server.acl.users());
                     let base = Base { settings, users, new: server.acl.new_users(settings) };
@@ -78,15 +78,15 @@ impl Sharer {
                     let reply = first_reply.get_or_insert(reply);
                     match proposal.end_round(self.ask_all(&view, Message::Store(document)).await) {
                         Ok(_) => return Ok(reply.clone()),
-                        Err(setback) => setback,
+                        Err(failure) => failure,
                     }
                 }
-                Err(setback) => setback,
+                Err(failure) => failure,
             };
             pause_max = (pause_max * 2).min(1000);
             tokio::time::sleep(Duration::from_millis(rng.below(pause_max))).await;
         }
-        Err(format!("NOACK Too few nodes have confirmed the change ({setback}): repeat it"))
+        Err(format!("NOACK Too few nodes have confirmed the change ({failure}): repeat it"))
     }
 
     async fn ask_all(self: &Rc<Self>, view: &ClusterView, message: Message) -> Vec<Voter> {
