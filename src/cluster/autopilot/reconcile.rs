@@ -57,11 +57,21 @@ fn add_replica(roster: &Roster<'_>) -> Option<Plan> {
     Some(replicate(node, shard))
 }
 
-/// A failover while a new shard starts its guarantee can leave a node in a group of its own.
+/// Attaches a replica that cannot reach its shard's log by itself: it follows a lost replica, or a
+/// fault during a change of roles has left it in another group.
 fn rejoin(roster: &Roster<'_>) -> Option<Plan> {
-    let new = roster.targets.iter().filter(|it| it.slots == 0 || roster.is_forming());
-    new.filter(|it| it.primary.live.is_some()).find_map(|shard| {
-        Some(replicate(shard.foreign_replica().filter(|it| !it.local.has_keys)?, shard))
+    let is_listed = |node: &Status| {
+        let owners = roster.live().filter(|it| !it.me.slots.is_empty());
+        owners.flat_map(|it| &it.membership).any(|it| it.listed.contains(&node.me.id))
+    };
+    roster.shards().filter(|it| it.primary.live.is_some()).find_map(|shard| {
+        let is_lost = |id| shard.members.iter().any(|it| it.is_lost && it.entry.id == id);
+        let mut live = shard.members.iter().filter_map(|member| member.live);
+        let foreign = shard.foreign_replica().filter(|node| match node.local.has_keys {
+            true => shard.is_redundant && !is_listed(node),
+            false => shard.slots == 0 || roster.is_forming(),
+        });
+        Some(replicate(live.find(|it| it.me.primary.is_some_and(is_lost)).or(foreign)?, shard))
     })
 }
 

@@ -25,9 +25,8 @@ pub(super) struct Shard<'a> {
     /// In the order of their names, with the primary.
     pub members: Vec<Member<'a>>,
     pub slots: usize,
-    /// Its primary is lost, and live primaries serve all slots. Its replicas' keys are then left
-    /// over from an earlier shard or migration.
-    is_obsolete: bool,
+    /// Other shards serve all slots, so its keys are left over from an earlier shard or migration.
+    pub is_redundant: bool,
 }
 
 impl<'a> Shard<'a> {
@@ -55,9 +54,9 @@ impl<'a> Shard<'a> {
 
     /// Whether the shard has no slots or keys, and is not about to get any.
     pub fn is_unused(&self) -> bool {
+        let is_obsolete = self.is_redundant && self.primary.is_lost;
         let mut live = self.members.iter().filter_map(|member| member.live);
-        self.slots == 0
-            && live.all(|it| self.is_obsolete || !(it.is_migrating || it.local.has_keys))
+        self.slots == 0 && live.all(|it| is_obsolete || !(it.is_migrating || it.local.has_keys))
     }
 
     /// Why the shard is not *healthy*: a live node is not in sync, or the guarantee is not active.
@@ -156,7 +155,7 @@ fn shards<'a>(members: &[Member<'a>]) -> Vec<Shard<'a>> {
         primary,
         members: heads.iter().filter(|it| it.0 == id).map(|it| it.1).collect(),
         slots: primary.entry.slot_count(),
-        is_obsolete: primary.is_lost && is_covered,
+        is_redundant: primary.entry.slots.is_empty() && is_covered,
     };
     heads.iter().filter(|(head, member)| *head == member.entry.id).map(shard).collect()
 }

@@ -13,7 +13,7 @@ use crate::shared::files::Persistence;
 use crate::shared::{Deployment, Timing, pick, seeds, up_to};
 
 /// The seeds of a default run, which must meet each of `EVENTS`.
-const SEEDS: u64 = 60;
+const SEEDS: u64 = 100;
 const EVENTS: [&str; 13] = [
     "Meet",
     "Found",
@@ -64,6 +64,7 @@ struct Run {
     rng: Rng,
     /// No node or link fails, so no write may be lost even without the guarantee.
     is_gentle: bool,
+    deposes_senders: bool,
     spares: usize,
     /// How many more disks or machines may be lost.
     losses: usize,
@@ -88,7 +89,7 @@ impl Run {
         let is_gentle = rng.chance(if setup.acks == 0 { 0.25 } else { 0.05 });
         fleet.world.plane.is_lossless = is_gentle;
         fleet.world.plan = format!("plan: {setup:?}");
-        Run { fleet, rng, is_gentle, spares: 0, losses: 0 }
+        Run { fleet, rng, is_gentle, deposes_senders: seed.is_multiple_of(7), spares: 0, losses: 0 }
     }
 
     /// Draws the faults of one phase, and returns its mishaps.
@@ -98,6 +99,7 @@ impl Run {
             wrong_seeds: pick(rng, &[0.0, 0.2, 0.6]),
             late_status: pick(rng, &[0.0, 0.01, 0.05]),
             late_command: pick(rng, &[0.0, 0.1, 0.4]),
+            deposes_senders: self.deposes_senders,
             frozen_sender: if self.is_gentle { 0.0 } else { pick(rng, &[0.0, 0.1, 0.4]) },
         };
         if self.is_gentle {

@@ -71,6 +71,8 @@ impl Fleet {
             Step::Found if self.present().into_iter().any(|it| self.knows_slots(it)) => {
                 self.fail(&format!("node {node} founds a second cluster"))
             }
+            // Either there was no cluster, or all its disks are lost.
+            Step::Found => self.world.plane.clients.history.forget(),
             Step::Forget(id) if table.get(*id).is_some_and(|it| it.slot_count > 0) => {
                 self.fail(&format!("node {node} forgets an owner of slots"))
             }

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use protocols::base::{Millis, NodeId, Slot};
+use protocols::cluster::Admin;
+use protocols::cluster::admin::Failover;
 use protocols::cluster::autopilot::{Order, Pilot, Shape, State, Step, Survey, Timeouts, Verdict};
 
 use super::Fleet;
@@ -232,7 +234,12 @@ impl Fleet {
         let is_step = !matches!(order.step, Step::Meet { .. });
         let is_late = self.hazards.late_command / if is_step { 1.0 } else { 8.0 };
         let mut delay = self.latency(is_late, Millis(7000));
-        if is_step && self.world.rng.chance(self.hazards.frozen_sender) {
+        if is_step && self.hazards.deposes_senders && self.world.rng.chance(0.5) {
+            delay = up_to(&mut self.world.rng, Millis(4000));
+            if let Some(successor) = self.world.replicas_of(from).pop() {
+                self.world.order(successor, &Admin::Failover(Failover::Ask));
+            }
+        } else if is_step && self.world.rng.chance(self.hazards.frozen_sender) {
             delay = NODE_TIMEOUT + up_to(&mut self.world.rng, Millis(5000));
             self.world.pause(from, delay);
         }
@@ -277,7 +284,11 @@ impl Fleet {
         }
         let has_rival = self.coordinator.is_some_and(|it| it.0 != from && it.1 > command.sent_at);
         if has_rival && !matches!(step, Step::Meet { .. }) {
-            self.count("two coordinators");
+            self.count(if reply.is_ok() {
+                "two coordinators, step taken"
+            } else {
+                "two coordinators"
+            });
         }
         let may_wait = reply.is_ok() && matches!(step, Step::Replicate(_) | Step::Leave);
         let waits = may_wait && self.world.nodes[to].machine.iter().any(|it| it.is_departing());

@@ -34,6 +34,8 @@ pub struct Hazards {
     pub late_command: f64,
     /// A node is paused between a decision and its command.
     pub frozen_sender: f64,
+    /// Half of the steps are delayed while their sender's shard fails over.
+    pub deposes_senders: bool,
 }
 
 struct Host {
