@@ -106,6 +106,13 @@ impl ClusterView {
         Some(self.owners[slot.index()]).filter(|owner| *owner != NodeIndex::NONE)
     }
 
+    /// The memory that [`ClusterView::owner`] reads, for prefetching.
+    #[inline]
+    #[must_use]
+    pub fn owner_entry(&self, slot: Slot) -> &NodeIndex {
+        &self.owners[slot.index()]
+    }
+
     /// Whether this node owns the slot and the slot is neither MIGRATING nor IMPORTING. This is the
     /// common case. While no slot is being moved, it costs one load and a comparison.
     #[inline]
@@ -139,6 +146,12 @@ impl ClusterView {
     pub fn has_migration(&self) -> bool {
         self.is_exporting
             || !(self.migrating.is_empty() && self.importing.is_empty() && self.arriving.is_empty())
+    }
+
+    /// Whether a slot is IMPORTING.
+    #[must_use]
+    pub fn is_importing_keys(&self) -> bool {
+        !self.importing.is_empty()
     }
 
     #[must_use]
