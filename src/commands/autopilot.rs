@@ -1,4 +1,4 @@
-//! The PEER subcommands with which autopilots survey and change a node, and the commands' access to
+//! The PEER subcommands with which autopilots poll and change a node, and the commands' access to
 //! the shared configuration.
 
 use std::sync::atomic::Ordering;

@@ -40,7 +40,7 @@ impl Autopilot {
         let wanted = shape(settings)?;
         Some(match &*self.verdict.lock() {
             Some((shape, verdict)) if *shape == wanted => verdict.clone(),
-            _ => State::Working.because("surveying the nodes"),
+            _ => State::Working.because("polling the nodes"),
         })
     }
 }

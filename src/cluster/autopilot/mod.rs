@@ -1,24 +1,24 @@
-//! The autopilot's decisions: from a survey of the nodes to the commands that an operator would
+//! The autopilot's decisions: from a poll of the nodes to the commands that an operator would
 //! send. It only reads the cluster state machine. `docs/internals/autopilot.md` has the rules.
 //!
 //! | module | job |
 //! |---|---|
 //! | `status` | what a node reports, and the token that guards a command |
 //! | `step` | the commands, and the state that the autopilot reports |
-//! | `survey` | the answers of one round, and the clusters among them |
-//! | `roster` | sorts a cluster's nodes into shards, and into kept, surplus and lost ones |
+//! | `poll` | the answers of one round, and the clusters among them |
+//! | `inventory` | sorts a cluster's nodes into shards, and into kept, surplus and lost ones |
 //! | `reconcile`, `moves` | the coordinator's next step |
 //! | `pilot` | one node's rounds: founding, joining, reconnecting, and the timers |
 
 mod moves;
 mod pilot;
 mod reconcile;
-mod roster;
+mod inventory;
 mod status;
 mod step;
-mod survey;
+mod poll;
 
 pub use pilot::{Pilot, Timeouts};
 pub use status::{Local, Shape, Status, Token};
 pub use step::{Order, State, Step, Verdict};
-pub use survey::Survey;
+pub use poll::Poll;

@@ -1,6 +1,6 @@
 //! The last step of reconciliation: one migration that drains a shard or evens out the slots.
 
-use super::roster::{Roster, Shard};
+use super::inventory::{Inventory, Shard};
 use super::status::Status;
 use super::step::{Plan, State, Step};
 use crate::base::{Slot, SlotSet};
@@ -13,18 +13,18 @@ const TOLERANCE: usize = 2;
 const BATCH_SLOTS: u64 = 256;
 const BATCH_BYTES: u64 = 32 << 20;
 
-pub(super) fn plan(roster: &Roster<'_>) -> Option<Plan> {
-    let is_draining = roster.others.iter().any(|shard| shard.slots > 0);
-    let share = Slot::COUNT / roster.targets.len().max(1);
+pub(super) fn plan(inventory: &Inventory<'_>) -> Option<Plan> {
+    let is_draining = inventory.others.iter().any(|shard| shard.slots > 0);
+    let share = Slot::COUNT / inventory.targets.len().max(1);
     let is_off = |shard: &Shard<'_>| shard.slots.abs_diff(share) > (share * TOLERANCE / 100).max(1);
-    if !is_draining && !roster.targets.iter().any(is_off) {
+    if !is_draining && !inventory.targets.iter().any(is_off) {
         return None;
     }
-    let (from, to, slots) = next_pair(roster)?;
+    let (from, to, slots) = next_pair(inventory)?;
     let (source, target, has) = (from.me.name(), to.me.name(), from.me.slot_count());
     // Gateways load functions only on shards with slots. So a new shard first gets one slot, and
     // its functions are compared before and after that.
-    if to.me.slot_count() <= 1 && to.local.functions != roster.me.local.functions {
+    if to.me.slot_count() <= 1 && to.local.functions != inventory.me.local.functions {
         return Some(Plan::step(
             to,
             Step::CopyFunctions,
@@ -47,9 +47,9 @@ pub(super) fn plan(roster: &Roster<'_>) -> Option<Plan> {
 }
 
 /// Of the moves that balance the cluster, those for the shard with the fewest slots.
-fn next_pair<'a>(roster: &Roster<'a>) -> Option<(&'a Status, &'a Status, SlotSet)> {
+fn next_pair<'a>(inventory: &Inventory<'a>) -> Option<(&'a Status, &'a Status, SlotSet)> {
     let (mut owned, mut shares) = (Vec::new(), Vec::new());
-    for (shards, weight) in [(&roster.targets, 1.0), (&roster.others, 0.0)] {
+    for (shards, weight) in [(&inventory.targets, 1.0), (&inventory.others, 0.0)] {
         for entry in shards.iter().map(|shard| shard.primary.entry) {
             owned.extend(entry.each_slot().map(|slot| Owned { slot, owner: entry.id, size: 1 }));
             shares.push(Share { node: entry.id, weight });
@@ -58,7 +58,7 @@ fn next_pair<'a>(roster: &Roster<'a>) -> Option<(&'a Status, &'a Status, SlotSet
     // The same order in each round keeps the ranges of consecutive migrations together.
     shares.sort_by_key(|share| share.node);
     let moves = balance::balance(&owned, &shares, Precision { threshold: 0.0, target: 0.0 });
-    let status = |id| roster.survey.get(id);
+    let status = |id| inventory.poll.get(id);
     let pairs = balance::by_pair(&moves).into_iter();
     let pairs = pairs.filter_map(|(from, to, slots)| Some((status(from)?, status(to)?, slots)));
     pairs.min_by_key(|(_, to, _)| to.me.slot_count())

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::reconcile;
-use super::roster::Roster;
+use super::inventory::Inventory;
 use super::status::{Entry, Status, Token};
 use super::step::{Order, Plan, State, Step, Verdict};
-use super::survey::Survey;
+use super::poll::Poll;
 use crate::base::{Millis, NodeId};
 
 /// The number of attempts at one step after which the autopilot asks for an operator.
@@ -20,7 +20,7 @@ pub struct Timeouts {
 }
 
 /// The result of a round. The driver publishes the verdict and [`Pilot::is_founding`], and sends
-/// the orders, before it begins the next survey.
+/// the orders, before it begins the next poll.
 #[derive(Clone, Debug)]
 pub struct Decision {
     pub verdict: Verdict,
@@ -40,7 +40,7 @@ struct Attempts {
 
 #[derive(Debug, Default)]
 pub struct Pilot {
-    /// The nodes of the previous survey, while this node is about to found the cluster.
+    /// The nodes of the previous poll, while this node is about to found the cluster.
     founding: Option<Vec<NodeId>>,
     dead_since: BTreeMap<NodeId, Millis>,
     blocked_since: Option<Millis>,
@@ -58,39 +58,39 @@ impl Pilot {
         &mut self,
         now: Millis,
         me: NodeId,
-        survey: &Survey,
+        poll: &Poll,
         timeouts: Timeouts,
     ) -> Decision {
         let founding = self.founding.take();
-        let Some(me) = survey.get(me) else {
-            let reason = format!("this node is not among the seeds that answer{}", silence(survey));
+        let Some(me) = poll.get(me) else {
+            let reason = format!("this node is not among the seeds that answer{}", silence(poll));
             return Decision {
                 verdict: State::Waiting.because(reason),
                 order: None,
                 meetings: vec![],
             };
         };
-        let dead = me.others.iter().filter(|it| it.is_failing && survey.get(it.id).is_none());
+        let dead = me.others.iter().filter(|it| it.is_failing && poll.get(it.id).is_none());
         let since = |it: &Entry| (it.id, self.dead_since.get(&it.id).copied().unwrap_or(now));
         self.dead_since = dead.map(since).collect();
-        let (clusters, mut meetings) = (survey.clusters(), reconnections(me, survey));
+        let (clusters, mut meetings) = (poll.clusters(), reconnections(me, poll));
         let mut plan = match &clusters[..] {
             _ if me.local.is_paused => paused(me).into(),
-            [] => self.found(me, survey, founding),
+            [] => self.found(me, poll, founding),
             [cluster] if me.is_empty() => {
-                meetings.extend(cluster.iter().map(|it| Order::new(me, survey.meeting(it))));
+                meetings.extend(cluster.iter().map(|it| Order::new(me, poll.meeting(it))));
                 let advice = "if this lasts, check the cluster bus ports";
                 let joining = State::Working.because(format!("joining the cluster; {advice}"));
                 // A node learns of no slots while all their owners are down.
                 let mut verdicts = cluster.iter().map(|it| &it.local.verdict);
                 verdicts.find(|it| it.state == State::Blocked).cloned().unwrap_or(joining).into()
             }
-            _ => match survey.coordinator_of(me).filter(|it| it.me.id != me.me.id) {
+            _ => match poll.coordinator_of(me).filter(|it| it.me.id != me.me.id) {
                 Some(it) if clusters.len() == 1 => return self.follow(me, it, meetings),
-                _ => self.coordinate(now, me, survey, timeouts.replace_after),
+                _ => self.coordinate(now, me, poll, timeouts.replace_after),
             },
         };
-        self.limit_attempts(now, survey, &mut plan);
+        self.limit_attempts(now, poll, &mut plan);
         if let [one, other, ..] = &clusters[..] {
             plan.verdict = State::Blocked.because(format!(
                 "{} and {} are in different clusters: take one cluster out of autopilot-seeds",
@@ -125,22 +125,22 @@ impl Pilot {
         Decision { verdict, order: None, meetings }
     }
 
-    /// Founds the cluster after two surveys, between which this node has shown its flag. Of two
+    /// Founds the cluster after two polls, between which this node has shown its flag. Of two
     /// founders, at least one sees the other's flag or slot.
-    fn found(&mut self, me: &Status, survey: &Survey, before: Option<Vec<NodeId>>) -> Plan {
-        let ids: Vec<_> = survey.all().map(|it| it.me.id).collect();
+    fn found(&mut self, me: &Status, poll: &Poll, before: Option<Vec<NodeId>>) -> Plan {
+        let ids: Vec<_> = poll.all().map(|it| it.me.id).collect();
         let (found, wanted) = (ids.len(), me.local.shape.unwrap_or_default().nodes());
-        if let Some(other) = survey.all().find(|it| it.local.shape != me.local.shape) {
+        if let Some(other) = poll.all().find(|it| it.local.shape != me.local.shape) {
             return reconcile::other_shape(me, other).into();
         }
-        if found != wanted || !survey.silent.is_empty() {
+        if found != wanted || !poll.silent.is_empty() {
             let needs = format!("a new cluster needs exactly {wanted} seeds, and all must answer");
             return State::Waiting
-                .because(format!("{needs}, but {found} do{}", silence(survey)))
+                .because(format!("{needs}, but {found} do{}", silence(poll)))
                 .into();
         }
         let doing = "founding the cluster";
-        if ids[0] == me.me.id && survey.all().skip(1).all(|it| !it.local.is_founding) {
+        if ids[0] == me.me.id && poll.all().skip(1).all(|it| !it.local.is_founding) {
             self.founding = Some(ids);
             if self.founding == before && me.local.is_founding {
                 return Plan::step(me, Step::Found, doing.to_owned());
@@ -150,16 +150,16 @@ impl Pilot {
     }
 
     /// The coordinator's plan, or the findings of a node that has no coordinator.
-    fn coordinate(&self, now: Millis, me: &Status, survey: &Survey, replace_after: Millis) -> Plan {
+    fn coordinate(&self, now: Millis, me: &Status, poll: &Poll, replace_after: Millis) -> Plan {
         let is_overdue =
             |id| self.dead_since.get(&id).is_some_and(|at| now.since(*at) >= replace_after);
-        let roster = Roster::new(me, survey, is_overdue);
+        let inventory = Inventory::new(me, poll, is_overdue);
         let is_named = me.coordinator().is_some()
-            && roster.live().filter_map(Status::coordinator).all(|it| it.id == me.me.id);
-        match roster.live().find(|it| it.local.is_paused) {
+            && inventory.live().filter_map(Status::coordinator).all(|it| it.id == me.me.id);
+        match inventory.live().find(|it| it.local.is_paused) {
             Some(node) => paused(node).into(),
-            None if is_named && me.has_lease && !me.lacks_quorum() => reconcile::plan(&roster),
-            None => Plan::from(reconcile::damage(&roster).unwrap_or_else(|| {
+            None if is_named && me.has_lease && !me.lacks_quorum() => reconcile::plan(&inventory),
+            None => Plan::from(reconcile::damage(&inventory).unwrap_or_else(|| {
                 State::Waiting.because(
                     "this node has no coordinator, which is the primary of slot 0; if this lasts, \
                      check that the primary has autopilot-seeds, and run `redpoll cluster check`",
@@ -169,7 +169,7 @@ impl Pilot {
     }
 
     /// Repeats a step only when the previous attempt can no longer start.
-    fn limit_attempts(&mut self, now: Millis, survey: &Survey, plan: &mut Plan) {
+    fn limit_attempts(&mut self, now: Millis, poll: &Poll, plan: &mut Plan) {
         let Verdict { state, reason: doing } = plan.verdict.clone();
         self.attempts
             .take_if(|it| state == State::Ok || (plan.order.is_some() && it.doing != doing));
@@ -178,7 +178,7 @@ impl Pilot {
         let attempts = self.attempts.get_or_insert(first);
         if attempts.count >= ATTEMPTS_MAX {
             let source =
-                survey.get(order.to).filter(|_| matches!(order.step, Step::Migrate { .. }));
+                poll.get(order.to).filter(|_| matches!(order.step, Step::Migrate { .. }));
             let error =
                 attempts.error.as_deref().or(source.and_then(|it| it.migration_failure.as_deref()));
             plan.verdict = State::Blocked.because(format!(
@@ -202,7 +202,8 @@ impl Pilot {
         self.blocked_since = is_blocked.then(|| self.blocked_since.unwrap_or(now));
         match self.blocked_since {
             Some(at) if now.since(at).0 / 2 < node_timeout.0 => {
-                State::Waiting.because(verdict.reason)
+                // A shard's remedy follows a semicolon. It may give up data, so it is withheld.
+                State::Waiting.because(verdict.reason.split("; ").next().unwrap_or_default())
             }
             _ => verdict,
         }
@@ -213,16 +214,16 @@ fn paused(node: &Status) -> Verdict {
     State::Waiting.because(format!("the autopilot is paused on {}: {PAUSED}", node.me.name()))
 }
 
-fn silence(survey: &Survey) -> String {
-    let first = survey.silent.first().map_or(String::new(), |it| format!(" ({it})"));
+fn silence(poll: &Poll) -> String {
+    let first = poll.silent.first().map_or(String::new(), |it| format!(" ({it})"));
     format!("{first}: check autopilot-seeds and the running nodes")
 }
 
 /// Meets the known nodes that have moved to another address, or have forgotten this node.
-fn reconnections(me: &Status, survey: &Survey) -> Vec<Order> {
+fn reconnections(me: &Status, poll: &Poll) -> Vec<Order> {
     let meeting = |entry: &Entry| {
-        let node = survey.get(entry.id)?;
-        let step = survey.meeting(node);
+        let node = poll.get(entry.id)?;
+        let step = poll.meeting(node);
         let known = Step::Meet { ip: entry.ip.clone(), port: entry.port, bus_port: entry.bus_port };
         let has_moved = step != known && (entry.is_failing || !entry.is_connected);
         let has_forgotten = node.entry(me.me.id).is_none() && !me.local.is_paused;

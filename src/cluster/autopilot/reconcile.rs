@@ -1,54 +1,54 @@
-//! Reconciliation: the pure function from a roster to the coordinator's next step.
+//! Reconciliation: the pure function from an inventory to the coordinator's next step.
 
 use std::cmp::Reverse;
 
 use super::moves;
-use super::roster::{Roster, Shard};
+use super::inventory::{Inventory, Shard};
 use super::status::{Entry, Membership, Status};
 use super::step::{Plan, State, Step, Verdict};
 use crate::base::Slot;
 
 /// The first step that applies. Only the first three run while a node is down or a shard damaged.
-pub(super) fn plan(roster: &Roster<'_>) -> Plan {
-    let plan = forget(roster)
-        .or_else(|| add_replica(roster))
-        .or_else(|| rejoin(roster))
-        .or_else(|| damage(roster).or_else(|| unsettled(roster)).map(Plan::from))
-        .or_else(|| move_replica(roster))
-        .or_else(|| unready(roster).map(Plan::from))
-        .or_else(|| take_slots(roster))
-        .or_else(|| replace_surplus_primary(roster))
-        .or_else(|| moves::plan(roster))
-        .or_else(|| release_orphan(roster));
-    plan.unwrap_or_else(|| result(roster).into())
+pub(super) fn plan(inventory: &Inventory<'_>) -> Plan {
+    let plan = forget(inventory)
+        .or_else(|| add_replica(inventory))
+        .or_else(|| rejoin(inventory))
+        .or_else(|| damage(inventory).or_else(|| unsettled(inventory)).map(Plan::from))
+        .or_else(|| move_replica(inventory))
+        .or_else(|| unready(inventory).map(Plan::from))
+        .or_else(|| take_slots(inventory))
+        .or_else(|| replace_surplus_primary(inventory))
+        .or_else(|| moves::plan(inventory))
+        .or_else(|| release_orphan(inventory));
+    plan.unwrap_or_else(|| result(inventory).into())
 }
 
 /// The kept nodes of unused shards. Replicas leave first, because their primary must release them.
-fn free_nodes<'a>(roster: &Roster<'a>) -> Vec<&'a Status> {
+fn free_nodes<'a>(inventory: &Inventory<'a>) -> Vec<&'a Status> {
     let of_shard = |shard: &Shard<'a>| {
         let is_last = shard.primary.is_kept && shard.kept().count() == 1;
         shard.kept_replicas().chain(shard.primary.live.filter(|_| is_last)).collect::<Vec<_>>()
     };
     // Gossip may lag behind a migration or failover, so the coordinator's table must agree.
-    let is_known = |node: &&Status| roster.me.entry(node.me.id).is_some_and(|it| agree(it, node));
-    roster.others.iter().filter(|it| it.is_unused()).flat_map(of_shard).filter(is_known).collect()
+    let is_known = |node: &&Status| inventory.me.entry(node.me.id).is_some_and(|it| agree(it, node));
+    inventory.others.iter().filter(|it| it.is_unused()).flat_map(of_shard).filter(is_known).collect()
 }
 
 fn agree(entry: &Entry, node: &Status) -> bool {
     (entry.primary, &entry.slots) == (node.me.primary, &node.me.slots)
 }
 
-fn add_replica(roster: &Roster<'_>) -> Option<Plan> {
+fn add_replica(inventory: &Inventory<'_>) -> Option<Plan> {
     // New shards wait for all nodes, because the choice of zones depends on them.
-    let is_due = |it: &&Shard<'_>| roster.missing() == 0 || (it.slots > 0 && !roster.is_forming());
-    let shards = roster.incomplete().filter(is_due).filter(|it| it.primary.live.is_some());
+    let is_due = |it: &&Shard<'_>| inventory.missing() == 0 || (it.slots > 0 && !inventory.is_forming());
+    let shards = inventory.incomplete().filter(is_due).filter(|it| it.primary.live.is_some());
     let shard =
         shards.min_by_key(|it| if it.slots > 0 { it.kept().count() } else { usize::MAX })?;
-    let free = free_nodes(roster);
+    let free = free_nodes(inventory);
     // The zone with most nodes still to be placed goes first, or the last shard would get two.
     let node = free.iter().min_by_key(|node| {
         let zone = &node.me.zone;
-        let placed: usize = roster.incomplete().map(|it| it.kept_in(zone)).sum();
+        let placed: usize = inventory.incomplete().map(|it| it.kept_in(zone)).sum();
         (
             shard.kept_in(zone),
             Reverse(placed + free.iter().filter(|it| it.me.zone == *zone).count()),
@@ -59,17 +59,17 @@ fn add_replica(roster: &Roster<'_>) -> Option<Plan> {
 
 /// Attaches a replica that cannot reach its shard's log by itself: it follows a lost replica, or a
 /// fault during a change of roles has left it in another group.
-fn rejoin(roster: &Roster<'_>) -> Option<Plan> {
+fn rejoin(inventory: &Inventory<'_>) -> Option<Plan> {
     let is_listed = |node: &Status| {
-        let owners = roster.live().filter(|it| !it.me.slots.is_empty());
+        let owners = inventory.live().filter(|it| !it.me.slots.is_empty());
         owners.flat_map(|it| &it.membership).any(|it| it.listed.contains(&node.me.id))
     };
-    roster.shards().filter(|it| it.primary.live.is_some()).find_map(|shard| {
+    inventory.shards().filter(|it| it.primary.live.is_some()).find_map(|shard| {
         let is_lost = |id| shard.members.iter().any(|it| it.is_lost && it.entry.id == id);
         let mut live = shard.members.iter().filter_map(|member| member.live);
         let foreign = shard.foreign_replica().filter(|node| match node.local.has_keys {
             true => shard.is_redundant && !is_listed(node),
-            false => shard.slots == 0 || roster.is_forming(),
+            false => shard.slots == 0 || inventory.is_forming(),
         });
         Some(replicate(live.find(|it| it.me.primary.is_some_and(is_lost)).or(foreign)?, shard))
     })
@@ -96,39 +96,39 @@ fn learning(node: &Status, of: &Entry) -> Verdict {
 
 /// Forgets a lost node once nothing depends on it. A shard with data has then replaced it. An
 /// unused shard may be unable to release its other nodes before this.
-fn forget(roster: &Roster<'_>) -> Option<Plan> {
+fn forget(inventory: &Inventory<'_>) -> Option<Plan> {
     // A list of 2W + 1 drops no member by itself, even if the shape has smaller shards.
     let is_complete = |list: &Membership| {
-        let live = roster.live().filter(|node| list.members.contains(&node.me.id));
+        let live = inventory.live().filter(|node| list.members.contains(&node.me.id));
         list.problem.is_none()
             && list.listed == list.members
-            && live.count() >= roster.shape.shard_size().max(list.members.len() / 2 + 1)
+            && live.count() >= inventory.shape.shard_size().max(list.members.len() / 2 + 1)
     };
     let is_needed = |entry: &Entry| {
         let id = entry.id;
-        let used = roster.shards().filter(|it| !it.is_unused()).flat_map(|it| &it.members);
+        let used = inventory.shards().filter(|it| !it.is_unused()).flat_map(|it| &it.members);
         let mut lists = used.filter_map(|member| member.live?.membership.as_ref());
         // The last copy of a shard without a live primary may be on any of its nodes.
         let is_down = |it: &&Shard<'_>| it.slots > 0 && it.primary.live.is_none();
-        roster.live().filter_map(|node| node.entry(id)).any(|it| !it.slots.is_empty())
-            || roster.members.iter().any(|it| !it.is_lost && it.entry.primary == Some(id))
+        inventory.live().filter_map(|node| node.entry(id)).any(|it| !it.slots.is_empty())
+            || inventory.members.iter().any(|it| !it.is_lost && it.entry.primary == Some(id))
             || lists.any(|it| it.listed.contains(&id) && !is_complete(it))
-            || roster
+            || inventory
                 .shards()
                 .filter(is_down)
                 .flat_map(|it| &it.members)
                 .any(|it| it.entry.id == id)
     };
-    let lost = roster.shards().flat_map(|shard| {
+    let lost = inventory.shards().flat_map(|shard| {
         shard.members.iter().filter(|member| member.is_lost).map(|member| {
             let primary = shard.primary.live.filter(|it| it.entry(member.entry.id).is_some());
-            (primary.unwrap_or(roster.me), member.entry)
+            (primary.unwrap_or(inventory.me), member.entry)
         })
     });
     // A node that was down has missed what the others forgot meanwhile.
-    let entries = roster.live().flat_map(|node| node.others.iter().map(move |it| (node, it)));
+    let entries = inventory.live().flat_map(|node| node.others.iter().map(move |it| (node, it)));
     let missed = entries.filter(|(_, it)| {
-        it.is_failing && roster.me.entry(it.id).is_none() && roster.survey.get(it.id).is_none()
+        it.is_failing && inventory.me.entry(it.id).is_none() && inventory.poll.get(it.id).is_none()
     });
     let (on, entry) = lost.chain(missed).find(|(_, entry)| !is_needed(entry))?;
     let doing = format!("making {} forget the lost node {}", on.me.name(), entry.id);
@@ -136,10 +136,10 @@ fn forget(roster: &Roster<'_>) -> Option<Plan> {
 }
 
 /// A problem that the autopilot could end only by giving up data.
-pub(super) fn damage(roster: &Roster<'_>) -> Option<Verdict> {
+pub(super) fn damage(inventory: &Inventory<'_>) -> Option<Verdict> {
     let of_shard = |shard: &Shard<'_>| {
         let name = shard.name();
-        let is_target = roster.targets.iter().any(|it| std::ptr::eq(it, shard));
+        let is_target = inventory.targets.iter().any(|it| std::ptr::eq(it, shard));
         match shard.primary.live {
             None if shard.slots > 0 && shard.primary.entry.is_failing => Some(format!(
                 "the primary {name} is down, and no replica has taken over: start its shard's \
@@ -162,18 +162,18 @@ pub(super) fn damage(roster: &Roster<'_>) -> Option<Verdict> {
             }
         }
     };
-    let unowned = Slot::COUNT.saturating_sub(roster.me.entries().map(Entry::slot_count).sum());
-    let reason = roster.shards().find_map(of_shard).or_else(|| {
+    let unowned = Slot::COUNT.saturating_sub(inventory.me.entries().map(Entry::slot_count).sum());
+    let reason = inventory.shards().find_map(of_shard).or_else(|| {
         let remedy = "start the nodes that had them, or run `redpoll cluster fix`";
-        (unowned > 0 && !roster.is_forming())
+        (unowned > 0 && !inventory.is_forming())
             .then(|| format!("{unowned} slots have no owner: {remedy}"))
     });
     reason.map(|reason| State::Blocked.because(reason))
 }
 
 /// Why the nodes do not show one state and one desired shape, as during a rolling update.
-fn unsettled(roster: &Roster<'_>) -> Option<Verdict> {
-    if let Some(down) = roster.members.iter().find(|it| !it.is_lost && it.live.is_none()) {
+fn unsettled(inventory: &Inventory<'_>) -> Option<Verdict> {
+    if let Some(down) = inventory.members.iter().find(|it| !it.is_lost && it.live.is_none()) {
         let remedy = match down.entry.is_failing {
             true => "start it, or wait for autopilot-replace-after",
             false => "check that it runs this release, and that its client port is reachable",
@@ -182,18 +182,18 @@ fn unsettled(roster: &Roster<'_>) -> Option<Verdict> {
             State::Waiting.because(format!("{} does not answer: {remedy}", down.entry.name())),
         );
     }
-    if let Some(node) = roster.live().find(|node| node.local.shape != Some(roster.shape)) {
-        return Some(other_shape(roster.me, node));
+    if let Some(node) = inventory.live().find(|node| node.local.shape != Some(inventory.shape)) {
+        return Some(other_shape(inventory.me, node));
     }
-    if let Some(node) = roster.live().find(|node| node.is_migrating && node.me.primary.is_none()) {
+    if let Some(node) = inventory.live().find(|node| node.is_migrating && node.me.primary.is_none()) {
         let (name, command) = (node.me.name(), "`redpoll cluster migrations`");
         return Some(State::Working.because(format!("{name} is migrating slots; see {command}")));
     }
     // A new node may never learn of a lost primary.
-    let is_orphan = |it: &Status| it.me.primary.is_some_and(|id| roster.survey.get(id).is_none());
-    roster.live().find_map(|node| {
+    let is_orphan = |it: &Status| it.me.primary.is_some_and(|id| inventory.poll.get(id).is_none());
+    inventory.live().find_map(|node| {
         let is_known = |other: &&Status| node.entry(other.me.id).is_some_and(|it| agree(it, other));
-        roster
+        inventory
             .live()
             .find(|it| !is_known(it) && !is_orphan(it))
             .map(|other| learning(node, &other.me))
@@ -210,35 +210,35 @@ pub(super) fn other_shape(one: &Status, other: &Status) -> Verdict {
 }
 
 /// Takes a replica from a shard with too many, for a shard with too few or for a new one.
-fn move_replica(roster: &Roster<'_>) -> Option<Plan> {
+fn move_replica(inventory: &Inventory<'_>) -> Option<Plan> {
     let has_spare =
-        |it: &&Shard<'_>| it.kept().count() > roster.shape.shard_size() && it.weakness().is_none();
-    let spares = roster.targets.iter().filter(has_spare).flat_map(|shard| {
+        |it: &&Shard<'_>| it.kept().count() > inventory.shape.shard_size() && it.weakness().is_none();
+    let spares = inventory.targets.iter().filter(has_spare).flat_map(|shard| {
         shard.kept_replicas().map(|node| (node, Reverse(shard.kept_in(&node.me.zone))))
     });
-    if let Some(to) = roster.incomplete().find(|it| it.slots > 0 || roster.missing() == 0) {
+    if let Some(to) = inventory.incomplete().find(|it| it.slots > 0 || inventory.missing() == 0) {
         let (node, _) = spares.min_by_key(|(node, rank)| (to.kept_in(&node.me.zone), *rank))?;
         return Some(replicate(node, to));
     }
-    let lacks_shard = roster.targets.len() < roster.shape.shards.into() && roster.missing() == 0;
-    let node = free_nodes(roster).pop().or(spares.min_by_key(|it| it.1).map(|it| it.0));
+    let lacks_shard = inventory.targets.len() < inventory.shape.shards.into() && inventory.missing() == 0;
+    let node = free_nodes(inventory).pop().or(spares.min_by_key(|it| it.1).map(|it| it.0));
     let node = node.filter(|_| lacks_shard)?;
     Some(Plan::step(node, Step::Leave, format!("beginning a new shard with {}", node.me.name())))
 }
 
 /// Why the target shards cannot take slots yet.
-fn unready(roster: &Roster<'_>) -> Option<Verdict> {
-    if roster.missing() > 0 {
-        let (missing, all) = (roster.missing(), roster.shape.nodes());
+fn unready(inventory: &Inventory<'_>) -> Option<Verdict> {
+    if inventory.missing() > 0 {
+        let (missing, all) = (inventory.missing(), inventory.shape.nodes());
         let reason = format!("the cluster lacks {missing} of its {all} nodes: start them");
         return Some(State::Waiting.because(reason));
     }
-    if roster.targets.len() < roster.shape.shards.into()
-        || roster.incomplete().any(|shard| shard.slots == 0 || roster.is_forming())
+    if inventory.targets.len() < inventory.shape.shards.into()
+        || inventory.incomplete().any(|shard| shard.slots == 0 || inventory.is_forming())
     {
         return Some(no_free_node());
     }
-    let used = roster.targets.iter().chain(roster.others.iter().filter(|it| it.slots > 0));
+    let used = inventory.targets.iter().chain(inventory.others.iter().filter(|it| it.slots > 0));
     used.filter_map(Shard::weakness).next().map(|reason| State::Working.because(reason))
 }
 
@@ -251,36 +251,36 @@ fn no_free_node() -> Verdict {
 
 /// The founder's shard takes all slots, and migrations then spread them. So no two commands can
 /// give a slot to different shards.
-fn take_slots(roster: &Roster<'_>) -> Option<Plan> {
+fn take_slots(inventory: &Inventory<'_>) -> Option<Plan> {
     let doing = "assigning the slots".to_owned();
-    roster.is_forming().then(|| Plan::step(roster.me, Step::TakeSlots, doing))
+    inventory.is_forming().then(|| Plan::step(inventory.me, Step::TakeSlots, doing))
 }
 
-fn replace_surplus_primary(roster: &Roster<'_>) -> Option<Plan> {
-    let mut shards = roster.targets.iter().filter(|it| it.slots > 0 && !it.primary.is_kept);
+fn replace_surplus_primary(inventory: &Inventory<'_>) -> Option<Plan> {
+    let mut shards = inventory.targets.iter().filter(|it| it.slots > 0 && !it.primary.is_kept);
     let node = shards.find_map(|shard| shard.kept_replicas().next())?;
     let doing = format!("promoting {} in place of a surplus primary", node.me.name());
     Some(Plan::step(node, Step::Failover, doing))
 }
 
 /// Detaches a surplus replica from a lost primary without slots, which can then be forgotten.
-fn release_orphan(roster: &Roster<'_>) -> Option<Plan> {
-    let orphaned = roster.others.iter().filter(|it| it.primary.is_lost && it.is_unused());
+fn release_orphan(inventory: &Inventory<'_>) -> Option<Plan> {
+    let orphaned = inventory.others.iter().filter(|it| it.primary.is_lost && it.is_unused());
     let node = orphaned.flat_map(|it| &it.members).find_map(|member| member.live)?;
     let doing = format!("detaching {} from its lost primary", node.me.name());
     Some(Plan::step(node, Step::Leave, doing))
 }
 
 /// The verdict when no step applies.
-fn result(roster: &Roster<'_>) -> Verdict {
-    if roster.incomplete().next().is_some() {
+fn result(inventory: &Inventory<'_>) -> Verdict {
+    if inventory.incomplete().next().is_some() {
         return no_free_node();
     }
-    if let Some(lost) = roster.members.iter().find(|member| member.is_lost) {
+    if let Some(lost) = inventory.members.iter().find(|member| member.is_lost) {
         let reason = format!("waiting until its shard drops the lost node {}", lost.entry.id);
         return State::Working.because(reason);
     }
-    let surplus = roster.members.iter().filter(|member| !member.is_kept);
+    let surplus = inventory.members.iter().filter(|member| !member.is_kept);
     State::Ok.because(match &surplus.map(|it| it.entry.name()).collect::<Vec<_>>()[..] {
         [] => "the cluster has its desired shape".to_owned(),
         names => {

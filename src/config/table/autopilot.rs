@@ -34,7 +34,7 @@ impl Settings {
         self.seeds().next().is_some()
     }
 
-    /// The host and port of each seed, or `None` for one that is invalid. Commas separate seeds too.
+    /// The host and port of each seed, or `None` for an invalid one. Commas separate seeds too.
     pub fn seeds(&self) -> impl Iterator<Item = Option<(String, u16)>> {
         let own_port = if self.dials_peers_with_tls() { self.tls_port } else { self.port };
         let seeds =

@@ -1,8 +1,8 @@
-//! The autopilot's thread: surveys the nodes, lets the [`Pilot`] decide, and sends its orders.
+//! The autopilot's thread: polls the nodes, lets the [`Pilot`] decide, and sends its orders.
 
 mod peers;
 pub(super) mod shared;
-mod surveyor;
+mod poller;
 
 use std::io;
 use std::rc::Rc;
@@ -13,11 +13,11 @@ use std::time::{Duration, Instant};
 use self::peers::Peers;
 use self::shared::Sharer;
 use self::shared::store::Store;
-use self::surveyor::Surveyor;
+use self::poller::Poller;
 use super::http::data_obstacle;
 use crate::base::Millis;
 use crate::cluster::ClusterView;
-use crate::cluster::autopilot::{Order, Pilot, Shape, State, Step, Survey, Timeouts, Verdict};
+use crate::cluster::autopilot::{Order, Pilot, Shape, State, Step, Poll, Timeouts, Verdict};
 use crate::commands::autopilot::OUTDATED;
 use crate::persist::rdb::functions;
 use crate::resp::encode_command;
@@ -58,8 +58,8 @@ async fn run(server: Arc<Server>, store: Arc<Store>) {
     let peers = Rc::new(Peers::new(Arc::clone(&server)));
     let sharer = Rc::new(Sharer { peers: Rc::clone(&peers), store, turn: Default::default() });
     tokio::task::spawn_local(Rc::clone(&sharer).serve());
-    let surveyor = Surveyor { peers, addresses: Default::default() };
-    let mut driver = Driver { surveyor, sharer, pilot: Pilot::default(), started: Instant::now() };
+    let poller = Poller { peers, addresses: Default::default() };
+    let mut driver = Driver { poller, sharer, pilot: Pilot::default(), started: Instant::now() };
     loop {
         let (view, settings) = (views.load_full(), server.settings());
         let pause = match autopilot::shape(&settings) {
@@ -82,7 +82,7 @@ async fn run(server: Arc<Server>, store: Arc<Store>) {
 }
 
 struct Driver {
-    surveyor: Surveyor,
+    poller: Poller,
     sharer: Rc<Sharer>,
     pilot: Pilot,
     started: Instant,
@@ -91,13 +91,13 @@ struct Driver {
 impl Driver {
     /// Runs one round, and returns the pause before the next.
     async fn round(&mut self, server: &Server, view: &ClusterView, shape: Shape) -> Duration {
-        let ((survey, copied), settings) = (self.survey(server, view).await, server.settings());
+        let ((poll, copied), settings) = (self.poll(server, view).await, server.settings());
         let timeouts = Timeouts {
             replace_after: Millis::from_secs(settings.autopilot_replace_after.into()),
             node_timeout: settings.cluster_node_timeout,
         };
         let now = Millis(self.started.elapsed().as_millis() as u64);
-        let mut decision = self.pilot.decide(now, view.my_id(), &survey, timeouts);
+        let mut decision = self.pilot.decide(now, view.my_id(), &poll, timeouts);
         if let Err(error) = copied
             && decision.verdict.state != State::Blocked
         {
@@ -116,7 +116,8 @@ impl Driver {
                 }
                 Err(error) if error == OUTDATED => self.pilot.on_outdated(),
                 Err(error) => {
-                    tracing::warn!(node = %order.to, step = ?order.step, error, "autopilot step failed");
+                    let Order { to, step, .. } = order;
+                    tracing::warn!(node = %to, ?step, error, "autopilot step failed");
                     self.pilot.on_error(error);
                 }
             }
@@ -132,25 +133,25 @@ impl Driver {
         }
     }
 
-    /// Surveys the nodes, and copies a newer shared configuration from them.
+    /// Polls the nodes, and copies a newer shared configuration from them.
     ///
     /// A starting node then trusts its users if a majority has answered, because one of those nodes
     /// has every acknowledged change. A cluster can also serve with a minority of its nodes; there
     /// it waits for the others until `cluster-node-timeout`.
-    async fn survey(&mut self, server: &Server, view: &ClusterView) -> (Survey, io::Result<()>) {
+    async fn poll(&mut self, server: &Server, view: &ClusterView) -> (Poll, io::Result<()>) {
         let is_starting = server.conditions.load().contains(Condition::USERS_UNCONFIRMED);
         if is_starting {
-            self.surveyor.addresses.clear(); // so that it asks all nodes
+            self.poller.addresses.clear(); // so that it asks all nodes
         }
         let has_waited = is_starting
             && self.started.elapsed() > server.settings().cluster_node_timeout.to_duration()
             && data_obstacle(server).is_none();
-        let survey = self.surveyor.survey(view).await;
-        let copied = self.sharer.catch_up(view, &survey, &self.surveyor).await;
-        if is_starting && copied.is_ok() && (has_waited || has_majority(view, &survey)) {
+        let poll = self.poller.poll(view).await;
+        let copied = self.sharer.catch_up(view, &poll, &self.poller).await;
+        if is_starting && copied.is_ok() && (has_waited || has_majority(view, &poll)) {
             server.conditions.set(Condition::USERS_UNCONFIRMED, false);
         }
-        (survey, copied)
+        (poll, copied)
     }
 
     async fn send(&self, server: &Server, order: &Order) -> io::Result<()> {
@@ -162,16 +163,16 @@ impl Driver {
                 (serde_json::to_vec(&order.token)?, serde_json::to_vec(&order.step)?);
             encode_command(&[b"PEER", &b"IF"[..], &token, &step])
         };
-        let address = self.surveyor.addresses.get(&order.to).ok_or(io::ErrorKind::NotFound)?;
-        self.surveyor.peers.call(*address, &request, STEP_LIMIT).await.map(drop)
+        let address = self.poller.addresses.get(&order.to).ok_or(io::ErrorKind::NotFound)?;
+        self.poller.peers.call(*address, &request, STEP_LIMIT).await.map(drop)
     }
 }
 
 /// Whether this node is in a cluster, and most of its nodes have answered. The other nodes' tables
 /// count too, because that of a joining node is incomplete.
-fn has_majority(view: &ClusterView, survey: &Survey) -> bool {
-    let mut tables = view.nodes.iter().filter_map(|node| survey.get(node.id)).peekable();
-    let has_answered = |id| survey.get(id).is_some();
+fn has_majority(view: &ClusterView, poll: &Poll) -> bool {
+    let mut tables = view.nodes.iter().filter_map(|node| poll.get(node.id)).peekable();
+    let has_answered = |id| poll.get(id).is_some();
     view.size > 0
         && tables.peek().is_some()
         && tables.all(|it| {

@@ -14,10 +14,10 @@ use tokio::task::spawn_local;
 
 use self::store::Store;
 use super::peers::Peers;
-use super::surveyor::Surveyor;
+use super::poller::Poller;
 use crate::base::{NodeId, Rng};
 use crate::cluster::ClusterView;
-use crate::cluster::autopilot::Survey;
+use crate::cluster::autopilot::Poll;
 use crate::config::shared::{Answer, Message, Proposal, Record, RoundError, Voter};
 use crate::resp::{Value, encode_command};
 use crate::spec::CmdError;
@@ -129,11 +129,11 @@ impl Sharer {
     pub async fn catch_up(
         &self,
         view: &ClusterView,
-        survey: &Survey,
-        from: &Surveyor,
+        poll: &Poll,
+        from: &Poller,
     ) -> io::Result<()> {
-        let is_empty = survey.get(view.my_id()).is_some_and(|me| me.is_empty());
-        let mut clusters = survey.clusters();
+        let is_empty = poll.get(view.my_id()).is_some_and(|me| me.is_empty());
+        let mut clusters = poll.clusters();
         if !is_empty || clusters.len() > 1 {
             let is_known = |id| view.nodes.iter().any(|node| node.id == id);
             clusters.retain(|cluster| cluster.iter().any(|it| is_known(it.me.id)));

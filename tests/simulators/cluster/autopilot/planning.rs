@@ -1,9 +1,9 @@
-//! The planner on surveys that are made by hand: zones, and the thresholds of migrations.
+//! The planner on polls that are made by hand: zones, and the thresholds of migrations.
 
 use std::collections::BTreeSet;
 
 use protocols::base::{Millis, NodeId, Rng};
-use protocols::cluster::autopilot::{Order, Pilot, Shape, State, Status, Step, Survey, Timeouts};
+use protocols::cluster::autopilot::{Order, Pilot, Shape, State, Status, Step, Poll, Timeouts};
 
 /// The empty primaries of a shape.
 fn nodes(shards: u16, replicas: u16) -> Vec<Status> {
@@ -19,14 +19,14 @@ fn nodes(shards: u16, replicas: u16) -> Vec<Status> {
 
 /// The coordinator's decision, when all nodes know each other's state.
 fn decide(nodes: &[Status]) -> (State, Option<Order>) {
-    let mut survey = Survey::default();
+    let mut poll = Poll::default();
     for node in nodes {
         let others = nodes.iter().filter(|it| it.me.id != node.me.id).map(|it| it.me.clone());
-        survey.add("10.0.0.1", Status { others: others.collect(), ..node.clone() });
+        poll.add("10.0.0.1", Status { others: others.collect(), ..node.clone() });
     }
     let me = nodes.iter().find_map(Status::coordinator).expect("slot 0 has an owner").id;
     let timeouts = Timeouts { replace_after: Millis(1000), node_timeout: Millis::ZERO };
-    let decision = Pilot::default().decide(Millis(1), me, &survey, timeouts);
+    let decision = Pilot::default().decide(Millis(1), me, &poll, timeouts);
     (decision.verdict.state, decision.order)
 }
 

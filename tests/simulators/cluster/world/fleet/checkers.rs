@@ -213,7 +213,7 @@ impl Fleet {
         } else if nodes.iter().any(|it| world.stored(*it).is_shutting_down) {
             "a node shuts down"
         } else if !nodes.iter().all(|node| self.hosts[*node].driver.is_asleep()) {
-            "a survey from before may be open"
+            "a poll from before may be open"
         } else if !nodes.iter().all(|node| self.reports(*node, State::Ok)) {
             "a node does not report ok"
         } else {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use protocols::base::{Millis, NodeId, Slot};
 use protocols::cluster::Admin;
 use protocols::cluster::admin::Failover;
-use protocols::cluster::autopilot::{Order, Pilot, Shape, State, Step, Survey, Timeouts, Verdict};
+use protocols::cluster::autopilot::{Order, Pilot, Shape, State, Step, Poll, Timeouts, Verdict};
 
 use super::Fleet;
 use crate::cluster::world::NODE_TIMEOUT;
@@ -53,9 +53,9 @@ enum Phase {
     },
 }
 
-/// A survey in progress. Each node answers at a time of its own.
+/// A poll in progress. Each node answers at a time of its own.
 struct Asking {
-    survey: Survey,
+    poll: Poll,
     open: Vec<(Millis, String)>,
     until: Millis,
     is_full: bool,
@@ -153,7 +153,7 @@ impl Fleet {
         let (now, is_late) = (self.world.now, self.hazards.late_status);
         let open = all.into_iter().map(|ip| (now + self.latency(is_late, Millis(2400)), ip));
         Asking {
-            survey: Survey::default(),
+            poll: Poll::default(),
             open: open.collect(),
             until: now + STATUS_LIMIT,
             is_full,
@@ -167,7 +167,7 @@ impl Fleet {
         let known = view.nodes.iter().filter(|it| view.size > 0 && !it.ip.is_empty());
         all.extend(known.map(|it| it.ip.clone()));
         let mut asking = self.ask(node, all, true);
-        asking.survey.silent.extend(failure);
+        asking.poll.silent.extend(failure);
         asking
     }
 
@@ -188,26 +188,26 @@ impl Fleet {
                 Some(to) if now < *due || !self.answers(node, to) => return true,
                 Some(to) => {
                     self.hosts[node].driver.addresses.insert(self.world.id(to), ip.clone());
-                    asking.survey.add(ip, self.status(to));
+                    asking.poll.add(ip, self.status(to));
                 }
-                None => asking.survey.silent.push(ip.clone()),
+                None => asking.poll.silent.push(ip.clone()),
             }
             false
         });
         if !asking.open.is_empty() {
             Phase::Asking(asking)
-        } else if asking.is_full || asking.survey.suffices_for(self.world.id(node)) {
-            self.decide(node, &asking.survey)
+        } else if asking.is_full || asking.poll.suffices_for(self.world.id(node)) {
+            self.decide(node, &asking.poll)
         } else {
             Phase::Asking(self.ask_all(node))
         }
     }
 
-    fn decide(&mut self, node: usize, survey: &Survey) -> Phase {
+    fn decide(&mut self, node: usize, poll: &Poll) -> Phase {
         let (now, me, driver) = (self.world.now, self.world.id(node), &mut self.hosts[node].driver);
         let timeouts =
             Timeouts { replace_after: self.setup.replace_after, node_timeout: NODE_TIMEOUT };
-        let decision = driver.pilot.decide(now.since(driver.started), me, survey, timeouts);
+        let decision = driver.pilot.decide(now.since(driver.started), me, poll, timeouts);
         let state = decision.verdict.state;
         driver.rounds += 1;
         driver.pause = match state {
@@ -220,7 +220,7 @@ impl Fleet {
             tracing::debug!(ms, node, "verdict {state:?}: {}", decision.verdict.reason);
         }
         driver.verdict = Some((driver.basis.1, decision.verdict));
-        if let Some(status) = survey.get(me)
+        if let Some(status) = poll.get(me)
             && status.has_lease
             && status.coordinator().is_some_and(|it| it.id == me)
         {

@@ -1,4 +1,4 @@
-//! A fleet: nodes that run the autopilot, their seeds, and whoever starts and stops the processes.
+//! A fleet: nodes that run the autopilot, their seeds, and the supervisor of their processes.
 
 mod checkers;
 mod driver;
@@ -240,7 +240,7 @@ impl Fleet {
         let local = Local {
             shape: Some(*shape),
             is_founding: driver.pilot.is_founding(),
-            verdict: verdict.unwrap_or_else(|| State::Working.because("surveying the nodes")),
+            verdict: verdict.unwrap_or_else(|| State::Working.because("polling the nodes")),
             is_loading: store.is_loading(),
             has_keys: !store.data.keys.is_empty(),
             link_problem: (!is_linked).then(|| "it is not in sync with its primary".to_owned()),

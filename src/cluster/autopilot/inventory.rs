@@ -1,15 +1,15 @@
-//! The roster: a cluster's nodes and shards, as one survey shows them.
+//! The inventory: a cluster's nodes and shards, as one poll shows them.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::status::{Entry, Shape, Status};
-use super::survey::Survey;
+use super::poll::Poll;
 use crate::base::{NodeId, Slot};
 
 #[derive(Clone, Copy)]
 pub(super) struct Member<'a> {
-    /// Its own entry if it is live, and otherwise the surveying node's.
+    /// Its own entry if it is live, and otherwise the polling node's.
     pub entry: &'a Entry,
     /// Its status if it is *live*: it has answered, and the bus reaches it.
     pub live: Option<&'a Status>,
@@ -73,9 +73,9 @@ impl<'a> Shard<'a> {
     }
 }
 
-pub(super) struct Roster<'a> {
+pub(super) struct Inventory<'a> {
     pub me: &'a Status,
-    pub survey: &'a Survey,
+    pub poll: &'a Poll,
     pub shape: Shape,
     /// In the order of their names.
     pub members: Vec<Member<'a>>,
@@ -84,13 +84,13 @@ pub(super) struct Roster<'a> {
     pub others: Vec<Shard<'a>>,
 }
 
-impl<'a> Roster<'a> {
+impl<'a> Inventory<'a> {
     /// `is_overdue` tells whether a node has been dead for `autopilot-replace-after`.
-    pub fn new(me: &'a Status, survey: &'a Survey, is_overdue: impl Fn(NodeId) -> bool) -> Self {
+    pub fn new(me: &'a Status, poll: &'a Poll, is_overdue: impl Fn(NodeId) -> bool) -> Self {
         let member = |entry: &'a Entry| {
-            let live = survey.get(entry.id).filter(|_| !entry.is_failing);
-            let is_dead = entry.is_failing && survey.get(entry.id).is_none();
-            let is_replaced = || survey.all().any(|new| has_name_of(&new.me, entry));
+            let live = poll.get(entry.id).filter(|_| !entry.is_failing);
+            let is_dead = entry.is_failing && poll.get(entry.id).is_none();
+            let is_replaced = || poll.all().any(|new| has_name_of(&new.me, entry));
             let is_lost = is_dead && (is_overdue(entry.id) || is_replaced());
             Member { entry: live.map_or(entry, |it| &it.me), live, is_lost, is_kept: false }
         };
@@ -101,7 +101,7 @@ impl<'a> Roster<'a> {
         present.take(shape.nodes()).for_each(|member| member.is_kept = true);
         let mut others = shards(&members);
         let targets = take_targets(&mut others, shape);
-        Roster { me, survey, shape, members, targets, others }
+        Inventory { me, poll, shape, members, targets, others }
     }
 
     pub fn shards(&self) -> impl Iterator<Item = &Shard<'a>> {

@@ -1,4 +1,4 @@
-//! The I/O of a survey: resolves the seeds, and asks each address for its status.
+//! The I/O of a poll: resolves the seeds, and asks each address for its status.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -11,30 +11,30 @@ use tokio::task::spawn_local;
 use super::peers::Peers;
 use crate::base::{NodeId, Slot};
 use crate::cluster::ClusterView;
-use crate::cluster::autopilot::{Status, Survey};
+use crate::cluster::autopilot::{Status, Poll};
 use crate::resp::encode_command;
 
-/// The limit for a lookup or a status. A survey with silent nodes must end while its tokens hold.
+/// The limit for a lookup or a status. A poll with silent nodes must end while its tokens hold.
 const TIME_LIMIT: Duration = Duration::from_secs(2);
 
-pub(super) struct Surveyor {
+pub(super) struct Poller {
     pub peers: Rc<Peers>,
-    /// The addresses at which the nodes have answered the latest survey.
+    /// The addresses at which the nodes have answered the latest poll.
     pub addresses: BTreeMap<NodeId, SocketAddr>,
 }
 
-impl Surveyor {
-    pub async fn survey(&mut self, view: &ClusterView) -> Survey {
+impl Poller {
+    pub async fn poll(&mut self, view: &ClusterView) -> Poll {
         let first = Slot::new(0).and_then(|slot| view.owner(slot)).filter(|it| *it != view.me);
         let few = first.iter().flat_map(|first| [view.me, *first]);
         let few = few.filter_map(|node| self.addresses.get(&view.node(node).id).copied());
-        let mut survey = self.ask(few.collect(), Vec::new()).await;
-        if !survey.suffices_for(view.my_id()) {
+        let mut poll = self.ask(few.collect(), Vec::new()).await;
+        if !poll.suffices_for(view.my_id()) {
             let (all, unresolved) = self.resolve(view).await;
-            survey = self.ask(all, unresolved).await;
+            poll = self.ask(all, unresolved).await;
         }
         self.peers.close_unless(|address| self.addresses.values().any(|it| it == address));
-        survey
+        poll
     }
 
     /// The addresses of the seeds and of the known nodes, and the names that have none.
@@ -54,22 +54,22 @@ impl Surveyor {
         (all, unresolved)
     }
 
-    async fn ask(&mut self, all: BTreeSet<SocketAddr>, unresolved: Vec<String>) -> Survey {
+    async fn ask(&mut self, all: BTreeSet<SocketAddr>, unresolved: Vec<String>) -> Poll {
         let start = |address| (address, spawn_local(status(Rc::clone(&self.peers), address)));
-        let (tasks, mut survey): (Vec<_>, _) =
-            (all.into_iter().map(start).collect(), Survey::default());
-        survey.silent = unresolved;
+        let (tasks, mut poll): (Vec<_>, _) =
+            (all.into_iter().map(start).collect(), Poll::default());
+        poll.silent = unresolved;
         self.addresses.clear();
         for (address, task) in tasks {
             match task.await.unwrap_or_else(|error| Err(error.into())) {
                 Ok(status) => {
                     self.addresses.insert(status.me.id, address);
-                    survey.add(&address.ip().to_string(), status);
+                    poll.add(&address.ip().to_string(), status);
                 }
-                Err(error) => survey.silent.push(format!("{address}: {error}")),
+                Err(error) => poll.silent.push(format!("{address}: {error}")),
             }
         }
-        survey
+        poll
     }
 }
 

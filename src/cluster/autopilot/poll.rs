@@ -1,4 +1,4 @@
-//! A survey: the answers of the seeds and of the known nodes in one round.
+//! A poll: the answers of the seeds and of the known nodes in one round.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use super::step::Step;
 use crate::base::NodeId;
 
 #[derive(Clone, Debug, Default)]
-pub struct Survey {
+pub struct Poll {
     answers: BTreeMap<NodeId, Status>,
     /// The IP addresses at which the nodes answered.
     found_at: BTreeMap<NodeId, String>,
@@ -15,7 +15,7 @@ pub struct Survey {
     pub silent: Vec<String>,
 }
 
-impl Survey {
+impl Poll {
     pub fn add(&mut self, ip: &str, mut status: Status) {
         if status.me.ip.is_empty() {
             ip.clone_into(&mut status.me.ip);
@@ -62,7 +62,7 @@ impl Survey {
     }
 
     /// Whether the answers of this node and of its coordinator are all that it needs. An idle
-    /// cluster's surveys therefore grow with the number of nodes, and not with its square.
+    /// cluster's polls therefore grow with the number of nodes, and not with its square.
     #[must_use]
     pub fn suffices_for(&self, me: NodeId) -> bool {
         self.get(me).is_some_and(|me| {
