@@ -4,7 +4,7 @@ import sys
 import time
 from pathlib import Path
 
-from chartlib.client import GATEWAY_PORT
+from chartlib.client import GATEWAY_PORT, Login
 from chartlib.container import Engine
 from chartlib.control_plane import ControlPlane
 from chartlib.kubelet import Kubelet
@@ -46,7 +46,7 @@ def disturb(release: Release, is_cache: bool) -> None:
         with release.step(title, is_outage=True, may_lose=is_cache):
             delete_pods(release, list(release.kubelet.containers), *options)
     with release.step("upgrade"):
-        run(*release.upgrade, "config.maxmemory=50%")
+        run(*release.upgrade, "config.maxmemory=50%", "--wait")
     for container in release.kubelet.containers.values():
         assert release.login.info(container.ip, "memory")["maxmemory"] == str(512 << 20)
 
@@ -79,6 +79,10 @@ def tls(kubelet: Kubelet) -> Release:
     release = Release(kubelet, "tls", values, (3, 1), certificates)
     with release.step("delete a primary's pod and volume"):
         replace_coordinator(release)
+    with release.step("turn TLS off", is_outage=True, may_lose=True):
+        run(*release.upgrade, "checkChanges=false,tls.existingSecret=,tls.authClients=false")
+        delete_pods(release, list(kubelet.containers))
+        release.login = release.writer.login = Login(release.login.password)
     return release
 
 

@@ -34,6 +34,13 @@ class Writer:
         self.tally = Tally()
         self.is_stopped = False
         background(self.write)
+        background(self.watch_endpoints)
+
+    def watch_endpoints(self) -> None:
+        """Has its own thread, because a write waits throughout a failover."""
+        while not self.is_stopped:
+            self.tally.found_no_endpoint |= not self.endpoints()
+            time.sleep(PAUSE)
 
     def connect(self) -> Connection:
         if not (endpoints := self.endpoints()):
@@ -44,7 +51,6 @@ class Writer:
         connection = None
         for key in map(str, itertools.takewhile(lambda _: not self.is_stopped, itertools.count())):
             time.sleep(PAUSE)
-            self.tally.found_no_endpoint |= not self.endpoints()
             try:
                 connection = connection or self.connect()
                 assert connection.call("SET", key, key) == "OK"
