@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::status::{Entry, Shape, Status};
 use super::poll::Poll;
+use super::status::{Entry, Shape, Status};
 use crate::base::{NodeId, Slot};
 
 #[derive(Clone, Copy)]

@@ -10,15 +10,15 @@
 //! | `reconcile`, `moves` | the coordinator's next step |
 //! | `pilot` | one node's rounds: founding, joining, reconnecting, and the timers |
 
+mod inventory;
 mod moves;
 mod pilot;
+mod poll;
 mod reconcile;
-mod inventory;
 mod status;
 mod step;
-mod poll;
 
 pub use pilot::{Pilot, Timeouts};
+pub use poll::Poll;
 pub use status::{Local, Shape, Status, Token};
 pub use step::{Order, State, Step, Verdict};
-pub use poll::Poll;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::reconcile;
 use super::inventory::Inventory;
+use super::poll::Poll;
+use super::reconcile;
 use super::status::{Entry, Status, Token};
 use super::step::{Order, Plan, State, Step, Verdict};
-use super::poll::Poll;
 use crate::base::{Millis, NodeId};
 
 /// The number of attempts at one step after which the autopilot asks for an operator.
@@ -54,13 +54,7 @@ impl Pilot {
     }
 
     /// Decides one round of the node `me`. `now` is from a monotonic clock.
-    pub fn decide(
-        &mut self,
-        now: Millis,
-        me: NodeId,
-        poll: &Poll,
-        timeouts: Timeouts,
-    ) -> Decision {
+    pub fn decide(&mut self, now: Millis, me: NodeId, poll: &Poll, timeouts: Timeouts) -> Decision {
         let founding = self.founding.take();
         let Some(me) = poll.get(me) else {
             let reason = format!("this node is not among the seeds that answer{}", silence(poll));
@@ -177,8 +171,7 @@ impl Pilot {
         let first = Attempts { doing, count: 0, next_at: now, error: None };
         let attempts = self.attempts.get_or_insert(first);
         if attempts.count >= ATTEMPTS_MAX {
-            let source =
-                poll.get(order.to).filter(|_| matches!(order.step, Step::Migrate { .. }));
+            let source = poll.get(order.to).filter(|_| matches!(order.step, Step::Migrate { .. }));
             let error =
                 attempts.error.as_deref().or(source.and_then(|it| it.migration_failure.as_deref()));
             plan.verdict = State::Blocked.because(format!(

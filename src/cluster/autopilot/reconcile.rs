@@ -2,8 +2,8 @@
 
 use std::cmp::Reverse;
 
-use super::moves;
 use super::inventory::{Inventory, Shard};
+use super::moves;
 use super::status::{Entry, Membership, Status};
 use super::step::{Plan, State, Step, Verdict};
 use crate::base::Slot;
@@ -30,8 +30,15 @@ fn free_nodes<'a>(inventory: &Inventory<'a>) -> Vec<&'a Status> {
         shard.kept_replicas().chain(shard.primary.live.filter(|_| is_last)).collect::<Vec<_>>()
     };
     // Gossip may lag behind a migration or failover, so the coordinator's table must agree.
-    let is_known = |node: &&Status| inventory.me.entry(node.me.id).is_some_and(|it| agree(it, node));
-    inventory.others.iter().filter(|it| it.is_unused()).flat_map(of_shard).filter(is_known).collect()
+    let is_known =
+        |node: &&Status| inventory.me.entry(node.me.id).is_some_and(|it| agree(it, node));
+    inventory
+        .others
+        .iter()
+        .filter(|it| it.is_unused())
+        .flat_map(of_shard)
+        .filter(is_known)
+        .collect()
 }
 
 fn agree(entry: &Entry, node: &Status) -> bool {
@@ -40,7 +47,8 @@ fn agree(entry: &Entry, node: &Status) -> bool {
 
 fn add_replica(inventory: &Inventory<'_>) -> Option<Plan> {
     // New shards wait for all nodes, because the choice of zones depends on them.
-    let is_due = |it: &&Shard<'_>| inventory.missing() == 0 || (it.slots > 0 && !inventory.is_forming());
+    let is_due =
+        |it: &&Shard<'_>| inventory.missing() == 0 || (it.slots > 0 && !inventory.is_forming());
     let shards = inventory.incomplete().filter(is_due).filter(|it| it.primary.live.is_some());
     let shard =
         shards.min_by_key(|it| if it.slots > 0 { it.kept().count() } else { usize::MAX })?;
@@ -185,7 +193,8 @@ fn unsettled(inventory: &Inventory<'_>) -> Option<Verdict> {
     if let Some(node) = inventory.live().find(|node| node.local.shape != Some(inventory.shape)) {
         return Some(other_shape(inventory.me, node));
     }
-    if let Some(node) = inventory.live().find(|node| node.is_migrating && node.me.primary.is_none()) {
+    if let Some(node) = inventory.live().find(|node| node.is_migrating && node.me.primary.is_none())
+    {
         let (name, command) = (node.me.name(), "`redpoll cluster migrations`");
         return Some(State::Working.because(format!("{name} is migrating slots; see {command}")));
     }
@@ -211,8 +220,9 @@ pub(super) fn other_shape(one: &Status, other: &Status) -> Verdict {
 
 /// Takes a replica from a shard with too many, for a shard with too few or for a new one.
 fn move_replica(inventory: &Inventory<'_>) -> Option<Plan> {
-    let has_spare =
-        |it: &&Shard<'_>| it.kept().count() > inventory.shape.shard_size() && it.weakness().is_none();
+    let has_spare = |it: &&Shard<'_>| {
+        it.kept().count() > inventory.shape.shard_size() && it.weakness().is_none()
+    };
     let spares = inventory.targets.iter().filter(has_spare).flat_map(|shard| {
         shard.kept_replicas().map(|node| (node, Reverse(shard.kept_in(&node.me.zone))))
     });
@@ -220,7 +230,8 @@ fn move_replica(inventory: &Inventory<'_>) -> Option<Plan> {
         let (node, _) = spares.min_by_key(|(node, rank)| (to.kept_in(&node.me.zone), *rank))?;
         return Some(replicate(node, to));
     }
-    let lacks_shard = inventory.targets.len() < inventory.shape.shards.into() && inventory.missing() == 0;
+    let lacks_shard =
+        inventory.targets.len() < inventory.shape.shards.into() && inventory.missing() == 0;
     let node = free_nodes(inventory).pop().or(spares.min_by_key(|it| it.1).map(|it| it.0));
     let node = node.filter(|_| lacks_shard)?;
     Some(Plan::step(node, Step::Leave, format!("beginning a new shard with {}", node.me.name())))

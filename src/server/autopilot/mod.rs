@@ -1,8 +1,8 @@
 //! The autopilot's thread: polls the nodes, lets the [`Pilot`] decide, and sends its orders.
 
 mod peers;
-pub(super) mod shared;
 mod poller;
+pub(super) mod shared;
 
 use std::io;
 use std::rc::Rc;
@@ -11,13 +11,13 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use self::peers::Peers;
+use self::poller::Poller;
 use self::shared::Sharer;
 use self::shared::store::Store;
-use self::poller::Poller;
 use super::http::data_obstacle;
 use crate::base::Millis;
 use crate::cluster::ClusterView;
-use crate::cluster::autopilot::{Order, Pilot, Shape, State, Step, Poll, Timeouts, Verdict};
+use crate::cluster::autopilot::{Order, Pilot, Poll, Shape, State, Step, Timeouts, Verdict};
 use crate::commands::autopilot::OUTDATED;
 use crate::persist::rdb::functions;
 use crate::resp::encode_command;

@@ -11,7 +11,7 @@ use tokio::task::spawn_local;
 use super::peers::Peers;
 use crate::base::{NodeId, Slot};
 use crate::cluster::ClusterView;
-use crate::cluster::autopilot::{Status, Poll};
+use crate::cluster::autopilot::{Poll, Status};
 use crate::resp::encode_command;
 
 /// The limit for a lookup or a status. A poll with silent nodes must end while its tokens hold.

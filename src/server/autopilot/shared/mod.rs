@@ -126,12 +126,7 @@ impl Sharer {
     }
 
     /// Copies the newest document of this node's cluster, or of the one that it is about to join.
-    pub async fn catch_up(
-        &self,
-        view: &ClusterView,
-        poll: &Poll,
-        from: &Poller,
-    ) -> io::Result<()> {
+    pub async fn catch_up(&self, view: &ClusterView, poll: &Poll, from: &Poller) -> io::Result<()> {
         let is_empty = poll.get(view.my_id()).is_some_and(|me| me.is_empty());
         let mut clusters = poll.clusters();
         if !is_empty || clusters.len() > 1 {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use protocols::base::{Millis, NodeId, Rng};
-use protocols::cluster::autopilot::{Order, Pilot, Shape, State, Status, Step, Poll, Timeouts};
+use protocols::cluster::autopilot::{Order, Pilot, Poll, Shape, State, Status, Step, Timeouts};
 
 /// The empty primaries of a shape.
 fn nodes(shards: u16, replicas: u16) -> Vec<Status> {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use protocols::base::{Millis, NodeId, Slot};
 use protocols::cluster::Admin;
 use protocols::cluster::admin::Failover;
-use protocols::cluster::autopilot::{Order, Pilot, Shape, State, Step, Poll, Timeouts, Verdict};
+use protocols::cluster::autopilot::{Order, Pilot, Poll, Shape, State, Step, Timeouts, Verdict};
 
 use super::Fleet;
 use crate::cluster::world::NODE_TIMEOUT;
@@ -152,12 +152,7 @@ impl Fleet {
         self.hosts[node].driver.addresses.clear();
         let (now, is_late) = (self.world.now, self.hazards.late_status);
         let open = all.into_iter().map(|ip| (now + self.latency(is_late, Millis(2400)), ip));
-        Asking {
-            poll: Poll::default(),
-            open: open.collect(),
-            until: now + STATUS_LIMIT,
-            is_full,
-        }
+        Asking { poll: Poll::default(), open: open.collect(), until: now + STATUS_LIMIT, is_full }
     }
 
     fn ask_all(&mut self, node: usize) -> Asking {
