@@ -12,6 +12,7 @@ use tokio::runtime::Builder;
 
 use super::accept::listeners::Listeners;
 use super::aof::{AppendOnly, Incomplete};
+use super::autopilot::shared::store::{Store, Unreadable};
 use super::background::BackgroundThread;
 use super::bus::{Bus, BusError};
 use super::connection::clients_cron::ClientsCron;
@@ -20,7 +21,7 @@ use super::control::config_file::{self, ConfigFile, Loaded};
 use super::control::cron::Cron;
 use super::control::turns::Scheduler;
 use super::control::unsupported::{self, Unsupported};
-use super::control::{ControlError, ControlLoop, Signals, certificates};
+use super::control::{ControlError, ControlLoop, Signals, certificates, shared_config};
 use super::files::file_writer::FileWriter;
 use super::files::{dir, leftovers};
 use super::membership::{HardStateError, HardStateFile, StandaloneMember};
@@ -46,6 +47,7 @@ use crate::config::Settings;
 use crate::engine::unix_millis;
 use crate::keyspace::Keyspace;
 use crate::state::conditions::Condition;
+use crate::state::shared_config::Overlay;
 use crate::state::{Control, Identity, Lane, Server, Stats};
 
 /// Why a node could not start. Each leaves the machine as it was.
@@ -71,6 +73,8 @@ enum StartError {
     Tls(#[from] tls::ConfigError),
     #[error(transparent)]
     Users(#[from] UsersError),
+    #[error(transparent)]
+    Shared(#[from] Unreadable),
     #[error(transparent)]
     Rename(#[from] RenameError),
     #[error(transparent)]
@@ -126,12 +130,7 @@ pub fn run(arguments: &[OsString], mode: Mode) -> ExitCode {
 fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     let Loaded { mut settings, file, watched } = loaded;
     let is_sentinel = watched.is_some();
-    unsupported::check(&settings, None)?;
-    install_commands(is_sentinel, &settings)?;
-    enter_dir(&mut settings)?;
-    logging::start(&settings).map_err(StartError::Log)?;
-    crash::install();
-    unsupported::log_ineffective(&settings, None);
+    let (shared, overlay) = prepare_process(&mut settings, is_sentinel)?;
     certificates::load_at_start(&settings)?;
     let listeners = listen::open_all(&settings)?;
     let where_to = listen::describe(&listeners);
@@ -147,6 +146,7 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     crash::attach(&server);
     hard_state.iter().for_each(|file| drop(server.shard.set(file.member())));
     acl::load_at_start(&server, &server.settings())?;
+    shared_config::start(&server, overlay);
     let loads_aof = set_initial_role(&server);
     let replication = ReplicationThread::start(Arc::clone(&server)).map_err(StartError::Thread)?;
     let membership =
@@ -165,6 +165,7 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
         clients_cron: ClientsCron::default(),
         file_writer: FileWriter::start().map_err(StartError::Thread)?,
         file,
+        shared,
         bus,
         membership,
         watch,
@@ -182,6 +183,22 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     let flushed = aof.stop();
     clean_up(&server.settings.load());
     result.and(flushed.map_err(StartError::from))
+}
+
+/// Completes and checks the settings, enters the directory, and starts the log.
+fn prepare_process(
+    settings: &mut Settings,
+    is_sentinel: bool,
+) -> Result<(Arc<Store>, Overlay), StartError> {
+    settings.apply_autopilot();
+    unsupported::check(settings, None)?;
+    install_commands(is_sentinel, settings)?;
+    enter_dir(settings)?;
+    let shared = shared_config::open(settings)?;
+    logging::start(settings).map_err(StartError::Log)?;
+    crash::install();
+    unsupported::log_ineffective(settings, None);
+    Ok(shared)
 }
 
 /// Moves to the background if `daemonize` applies, and writes the pid file. The ports are already

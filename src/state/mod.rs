@@ -5,6 +5,7 @@
 //! cache line between cores.
 
 pub mod acl;
+pub mod autopilot;
 pub mod clients;
 pub mod conditions;
 pub mod control;
@@ -16,6 +17,7 @@ pub mod persistence;
 pub mod replication;
 pub mod scripting;
 pub mod server;
+pub mod shared_config;
 pub mod tls;
 
 pub use acl::Acl;

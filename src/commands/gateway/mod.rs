@@ -2,19 +2,29 @@
 //! requests. [`crate::gateway`] has the other end.
 
 pub mod fence;
-mod peer;
+pub(super) mod peer;
 pub mod scan;
 pub(super) mod topology;
 
 use super::admission::each_routed_key;
-use super::{Command, Ctx, Registered};
+use super::{Command, Ctx, Registered, autopilot};
 use crate::base::Slot;
 use crate::resp::RawRequest;
 use crate::spec::{CmdError, CmdResult, Flags, Route};
 use crate::state::ClientFlags;
 
-pub const COMMANDS: &[&Command] =
-    &[&peer::PEER, &peer::LOGIN, &peer::AS, &peer::STATE, &peer::NEXT, &peer::RESUME];
+pub const COMMANDS: &[&Command] = &[
+    &peer::PEER,
+    &peer::LOGIN,
+    &peer::AS,
+    &peer::STATE,
+    &peer::NEXT,
+    &peer::RESUME,
+    &autopilot::STATUS,
+    &autopilot::IF,
+    &autopilot::SHARED,
+    &autopilot::FUNCTIONS,
+];
 
 pub const CROSS_SLOT: CmdError = CmdError::text(
     "CROSSSLOT Keys in request don't hash to the same slot. Give them the same {hash tag}, or use \
@@ -48,6 +58,7 @@ pub fn not_offered(command: &Registered) -> CmdError {
 /// The cause and the remedy.
 pub fn check_nested(command: &Registered, is_sharded: bool) -> CmdResult<()> {
     let reason = match command.route {
+        _ if command.flags.contains(Flags::SHARES) => "it changes all nodes. Send it by itself",
         Route::Refused => return Err(not_offered(command)),
         Route::AllShards(_) | Route::Scan | Route::Info | Route::Wait if is_sharded => {
             "it would see only one shard. Send it by itself, or use a cluster with \

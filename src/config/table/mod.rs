@@ -1,5 +1,6 @@
 //! The table of settings, with one page (file) per topic. `Settings` and `TABLE` are derived here.
 
+mod autopilot;
 mod clients;
 mod cluster;
 mod compat;
@@ -29,6 +30,7 @@ pub use replication::{DisklessLoad, PropagationError};
 pub use security::{EnableFor, PubsubDefault, SanitizeDump};
 pub use tls::AuthClients;
 
+use autopilot::autopilot;
 use clients::clients;
 use cluster::cluster;
 use compat::compat;
@@ -51,6 +53,10 @@ use crate::base::Millis;
 use crate::spec::config::{ConfigFlags, ConfigSpec, When};
 use crate::spec::event::EventClass;
 
+/// The sections whose settings can be shared, unless they are `LOCAL`. Others need `SHARED`.
+pub(super) const SHARED_SECTIONS: &[&str] =
+    &["Client limits", "Memory", "Data types", "Observation"];
+
 /// The bounds of settings that Redis stores in a C `int`.
 const INT_MAX: i64 = i32::MAX as i64;
 const INT_MIN: i64 = i32::MIN as i64;
@@ -66,7 +72,8 @@ fn to_args(values: &[&str]) -> Vec<Vec<u8>> {
 }
 
 network! { {} [
-    clients tls http process security memory types persistence replication cluster gateway observe
+    clients tls http process security memory types persistence replication cluster gateway autopilot
+    observe
     compat
     newer
 ] }

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
+use crate::base::Slot;
+use crate::cluster::ClusterView;
 use crate::state::Server;
 use crate::state::conditions::Condition;
 
@@ -18,12 +20,23 @@ const NO_WRITE_QUORUM: &str = "no-write-quorum: too few members of the shard are
 
 /// The reason why the node is not ready, or `None` if it is ready.
 pub(super) fn obstacle(server: &Server) -> Option<&'static str> {
+    let is_unconfirmed = server.conditions.load().contains(Condition::USERS_UNCONFIRMED);
+    data_obstacle(server).or(is_unconfirmed.then_some("waiting for the shared configuration"))
+}
+
+/// The same, whatever the node's users are.
+pub(in crate::server) fn data_obstacle(server: &Server) -> Option<&'static str> {
     if server.shutdown_at.load(Ordering::Relaxed) > 0 {
         return Some(SHUTTING_DOWN);
     }
     let conditions = server.conditions.load();
     if let Some(&(_, reason)) = CONDITIONS.iter().find(|it| conditions.intersects(it.0)) {
         return Some(reason);
+    }
+    let has_unowned = |view: &ClusterView| Slot::all().any(|slot| view.owner(slot).is_none());
+    let view = server.cluster.as_ref().filter(|_| server.settings.load().has_autopilot());
+    if view.is_some_and(|view| has_unowned(&view.load())) {
+        return Some("some slots have no owner");
     }
     if !server.replication.is_replica() {
         return lacks_write_quorum(server).then_some(NO_WRITE_QUORUM);

@@ -1,0 +1,193 @@
+//! The autopilot's thread: polls the nodes, lets the [`Pilot`] decide, and sends its orders.
+
+mod peers;
+mod poller;
+pub(super) mod shared;
+
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use self::peers::Peers;
+use self::poller::Poller;
+use self::shared::Sharer;
+use self::shared::store::Store;
+use super::http::data_obstacle;
+use crate::base::Millis;
+use crate::cluster::ClusterView;
+use crate::cluster::autopilot::{Order, Pilot, Poll, Shape, State, Step, Timeouts, Verdict};
+use crate::commands::autopilot::OUTDATED;
+use crate::persist::rdb::functions;
+use crate::resp::encode_command;
+use crate::state::conditions::Condition;
+use crate::state::{Server, autopilot};
+
+/// The pauses between rounds: after a step or a change, while something is to be done, and
+/// otherwise.
+const SOON: Duration = Duration::from_millis(200);
+const BUSY: Duration = Duration::from_secs(1);
+const IDLE: Duration = Duration::from_secs(10);
+/// CLUSTER REPLICATE may wait for five seconds, and then for the disk.
+const STEP_LIMIT: Duration = Duration::from_secs(10);
+
+/// Starts the thread once `autopilot-seeds` is set. After a failure, the next call tries again.
+pub(super) fn start_if_wanted(server: &Arc<Server>, store: &Arc<Store>) {
+    let is_started = &server.autopilot.is_started;
+    if is_started.load(Ordering::Relaxed) {
+        return;
+    }
+    let Some(shape) = autopilot::shape(&server.settings.load()) else { return };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let (thread, shared) =
+        (std::thread::Builder::new().name("autopilot".to_owned()), Arc::clone(server));
+    let store = Arc::clone(store);
+    let started = runtime.and_then(|runtime| {
+        thread.spawn(move || tokio::task::LocalSet::new().block_on(&runtime, run(shared, store)))
+    });
+    is_started.store(started.is_ok(), Ordering::Relaxed);
+    if let Err(error) = started {
+        let reason = format!("its thread cannot start ({error}): raise the process's limits");
+        publish(server, shape, State::Blocked.because(reason));
+    }
+}
+
+async fn run(server: Arc<Server>, store: Arc<Store>) {
+    let Some(views) = server.cluster.clone() else { return };
+    let peers = Rc::new(Peers::new(Arc::clone(&server)));
+    let sharer = Rc::new(Sharer { peers: Rc::clone(&peers), store, turn: Default::default() });
+    tokio::task::spawn_local(Rc::clone(&sharer).serve());
+    let poller = Poller { peers, addresses: Default::default() };
+    let mut driver = Driver { poller, sharer, pilot: Pilot::default(), started: Instant::now() };
+    loop {
+        let (view, settings) = (views.load_full(), server.settings());
+        let pause = match autopilot::shape(&settings) {
+            Some(shape) => driver.round(&server, &view, shape).await,
+            None => {
+                server.conditions.set(Condition::USERS_UNCONFIRMED, false);
+                IDLE
+            }
+        };
+        let end = Instant::now() + pause;
+        loop {
+            tokio::time::sleep(if pause == IDLE { BUSY } else { SOON }).await;
+            let is_same =
+                views.load().version == view.version && Arc::ptr_eq(&settings, &server.settings());
+            if !is_same || Instant::now() >= end {
+                break;
+            }
+        }
+    }
+}
+
+struct Driver {
+    poller: Poller,
+    sharer: Rc<Sharer>,
+    pilot: Pilot,
+    started: Instant,
+}
+
+impl Driver {
+    /// Runs one round, and returns the pause before the next.
+    async fn round(&mut self, server: &Server, view: &ClusterView, shape: Shape) -> Duration {
+        let ((poll, copied), settings) = (self.poll(server, view).await, server.settings());
+        let timeouts = Timeouts {
+            replace_after: Millis::from_secs(settings.autopilot_replace_after.into()),
+            node_timeout: settings.cluster_node_timeout,
+        };
+        let now = Millis(self.started.elapsed().as_millis() as u64);
+        let mut decision = self.pilot.decide(now, view.my_id(), &poll, timeouts);
+        if let Err(error) = copied
+            && decision.verdict.state != State::Blocked
+        {
+            let reason = format!("this node cannot copy the shared configuration ({error})");
+            decision.verdict = State::Waiting.because(reason + ": remove the cause");
+            // A new node must have the users before it joins.
+            decision.meetings.retain(|_| view.size > 0);
+        }
+        server.autopilot.is_founding.store(self.pilot.is_founding(), Ordering::SeqCst);
+        let state = decision.verdict.state;
+        publish(server, shape, decision.verdict);
+        if let Some(order) = &decision.order {
+            match self.send(server, order).await.map_err(|error| error.to_string()) {
+                Ok(()) => {
+                    tracing::info!(node = %order.to, step = ?order.step, "autopilot step taken")
+                }
+                Err(error) if error == OUTDATED => self.pilot.on_outdated(),
+                Err(error) => {
+                    let Order { to, step, .. } = order;
+                    tracing::warn!(node = %to, ?step, error, "autopilot step failed");
+                    self.pilot.on_error(error);
+                }
+            }
+        }
+        for meeting in &decision.meetings {
+            drop(self.send(server, meeting).await);
+        }
+        match state {
+            _ if decision.order.is_some() || self.pilot.is_founding() => SOON,
+            _ if server.conditions.load().contains(Condition::USERS_UNCONFIRMED) => BUSY,
+            State::Ok if decision.meetings.is_empty() => IDLE,
+            _ => BUSY,
+        }
+    }
+
+    /// Polls the nodes, and copies a newer shared configuration from them.
+    ///
+    /// A starting node then trusts its users if a majority has answered, because one of those nodes
+    /// has every acknowledged change. A cluster can also serve with a minority of its nodes; there
+    /// it waits for the others until `cluster-node-timeout`.
+    async fn poll(&mut self, server: &Server, view: &ClusterView) -> (Poll, io::Result<()>) {
+        let is_starting = server.conditions.load().contains(Condition::USERS_UNCONFIRMED);
+        if is_starting {
+            self.poller.addresses.clear(); // so that it asks all nodes
+        }
+        let has_waited = is_starting
+            && self.started.elapsed() > server.settings().cluster_node_timeout.to_duration()
+            && data_obstacle(server).is_none();
+        let poll = self.poller.poll(view).await;
+        let copied = self.sharer.catch_up(view, &poll, &self.poller).await;
+        if is_starting && copied.is_ok() && (has_waited || has_majority(view, &poll)) {
+            server.conditions.set(Condition::USERS_UNCONFIRMED, false);
+        }
+        (poll, copied)
+    }
+
+    async fn send(&self, server: &Server, order: &Order) -> io::Result<()> {
+        let request = if order.step == Step::CopyFunctions {
+            let payload = functions::write(&server.functions.sources(), false);
+            encode_command(&[b"PEER", &b"FUNCTIONS"[..], &payload])
+        } else {
+            let (token, step) =
+                (serde_json::to_vec(&order.token)?, serde_json::to_vec(&order.step)?);
+            encode_command(&[b"PEER", &b"IF"[..], &token, &step])
+        };
+        let address = self.poller.addresses.get(&order.to).ok_or(io::ErrorKind::NotFound)?;
+        self.poller.peers.call(*address, &request, STEP_LIMIT).await.map(drop)
+    }
+}
+
+/// Whether this node is in a cluster, and most of its nodes have answered. The other nodes' tables
+/// count too, because that of a joining node is incomplete.
+fn has_majority(view: &ClusterView, poll: &Poll) -> bool {
+    let mut tables = view.nodes.iter().filter_map(|node| poll.get(node.id)).peekable();
+    let has_answered = |id| poll.get(id).is_some();
+    view.size > 0
+        && tables.peek().is_some()
+        && tables.all(|it| {
+            it.entries().filter(|it| has_answered(it.id)).count() * 2 > it.entries().count()
+        })
+}
+
+fn publish(server: &Server, shape: Shape, verdict: Verdict) {
+    // The reason may quote a peer, and becomes a line of INFO.
+    let verdict = verdict.state.because(verdict.reason.replace(char::is_control, " "));
+    if server.autopilot.publish(shape, &verdict) {
+        let (state, reason) = (verdict.state.name(), verdict.reason);
+        match verdict.state {
+            State::Blocked => tracing::warn!(state, reason, "autopilot needs an operator"),
+            _ => tracing::info!(state, reason, "autopilot state changed"),
+        }
+    }
+}
