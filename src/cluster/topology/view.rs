@@ -106,13 +106,6 @@ impl ClusterView {
         Some(self.owners[slot.index()]).filter(|owner| *owner != NodeIndex::NONE)
     }
 
-    /// The memory that [`ClusterView::owner`] reads, for prefetching.
-    #[inline]
-    #[must_use]
-    pub fn owner_entry(&self, slot: Slot) -> &NodeIndex {
-        &self.owners[slot.index()]
-    }
-
     /// Whether this node owns the slot and the slot is neither MIGRATING nor IMPORTING. This is the
     /// common case. While no slot is being moved, it costs one load and a comparison.
     #[inline]

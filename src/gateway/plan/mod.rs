@@ -17,7 +17,6 @@ use crate::commands::scan::read_cursor;
 use crate::commands::{Registered, permission};
 use crate::resp::{Encoder, RawRequest, encode_command};
 use crate::spec::{Channels, CmdError, CmdResult, Flags, Group, Merge, Route};
-use crate::types::compact::prefetch;
 
 const OK: &[u8] = b"+OK\r\n";
 const NO_REDIRECT: CmdError = CmdError::text(
@@ -107,7 +106,6 @@ impl<'p> Planner<'p, '_> {
             (Err(_), Route::Split(merge)) => return self.split(call, merge),
             (slot, _) => slot?,
         };
-        slot.inspect(|slot| prefetch(self.layout.view.owner_entry(*slot)));
         let kind = match slot {
             _ if call.command.flags.contains(Flags::BLOCKING) => Kind::Blocking,
             // A message must follow the writes that it announces.
