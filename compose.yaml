@@ -1,4 +1,4 @@
-# A cluster of three primaries with one replica each. See docs/install.md.
+# A cluster of three primaries with one replica each. See docs/operating/install.md.
 #
 #   docker compose up --build --detach
 #   docker compose wait create

@@ -1,5 +1,5 @@
 # Alert rules for redpoll's /metrics. They expect one job per cluster, named "redpoll" or
-# "redpoll-NAME". docs/monitoring.md describes the metrics.
+# "redpoll-NAME". docs/operating/monitoring.md describes the metrics.
 groups:
   - name: redpoll-availability
     rules:

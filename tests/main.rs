@@ -1,5 +1,5 @@
 //! The integration tests, one module per suite. They are one binary, because each further binary
-//! links the whole server again. `docs/testing.md` describes the suites.
+//! links the whole server again. `docs/internals/testing.md` describes the suites.
 
 mod autopilot;
 mod bad_input;

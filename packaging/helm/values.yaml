@@ -1,4 +1,4 @@
-# The manual is docs/kubernetes.md.
+# The manual is docs/operating/kubernetes.md.
 
 # -- `durable` for queues and locks, or `cache`; see presets/. An upgrade cannot change it.
 preset: durable
@@ -12,7 +12,7 @@ spares: 0
 # tool that renders every change as an installation, as `helm template` does.
 checkChanges: true
 
-# -- Directives of docs/config.md, which override the preset's. A list repeats its directive.
+# -- Directives of docs/reference/config.md, which override the preset's. A list repeats its directive.
 # They are stored in a ConfigMap, so give a user's password as a hash.
 config:
   # The percentage is of resources.limits.memory.

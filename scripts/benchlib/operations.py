@@ -155,7 +155,7 @@ def measure_migration(run: Run) -> Any:
 def render_migration(data: Any) -> list[str]:
     return tables.comparison("migration", data["rows"]) + tables.paragraph(f"""
         A node has {data["keys"]:,} incompressible values of {migration.VALUE_BYTES:,} bytes, and
-        half of its slots move to a second node by [atomic slot migration](slot-migration.md):
+        half of its slots move to a second node by [atomic slot migration](reference/slot-migration.md):
         `CLUSTER MIGRATESLOTS` on redpoll and Valkey, `CLUSTER MIGRATION IMPORT` on Redis. Each node
         has one core. Clients send a SET every half millisecond, until one second after the move.""")
 

@@ -153,7 +153,7 @@ def render(data: Any) -> list[str]:
             has the file format, and credits the owners of the traces."""),
         *tables.paragraph(f"""
             At {PERCENTS[-1]} %, two more nodes run with half and twice the limit. Both
-            [estimates](memory.md#hit-ratio-at-other-limits) are within three points of their hit
+            [estimates](operating/memory.md#hit-ratio-at-other-limits) are within three points of their hit
             ratios on {sum(it <= 3 for it in errors)} of {len(checks)} traces; the largest error is
             {f"{max(errors):.1f} points" if errors else "unknown"}."""),
     ]

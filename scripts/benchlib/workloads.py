@@ -331,8 +331,8 @@ EXCLUDED = {
 
 
 def command_table() -> set[str]:
-    """The commands and subcommands in docs/commands.md, which is generated from the table."""
-    text = (ROOT / "docs/commands.md").read_text()
+    """The commands and subcommands in docs/reference/commands.md, which is generated from the table."""
+    text = (ROOT / "docs/reference/commands.md").read_text()
     containers = re.findall(r"^### (\S+)\n\n.*\n\nA container for ", text, re.M)
     names = set(re.findall(r"^### (.+)$", text, re.M))
     names -= {it for it in containers if f"{it} HELP" in names}

@@ -1,4 +1,4 @@
-//! The generator of `docs/commands.md`, the command reference.
+//! The generator of `docs/reference/commands.md`, the command reference.
 
 use super::{Registered, Table};
 use crate::spec::{Arg, ArgFlags, ArgKind, CommandSpec};
@@ -8,7 +8,7 @@ const HEAD: &str = "\
 
 This page is generated from the declarations in `src/commands/` (`scripts/regen`); do not edit it.
 
-Commands and arguments behave as in Redis 7.0, apart from what [differences.md](differences.md)
+Commands and arguments behave as in Redis 7.0, apart from what [differences.md](../differences.md)
 lists. Later additions are marked **beyond 7.0**, with the Redis or Valkey version that introduced
 them. Options marked **redpoll only** exist in neither, and `COMMAND DOCS` does not list them.
 In the syntax, `[ ]` is optional, `|` separates alternatives, and `...` repeats.
@@ -17,7 +17,7 @@ In the syntax, `[ ]` is optional, `|` separates alternatives, and `...` repeats.
 /// The Redis version that redpoll uses as its compatibility baseline.
 const BASE_VERSION: (u32, u32) = (7, 0);
 
-/// The text of `docs/commands.md`.
+/// The text of `docs/reference/commands.md`.
 #[must_use]
 pub fn page() -> String {
     let mut commands: Vec<&Registered> = Table::get().all().iter().collect();
@@ -132,12 +132,12 @@ mod tests {
 
     #[test]
     fn generated_files_are_up_to_date() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/commands.md");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/commands.md");
         if env::var_os("REDPOLL_REGEN").is_some() {
             fs::write(&path, page()).expect("a writable tree");
         }
         let in_tree = fs::read_to_string(&path).unwrap_or_default();
-        assert!(in_tree == page(), "docs/commands.md is stale: run scripts/regen");
+        assert!(in_tree == page(), "docs/reference/commands.md is stale: run scripts/regen");
     }
 
     #[test]

@@ -26,7 +26,7 @@ const EXAMPLE_HEAD: &str = "\
 # after it override it.
 ";
 
-/// The text of `docs/config.md`.
+/// The text of `docs/reference/config.md`.
 #[must_use]
 pub fn reference() -> String {
     let mut page = REFERENCE_HEAD.to_owned();
@@ -102,7 +102,7 @@ fn properties(setting: &Setting, defaults: &Settings) -> String {
         When::AtRuntime => {}
     }
     if setting.is_shareable() {
-        properties.push("Can be [shared](shared-configuration.md).".to_owned());
+        properties.push("Can be [shared](../operating/shared-configuration.md).".to_owned());
     }
     if flagged(ConfigFlags::SENSITIVE) {
         properties.push("Never logged.".to_owned());

@@ -1,4 +1,4 @@
-//! The recipes of `docs/operations.md`, run as printed. Each section with `sh` blocks runs in an
+//! The recipes of `docs/operating/operations.md`, run as printed. Each section with `sh` blocks runs in an
 //! empty directory, in its own network namespace (so all ports are free) and its own PID namespace
 //! (so its processes end with it).
 
@@ -70,7 +70,7 @@ fn every_recipe_of_the_manual_works_as_printed() {
     if !Kind::Redis.is_installed() || !may_unshare("-rnpf") {
         return;
     }
-    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operations.md");
+    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operating/operations.md");
     let manual = fs::read_to_string(manual).expect("the manual");
     let recipes = recipes(&manual);
     assert!(recipes.len() >= 7, "{:?}", recipes.keys());

@@ -1,7 +1,7 @@
 //! The shared configuration: the users and settings that are set once for a whole cluster.
 //!
 //! This module has the document and its settings, and `agreement` the protocol that changes it.
-//! `docs/shared-configuration.md` has the rules.
+//! `docs/operating/shared-configuration.md` has the rules.
 
 mod agreement;
 #[cfg(test)]

@@ -63,7 +63,7 @@ pub(super) const FIELDS: &[Field] = &[
     text(
         "refusal_reasons",
         "Why the node refuses or delays commands that its role should serve: a list of \
-         [reasons](monitoring.md#refused-commands), or `none`.",
+         [reasons](../operating/monitoring.md#refused-commands), or `none`.",
         |it| super::refusals::text(it).into(),
     ),
     gauge("plain_clients", "TCP clients without TLS, not counting replication links.", |it| {

@@ -11,7 +11,7 @@ use crate::state::{Server, WorkerStats};
 /// One INFO field, or a family of similar fields.
 pub(super) struct Field {
     pub name: &'static str,
-    /// The description for `docs/info.md`.
+    /// The description for `docs/reference/info.md`.
     pub help: &'static str,
     pub source: Source,
 }

@@ -1,4 +1,4 @@
-//! The generator of `docs/info.md`, the INFO reference.
+//! The generator of `docs/reference/info.md`, the INFO reference.
 
 use super::SECTIONS;
 use super::field::{Field, Source};
@@ -15,7 +15,7 @@ from the start or the last `CONFIG RESETSTAT`, and a *gauge* is a current value.
 omitted when it does not apply, such as `master_host` on a primary.
 ";
 
-/// The text of `docs/info.md`.
+/// The text of `docs/reference/info.md`.
 #[must_use]
 pub fn page() -> String {
     let mut page = HEAD.to_owned();
@@ -64,11 +64,11 @@ mod tests {
 
     #[test]
     fn generated_files_are_up_to_date() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/info.md");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/info.md");
         if env::var_os("REDPOLL_REGEN").is_some() {
             fs::write(&path, page()).expect("a writable tree");
         }
         let in_tree = fs::read_to_string(&path).unwrap_or_default();
-        assert!(in_tree == page(), "docs/info.md is stale: run scripts/regen");
+        assert!(in_tree == page(), "docs/reference/info.md is stale: run scripts/regen");
     }
 }
