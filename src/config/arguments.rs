@@ -27,6 +27,7 @@ impl Arguments {
     /// last argument is the standard input. `--name` begins a directive, whose values extend to the
     /// next `--`. The argument right after `--name` is always a value, so that a password may begin
     /// with dashes. The exceptions are `--save` and `--sentinel`, which need no value.
+    /// `--name=value` is the same as `--name value`.
     #[must_use]
     pub fn parse<A: AsRef<[u8]>>(arguments: &[A]) -> Arguments {
         let mut rest: Vec<&[u8]> = arguments.iter().map(AsRef::as_ref).collect();
@@ -50,33 +51,35 @@ impl Arguments {
             rest.pop();
         }
         let (mut needs_value, mut is_secret, mut is_sentinel) = (false, false, false);
-        for (index, arg) in rest.into_iter().enumerate() {
-            match arg.strip_prefix(b"--") {
-                Some(name) if !needs_value => {
-                    sorted.overrides.push(b'\n');
-                    sorted.overrides.extend_from_slice(name);
-                    let is_bare = !name.is_empty() && !name.iter().any(u8::is_ascii_whitespace);
-                    let end = name.iter().position(u8::is_ascii_whitespace).unwrap_or(name.len());
-                    is_sentinel = name[..end].eq_ignore_ascii_case(b"sentinel");
-                    sorted.sentinel |= is_sentinel;
-                    needs_value = is_bare && !is_sentinel && !name.eq_ignore_ascii_case(b"save");
-                    is_secret = Setting::find(&name[..end]).is_some_and(Setting::is_secret)
-                        || (is_sentinel && name.split(u8::is_ascii_whitespace).any(is_password));
-                    if is_secret && end < name.len() {
-                        sorted.secrets.push((first + index, b"-- ".len() + end));
-                    }
+        for (index, whole) in rest.into_iter().enumerate() {
+            let (name, value) = match whole.strip_prefix(b"--") {
+                Some(directive) if !needs_value => split_at_equals(directive),
+                _ => (None, Some(whole)),
+            };
+            if let Some(name) = name {
+                sorted.overrides.push(b'\n');
+                sorted.overrides.extend_from_slice(name);
+                let is_bare = !name.is_empty() && !name.iter().any(u8::is_ascii_whitespace);
+                let end = name.iter().position(u8::is_ascii_whitespace).unwrap_or(name.len());
+                is_sentinel = name[..end].eq_ignore_ascii_case(b"sentinel");
+                sorted.sentinel |= is_sentinel;
+                needs_value = is_bare && !is_sentinel && !name.eq_ignore_ascii_case(b"save");
+                is_secret = Setting::find(&name[..end]).is_some_and(Setting::is_secret)
+                    || (is_sentinel && name.split(u8::is_ascii_whitespace).any(is_password));
+                if is_secret && end < name.len() {
+                    sorted.secrets.push((first + index, b"-- ".len() + end));
                 }
-                _ => {
-                    sorted.overrides.push(b' ');
-                    // The sentinel recognizes a password line by its unquoted directive.
-                    let quote = if is_sentinel { tokens::quote_if_needed } else { tokens::quote };
-                    sorted.overrides.extend(quote(arg));
-                    if is_secret {
-                        sorted.secrets.push((first + index, 0));
-                    }
-                    is_secret |= is_sentinel && is_password(arg);
-                    needs_value = false;
+            }
+            if let Some(arg) = value {
+                sorted.overrides.push(b' ');
+                // The sentinel recognizes a password line by its unquoted directive.
+                let quote = if is_sentinel { tokens::quote_if_needed } else { tokens::quote };
+                sorted.overrides.extend(quote(arg));
+                if is_secret {
+                    sorted.secrets.push((first + index, whole.len() - arg.len()));
                 }
+                is_secret |= is_sentinel && is_password(arg);
+                needs_value = false;
             }
         }
         sorted
@@ -87,6 +90,14 @@ impl Arguments {
     #[must_use]
     pub fn overrides(&self) -> Part {
         Part { origin: Origin::CommandLine, text: self.overrides.clone() }
+    }
+}
+
+/// Splits `name=value`. In `name a=b`, the equals sign is part of the value.
+fn split_at_equals(directive: &[u8]) -> (Option<&[u8]>, Option<&[u8]>) {
+    match directive.iter().position(|byte| *byte == b'=' || byte.is_ascii_whitespace()) {
+        Some(at) if directive[at] == b'=' => (Some(&directive[..at]), Some(&directive[at + 1..])),
+        _ => (Some(directive), None),
     }
 }
 

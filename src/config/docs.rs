@@ -9,8 +9,8 @@ const REFERENCE_HEAD: &str = "\
 This page is generated from `src/config/table/` (`scripts/regen`); do not edit it.
 
 A setting is given in a file (`name value`, one per line, `#` begins a comment line), on the
-command line (`--name value`) or, unless it says otherwise, with `CONFIG SET name value`. Names,
-values and defaults are those of Redis 7.0 except where marked *redpoll only*.
+command line (`--name value` or `--name=value`) or, unless it says otherwise, with CONFIG SET.
+Names, values and defaults are those of Redis 7.0 except where marked *redpoll only*.
 
 A memory size is a number of bytes with an optional unit: `k` is 1000 and `kb` is 1024 bytes, and
 so on with `m`, `mb`, `g` and `gb`.

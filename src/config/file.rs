@@ -9,7 +9,7 @@
 use std::{fmt, io};
 
 use super::kind::{Source, ValueError};
-use super::{Setting, Settings};
+use super::{Setting, Settings, TABLE};
 use crate::base::tokens::{self, Unbalanced};
 
 /// The limit on nested includes, which also stops a file that includes itself.
@@ -73,6 +73,8 @@ const HEADER: &str =
 pub enum LineError {
     #[error("Bad directive or wrong number of arguments")]
     BadDirective,
+    #[error("{}\nDid you mean '{nearest}'?", LineError::BadDirective)]
+    Misspelt { nearest: &'static str },
     #[error("write a comment on a line of its own, or a value with a # in quotes")]
     Comment,
     #[error("sentinel directive while not in sentinel mode")]
@@ -232,10 +234,20 @@ fn first_token(line: &[u8]) -> &[u8] {
 }
 
 fn unknown(name: &[u8]) -> LineError {
-    match name.eq_ignore_ascii_case(b"sentinel") {
-        true => LineError::Sentinel,
-        false => LineError::BadDirective,
+    match nearest_setting(name) {
+        _ if name.eq_ignore_ascii_case(b"sentinel") => LineError::Sentinel,
+        Some(nearest) => LineError::Misspelt { nearest },
+        None => LineError::BadDirective,
     }
+}
+
+/// The most similar name of a setting, if at most a third of its characters need an edit.
+fn nearest_setting(name: &[u8]) -> Option<&'static str> {
+    let name = String::from_utf8_lossy(name).to_ascii_lowercase();
+    let known = TABLE.iter().flat_map(|setting| setting.spec.names());
+    let known = known.filter(|it| it.len().abs_diff(name.len()) <= it.len() / 3);
+    let distances = known.map(|it| (strsim::osa_distance(it, &name), it));
+    distances.filter(|(distance, it)| *distance <= it.len() / 3).min().map(|(_, it)| it)
 }
 
 /// A directive and its arguments.
@@ -277,7 +289,8 @@ fn presentable(line: &[u8]) -> String {
     let line = line.trim_ascii();
     let name = line.split(u8::is_ascii_whitespace).next().unwrap_or_default();
     let name_text = String::from_utf8_lossy(name);
-    match Setting::find(name) {
+    // The value after a misspelt `requirepass` is a secret too.
+    match Setting::find(name).or_else(|| Setting::find(nearest_setting(name)?.as_bytes())) {
         Some(found) if found.is_secret() => {
             format!("{name_text} (redacted)")
         }

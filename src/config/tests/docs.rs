@@ -8,7 +8,10 @@ use super::*;
 #[test]
 fn generated_files_are_up_to_date() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let files = [("docs/reference/config.md", docs::reference()), ("configs/redpoll.conf", docs::example())];
+    let files = [
+        ("docs/reference/config.md", docs::reference()),
+        ("configs/redpoll.conf", docs::example()),
+    ];
     for (name, printed) in files {
         let path = root.join(name);
         if env::var_os("REDPOLL_REGEN").is_some() {

@@ -71,6 +71,13 @@ fn a_wrong_line_is_named_with_its_file() {
     let at = |line: usize| format!("Reading the configuration file, at line {line} of t.conf\n");
     let bad = "Bad directive or wrong number of arguments";
     check("hz 1\n\n  zz 1 ", "hz", &format!("{}>>> 'zz 1'\n{bad}", at(3)));
+    for (line, shown, nearest) in [
+        ("maxmemroy 1gb", "maxmemroy 1gb", "maxmemory"),
+        ("CLUSTER_ENABLED yes", "CLUSTER_ENABLED yes", "cluster-enabled"),
+        ("requirpass hunter2", "requirpass (redacted)", "requirepass"),
+    ] {
+        check(line, "hz", &format!("{}>>> '{shown}'\n{bad}\nDid you mean '{nearest}'?", at(1)));
+    }
     check("port 1 2", "hz", &format!("{}>>> 'port 1 2'\nwrong number of arguments", at(1)));
     check(
         "port 'a",
@@ -146,6 +153,10 @@ fn command_lines_are_parsed_as_redis_server_does() {
     check(&["--save", "9 1", "--save", "8 2"], Ok("10|9 1 8 2||* -::*"));
     check(&["f.conf", "--save", "2 2", "--#x", "y"], Ok("7|1 1 2 2||* -::*"));
     check(&["f.conf", "--save", ""], Ok("7|||* -::*"));
+    check(&["--hz=5", "--save=", "--requirepass=--a=b c"], Ok("5||--a=b c|* -::*"));
+    check(&["--save=9 1", "--requirepass a=b", "--bind=::1", "::2"], Ok("10|9 1|a=b|::1 ::2"));
+    check(&["--save", "--requirepass", "--hz=5"], Ok("10||--hz=5|* -::*"));
+    assert_eq!(Arguments::parse(&["--hz=5", "--requirepass=x"]).secrets, [(1, 14)]);
     check(&["--hz"], Err("Reading the command line|>>> 'hz'|wrong number of arguments"));
     check(
         &["-p", "1"],
