@@ -6,7 +6,7 @@
 #   redis-cli -c -p 7001 GET greeting
 #
 # Clients on the host are redirected to 127.0.0.1. For clients in other containers, set
-# REDPOLL_CLIENT_IP to the empty string. Set REDPOLL_CLUSTER_SECRET before you rely on passwords.
+# REDPOLL_CLIENT_IP to the empty string.
 name: redpoll
 
 x-node: &node
@@ -19,14 +19,18 @@ x-node: &node
     test: ["CMD-SHELL", "redis-cli -e -p \"$$PORT\" PING"]
     interval: 2s
     start_period: 10m
+  # The first node to start writes a random cluster secret. `ln` fails if the file exists.
   command:
     - sh
     - -c
     - >-
+      set -e; mkdir -p /secret; new=$$(mktemp -p /secret);
+      head -c 30 /dev/urandom | base64 >"$$new"; sync "$$new";
+      ln "$$new" /secret/cluster 2>/dev/null || true; rm "$$new";
       exec docker-entrypoint.sh --port "$$PORT" --cluster-enabled yes --appendonly yes
       --cluster-announce-hostname "$$NODE" --shutdown-on-sigterm failover
       --cluster-announce-client-ipv4 "${REDPOLL_CLIENT_IP-127.0.0.1}"
-      --cluster-secret "${REDPOLL_CLUSTER_SECRET-public-default-of-the-compose-file}"
+      --cluster-secret "$$(cat /secret/cluster)"
       --gateway-port "3$$PORT" --autopilot-shards 3 --autopilot-replicas 1
       --autopilot-seeds node1:7001 node2:7002 node3:7003 node4:7004 node5:7005 node6:7006
 
@@ -36,32 +40,32 @@ services:
     build: .
     environment: { NODE: node1, PORT: 7001 }
     ports: ["127.0.0.1:7001:7001", "127.0.0.1:37001:37001"]
-    volumes: ["node1:/data"]
+    volumes: ["node1:/data", "secret:/secret"]
   node2:
     <<: *node
     environment: { NODE: node2, PORT: 7002 }
     ports: ["127.0.0.1:7002:7002"]
-    volumes: ["node2:/data"]
+    volumes: ["node2:/data", "secret:/secret"]
   node3:
     <<: *node
     environment: { NODE: node3, PORT: 7003 }
     ports: ["127.0.0.1:7003:7003"]
-    volumes: ["node3:/data"]
+    volumes: ["node3:/data", "secret:/secret"]
   node4:
     <<: *node
     environment: { NODE: node4, PORT: 7004 }
     ports: ["127.0.0.1:7004:7004"]
-    volumes: ["node4:/data"]
+    volumes: ["node4:/data", "secret:/secret"]
   node5:
     <<: *node
     environment: { NODE: node5, PORT: 7005 }
     ports: ["127.0.0.1:7005:7005"]
-    volumes: ["node5:/data"]
+    volumes: ["node5:/data", "secret:/secret"]
   node6:
     <<: *node
     environment: { NODE: node6, PORT: 7006 }
     ports: ["127.0.0.1:7006:7006"]
-    volumes: ["node6:/data"]
+    volumes: ["node6:/data", "secret:/secret"]
 
   # Waits until the autopilot has formed the cluster, or has adopted the one in the volumes.
   create:
@@ -96,3 +100,4 @@ volumes:
   node4:
   node5:
   node6:
+  secret:
