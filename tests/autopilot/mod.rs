@@ -1,5 +1,6 @@
 //! The autopilot, on clusters of processes.
 
+mod coordinator;
 mod fleet;
 mod formation;
 mod repair;

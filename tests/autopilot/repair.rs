@@ -1,5 +1,7 @@
 //! The replacement of lost nodes.
 
+use support::shards::tool;
+
 use super::fleet::{DURABLE, Fleet};
 
 #[test]
@@ -37,4 +39,25 @@ fn spare_replaces_a_dead_node_which_later_returns() {
     fleet.wait_for_shape(1, 3);
     fleet.wait_for("ok", "does not need node-3");
     fleet.client().check("GET k => v");
+}
+
+#[test]
+fn keys_from_a_snapshot_older_than_a_migration_wait_for_an_operator() {
+    let mut fleet = Fleet::formed(4, 0, "");
+    let keys = || (0..40).map(|key| format!("key{key}"));
+    keys().for_each(|key| fleet.client().check(&format!("SET {key} old => +OK")));
+    fleet.nodes[3].client().check("SAVE => +OK");
+    fleet.set("autopilot-shards", 3);
+    fleet.wait_for_shape(3, 0);
+    keys().for_each(|key| fleet.client().check(&format!("SET {key} new => +OK")));
+    fleet.nodes[3].kill();
+    fleet.start([3]);
+    fleet.wait_for("blocked", "--delete-stray-keys");
+    assert!(fleet.nodes[3].client().run("DBSIZE").int() > 0);
+    let (is_ok, output) =
+        tool(&format!("fix --yes --delete-stray-keys {}", fleet.nodes[0].address()));
+    assert!(is_ok && output.contains("DELETES its keys"), "{output}");
+    fleet.wait_for_shape(3, 0);
+    assert_eq!(fleet.nodes[3].client().run("DBSIZE").int(), 0);
+    keys().for_each(|key| fleet.client().check(&format!("GET {key} => new")));
 }

@@ -8,6 +8,10 @@ use super::status::{Entry, Membership, Status};
 use super::step::{Plan, State, Step, Verdict};
 use crate::base::Slot;
 
+/// The remedy for stray keys. Only an operator knows whether they are outdated or the last copy.
+const FIX: &str = "run `redpoll cluster fix --delete-stray-keys` if a restart or failover has \
+    brought back outdated keys, and otherwise `redpoll cluster fix`";
+
 /// The first step that applies. Only the first three run while a node is down or a shard damaged.
 pub(super) fn plan(inventory: &Inventory<'_>) -> Plan {
     let plan = forget(inventory)
@@ -158,7 +162,7 @@ pub(super) fn damage(inventory: &Inventory<'_>) -> Option<Verdict> {
                 it.membership.as_ref()?.problem.as_ref()?
             )),
             Some(it) if it.has_open_slots => {
-                Some(format!("{name} has a half-moved slot: run `redpoll cluster fix`"))
+                Some(format!("{name} has a half-moved slot, or keys of another shard: {FIX}"))
             }
             _ => {
                 let node = shard.foreign_replica().filter(|_| is_target || shard.slots > 0)?;
@@ -254,10 +258,8 @@ fn unready(inventory: &Inventory<'_>) -> Option<Verdict> {
 }
 
 fn no_free_node() -> Verdict {
-    State::Blocked.because(
-        "a shard lacks nodes, and the nodes without slots still have keys: run `redpoll cluster \
-         check` to find those keys",
-    )
+    let reason = format!("a shard lacks nodes, and the nodes without slots still have keys: {FIX}");
+    State::Blocked.because(reason)
 }
 
 /// The founder's shard takes all slots, and migrations then spread them. So no two commands can

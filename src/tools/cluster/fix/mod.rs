@@ -1,4 +1,4 @@
-//! `fix`: repairs slot ownership and unfinished migrations, without deleting a key.
+//! `fix`: repairs slot ownership and unfinished migrations. It deletes keys only on request.
 
 mod plan;
 mod quorum;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use self::plan::{Kind, Repair, Strays, plan};
+use self::plan::{Kind, Repair, Strays, one_sided_imports, plan};
 use super::balance::Move;
 use super::failover::Mode;
 use super::mover::{MoveOptions, bring_home, carry_out};
@@ -31,6 +31,10 @@ pub(super) struct Options {
     /// migration whose target cannot decide on it. Force a failover in a shard without a quorum.
     #[arg(long, alias = "cluster-fix-with-unreachable-masters")]
     give_up_lost: bool,
+    /// Delete the keys that a primary has in another primary's slots, unless that owner is
+    /// migrating the slot to it. Use this after a restart from a data file older than a migration.
+    #[arg(long)]
+    delete_stray_keys: bool,
     /// Only show what would be done.
     #[arg(long)]
     dry_run: bool,
@@ -67,7 +71,7 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         let has_quorum = promotion::check_quorum(session, &whole, replica).is_ok();
         promotions.push(Promotion { primary, replica, has_copy, has_quorum });
     }
-    let (repairs, moves) = repairs_and_moves(session, &topology)?;
+    let (repairs, moves) = repairs_and_moves(session, &topology, options)?;
     let unacquainted_pairs = topology.unacquainted_pairs();
     let mut lines: Vec<Line> = promotions.iter().map(Promotion::line).collect();
     lines.extend(unacquainted_pairs.iter().map(|(node, other)| Line {
@@ -116,17 +120,26 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
 fn repairs_and_moves(
     session: &Session,
     topology: &Topology,
+    options: &Options,
 ) -> Result<(Vec<Repair>, Vec<Move>), ToolError> {
     let unsettled = released::unsettled_slots(session, topology);
     let mut strays = strays(session, topology)?;
-    let moves = reshard::unfinished_moves(session, topology)?;
+    let mut moves = reshard::unfinished_moves(session, topology)?;
+    let abandoned =
+        if options.delete_stray_keys { one_sided_imports(topology) } else { SlotSet::empty() };
+    moves.retain(|one| !abandoned.contains(one.slot));
     // The target of a move has keys of slots that it does not own yet.
     for one in &moves {
         strays.entry(one.to).or_default().remove(&one.slot);
     }
-    let mut repairs = plan(topology, &strays);
+    let mut repairs = plan(topology, &strays, &abandoned);
     repairs.iter_mut().for_each(|repair| repair.slots = repair.slots.without(&unsettled));
     repairs.retain(|repair| !repair.slots.is_empty());
+    for repair in repairs.iter_mut().filter(|_| options.delete_stray_keys) {
+        if let Kind::Bring(owner) = repair.kind {
+            repair.kind = Kind::Delete(owner);
+        }
+    }
     Ok((repairs, moves))
 }
 
@@ -289,6 +302,7 @@ fn line(topology: &Topology, repair: &Repair) -> Line {
         Kind::Learn(owner) => format!("updates their owner to {}", name(owner)),
         Kind::Close => "clears a leftover MIGRATING or IMPORTING state".to_owned(),
         Kind::Bring(owner) => format!("moves its keys to {}", name(owner)),
+        Kind::Delete(owner) => format!("DELETES its keys in the slots of {}", name(owner)),
     };
     Line { node: name(repair.node), what, slots: ranges::show_short(&repair.slots) }
 }
@@ -340,6 +354,7 @@ fn apply(
             unlearned.iter().map(set_owner).collect()
         }
         Kind::Close => each(&|slot| format!("CLUSTER SETSLOT {slot} STABLE")),
+        Kind::Delete(_) => each(&|slot| format!("CLUSTER FLUSHSLOT {slot}")),
         Kind::Bring(owner) => {
             let owner = topology.node(owner).map(|node| &node.me);
             let Some(owner) = owner else { return Ok(()) };

@@ -32,10 +32,23 @@ pub(super) enum Kind {
     Close,
     /// Move keys to this owner of their slots.
     Bring(NodeId),
+    /// Delete the keys in this owner's slots.
+    Delete(NodeId),
 }
 
-/// The repairs in order of execution. Migrations that can be resumed are not included.
-pub(super) fn plan(topology: &Topology, strays: &Strays) -> Vec<Repair> {
+/// The slots that are IMPORTING on a node, but not MIGRATING on their owner. A node enters that
+/// state when it loads keys of another node's slot.
+pub(super) fn one_sided_imports(topology: &Topology) -> SlotSet {
+    let migrating = topology.primaries().flat_map(|owner| {
+        owner.open.iter().map(|open| open.slot).filter(|slot| owner.slots.contains(*slot))
+    });
+    let unfinished: SlotSet = topology.unfinished_moves().iter().map(|one| one.slot).collect();
+    unfinished.without(&migrating.collect())
+}
+
+/// The repairs in order of execution. Migrations that can be resumed are not included, unless their
+/// slots are `abandoned`.
+pub(super) fn plan(topology: &Topology, strays: &Strays, abandoned: &SlotSet) -> Vec<Repair> {
     let mut repairs: Vec<Repair> = Vec::new();
     let mut add = |kind: Kind, node: NodeId, slot: Slot| match repairs
         .iter_mut()
@@ -47,6 +60,7 @@ pub(super) fn plan(topology: &Topology, strays: &Strays) -> Vec<Repair> {
     let mut owners = topology.owners();
     give_away(topology, strays, &mut owners, &mut add);
     let unfinished: SlotSet = topology.unfinished_moves().iter().map(|one| one.slot).collect();
+    let unfinished = unfinished.without(abandoned);
     for node in topology.nodes.iter().filter(|node| node.me.is_primary()) {
         let id = node.me.id;
         let mut seen: Vec<Option<NodeId>> = vec![None; Slot::COUNT];

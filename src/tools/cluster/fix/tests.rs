@@ -1,4 +1,4 @@
-use super::plan::{Kind, Strays, plan};
+use super::plan::{Kind, Strays, one_sided_imports, plan};
 use crate::base::{NodeId, Slot};
 use crate::tools::client::{Node, Topology, member, ranges};
 
@@ -26,7 +26,7 @@ fn topology(lines: &[(char, u64, &str)]) -> Topology {
 }
 
 fn shown(topology: &Topology, strays: &Strays) -> Vec<(Kind, NodeId, String)> {
-    let repairs = plan(topology, strays).into_iter();
+    let repairs = plan(topology, strays, &crate::base::SlotSet::empty()).into_iter();
     repairs.map(|repair| (repair.kind, repair.node, ranges::show(&repair.slots))).collect()
 }
 
@@ -79,4 +79,13 @@ fn open_slots_without_a_move_are_closed_and_moves_go_on() {
     let strays = Strays::from([stray('b', 7, 5)]);
     assert_eq!(shown(&cluster, &strays), [(Kind::Close, id('a'), "9000".to_owned())]);
     assert_eq!(cluster.unfinished_moves().len(), 1);
+}
+
+#[test]
+fn only_an_import_without_a_migrating_owner_can_be_abandoned() {
+    let (a, b) = (id('a'), id('b'));
+    let lines = [format!("0-8000 [7->-{b}]"), format!("8001-16383 [7-<-{a}] [8-<-{a}]")];
+    let cluster = topology(&[('a', 1, &lines[0]), ('b', 2, &lines[1])]);
+    let slots: Vec<_> = one_sided_imports(&cluster).iter().map(Slot::number).collect();
+    assert_eq!(slots, [8]);
 }

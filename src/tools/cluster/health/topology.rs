@@ -109,7 +109,8 @@ fn open_slots(topology: &Topology, found: &mut Vec<Finding>) {
         let what = format!("{} are migrating from {from} to {to}", ranges::show_short(&slots));
         found.push(Finding::error(
             format!("slots {what}"),
-            "if no tool is moving them, `fix`, `reshard` or `rebalance` completes the migration",
+            "if no tool is moving them, `fix`, `reshard` or `rebalance` completes the migration; \
+             if the target has only loaded an old data file, run `fix --delete-stray-keys` instead",
         ));
     }
     for me in topology.nodes.iter().map(|node| &node.me) {

@@ -223,5 +223,6 @@ fn autopilots_reach_the_desired_shape_and_lose_no_write() {
             assert!(reached(&event) > 0, "no run has met: {event}");
         }
         assert!(4 * reached("desired shape") > 3 * count && checked > 50 * count);
+        assert!(reached("stray keys deleted") <= 2 + count / 200, "too many need an operator");
     }
 }

@@ -15,6 +15,9 @@ const SETTLES_WITHIN: Millis = Millis::from_secs(90);
 /// A fleet that has lost a shard must be `blocked` for this long.
 const BLOCKED_FOR: Millis = Millis::from_secs(5);
 
+/// The time after which an operator attends to a fleet that is `blocked` without a loss.
+const OPERATOR_AFTER: Millis = Millis::from_secs(40);
+
 /// What a node had when it was told to leave a shard with slots.
 #[derive(Clone, Copy)]
 pub(super) struct Departure {
@@ -156,6 +159,10 @@ impl Fleet {
                     return false;
                 }
                 Some(_) => {}
+                None if self.is_blocked() && self.world.now.since(healed_at) > OPERATOR_AFTER => {
+                    unblocked_at = self.world.now;
+                    self.delete_stray_keys();
+                }
                 None => unblocked_at = self.world.now,
             }
             if self.world.now.since(healed_at) > SETTLES_WITHIN {

@@ -5,11 +5,13 @@ mod driver;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocols::base::Millis;
+use protocols::base::{Millis, SlotSet};
+use protocols::cluster::admin::SetSlot;
 use protocols::cluster::autopilot::{Local, Shape, State, Status};
 
 use self::checkers::Departure;
 use self::driver::{Command, Driver};
+use super::data::slot_of;
 use super::{Event, World};
 use crate::shared::files::Persistence;
 use crate::shared::{Deployment, POLL, pick};
@@ -199,6 +201,21 @@ impl Fleet {
     pub fn load_function(&mut self) {
         for node in self.owners() {
             self.functions.insert(self.world.stored(node).data.lineage(), 1);
+        }
+    }
+
+    /// Acts as `redpoll cluster fix --delete-stray-keys`, if the autopilot names that remedy.
+    fn delete_stray_keys(&mut self) {
+        for node in self.world.running() {
+            let me = self.world.machine(node).table().me();
+            let slots = self.world.stored(node).data.keys.keys().copied().map(slot_of);
+            let stray: SlotSet = slots.filter(|slot| !me.slots.contains(*slot)).collect();
+            let is_advised = self.status(node).local.verdict.reason.contains("--delete-stray-keys");
+            if me.is_primary() && !stray.is_empty() && is_advised {
+                self.count("stray keys deleted");
+                stray.iter().for_each(|slot| self.world.set_slot(node, slot, SetSlot::Stable));
+                self.world.delete_keys(node, &stray);
+            }
         }
     }
 
