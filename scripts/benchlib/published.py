@@ -87,13 +87,14 @@ and [clusters of up to 2,000 nodes](decisions/0008-elections-and-leases.md#large
 """
 
 
-def summary(records: dict[str, Any], page: str = "") -> list[str]:
-    """One list item per measured section. With `page`, the README's selection, linked to it."""
+def summary(records: dict[str, Any], for_readme: bool = False) -> list[str]:
+    """One list item per measured section, with a link. The README has a selection, without links."""
     items = []
     for section in SECTIONS:
-        if section.name in records and (not page or section.name in IN_README):
-            link = f"[{section.title}]({page}#{section.title.lower().replace(' ', '-')})"
-            items.append(f"- {link}: {section.headline(records[section.name]['data'])}.")
+        if section.name in records and (not for_readme or section.name in IN_README):
+            link = f"[{section.title}](#{section.title.lower().replace(' ', '-')})"
+            title = section.title if for_readme else link
+            items.append(f"- {title}: {section.headline(records[section.name]['data'])}.")
     return items
 
 
@@ -175,5 +176,5 @@ def update_section(path: pathlib.Path, section: Section, data: Any, origin: dict
 
 
 def write_readme_summary(path: pathlib.Path, records: dict[str, Any]) -> None:
-    items = "".join(f"{item}\n" for item in summary(records, "docs/benchmarks.md"))
+    items = "".join(f"{item}\n" for item in summary(records, for_readme=True))
     path.write_text(README_SUMMARY.sub(lambda it: it[1] + items + it[2], path.read_text()))
