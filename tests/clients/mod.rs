@@ -7,6 +7,7 @@
 
 mod failover;
 mod gateway;
+mod manual;
 mod moving;
 mod rolling_restart;
 mod sentinels;

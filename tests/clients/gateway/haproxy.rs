@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use support::{Program, TestServer, eventually, free_port, gateway};
 use tempfile::TempDir;
 
-const MANUAL: &str = include_str!("../../../docs/coding/job-queue.md");
+const MANUAL: &str = include_str!("../../../docs/operating/load-balancer.md");
 
 /// A running load balancer in front of the gateways of all nodes.
 pub struct Haproxy {
