@@ -48,7 +48,7 @@ class Page(unittest.TestCase):
         readme = self.directory / "README.md"
         readme.write_text("a\n<!-- scripts/bench --publish -->\nold\n<!-- end -->\nb\n")
         published.write_readme_summary(readme, self.results.load())
-        self.assertRegex(readme.read_text(), r"^a\n<!--.*\n- .*#bytes-per-key\): 0.80 .*\n<!--.*\nb\n$")
+        self.assertRegex(readme.read_text(), r"^a\n<!--.*\n- Bytes per key: 0.80 .*\n<!--.*\nb\n$")
 
     def test_update_adds_a_section_once_and_keeps_the_others(self) -> None:
         path = self.directory / "page.md"

@@ -81,7 +81,7 @@ mod refusal {
     );
 }
 
-/// One of so many runs of a quick script is timed.
+/// On average, one in this many runs of a quick script is timed.
 const TIMED_ONE_IN: u64 = 32;
 
 impl<'r, 'a> Run<'r, 'a> {

@@ -1,7 +1,8 @@
 //! INFO: server status and metrics, with Redis' section and field names.
 //!
 //! Each field is declared once, in its section's file (see [`field`]). The reply, the fields that
-//! CONFIG RESETSTAT resets, the [`metrics`] and `docs/reference/info.md` are derived from these declarations.
+//! CONFIG RESETSTAT resets, the [`metrics`] and `docs/reference/info.md` are derived from these
+//! declarations.
 
 mod autopilot;
 mod clients;

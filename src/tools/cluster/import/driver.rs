@@ -80,7 +80,8 @@ pub(super) struct ImportDriver<'a> {
     pub abort: Option<Interrupt>,
     /// Whether the last message told the user that the target is in sync.
     pub has_claimed_sync: bool,
-    /// When a write to the source was last found, apart from the first copy.
+    /// When a write to the source was last detected. Cleared after the initial copy, and set at a
+    /// cut-over to restart the quiet period.
     pub last_write: Option<Instant>,
     counted_writes: u64,
     next_check: Schedule,

@@ -396,7 +396,7 @@ impl Segment {
         let depth = self.depth;
         assert!(depth < POSITION_BITS - BUCKET_BITS, "hashes differ long before this depth");
         let half = (self.arena.len() - self.garbage) / 2;
-        // Allocate enough buckets for each half to last until it is full itself.
+        // Each half gets about two buckets per element, so it can grow by half without a rebuild.
         let buckets = self.count();
         let mut halves = [0, 1].map(|_| {
             let mut segment = Segment::new(depth + 1, self.key_max, buckets, 0);
