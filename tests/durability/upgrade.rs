@@ -1,5 +1,5 @@
 //! Rolling upgrades from an earlier release, and rollbacks to it, under load with the guarantee on.
-//! These are the steps of `docs/operating/durability.md`.
+//! These are the steps of `docs/operating/upgrading.md`.
 //!
 //! `REDPOLL_OLD_BIN` names that release's binary. `scripts/check --deep upgrade` builds 52ac145 and
 //! e5a946c8, and runs the tests with each.

@@ -63,7 +63,7 @@ fn mixed_quorum_fails_over_and_saves_tls_ports() {
     assert_eq!(field(&sentinels[0], "m", "port"), replica.port().to_string());
 }
 
-/// The recipe of `docs/operating/sentinel.md`.
+/// The steps of "Moving a group to TLS" in `docs/operating/sentinel.md`.
 #[test]
 fn monitored_group_moves_to_tls_while_the_old_sentinel_serves_plain_clients() {
     let (mut primary, primary_tls) = start_with_both_ports(&["--repl-diskless-sync-delay", "0"]);
