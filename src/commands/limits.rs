@@ -26,7 +26,7 @@ pub fn limits_of(settings: &Settings, keyspace: &Keyspace) -> Limits {
             value_bytes: settings.hash_max_listpack_value,
         },
         set_intset_entries: settings.set_max_intset_entries,
-        // Redis 7.0 packs no sets but those of integers.
+        // Redis 7.0 has no listpack encoding for sets.
         set: PackLimits { entries: 0, value_bytes: 0 },
         zset: PackLimits {
             entries: settings.zset_max_listpack_entries,

@@ -27,7 +27,7 @@ pub struct AccessRequest<'a> {
 }
 
 impl<'a> AccessRequest<'a> {
-    /// The demand of a request that `client` sends next.
+    /// The permissions that `client` would need to run `request` next.
     #[must_use]
     pub fn of(
         command: &'static Registered,

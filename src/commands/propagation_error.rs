@@ -12,7 +12,7 @@ use crate::spec::{CmdError, Flags, Group};
 use crate::state::ClientFlags;
 use crate::state::conditions::Condition;
 
-/// The starts of the errors for an option that a command does not have.
+/// The prefixes of the errors for an option that a command does not have.
 const UNKNOWN_OPTION_ERRORS: &[&str] = &[
     "ERR Invalid condition",
     "ERR Mandatory argument FIELDS is missing",
@@ -24,7 +24,7 @@ const UNKNOWN_OPTION_ERRORS: &[&str] = &[
     "ERR Unsupported option",
 ];
 
-/// The ends of the errors for a database or a value that this node cannot have.
+/// The suffixes of the errors for a database or a value that this node does not support.
 const UNSUPPORTED_DATA_ERRORS: &[&str] =
     &["is not allowed in cluster mode", "which redpoll does not support"];
 
@@ -37,7 +37,7 @@ fn is_unsupported(command: &str, error: &CmdError) -> bool {
     let text = error.to_string();
     match error {
         CmdError::Syntax | CmdError::WrongArity { .. } | CmdError::DbOutOfRange => true,
-        // ZADD takes an unknown option for a score, and XADD for an ID.
+        // ZADD parses an unknown option as a score, and XADD as an ID.
         CmdError::NotFloat => command == "zadd",
         _ if command == "xadd" && text.starts_with("ERR Invalid stream ID") => true,
         _ => {

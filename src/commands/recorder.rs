@@ -94,8 +94,8 @@ impl CommandRecorder<'_> {
         self.server.slowlog.add(entry, self.settings.slowlog_max_len as usize);
     }
 
-    /// The sizes from which COMMANDLOG records a request and a reply. A threshold of -1 becomes a
-    /// size that nothing reaches.
+    /// The minimum sizes at which COMMANDLOG records a request and a reply. A threshold of -1
+    /// becomes a size that nothing reaches.
     #[inline]
     #[must_use]
     pub fn large_sizes(&self) -> (u64, u64) {

@@ -19,7 +19,7 @@ pub struct Requirements {
 }
 
 impl Requirements {
-    /// What the batch lacks to run a request in its client's database.
+    /// The locks that the batch still needs to run a request in its client's database.
     #[must_use]
     pub fn missing(cx: &Ctx<'_>, command: &Registered, request: RawRequest<'_>) -> Requirements {
         if command.needs_exclusive_lock(request) {

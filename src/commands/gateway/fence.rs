@@ -19,7 +19,7 @@ const NOT_PRIMARY: CmdError = CmdError::text("TRYAGAIN The node is not a primary
 const DOWN: CmdError = CmdError::text("CLUSTERDOWN The cluster is down");
 pub(super) const MIGRATING: CmdError = CmdError::text("TRYAGAIN The slot is being migrated");
 
-/// Whether an error of the admission checks may go away on another node or at a later time.
+/// Whether an admission error may go away on another node or at a later time.
 #[must_use]
 pub fn is_retryable(error: &[u8]) -> bool {
     const CODES: [&str; 7] =
@@ -62,7 +62,7 @@ fn obstacle(cx: &Ctx<'_>, asked: AdmissionRequest<'_>, has_keys: bool) -> Option
 }
 
 /// Whether a rejected request gets a refusal instead of its error. MULTI always does, because the
-/// commands behind it would otherwise run one by one.
+/// commands after it would otherwise run one by one.
 #[must_use]
 pub fn applies(cx: &Ctx<'_>, command: Option<&Registered>, error: &CmdError) -> bool {
     cx.client.flags.contains(ClientFlags::GATEWAY)

@@ -35,7 +35,8 @@ const UNDECLARED_KEY: CmdError = CmdError::text(
      key with the same {hash tag}, or use a cluster with cluster-single-shard yes",
 );
 
-/// The error for a command that needs another database. A node's own port has Redis' `text`.
+/// The error for a command that needs another database. Clients of a node's own port get `text`,
+/// which is Redis' error.
 pub(super) fn only_database_0(cx: &Ctx<'_>, text: &'static str) -> CmdError {
     CmdError::text(match cx.client.flags.contains(ClientFlags::GATEWAY) {
         true => "ERR This cluster has only database 0. The others need cluster-single-shard yes",
@@ -77,8 +78,9 @@ pub fn check_nested(command: &Registered, is_sharded: bool) -> CmdResult<()> {
     )))
 }
 
-/// Checks a call of a gateway client's script. It must keep to the slot of the `declared` keys even
-/// if this node has the other one too, because it would otherwise fail after a rebalancing.
+/// Checks a command that a gateway client's script calls. Its keys must be in the `declared` slot,
+/// even if this node owns other slots too, because the script would otherwise fail after a
+/// rebalancing.
 pub(super) fn check_script_call(
     cx: &Ctx<'_>,
     command: &'static Registered,

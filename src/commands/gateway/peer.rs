@@ -1,6 +1,7 @@
 //! PEER: the commands with which a gateway controls its sessions.
 //!
-//! ACL rules do not apply to them. Instead, a connection must first prove `cluster-secret`.
+//! ACL rules do not apply to them. Instead, a connection must first prove that it knows
+//! `cluster-secret`.
 
 use std::sync::Arc;
 
@@ -114,7 +115,7 @@ fn act_as(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if address.len() > ADDRESS_LEN_MAX {
         return Err(CmdError::Syntax);
     }
-    // A gateway on which the user needs no password must not open a node on which it does.
+    // A login without a password on the gateway must not give access to a node that requires one.
     let users = cx.users();
     let Some(user) = users.get(name).filter(|it| it.enabled && (has_password || it.no_password))
     else {

@@ -15,7 +15,8 @@ const HASH_BITS: u32 = 27;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cursor {
     pub slot: Slot,
-    /// Some bits of a run ID. Each process hashes differently, so another one restarts the slot.
+    /// Some bits of a run ID. Each process hashes differently, so any other process scans the slot
+    /// from its start.
     process: u64,
     /// The high bits of the lowest hash that is still to be returned.
     hash: u64,

@@ -15,7 +15,7 @@ use crate::spec::{
 use crate::state::conditions::Condition;
 
 const BAD_FOOTER: CmdError = CmdError::text("ERR DUMP payload version or checksum are wrong");
-/// For the primary and the AOF, which are not read past an unsupported value.
+/// The error for a payload from the primary or the AOF. It stops the node from reading further.
 const NEWER_VERSION: CmdError =
     CmdError::text("ERR DUMP payload has a newer RDB version, which redpoll does not support");
 const BAD_VALUE: CmdError = CmdError::text("ERR Bad data format");
@@ -227,7 +227,7 @@ fn put(
 ) -> CmdResult<Reply> {
     let ttl = parse_i64(ttl).ok_or(CmdError::NotInteger)?;
     let ttl = u64::try_from(ttl).map_err(|_| BAD_TTL)?;
-    // As in Redis 7.0, a client must send the checksum. Replicas also get one, whatever they run.
+    // As in Redis 7.0, a client must send the checksum. A replayed payload gets one added.
     let completed = cx.client.carries_dataset().then(|| dump::with_missing_checksum(payload));
     let completed = completed.flatten();
     let payload = completed.as_deref().unwrap_or(payload);

@@ -1,7 +1,8 @@
 //! SORT and SORT_RO for lists, sets and sorted sets.
 //!
-//! BY and GET derive key names from the elements, and these keys may be in any slot. A request
-//! with such a pattern therefore takes the exclusive lock, and cluster mode refuses these options.
+//! BY and GET derive key names from the elements, and these keys may be in any slot. A request with
+//! such a pattern therefore takes the exclusive lock, and a sharded cluster refuses patterns that
+//! can name a key in another slot.
 
 use std::ops::Range;
 
@@ -244,7 +245,7 @@ impl<'a> Query<'a> {
     }
 }
 
-/// Whether, in a cluster, a pattern can name a key in another slot than the sorted key's.
+/// Whether, in a cluster, a pattern can name a key outside the sorted key's slot.
 fn may_leave_slot(cx: &Ctx<'_>, args: &Args<'_>, pattern: &[u8]) -> bool {
     cx.is_sharded() && Slot::of_pattern(pattern) != Some(Slot::of(args.request().arg(1)))
 }

@@ -58,7 +58,7 @@ impl Elements {
     }
 
     /// Sorts by the number that `weight` returns for each element, and equal numbers by the
-    /// elements' bytes. `None` as soon as `weight` returns that.
+    /// elements' bytes. Returns `None` as soon as `weight` does.
     pub fn sort_by_number(
         &mut self,
         order: Order,

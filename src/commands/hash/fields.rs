@@ -67,8 +67,9 @@ pub fn read_fields_then<'a>(
     if args.left() > 0 { Err(MISMATCH) } else { fields }
 }
 
-/// Reads the fields' expiry time. A time that another node has accepted is never too large: Valkey
-/// has no limit. It is lowered to the maximum that a field can hold, as in a snapshot.
+/// Reads the fields' expiry time. A time that another node has accepted is not rejected as too
+/// large, because Valkey has no limit. Such a time is clamped to the maximum that a field can hold,
+/// as in a snapshot.
 ///
 /// # Errors
 /// If it is not a number, is negative or is too large.

@@ -50,7 +50,7 @@ impl Lifetime {
     }
 }
 
-/// HSETEX's options. They can stand before and after its fields.
+/// HSETEX's options. They can appear before and after its fields.
 struct Options {
     lifetime: Lifetime,
     /// Whether all of the fields have to exist, or none of them may.
@@ -312,7 +312,7 @@ fn hsetex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Flag(true))
 }
 
-/// Reads `numfields` and so many fields with their values.
+/// Reads `numfields` and that many fields with their values.
 fn read_pairs<'a>(args: &mut Args<'a>) -> CmdResult<Fields<'a>> {
     if args.left() == 0 {
         return Err(args.wrong_arity());

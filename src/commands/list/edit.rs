@@ -56,7 +56,7 @@ pub const LREM: Command = Command::new(
 
 fn lrem(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
-    // Redis 7.0 and earlier releases have accepted and logged the lowest count.
+    // Redis 7.0 and earlier releases accepted and propagated a count of `i64::MIN`.
     let count = if cx.client.carries_dataset() { args.int()? } else { args.negatable_int()? };
     let element = args.bytes()?;
     let limits = cx.limits();

@@ -35,7 +35,7 @@ pub const REPLCONF: Command = Command::new(
 /// user may not.
 const ROLE_COMMANDS: &[&str] = &["slaveof", "replicaof"];
 
-/// Whether a REPLCONF is a sentinel request. That is only taken as the first option.
+/// Whether a REPLCONF is a sentinel request. Only the first option can make it one.
 fn is_sentinel_request(request: RawRequest<'_>) -> bool {
     request.get(1).is_some_and(|option| option.eq_ignore_ascii_case(b"shard-errand"))
 }

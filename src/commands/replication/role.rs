@@ -44,7 +44,7 @@ fn replicaof(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Err(CmdError::text("ERR REPLICAOF not allowed in cluster mode."));
     }
     let (host, port) = (args.bytes()?, args.bytes()?);
-    // A role change ends the scripts that only read, but would wait for this one.
+    // A role change kills scripts that only read, but would wait for an uninterruptible one.
     if let Some(form) = cx.server.scripts.busy_and_uninterruptible(cx.settings.busy_reply_threshold)
     {
         return Err(busy_error(form.into()));

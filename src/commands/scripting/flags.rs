@@ -28,7 +28,7 @@ pub fn of_request(server: &Server, command: &Registered, request: RawRequest<'_>
     }
 }
 
-/// The flags of a command, with those replaced that a script declares.
+/// The flags of a command, overridden by those that a script declares.
 pub(super) fn apply(declared: ScriptFlags, mut flags: Flags) -> Flags {
     let writes = !declared.contains(ScriptFlags::NO_WRITES);
     flags.remove(Flags::MAY_REPLICATE);

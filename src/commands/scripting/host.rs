@@ -44,7 +44,7 @@ pub struct Run<'r, 'a> {
     is_timed: bool,
     /// When the latest command ended, or the host was last polled.
     lap: Instant,
-    /// The time for which the script has made way for other connections, and has waited for locks.
+    /// The time spent yielding to other connections. `waited` is the time spent waiting for locks.
     yielded: Duration,
     waited: Duration,
     /// The script has run a command.
@@ -154,7 +154,7 @@ impl<'r, 'a> Run<'r, 'a> {
         self.began.map_or(Duration::ZERO, |began| self.lap.saturating_duration_since(began))
     }
 
-    /// The same without the time for which it was suspended.
+    /// The script's run time, excluding the time for which it was suspended.
     fn run_time(&self) -> Millis {
         Millis(self.took().saturating_sub(self.yielded + self.waited).as_millis() as u64)
     }
@@ -185,7 +185,7 @@ impl<'r, 'a> Run<'r, 'a> {
         self.began.filter(|_| applies)?.checked_add(limit.to_duration().checked_add(self.yielded)?)
     }
 
-    /// Locks what the batch lacks, and waits if another script has it.
+    /// Takes the locks that the batch lacks, and waits if another script holds them.
     fn lock_late(&mut self, needed: &Requirements) -> CmdResult<()> {
         if self.began.is_none() {
             self.read_clock();
@@ -200,7 +200,7 @@ impl<'r, 'a> Run<'r, 'a> {
         if self.cx.lock.has_reserved() {
             let suspended = self.next_lap();
             self.waited += suspended;
-            // So far the batch has not shown its time, so the script can begin after the wait.
+            // No command has seen the batch's time yet, so it can advance to the end of the wait.
             if !self.has_called && self.cx.execution.is_none() {
                 let now = (self.cx.read_unix_clock)().as_micros() as u64;
                 self.cx.set_time(now.max(self.cx.unix_micros));

@@ -76,7 +76,7 @@ fn positions_by_spec(
         }
         Find::Unknown => return None,
     };
-    // One key position past the written arguments stands for all that a variadic one fills.
+    // One key position past the explicit arguments stands for all that a variadic call adds.
     let reach = if call.is_variadic { given.max(first) + step.max(1) } else { given };
     Some((first..end.min(reach)).step_by(step.max(1)))
 }

@@ -29,7 +29,7 @@ impl FencingStep {
         cx: &mut Ctx<'_>,
         key: &Key<'_>,
     ) -> CmdResult<Option<Reply>> {
-        // The keys of a slot that this node owns are its clients'.
+        // Once this node owns the slot, the source must not change its keys.
         if cx.view.is_none_or(|view| view.importing_from(key.slot).is_none()) {
             return Err(CmdError::text(NOT_IMPORTING));
         }

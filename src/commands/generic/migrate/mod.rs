@@ -32,7 +32,7 @@ const KEY_AND_KEYS: CmdError = CmdError::text(
 const KEY_INDEX: usize = 3;
 /// The index of the first option.
 const OPTIONS_INDEX: usize = 6;
-/// The timeout of each step if the client gives none.
+/// The timeout of each step if the client's timeout is zero or negative.
 const TIMEOUT: Millis = Millis(1000);
 
 pub const MIGRATE: Command = Command::new(
@@ -174,7 +174,7 @@ fn migrate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     } else {
         keys.push(only.key()?);
     }
-    // Redirected clients find a key on the target only if it leaves, and keeps its database.
+    // Redirected clients find a key on the target only if it is moved, and to the same database.
     let is_fenced = cx.settings.min_replicas_to_ack > 0
         && !options.copy
         && db == i64::from(cx.client.db)
