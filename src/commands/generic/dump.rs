@@ -227,7 +227,7 @@ fn put(
 ) -> CmdResult<Reply> {
     let ttl = parse_i64(ttl).ok_or(CmdError::NotInteger)?;
     let ttl = u64::try_from(ttl).map_err(|_| BAD_TTL)?;
-    // As in Redis 7.0, a client must send the checksum. A replayed payload gets one added.
+    // As in Redis 7.0, clients must send a checksum. A replayed payload gets one, for any replica.
     let completed = cx.client.carries_dataset().then(|| dump::with_missing_checksum(payload));
     let completed = completed.flatten();
     let payload = completed.as_deref().unwrap_or(payload);
