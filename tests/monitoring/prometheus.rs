@@ -212,7 +212,8 @@ fn prometheus_scrapes_every_metric_of_the_rules_and_the_dashboard() {
     });
 
     let (known, dashboard) = (api(port, "label/__name__/values"), read(DASHBOARD));
-    let texts = read("configs/prometheus-alerts.yml") + &dashboard + &read("docs/operating/monitoring.md");
+    let texts =
+        read("configs/prometheus-alerts.yml") + &dashboard + &read("docs/operating/monitoring.md");
     let words = texts.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
     let is_metric =
         |it: &&str| it.starts_with("redis_") && !["redis_", "redis_exporter"].contains(it);
