@@ -14,7 +14,7 @@ fn checked_out_commit() -> Option<String> {
     if !Path::new(".git").exists() {
         return None;
     }
-    // A debug build keeps the commit of its first build, so that a commit does not recompile it.
+    // A debug build keeps the commit of its first build, so that committing causes no rebuild.
     if std::env::var("PROFILE").is_ok_and(|profile| profile == "release") {
         let reflog = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
         if Path::new(&reflog).exists() {

@@ -1,8 +1,8 @@
 //! Nanoseconds per GET and SET through [`LockedSlots`], and bytes per key, at a million keys.
 //!
 //! `cargo bench --bench keyspace [keys]`. Keys are 16 random bytes in 16384 slots, values 64 bytes,
-//! batches of one and of sixteen; a batch of one prefetches nothing, so the difference is what
-//! prefetching is worth.
+//! batches of one and of sixteen; a batch of one prefetches nothing, so the difference is the gain
+//! from prefetching.
 
 use std::hint::black_box;
 
@@ -30,7 +30,7 @@ fn name(number: u64) -> [u8; 16] {
     name
 }
 
-/// Nanoseconds of CPU that this thread has used: a busy machine distorts them less than the clock.
+/// This thread's CPU time in nanoseconds, which other load distorts less than wall-clock time.
 fn cpu() -> u64 {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").expect("Linux has it");
     text.split(' ').next().and_then(|field| field.parse().ok()).expect("a number comes first")

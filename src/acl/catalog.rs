@@ -69,7 +69,7 @@ impl Catalog {
         self.by_name.get(std::str::from_utf8(&name).ok()?).copied()
     }
 
-    /// Whether it is a command of another server, which cannot be run here.
+    /// Whether `name` is a command that another server has and redpoll lacks.
     #[must_use]
     pub fn is_absent(name: &[u8]) -> bool {
         absent::is_command(name)

@@ -87,7 +87,7 @@ impl Commands {
         }
         let (mut name, is_absent) = (rule.to_ascii_lowercase(), names_absent(catalog, rule, on));
         if is_absent {
-            // The rule is only kept, for the server that the user may be moved back to.
+            // The rule has no effect, but is kept in case the ACL goes back to Redis or Valkey.
         } else if let Some(category) = name.strip_prefix(b"@") {
             let named = catalog.categories().iter().find(|known| known.name.as_bytes() == category);
             self.change_category(named.ok_or(RuleError::UnknownCommand)?, on);
@@ -146,7 +146,7 @@ impl Commands {
         if self.begins_with_all { b"+@all".to_vec() } else { b"-@all".to_vec() }
     }
 
-    /// The shortest list of rules that categories allow; `None` if a rule would name a newer
+    /// The rules, shortened greedily by using categories; `None` if a rule would name a newer
     /// command.
     ///
     /// As in Redis, the category with the fewest exceptions is chosen first, until no category

@@ -36,7 +36,7 @@ fn user(rules: &str) -> Result<User, SetUserError> {
     user.apply_all(&catalog, &rules, false).map(|()| user)
 }
 
-/// The rules that ACL LIST shows for a user made with these.
+/// The rules that ACL LIST shows for a user created with `rules`.
 fn listed(rules: &str) -> String {
     match user(rules) {
         Ok(user) => String::from_utf8_lossy(&user.describe(&catalog()).join(&b' ')).into_owned(),
@@ -283,7 +283,7 @@ proptest! {
         let catalog = catalog();
         let mut made = User::new(&catalog, 1, b"u", false);
         for rule in rules {
-            // A pattern after all keys is refused and changes nothing.
+            // A key pattern after `allkeys` is refused and changes nothing.
             if made.apply(&catalog, rule.as_bytes(), false).is_err() {
                 continue;
             }

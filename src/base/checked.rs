@@ -48,8 +48,8 @@ fn whole(layout: Layout) -> Option<(Layout, usize)> {
 unsafe impl GlobalAlloc for CheckedAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let Some((whole, front)) = whole(layout) else { return ptr::null_mut() };
-        // SAFETY: the whole is never empty. The front lies before the block, inside the whole,
-        // and is aligned, since the block is.
+        // SAFETY: `whole` has a non-zero size. The header lies before the block, inside the
+        // allocation, and is aligned because the block is.
         unsafe {
             let start = System.alloc(whole);
             if start.is_null() {
@@ -76,7 +76,7 @@ unsafe impl GlobalAlloc for CheckedAllocator {
             std::process::abort();
         }
         let Some((whole, at)) = whole(layout) else { return };
-        // SAFETY: the layout is the one of `alloc`, so the whole and its start are, too.
+        // SAFETY: `alloc` got the same layout, so it computed the same `whole` and offset.
         unsafe {
             block.write_bytes(FREED, layout.size().min(NOISE_MAX));
             block.sub(FRONT_BYTES).write_bytes(FREED, FRONT_BYTES);
@@ -102,7 +102,7 @@ mod tests {
     fn a_block_must_be_freed_with_its_own_layout() {
         for (size, align) in [(1, 1), (24, 8), (64, 64), (100_000, 4096)] {
             let taken = layout(size, align);
-            // SAFETY: the block is given back as it was taken, and its front is read before that.
+            // SAFETY: the block is freed with its own layout, and its header is read before that.
             unsafe {
                 let block = CheckedAllocator.alloc(taken);
                 assert_eq!(block.addr() % align, 0);
@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn an_impossible_allocation_returns_null() {
         let most = layout(isize::MAX as usize - 7, 8);
-        // SAFETY: there is no block, so nothing is given back.
+        // SAFETY: the size is not zero. The allocation fails, so there is nothing to free.
         assert!(unsafe { CheckedAllocator.alloc(most) }.is_null());
     }
 }

@@ -33,12 +33,13 @@ pub fn matches(pattern: &[u8], text: &[u8], ignore_case: bool) -> bool {
     }
 }
 
-/// A case-sensitive pattern for many texts. Its literal ends are compared in one step each.
+/// A case-sensitive pattern, prepared for repeated use: a literal prefix or suffix is compared as a
+/// slice.
 #[derive(Clone, Copy, Debug)]
 pub struct Pattern<'a> {
     prefix: &'a [u8],
     rest: &'a [u8],
-    /// Set if `rest` is one `*` and this literal.
+    /// The literal, if `rest` is a `*` followed only by a literal.
     suffix: Option<&'a [u8]>,
 }
 

@@ -118,7 +118,7 @@ id_type! {
 }
 
 id_type! {
-    /// The ID of a shard's group: of its members and their log, whichever slots they own.
+    /// The ID of a replication group: a shard's members and their log, whichever slots they own.
     GroupId
 }
 

@@ -125,7 +125,7 @@ fn join<V: Clone>(first: Link<V>, second: Link<V>) -> Link<V> {
 
 /// See [`SharedMap::values`].
 pub struct Values<'a, V> {
-    /// The stack of nodes whose left subtree has been visited, with the next one on top.
+    /// The ancestors that the in-order traversal has yet to yield, with the next node on top.
     above: Vec<&'a Node<V>>,
     left: usize,
 }

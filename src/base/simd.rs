@@ -16,7 +16,7 @@ pub fn vectorized<R>(kernel: impl FnOnce() -> R) -> R {
     dispatch!(level(), _ => kernel())
 }
 
-/// The best instruction set, for a kernel that names its vector operations.
+/// The best instruction set, for a kernel that uses explicit vector operations.
 #[cfg(not(test))]
 #[inline]
 pub(crate) fn level() -> Level {

@@ -213,7 +213,7 @@ impl SlotSet {
         SlotSet::from_bytes(&std::array::from_fn(|at| self.0[at] & other.0[at]))
     }
 
-    /// O(2048).
+    /// The number of slots. Scans all 2048 bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.iter().map(|byte| byte.count_ones() as usize).sum()

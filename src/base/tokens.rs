@@ -7,10 +7,10 @@ pub struct Unbalanced;
 
 /// Splits a line into tokens.
 ///
-/// Tokens are separated by blanks. `"…"` keeps blanks and knows `\n \r \t \b \a \xHH` and `\`
-/// before any other byte; `'…'` keeps blanks and knows `\'` alone. A quote may open inside a token.
-/// Vertical tabs and form feeds are blanks between tokens but do not end a bare one: odd, but that
-/// is how a Redis server reads them. O(length).
+/// Tokens are separated by blanks. `"…"` keeps blanks and supports the escapes `\n \r \t \b \a
+/// \xHH` and `\` before any other byte; `'…'` keeps blanks and supports only `\'`. A quote may open
+/// inside a token. Vertical tabs and form feeds are blanks between tokens but do not end a bare
+/// one: odd, but that is how a Redis server reads them. O(length).
 ///
 /// # Errors
 /// When quotes are not balanced.

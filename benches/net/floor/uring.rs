@@ -64,8 +64,8 @@ impl Buffers {
     /// Returns a buffer to the kernel.
     fn give(&mut self, buffer: u16) {
         let start = self.memory[usize::from(buffer) * BUFFER_BYTES..].as_mut_ptr();
-        // SAFETY: the index is below the ring's length, and the system reads only those entries
-        // that come before the tail it knows.
+        // SAFETY: the index is below the ring's length, and the kernel reads only the entries
+        // before the published tail.
         let entry = unsafe { &mut *self.ring.add(usize::from(self.tail % BUFFERS)) };
         entry.set_addr(start as u64);
         entry.set_len(BUFFER_BYTES as u32);

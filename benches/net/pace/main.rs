@@ -33,7 +33,7 @@ fn main() -> io::Result<()> {
     };
     let mut poll = Poll::new()?;
     let mut connections = connect(&poll, port as u16, count as usize)?;
-    // Not timed: the server has yet to accept them.
+    // An untimed warm-up: the server may not have accepted the connections yet.
     send_requests(&mut poll, &mut connections, rate, 2 * count)?;
     let mut times = send_requests(&mut poll, &mut connections, rate, rate * seconds)?;
     times.sort_unstable();
@@ -71,8 +71,7 @@ fn send_requests(
             let connection = &mut connections[sent as usize % connections.len()];
             let name = (key >> 32) % KEYS;
             let request = format!("*2\r\n$3\r\nGET\r\n$16\r\nkey:{name:012}\r\n");
-            // A request always fits in the socket buffer, unless the server has not read for very
-            // long.
+            // A request always fits in the socket buffer, unless the server has stopped reading.
             connection.stream.write_all(request.as_bytes())?;
             connection.due.push_back(due(sent));
             sent += 1;

@@ -63,7 +63,7 @@ pub(super) fn exponent(text: &[u8]) -> Option<i32> {
     Some(if negative { -size } else { size })
 }
 
-/// A hexadecimal number: `mantissa` × 2^`exponent`, and a bit more when `sticky`.
+/// A hexadecimal number: `mantissa` × 2^`exponent`. `sticky` is set if non-zero bits were dropped.
 pub(super) struct Hex {
     pub negative: bool,
     pub mantissa: u128,
@@ -131,9 +131,9 @@ impl Hex {
     }
 }
 
-/// Rounds `mantissa` × 2^`exponent` (and a bit more when `sticky`) to the nearest number with
-/// `bits` bits and an exponent of at least `least`, ties to even. The top bit is set unless the
-/// exponent is the least, and the exponent is not bounded above.
+/// Rounds `mantissa` × 2^`exponent` (slightly more if `sticky`) to the nearest number with `bits`
+/// bits and an exponent of at least `least`, ties to even. The top bit is set unless the exponent
+/// is the least, and the exponent is not bounded above.
 pub(super) fn round(
     mantissa: u128,
     exponent: i32,

@@ -12,7 +12,7 @@ const ME: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
 const PRIMARY: &str = "bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb";
 const REPLICA: &str = "cccccccccccccccccccccccccccccccccccccccc";
 
-/// A dataset in which every slot holds that many keys.
+/// A dataset in which every slot holds the given number of keys.
 struct Keys(u64);
 
 impl LocalKeys for Keys {

@@ -9,23 +9,23 @@ use crate::base::{NodeId, Slot};
 
 #[derive(Clone, Copy)]
 pub(super) struct Member<'a> {
-    /// Its own entry if it is live, and otherwise the polling node's.
+    /// The node's entry in its own table if it is live, and otherwise in the polling node's table.
     pub entry: &'a Entry,
     /// Its status if it is *live*: it has answered, and the bus reaches it.
     pub live: Option<&'a Status>,
     /// It has been dead for `autopilot-replace-after`, or another node has its name.
     pub is_lost: bool,
-    /// It is among the first nodes by name that the shape needs. Others are *surplus* or lost.
+    /// It is among the first [`Shape::nodes`] by name, ignoring lost ones. The rest are *surplus*.
     pub is_kept: bool,
 }
 
 /// A primary and its replicas. A new node is a shard of one, and so is a replica without a primary.
 pub(super) struct Shard<'a> {
     pub primary: Member<'a>,
-    /// In the order of their names, with the primary.
+    /// The shard's nodes, including the primary, sorted by name.
     pub members: Vec<Member<'a>>,
     pub slots: usize,
-    /// Other shards serve all slots, so its keys are left over from an earlier shard or migration.
+    /// Other shards serve all slots, so any keys here are left from an earlier shard or migration.
     pub is_redundant: bool,
 }
 
@@ -161,7 +161,7 @@ fn shards<'a>(members: &[Member<'a>]) -> Vec<Shard<'a>> {
 }
 
 /// Takes the shards that need the fewest changes. Among new nodes, it spreads the primaries over
-/// the zones, because a failover without the guarantee needs a majority of them.
+/// the zones, because a failover without the guarantee needs a majority of the primaries.
 fn take_targets<'a>(shards: &mut Vec<Shard<'a>>, shape: Shape) -> Vec<Shard<'a>> {
     let mut targets: Vec<Shard<'a>> = Vec::new();
     while targets.len() < usize::from(shape.shards) {

@@ -1,4 +1,5 @@
-//! The last step of reconciliation: one migration that drains a shard or evens out the slots.
+//! The slot-moving step of reconciliation: one migration that drains a shard or evens out the
+//! slots.
 
 use super::inventory::{Inventory, Shard};
 use super::status::Status;
@@ -7,9 +8,9 @@ use crate::base::{Slot, SlotSet};
 use crate::cluster::balance::{self, Owned, Precision, Share};
 use crate::cluster::topology::nodes_conf::ranges;
 
-/// Slots move if a shard is more than so many percent off its share.
+/// Slots move if a shard is more than this many percent off its share.
 const TOLERANCE: usize = 2;
-/// A migration has this many slots, or more if those have at most this many bytes.
+/// The slot limit of one migration. More slots may move if they fit in [`BATCH_BYTES`].
 const BATCH_SLOTS: u64 = 256;
 const BATCH_BYTES: u64 = 32 << 20;
 
@@ -35,7 +36,7 @@ pub(super) fn plan(inventory: &Inventory<'_>) -> Option<Plan> {
     let most = if to.me.slots.is_empty() { 1 } else { BATCH_SLOTS.max(BATCH_BYTES / slot_bytes) };
     let slots: SlotSet = slots.iter().take(most as usize).collect();
     let needed = to.local.used_memory.saturating_add(slot_bytes.saturating_mul(slots.len() as u64));
-    // A cache fills every shard by itself, and loses no memory unless a shard is drained.
+    // A cache's shards are normally full, and only draining a shard reduces its total capacity.
     if (1..needed).contains(&to.local.maxmemory) && (is_draining || !to.local.evicts_any_key) {
         let remedy = "raise maxmemory or autopilot-shards, or delete keys";
         let reason = format!("{target} lacks the memory for the slots of {source}: {remedy}");

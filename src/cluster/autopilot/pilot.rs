@@ -1,4 +1,4 @@
-//! One node's autopilot. Nothing of its state is saved: after a restart it only waits longer.
+//! One node's autopilot. Its state is not saved: a restart only makes its timers start again.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ pub struct Decision {
     pub meetings: Vec<Order>,
 }
 
-/// The latest step.
+/// The attempts at the latest step.
 #[derive(Debug)]
 struct Attempts {
     doing: String,
@@ -119,8 +119,8 @@ impl Pilot {
         Decision { verdict, order: None, meetings }
     }
 
-    /// Founds the cluster after two polls, between which this node has shown its flag. Of two
-    /// founders, at least one sees the other's flag or slot.
+    /// Founds the cluster after two polls, between which this node has published its `is_founding`
+    /// flag. Of two founders, at least one sees the other's flag or slot.
     fn found(&mut self, me: &Status, poll: &Poll, before: Option<Vec<NodeId>>) -> Plan {
         let ids: Vec<_> = poll.all().map(|it| it.me.id).collect();
         let (found, wanted) = (ids.len(), me.local.shape.unwrap_or_default().nodes());
@@ -189,13 +189,13 @@ impl Pilot {
         }
     }
 
-    /// Reports `blocked` only after a failover would have ended the problem.
+    /// Reports `blocked` only after two node timeouts, in which a failover may solve the problem.
     fn delay_alarm(&mut self, now: Millis, verdict: Verdict, node_timeout: Millis) -> Verdict {
         let is_blocked = verdict.state == State::Blocked;
         self.blocked_since = is_blocked.then(|| self.blocked_since.unwrap_or(now));
         match self.blocked_since {
             Some(at) if now.since(at).0 / 2 < node_timeout.0 => {
-                // A shard's remedy follows a semicolon. It may give up data, so it is withheld.
+                // Omit the remedy after the semicolon for now: following it may lose data.
                 State::Waiting.because(verdict.reason.split("; ").next().unwrap_or_default())
             }
             _ => verdict,

@@ -38,13 +38,13 @@ impl Poll {
         self.answers.values()
     }
 
-    /// The step that meets a node where it has answered.
+    /// The step that sends a MEET to the address at which `node` answered.
     pub(super) fn meeting(&self, node: &Status) -> Step {
         let ip = self.found_at[&node.me.id].clone();
         Step::Meet { ip, port: node.me.port, bus_port: node.me.bus_port }
     }
 
-    /// Groups the nodes that are not empty. Nodes whose tables share a node are of one cluster.
+    /// Groups the nodes that are not empty. Nodes whose tables share a node form one cluster.
     #[must_use]
     pub fn clusters(&self) -> Vec<Vec<&Status>> {
         let mut clusters: Vec<(BTreeSet<NodeId>, Vec<&Status>)> = Vec::new();
@@ -71,7 +71,7 @@ impl Poll {
         })
     }
 
-    /// The coordinator that a node names, if it agrees and knows that node.
+    /// The coordinator that `node` names, if it considers itself the coordinator and knows `node`.
     pub(super) fn coordinator_of(&self, node: &Status) -> Option<&Status> {
         let named = self.get(node.coordinator()?.id)?;
         let is_active = named.local.shape.is_some() && named.coordinator()?.id == named.me.id;

@@ -57,7 +57,7 @@ fn add_replica(inventory: &Inventory<'_>) -> Option<Plan> {
     let shard =
         shards.min_by_key(|it| if it.slots > 0 { it.kept().count() } else { usize::MAX })?;
     let free = free_nodes(inventory);
-    // The zone with most nodes still to be placed goes first, or the last shard would get two.
+    // On a tie, draw from the largest zone, or the last shard would get two nodes from that zone.
     let node = free.iter().min_by_key(|node| {
         let zone = &node.me.zone;
         let placed: usize = inventory.incomplete().map(|it| it.kept_in(zone)).sum();
@@ -106,10 +106,12 @@ fn learning(node: &Status, of: &Entry) -> Verdict {
     ))
 }
 
-/// Forgets a lost node once nothing depends on it. A shard with data has then replaced it. An
-/// unused shard may be unable to release its other nodes before this.
+/// Forgets a lost node once nothing depends on it. A shard with data must have replaced it first.
+/// An unused shard need not: it may be unable to release its other nodes until the lost one is
+/// forgotten.
 fn forget(inventory: &Inventory<'_>) -> Option<Plan> {
-    // A list of 2W + 1 drops no member by itself, even if the shape has smaller shards.
+    // A member list of 2W + 1 nodes does not shrink by itself, even if the shape has smaller
+    // shards.
     let is_complete = |list: &Membership| {
         let live = inventory.live().filter(|node| list.members.contains(&node.me.id));
         list.problem.is_none()
@@ -137,7 +139,7 @@ fn forget(inventory: &Inventory<'_>) -> Option<Plan> {
             (primary.unwrap_or(inventory.me), member.entry)
         })
     });
-    // A node that was down has missed what the others forgot meanwhile.
+    // A node that was down may still list nodes that the others forgot meanwhile.
     let entries = inventory.live().flat_map(|node| node.others.iter().map(move |it| (node, it)));
     let missed = entries.filter(|(_, it)| {
         it.is_failing && inventory.me.entry(it.id).is_none() && inventory.poll.get(it.id).is_none()
@@ -147,7 +149,7 @@ fn forget(inventory: &Inventory<'_>) -> Option<Plan> {
     Some(Plan::step(on, Step::Forget(entry.id), doing))
 }
 
-/// A problem that the autopilot could end only by giving up data.
+/// A problem that the autopilot could solve only at the risk of data loss.
 pub(super) fn damage(inventory: &Inventory<'_>) -> Option<Verdict> {
     let of_shard = |shard: &Shard<'_>| {
         let name = shard.name();
@@ -183,7 +185,7 @@ pub(super) fn damage(inventory: &Inventory<'_>) -> Option<Verdict> {
     reason.map(|reason| State::Blocked.because(reason))
 }
 
-/// Why the nodes do not show one state and one desired shape, as during a rolling update.
+/// Why the nodes do not agree on the topology or the desired shape, as during a rolling update.
 fn unsettled(inventory: &Inventory<'_>) -> Option<Verdict> {
     if let Some(down) = inventory.members.iter().find(|it| !it.is_lost && it.live.is_none()) {
         let remedy = match down.entry.is_failing {

@@ -120,7 +120,7 @@ pub struct Membership {
     pub members: BTreeSet<NodeId>,
     /// The members, and during a change those of the next list too.
     pub listed: BTreeSet<NodeId>,
-    /// The reason and the remedy, unless the guarantee is in force.
+    /// If the durability guarantee is not in force: the reason and the remedy.
     pub problem: Option<String>,
     pub lacks_quorum: bool,
     pub has_foreign_primary: bool,

@@ -88,7 +88,8 @@ fn neighbours(account: &Account, slot: Slot) -> usize {
 /// Slots, in few ranges, that fit into both the donor's surplus and the recipient's deficit.
 ///
 /// Ranges next to the recipient's come first, then short ones, and each is taken from one end. A
-/// slot that does not fit is skipped, unless the result is within `percent` without it.
+/// slot that does not fit ends the search if the result is already within `percent`, and is skipped
+/// otherwise.
 fn fitting_ranges(donor: &Account, recipient: &Account, percent: f64) -> Vec<SizedSlot> {
     let mut room = donor.surplus().min(-recipient.surplus()) as u64;
     let tolerance = (donor.wants.min(recipient.wants) * percent / 100.0) as u64;
