@@ -12,12 +12,12 @@ use crate::state::control::{FailoverRequest, ReplicationRequest};
 /// The option of FAILOVER and CLUSTER FAILOVER that forces a failover with data loss.
 pub const GIVE_UP_DATA: Arg = Arg::pure_token("give-up-data", "GIVE-UP-DATA").extension(
     "takes no other options, and makes this node primary without a quorum of votes. \
-     Acknowledged writes may be lost: see [durability](../operating/durability.md)",
+     Acknowledged writes may be lost: see [the runbook](../operating/durability-runbook.md)",
 );
 
 const FORGET: Arg = Arg::string("member-id").token("FORGET").extension(
     "takes no other options, and declares that a member of the shard will not return, so that \
-     the primary replaces it: see [durability](../operating/durability.md)",
+     the primary replaces it: see [the runbook](../operating/durability-runbook.md)",
 );
 
 pub const FAILOVER: Command = Command::new(

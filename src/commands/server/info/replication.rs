@@ -181,7 +181,7 @@ pub(super) const FIELDS: &[Field] = &[
     text(
         "shard_problem",
         "`none`, or the name of the most serious reason why the guarantee is not in force or \
-         writes fail: see [durability](../operating/durability.md).",
+         writes fail: see [the runbook](../operating/durability-runbook.md).",
         |it| it.replication().shard.as_ref().map(Report::problem_name).into(),
     ),
     text("shard_reason", "That problem in one line, with the nodes concerned.", |it| {

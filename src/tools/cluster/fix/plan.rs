@@ -1,7 +1,8 @@
 //! The repair plan: a pure function of the topology and of where keys are.
 //!
-//! No repair deletes a key. Of two owners, the one with the higher config epoch wins. A slot
-//! without an owner goes to the node that has most of its keys, and the other keys are moved there.
+//! Only `--delete-stray-keys` deletes a key. Of two owners, the one with the higher config epoch
+//! wins. A slot without an owner goes to the node that has most of its keys, and the other keys are
+//! moved there.
 
 use std::collections::BTreeMap;
 
