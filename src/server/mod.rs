@@ -1,5 +1,5 @@
 //! The I/O layer (layer 8): sockets, threads, clocks, signals and files around the engine and the
-//! state machines. It contains all async code.
+//! state machines. It starts all async tasks.
 
 mod accept;
 mod aof;

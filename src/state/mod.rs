@@ -1,5 +1,6 @@
 //! Process-wide shared state (layer 5): the keyspace, the active settings, clients and statistics.
-//! This is plain shared data; it makes no decisions and performs no I/O.
+//! Each type also has the rules for its own data: the durability tracker, for example, decides
+//! which waiting connections to wake. Sockets, files and threads belong to `server/`.
 //!
 //! Hot counters are per worker. Only their owner writes them, so counting a command never bounces a
 //! cache line between cores.

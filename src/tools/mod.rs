@@ -1,4 +1,4 @@
-//! L8: the tools in the same binary: what an operator runs besides the server.
+//! L9: the operator's tools, which are subcommands of the same binary as the server.
 
 pub mod bench_threads;
 pub mod check_aof;

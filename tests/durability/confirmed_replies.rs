@@ -111,7 +111,7 @@ fn command_table_decides_which_replies_are_confirmed() {
     assert!(counts.iter().all(|count| *count > 40), "{counts:?}");
 }
 
-/// Story 27 of the model: without the wait, a successor could lack what the reply reported.
+/// Without the wait, a promoted replica could lack the state that the reply reported.
 #[test]
 fn reply_waits_until_the_state_that_it_reports_is_committed() {
     for (retry, reply) in [
@@ -128,7 +128,7 @@ fn reply_waits_until_the_state_that_it_reports_is_committed() {
     }
 }
 
-/// Story 28: a deposed primary's log is fully committed, but its next barrier never is.
+/// A deposed primary's log may be fully committed, but its next barrier never is.
 #[test]
 fn reply_waits_for_a_commit_beyond_the_end_of_the_log() {
     for (command, reply) in [("GET k", "\"old\""), ("SETNX k new", ":0")] {

@@ -145,7 +145,8 @@ fn allow_revocation(target: &TestServer) {
     expect_ok(target, "ACL SETUSER default +restore-asking");
 }
 
-/// Story 20, first half.
+/// After a lost reply, both nodes may have the key. The source refuses DEL until the target has
+/// dropped its copy, which would otherwise bring the key back.
 fn deleted_key_stays_deleted_after_a_lost_reply(cluster: &Cluster, target: &TestServer) {
     let source = &cluster.shard[open_slot(cluster, target, "one")];
     leave_unresolved(source, target, "{one}:a");
@@ -159,7 +160,7 @@ fn deleted_key_stays_deleted_after_a_lost_reply(cluster: &Cluster, target: &Test
     assert_eq!(asking(target, "EXISTS {one}:a").int(), 0);
 }
 
-/// Story 20, second half.
+/// The RESTORE of a timed-out MIGRATE reaches the target after a second MIGRATE and a newer write.
 fn delayed_restore_does_not_overwrite_a_newer_value(cluster: &Cluster, target: &TestServer) {
     let source = &cluster.shard[open_slot(cluster, target, "two")];
     let mut held = HeldRestore::start(source, target, "{two}:a", "1500");

@@ -132,7 +132,8 @@ fn failover_loses_no_acknowledged_write() {
     });
 }
 
-/// Story 28 under sentinels, which grant no lease: only the barrier shows that P is deposed.
+/// Sentinels grant no lease, so only the read's uncommitted barrier keeps a replaced primary from
+/// replying.
 #[test]
 fn replaced_primary_returns_no_old_value_with_linearizable_reads() {
     let group = start_guaranteed();

@@ -1,7 +1,7 @@
 //! This node's knowledge of the cluster: the node table, the slot map and `nodes.conf`, and the
 //! copies of them from which the data plane routes requests and answers clients.
 //!
-//! The module stores and renders state. It makes no decisions, and sends nothing.
+//! The module also decides redirects and validates CLUSTER SETSLOT. It sends nothing.
 
 mod announcement;
 pub mod import_state;
