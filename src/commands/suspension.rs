@@ -15,11 +15,11 @@ use crate::keyspace::{Place, Reservation, Scope, Signal, UnlockedSlots, Work};
 use crate::spec::{CmdError, CmdResult};
 use crate::state::Server;
 
-/// How long a script runs before it is suspended for the first time, and at least afterwards.
+/// The length of a script's first time slice, and the minimum length of later ones.
 pub const TIME_SLICE: Duration = Duration::from_millis(1);
-/// A time slice is at least this many times as long as locking the slots again has taken.
+/// A time slice is at least this many times as long as it took to relock the slots.
 const SLICE_PER_RELOCK: u32 = 8;
-/// The most time that locking one free slot takes.
+/// The cap on the measured cost of relocking, per slot.
 const RELOCK_TIME_MAX: Duration = Duration::from_micros(2);
 /// How often a waiting script checks whether it was killed.
 pub const POLL_PERIOD: Duration = Duration::from_millis(10);
@@ -186,7 +186,7 @@ impl Ctx<'_> {
         if signal.is_set() { Ok(()) } else { Err(LateLockError::Killed) }
     }
 
-    /// Leaves the thread to other work. The batch must be suspended.
+    /// Yields the thread to other work. The batch must be suspended.
     fn pause(&mut self, pause: Pause) {
         self.slice.0 = None;
         self.slice.1 = match (self.suspender, pause) {
@@ -200,7 +200,7 @@ impl Ctx<'_> {
     }
 
     /// Locks the batch's slots again, and `more` unless one of those is reserved. Returns whether
-    /// the batch got them.
+    /// the batch got `more`.
     fn resume(&mut self, unlocked: UnlockedSlots, more: &[Place]) -> bool {
         self.lock.resume();
         let before = (self.read_clock)();

@@ -93,7 +93,7 @@ impl Ctx<'_> {
         }
     }
 
-    /// Sends an invalidation behind the replies that precede the change: that of the running
+    /// Sends an invalidation after the replies that precede the change: that of the running
     /// command, and those of the blocked clients that this batch has served.
     fn send_invalidation(&mut self, client: &Arc<ClientShared>, notice: &Invalidation) {
         let Some((target, message)) = notice.address(&self.server.clients, client) else { return };

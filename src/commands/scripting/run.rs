@@ -51,7 +51,7 @@ impl<'a> ScriptArgs<'a> {
 /// Applies the admission checks that a command with the program's declared flags would get.
 fn check_flags(cx: &Ctx<'_>, flags: ScriptFlags, only_reads: bool) -> CmdResult<()> {
     if flags.contains(ScriptFlags::UNDECLARED) {
-        // Such a script cannot have the flag `allow-stale`.
+        // A script without a shebang cannot have the flag `allow-stale`.
         let is_stale = cx.conditions.contains(Condition::STALE);
         return if is_stale { node_state::check_declared(cx, Flags::LOADING) } else { Ok(()) };
     }

@@ -32,7 +32,7 @@ pub const DBSIZE: Command = Command::new(
 );
 
 fn dbsize(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
-    // A script that holds the whole keyspace publishes some of its counts before it ends.
+    // A script that holds the whole keyspace updates some key counts before it ends.
     if cx.waits_for_reservation(Reservations::on_keyspace) {
         return Ok(Reply::Written);
     }
@@ -115,7 +115,8 @@ fn flushall(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     save_emptiness(cx)
 }
 
-/// Before the reply, a running BGSAVE is cancelled and, with save points, the empty dataset saved.
+/// Cancels a running BGSAVE and, with save points, saves the empty dataset. The reply waits for
+/// that, unless the command comes from the primary or a script.
 fn save_emptiness(cx: &mut Ctx<'_>) -> CmdResult<Reply> {
     let is_loading = cx.server.conditions.load().contains(Condition::LOADING);
     let is_saving = cx.server.persistence.saves.lock().began.is_some();

@@ -189,7 +189,7 @@ impl<'a> Claim<'a> {
             cx.metadata_changed_by(key, None, touched.max(1));
         }
         if !self.claimed.is_empty() && (self.force || self.delivered < self.now) {
-            // A blocked XREADGROUP CLAIM may get these entries earlier than it has planned.
+            // A blocked XREADGROUP CLAIM may get these entries before its scheduled wake-up.
             cx.wake(key);
         }
         if !is_logged(cx) {

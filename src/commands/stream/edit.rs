@@ -104,7 +104,7 @@ fn xsetid(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             return Err(CmdError::Syntax);
         }
     }
-    // Redis 7.0 and earlier releases have accepted and logged such an ID.
+    // Redis 7.0 and earlier releases accepted and propagated an ID below the highest deleted one.
     let may_reuse_ids = is_replayed(cx);
     let mut stream = cx.db.get_mut::<Stream>(&key)?.ok_or(CmdError::NoSuchKey)?;
     if last < stream.ids().max_deleted && !may_reuse_ids {

@@ -76,7 +76,7 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// The ID of the entry that this message has already become.
+    /// The ID of the entry that was already added for this message, if any.
     pub fn original(
         &self,
         stream: &Stream,

@@ -46,7 +46,7 @@ pub fn read_wanted(text: &[u8]) -> CmdResult<Wanted> {
     parse(text, 0).map(Wanted::Exactly).ok_or(INVALID_ID)
 }
 
-/// The first id of an interval: `-`, `+`, an id, or `(` and one that is not included.
+/// The first id of an interval: `-`, `+`, an id, or `(id` for an exclusive bound.
 ///
 /// # Errors
 /// If it is not an id, or there is none past the excluded one.

@@ -119,7 +119,7 @@ fn xnack(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if released == 0 {
         return Ok(Reply::Int(0));
     }
-    // A snapshot stores limits with released entries: the stream's own, or the built-in ones.
+    // A stream with released entries is saved with IDMP limits: its own, or else the built-in ones.
     let adopts_limits = limits != IdmpLimits::DEFAULT && stream.idempotency().is_none();
     if adopts_limits {
         stream.change_idempotency(limits, |_| {});

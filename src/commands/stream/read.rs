@@ -61,7 +61,7 @@ pub struct Reading<'a> {
     /// The group and the consumer.
     pub reader: Option<(&'a [u8], &'a [u8])>,
     pub no_ack: bool,
-    /// CLAIM: also take pending entries that have been idle for so many milliseconds.
+    /// CLAIM: also take pending entries that have been idle for this many milliseconds.
     pub min_idle: Option<u64>,
     pub count: usize,
     /// BLOCK: the deadline, or `None` to wait forever.

@@ -26,8 +26,8 @@ const NO_NEWEST: CmdError = CmdError::text(
     just return an empty result set.",
 );
 
-/// A blocked CLAIM looks for deliveries that did not wake it once per minimum idle time, but not
-/// more often than this.
+/// A blocked CLAIM rescans once per minimum idle time, to find deliveries that did not wake it.
+/// This is the shortest interval, in milliseconds.
 const RESCAN_INTERVAL_MIN: u64 = 1000;
 
 /// The entries to deliver from one stream.

@@ -23,11 +23,11 @@ const LIMIT_EXACT: CmdError =
 const NEGATIVE_LENGTH: CmdError = CmdError::text("ERR The MAXLEN argument must be >= 0.");
 const NEGATIVE_LIMIT: CmdError = CmdError::text("ERR The LIMIT argument must be >= 0.");
 
-/// Without LIMIT an approximate trim removes at most so many full nodes …
+/// Without LIMIT an approximate trim removes at most this many full nodes …
 const NODES_MAX: usize = 100;
-/// … or entries, if nodes have no bound, …
+/// … or this many entries, if nodes have no size limit, …
 const ENTRIES_UNBOUNDED: usize = 10_000;
-/// … and never more than so many entries.
+/// … and never more than this many entries.
 const ENTRIES_MAX: usize = 1_000_000;
 
 pub const TRIM_ARGS: &[Arg] = &[

@@ -196,7 +196,7 @@ fn reply<N: Number>(out: &mut Encoder, value: N, applied: N) -> Reply {
 trait Number: Copy + From<i64> {
     const LOWEST: Self;
     const HIGHEST: Self;
-    /// The end of the error for an argument that is no such number.
+    /// The end of the error for an argument that is not a number of this type.
     const EXPECTED: &'static str;
     /// The error if the difference between the old value and a bound cannot be represented.
     const TOO_FAR: CmdError;

@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-/// The units of a value of `len` that `start..=end` covers, both counted from the end when
-/// negative.
+/// The range that `start..=end` covers in a value of `len` bytes or bits. Negative indexes count
+/// from the end.
 #[must_use]
 pub fn resolve(start: i64, end: i64, len: usize) -> Option<Range<usize>> {
     if runs_backwards(start, end) { None } else { clamp(start, end, len) }

@@ -66,7 +66,7 @@ impl Occurrences {
 fn growths(row: &[u64], len: usize) -> usize {
     let padding = row.len() * 64 - len;
     let set: u32 = row.iter().map(|word| word.count_ones()).sum();
-    // A mask's bits behind the end are clear, so the row's stay as they began: set.
+    // A mask's padding bits are clear, so the row's padding bits stay set.
     len - (set as usize - padding)
 }
 
@@ -81,7 +81,7 @@ pub fn length(a: &[u8], b: &[u8]) -> usize {
     growths(&row, b.len())
 }
 
-/// Bytes that both strings have in common, one after the other in each.
+/// A run of bytes that is contiguous in both strings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Match {
     pub in_a: usize,

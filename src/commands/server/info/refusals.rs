@@ -13,7 +13,7 @@ pub(super) fn text(reading: &Reading<'_>) -> String {
     if names.is_empty() { "none".to_owned() } else { names.join(",") }
 }
 
-/// The obstacles of the admission table, of the pauses, and of the checks outside that table.
+/// The reasons that apply now: from the admission table, from pauses, and from other checks.
 pub(super) fn current(reading: &Reading<'_>) -> Vec<Obstacle> {
     let Reading { server, settings, .. } = *reading;
     let mut found = Vec::new();

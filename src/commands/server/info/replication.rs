@@ -239,7 +239,7 @@ fn listed<'a>(reading: &'a Reading<'_>) -> impl Iterator<Item = &'a Replica> {
     reading.replication().replicas.iter().filter(|replica| !replica.rdb_only)
 }
 
-/// These are lines of their own, because many programs parse `slave<n>` by position.
+/// The replicas' lags get separate lines, because many programs parse `slave<n>` by position.
 fn lags(lines: &mut Lines, reading: &Reading<'_>) {
     for (index, Replica { lag, flow, .. }) in listed(reading).enumerate() {
         lines.put(

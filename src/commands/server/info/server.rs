@@ -79,7 +79,7 @@ pub(super) const FIELDS: &[Field] = &[
     ),
 ];
 
-/// As in Redis, each kind has a fixed number.
+/// As in Redis, each kind of listener has a fixed number.
 fn listeners(lines: &mut Lines, reading: &Reading<'_>) {
     let settings = reading.settings;
     let bind = |address: &Vec<u8>| format!(",bind={}", String::from_utf8_lossy(address));

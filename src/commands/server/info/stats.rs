@@ -231,7 +231,7 @@ fn kib(bytes: u64) -> f64 {
     bytes as f64 / 1024.0
 }
 
-/// One of the ratios. The field is omitted unless an adaptive policy is selected.
+/// The hit ratio that `pick` selects. The field is omitted unless an adaptive policy is selected.
 fn hit_ratio(reading: &Reading<'_>, pick: fn(HitRatios) -> Option<f64>) -> Value {
     if !reading.settings.maxmemory_policy.is_adaptive() {
         return Value::Missing;

@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 /// The start of every metric's name.
 const PREFIX: &str = "redis_";
-/// Enough for a node that has run some dozen different commands.
+/// Enough for a node that has run a few dozen different commands.
 const USUAL_BYTES: usize = 96 * 1024;
 
 /// The type of a metric.

@@ -52,7 +52,7 @@ pub(super) fn write(out: &mut Exposition, reading: &Reading<'_>, primary: Option
     }
 }
 
-/// The field's current value, unless it has none or is no number.
+/// The field's current value, unless it has none or is not numeric.
 fn read(field: &Field, reading: &Reading<'_>) -> Option<Number> {
     let value: Value = match field.source {
         Source::Counter(place) => place(reading.server).load(Ordering::Relaxed).into(),

@@ -1,4 +1,4 @@
-//! The names and types of the metrics that INFO fields become.
+//! The names and types of the metrics derived from INFO fields.
 //!
 //! A new field needs no entry here: [`by_rule`] names it as Prometheus recommends. The tables list
 //! the fields that redis_exporter treats differently, and those whose names lack their unit.
@@ -16,7 +16,7 @@ pub(super) struct Metric {
     pub names_primary: bool,
 }
 
-/// The fields that are no metric: rates and days, which a query derives, and values that are
+/// The fields that are not exported: rates and days, which a query derives, and values that are
 /// labels or mean nothing here. Each entry is a prefix.
 const OMITTED: &[&str] = &[
     "instantaneous_",
@@ -122,7 +122,7 @@ pub(super) fn metric_of(field: &Field) -> Option<Metric> {
     let is_omitted = OMITTED.iter().any(|prefix| field.name.starts_with(prefix));
     let (kind, is_size) = match field.source {
         _ if is_omitted => return None,
-        // CONFIG RESETSTAT resets a maximum, but it is no sum.
+        // CONFIG RESETSTAT resets a maximum like a counter, but for Prometheus it is a gauge.
         Source::Counter(_) | Source::Counted { .. } if field.name.ends_with("_max") => {
             (Gauge, false)
         }
@@ -139,7 +139,7 @@ pub(super) fn metric_of(field: &Field) -> Option<Metric> {
     Some(Metric { names_primary, ..metric })
 }
 
-/// The regular name: times are in seconds, and exactly the counters end in `_total`.
+/// The regular name: times are in seconds, and counters, but no other metrics, end in `_total`.
 pub(super) fn by_rule(field: &str, kind: Kind) -> Metric {
     let mut divisor = 1;
     let stem = match kind {
