@@ -1,6 +1,7 @@
 //! Plans the moves that give each node its share, without I/O.
 //!
-//! A slot has a size: one, its keys, its bytes or its load, whatever is to be balanced.
+//! A slot's size is the quantity to balance: 1 (for equal slot counts), its key count, its bytes or
+//! its load.
 
 mod level;
 
@@ -183,8 +184,8 @@ fn accounts(slots: &[Owned], shares: &[Share]) -> Vec<Account> {
     accounts
 }
 
-/// Empties the nodes of weight zero: the node that lacks most gets consecutive slots until it has
-/// its share, so that ranges stay contiguous.
+/// Empties the nodes of weight zero: the node with the largest deficit gets consecutive slots until
+/// it has its share, so that ranges stay contiguous.
 fn drain(accounts: &mut [Account]) {
     let mut leaving: Vec<(Slot, u64)> = Vec::new();
     for account in accounts.iter_mut().filter(|account| account.weight <= 0.0) {

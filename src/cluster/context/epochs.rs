@@ -6,8 +6,8 @@ use super::Context;
 use crate::base::epoch::ceiling;
 use crate::base::{ConfigEpoch, Epoch, NodeId};
 
-/// How far above the highest known epoch the source takes slots back. A target that took them and
-/// could not announce it has used the epoch after the highest one that it knew.
+/// The margin that a migration's source adds to the highest known epoch when it takes slots back.
+/// It must beat an unannounced claim by the target, which may have known a higher epoch.
 const EPOCHS_BEYOND: u64 = 64;
 
 impl Context {
@@ -51,8 +51,8 @@ impl Context {
         Some(epoch.into())
     }
 
-    /// Always takes a new config epoch, which a takeover needs. A replica has no config epoch of
-    /// its own to compare, as `bump_epoch` does.
+    /// Always takes a new config epoch, which a takeover needs. The check in `bump_epoch` does not
+    /// suit a replica, which has no config epoch of its own.
     pub fn bump_own_epoch(&mut self) -> Epoch {
         let epoch = Epoch(self.table.max_epoch(self.current_epoch)).next();
         self.take_epoch(epoch);

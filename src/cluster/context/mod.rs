@@ -116,17 +116,17 @@ impl Context {
         self.pending.save = true;
     }
 
-    /// Has a new view published at the end of this step.
+    /// Schedules a new view for the end of this step.
     pub fn refresh_view(&mut self) {
         self.pending.view = true;
     }
 
-    /// Has the cluster state recomputed at the end of this step.
+    /// Schedules an update of the cluster state for the end of this step.
     pub fn refresh_state(&mut self) {
         self.pending.state = true;
     }
 
-    /// Has the keys of these slots deleted, as soon as that is safe.
+    /// Schedules the deletion of these slots' keys, which happens as soon as it is safe.
     pub fn drop_keys(&mut self, slots: impl IntoIterator<Item = Slot>) {
         slots.into_iter().for_each(|slot| self.pending.lost.insert(slot));
     }
@@ -139,7 +139,7 @@ impl Context {
         self.pending.state
     }
 
-    /// The slots whose keys wait for their deletion.
+    /// The slots whose keys await deletion.
     pub fn lost_slots(&self) -> &SlotSet {
         &self.pending.lost
     }

@@ -211,8 +211,8 @@ impl Context {
         out.push(Action::Persist { number, sync });
     }
 
-    /// Handles the end of the save in progress; `None` for any other. The error has the actions
-    /// that depended on a failed save, which are dropped.
+    /// Handles the end of the save in progress; `None` if `number` is not that save. The error has
+    /// the actions that depended on a failed save, which are dropped.
     pub fn end_save(&mut self, number: u64, is_done: bool) -> Option<Result<(), Vec<Action>>> {
         let save = self.persisted.in_progress.take_if(|_| self.persisted.latest == number)?;
         if !is_done {

@@ -1,8 +1,8 @@
 //! This node's standing: the facts that its headers, claims and lease grants depend on.
 //!
 //! One component writes each field, and the others read it through the methods below. A frame
-//! therefore has the state of the moment in which it is sent, although gossip imports none of the
-//! writers. `tests/tidy` checks that no other module names a field.
+//! therefore carries the current state, although gossip imports none of the writers. `tests/tidy`
+//! checks that no other module names a field.
 
 use std::sync::Arc;
 
@@ -93,7 +93,7 @@ impl Context {
         &self.standing.member.hard_state
     }
 
-    /// Whether a member list names this node.
+    /// Whether a member list names the node `id`.
     pub fn is_shard_member(&self, id: NodeId) -> bool {
         self.standing.member.report.as_ref().is_some_and(|report| report.listed.contains(&id))
     }
@@ -133,7 +133,7 @@ impl Context {
         earlier.fold(slots, |slots, (_, gone)| slots.without(gone))
     }
 
-    /// Tells the member that an operator has removed this node from the cluster.
+    /// Tells the member that an operator has removed the node `id` from the cluster.
     pub fn declare_lost(&mut self, id: NodeId) {
         if self.shard_hard_state().requires_quorum {
             self.send_to_member(shard::Input::Forget(id));

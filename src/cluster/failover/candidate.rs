@@ -157,7 +157,7 @@ impl Candidacy {
     /// Makes the voters send an UPDATE if this replica's view of its primary is stale.
     ///
     /// The bus has no request for that, and Redis refuses a vote silently. But any node sends an
-    /// UPDATE when a replica's heartbeat names other slots than it expects, and one of them has an
+    /// UPDATE when a replica's heartbeat names an unexpected set of slots, and one of them has an
     /// owner with a higher config epoch. No node assigns slots from a replica's heartbeat.
     fn request_updates(&self, cx: &mut Context, bus: &mut Bus, primary: NodeId) {
         let Some(node) = cx.table.get(primary) else { return };
@@ -173,7 +173,8 @@ impl Candidacy {
         }
         if self.failures > 0 {
             let mut header = send::header(cx);
-            // Redis reports the owner of the lowest stale slot, so the extra slot must not be it.
+            // Redis reports the owner of the lowest stale slot, which must not be the one added
+            // here.
             let first = header.slots.iter().next();
             let is_older = |slot: Slot| {
                 cx.table.owner(slot).is_none_or(|owner| owner.config_epoch <= node.config_epoch)
@@ -207,8 +208,8 @@ impl Candidacy {
     /// the vote may be split.
     ///
     /// A voter refuses the siblings of its candidate for a while after each vote, so two siblings
-    /// that both retry would keep their voters for ever. The worse one therefore pauses until its
-    /// voters are free and the other has asked them again.
+    /// that both retry would keep their voters for ever. The worse-ranked one therefore pauses
+    /// until its voters may vote again and its rival has asked them.
     pub fn record_rival_request(&mut self, cx: &Context, header: &Header) {
         let Some(((epoch, attempt), until)) =
             self.attempts.last_key_value().zip(self.deadline.as_mut())

@@ -71,7 +71,7 @@ enum Phase {
 /// The state machine of one handover, without I/O.
 #[derive(Clone, Debug)]
 pub struct Handover {
-    /// No attempt but the first starts later.
+    /// No retry starts after this time. The first attempt still may.
     deadline: Millis,
     phase: Phase,
     attempts: BTreeMap<NodeId, u32>,

@@ -71,7 +71,7 @@ impl Health {
         if (cx.settings.require_full_coverage || cx.settings.single_shard) && !is_covered(cx) {
             return State::Down(Why::Uncovered);
         }
-        // The only primary was in a minority only as a replica, before it took over.
+        // A sole primary needs no delay: it can have been in a minority only while a replica.
         let is_rejoining = size > 1 && !cx.is_ok() && self.is_rejoining(cx);
         if is_primary && (is_rejoining || lease.is_long_expired(cx)) {
             return State::Down(Why::Rejoining);

@@ -58,7 +58,7 @@ pub struct Lease {
     was_granted: bool,
     /// Invariant: an endless lease does not expire.
     expired: Option<LeaseExpired>,
-    /// Invariant: the standing shows whether there is one.
+    /// Invariant: set exactly when [`Context::is_unconfirmed`] is true.
     unconfirmed: Option<UnconfirmedElection>,
 }
 

@@ -12,7 +12,8 @@ use crate::cluster::frame::NodeFlags;
 use crate::cluster::shard_bridge::Bridge;
 use crate::cluster::topology::Node;
 
-/// How long a primary must be orphaned before a replica moves to it. Its own may be restarting.
+/// How long a primary must be orphaned before a replica moves to it. Its own replica may just be
+/// restarting.
 const DELAY: Millis = Millis(5000);
 
 /// Tracks orphaned primaries, and returns one if this replica is the one to move to it.

@@ -28,7 +28,7 @@ enum Obstacle {
     Isolated,
 }
 
-/// A replica's failure detection without the primaries.
+/// A replica's detection of its primary's failure, without reports from the other primaries.
 #[derive(Clone, Debug, Default)]
 pub struct ShardFailover {
     /// The obstacle that was last logged during this outage.

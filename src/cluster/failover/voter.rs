@@ -26,7 +26,7 @@ pub enum Refusal {
     OldEpoch,
     #[error("already voted in this epoch")]
     AlreadyVoted,
-    /// The candidate is no replica of a known primary.
+    /// The candidate is not a replica of a known primary.
     #[error("the candidate is not a replica of a known primary")]
     NotAReplica,
     /// Its primary is not marked FAIL, and the request is not forced.

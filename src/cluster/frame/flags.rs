@@ -9,7 +9,7 @@ bitflags! {
     pub struct NodeFlags: u16 {
         const PRIMARY = 1;
         const REPLICA = 2;
-        /// Possibly failed: the reporting node alone has not heard from it within the timeout.
+        /// Possibly failed: the reporting node has not heard from it within the node timeout.
         const PFAIL = 4;
         /// Failed, as agreed by a majority of the primaries.
         const FAIL = 8;

@@ -1,7 +1,7 @@
 //! The cluster bus codec: frames as Redis 7.0, 7.2 and Valkey 8 send them.
 //!
-//! A frame is a 2256-byte header and a body by type; every integer is big-endian. The layout of the
-//! header:
+//! A frame is a 2256-byte header and a type-specific body; every integer is big-endian. The layout
+//! of the header:
 //!
 //! | offset | size | field | | offset | size | field |
 //! |---|---|---|---|---|---|---|
@@ -56,7 +56,7 @@ pub const UNKNOWN_LEN_MAX: usize = 1024 * 1024;
 /// The frame type of shard messages, far from the types that Redis and Valkey use. It is sent only
 /// to nodes that advertise support, and CLUSTER INFO does not count it.
 pub const SHARD_MESSAGE: u16 = 0x7270;
-/// The frame type of transfer messages, for which the same holds.
+/// The frame type of transfer messages. The notes on [`SHARD_MESSAGE`] apply to it too.
 pub const TRANSFER_MESSAGE: u16 = 0x7272;
 
 /// The number of frame types that have a name.

@@ -193,7 +193,7 @@ fn store_address(cx: &mut Context, id: NodeId, address: Address) {
         return;
     }
     info!(node = %id, ip = address.ip, bus_port = address.bus_port, "node address updated");
-    // A change of only the other kind of client port leaves the replication link alone.
+    // Replication uses the TLS port or the plain port. A change of the unused one keeps its link.
     let tls = cx.settings.tls_replication;
     let has_moved = !node.address.is_same_bus(&address)
         || node.address.client_port(tls) != address.client_port(tls);

@@ -29,7 +29,8 @@ pub(super) fn add_announcement(
     }
 }
 
-/// Learns from a heartbeat whether its sender reads announcements, and sends it the first.
+/// Learns from a heartbeat whether its sender reads announcements, and if that is new, sends it
+/// this node's announcement.
 pub fn classify_peer(cx: &mut Context, bus: &mut Bus, sender: NodeId, extensions: &[Extension]) {
     let Some(node) = cx.table.get_mut(sender).filter(|_| has_shard_id(extensions)) else {
         return;

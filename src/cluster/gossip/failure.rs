@@ -41,7 +41,8 @@ impl Bus {
 
     /// Marks this replica's primary as FAIL without failure reports, if another node has its
     /// address and it has timed out. Redis voters never report a node without an address, but they
-    /// accept a FAIL message. A replica that reaches no majority may itself be cut off, and waits.
+    /// accept a FAIL message. A replica that reaches no majority may itself be partitioned, and
+    /// waits.
     pub(super) fn fail_displaced_primary(&mut self, cx: &mut Context, id: NodeId) {
         let has_timed_out = cx.table.get(id).is_some_and(|node| node.has(NodeFlags::PFAIL));
         if cx.table.me().primary != Some(id) || !has_timed_out {

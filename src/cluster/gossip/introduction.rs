@@ -42,9 +42,9 @@ pub fn send_contacts(cx: &mut Context, bus: &mut Bus) {
     }
 }
 
-/// On a member whose primary has slots and is failing: sends a MEET to each node that answers
-/// but has opened no link to this one. A node that was forgotten does not qualify once its
-/// shard has removed it from the member list, or has another primary.
+/// On a member whose primary has slots and is failing: sends a MEET to each node that answers but
+/// has opened no link to this one. If the cluster has forgotten this member, it stops doing so once
+/// its shard has removed it from the member list, or has another primary.
 pub fn introduce_orphan(cx: &mut Context, bus: &mut Bus) {
     let primary = cx.table.primary_of(cx.table.me());
     let is_orphan = primary.is_voter() && primary.has(NodeFlags::FAILING);

@@ -56,7 +56,7 @@ pub fn release_lease_grants(cx: &mut Context, to: NodeId) {
     }
 }
 
-/// Whether a gossip entry flags this node as FAIL, which means that its PONG grants no lease.
+/// Whether a gossip entry flags this node as FAIL, so that the PONG carrying it grants no lease.
 pub(super) fn denies_lease(cx: &Context, entry: &GossipEntry) -> bool {
     entry.node == cx.my_id() && entry.flags.contains(NodeFlags::FAIL)
 }

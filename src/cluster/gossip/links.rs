@@ -16,7 +16,8 @@ fn key(name: &str) -> Value {
 }
 
 impl Bus {
-    /// Handles a successful connection attempt. Returns the link if it is now the node's own.
+    /// Handles a successful connection attempt. Returns the link if it is now the outbound link to
+    /// `id`.
     pub fn connected(&mut self, cx: &mut Context, id: NodeId, opened: Opened) -> Option<LinkId> {
         let (link, ips) = (opened.link, (opened.peer_ip, opened.local_ip));
         if let Some(probe) = self.probes.get_mut(&id) {

@@ -95,8 +95,8 @@ impl Bus {
         }
         let silent_for = now.since(node.data_received);
         let waiting_for = node.ping_sent.map(|sent| now.since(sent));
-        // The connection may be dead although the node is alive. Frames on the node's other link
-        // excuse a late PONG for the node timeout, and then only while this link has a backlog.
+        // The connection may be dead although the node is alive. If the node's other link is
+        // active, keep this one for the node timeout, or longer while it has unsent data.
         if let Some(link) = node.outbound
             && let Some(state) = self.links.get(&link)
             && now.since(state.created) > timeout
@@ -125,8 +125,8 @@ impl Bus {
             let addr = cx.table.addr(id);
             info!(node = %id, %addr, "marking node as possibly failing (PFAIL): ping timed out");
             cx.refresh_state();
-            // Its replicas count failure reports, so send them this one now instead of with the
-            // next ping.
+            // The node's replicas count failure reports, so send them this one now instead of with
+            // the next ping.
             if cx.table.me().is_voter() {
                 self.send_pongs(cx, |node| node.primary == Some(id));
             }
