@@ -95,13 +95,13 @@ impl Setting {
         }
     }
 
-    /// Whether it has the same value in both.
+    /// Whether this setting has the same value in `one` and `other`.
     #[must_use]
     pub fn is_same(&self, one: &Settings, other: &Settings) -> bool {
         (self.lines)(one) == (self.lines)(other)
     }
 
-    /// The lines of a file that give it this value.
+    /// The configuration file lines that give this setting its value in `settings`.
     #[must_use]
     pub fn file_lines(&self, settings: &Settings) -> Vec<Vec<u8>> {
         let with_name = |args: Vec<u8>| [self.spec.name.as_bytes(), &args].join(&b' ');

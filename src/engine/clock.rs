@@ -33,7 +33,7 @@ impl Clock {
 
     /// Reads the system clock again, so that its adjustments take effect within one tick.
     pub fn resync(&mut self) {
-        // A preemption between the two readings would put this clock ahead by its duration.
+        // A preemption between the two readings would put this clock ahead by that delay.
         for _ in 0..RESYNC_ATTEMPTS {
             self.base = now();
             self.unix_at_base = unix_time();

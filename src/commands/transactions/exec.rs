@@ -79,7 +79,7 @@ fn exec(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 }
 
 /// Whether the transaction's messages wait for its end. A script may lock more slots after an
-/// earlier command has sent one, and no other client's message may come between two.
+/// earlier command has published, and no other client's message may come between the transaction's.
 fn must_defer_messages(cx: &Ctx<'_>, execution: &Execution) -> bool {
     let (mut published, mut subscribes) = (0, false);
     for command in
@@ -93,7 +93,7 @@ fn must_defer_messages(cx: &Ctx<'_>, execution: &Execution) -> bool {
             subscribes |= command.flags.contains(Flags::WHILE_SUBSCRIBED);
         }
     }
-    // A deferred message would reach the subscriptions as they are at the end.
+    // A deferred message would go by the subscriptions at the end of the transaction.
     published > 1 && !subscribes
 }
 
@@ -129,8 +129,9 @@ fn run(
     }
 }
 
-/// Whether a command names a key that the target may have by now. The transaction was routed before
-/// that, and a write would leave two different copies. A repeated MIGRATE resolves the key itself.
+/// Whether a command names a key that an earlier MIGRATE of this transaction may have moved. The
+/// transaction was routed before the move, and a write would leave two different copies. A repeated
+/// MIGRATE resolves the key itself.
 #[cold]
 fn uses_migrated_key(cx: &Ctx<'_>, inner: &NestedCommand<'_>) -> bool {
     !inner.command.flags.contains(Flags::MIGRATES)

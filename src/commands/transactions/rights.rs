@@ -37,7 +37,7 @@ impl Ctx<'_> {
         }
     }
 
-    /// Applies the user's current permissions. If it was deleted, the connection has none.
+    /// Applies the user's current permissions. If the user was deleted, the connection has none.
     pub(in crate::commands) fn reload_user(&mut self) {
         let Some(own) = self.client.user.clone() else { return };
         self.client.become_user(self.server.acl.current(&self.users(), &own));

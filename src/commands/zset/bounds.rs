@@ -12,7 +12,7 @@ const NOT_LEX: CmdError = CmdError::text("ERR min or max not valid string range 
 /// The lowest and the highest score; `(` before one excludes it.
 ///
 /// # Errors
-/// If one is no number.
+/// If a bound is not a number.
 pub fn score_bounds(min: &[u8], max: &[u8]) -> CmdResult<(Bound<f64>, Bound<f64>)> {
     let read = |text: &[u8]| match text {
         [b'(', number @ ..] => parse_score_bound(number).map(Bound::Excluded),
@@ -24,7 +24,7 @@ pub fn score_bounds(min: &[u8], max: &[u8]) -> CmdResult<(Bound<f64>, Bound<f64>
 /// The least and the greatest member: `[member`, `(member`, `-` or `+`.
 ///
 /// # Errors
-/// If one begins otherwise.
+/// If a bound has none of these forms.
 pub fn lex_bounds<'a>(min: &'a [u8], max: &'a [u8]) -> CmdResult<(LexBound<'a>, LexBound<'a>)> {
     let read = |text: &'a [u8]| match text {
         b"-" => Some(LexBound::Min),

@@ -71,7 +71,7 @@ pub fn count_keys(mut ahead: Args<'_>) -> CmdResult<usize> {
 /// Reads the number of keys again and then the keys, each of which must be a set or a sorted set.
 ///
 /// # Errors
-/// If one holds another kind.
+/// If a key holds another type.
 pub fn read_keys<'a>(cx: &mut Ctx<'_>, args: &mut Args<'a>, count: usize) -> CmdResult<Keys<'a>> {
     args.bytes()?;
     let mut keys = Keys::new();
@@ -88,7 +88,7 @@ pub fn read_keys<'a>(cx: &mut Ctx<'_>, args: &mut Args<'a>, count: usize) -> Cmd
 /// Reads WEIGHTS' numbers, one for each of `count` keys.
 ///
 /// # Errors
-/// If one is no number.
+/// If a weight is not a number.
 pub fn read_weights(args: &mut Args<'_>, count: usize) -> CmdResult<SmallVec<[f64; 8]>> {
     (0..count).map(|_| parse_double(args.bytes()?).ok_or(WEIGHT_NOT_FLOAT)).collect()
 }

@@ -61,7 +61,7 @@ pub const COMMANDS: &[&Command] = &[
 /// The key specification of a command that reads one key and returns its contents.
 const READ: &[KeySpec] = &[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS))];
 
-/// Begins a list of `count` members. With their scores it is flat in RESP2 and of pairs in RESP3.
+/// Begins a list of `count` members. With scores, it is flat in RESP2 and has pairs in RESP3.
 fn begin(out: &mut Encoder, count: usize, scores: bool) {
     let flat = scores && out.proto() == Proto::Resp2;
     out.array(if flat { count.saturating_mul(2) } else { count });

@@ -123,7 +123,7 @@ impl<'a> Query<'a> {
         }
     }
 
-    /// Replies the wanted members.
+    /// Replies with the wanted members.
     pub fn answer(&self, cx: &mut Ctx<'_>, key: &Key<'_>) -> CmdResult<Reply> {
         let Some(zset) = cx.db.get::<Zset>(key)? else {
             return Ok(Reply::EmptyArray);

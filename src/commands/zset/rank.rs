@@ -58,7 +58,7 @@ fn zrevrank(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     rank(cx, args, true)
 }
 
-/// Replies a member's rank, with its score if that is asked for.
+/// Replies with a member's rank, and with its score if requested.
 fn rank(cx: &mut Ctx<'_>, args: &mut Args<'_>, reverse: bool) -> CmdResult<Reply> {
     let (key, member) = (args.key()?, args.bytes()?);
     if args.left() > 1 {

@@ -59,7 +59,7 @@ impl Kind<Vec<Vec<u8>>> for ArgList {
     }
 }
 
-/// Save a snapshot when `changes` keys changed within `seconds`.
+/// Save a snapshot once `seconds` have passed since the last one, if there were `changes` changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SavePoint {
     pub seconds: u32,

@@ -28,7 +28,7 @@ pub enum Message {
 pub enum Answer {
     Document(Document),
     Stored,
-    /// The node has seen this version, which is not lower.
+    /// The node has already seen this version, which is at least the proposed one.
     Refused(Version),
 }
 
@@ -97,7 +97,7 @@ impl Proposal {
     /// Ends a round. After the promises, it returns the document to edit and store.
     ///
     /// # Errors
-    /// Unless a majority has agreed, and every node that is not marked FAIL.
+    /// If a node refused, a node that is not marked FAIL did not answer, or no majority agreed.
     pub fn end_round(&mut self, voters: Vec<Voter>) -> Result<Document, RoundError> {
         let (mut newest, mut agreed, mut failure) = (Record::default(), 0, None);
         let majority = voters.len() / 2 + 1;

@@ -4,7 +4,7 @@
 //! it takes every lane of the keyspace lock except those of the [apply threads](pool). They apply
 //! the partitions while it reads and splits the next round, and then it joins them. It appends the
 //! round to the log before it releases the lanes. Every other thread therefore sees only states
-//! that match the log's end, and no transaction in part.
+//! that match the log's end, and never a partial transaction.
 //!
 //! The link's session runs whatever a round cannot hold. It also runs the whole stream while the
 //! replica keeps up.
@@ -36,7 +36,7 @@ use crate::state::{ClientFlags, Lane, Server};
 const DEFAULT_THREADS_MAX: usize = 4;
 /// Clients wait for the end of a round, so its number of requests is adapted to this duration.
 const ROUND_DURATION: Duration = Duration::from_millis(1);
-/// The bounds of that number.
+/// The bounds on the number of requests in a round.
 const REQUESTS_MIN: usize = 128;
 const REQUESTS_MAX: usize = 8192;
 /// A round with fewer requests and bytes than these is not worth the lock.
@@ -48,7 +48,7 @@ const REFILL_BELOW: usize = 64 * 1024;
 const TURN_DURATION: Duration = Duration::from_millis(20);
 /// How long a round waits for a lane. Meanwhile it blocks the threads whose lanes it has.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(2);
-/// The most calls that are declined after the stream has proved unsuitable.
+/// The longest backoff, in calls of `run`, after the stream has proved unsuitable for rounds.
 const BACKOFF_MAX: u32 = 16;
 
 /// The state of parallel apply for one connection to the primary.

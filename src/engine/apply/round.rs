@@ -18,7 +18,7 @@ use crate::spec::{DatabaseUse, Flags, Plan};
 use crate::state::Server;
 use crate::types::compact::prefetch;
 
-/// The number of partitions. There are more than threads, so that the threads finish together.
+/// The number of partitions. More partitions than threads help the threads finish together.
 pub(super) const PARTITIONS: usize = 16;
 /// The most bytes of a request that are prefetched.
 const PREFETCH_MAX: usize = 256;
@@ -53,7 +53,7 @@ pub(super) struct Round {
     pub framing: Vec<Item>,
     /// The selected database at the end.
     pub db: u8,
-    /// A request that only a session can run follows.
+    /// The round ends before a request that only a session can run.
     pub is_cut_short: bool,
 }
 

@@ -46,7 +46,7 @@ impl Batch<'_> {
         refs: &mut WorkerRefs<'_>,
     ) -> Option<Allowance> {
         let WorkerRefs { lane, server, settings, clock, .. } = *refs;
-        // A replica learns too, so that it is ready for a promotion.
+        // A replica also trains the adaptive policy, so that it is ready for a promotion.
         if settings.maxmemory_policy.is_adaptive()
             && !server.conditions.load().contains(Condition::LOADING)
         {

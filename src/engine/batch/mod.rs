@@ -219,7 +219,7 @@ fn conclude(
     if !ready.is_empty() {
         serve::separately(worker, ready);
     }
-    // After a turn on a coroutine, the thread's own worker state assists.
+    // On a coroutine, the thread's own worker state helps active expiry after the turn instead.
     if !session.client.is_trusted() && stack.suspender().is_none() {
         worker.assist_expiry(began);
     }

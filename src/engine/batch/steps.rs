@@ -243,7 +243,7 @@ fn execute(cx: &mut Ctx<'_>, step: &mut Step<'_>, keys: &[Key<'_>]) -> bool {
 }
 
 /// Discards the reply of a command that has visited a reserved slot, such as KEYS. Under the
-/// exclusive lock it cannot meet one again.
+/// exclusive lock the retry cannot meet a reservation.
 #[cold]
 fn discard_iteration(cx: &mut Ctx<'_>, mark: Mark) {
     cx.out.rewind(mark);

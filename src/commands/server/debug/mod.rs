@@ -124,7 +124,7 @@ fn set_active_expire(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> 
     Ok(Reply::Ok)
 }
 
-/// Pauses active expiry, the only periodic task that changes data.
+/// Pauses active expiry. The other periodic tasks keep running.
 fn pause_cron(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let on = parse_i64(args.bytes()?).unwrap_or(0) != 0;
     cx.server.conditions.set(Condition::CRON_PAUSED, on);
