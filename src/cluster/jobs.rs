@@ -54,7 +54,7 @@ pub struct Job {
     pub write_pause: Millis,
     /// The source's config epoch when it granted the slots.
     pub granted_in: ConfigEpoch,
-    /// The ownership transfer in the source's log. The target knows it only if its log decides.
+    /// The ownership transfer in the source's log. A target without a slot log has `None`.
     pub(super) transfer: Option<TransferId>,
     /// On the source: the log in which the target keeps its slots.
     pub(super) target_log: Option<SlotLogId>,
@@ -244,7 +244,7 @@ impl Jobs {
         given.flat_map(|job| job.slots.iter()).collect()
     }
 
-    /// The unresolved grants, in the form that is persisted. The shard's log has the others.
+    /// The unresolved grants that `nodes.conf` must store: those that are not in the shard's log.
     pub(super) fn grants(&self) -> ImportStates {
         let grant = |job: &Job| ImportState {
             peer: job.target,
@@ -320,7 +320,7 @@ impl Jobs {
         let job = self.get_mut(id)?;
         message.clone_into(&mut job.message);
         let (side, transfer) = (job.side, job.transfer);
-        // A successor may still claim slots that the log has taken without a transfer.
+        // A promoted replica may still claim slots that were logged as ours without a transfer.
         let may_be_taken = job.is_logged && transfer.is_none();
         if job.is_granted() {
             cx.save_soon();

@@ -1,4 +1,4 @@
-//! The terms in which the state machine and its driver speak of cluster bus links.
+//! The types for cluster bus links that the state machine and its driver share.
 
 /// A link's identifier. The driver assigns it and never reuses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

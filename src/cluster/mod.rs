@@ -1,6 +1,7 @@
 //! L4: the cluster state machine: bus frames, membership, failure detection, elections and slots.
 //!
-//! In reading order. A module imports only those above it, which `tests/tidy` enforces.
+//! The modules are listed in reading order. A module imports only those above it, which
+//! `tests/tidy` enforces.
 //!
 //! | module | contents |
 //! |---|---|

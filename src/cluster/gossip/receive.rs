@@ -144,7 +144,7 @@ impl Bus {
         is_moved
     }
 
-    /// `tls` is the kind of the link that carried the entries.
+    /// Applies a heartbeat's gossip entries. `tls` is whether they arrived on a TLS link.
     pub fn apply_gossip(&mut self, cx: &mut Context, incoming: Incoming<'_>, tls: bool) {
         let (sender, gossip) = (incoming.header.sender, &incoming.heartbeat.gossip);
         let me = cx.my_id();
@@ -260,7 +260,7 @@ pub fn copy_flags(cx: &mut Context, sender: NodeId, header: &Header, heartbeat: 
     let before = node.flags;
     node.has_sent_heartbeat = true;
     node.flags.set(NodeFlags::NOFAILOVER, header.flags.contains(NodeFlags::NOFAILOVER));
-    // Redis 7.0 sets the flag too, but only along with its hostname. It sets no redpoll flag.
+    // Redis 7.0 sets EXT_DATA too, but only along with its hostname. It sets no redpoll flag.
     let own_flags = MessageFlags::ANNOUNCEMENT_WITHHELD | MessageFlags::SHARD_MESSAGES;
     let may_be_7_0 = matches!(heartbeat.extensions[..], [Extension::Hostname(_)])
         && !header.message_flags.intersects(own_flags);

@@ -11,12 +11,12 @@ use crate::cluster::io::Action;
 use crate::cluster::link::{Direction, LinkId};
 use crate::cluster::topology::{Node, UNANSWERED_MAX};
 
-/// A heartbeat gossips about a tenth of the nodes, and at least about this many.
+/// A heartbeat gossips about a tenth of the nodes, with this minimum.
 const GOSSIP_MIN: usize = 3;
 const GOSSIP_SHARE: usize = 10;
 /// Random draws per wanted gossip entry. If they run out, the heartbeat has fewer entries.
 const GOSSIP_DRAWS: usize = 3;
-/// The length of a frame has 32 bits, and includes the header and the message's two lengths.
+/// A frame's 32-bit length also covers the header and the message's two length fields.
 const MESSAGE_LEN_MAX: usize = u32::MAX as usize - HEADER_LEN - 8;
 
 /// Whether this is a vote or a vote request. Both apply to the current epoch in their header.
@@ -175,7 +175,7 @@ impl Bus {
                 continue;
             }
             left -= 1;
-            // A failover may need this node's report, even if it has missed the primary's claim.
+            // A failover may need our failure report, even if we missed the primary's slot claim.
             let is_awaited =
                 || node.has(NodeFlags::FAIL) && cx.table.replicas_of(node.id).next().is_some();
             let useless = node.outbound.is_none() && node.slot_count == 0 && !is_awaited();

@@ -85,7 +85,7 @@ pub enum ExportEvent {
     Progress(Progress),
     /// The target has the snapshot and requests the write pause.
     WantsPause,
-    /// Few enough changes are unsent that writes may be paused.
+    /// So few changes remain unsent that writes may be paused.
     NearlyCaughtUp,
     /// The target keeps its slots in this log.
     TargetLog(SlotLogId),
@@ -210,7 +210,7 @@ pub struct Progress {
     pub bytes_behind: u64,
 }
 
-/// All slots of some ranges.
+/// The set of all slots in `ranges`.
 #[must_use]
 pub fn all_of(ranges: &[(Slot, Slot)]) -> SlotSet {
     let numbers = ranges.iter().flat_map(|(first, last)| first.number()..=last.number());

@@ -92,7 +92,7 @@ pub enum Action {
     Deliver { message: Message, shard: bool },
     /// Start replicating from this primary.
     ReplicateFrom { node: NodeId, ip: String, port: u16 },
-    /// The primary has the address of the latest [`Input::ConfirmPrimary`].
+    /// The primary is the peer at the address in the latest [`Input::ConfirmPrimary`].
     PrimaryConfirmed,
     /// Stop replicating and become a primary, keeping the dataset.
     StopReplicating,

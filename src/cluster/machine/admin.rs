@@ -118,7 +118,7 @@ impl Machine {
         Ok(())
     }
 
-    /// CLUSTER REPLICATE NO ONE. A member of a group first waits for its release.
+    /// CLUSTER REPLICATE NO ONE. A group member first waits until its group has released it.
     fn replicate_no_one(&mut self) -> Result<(), AdminError> {
         if self.bridge.is_departing() {
             return Err(AdminError::AlreadyLeaving);

@@ -75,7 +75,7 @@ use crate::shard::HardState;
 
 /// One node's cluster state machine. It consumes [`Input`]s and produces [`Action`]s.
 ///
-/// It passes each input to the components that it concerns, and lends them those that they need.
+/// It passes each input to the components concerned, with references to any others that they need.
 #[derive(Clone, Debug)]
 pub struct Machine {
     cx: Context,
@@ -237,7 +237,7 @@ impl Machine {
         import::serve_taken(&mut self.cx, &mut self.jobs, &mut self.log);
     }
 
-    /// Takes this node's replication offset. Other nodes leave a replica with offset 0 out of
+    /// Records this node's replication offset. Other nodes leave a replica with offset 0 out of
     /// CLUSTER SLOTS, so a replica that has dropped its data tells them at once.
     fn record_replication(&mut self, offset: u64, data_age: Millis) {
         let before = std::mem::replace(&mut self.cx.table.me_mut().replication_offset, offset);
@@ -247,7 +247,7 @@ impl Machine {
         }
     }
 
-    /// Continues what the saved state had in progress.
+    /// Resumes the work that was in progress when the state was saved.
     fn resume(&mut self, grants: ImportStates) {
         self.jobs.restore_grants(&mut self.cx, grants);
         self.bus.announce(&mut self.cx);

@@ -78,7 +78,7 @@ impl Machine {
         let extensions = &heartbeat.extensions;
         let is_pong = heartbeat.kind == HeartbeatKind::Pong;
         if let Some(sender) = sender {
-            // Before the reply, which may then have the announcement.
+            // Classify the peer first, so that the reply can include this node's announcement.
             announcement::classify_peer(&mut self.cx, &mut self.bus, sender, extensions);
         }
         if !is_pong {

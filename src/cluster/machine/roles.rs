@@ -41,7 +41,7 @@ impl Machine {
         self.bridge.tick_member_now(&mut self.cx, &self.log);
         self.cx.replicate_from(primary);
         if was_paused {
-            // Only now: a log that grew on this node as primary would rule out a partial resync.
+            // Resume only after the demotion: one more local write would rule out a partial resync.
             manual::resume_writes(&mut self.cx);
         }
         self.bus.send_pongs(&mut self.cx, |_| true); // the next pings may be far off
@@ -83,8 +83,8 @@ impl Machine {
         self.cx.refresh_state();
     }
 
-    /// Makes this node a replica of `primary`, because gossip says so. A member of a group waits if
-    /// that is a node of another shard.
+    /// Makes this node a replica of `primary`, because gossip says so. A member of a group waits to
+    /// be released if `primary` is in another shard.
     pub(super) fn become_replica_of(&mut self, primary: NodeId) {
         self.move_to(primary, Reason::Gossip);
     }
@@ -100,7 +100,7 @@ impl Machine {
         }
     }
 
-    /// Leaves the group without a release.
+    /// Leaves the group without waiting to be released.
     pub(super) fn leave_group(&mut self) {
         self.bridge.leave_group(&mut self.cx);
         self.log.forget_slot_state(&mut self.cx, &mut self.bus, &mut self.jobs);

@@ -11,11 +11,11 @@ use crate::cluster::settings::CRON_PERIOD;
 use crate::cluster::shard_bridge::messages;
 use crate::shard::Reason;
 
-/// Every this many cron runs, this node samples a few nodes and pings the one with the oldest PONG.
+/// The interval, in cron runs, for sampling a few nodes and pinging the one with the oldest PONG.
 const RANDOM_PING_EVERY: u64 = 10;
-/// Replica migration is checked every this many cron runs. Its own delay is several seconds anyway.
+/// The interval, in cron runs, for checking replica migration, which waits several seconds anyway.
 const MIGRATE_EVERY: u64 = 5;
-/// Every this many cron runs, unreachable nodes are probed by their hostnames.
+/// The interval, in cron runs, for probing unreachable nodes by their hostnames.
 const NAMES_EVERY: u64 = 10;
 
 impl Machine {

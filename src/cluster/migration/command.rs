@@ -43,13 +43,14 @@ pub enum Command {
     Report,
     /// Cancels the named exports, or all.
     Cancel(Vec<String>),
-    /// Cancels them even if the target's decision is unknown, which may lose acknowledged writes.
+    /// Cancels exports even if the target's decision is unknown, which may lose acknowledged
+    /// writes.
     GiveUp(Vec<String>),
-    /// Redis' form: this node fetches the slots.
+    /// Redis' CLUSTER MIGRATION IMPORT: starts a task in which this node fetches the slots.
     Import(SlotSet),
-    /// Cancels one import of that form, or all.
+    /// Cancels one import task, or all.
     CancelImports(Option<String>),
-    /// Reports the state of one import of that form, or of all.
+    /// Reports the state of one import task, or of all.
     ReportImports(Option<String>),
     /// Pauses or resumes the named exports, or all.
     Pause { jobs: Vec<String>, on: bool },
@@ -175,7 +176,7 @@ impl Command {
         }
     }
 
-    /// Reads `SLOTSRANGE s e [s e …] NODE id [NAME id]`, once or more often.
+    /// Reads `SLOTSRANGE s e [s e …] NODE id [NAME id]`, one or more times.
     ///
     /// # Errors
     /// If the arguments have another form.

@@ -5,7 +5,7 @@
 //! acknowledge writes to the slots, whether or not the source learns of its claim, so a timeout
 //! alone proves nothing. The source takes the slots back only if the target refuses them, if the
 //! target or its promoted replica responds after the deadline without claiming them, or if an
-//! operator cancels the migration. Until then the slots are unavailable while the target is.
+//! operator cancels the migration. Until then the slots stay unavailable.
 
 use tracing::warn;
 

@@ -42,7 +42,7 @@ impl Unresolved {
 /// A primary's state in key-by-key migrations, as source and as target.
 #[derive(Clone, Debug, Default)]
 pub struct KeyTransfers {
-    /// The slots whose transfers this primary knows, each with its unresolved keys.
+    /// The slots for which this primary knows what was sent, each with its unresolved keys.
     known: BTreeMap<Slot, Option<Unresolved>>,
     /// For each fenced slot, the connection that may restore and revoke its keys.
     fences: BTreeMap<Slot, u64>,

@@ -28,7 +28,7 @@ fn log_new_owner(owner: NodeId, epoch: ConfigEpoch, slots: &SlotSet) {
 }
 
 /// The slots whose state a node's claims may change: those that it claims but does not own, owns
-/// but does not claim, or claims while they are in `not_claimed`. O(2048).
+/// but does not claim, or claims while they are in `not_claimed`. Scans the bitmaps once.
 fn slots_to_examine(claims: &SlotSet, owned: &SlotSet, not_claimed: &SlotSet) -> Vec<Slot> {
     let (claims, owned) = (claims.as_bytes(), owned.as_bytes());
     let mut looked_at = [0; SlotSet::BYTES];
@@ -126,7 +126,7 @@ impl ByEpoch {
         let me = cx.table.me();
         let emptied =
             !lost.is_empty() && cx.table.get(my_primary).is_some_and(|node| node.slot_count == 0);
-        // A promoted sibling may also claim slots that this node did not know its shard to have.
+        // A promoted sibling may also claim slots that this node did not know were its shard's.
         let taken_over = claims.len() == lost.len() || is_failover(cx, winner, my_primary);
         let follows = if cx.keeps_slots_in_log() {
             !lost.is_empty() && is_failover(cx, winner, my_primary)

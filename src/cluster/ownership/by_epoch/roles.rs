@@ -64,9 +64,9 @@ pub fn accept_update(cx: &mut Context, subject: NodeId, config_epoch: ConfigEpoc
 
 /// Whether a header that names `primary` is older than its sender's promotion.
 pub fn predates_promotion(cx: &Context, node: &Node, primary: NodeId, header: &Header) -> bool {
-    // Two links connect two nodes, so a header from before a promotion can arrive after
-    // the claim. It would take the slots away again, and send replicas back to the old primary.
-    // Later on, such a header is current: a promoted node that lacks the shard votes gives way.
+    // Each pair of nodes has two links, so a header from before a promotion can arrive after the
+    // claim. It would take the slots away again, and send replicas back to the old primary. After
+    // the node timeout it counts as current: a node without shard votes may step down.
     let is_recent = cx.now.0.abs_diff(node.promoted_at.0) <= cx.settings.node_timeout.0;
     let had_the_slots = || !header.slots.intersection(&node.slots).is_empty();
     let is_replaced =
@@ -86,8 +86,8 @@ pub fn becomes_replica(cx: &mut Context, sender: NodeId, primary: NodeId) {
     let node = cx.table.get_mut(sender).expect("the sender is known");
     node.flags -= NodeFlags::PRIMARY | NodeFlags::MIGRATE_TO;
     node.flags |= NodeFlags::REPLICA;
-    // A primary that announced its own failure has now been replaced. If the flag stayed
-    // until its next PONG and it were promoted before that, its slots would count as lost.
+    // A primary that announced its own failure has now been replaced. If FAIL stayed set until its
+    // next PONG and it were promoted before that, its slots would count as lost.
     if node.own_fail_at.take().is_some() {
         node.flags -= NodeFlags::FAIL;
     }

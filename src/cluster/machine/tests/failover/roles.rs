@@ -92,7 +92,7 @@ fn a_primary_without_replicas_answers_pings_while_it_loads() {
     assert_eq!(fixture.sent_to('c').len(), 1);
 }
 
-/// Promotes e, and returns a header that it has sent before.
+/// Promotes e, and returns a header from before its promotion.
 fn promote_sibling(fixture: &mut Fixture) -> Header {
     let stale = fixture.header_of('e');
     let config_epoch = ConfigEpoch(6);
