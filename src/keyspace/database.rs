@@ -12,8 +12,8 @@ use crate::base::{Rng, Slot};
 /// one cell in four has keys.
 const DRAWS: usize = 8;
 
-/// The numbers of slots that have keys, and keys with an expiry. They have their own cache lines,
-/// because every request reads the fields around them.
+/// The number of slots that have keys, and the number that have keys with an expiry. The counters
+/// have their own cache lines, because every request reads the fields around them.
 #[repr(align(128))]
 #[derive(Default)]
 struct SlotCounts([AtomicUsize; 2]);

@@ -7,7 +7,7 @@
 //! snapshot began either still has them when its slot is searched, or was changed before that. The
 //! change was made under the slot's lock, and set the snapshot's flag.
 //!
-//! [`SnapshotIter::lost_expiring_elements`]: super::Walk::lost_expiring_elements
+//! [`SnapshotIter::lost_expiring_elements`]: super::SnapshotIter::lost_expiring_elements
 
 use super::keyspace::{Keyspace, Place};
 use super::slot_store::SlotStore;

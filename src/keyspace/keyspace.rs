@@ -53,7 +53,7 @@ pub struct Keyspace {
     expiry: AtomicU8,
     /// A [`LruMode`], packed.
     lru_mode: AtomicU64,
-    /// Reads leave the LRU metadata alone, so that it records the last modification.
+    /// Whether reads leave the LRU metadata unchanged, so that it records the last modification.
     ignores_reads: AtomicBool,
     accounting: MemoryAccounting,
     /// The S3-FIFO queues. They exist only in mode [`LruMode::Uses`] with a memory limit.
@@ -436,7 +436,7 @@ impl Keyspace {
         self.lru_mode.store(packed, Ordering::Relaxed);
     }
 
-    /// Turns on or off that reads do not count as uses of a key, as the `lrm` policies need it.
+    /// Sets whether reads leave a key's LRU metadata unchanged, as the `lrm` policies require.
     pub fn set_ignores_reads(&self, on: bool) {
         self.ignores_reads.store(on, Ordering::Relaxed);
     }

@@ -16,7 +16,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::reservations::{Reservation, Reservations, Scope};
 use crate::base::Millis;
 
-/// How often a thread that waits for the exclusive lock may act on its wait.
+/// How often a thread that waits for the exclusive lock calls its `on_wait` callback.
 const WAIT_PERIOD: Duration = Duration::from_millis(10);
 
 /// One thread's lane of the lock. It takes two cache lines, because the adjacent-line prefetcher
@@ -108,7 +108,7 @@ impl KeyspaceLock {
         self.reservations.first().map_or(Ok(guard), Err)
     }
 
-    /// Locks all lanes, whatever is reserved.
+    /// Locks all lanes, regardless of reservations.
     #[cold]
     pub(super) fn all_lanes(&self) -> KeyspaceGuard<'_> {
         KeyspaceGuard::Exclusive(self.lanes.iter().map(|lane| lane.0.lock()).collect())

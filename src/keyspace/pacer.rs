@@ -10,7 +10,7 @@
 //!   more than a fifth of what it finds has expired.
 //!
 //! A steady load frees as much as it writes, so a round takes as long as writing a tenth of the
-//! dataset. The first factor must be the larger one, or long and short rounds would alternate.
+//! dataset. [`GROWTH_FACTOR`] must be the larger factor, or long and short rounds would alternate.
 //!
 //! The debt is in bytes and not in keys, so a few large values weigh as much as many small ones.
 
@@ -18,13 +18,14 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
 const FREED_FACTOR: i64 = 4;
 const GROWTH_FACTOR: i64 = 6;
-/// A smaller debt is no backlog, and waits for the next cycle of the background thread.
+/// A smaller debt does not count as a backlog, and waits for the next cycle of the background
+/// thread.
 const SLACK: i64 = 3 << 19;
 
 /// The work that active expiry has done.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Bytes that were scanned and stay.
+    /// Bytes that were scanned and not freed.
     pub scanned: u64,
     pub freed: u64,
 }

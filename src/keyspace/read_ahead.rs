@@ -11,7 +11,7 @@ use crate::base::Slot;
 
 /// The number of slots that are prefetched together.
 const WINDOW: usize = 32;
-/// The sizes of the databases that gain from it. A smaller one stays in the CPU cache, and the
+/// The key counts at which prefetching pays off. A smaller database stays in the CPU cache, and the
 /// slots of a larger one have many buckets.
 const KEYS: std::ops::Range<usize> = if cfg!(test) { 8 } else { 1024 }..16 * Slot::COUNT;
 

@@ -18,7 +18,7 @@ impl Keyspace {
     /// the old tables for the caller to free. A snapshot in progress continues with the old data.
     ///
     /// # Panics
-    /// Unless `pass` is exclusive.
+    /// Unless `guard` is exclusive.
     #[must_use]
     pub fn replace(&self, guard: &KeyspaceGuard<'_>, other: Keyspace) -> Vec<Garbage> {
         assert!(

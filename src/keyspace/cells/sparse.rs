@@ -31,14 +31,14 @@ pub(super) const CELLS_MAX: usize = if cfg!(test) { 256 } else { 12_288 };
 /// The slots also move to the array after this many waits for the directory mutex. Otherwise the
 /// mutex would limit many threads that read missing keys, or that create and delete keys.
 const WAITS_MAX: u32 = if cfg!(test) { 256 } else { 1 << 16 };
-/// The number of hash chains at first. A pool with more than half as many cells gets one chain for
+/// The initial number of hash chains. A pool with more than half as many cells gets one chain for
 /// each slot.
 const CHAINS: usize = if cfg!(test) { 32 } else { 512 };
 /// Cells are allocated in chunks of this many, which take 4 KB.
 const CHUNK_CELLS: usize = 56;
 /// The number of locked cells after which the search for a reusable one gives up.
 const REUSE_TRIES: usize = 4;
-/// The number of remaining cells that each lock tries to move to the array.
+/// The number of remaining cells that each lock operation tries to move to the array.
 const MOVES_PER_LOCK: usize = 4;
 
 /// The bits of [`Header::state`] that count pins. The slot number is above them.
@@ -187,7 +187,7 @@ impl Sparse {
     #[inline]
     fn find(&self, slot: Slot) -> Option<Pooled<'_>> {
         let mut next = self.chain(slot);
-        // No chain is longer. The bound ends a lookup that changes have led from chain to chain.
+        // No chain exceeds this. The bound ends a lookup that concurrent changes keep diverting.
         for _ in 0..CHAINS {
             let cell = self.cell(next.load(Ordering::Acquire))?;
             if cell.header.belongs_to(slot) {

@@ -111,7 +111,7 @@ fn array_is_freed_when_few_slots_have_keys() {
     assert_eq!(sum(&keyspace, &names), OCCUPIED_MIN as i64);
 }
 
-/// Reads one key until the database has at least this many samples more.
+/// Reads one key until the database has taken at least `samples` more activity samples.
 fn read_often(keyspace: &Keyspace, names: &[String], samples: u32) {
     for _ in 0..samples * activity::LOCKS_PER_SAMPLE {
         sum(keyspace, &names[..1]);

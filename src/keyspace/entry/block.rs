@@ -110,7 +110,8 @@ pub(super) const fn prefix_len(len: usize) -> usize {
     if len < 255 { 1 } else { 5 }
 }
 
-/// A live, well-formed block. Copied freely inside this file; the handles own or borrow it.
+/// A live, well-formed block. The pointer is copied freely inside `entry`; the handles own or
+/// borrow the block.
 #[derive(Clone, Copy)]
 pub(super) struct Block(pub(super) NonNull<u8>);
 

@@ -352,8 +352,8 @@ impl<'a> EntryMut<'a> {
             unsafe { ptr::copy_nonoverlapping(block.at(0), target.at(0), at) };
             target
         };
-        // SAFETY: `tail` bytes exist behind `from`, and the target was sized for them behind `to`;
-        // they may overlap when the block stays.
+        // SAFETY: `tail` bytes exist at `from`, and the target has room for them at `to`. The
+        // ranges may overlap if the block is reused.
         unsafe { ptr::copy(block.at(from), target.at(to), tail) };
         target.set_head(Head::new(head.code(), open, head.lru()));
         if target.0 != block.0 {

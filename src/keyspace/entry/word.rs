@@ -21,8 +21,8 @@ impl Payload {
     /// Drops the collection in the payload.
     pub(in super::super) fn drop_as<T: Collection>(self) {
         Shape::assert_is::<T>(self.0.head().kind());
-        // SAFETY: the shape check above says that the payload is a `T`; `destroy` is the only maker
-        // of a `Payload` and does not touch the word again.
+        // SAFETY: the shape check above says that the payload is a `T`; `destroy` alone creates a
+        // `Payload`, and does not touch the word again.
         unsafe { self.0.at(PAYLOAD_AT).cast::<T>().drop_in_place() }
     }
 }

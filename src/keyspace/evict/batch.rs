@@ -20,7 +20,8 @@ type Victims<T> = SmallVec<[T; VICTIMS_MAX]>;
 pub trait EvictionSink {
     /// Reports a key that is about to be deleted. Its slot is locked.
     fn evicting(&mut self, place: Place, key: &[u8]);
-    /// Reports that the slots of the keys since the previous call are about to be unlocked.
+    /// Reports that the slots of the keys reported since the previous call are about to be
+    /// unlocked.
     fn unlocking(&mut self);
     /// Passes on a large value, which the receiver must free.
     fn garbage(&mut self, value: Garbage);
@@ -48,7 +49,8 @@ pub(super) struct Removal {
     pub bytes: u64,
 }
 
-/// Deletes victims, the last first, until `wanted` bytes are freed, and at least one key.
+/// Deletes victims in reverse order until `wanted` bytes and at least one key are freed, or none
+/// remain.
 pub(super) fn remove(
     search: &Search<'_>,
     victims: &[Candidate],

@@ -24,12 +24,12 @@ use crate::base::{Millis, Rng};
 
 /// The number of samples without a victim after which a search gives up for now.
 const TRIES_MAX: usize = 16;
-/// Cache misses overlap only in a large sample, so victims are chosen in advance: one per so many
-/// keys. Among few keys, the choice would miss too many of the newer ones.
+/// Cache misses overlap only in a large sample, so victims are chosen in advance: one key in this
+/// many. Choosing further ahead would overlook too many newer keys.
 const KEYS_PER_VICTIM: usize = 512;
-/// The adaptive policies sample this many times the keys, because their scores differ more.
+/// The adaptive policies multiply the sample size by this, because their scores vary more.
 const ADAPTIVE_SAMPLES: usize = 3;
-/// They sample no more for a victim than the other policies can.
+/// The cap on the adaptive policies' sample size per victim, the same as for the other policies.
 const SAMPLES_MAX: usize = 64;
 
 /// The order in which keys are evicted.
@@ -161,7 +161,7 @@ impl Evictor {
         })
     }
 
-    /// Fills the pool up to `count` keys, each a random one of a random bucket.
+    /// Fills the pool up to `count` keys, each drawn at random from a random bucket.
     fn pick(&mut self, search: &Search<'_>, draw: &mut Draw<'_>, count: usize) -> bool {
         let mut rng = draw.rng.fork();
         self.pool.open(count);

@@ -30,7 +30,8 @@ pub(super) struct OversizedSlots {
 
 impl OversizedSlots {
     /// Checks the next slots. With `expiring`, only keys with an expiry count. The first call
-    /// checks a database's worth, or the first victims would all come from the ordinary slots.
+    /// checks up to 16384 slots; otherwise the first victims would all come from the ordinary
+    /// slots.
     pub(super) fn check_next(&mut self, keyspace: &Keyspace, expiring: bool, rounds: usize) {
         let is_first = !std::mem::replace(&mut self.has_checked, true);
         for _ in 0..if is_first { Slot::COUNT } else { rounds * CHECKS_PER_ROUND } {

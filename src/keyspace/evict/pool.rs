@@ -23,12 +23,12 @@ pub(super) struct Pool {
     candidates: Vec<Candidate>,
     /// The number of victims that the latest sample is still good for.
     victims: usize,
-    /// There are enough candidates with this score or more.
+    /// The score that a new candidate must exceed, once the pool has enough candidates.
     floor: Option<u64>,
 }
 
 impl Pool {
-    /// Begins a sample for so many victims.
+    /// Begins a sample for this many victims.
     pub(super) fn open(&mut self, victims: usize) {
         (self.victims, self.floor) = (victims, None);
     }
@@ -63,7 +63,7 @@ impl Pool {
         self.candidates.dedup_by_key(|it| (it.hash, it.place, it.lru));
     }
 
-    /// Up to `count` victims, with the best last. None means that a new sample is due.
+    /// Up to `count` victims, with the best last. An empty slice means that a new sample is due.
     pub(super) fn best(&self, count: usize) -> &[Candidate] {
         &self.candidates[self.len().saturating_sub(count.min(self.victims))..]
     }

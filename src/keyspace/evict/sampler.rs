@@ -21,9 +21,9 @@ const WINDOW: usize = 32;
 const BUCKETS_MAX: usize = 64;
 /// How often a slot is drawn again if it is hidden.
 const HIDDEN_TRIES: usize = 32;
-/// A sample has at most this many times the keys of its database, and then covers 95 % of them.
+/// A sample is capped at this multiple of its database's key count, which covers 95% of the keys.
 const DRAWS_PER_KEY: usize = 3;
-/// A census draws a database for each so many keys.
+/// [`Sampler::census`] draws a new database after about this many keys.
 const KEYS_PER_DATABASE: usize = 64;
 
 /// The keys to sample from, and the source of randomness. The thread holds the keyspace lock.
@@ -133,7 +133,7 @@ impl Sampler {
         })
     }
 
-    /// Reads buckets until it has seen `wanted` keys, or as many buckets. Returns false if the
+    /// Reads buckets until it has seen `wanted` keys or `wanted` buckets. Returns false if the
     /// database has no eligible keys.
     fn sample_database(
         &mut self,
