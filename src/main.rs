@@ -104,7 +104,7 @@ fn main() -> ExitCode {
         Some(tool) if tool == "cluster" || tool == "top" => {
             redpoll::tools::cluster::parse(arguments)
         }
-        // Building the parser of all subcommands would stay in the server's resident memory.
+        // Skip clap: building the parser of all subcommands would add to the server's RSS.
         Some(tool) if tool == "server" && !arguments.iter().any(is_for_parser) => {
             Arguments { command: Command::Server { arguments: arguments.split_off(2) } }
         }

@@ -292,8 +292,8 @@ impl SlotStore {
         self.table.insert(hash, entry, hasher)
     }
 
-    /// Runs `work`, which may move and compact allocations but changes no key, value or expiry. It
-    /// returns the change in the entries' size.
+    /// Runs `work`, which may move and compact allocations but changes no key, value or expiry.
+    /// `work` returns the change in the entries' size.
     pub(super) fn rearrange(&mut self, work: impl FnOnce(&mut Table) -> i64) {
         let before = self.tally.bytes();
         self.tally.subtract_bytes(before);

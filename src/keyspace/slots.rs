@@ -82,7 +82,7 @@ impl Keyspace {
     }
 
     /// The first slot with keys whose number is at least `from`. It takes no lock, and does not see
-    /// the changes of a batch before that unlocks.
+    /// a batch's changes until the batch unlocks its slots.
     #[inline]
     #[must_use]
     pub fn next_occupied(&self, db: u8, from: usize) -> Option<Slot> {

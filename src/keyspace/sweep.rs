@@ -6,8 +6,8 @@
 //! so a slot without expired keys costs one check. The others are scanned bucket by bucket.
 //!
 //! Any number of threads work on one round, each in a different block. A thread that stops in the
-//! middle of a block leaves its position for the next one. The caller bounds the work per call, and
-//! [`Pacer`] tells it how much work is needed. Only primaries run active expiry.
+//! middle of a block leaves its position for the next thread. The caller bounds the work per call,
+//! and [`Pacer`] tells it how much work is needed. Only primaries run active expiry.
 
 use std::time::Duration;
 

@@ -20,7 +20,7 @@ pub(super) const GRACE: Millis = Millis(10);
 /// How long a request holds scripts back once nothing is in its way. Its thread may be busy.
 pub(super) const TIME_TO_RUN: Millis = Millis(200);
 /// The maximum number of waiters for single slots. Each script that starts compares itself with all
-/// waiters. A request that finds no room tries again when its blocker ends.
+/// waiters. A request that finds the queue full tries again when its blocker ends.
 pub(super) const WAITERS_MAX: usize = 128;
 
 struct Waiter {
@@ -71,7 +71,7 @@ impl WaitQueue {
         self.count.load(Ordering::Relaxed) > 0
     }
 
-    /// Enters a request that has needed `scope` since the given time, unless the queue is full.
+    /// Enqueues a request that has needed `scope` since the given time, unless the queue is full.
     /// `own` is the reservation that the request holds already.
     #[must_use]
     pub fn join(
@@ -115,8 +115,8 @@ impl Drop for Ticket {
 
 impl Reservations {
     /// The waiter that must run before a script that needs `scope` may start, if there is one.
-    /// `ticket` is the script's own. A reservation of the age `limit` may never end, so the waiters
-    /// behind it hold nothing back.
+    /// `ticket` is the script's own. A reservation older than `limit` might never end, so the
+    /// requests that wait for it hold no script back.
     #[cold]
     #[must_use]
     pub fn precedence(

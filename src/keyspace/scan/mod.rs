@@ -35,8 +35,8 @@ const POSITION_MASK: u64 = (1 << POSITION_BITS) - 1;
 const UNDECLARED: CmdError =
     CmdError::text("ERR internal error: the command did not declare that it visits all slots");
 
-/// Access to slots that a batch has not named. It is the only way to them from outside this module
-/// tree, and it exists only while locking them cannot deadlock.
+/// Access to slots that a batch has not named. It is the only way to reach them from outside this
+/// module tree, and it exists only while locking them cannot deadlock.
 pub struct AllSlots<'h, 'k>(&'h mut LockedSlots<'k>);
 
 impl<'k> LockedSlots<'k> {
@@ -271,7 +271,7 @@ impl AllSlots<'_, '_> {
     }
 
     /// Deletes the expired keys that an iteration has found, if a lookup would, and returns their
-    /// number. In exclusive mode they are recorded as incidents. Otherwise `gone` is called for
+    /// number. In exclusive mode they are recorded as side effects. Otherwise `gone` is called for
     /// each, under its slot's lock.
     fn remove_expired(
         &mut self,

@@ -26,8 +26,8 @@
 //! # Consistency
 //! Each snapshot has a number, its *epoch*. Each slot and each bucket records the epoch of the
 //! latest snapshot that has captured all of it. Before a writer changes a slot that the snapshot
-//! does not have, it captures the entries that the change may touch (see [`super::table`]). Small
-//! values are encoded at once, under the slot's lock. Large ones are *frozen*: cloned with
+//! has not captured yet, it captures the entries that the change may touch (see [`super::table`]).
+//! Small values are encoded at once, under the slot's lock. Large ones are *frozen*: cloned with
 //! structural sharing, and encoded later by the snapshot's thread. A flush passes whole tables to
 //! the snapshot. When no snapshot runs, a change costs one comparison in its
 //! [`super::LockedSlots`].
@@ -281,7 +281,7 @@ impl Keyspace {
     /// `encoder` is called several times. See the module docs.
     ///
     /// # Panics
-    /// Unless `pass` is exclusive.
+    /// Unless `guard` is exclusive.
     pub fn begin_snapshot(
         &self,
         guard: &KeyspaceGuard<'_>,
@@ -358,7 +358,7 @@ impl Keyspace {
     /// Ends the snapshot in progress, whichever thread owns it, so that another can start.
     ///
     /// # Panics
-    /// Unless `pass` is exclusive, which ensures that no writer is capturing for the snapshot.
+    /// Unless `guard` is exclusive, which ensures that no writer is capturing for the snapshot.
     pub fn preempt_snapshot(&self, guard: &KeyspaceGuard<'_>) {
         assert!(
             matches!(guard, KeyspaceGuard::Exclusive(_)),

@@ -29,8 +29,8 @@ impl Table {
         self.after(position)
     }
 
-    /// Shrinks the table if that saves at least a third of it. Removals alone shrink it later. A
-    /// big table only starts its resize.
+    /// Shrinks the table if that saves at least a third of it. Removals shrink it only once it is
+    /// sparser than that. A big table only starts its resize.
     pub(in crate::keyspace) fn shrink_to_fit(&mut self, hasher: &KeyHasher, defrag: &mut Defrag) {
         let wanted = fitting(self.len());
         match &mut self.repr {

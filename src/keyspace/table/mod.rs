@@ -276,7 +276,8 @@ impl Table {
         self.after(position)
     }
 
-    /// Calls `each` for every entry. The caller prefetches a table with one bucket.
+    /// Calls `each` for every entry. If the table has only one bucket, prefetching is left to the
+    /// caller.
     #[inline(always)]
     pub(super) fn each(&self, mut each: impl FnMut(EntryRef<'_>)) {
         if let Repr::Small(array) = &self.repr

@@ -26,7 +26,8 @@ pub struct CommandEncoder {
     /// The encoded arguments of the current command, without its array header.
     args: Vec<u8>,
     count: usize,
-    /// The output may be flushed inside a long command. Otherwise only whole commands are flushed.
+    /// Whether the output may be flushed inside a long command. Otherwise only whole commands are
+    /// flushed.
     splits_commands: bool,
 }
 
@@ -112,7 +113,7 @@ impl CommandEncoder {
         }
     }
 
-    /// Commands that begin with `head`, each with some of the items.
+    /// Writes the items in as many commands as needed, each of which begins with `head`.
     fn chunked<I>(
         &mut self,
         head: [&[u8]; 2],

@@ -4,9 +4,9 @@
 //! #SUM:<fingerprint>[,<fingerprint>]
 //! ```
 //!
-//! The annotation covers the files that precede its own in the manifest, and all of its own file
-//! before it. So only the latest one counts. It has two fingerprints while a rewrite replaces the
-//! preceding files.
+//! The annotation covers the earlier files of the manifest, and the current file up to the
+//! annotation. So only the latest annotation counts. It has two fingerprints while a rewrite
+//! replaces the preceding files.
 
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
 

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 const ARGS_INLINE: usize = 8;
 /// An annotation is not longer than this, its line end included.
 const ANNOTATION_MAX: usize = 1024;
-/// Digits of a count or length, its sign included.
+/// The maximum number of characters in a count or length, including its sign.
 const DIGITS_MAX: usize = 20;
 
 /// A parsed command or annotation.
@@ -22,9 +22,9 @@ pub enum Piece {
 /// A parsed command: the positions of its arguments.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Command {
-    /// Bytes it takes.
+    /// The command's length in bytes.
     pub len: usize,
-    /// Lines it takes.
+    /// The number of lines in the command.
     pub lines: u64,
     pub args: SmallVec<[Range<usize>; ARGS_INLINE]>,
 }
@@ -58,9 +58,9 @@ pub enum Fault {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{fault}")]
 pub struct SyntaxError {
-    /// Bytes before it.
+    /// The number of bytes before the error.
     pub at: usize,
-    /// Lines before it.
+    /// The number of lines before the error.
     pub lines: u64,
     pub fault: Fault,
     /// The input is valid so far, but incomplete.
@@ -120,7 +120,7 @@ fn command(bytes: &[u8]) -> Result<Command, SyntaxError> {
     Ok(command)
 }
 
-/// The number of a line that begins at `at` with `sigil`, and where the next line begins.
+/// Parses the line at `at` as `sigil` and a number. Also returns where the next line begins.
 fn number(bytes: &[u8], at: usize, sigil: u8, lines: u64) -> Result<(i64, usize), SyntaxError> {
     let line = &bytes[at..];
     match line.first() {

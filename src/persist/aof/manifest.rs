@@ -2,7 +2,7 @@
 
 use crate::base::tokens;
 
-/// A longer line is refused, its line end included.
+/// The maximum length of a line, including its line ending.
 const LINE_MAX: usize = 1024;
 /// The fewest tokens in a line: `file NAME seq NUMBER type LETTER`.
 const TOKENS_MIN: usize = 6;
