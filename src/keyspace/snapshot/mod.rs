@@ -3,10 +3,10 @@
 //!
 //! # Use
 //! ```text
-//! let pass = keyspace.gate().exclusive();          // the point in time: no batch is running
-//! let walk = keyspace.begin_snapshot(&pass, None, new_encoder)?;  // None: one is in progress
-//! let offset = log.end();                          // other state of the same point in time
-//! drop(pass);                                      // held for microseconds
+//! let guard = keyspace.keyspace_lock().exclusive(); // the point in time: no batch is running
+//! let walk = keyspace.begin_snapshot(&guard, None, new_encoder)?;  // None: one is in progress
+//! let offset = log.end();                           // other state of the same point in time
+//! drop(guard);                                      // held for microseconds
 //! while walk.advance(keyspace, Some(lane), &mut |chunk| send(chunk))? {}
 //! ```
 //! [`SnapshotIter::advance`] does a bounded amount of work under the given lane of the keyspace
