@@ -1,8 +1,7 @@
-//! The recipes of `docs/operating/operations.md`, run as printed. Each section with `sh` blocks runs in an
-//! empty directory, in its own network namespace (so all ports are free) and its own PID namespace
-//! (so its processes end with it).
+//! The recipes of the pages in `docs/operating/`, run as printed. Each section with `sh` blocks
+//! runs in an empty directory, in its own network namespace (so all ports are free) and its own PID
+//! namespace (so its processes end with it).
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::{env, fs};
@@ -29,21 +28,40 @@ redis-cli() {
 }
 "#;
 
-/// The sections, by title: the text of their `sh` blocks.
-fn recipes(manual: &str) -> BTreeMap<&str, String> {
-    let (mut title, mut is_recipe) = ("", false);
-    let mut found: BTreeMap<&str, String> = BTreeMap::new();
-    for line in manual.lines() {
-        if line.starts_with("## ") || line.starts_with("### ") {
-            title = line.trim_start_matches(['#', ' ']);
-        } else if line.starts_with("```") {
-            is_recipe = line == "```sh";
-        } else if is_recipe {
-            let text = found.entry(title).or_default();
+/// The title and the joined `sh` blocks of each section that has any.
+fn recipes(page: &str) -> Vec<(&str, String)> {
+    let mut sections = vec![("", String::new())];
+    let mut open_fence = None;
+    for line in page.lines() {
+        if let Some(language) = line.trim_start().strip_prefix("```") {
+            open_fence = open_fence.is_none().then_some(language);
+        } else if open_fence == Some("sh") {
+            let (_, text) = sections.last_mut().expect("a section");
             text.push_str(line);
             text.push('\n');
+        } else if open_fence.is_none() && line.starts_with('#') {
+            sections.push((line.trim_start_matches(['#', ' ']), String::new()));
         }
     }
+    sections.retain(|(_, text)| !text.is_empty());
+    sections
+}
+
+/// The recipes of all pages, sorted by their names, which have the form `node.md: One node`.
+fn all_recipes() -> Vec<(String, String)> {
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operating");
+    let mut found = Vec::new();
+    for entry in fs::read_dir(directory).expect("the manual") {
+        let path = entry.expect("an entry").path();
+        if path.extension().is_some_and(|extension| extension == "md") {
+            let file = path.file_name().expect("a name").to_string_lossy();
+            let page = fs::read_to_string(&path).expect("a page");
+            for (title, text) in recipes(&page) {
+                found.push((format!("{file}: {title}"), text));
+            }
+        }
+    }
+    found.sort();
     found
 }
 
@@ -70,15 +88,12 @@ fn every_recipe_of_the_manual_works_as_printed() {
     if !Kind::Redis.is_installed() || !may_unshare("-rnpf") {
         return;
     }
-    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operating/operations.md");
-    let manual = fs::read_to_string(manual).expect("the manual");
-    let recipes = recipes(&manual);
-    assert!(recipes.len() >= 7, "{:?}", recipes.keys());
+    let recipes = all_recipes();
+    assert!(recipes.len() >= 12, "{recipes:?}");
     let only = env::var("REDPOLL_RECIPE").unwrap_or_default();
-    for (title, recipe) in recipes.iter().filter(|(title, _)| title.to_lowercase().contains(&only))
-    {
+    for (name, recipe) in recipes.iter().filter(|(name, _)| name.to_lowercase().contains(&only)) {
         if let Err(printed) = run(recipe) {
-            panic!("{title}\n{recipe}\n--- printed\n{printed}");
+            panic!("{name}\n{recipe}\n--- printed\n{printed}");
         }
     }
 }

@@ -77,9 +77,9 @@ fn contents(cluster: &TestCluster) -> Contents {
 
 /// The last `sh` block of the manual's section on moving into a cluster.
 fn documented_steps() -> String {
-    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operating/operations.md");
+    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operating/moving-in.md");
     let manual = fs::read_to_string(manual).expect("the manual");
-    let section = manual.split("\n### Into a cluster\n").nth(1).expect("the section");
+    let section = manual.split("\n## Into a cluster\n").nth(1).expect("the section");
     let section = section.split("\n#").next().expect("its text");
     let block = section.rsplit("```sh\n").next().expect("a block");
     block.split("```").next().expect("its text").to_owned()

@@ -1,4 +1,4 @@
-//! Moving a running cluster between plain text and TLS, as `docs/operating/operations.md` describes it.
+//! Moving a running cluster between plain text and TLS, as `docs/operating/tls.md` describes it.
 
 use support::Kind::Redpoll;
 use support::{Client, TestCluster, eventually, tls};
