@@ -2,7 +2,8 @@
 //!
 //! A turn starts on the worker's own stack. When it reaches such a request, the rest of the turn
 //! runs on a coroutine. The session moves into the coroutine and back, so no other code can reach
-//! it during a suspension. A turn that is never suspended pays for that once, not for each script.
+//! it during a suspension. A turn that is never suspended pays for the move once, not for each
+//! script.
 
 use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
@@ -122,8 +123,8 @@ impl Coroutines {
         }
     }
 
-    /// Continues a suspended turn. Returns its result once it has ended and `session` is the
-    /// connection's session again, which must then run.
+    /// Continues a suspended turn. Returns its result once it has ended. `session` is then the
+    /// connection's session again, and the caller must run it.
     pub fn resume(
         &mut self,
         suspended: &mut Suspended,
@@ -136,7 +137,7 @@ impl Coroutines {
             worker.server.clients.confirm_kill(&suspended.client);
         }
         let mut turn = suspended.turn.take()?;
-        // Scripts get as much time as the other connections have had since one last ran.
+        // Scripts get as much time as the other connections have had since a script last ran.
         let elsewhere = self.script_ran.filter(|_| suspended.signal().is_none());
         let elsewhere = elsewhere.map(|then| worker.clock.read().saturating_duration_since(then));
         let result = turn.resume(elsewhere.unwrap_or_default().clamp(TIME_SLICE, TIME_SLICE_MAX));
@@ -257,8 +258,8 @@ fn pushed_bytes(value: &Value) -> usize {
 }
 
 /// The stack of a suspended turn has the interpreter's C frames, so it cannot be unwound. The turn
-/// runs to its end instead. A worker drops one only when the process exits, and has then killed all
-/// scripts.
+/// runs to its end instead. A worker drops a suspended turn only when the process exits, and has
+/// then killed all scripts.
 impl Drop for Suspended {
     fn drop(&mut self) {
         let Some(turn) = &mut self.turn else { return };

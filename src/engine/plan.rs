@@ -165,9 +165,9 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Records the needs of a request that usually runs alone, if it joins this batch. Returns
-    /// whether it runs a quick script and `shares` allows that to share the batch. A batch takes
-    /// only a few scripts, because a client that needs one of their keys waits for all of them.
+    /// Records the needs of a script call, if it joins this batch. Returns whether the request may
+    /// share the batch: it must run a quick script, and `shares` must be set. A batch takes only a
+    /// few scripts, because a client that needs one of their keys waits for all of them.
     #[inline(never)]
     fn prepare_alone(
         &mut self,

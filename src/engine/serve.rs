@@ -38,7 +38,7 @@ enum Attempt {
 }
 
 impl Attempt {
-    /// The place behind which other waiters of the key may still be served.
+    /// The queue position after which other waiters of the key may still be served.
     fn leaves_off_at(self, server: &Server, name: &Name, place: &QueuePosition) -> QueuePosition {
         let skips_line =
             self == Attempt::Nothing && !(place.is_consumer() && server.waiters.has_claimers(name));

@@ -1,8 +1,8 @@
 //! Locking for a batch: takes the keyspace lock and the slot locks, builds the command context, and
 //! afterwards applies the side effects and unlocks.
 //!
-//! Every request enters here, also after a wait. Taking a lock is a wait too, so the time and the
-//! user's permissions count only as they are once all locks are held.
+//! Every request enters here, also after a wait. Taking a lock is a wait too, so commands use the
+//! time and the user's permissions as of the moment when all locks are held.
 
 use std::sync::Arc;
 
@@ -46,9 +46,9 @@ pub(super) struct WorkerRefs<'a> {
 /// The stack that a turn runs on, which decides what a suspended batch does.
 #[derive(Clone, Copy)]
 pub(super) enum Stack<'a> {
-    /// That of a thread without other clients. A suspended batch blocks.
+    /// The stack of a thread without other clients. A suspended batch blocks.
     Blocking,
-    /// A worker's own. A batch that may be suspended cannot run on it.
+    /// A worker's own stack. A batch that may be suspended cannot run on it.
     Worker,
     Coroutine(&'a dyn Suspender),
 }

@@ -205,10 +205,10 @@ impl Local {
         lines
     }
 
-    /// Feeds raw bytes and returns the replies they brought about.
+    /// Feeds raw bytes and returns the resulting replies.
     ///
     /// # Panics
-    /// If the output is no sequence of replies.
+    /// If the output is not a sequence of replies.
     pub fn feed(&mut self, bytes: &[u8]) -> Vec<Value> {
         self.session.parser().feed(bytes);
         self.resume()

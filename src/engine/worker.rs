@@ -82,7 +82,7 @@ impl Worker {
         (&mut self.eviction, refs)
     }
 
-    /// Helps active expiry after a batch that began at `began`, if that has a backlog.
+    /// Helps with the backlog of active expiry, if any, after a batch that began at `began`.
     #[inline]
     pub(super) fn assist_expiry(&mut self, began: Instant) {
         if let Some(growth) = self.expiry.report(&self.server, self.index) {

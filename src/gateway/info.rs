@@ -17,8 +17,8 @@ const FIXED: &[(&str, &str)] = &[
 const SUMMED: &[&str] =
     &["maxmemory", "keyspace_hits", "keyspace_misses", "expired_keys", "evicted_keys"];
 
-/// Merges the replies of the primaries, followed by that of the gateway's own node. That one gives
-/// the Gateway section, and everything else if no primary has answered.
+/// Merges the replies of the primaries, followed by that of the gateway's own node. The last reply
+/// provides the Gateway section, and everything else if no primary has answered.
 pub(super) fn merge(frames: &[Vec<u8>], out: &mut Encoder) {
     let text_of = |frame: &Vec<u8>| Some(String::from_utf8_lossy(decode(frame)?.text()?).into());
     let Some((home, primaries)) = frames.split_last() else { return out.null() };

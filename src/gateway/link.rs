@@ -66,9 +66,10 @@ pub(crate) struct Link<T> {
     pub(super) remote: Remote,
     /// The node's session may have watched keys.
     pub(super) watches: bool,
-    /// The latest request of this round that the node has answered. Its pushes follow that one.
+    /// The latest request of this round that the node has answered. The node's pushes follow that
+    /// request's reply.
     pub(super) answered: Option<usize>,
-    /// The version of the client's state that the node has got.
+    /// The version of the client's state that was last sent to the node.
     state_version: u64,
     is_fenced: bool,
     has_hints: bool,
@@ -146,7 +147,8 @@ impl<T: Default> Link<T> {
         ]);
     }
 
-    /// Lifts the fence, unless it protects the database that a rejected state would have changed.
+    /// Lifts the fence, unless the node has rejected the client's state: requests could then run in
+    /// the wrong database.
     #[inline]
     fn resume(&mut self) {
         if self.is_fenced && !self.is_rejected() {

@@ -235,7 +235,7 @@ impl EvictionDriver {
         drop(guard);
         let Sink { garbage, count, .. } = sink;
         server.stats.evicted_keys.fetch_add(count as u64, std::sync::atomic::Ordering::Relaxed);
-        // Otherwise this thread frees the large values, because the memory is needed now.
+        // Without lazy eviction, this thread frees the large values: the memory is needed now.
         if settings.lazyfree_lazy_eviction {
             garbage.enqueue();
         }
@@ -244,7 +244,8 @@ impl EvictionDriver {
 }
 
 /// Lets the thread that applies the primary's stream help defragmentation, as other writers do. A
-/// replica whose dataset is well above its own limit cannot keep the bound, and would only lag.
+/// replica whose dataset is well above its own limit does not help: it would stay above that limit,
+/// and only lag.
 #[cold]
 pub(super) fn help_defragment_stream(server: &Server, limit: u64, lane: usize) {
     let is_loading = server.conditions.load().contains(Condition::LOADING);

@@ -63,8 +63,9 @@ pub fn expire_step(server: &Server, lane: usize, clock: &Clock) -> Option<Swept>
     Some(swept)
 }
 
-/// The time up to which keys are expired. A suspended open script may yet lock any key, and judges
-/// it by the time at which it began. So expiry waits for it, until it has become busy.
+/// The time up to which keys are expired. A suspended open script may yet lock any key, and checks
+/// expiry against its own start time. So active expiry stays at that time until the script has run
+/// for `busy-reply-threshold`.
 fn sweep_time(server: &Server, now: Millis) -> Millis {
     let Some(script) = server.keyspace.keyspace_lock().reservations().on_token() else {
         return now;
@@ -82,7 +83,7 @@ fn is_slow_to_free(garbage: &Garbage) -> bool {
 /// A worker's record of the growth that it has reported to the pacer.
 #[derive(Default)]
 pub(super) struct ExpiryAssist {
-    /// The value of the worker's `expiring_growth` counter at that time.
+    /// The value of the worker's `expiring_growth` counter at the last report.
     reported: u64,
 }
 
@@ -97,7 +98,7 @@ impl ExpiryAssist {
             return None;
         }
         self.reported = counter;
-        // Earlier deletions do not excuse later growth.
+        // Negative growth is dropped, so that deletions do not offset later growth.
         let growth = u32::try_from(growth.min(u32::MAX.into())).ok()?;
         server.sweeper.pacer.add_growth(growth);
         server.sweeper.pacer.has_backlog().then_some(growth)

@@ -1,5 +1,5 @@
-//! Tests of the writers' help. There is no background thread here, and the clock moves only when a
-//! test advances it.
+//! Tests of the active expiry that writers perform. There is no background thread here, and the
+//! clock moves only when a test advances it.
 
 use crate::base::Millis;
 use crate::engine::testing::Local;

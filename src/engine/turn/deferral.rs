@@ -48,7 +48,7 @@ impl Session {
         if !deferred.replies.are_extensible() || !self.requests.has_more() {
             return false;
         }
-        // Later output, such as a protocol error, is no part of the last reply.
+        // Later output, such as a protocol error, is not part of the last reply.
         deferred.replies.begin(&self.out);
         if is_closing(self)
             || worker.server.log.is_at_limit()

@@ -19,7 +19,7 @@ use crate::state::conditions::Condition;
 use crate::state::replication::durability::Tenure;
 use crate::types::Kind;
 
-/// A connection's wait for one of some keys.
+/// A connection's wait for any of a blocking command's keys.
 #[derive(Debug)]
 pub(in crate::engine) struct KeyWait {
     pub waiter: Arc<Waiter>,
@@ -86,8 +86,8 @@ impl KeyWait {
         }
     }
 
-    /// Writes the reply of the served command. A gateway gets a refusal instead of a redirect. It
-    /// needs no fence, because it sends nothing behind a blocking command.
+    /// Writes the reply of the served command. A gateway gets a refusal instead of a redirect. No
+    /// fence is needed, because the gateway pipelines nothing after a blocking command.
     pub fn write_reply(&self, reply: Bytes, out: &mut Encoder) {
         match reply.strip_prefix(b"-").filter(|it| out.serves_gateway() && is_retryable(it)) {
             Some(error) => {

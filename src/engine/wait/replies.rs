@@ -27,7 +27,7 @@ pub(in crate::engine) enum Reason {
     /// The reply is an ASK redirect.
     Redirect,
     LinearizableRead,
-    /// The linearizable read that is a blocking command's timeout.
+    /// A blocking command has timed out, which counts as a linearizable read.
     Timeout,
 }
 

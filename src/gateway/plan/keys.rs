@@ -53,7 +53,7 @@ impl Planner<'_, '_> {
     }
 }
 
-/// The one slot of a transaction, after a further request.
+/// Combines a transaction's slot so far with the slot of its next request.
 ///
 /// # Errors
 /// CROSSSLOT.

@@ -32,7 +32,8 @@ pub(super) struct Modes {
     pub tracking: Tracking,
     /// CLIENT CACHING applies to the next request.
     is_caching: bool,
-    /// A subscription since the client last had none can match keyspace events.
+    /// The client has made a subscription that can match keyspace events. Cleared when it has no
+    /// subscriptions left.
     pub wants_events: bool,
     /// A link that has carried a write has closed since the last WAIT.
     pub has_lost_writes: bool,
@@ -201,7 +202,7 @@ impl<'p> Planner<'p, '_> {
         Planned::Added
     }
 
-    /// Adds the error of a request that has run, as far as a transaction is concerned.
+    /// Adds an error reply that does not fail the open transaction.
     fn fail(&mut self, error: &CmdError) -> Planned {
         let mut out = Encoder::default();
         out.error(error.wire());
