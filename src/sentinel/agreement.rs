@@ -1,13 +1,14 @@
 //! Agreement among sentinels on a group's primary, as their hello messages show it.
 //!
-//! Only a higher config epoch or an operator changes a sentinel's primary. Two primaries under one
-//! config epoch are a conflict, and the conflict alone changes nothing. At config epoch 0 it comes
-//! from the configuration, which only the operator can correct. Above 0 it can come from two
-//! failovers in one epoch (SENTINEL FAILOVER needs no votes). The side that has the majority then
-//! holds an election, and the winner announces its primary under the new epoch.
+//! Normally, only a higher config epoch or an operator changes a sentinel's primary. Two primaries
+//! under one config epoch are a conflict, and the conflict alone changes nothing. At config epoch 0
+//! it comes from the configuration, which only the operator can correct. Above 0 it can come from
+//! two failovers in one epoch (SENTINEL FAILOVER needs no votes). The side that has the majority
+//! then holds an election, and the winner announces its primary under the new epoch.
 //!
 //! With the durability guarantee, shard votes protect the data whichever primary the sentinels
-//! name. If no side has a majority, they therefore take that of the sentinel with the lowest ID.
+//! name. If no side has a majority, they therefore adopt the primary of the sentinel with the
+//! lowest ID.
 
 use super::address::Address;
 use super::context::Context;
@@ -17,7 +18,7 @@ use super::group::Group;
 use super::instance::{Instance, InstanceId, Kind};
 use crate::base::{Epoch, Millis};
 
-/// Hello periods for which a hello counts, and for which a conflict must last to be acted on.
+/// A hello stays valid for this many hello periods. A conflict must last as long to be acted on.
 const HELLO_PERIODS: u64 = 3;
 
 /// Another sentinel's configuration of a group.

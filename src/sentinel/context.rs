@@ -62,7 +62,7 @@ pub(super) struct Context {
     pub tilt_since: Option<Millis>,
     /// How long this process recently stalled. Replies may have waited unread for that long.
     pub stall: Millis,
-    /// The state is saved before the actions of this step are performed.
+    /// Whether the state must be saved before the actions of this step are performed.
     pub must_save: bool,
     pub saves: Saves,
     /// The latest save failed, so nothing that depends on it may be sent.

@@ -28,7 +28,7 @@ const DESYNC_MAX: u64 = 1000;
 const REPORT_PERIODS: u64 = 5;
 /// Ask periods without a request or a reply after which another sentinel counts as silent.
 const SILENT_PERIODS: u64 = 3;
-/// Lost elections that are retried at once. After these, the pause doubles each time.
+/// The number of consecutive lost elections at which exponential backoff starts.
 const QUICK_RETRIES: u32 = 20;
 
 /// A peer can raise the epoch to this value with one message, and beyond it only by `EPOCH_STEP`
@@ -49,7 +49,7 @@ pub(super) struct Election {
     leader_epoch: Epoch,
     /// When this sentinel may try to replace the primary again.
     not_before: Option<Millis>,
-    /// The latest sign that another sentinel is a candidate or leads a failover.
+    /// When another sentinel was last seen campaigning or leading a failover.
     rival_seen: Option<Millis>,
     /// Elections that this sentinel has lost in a row.
     lost_elections: u32,
@@ -159,7 +159,7 @@ impl Group {
         self.try_after(cx, Millis(self.options.failover_timeout.0.saturating_mul(2)));
     }
 
-    /// Delays the next attempt until the other sentinels have noticed the end of this one.
+    /// Delays the next attempt until the other sentinels have noticed that this attempt has ended.
     pub fn let_others_try(&mut self, cx: &mut Context) {
         self.try_after(cx, silence_limit(cx) + Millis(DESYNC_MAX));
     }
@@ -226,7 +226,7 @@ impl Group {
         let mut votes = self.votes_in(epoch);
         votes.remove(&*cx.my_id.to_string());
         let undecided = self.undecided(cx, epoch) + usize::from(self.election.leader_epoch < epoch);
-        // A candidate has its own vote, even if it can no longer be asked about it.
+        // A candidate has voted for itself, even if it can no longer report that vote.
         let has_unseen_vote = |candidate: &str| {
             let rival = self.sentinel(candidate).map(|id| self.get(id));
             rival.is_some_and(|it| {
@@ -238,7 +238,7 @@ impl Group {
         })
     }
 
-    /// Whether enough have voted in the latest election, but for so many candidates that none wins.
+    /// Whether the latest election is a split vote: enough votes are in, but no candidate can win.
     fn is_split(&self, cx: &Context) -> bool {
         let votes: usize = self.votes_in(self.latest_election()).values().sum();
         let has_leader = self.leader_of(self.latest_election()).is_some();
@@ -281,7 +281,7 @@ impl Group {
         self.election.not_before.is_none_or(|at| cx.now >= at)
     }
 
-    /// Whether enough sentinels for an election reply, and watch the same primary.
+    /// Whether the sentinels that reply and name the same primary are enough to elect a leader.
     fn has_voters(&self, cx: &Context) -> bool {
         let is_voter = |other: &&Instance| {
             let replies =

@@ -15,8 +15,8 @@ const REPORT_TIMEOUT: Millis = Millis::from_secs(1);
 /// failover that got none is retried.
 const SHARD_VOTES_WARN_AFTER: Millis = Millis::from_secs(1);
 const SHARD_VOTES_RETRY_AFTER: Millis = Millis::from_secs(1);
-/// With `min-replicas-to-ack`: how long a step may take that keeps this sentinel from repairing the
-/// group: the selection, the promotion, and the reconfiguration.
+/// With `min-replicas-to-ack`: the timeout for each of selection, promotion and reconfiguration.
+/// This sentinel cannot repair the group during these steps.
 const MEMBER_STEP_TIMEOUT: Millis = Millis::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +65,7 @@ pub(super) struct Failover {
     pub epoch: Epoch,
     /// An operator ordered the failover, so it needs no votes from other sentinels.
     pub is_forced: bool,
-    /// The replica to promote. There is one exactly in the states after `SelectReplica`.
+    /// The replica to promote. `Some` in the states after `SelectReplica`, and only in those.
     pub chosen: Option<InstanceId>,
     /// The server that is campaigning for the shard votes.
     pub candidate: Option<Candidate>,
@@ -196,7 +196,7 @@ impl Group {
     }
 
     /// Handles the restart of a server. The chosen replica may have lost its data, so no other
-    /// server is sent to it on the strength of the earlier choice.
+    /// server is made its replica on the strength of the earlier choice.
     pub fn record_restart_in_failover(&mut self, cx: &mut Context, id: InstanceId) {
         let Some(failover) = self.failover.as_ref().filter(|it| it.chosen == Some(id)) else {
             return;
@@ -290,8 +290,8 @@ impl Group {
         self.emit(cx, Level::Notice, "+failover-state-wait-promotion", chosen);
     }
 
-    /// Gives up a promotion that is not confirmed in time. A pending one also keeps a live primary
-    /// from starting the guarantee.
+    /// Gives up a promotion that is not confirmed in time. A pending promotion also keeps a live
+    /// primary from turning the durability guarantee on.
     fn wait_for_promotion(&mut self, cx: &mut Context) {
         let has_votes = self.has_guarantee();
         let delays_guarantee =
@@ -362,8 +362,8 @@ impl Group {
             let replica = self.get(*id);
             replica.reconf != Reconf::Done && !replica.is_down()
         };
-        // Writes may need the remaining replicas, or the new primary new shard votes. This sentinel
-        // relays its vote requests, and helps to replace it, only after the failover.
+        // The new primary may need the remaining replicas for writes, or new shard votes. Until the
+        // failover ends, this sentinel neither relays its vote requests nor helps to replace it.
         let is_late = self.has_waited(cx, self.options.failover_timeout)
             || self.needs_shard_votes && self.has_waited(cx, MEMBER_STEP_TIMEOUT);
         // If the promoted replica goes down, it still becomes the group's primary. A new failover

@@ -62,7 +62,7 @@ impl Group {
         }
     }
 
-    /// Checks what the comments of the fields state. `epoch` is the sentinel's current epoch.
+    /// Checks the invariants documented on the fields. `epoch` is the sentinel's current epoch.
     pub fn assert_invariants(&self, epoch: Epoch) {
         assert!(self.members.iter().all(|(id, member)| *id == member.id));
         assert!(self.of_kind(Kind::Primary).map(|member| member.id).eq([self.primary]));
@@ -113,8 +113,8 @@ impl Group {
         others.find(|other| other.run_id.as_deref() == Some(id)).map(|found| found.id)
     }
 
-    /// The replica at an address. One with the same host name is preferred to one whose name only
-    /// resolves alike, and a connected one to one whose address may have been reused.
+    /// The replica at an address. One with the same host name is preferred to one whose name merely
+    /// resolves to the same IP, and a connected one to one whose address may have been reused.
     pub fn replica_at(&self, cx: &Context, address: &Address) -> Option<InstanceId> {
         let replicas = self.of_kind(Kind::Replica);
         let there = replicas.filter(|replica| cx.names.is_same(&replica.address, address));

@@ -60,8 +60,8 @@ impl Group {
         if !is_theirs(self.address()) {
             self.get_mut(id).is_claimed = true;
         } else if id != self.primary && self.other_names.len() < OTHER_NAMES_MAX {
-            // Both groups have this replica and its primary, so they are one. Its sentinels may
-            // miss a failover, and then go on announcing the former primary.
+            // Both groups have this replica and its primary, so they are the same. The other name's
+            // sentinels may miss a failover, and keep announcing the former primary.
             self.other_names.insert(name.to_owned());
         }
     }
@@ -73,9 +73,9 @@ impl Group {
             && !data.is_related(&self.primary().report.dataset)
     }
 
-    /// Decides on a server from a configuration that did not know the current primary. One of the
-    /// two configurations may have described another deployment under the same group name, so the
-    /// server is forgotten if it has unrelated data. Returns whether it has been.
+    /// Checks a server that comes from a configuration that did not know the current primary. One
+    /// of the two configurations may have described another deployment under the same group name,
+    /// so the server is forgotten if it has unrelated data. Returns whether it was forgotten.
     pub fn forget_if_unrelated(&mut self, cx: &mut Context, id: InstanceId) -> bool {
         let (server, primary) = (self.get(id), self.primary());
         if !server.is_unproven || !primary.is_identified(cx) || self.failover.is_some() {

@@ -67,7 +67,7 @@ pub(super) struct Info {
     pub is_announced: Option<bool>,
     /// INFO has `shard_promise`: the durability guarantee is configured or on.
     pub has_guarantee: bool,
-    /// Its value says that the guarantee has started.
+    /// `shard_promise` shows that the guarantee has started.
     pub has_started_guarantee: bool,
     pub dataset: Dataset,
 }

@@ -145,9 +145,9 @@ pub(super) struct Instance {
     /// poll.
     pub member: Option<Member>,
     pub polled_at: Option<Millis>,
-    /// When the server last refused a poll of version 2 of the shard protocol.
+    /// When the server last refused a poll in version 2 of the shard protocol.
     pub refused_poll_at: Option<Millis>,
-    /// When the latest hello from this sentinel arrived.
+    /// For another sentinel: when its latest hello arrived.
     pub last_hello: Millis,
     /// The configuration in that hello.
     pub view: Option<View>,

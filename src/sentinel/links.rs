@@ -96,7 +96,7 @@ pub(super) struct Link {
     pub peer_ip: String,
     /// A ping has been answered, and the latest was not refused for lack of a valid login.
     pub is_accepted: bool,
-    /// For another sentinel: whether it promotes a replica only after that has won the shard votes.
+    /// For another sentinel: whether it promotes only a replica that has won the shard votes.
     pub requires_shard_votes: Option<bool>,
     /// The latest attempt to connect.
     tried: Option<Millis>,

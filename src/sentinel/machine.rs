@@ -24,7 +24,8 @@
 //! # Invariants
 //! - A sentinel votes once for each group and epoch, and no epoch decreases, even across restarts.
 //! - Only the winner of an epoch's election, or an operator, starts replacing a primary.
-//! - A group's primary changes only for a higher config epoch or an operator's command.
+//! - A group's primary changes only for a higher config epoch, on an operator's command, or to end
+//!   a conflict under the durability guarantee (see `agreement`).
 //! - No server is reconfigured on the strength of its address alone.
 
 use std::collections::BTreeMap;
@@ -49,7 +50,8 @@ const GROUPS_PER_TICK: usize = 200;
 const STRIDE_MAX: usize = 5;
 /// A longer gap between two ticks is a stall of this process.
 const STALL_MIN: Millis = Millis(300);
-/// When a tick overruns its period by this much, inputs get as much time before the next one.
+/// If a tick overruns its period by this much or more, the next tick is delayed by the overrun (up
+/// to `STALL_MIN`), so that inputs are handled in between.
 const OVERRUN_MIN: Millis = Millis(20);
 
 /// A debug build checks the invariants of this many groups after each step. Checking thousands
@@ -75,7 +77,7 @@ pub struct Machine {
     ticks: usize,
     /// The previous step was a tick.
     has_ticked: bool,
-    /// Until when the latest stall is allowed for.
+    /// Until this time, timeouts are extended by the length of the latest stall.
     stall_until: Millis,
     /// When a failed save is tried again.
     save_again: Millis,
@@ -293,8 +295,8 @@ impl Machine {
         }
     }
 
-    /// Drops a connection that has reached another sentinel than the intended one, whose votes
-    /// would otherwise count twice.
+    /// Drops a connection that has reached the wrong sentinel, whose votes would otherwise count
+    /// twice.
     fn identified(&mut self, link: LinkId, reply: &Value) {
         let found = reply.text().and_then(|text| SentinelId::from_text(text).ok());
         if let (Some(found), Owner::Sentinel { id }) = (found, &self.cx.links.get(link).owner)

@@ -17,8 +17,8 @@ const URGENT_INFO_PERIOD: Millis = Millis(100);
 /// The INFO period while the primary is down, a failover runs or a replica needs attention.
 pub(super) const FAST_INFO_PERIOD: Millis = Millis::from_secs(1);
 
-/// Hellos sent directly to another sentinel in one hello period, for all groups together, and the
-/// number of pending replies at which no further one is sent.
+/// Maximum number of hellos sent directly to another sentinel per hello period, over all groups. No
+/// periodic hello is sent to it while `BACKLOG_MAX` replies are pending.
 const DIRECT_HELLOS_MAX: usize = 50;
 const BACKLOG_MAX: usize = 16;
 

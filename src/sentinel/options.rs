@@ -75,7 +75,7 @@ fn number<N: std::str::FromStr + PartialOrd>(text: &[u8], least: N) -> Option<N>
     (number >= least).then_some(number)
 }
 
-/// Parses a duration. Durations are added up, so they are limited to some thousand years.
+/// Parses a duration. The limit of about 35,000 years keeps sums of durations from overflowing.
 fn span(text: &[u8], least: u64) -> Option<Millis> {
     const LONGEST: u64 = 1 << 50;
     number(text, least).filter(|span| *span <= LONGEST).map(Millis)
@@ -157,7 +157,7 @@ impl GroupOption {
     }
 }
 
-/// Records the instances' name for a command. The command's own name removes the entry.
+/// Records the instances' name for a command. Renaming a command to itself removes the entry.
 pub(super) fn rename(options: &mut Options, command: &[u8], name: &[u8]) {
     let command = String::from_utf8_lossy(command).to_ascii_uppercase();
     if command.as_bytes().eq_ignore_ascii_case(name) {

@@ -56,8 +56,8 @@ impl Group {
     }
 
     /// Reconfigures a replica that has reported the wrong primary for longer than the failover
-    /// timeout. Writes may need a replica with `min-replicas-to-ack`, so that waits no longer than
-    /// a server that reports the wrong role.
+    /// timeout. With `min-replicas-to-ack`, writes may need this replica, so the wait is capped at
+    /// the demotion delay.
     fn redirect(&mut self, cx: &mut Context, id: InstanceId) {
         let replica = self.get(id);
         let timeout = match replica.member.is_some() {

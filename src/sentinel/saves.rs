@@ -61,7 +61,7 @@ impl Saves {
 }
 
 impl Context {
-    /// Saves a change that a restart may lose, within a few seconds.
+    /// Schedules a save within a few seconds, for a change that is safe to lose in a restart.
     pub fn save_soon(&mut self) {
         self.saves.is_deferred = true;
     }

@@ -10,7 +10,7 @@ use super::value::{Input, Kind, Value};
 
 /// Source that is nested deeper is not proved. This bounds the stack that the analysis needs.
 pub const DEPTH_MAX: usize = 64;
-/// Only so many parameters of a function can be keys. This bounds the work for each call.
+/// At most this many parameters of a function can be keys. This bounds the work for each call.
 pub const PARAMETERS_MAX: usize = 16;
 
 /// A recursive descent parser that evaluates the source with abstract values. Its methods return
@@ -25,7 +25,7 @@ pub struct Analysis<'a> {
     pub locals: BTreeMap<&'a [u8], Value<'a>>,
     /// The declarations of the open scopes, each with the variable that it shadows.
     declarations: Vec<(&'a [u8], Option<Value<'a>>)>,
-    /// The parameters of each of the script's functions, as the conditions that they get only keys.
+    /// For each parameter of each of the script's functions, the condition that it gets only keys.
     pub functions: Vec<Vec<Condition>>,
     /// The indexes of the arguments that are used as command names.
     pub command_args: Vec<usize>,

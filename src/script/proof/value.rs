@@ -12,9 +12,9 @@ pub enum Input {
 /// A class of Lua values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind<'a> {
-    /// Any value. If it is one of the tracked tables or functions below, that one has escaped.
+    /// Any value. It can be a tracked table or function (see below) only if that has escaped.
     Unknown,
-    /// A declared key, or nil or false, which `redis.call` rejects.
+    /// A declared key, nil or false. `redis.call` rejects the last two.
     Key,
     /// A string or a number that a command receives as these bytes.
     Literal(&'a [u8]),
@@ -44,7 +44,7 @@ pub enum Kind<'a> {
 pub struct Value<'a> {
     pub kind: Kind<'a>,
     pub condition: Condition,
-    /// At the end of a list, the expression yields any number of such values.
+    /// Whether the expression, at the end of a list, yields any number of such values.
     pub is_variadic: bool,
 }
 

@@ -71,11 +71,11 @@ fn script_that_catches_the_memory_error_stays_bounded_and_can_be_killed() {
     }
 }
 
-/// The number of `count` scripts that are still compiled after all have been compiled in turn.
+/// Compiles `count` scripts in turn, and returns how many of them are still cached.
 fn still_compiled(interpreter: &mut Interpreter, count: u16, body: &str) -> usize {
     let sha = |number: u16| std::array::from_fn(|at| number.to_be_bytes()[at % 2]);
     (0..count).for_each(|number| interpreter.compile(sha(number), body.as_bytes()).unwrap());
-    // Only a script that is found in the cache can have this body.
+    // This body does not compile, so only a cache hit succeeds.
     (0..count).rev().take_while(|&number| interpreter.compile(sha(number), b"?").is_ok()).count()
 }
 

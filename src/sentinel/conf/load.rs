@@ -190,7 +190,7 @@ impl Loading {
                     group.add(replica);
                 }
             }
-            // The form of old versions. That sentinel's next hello adds it.
+            // Old versions wrote no ID. The sentinel is added when its next hello arrives.
             (b"known-sentinel", []) => {}
             (b"known-sentinel", [run_id]) => {
                 let run_id = text(run_id);
@@ -214,7 +214,7 @@ impl Loading {
         let is_superseded = self.is_saved_before(source, &group_name);
         let group = self.groups.get_mut(&group_name).ok_or(DirectiveError::NoSuchPrimary)?;
         match (name, args) {
-            // A config epoch belongs to the address in its own file, not to the saved one.
+            // A config epoch applies to the address in the same file, which saved state overrides.
             (b"config-epoch", [_]) if is_superseded => {}
             (b"config-epoch", [arg]) => raise(&mut group.config_epoch, arg)?,
             (b"leader-epoch", [arg]) => {
