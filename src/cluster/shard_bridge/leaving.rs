@@ -22,7 +22,7 @@ const RELEASE_TIMEOUT: Millis = Millis(5000);
 const CYCLE_RUNS_MAX: u32 = 20;
 
 impl Bridge {
-    /// Starts a move. An operator's move replaces any other, and is replaced by none.
+    /// Starts a move. An operator's move takes precedence over automatic ones.
     pub fn await_release(
         &mut self,
         cx: &mut Context,
@@ -87,7 +87,7 @@ impl Bridge {
         let is_needed = cx.is_shard_member(cx.my_id())
             && cx.shard_hard_state().requires_quorum
             && !cx.standing.member.report.as_ref().is_some_and(can_shrink);
-        // A replica that has just arrived is no member yet, but is about to become one.
+        // A replica that has just arrived is not a member yet, but is about to become one.
         let remaining = cx.table.replicas_of(cx.table.served_by()).count();
         let is_spare = remaining > 2 * cx.settings.replicas_to_ack as usize;
         self.pending_move.is_none() && !is_needed && is_spare
@@ -121,8 +121,8 @@ impl Bridge {
         }
     }
 
-    /// Records that the member has reported its slots. Returns its primary, if that may have taken
-    /// a shard ID before the member had loaded its log.
+    /// Records that the member has reported its slots. Returns this node's primary if its shard ID
+    /// must be checked again, because it may have changed before the member had loaded its log.
     pub fn on_slot_status(&mut self, cx: &Context) -> Option<NodeId> {
         let is_due = self.awaits_log(cx);
         self.knows_logged_slots = cx.dataset.is_loaded;
@@ -187,8 +187,8 @@ pub fn primary_of_former_member(cx: &Context) -> Option<NodeId> {
     (mine.slot_count == 0 && theirs.id != mine.id && !theirs.is_me()).then_some(theirs.id)
 }
 
-/// Whether this node replicates from another primary of its group, which it does unless gossip
-/// decides that through the slots of this node's own.
+/// Whether this node may switch to `leader`, another primary of its group. If this node or its
+/// primary has slots that no log records, slot claims normally decide that instead.
 pub fn may_follow(cx: &Context, leader: NodeId) -> bool {
     let mine = cx.table.primary_of(cx.table.me());
     let is_primary = cx.table.get(leader).is_some_and(Node::is_primary);
@@ -204,7 +204,7 @@ pub fn may_follow(cx: &Context, leader: NodeId) -> bool {
 /// Whether this node may leave its shard only after a release.
 pub fn needs_release(cx: &Context, reason: Reason) -> bool {
     let hard_state = cx.shard_hard_state();
-    // Version 1 has no way to release a node, but the member can refuse a migration.
+    // Shard protocol version 1 cannot release a node, but can refuse a replica migration.
     match reason {
         Reason::Gossip => hard_state.group.active().is_some(),
         Reason::Operator => hard_state.group.current.is_some(),

@@ -33,7 +33,7 @@ impl Bridge {
             None if has_moved => MessageKind::Gone { exit: Exit::Left, voted_term: None },
             None => return,
         };
-        // The sender repeats its request, so a reply need not wait for the save.
+        // The sender repeats its request, so drop the reply rather than defer it until the save.
         if message.kind.is_reply() || !output.is_persisted || self.is_leaving {
             return;
         }
@@ -59,10 +59,10 @@ pub(super) fn send_shard_message(cx: &mut Context, bus: &Bus, to: NodeId, messag
     }
 }
 
-/// On a leader: tells the nodes of its shard that have another primary, without slots, that
-/// this node leads. No claim of slots would tell them. It also tells a member that has slots,
-/// which may still lead an earlier term or generation. A leader without slots tells any such
-/// node of its shard.
+/// On a leader: sends `Leads` to the nodes of its shard whose primary is another node without
+/// slots, since no slot claim would redirect them. It also notifies members that own slots, which
+/// may still lead an earlier term or generation. A leader without slots notifies every slot owner
+/// in its shard.
 pub fn announce_leadership(cx: &mut Context, bus: &Bus) {
     let Some(leading) = cx.standing.member.leading else { return };
     let (me, output) = (cx.table.me(), &cx.standing.member);
@@ -85,7 +85,7 @@ pub fn announce_leadership(cx: &mut Context, bus: &Bus) {
 pub fn admits(cx: &Context, node: &Node, message: &ShardMessage) -> bool {
     let primary = cx.table.served_by();
     // A member may have left for the node that has replaced this primary without shard votes. If
-    // this primary continued without it, it would take the slots back from a later group.
+    // this primary continued without that member, it would take the slots back from a later group.
     let theirs = cx.table.primary_of(node);
     if matches!(message.kind, MessageKind::Gone { exit: Exit::Left, .. })
         && theirs.is_voter()

@@ -201,8 +201,9 @@ pub fn await_member_tick(cx: &mut Context) {
     }
 }
 
-/// Whether a replica campaigns only with shard votes. Its heartbeats say so. After a restart, the
-/// member list decides until the first one arrives, and a node without that list assumes it.
+/// Whether a replica campaigns only with shard votes. Its heartbeats say so. Until the first
+/// heartbeat after a restart, this is assumed of members, or of all replicas if the member list is
+/// unknown.
 fn needs_shard_votes(cx: &Context, replica: &Node) -> bool {
     if replica.has_sent_heartbeat {
         return replica.has(NodeFlags::SHARD_MESSAGES);
@@ -211,7 +212,8 @@ fn needs_shard_votes(cx: &Context, replica: &Node) -> bool {
     cx.shard_hard_state().requires_quorum && (lacks_list || cx.is_shard_member(replica.id))
 }
 
-/// Whether a node cannot stay a member. Without a group, no probe finds one that has moved.
+/// Whether a node cannot stay a member. Without a group, probes cannot detect a member that has
+/// moved to another shard, so its shard ID decides.
 fn is_barred(cx: &Context, node: &Node) -> bool {
     node.has(NodeFlags::NOFAILOVER)
         || cx.shard_hard_state().group.current.is_none()

@@ -52,7 +52,7 @@ pub struct Announcement {
 }
 
 impl Announcement {
-    /// The address, in `network`, of a node that has the address `internal` among the nodes.
+    /// The address, in `network`, of a node whose cluster-internal address is `internal`.
     #[must_use]
     pub fn address(&self, internal: &Address, network: Network) -> Address {
         let ip = match network {

@@ -80,12 +80,12 @@ pub struct Node {
     /// The human-readable node name. Empty when not announced.
     pub nodename: String,
     pub announcement: Announcement,
-    /// It may be sent this node's announcement. Cleared with the outbound link, because another
-    /// program may run the node afterwards.
+    /// It may be sent this node's announcement. Cleared with the outbound link, because the peer
+    /// may restart as a different server, such as Redis.
     pub reads_announcements: bool,
     /// The shard ID. Unknown for nodes older than Redis 7.2.
     pub shard: Option<ReplId>,
-    /// Version of its slot claims. 0 for a replica.
+    /// The version of its slot claims. A replica announces its primary's instead.
     pub config_epoch: ConfigEpoch,
     /// The slots it owns. [`super::node_table::NodeTable`] keeps this consistent with the slot map.
     pub slots: SlotSet,

@@ -290,7 +290,7 @@ impl NodeTable {
         claims.max().unwrap_or(ConfigEpoch(0)).0.max(current.0)
     }
 
-    /// Asserts the invariants, as far as that takes no scan of the slots. O(nodes).
+    /// Asserts the invariants that need no scan of the slots. O(nodes).
     pub(in crate::cluster) fn check_nodes(&self) {
         for node in self.nodes.iter() {
             assert_eq!(node.is_me(), node.id == self.me, "I1: {}", node.id);
@@ -300,7 +300,7 @@ impl NodeTable {
         }
     }
 
-    /// Asserts I2 and I3 for the number of each node's slots. O(nodes + ranges of slots).
+    /// Asserts that each node's `slot_count` matches the slot map. O(nodes + ranges of slots).
     pub(in crate::cluster) fn check_counts(&self) {
         let mut counts = BTreeMap::new();
         self.shares().for_each(|(count, owner)| *counts.entry(owner).or_default() += count);

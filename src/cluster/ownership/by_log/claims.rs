@@ -6,7 +6,7 @@
 //!
 //! - the claimant is an earlier primary of this shard, or
 //! - the claim predates the transfer that brought the slot here, or
-//! - the claimant stops claiming it, as a leader does whose log does not have it.
+//! - the claimant stops claiming it, as any leader does if its log lacks the slot.
 //!
 //! Any other conflict waits for an operator, since two owners would outbid each other forever.
 
@@ -29,7 +29,7 @@ use crate::shard::slots::{Acquisition, Decision, OpenSlot, SlotEntry, SlotState}
 /// How long an owned slot must have been unclaimed before the leader claims it again. A slot that
 /// moves between two other shards can look unclaimed for a moment.
 const UNCLAIMED_DELAY: Millis = Millis(1000);
-/// The most open slots whose other node one tick updates in the log.
+/// The most MIGRATING or IMPORTING slots whose peer node is updated in the log per tick.
 const UPDATES_PER_TICK: usize = 64;
 
 /// The acquisitions among a log's decisions.

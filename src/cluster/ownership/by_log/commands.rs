@@ -13,7 +13,7 @@ use crate::cluster::ownership::by_log;
 use crate::cluster::topology::Change;
 use crate::shard::slots::{Acquisition, OpenSlot, SlotEntry, TransferId};
 
-/// The bounds of how long a command waits, which is the node timeout otherwise.
+/// A command's timeout is the node timeout, clamped to these bounds.
 const TIMEOUT_MIN: Millis = Millis::from_secs(3);
 const TIMEOUT_MAX: Millis = Millis::from_secs(10);
 /// The interval at which a target repeats its request for a slot.
@@ -34,7 +34,7 @@ enum Wait {
     Claim,
     /// SETSLOT IMPORTING: the start of the guarantee.
     Guarantee { slot: Slot, source: NodeId },
-    /// SETSLOT NODE at the target: the slot's owner, which was last asked then.
+    /// SETSLOT NODE at the target: an answer from the slot's owner.
     Source { slot: Slot, asked: Asked },
     /// SETSLOT NODE at the source: the slot's departure from the log.
     Departure { slot: Slot, to: NodeId },
@@ -183,7 +183,7 @@ impl ByLog {
         let state = cx.slot_state();
         let is_owned = state.is_some_and(|state| state.owned.contains(slot));
         let is_released = state.is_some_and(|state| state.released().contains(slot));
-        // Keys that this shard has given up must not return among the new ones.
+        // Keys that this shard has given up must not reappear among the imported ones.
         let has_old_keys = !is_empty && state.is_some_and(|state| state.given_away.contains(slot));
         let open = match change {
             Change::Import(node) | Change::Migrate(node) if twins::is_twin(cx, node) => {
@@ -280,7 +280,7 @@ impl ByLog {
         let named = || cx.table.get(*cx.table.importing.get(&slot)?);
         let owner = cx.table.owner(slot).or_else(named).filter(|_| !state.owned.contains(slot));
         let Some((source, epoch)) = owner.map(|node| (node.id, node.config_epoch)) else {
-            // The slot map may lack both for a moment, so a slot with a source is not free.
+            // Owner and source may both be unknown briefly, so an open or requested slot waits.
             if state.owned.contains(slot) || !bump && asked.is_none() {
                 self.append_for(cx, &[number], SlotEntry::Add(slots), assign);
             }

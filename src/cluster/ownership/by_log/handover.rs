@@ -15,9 +15,9 @@ use crate::shard::slots::{Release, SlotEntry, SlotLogId};
 /// What the source does with a slot if it is empty.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Purpose {
-    /// Release it to this node and its log.
+    /// Release it to the given node and its log.
     Release(NodeId, SlotLogId),
-    /// Give it to this node without a transfer.
+    /// Give it to the given node without a transfer.
     GiveAway(NodeId),
 }
 
@@ -45,7 +45,7 @@ impl ByLog {
         }
     }
 
-    /// Takes the result of [`Order::CountKeys`].
+    /// Handles the result of [`Order::CountKeys`].
     pub fn on_keys_counted(&mut self, cx: &mut Context, jobs: &Jobs, slot: Slot, is_empty: bool) {
         let Some(purpose) = self.counting.remove(&slot) else { return };
         cx.refresh_view();

@@ -51,7 +51,7 @@ enum Step {
     Grant(TransferId, Option<JobId>),
     /// Ask the target for its decision.
     Ask(TransferId),
-    /// Report the decision to this node of the source.
+    /// Report the decision to the given node of the source shard.
     Answer(NodeId, TransferId),
     /// Claim the slots of this import, and end it.
     EndImport(JobId),
@@ -64,7 +64,7 @@ enum Step {
     },
     /// Send this node's claims to all nodes.
     Announce,
-    /// Take a new shard ID, if a separate shard still has this one's.
+    /// Take a new shard ID, if a separate shard still has the same one.
     NewShardId,
     Send(NodeId, TransferMessage),
     /// Reply to the operator's command with this number.
@@ -74,12 +74,12 @@ enum Step {
 /// The state machine's knowledge of the slots in its shard's log, and its work in progress on them.
 #[derive(Clone, Debug, Default)]
 pub struct ByLog {
-    /// The member's latest status. Invariant: the standing has its state.
+    /// The member's latest status. Invariant: [`Context::slot_state`] returns its slot state.
     status: SlotStatus,
     /// The latest ticket, see [`shard::slots::SlotLog`].
     issued: u64,
-    /// The steps that wait for a commit, each with the ticket of its entry.
-    /// Invariant: the tickets are issued and ascend, and no step waits outside a term.
+    /// The steps that wait for a commit, each with the ticket of its entry. Invariant: the tickets
+    /// ascend and are at most `issued`, and steps wait only on a leader.
     waiting: Vec<(u64, Step)>,
     /// The slots that uncommitted entries give to this shard, each with the entry's ticket.
     gains: Vec<(u64, SlotSet)>,
@@ -89,9 +89,9 @@ pub struct ByLog {
     commands: Commands,
     /// For each node that has sent a frame: whether its shard keeps its slots in the log.
     peers: BTreeMap<NodeId, bool>,
-    /// A primary that has had this shard's ID, and has been reachable, since that time.
+    /// Another reachable primary with this shard's ID, and when it was detected.
     twin: Option<(NodeId, Millis)>,
-    /// Owned slots that no node has claimed since that time.
+    /// Owned slots that no node claims, and since when.
     unclaimed: Option<(SlotSet, Millis)>,
     /// Owned slots that another shard claims, which wait for an operator.
     conflicts: SlotSet,
@@ -161,7 +161,8 @@ impl ByLog {
         cx.send_to_member(shard::Input::AppendSlots { term, ticket, entry });
     }
 
-    /// Performs `step` after a barrier, unless the same step is waiting already.
+    /// Performs `step` once a barrier (a no-op entry) commits, unless the same step is waiting
+    /// already.
     fn after_barrier(&mut self, cx: &mut Context, step: Step) {
         if !self.is_waiting_for(|waiting| *waiting == step) {
             self.append(cx, SlotEntry::Barrier, [step]);
@@ -191,7 +192,7 @@ impl ByLog {
             // The log no longer has its transfers, so gossip and timeouts decide about the exports.
             self.open.clear();
             jobs.detach_from_log(cx);
-            // The last state of the log may have reported its decisions about imports already.
+            // End imports by the previous slot state, whose decisions a source may already know.
             if let Some(state) = before.state.filter(|_| cx.table.me().is_primary()) {
                 for id in jobs.ids(|job| job.stage == Stage::Acquiring) {
                     self.end_import(cx, jobs, &state, id);

@@ -43,7 +43,8 @@ impl ByLog {
         }
     }
 
-    /// Handles a message from the primary of another shard. The sender repeats what matters.
+    /// Handles a message from the primary of another shard. It may be dropped: requests are
+    /// retried.
     pub fn receive(
         &mut self,
         cx: &mut Context,

@@ -19,7 +19,7 @@ use crate::cluster::ownership::ranges_for_log;
 use crate::cluster::topology::nodes_conf::ranges;
 use crate::shard::slots::{Release, SlotEntry, SlotLogId, SlotState, TransferId};
 
-/// The interval at which the source repeats its question for the decision.
+/// The interval at which the source repeats its request for the decision.
 const ASK_INTERVAL: Millis = Millis(300);
 const NOT_RELEASED: &str = "The shard's log could not release the slots";
 
@@ -51,7 +51,7 @@ impl OpenTransfer {
     }
 }
 
-/// Whether `names` includes the job of a release. No names stand for all releases.
+/// Whether `names` includes the job of a release. An empty list matches every release.
 fn is_named(release: &Release, names: &[String]) -> bool {
     names.is_empty() || release.job.is_some_and(|job| names.contains(&job.to_string()))
 }
@@ -210,7 +210,7 @@ impl ByLog {
         let other = state.releases.keys().copied().find(|open| *open != id);
         let lowest = other.unwrap_or_else(|| state.next_transfer(term));
         let closed = Step::Send(from, TransferMessage::Closed { lowest });
-        // In a later config epoch, this node's claims have omitted the slots.
+        // If the config epoch has risen since the release, this node's claims omitted the slots.
         let is_later = release.epoch < cx.table.me().config_epoch;
         let steps = is_later.then_some(Step::Announce).into_iter().chain([closed]);
         if is_acquired {

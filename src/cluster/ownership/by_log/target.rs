@@ -15,11 +15,11 @@ use crate::cluster::ownership::by_log;
 use crate::shard::Problem;
 use crate::shard::slots::{Acquisition, Decision, SlotEntry, SlotState, TransferId};
 
-/// The interval at which the target asks the sources of its decisions whether they are closed.
+/// The interval at which the target asks sources whether they have closed the decided transfers.
 const PRUNE_INTERVAL: Millis = Millis::from_secs(3);
-/// How long a shard without slots stays for sources that may still ask it, before it may dissolve.
+/// How long a shard without slots delays dissolving while a source may still ask for a decision.
 const SOURCES_TIMEOUT: Millis = Millis::from_secs(60);
-/// The most decisions that questions may create. A source has one open transfer per slot at most.
+/// The cap on decisions created by `Ask` messages. A source has at most one open transfer per slot.
 const DECISIONS_MAX: usize = 16384;
 const COMMIT_LATE: &str = "The target's shard took more than half of cluster-node-timeout to \
     commit the slots: check its replicas, then repeat the migration";
@@ -44,7 +44,8 @@ impl ByLog {
 
     /// Whether this node, which keeps no slots in its log, may import a slot key by key. It would
     /// take the slot without asking the source, whose primary may be deposed and lack the latest
-    /// keys. So a node with the setting waits for its guarantee if the source could be asked.
+    /// keys. So a node with `min-replicas-to-ack` waits for its guarantee if the source could be
+    /// asked.
     pub(super) fn may_import_from(&self, cx: &Context, source: NodeId) -> bool {
         self.may_take_slots(cx)
             && (cx.settings.replicas_to_ack == 0
@@ -123,14 +124,14 @@ impl ByLog {
             info!(job = %id, slots = slots.len(), "slot migration: took ownership of the slots");
             jobs.enter_stage(cx, id, Stage::Granted);
         } else if is_claimed || transfer.is_some() {
-            // A missing claim follows when the source has learned of the decision.
+            // Any remaining slots are claimed once the source has learned of the decision.
             self.end_job(cx, jobs, id, Stage::Success, "");
         } else {
             self.fail_job(cx, jobs, id, "The source has taken the slots back");
         }
     }
 
-    /// Handles a source's question for a decision. If there is one already, the `Abort` changes
+    /// Handles a source's request for a decision. If there is one already, the `Abort` changes
     /// nothing, and its commit shows that the decision is committed.
     pub(super) fn on_question(&mut self, cx: &mut Context, from: NodeId, id: TransferId) {
         let Some(state) = cx.slot_state() else { return };

@@ -3,7 +3,7 @@
 //! A twin is normally the old or new primary of a failover, and one soon follows the other. But a
 //! shard without slots or group can split for good, and each part may then start its own log.
 //! Gossip would take a slot move between them for a failover, and make one part replicate the
-//! other. So twins exchange no slots, and a leader whose twin stays takes a new shard ID.
+//! other. So twins exchange no slots, and a leader whose twin persists takes a new shard ID.
 
 use tracing::warn;
 
@@ -46,7 +46,7 @@ pub fn is_twin(cx: &Context, id: NodeId) -> bool {
         && cx.table.shares_shard(id, cx.my_id())
 }
 
-/// A twin that answers pings and is no member of this node's group.
+/// A twin that answers pings and is not a member of this node's group.
 fn live_twin(cx: &Context) -> Option<NodeId> {
     let mine = cx.table.me().shard;
     let live = cx.table.iter().filter(|it| it.shard == mine && !it.has(NodeFlags::FAILING));

@@ -47,7 +47,8 @@ pub struct Saved {
     pub bus_port: Option<u16>,
 }
 
-/// Renders the file. As in Redis 7.2, a node's address has its plain port, and a key its TLS port.
+/// Renders the file. As in Redis 7.2, a node's address has its plain port, and `tls-port=` its TLS
+/// port.
 #[must_use]
 pub fn render(table: &NodeTable, current: Epoch, last_vote: Epoch) -> String {
     let mut text = String::with_capacity(table.node_count() * 160 + 64);

@@ -254,7 +254,7 @@ fn parse_address(node: &mut Node, text: &str, tls_bus: bool) -> Result<(), ConfP
         return Err(ConfProblem::Address);
     }
     node.hostname = parts.next().unwrap_or_default().to_owned();
-    // A key names the other port. Redis 7.0 writes none, and its one port is of the bus's kind.
+    // A key names the other port. Redis 7.0 writes none, and its port is TLS if the bus is.
     let (mut other_port, mut is_tls_first) = (0, tls_bus);
     for pair in parts {
         let (key, value) = pair.split_once('=').ok_or(ConfProblem::Address)?;

@@ -88,7 +88,7 @@ pub fn decide(
         if !view.is_single_shard {
             return Err(Refusal::CrossSlot);
         }
-        // A former primary without the setting may have started a migration.
+        // A former primary without `cluster-single-shard` may have started a migration.
         if view.has_migration() {
             return Err(Refusal::TryAgain);
         }

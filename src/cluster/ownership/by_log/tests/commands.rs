@@ -195,7 +195,7 @@ fn slot_does_not_return_before_its_old_keys_are_deleted() {
     world.nodes[S].keys = 0;
     assert_eq!(set_slot(&mut world, S, SetSlot::Importing, T), Some(Ok(())));
 
-    // The keys of an import that was closed are no old keys.
+    // The keys of an import that was closed do not count as old keys.
     world.nodes[S].keys = 1;
     assert_eq!(set_slot(&mut world, S, |_| SetSlot::Stable, S), Some(Ok(())));
     assert_eq!(set_slot(&mut world, S, SetSlot::Importing, T), Some(Ok(())));
