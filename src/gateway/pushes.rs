@@ -1,4 +1,5 @@
-//! Pushes: the messages, confirmations and invalidations of several nodes, as those of one server.
+//! Pushes: the messages, confirmations and invalidations of several nodes, merged as if they came
+//! from one server.
 //!
 //! Channels and patterns are subscribed on the first primary. Keyspace events stay on the node that
 //! has the key, so a subscription that can match one is also made on the other primaries.
@@ -6,7 +7,7 @@
 use super::link::Remote;
 use crate::resp::scanner;
 
-/// The starts of the channels of keyspace events.
+/// The channel prefixes of keyspace events.
 const EVENTS: [&[u8]; 2] = [b"__keyspace@", b"__keyevent@"];
 /// The invalidation of everything that a RESP3 client has cached.
 pub(super) const INVALIDATE_ALL: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
@@ -22,11 +23,11 @@ fn is_event(channel: &[u8]) -> bool {
 }
 
 pub(super) enum Push {
-    /// The client gets the same from the first primary.
+    /// The client gets the same push from the first primary.
     Duplicate,
     /// A message or confirmation that only this node sends.
     Message,
-    /// A keyspace event from another node than the first primary.
+    /// A keyspace event from a node other than the first primary.
     Event,
     /// The confirmation for a shard channel. The frame's last bytes count one node's channels.
     ShardChange {

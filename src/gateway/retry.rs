@@ -72,7 +72,7 @@ impl Retry {
         self.pause_end
     }
 
-    /// Whether the refusals are more than the redirects of a slot that has moved.
+    /// Whether a part was refused more often than the redirects of a moved slot can explain.
     pub fn is_waiting(&self) -> bool {
         self.waiting.is_some_and(|(_, _, refusals)| refusals > IMMEDIATE_MAX)
     }
@@ -96,7 +96,7 @@ impl Retry {
                 self.pause_end = Some(now + Millis(1 << (*refusals).min(8)).min(PAUSE_MAX));
             }
         }
-        // A pause that seems longer than the longest means that the clock was set back.
+        // A remaining pause above the maximum means that the clock was set back.
         if self.pause_end.is_some_and(|end| now < end && end.since(now) <= PAUSE_MAX) {
             return Decision::Pause;
         }

@@ -17,9 +17,9 @@ pub(super) enum Target {
     Home,
     First,
     Slot(Slot),
-    /// This primary, or after a failover the new owner of this slot of it.
+    /// This primary, or after a failover the new owner of this slot, which was one of its slots.
     Shard(NodeId, Slot),
-    /// Only this node. If it refuses, the part is skipped.
+    /// Only this node. If it refuses, the round's kind decides what happens: see `Router::refuse`.
     Node(NodeId),
 }
 
@@ -61,9 +61,9 @@ pub(super) struct Traits {
 /// How a request's reply follows from those of its parts.
 #[derive(Debug)]
 pub(super) enum Reply {
-    /// It is known, and encoded.
+    /// The encoded reply, which is already known.
     Ready(Cow<'static, [u8]>),
-    /// That of the only part, or a nil array if it was skipped.
+    /// The reply of the only part, or a nil array if it was skipped.
     Relayed,
     Merged(Merge),
     /// An array: for each key, the next element from the part with this index.
@@ -83,7 +83,7 @@ pub(super) enum Kind {
     Slots,
     First,
     Home,
-    /// This and the following kinds are those of one request.
+    /// A round of this kind, or of any kind below, has a single request.
     Barrier,
     Blocking,
     Info,
@@ -223,7 +223,7 @@ impl Round {
         self.write_replies(out);
     }
 
-    /// Writes a push behind the reply of the request `after`.
+    /// Writes a push after the reply of the request `after`.
     pub fn push(&mut self, after: Option<usize>, pieces: &[&[u8]], out: &mut Encoder) {
         for piece in pieces {
             match after.filter(|&request| request >= self.written) {

@@ -26,7 +26,7 @@ pub(crate) enum LinkFailure {
 }
 
 impl<T: Default> Router<T> {
-    /// Removes the link at this index, and decides about its parts.
+    /// Removes the link at this index, and decides what happens to its parts.
     #[cold]
     pub fn fail(&mut self, at: usize, failure: &LinkFailure) {
         if matches!(failure, LinkFailure::Ended) {
@@ -82,7 +82,7 @@ impl<T: Default> Router<T> {
     pub fn adopt(&mut self, layout: Rc<Layout>) {
         let old = std::mem::replace(&mut self.layout, layout);
         self.links[HOME].node = self.layout.view.my_id();
-        // A request that no node has got can still go to the new primary.
+        // A request that no node has received can still go to the new primary.
         let has_begun = self.round.in_flight() > 0 || self.round.parts.len() > 1;
         let kind = self.round.kind.filter(|_| has_begun);
         let has_channels = self.links.iter().any(|link| link.remote.channels > 0)

@@ -48,7 +48,7 @@ pub(crate) struct Router<T> {
     layout: Rc<Layout>,
     /// The parsed requests. They stay until their round ends, for retries.
     batch: Batch,
-    /// The number of those that are planned.
+    /// The number of requests in `batch` that have been planned.
     planned: usize,
     round: Round,
     retry: Option<Box<Retry>>,
@@ -103,7 +103,7 @@ impl<T: Default> Router<T> {
             && !(self.is_blocked() && self.round.in_flight() > 0)
     }
 
-    /// Whether a request may wait for as long as the client has asked for.
+    /// Whether a blocking request is in progress, which may wait until the client's own timeout.
     pub fn is_blocked(&self) -> bool {
         matches!(self.round.kind, Some(Kind::Blocking | Kind::Wait))
     }

@@ -79,8 +79,8 @@ impl<T: Default> Router<T> {
             Push::Message | Push::Event | Push::Tracking => {}
         }
         let pieces = [if is_resp2 { &b"*"[..] } else { b">" }, body, count.as_bytes()];
-        // A confirmation waits until all nodes have subscribed. The events of other nodes follow
-        // the confirmation of a subscription, and precede that of its end.
+        // A confirmation waits until all nodes have subscribed. The events of other nodes follow a
+        // subscribe confirmation, and precede an unsubscribe confirmation.
         let is_event = matches!(push, Push::Event);
         let buffer = match kind {
             Some(Kind::Subscribe) => &mut self.deferred[usize::from(is_event)],

@@ -12,7 +12,7 @@ use crate::keyspace::slot_store::SlotStore;
 
 /// Up to this many late slots are searched linearly. With more, the batch builds an index.
 const UNINDEXED_MAX: u32 = 24;
-/// How often a late lock is tried. Most holders need less than a microsecond.
+/// The number of attempts to take a late lock. Most holders need less than a microsecond.
 const TRIES: usize = 64;
 
 /// The slots of a suspended batch, with their counts from when they were first locked.

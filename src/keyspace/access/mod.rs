@@ -73,7 +73,7 @@ pub struct SideEffect {
     pub key: Box<[u8]>,
 }
 
-/// What happened to the key of an [`SideEffect`].
+/// What happened to the key of a [`SideEffect`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SideEffectKind {
     /// A lookup found it expired and deleted it.
@@ -241,7 +241,7 @@ impl LockedSlots<'_> {
     }
 
     /// Looks a key up for its properties. Counts a hit or a miss, but leaves the LRU/LFU metadata
-    /// alone. With `report_miss`, a miss is also recorded as an incident.
+    /// alone. With `report_miss`, a miss is also recorded as a side effect.
     #[inline]
     pub fn inspect(&mut self, key: &Key<'_>, report_miss: bool) -> Option<EntryRef<'_>> {
         match self.live(key) {
@@ -368,7 +368,7 @@ impl LockedSlots<'_> {
         }
     }
 
-    /// Like [`LockedSlots::add`], but records no incident for the creation.
+    /// Like [`LockedSlots::add`], but records no side effect for the creation.
     #[inline]
     fn add_quietly(&mut self, key: &Key<'_>, mut entry: Entry) {
         if self.expiry == Expiry::Hide

@@ -15,7 +15,8 @@ const CHUNK_WORDS: usize = 1024;
 /// whole table at once would exceed `maxmemory` and stall the writer.
 const ALLOCATION_ODDS: u64 = 128;
 const WORDS_PER_KEY: u64 = 2;
-/// A new table takes at most this share of `maxmemory`, and an existing one a point more.
+/// A new table takes at most this percentage of `maxmemory`. An existing table may take one
+/// percentage point more.
 const PERCENT_MAX: u64 = 3;
 
 type Chunk = [AtomicU32; CHUNK_WORDS];

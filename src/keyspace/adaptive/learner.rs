@@ -9,10 +9,10 @@ use crate::base::Rng;
 use crate::keyspace::evict::{Draw, Sampler};
 use crate::keyspace::keyspace::Keyspace;
 
-/// A census samples one key in so many, up to [`CENSUS_MAX`].
+/// A census samples one in this many keys, up to [`CENSUS_MAX`].
 const CENSUS_PART: u64 = 32;
 const CENSUS_MAX: u64 = 256;
-/// New densities are computed after both so many ticks and so many accesses.
+/// New densities are computed after both this many ticks and this many accesses.
 const UPDATE_AFTER: (u64, u64) = (4, 2048);
 /// The half-life of observations in ticks and in accesses. The longer one applies.
 const HALF_LIFE: (f32, f32) = (256.0, 50_000.0);
@@ -40,7 +40,7 @@ impl Learner {
     pub(super) fn end_tick(&mut self, state: &Adaptive, keyspace: &Keyspace, rng: &mut Rng) {
         let keys = keyspace.database_numbers().map(|db| keyspace.counts(db).0 as u64).sum();
         let accesses = state.ticker.restart(keys);
-        // The keys of a fuller cache are from another policy, so their reuses are unknown.
+        // A cache that starts over half full has keys from another policy, with unknown reuses.
         let is_filling = keyspace.accounting().used() < state.ticker.limit.load(Relaxed) / 2;
         if self.censuses == 0.0 && is_filling {
             self.model = Model::for_new_cache();

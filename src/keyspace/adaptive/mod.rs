@@ -1,10 +1,10 @@
 //! The adaptive eviction policies: they evict the sampled key with the fewest expected hits per
-//! byte and time. Decision 6 explains the method.
+//! byte and time. `docs/decisions/0006-eviction.md` explains the method.
 //!
 //! An entry's `stamp` gives its class and age. A batch's `recorder` counts reuses by class and age,
-//! also those of the `ghosts` of evicted keys. When the `ticker` ends a tick, the `learner` adds a
-//! census to the `model`, and publishes the `ranking` that eviction reads. `estimate` applies the
-//! same ranking to simulated caches of other sizes.
+//! including those of the `ghosts` of evicted keys. When the `ticker` ends a tick, the `learner`
+//! adds a census to the `model`, and publishes the `ranking` that eviction reads. `estimate`
+//! applies the same ranking to simulated caches of other sizes.
 //!
 //! Lock order: the learner, slots, the estimator.
 

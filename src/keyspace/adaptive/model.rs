@@ -106,8 +106,8 @@ impl Model {
     }
 }
 
-/// The density that a key has whatever was observed. When the workload changes, it keeps recently
-/// used keys as LRU would, until the observations catch up.
+/// The density that a key gets regardless of the observations. When the workload changes, it keeps
+/// recently used keys as LRU would, until the observations catch up.
 fn recency_bonus(reused: f32) -> Curve {
     std::array::from_fn(|band| (RECENCY.0 / band_start(band) + reused) / band_start(band))
 }

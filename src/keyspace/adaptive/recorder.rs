@@ -25,7 +25,7 @@ pub(super) struct ThreadCounts {
     pub hits: Cells<AtomicU32>,
     /// The reads that found their key, and those that did not.
     pub reads: [AtomicU64; 2],
-    /// The accesses and inserted bytes that the ticker lacks.
+    /// The accesses and inserted bytes not yet reported to the ticker.
     unreported: [AtomicU64; 2],
     /// Whether the latest batch has inserted keys.
     is_inserting: AtomicBool,
@@ -55,7 +55,7 @@ pub(in crate::keyspace) enum Use {
     Read,
     /// A change that depends on the old value, such as INCR or HSET.
     Update,
-    /// A change that would be the same without the key. It renews the key, but is no reuse.
+    /// A change that would be the same without the key. It renews the key, but is not a reuse.
     Overwrite,
 }
 
@@ -173,7 +173,7 @@ impl Recorder {
         }
     }
 
-    /// Adds the batch's counts to those of its thread. Its slots have `grown` by so many bytes.
+    /// Adds the batch's counts to those of its thread. `grown` is its slots' growth in bytes.
     pub(in crate::keyspace) fn report_counts(&mut self, grown: i64) {
         let (counts, ticker) = (self.state().own_counts(), &self.state().ticker);
         counts.reads.iter().zip(self.reads).for_each(|(sum, more)| _ = add(sum, more));

@@ -47,7 +47,7 @@ impl Stamp {
         Stamp(size << 19 | u32::from(level) << 16 | u32::from(tick))
     }
 
-    /// Any bits are a valid stamp, also those that another policy has written.
+    /// Any bits are a valid stamp, even those that another policy has written.
     #[inline]
     pub(in crate::keyspace) fn of(bits: u32) -> Stamp {
         Stamp(bits % (1 << Stamp::BITS))

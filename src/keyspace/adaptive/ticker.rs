@@ -1,7 +1,7 @@
 //! The length of a tick, the unit of the adaptive policies' logical time.
 //!
-//! A tick needs both accesses and insertions. So a scan ages the other keys little, and time passes
-//! slowly in a cache that takes no new keys.
+//! A tick normally needs both accesses and insertions. So a scan ages the other keys little, and
+//! time passes slowly in a cache that takes no new keys.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -11,9 +11,11 @@ use crate::base::CachePadded;
 /// A tick needs one access per this many keys, and insertions of `1 / LIMIT_PARTS` of the limit.
 const KEYS_PER_ACCESS: u64 = 64;
 pub(super) const LIMIT_PARTS: u64 = 4096;
-/// Insertions of this part of the limit suffice, or a few large keys would all be protected.
+/// Insertions of `1 / LIMIT_PARTS_ALONE` of the limit end a tick by themselves. Otherwise a few
+/// large keys would all be protected.
 const LIMIT_PARTS_ALONE: u64 = 16;
-/// One access per key suffices, but at least this many, so that the estimator sees reads.
+/// Accesses alone end a tick once there is one per key and at least this many in all, so that the
+/// estimator sees reads.
 const ACCESSES_ALONE_MIN: u64 = 1 << 16;
 
 /// The progress of the current tick.

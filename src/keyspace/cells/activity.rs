@@ -16,7 +16,7 @@ pub(super) const LOCKS_PER_SAMPLE: u32 = if cfg!(test) { 61 } else { 4093 };
 /// A database with this many samples is busy: about 160,000 locks a second, or a burst of 200,000.
 /// Loading a small database takes far fewer.
 pub(super) const BUSY_SAMPLES: u32 = 48;
-/// Each tick discards this fraction of the samples, rounded up.
+/// Each tick discards `1 / DECAY` of the samples, rounded up.
 const DECAY: u32 = 16;
 /// A pool with fewer occupied slots stays in the CPU cache. A busy database returns to the pool at
 /// half as many, for example after a flush.

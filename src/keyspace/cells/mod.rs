@@ -29,7 +29,7 @@ use crate::types::compact::prefetch;
 /// The array is freed when at most this many slots have keys. The distance to the size at which it
 /// is allocated keeps a database from moving back and forth.
 const OCCUPIED_MIN: usize = sparse::CELLS_MAX / 6 * 5;
-/// A small database keeps this many spare cells, and one more for four slots that have keys.
+/// A small database keeps this many spare cells, and one more for every four slots that have keys.
 const SPARE_CELLS: usize = if cfg!(test) { 8 } else { 128 };
 
 /// The memory that the cells of `occupied` slots take in the smaller of the two forms.

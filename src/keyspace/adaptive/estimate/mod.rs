@@ -1,8 +1,8 @@
 //! The estimate of the hit ratio at other memory limits.
 //!
 //! Keys are sampled by their hash, at a rate that falls until the sample fits its table (SHARDS;
-//! Waldspurger et al., FAST 2015). The policy is no stack algorithm, so each limit is simulated: as
-//! a cache of the sampled keys, scaled down by the rate. The caches use the real one's ranking,
+//! Waldspurger et al., FAST 2015). The policy is not a stack algorithm, so each limit is simulated:
+//! as a cache of the sampled keys, scaled down by the rate. The caches use the real one's ranking,
 //! because rates of reuse depend on the workload and not on the limit.
 
 mod records;
@@ -31,7 +31,7 @@ const POSITIONS_STEP: usize = 256;
 const POSITIONS_MAX: usize = 16_384;
 /// An estimate needs this many sampled keys.
 const RECORDS_MIN: usize = 160;
-/// A key counts as at most this part of a simulated cache, or one large key would empty it.
+/// A key counts as at most `1 / KEY_PART` of a simulated cache, so one large key cannot empty it.
 const KEY_PART: f64 = 32.0;
 /// An eviction compares this many keys, and reads at most [`SEARCHED_MAX`] positions for them.
 const CANDIDATES: usize = 16;
@@ -157,7 +157,7 @@ impl Estimator {
     /// `totals` is the node's hits and misses so far.
     pub(super) fn end_tick(&mut self, totals: [u64; 2], keys: u64, overhead: f64) {
         self.overhead = overhead;
-        // The keys have become far fewer. A higher rate needs the history of other keys.
+        // Start over if far fewer keys remain: a higher rate samples keys that have no history.
         let expected = (keys as f64 * self.rate()) as usize;
         if self.dropped > 0 && self.records.len().max(expected) < self.positions_max() / 16 {
             (self.dropped, self.records) = (0, Records::default());
@@ -182,7 +182,8 @@ impl Estimator {
     }
 
     /// Applies an event to all caches. A cache that misses where the real one hits stores the key,
-    /// as the client would. Returns the bytes that the smallest cache stored so, scaled up.
+    /// as the client would. Returns the bytes that the smallest cache stored in this way, scaled up
+    /// to all keys.
     pub(super) fn observe(
         &mut self,
         key: KeyId,

@@ -14,7 +14,7 @@ const UNSEEN_MAX: f64 = 0.02;
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct HitRatios {
     pub measured: Option<f64>,
-    /// With a half, twice and four times the memory.
+    /// The estimates with half, twice and four times the memory.
     pub estimated: Option<[f64; 3]>,
 }
 
