@@ -126,7 +126,7 @@ fn post_shared(cx: &mut Ctx<'_>, request: SharedRequest) -> CmdResult<Reply> {
 /// Whether this starting node may have missed the revocation of a client's user.
 #[must_use]
 pub fn may_be_revoked(server: &Server, client: &Client) -> bool {
-    // A client whose user has changed is killed before the condition ends.
+    // A client whose user has changed is killed before USERS_UNCONFIRMED is cleared.
     (server.conditions.load().contains(Condition::USERS_UNCONFIRMED) || client.shared.is_killed())
         && client.user.as_ref().is_some_and(|it| *it.name != *replication_user(&server.settings()))
 }

@@ -269,7 +269,7 @@ impl<'a> NestedCommand<'a> {
         let (garbage, written) = (cx.db.garbage.len(), cx.out.len());
         let result = cx.call(self.command, self.request, &self.keys);
         cx.db.select(outer_db);
-        // In a transaction, UNLINK and other fast commands must not wait for a large collection.
+        // In a transaction, fast commands such as UNLINK must not free a large value inline.
         if cx.within == CallContext::Script || !self.command.flags.contains(Flags::FAST) {
             cx.db.limit_garbage(garbage);
         }

@@ -173,7 +173,7 @@ pub struct Ctx<'a> {
     pub view: Option<&'a Arc<ClusterView>>,
     pub stats: &'a WorkerStats,
     pub rng: &'a mut Rng,
-    /// Owned by the caller that took the locks, which acts on them after the batch.
+    /// The batch's side effects. The caller that took the locks acts on them after the batch.
     pub effects: &'a mut Effects,
     /// The kinds of observers to notify of changes. Read under the locks, so that none is missed.
     pub observers: Observers,
@@ -207,7 +207,7 @@ impl Ctx<'_> {
         }
     }
 
-    /// Sets the time of the following commands, and applies a lease that has expired by then.
+    /// Sets the time of the following commands, and records whether the lease has expired by then.
     #[inline]
     pub fn set_time(&mut self, unix_micros: u64) {
         (self.now, self.unix_micros) = (Millis(unix_micros / 1000), unix_micros);

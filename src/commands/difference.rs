@@ -1,6 +1,6 @@
 //! The strategy of SDIFF and ZDIFF for many small operands.
 //!
-//! Looking up each member of the first operand in all others costs members times keys. The small
+//! Looking up each member of the first operand in all others costs O(members × operands). The small
 //! operands are therefore merged into one temporary set. Each remaining operand has at least half
 //! as many members as the first, so the cost is linear in the total number of members.
 

@@ -117,7 +117,7 @@ impl ClusterView {
     }
 
     /// Whether the slot is this node's and certainly not MIGRATING. After a restart, the slot map
-    /// may lack a state that the shard's log has, until that log is known.
+    /// may lack a MIGRATING state from the shard's log until that log is loaded.
     #[must_use]
     pub fn is_certainly_stable(&self, slot: Slot) -> bool {
         self.is_simply_mine(slot) && (self.has_slot_log || !matches!(self.state, State::Down(_)))
@@ -141,7 +141,7 @@ impl ClusterView {
             || !(self.migrating.is_empty() && self.importing.is_empty() && self.arriving.is_empty())
     }
 
-    /// Whether a slot is IMPORTING.
+    /// Whether any slot is IMPORTING.
     #[must_use]
     pub fn is_importing_keys(&self) -> bool {
         !self.importing.is_empty()

@@ -20,7 +20,7 @@ pub const ACL: Command = Command::new(
     acl,
 );
 
-/// Only reached without a subcommand, which its arity refuses.
+/// Unreachable in practice: the arity check rejects a call without a subcommand.
 fn acl(_: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Err(args.wrong_arity())
 }

@@ -43,7 +43,7 @@ impl ReplyKind {
     /// The kind for an admitted request.
     #[must_use]
     pub fn of(cx: &Ctx<'_>, asked: AdmissionRequest<'_>) -> ReplyKind {
-        // EXEC with watched keys is a comparison. After a change its commands are not even queued.
+        // EXEC reveals whether a watched key changed. If one did, its commands may not be queued.
         let execution = cx.execution.filter(|_| asked.command.spec.plan == Plan::Transaction);
         if execution.is_some_and(|execution| !execution.watching.keys.is_empty()) {
             return ReplyKind::Write;
@@ -66,7 +66,7 @@ pub fn admit_read(
     }
     match (ReplyKind::of(cx, asked), cx.conditions.contains(Condition::REPLICA)) {
         (ReplyKind::Other, _) | (ReplyKind::Write, false) => return Ok(()),
-        // A replica confirms nothing, and runs a script or an EXEC that turns out only to read.
+        // A replica cannot confirm. Check writes too: a script or EXEC may turn out only to read.
         (ReplyKind::Read | ReplyKind::Write, true) => return admit_on_replica(cx, keys),
         (ReplyKind::Read, false) => {}
     }
@@ -97,17 +97,17 @@ pub fn admit_read(
     Ok(())
 }
 
-/// Refuses the requests of a client that takes this replica for the primary.
+/// Refuses the requests of a client that mistakes this replica for the primary.
 fn admit_on_replica(cx: &mut Ctx<'_>, keys: &[Key<'_>]) -> Result<(), Refusal> {
     let expects_primary = match cx.view {
-        // Routing has accepted the keys, because the view is ahead of or behind the role.
+        // Without READONLY, routing accepts keys here only while view and role disagree.
         Some(_) => !keys.is_empty() && !cx.client.flags.contains(ClientFlags::READONLY),
         None => cx.server.durability.expects_primary(cx.client.shared.id),
     };
     if !expects_primary {
         return Ok(());
     }
-    // A client of sentinels looks the primary up again only when it reconnects.
+    // A Sentinel client looks the primary up again only when it reconnects.
     if cx.view.is_none() {
         cx.client.set(ClientFlags::CLOSE_AFTER_REPLY, true);
     }

@@ -10,7 +10,7 @@ struct Check {
     /// The check is skipped unless one of these conditions is set.
     on: Condition,
     run: fn(&Ctx<'_>, Flags) -> CmdResult<()>,
-    /// What monitoring reports. `None` if the check refuses nothing that the role should serve.
+    /// What monitoring reports. `None` if the check's refusals are normal for the node's role.
     obstacle: Option<Obstacle>,
 }
 
@@ -84,7 +84,7 @@ pub(super) fn can_skip_checks(cx: &Ctx<'_>, flags: Flags) -> bool {
 pub(super) fn check(cx: &Ctx<'_>, command: &Registered, flags: Flags) -> Result<(), Refusal> {
     if cx.client.is_trusted() {
         exit_if_replica_cannot_persist(cx, flags);
-        // Only CLIENT PAUSE, of either mode, holds the stream. Loading does not wait.
+        // Only CLIENT PAUSE, of either mode, pauses the replication stream, and not during a load.
         let is_held = cx.conditions.contains(Condition::REPLICA.union(Condition::PAUSE_WRITES))
             && !cx.conditions.contains(Condition::LOADING)
             && is_paused(flags, Condition::PAUSE_WRITES);
@@ -223,7 +223,7 @@ fn check_async_loading(_: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
     refuse(flags, Flags::NO_ASYNC_LOADING, CmdError::Loading)
 }
 
-/// A user that may be revoked can only log in and read the node's state. PEER needs no user.
+/// A possibly revoked user can only log in and read the node's state. PEER needs no user.
 fn check_users(cx: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
     let uses_data = Flags::READONLY | Flags::WRITE | Flags::NO_MANDATORY_KEYS | Flags::PUBSUB;
     let is_harmless = !flags.intersects(uses_data | Flags::ADMIN)

@@ -7,7 +7,7 @@ use crate::spec::{CmdError, CmdResult, Flags};
 use crate::state::ClientFlags;
 use crate::state::conditions::Condition;
 
-/// Checks that this node does not refer a command with these flags to its primary.
+/// Checks whether a command with these flags must be redirected to the primary.
 ///
 /// # Errors
 /// REDIRECT, with the primary's address.

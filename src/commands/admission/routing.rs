@@ -89,9 +89,8 @@ fn check_in(view: &ClusterView, cx: &mut Ctx<'_>, flags: Flags, keys: &[Key<'_>]
     Err(CmdError::owned(refusal.to_string()))
 }
 
-/// Deletes the expired ones among keys that are about to get ASK, so that the redirect's
-/// confirmation covers the deletion. A successor would revoke the target's value of a key that it
-/// still stores.
+/// Deletes expired keys before an ASK redirect, so that the redirect's confirmation covers the
+/// deletion. A promoted replica that still stored such a key would revoke the target's value.
 fn delete_expired(cx: &mut Ctx<'_>, keys: &[Key<'_>]) -> CmdResult<()> {
     for key in keys {
         cx.db.exists(key);

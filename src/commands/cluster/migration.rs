@@ -297,7 +297,7 @@ fn forward_control_message(cx: &mut Ctx<'_>, message: SourceMessage) -> CmdResul
     match message {
         SourceMessage::SnapshotEof | SourceMessage::Paused => {
             need.position = cx.server.log.write_position();
-            // The source's clients are paused during the last step, so it waits only for the
+            // The source's clients are paused during the last step, so this node waits only for the
             // durability of a normal write.
             let fsync = cx.settings.appendfsync;
             let is_last = message == SourceMessage::Paused;

@@ -223,8 +223,8 @@ pub(super) fn local_key_stats(cx: &Ctx<'_>, keys_in_slot: u64) -> LocalKeyStats 
     LocalKeyStats { keys_in_slot, is_empty }
 }
 
-/// Refuses to move slots from or to a declared single shard. A migration carries only database 0,
-/// so a node that has other keys from a former primary refuses too.
+/// Refuses to move slots from or to a node with `cluster-single-shard`. A migration carries only
+/// database 0, so a node that inherited keys in other databases from a former primary refuses too.
 pub(super) fn may_move_slots(cx: &Ctx<'_>) -> CmdResult<()> {
     enabled(cx)?;
     if cx.settings.cluster_single_shard {

@@ -106,7 +106,7 @@ pub fn apply_slot_states(server: &Server, states: &[u8]) {
 pub fn track_slot_import(server: &Server, job: JobId, slots: SlotSet) {
     let Some(view) = server.cluster.as_ref().map(|view| view.load()) else { return };
     // The snapshot does not name the source. If the slots' owner is not known yet, the job's name
-    // stands in for it: it is the ID of no node.
+    // stands in for it: no node has that ID.
     let owner = slots.iter().find_map(|slot| view.owner(slot)).map(|owner| view.node(owner).id);
     let Some(source) = owner.or_else(|| NodeId::from_text(&job.to_text()).ok()) else { return };
     let command =

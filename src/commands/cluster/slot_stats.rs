@@ -156,12 +156,12 @@ impl Order {
         Ok(Order { metric, limit, ascending })
     }
 
-    /// Maps a metric's value to a number that is lower for an earlier place.
+    /// Maps a metric's value to an ascending sort key.
     fn rank(&self, value: u64) -> u64 {
         if self.ascending { value } else { !value }
     }
 
-    /// The first `limit` slots in this order. Of equal slots, the lower comes first.
+    /// The first `limit` slots in this order. On a tie, the lower slot comes first.
     fn first(
         &self,
         slots: impl Iterator<Item = Slot>,

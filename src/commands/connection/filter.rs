@@ -50,7 +50,7 @@ impl Class {
 
 /// One condition on a connection.
 enum Test<'a> {
-    /// The IDs as given, and sorted.
+    /// The IDs in the given order, and a sorted copy.
     Id(Vec<u64>, Vec<u64>),
     Class(Class),
     AgeSecs(u64),
@@ -146,7 +146,7 @@ impl<'a> Filter<'a> {
         Ok(filter)
     }
 
-    /// The matching connections. With an ID filter they are in its order, with its repetitions.
+    /// The matching connections. With an ID filter they follow its order, including duplicates.
     pub(super) fn find(&self, cx: &Ctx<'_>) -> Vec<Arc<ClientShared>> {
         let (me, clients) = (cx.client.shared.id, &cx.server.clients);
         let matches = |client: &ClientShared| {

@@ -266,7 +266,7 @@ pub(super) fn set_name(cx: &mut Ctx<'_>, name: &[u8]) -> CmdResult<()> {
     Ok(())
 }
 
-/// Whether CLIENT LIST can show it without quoting.
+/// Whether CLIENT LIST can show `text` without quoting.
 pub(in crate::commands) fn is_printable_token(text: &[u8]) -> bool {
     text.iter().all(|byte| (b'!'..=b'~').contains(byte))
 }

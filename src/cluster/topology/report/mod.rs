@@ -1,9 +1,10 @@
 //! The cluster report: an immutable copy of what CLUSTER SLOTS, SHARDS, NODES, REPLICAS and INFO
 //! show, from which the workers answer without the control loop.
 //!
-//! Every view comes with a report of the same moment. Between views, the driver replaces the report
-//! before it acknowledges a command or acts on a change, and at every tick. Only the values that
-//! every heartbeat changes (times, offsets, counters) can therefore be old, by at most one tick.
+//! Every view comes with a report taken at the same moment. Between views, the driver replaces the
+//! report before it acknowledges a command or acts on a change, and at every tick. Only the values
+//! that every heartbeat changes (times, offsets, counters) can therefore be old, by at most one
+//! tick.
 //!
 //! The first client that requests a reply encodes it, and later clients get the same bytes.
 
