@@ -1,4 +1,4 @@
-//! Detection of a replica that is behind, from how its reads of the stream go.
+//! Detection of a replica that is behind, from whether its reads of the stream have to wait.
 //!
 //! A replica cannot see its primary's offset. But while it keeps up, it empties its socket and has
 //! to wait. While it is behind, it finds more data at every read.
@@ -6,7 +6,8 @@
 /// The amount by which a wait for data lowers the estimate. One wait does not prove that the
 /// replica has caught up: the primary's sender may be short of CPU time too.
 const WAIT_DISCOUNT: u64 = 512 * 1024;
-/// The estimate exceeds the threshold by at most this, so that it falls below it after a few waits.
+/// The estimate exceeds the threshold by at most this, so that a few waits bring it back below the
+/// threshold.
 const EXCESS_MAX: u64 = 8 * WAIT_DISCOUNT;
 
 /// An estimate of the bytes that a replica has read without catching up.

@@ -18,12 +18,12 @@ use crate::base::Millis;
 const SLOWING_SPAN: f64 = 3.0 / 8.0;
 /// Time-based credit would use up the remaining room in this time, if its rate did not fall.
 const HORIZON: Millis = Millis(2_000);
-/// The least horizon during a full sync. It grows with the duration of the sync.
+/// The minimum horizon during a full sync. The horizon grows with the duration of the sync.
 const FULL_SYNC_HORIZON: Millis = Millis(5_000);
 /// Unused credit is capped at `1 / BURST` of the room.
 const BURST: u64 = 16;
-/// `1 / SPARED` of a replica's progress reduces the lag with which its stream began, and as much is
-/// set aside for small writes.
+/// `1 / SPARED` of a replica's progress reduces the lag with which its stream began, and the same
+/// amount is set aside for small writes.
 const SPARED: u64 = 8;
 
 /// The settings of flow control, for one replica.

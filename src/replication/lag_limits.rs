@@ -6,7 +6,7 @@
 //! limit from the start. Three rules prevent that:
 //!
 //! - The limit applies to how far the lag has grown since its lowest point, not to the lag itself.
-//! - During a full sync, the lag may reach the size of the dataset.
+//! - During a full sync, the lag may reach the size of the dataset, even if the limit is lower.
 //! - After a disconnection, the log that the replica needs for a partial resync is retained for a
 //!   while.
 
@@ -15,7 +15,7 @@ use crate::base::Millis;
 /// The minimum retained for a replica that is in a full sync or was disconnected, however low the
 /// limit is.
 const KEPT_MIN: u64 = 128 << 20;
-/// Retention is capped at this multiple of the limit, unless the dataset is larger.
+/// Retention is capped at this multiple of the limit, unless the dataset or [`KEPT_MIN`] is larger.
 const MULTIPLE_MAX: u64 = 4;
 /// Effectively no limit.
 const UNLIMITED: u64 = 1 << 62;
@@ -87,7 +87,7 @@ impl Lag {
         self.lowest
     }
 
-    /// The growth of the lag that is safe from every limit. `None` if no limit applies.
+    /// How far the lag may grow without exceeding any limit. `None` if no limit applies.
     #[must_use]
     pub fn room(&self, limits: &Limits) -> Option<u64> {
         let has_hard = limits.hard > 0;

@@ -71,7 +71,7 @@ pub struct Tracker {
     has_unstamped_write: bool,
     /// The entries of the open transaction, which count only once it is complete.
     queued: Option<Vec<String>>,
-    /// A part of the position could not be read. Only a checkpoint makes up for that.
+    /// Whether part of the position was unreadable. Only a later checkpoint clears this.
     is_damaged: bool,
 }
 

@@ -52,7 +52,7 @@ pub enum ScanError {
     Content {
         /// The offset of the error in the file.
         offset: u64,
-        /// Lines before it.
+        /// The number of lines before the error.
         lines: u64,
         fault: Fault,
         /// The file is truncated rather than corrupt.
@@ -68,7 +68,7 @@ pub struct Scanner<R> {
     at: usize,
     /// The file offset of that byte.
     offset: u64,
-    /// Bytes of the file.
+    /// The file's size in bytes.
     size: u64,
     lines: u64,
     /// The offset of a MULTI whose EXEC has not been read.

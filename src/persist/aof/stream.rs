@@ -1,8 +1,9 @@
 //! The filter from the replication log to the AOF.
 //!
 //! The log also carries acknowledgement requests, pings, published messages and slot migration
-//! events for replicas. They change no data, so they are not written to the AOF. Only
-//! the entries of the shard's log are kept, in the form that [`super::position`] describes.
+//! events for replicas. They change no data, so they are not written to the AOF. The exception is a
+//! ping that carries an entry of the shard's log, which is written in the form that
+//! [`super::position`] describes.
 
 use super::grammar::{self, Piece};
 use super::position::{CARRIER, ENTRY_PREFIX};
@@ -32,7 +33,7 @@ impl Stream {
             all.extend_from_slice(bytes);
             let taken = self.copy(&all, second, out);
             if taken > 0 {
-                // A new buffer, so that the size of a large command is not kept.
+                // Use a new buffer, to release the capacity that a large command needed.
                 all = all.split_off(taken);
             }
             self.partial = all;

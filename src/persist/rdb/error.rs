@@ -35,7 +35,7 @@ pub enum Fault {
     Version(u16),
     #[error("there is no database {0} here: see the settings databases and cluster-single-shard")]
     Database(u64),
-    /// A value outside a file: an array, a vector set or another module's type.
+    /// An unsupported value in a DUMP payload: an array, a vector set or another module's type.
     #[error("redpoll does not support the type {0}")]
     UnsupportedType(String),
     #[error(

@@ -18,7 +18,7 @@ const LITERALS_MAX: usize = 32;
 const MATCH_MIN: usize = 3;
 const MATCH_MAX: usize = 264;
 const DISTANCE_MAX: usize = 8192;
-/// Three bytes of input give at most one longest match.
+/// The highest compression ratio: three compressed bytes expand to at most [`MATCH_MAX`] bytes.
 const RATIO_MAX: u64 = (MATCH_MAX / 3) as u64;
 
 /// The bytes that are compared or copied at a time.
@@ -108,7 +108,7 @@ impl Compressor {
             }
             at += count;
             literals_from = at;
-            // Two positions near its end are enough to find what follows a repeated match.
+            // Indexing the match's last two positions is enough to find what follows a repeat.
             for inside in [at - 2, at - 1] {
                 if let Some(triple) = triple_at(text, inside) {
                     seen.replace(triple, inside);

@@ -183,8 +183,8 @@ impl Loaded {
 /// A callback that may flush the output whenever it has grown long.
 pub(super) type Pause<'a> = dyn FnMut(&mut Vec<u8>) + 'a;
 
-/// Writes the value's type byte, in files the key, and the value. The output is given to `pause`
-/// whenever it has grown long.
+/// Writes the value's type byte, the key (only in an RDB file), and the value. The output is given
+/// to `pause` whenever it has grown long.
 pub fn write_object(
     writer: &mut Writer,
     key: Option<&[u8]>,
@@ -229,7 +229,8 @@ fn value_type(object: Object<'_>, dialect: Dialect) -> ValueType {
 /// Reads a value after its type byte. Collections take the encoding that `limits` give them.
 ///
 /// # Errors
-/// If the bytes are no such value; [`Fault::Empty`] once a collection without elements was read.
+/// If the bytes are not a valid value of that type; [`Fault::Empty`] once a collection without
+/// elements was read.
 pub fn read_object<R: Read>(
     reader: &mut Reader<R>,
     value_type: u8,

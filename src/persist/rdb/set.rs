@@ -41,7 +41,7 @@ pub(super) fn read_members<R: Read>(
     Ok(set)
 }
 
-/// The members of a set that may be packed.
+/// Reads a set that has few enough members for a packed encoding.
 fn read_few_members<R: Read>(
     reader: &mut Reader<R>,
     count: usize,

@@ -156,8 +156,8 @@ pub(super) fn read<R: Read>(
     if layout >= Layout::Four {
         let state = read_idempotency(reader)?;
         // Redis writes its settings into every stream. Dropping them where they equal this node's
-        // keeps the stream readable by older servers.
-        // A stream with released entries is written with the built-in limits if it has none.
+        // keeps the stream readable by older servers. A stream with released entries is written
+        // with the built-in limits if it has no limits of its own.
         let is_implied = state.limits() == limits.stream_idmp
             && (state.limits() == IdmpLimits::DEFAULT || !stream.is_extended());
         if !state.is_unused() || !is_implied {

@@ -14,7 +14,8 @@ pub const PIECE_BYTES: usize = 64 * 1024;
 /// A longer string is compressed in blocks of this length. Matches stay within their block, so the
 /// blocks' outputs together are one LZF stream.
 const BLOCK_BYTES: usize = 4 * PIECE_BYTES;
-/// The compressed blocks of a string are kept up to this length, or 1/32 of the string's.
+/// The pass that measures a string's compressed length keeps up to this many bytes of its output,
+/// or 1/32 of the string's length if that is more.
 const KEPT_BYTES: usize = 4 * BLOCK_BYTES;
 
 /// Appends primitives to a buffer that its owner empties as often as it likes.

@@ -72,7 +72,7 @@ fn decode(rest: &[u8]) -> Option<(ValueRef<'_>, usize)> {
 mod tests {
     use super::*;
 
-    /// `a`, 5, `bc`, 1000, -70000, each entry's own length before the next.
+    /// `a`, 5, `bc`, 1000, -70000, each preceded by the previous entry's length.
     const SAMPLE: &[u8] = b"\x1d\0\0\0\x17\0\0\0\x05\0\
         \x00\x01a\x03\xf6\x02\x02bc\x04\xc0\xe8\x03\x04\xf0\x90\xee\xfe\xff";
 

@@ -69,7 +69,7 @@ pub fn read(payload: &[u8], limits: &Limits) -> Result<Loaded, DumpError> {
     read_unchecked(payload, limits)
 }
 
-/// [`read`], whatever the checksum says.
+/// Like [`read`], without verifying the checksum.
 ///
 /// # Errors
 /// If the version is too new, or the value malformed.
@@ -88,8 +88,8 @@ pub fn read_unchecked(payload: &[u8], limits: &Limits) -> Result<Loaded, DumpErr
     })
 }
 
-/// A copy of the payload with its checksum, if it has zero instead. Redis 8.8 writes such payloads
-/// during its slot migration.
+/// A copy of the payload with the correct checksum, if its checksum field is zero. Redis 8.8 writes
+/// such payloads during its slot migration.
 #[must_use]
 pub fn with_missing_checksum(payload: &[u8]) -> Option<Vec<u8>> {
     let signed = payload.strip_suffix(&[0; CHECKSUM_BYTES])?;

@@ -219,7 +219,7 @@ const STREAMS: [&str; 2] = [
          bee1",
 ];
 
-/// A stream of Valkey 8, whose consumers also say when they last got something.
+/// A stream of Valkey 8, whose consumers also have an active time.
 const STREAM_3: &str = "\
     150110000000000000000500000000000000001d1d0000000a0001010001010181660200010201000100\
     018176020401ff01050005000000010101670500010100000000000000050000000000000000a31cfefa\
@@ -503,7 +503,7 @@ fn expiring_fields_are_read_and_written_as_redis_does() {
     assert!(matches!(fault(beyond), Fault::Malformed("time of a field")));
 }
 
-/// A payload as Valkey 9 makes it; what both would read differently is refused.
+/// Reads a payload of Valkey 9. A type of one dialect is refused under the other's version.
 #[test]
 fn expiring_fields_are_read_as_valkey_writes_them() {
     let payload = hex("16020161c001e23fd1ffa10100000162c002ffffffffffffffff5000d169dee7c55dd0d8");
@@ -526,7 +526,7 @@ fn expiring_fields_are_read_as_valkey_writes_them() {
     assert!(matches!(fault(VERSION_VALKEY, theirs), Fault::UnknownType(24)));
 }
 
-/// A listpack would write it as the integer 0; Redis reads large sets without one.
+/// A listpack would store -0 as the integer 0, but Redis loads large sets without a listpack.
 #[test]
 fn a_score_of_minus_zero_keeps_its_sign_in_a_large_set() {
     let limits = limits(512);

@@ -16,7 +16,7 @@ use crate::types::Limits;
 /// default `loading-process-events-interval-bytes`.
 const KEYS_PER_PROGRESS: u64 = 1024;
 
-/// The magic of a dialect and a version.
+/// The length of the header: a dialect's magic string and the version.
 const HEAD_BYTES: usize = 9;
 
 /// A key that was read.
@@ -115,7 +115,7 @@ pub struct LoadOptions<'a> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outcome {
     pub version: u16,
-    /// Bytes of the file.
+    /// The file's size in bytes.
     pub bytes: u64,
     pub keys: u64,
     /// The number of empty collections that were skipped, not counting undecoded keys.

@@ -48,7 +48,7 @@ pub(in super::super) fn skip_items<R: Read>(reader: &mut Reader<R>) -> Result<()
     }
 }
 
-/// Nine characters of six bits, the first in the highest bits; below them ten bits of a version.
+/// The name in a module ID: nine 6-bit characters from the top bit down, above a 10-bit version.
 pub(in super::super) fn name(id: u64) -> String {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let letter = |index: u32| {

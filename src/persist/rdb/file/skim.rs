@@ -15,7 +15,7 @@ const ID_BYTES: u64 = 16;
 const TIME_BYTES: u64 = 8;
 
 /// The bytes that a key and its value of this type take at the beginning of `bytes`; `None` if they
-/// go on beyond the end, or the value is of a type that is not known.
+/// extend past its end, or the type is unknown.
 pub(in crate::persist::rdb) fn length(
     value_type: u8,
     dialect: Dialect,

@@ -4,7 +4,7 @@ use std::io::{self, Read};
 
 use crc_fast::{CrcAlgorithm, Digest};
 
-/// Read from the source at a time.
+/// The number of bytes read from the source at a time.
 const BUFFER_BYTES: usize = 256 * 1024;
 
 /// A buffered reader that computes the CRC-64 of the bytes consumed from it.
@@ -13,7 +13,7 @@ pub(super) struct Summed<R> {
     buffer: Box<[u8]>,
     at: usize,
     filled: usize,
-    /// Up to where the buffer is in the digest.
+    /// The number of bytes of the buffer that the digest covers.
     summed: usize,
     /// `None` if the checksum is not verified.
     digest: Option<Digest>,

@@ -10,7 +10,7 @@ use crate::persist::rdb::dump::{self, checksum};
 use crate::persist::rdb::{Dialect, Fault, Loaded, Object, RdbError, Writer, write_object};
 use crate::types::{Hash, Limits, Set, Zset};
 
-/// What a value holds, whatever order it keeps it in.
+/// A value's elements, independent of their storage order.
 fn elements(entry: EntryRef<'_>) -> Vec<Vec<u8>> {
     let pair = |one: &[u8], other: &[u8]| [one, b"=", other].concat();
     let mut elements: Vec<Vec<u8>> = match Object::of(entry) {
@@ -215,7 +215,7 @@ fn irrelevant_records_are_skipped() {
     let module =
         [0xf7, 1, 2, 1, 1, 5, 2, 9, 3, 0, 0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0, 0, 5, 1, b'x', 0];
     let rest = [&module[..], b"\xf4\x01\x02\x00\xf5\x05#!lua\xf8\x09\x00\x01k\x01v"].concat();
-    // A set without members, and a key whose time is noted in seconds.
+    // A set without members, and a key whose expiry is in seconds.
     let more = b"\x02\x01s\x00\xf9\x07\xfd\xff\xff\xff\x7f\x00\x01t\x01v";
     let bytes = [b"REDIS0012", &rest[..], more, b"\xff", &[0; 8]].concat();
     let (seen, outcome) = read(&bytes).unwrap();
@@ -226,7 +226,7 @@ fn irrelevant_records_are_skipped() {
     assert_eq!((late.1, late.2), (Some(Millis(2_147_483_647_000)), Some(Usage::Frequency(7))));
 }
 
-/// Redis 8.6 notes of streams which numbered messages they have got, and modules note of keys.
+/// Redis 8.6 adds idempotency records to streams, and module metadata to keys.
 #[test]
 fn known_additions_of_version_13_are_read() {
     let stream = b"\x1a\x01s\x00\x00\x05\x00\x00\x00\x00\x00\x02\x00";
@@ -298,7 +298,7 @@ fn header_fields_round_trip() {
     assert!(quiet.ends_with(&[0; 8]) && read(&quiet).is_ok());
 }
 
-/// An entry of some type, by small numbers.
+/// An entry whose type is chosen by `kind`, and whose length by `size`.
 fn entry(key: &[u8], kind: u8, size: usize, expiry: Option<Millis>, lru: u32) -> Entry {
     let limits = Limits::new(KeyHasher::seeded(&mut Rng::from_seed(1)));
     let name = |n: usize| format!("member {n}").into_bytes();
