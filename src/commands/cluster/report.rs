@@ -32,7 +32,7 @@ fn answer(cx: &mut Ctx<'_>, topic: Topic) -> CmdResult<Reply> {
     Ok(Reply::Written)
 }
 
-/// Replies up to this size are copied, which avoids a write to their shared reference count.
+/// Replies below this size are copied, which avoids a write to their shared reference count.
 const COPIED_LEN_MAX: usize = 16 * 1024;
 
 /// Whether an earlier command of this transaction still waits for the control loop. The report
