@@ -8,7 +8,7 @@ use super::info::Role;
 use super::instance::{Instance, InstanceId, Kind};
 use crate::base::Millis;
 
-/// A replica's INFO, and its reply to a ping, stay valid for this many of their periods.
+/// A replica's INFO, and its reply to a ping, stay valid for this many INFO or ping periods.
 const INFO_PERIODS: u64 = 3;
 const PING_PERIODS: u64 = 5;
 /// A replica is not promoted if its link has been down for more than this many times

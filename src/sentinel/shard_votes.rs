@@ -25,7 +25,7 @@ use crate::shard::{
 const URGENT_POLL_PERIOD: Millis = Millis(100);
 /// If a candidate has not won within this time, the next best replica campaigns.
 const CAMPAIGN_TIMEOUT: Millis = Millis(2500);
-/// A server that has refused a poll of version 2 gets those of version 1 for this long.
+/// A server that has refused a version 2 poll gets version 1 polls for this long.
 const VERSION_1_PERIOD: Millis = Millis::from_secs(5);
 /// Maximum number of shard messages read from one reply.
 const MESSAGES_MAX: usize = 1000;
@@ -35,7 +35,7 @@ const MESSAGES_MAX: usize = 1000;
 pub(super) struct Member {
     pub answer: MemberStatus,
     at: Millis,
-    /// The connection on which it arrived. A later one may lead to another member.
+    /// The connection on which the status arrived. A later connection may lead to another member.
     connection: Option<ConnectionId>,
     /// Since when the server has been a primary that may not lead.
     pub waits_since: Option<Millis>,
@@ -102,8 +102,8 @@ impl Group {
         let is_primary = |primary| primary == id || self.get(id).is_alias_of(self.get(primary));
         let asks = |other: &Instance| cx.links.get(other.link).requires_shard_votes;
         let others: Vec<Option<bool>> = self.of_kind(Kind::Sentinel).map(asks).collect();
-        // Once the guarantee is on, an unreachable sentinel is assumed to still support it. That
-        // includes the first poll of a sentinel that has missed the start, which would else end it.
+        // Once the guarantee is on, an unreachable sentinel is assumed to still support it. If this
+        // sentinel missed the guarantee's start, its first poll would otherwise end it.
         let is_on = self.needs_shard_votes || self.get(id).report.has_started_guarantee;
         let is_known = is_on || others.iter().all(Option::is_some);
         let known = self.servers().filter_map(|server| {
@@ -213,8 +213,8 @@ impl Group {
         (from, to): (NodeId, NodeId),
         message: ShardMessage,
     ) {
-        // An empty server that voted in its predecessor's place would know the latest term, and so
-        // pass for a primary that has turned the guarantee off.
+        // A new connection may lead to an empty replacement server. If that voted, it would know
+        // the latest term, and so pass for a primary that has turned the guarantee off.
         let is_it = |server: &&Instance| {
             let connection = cx.links.get(server.link).connection();
             server
@@ -290,7 +290,7 @@ impl Group {
         }
         let is_due = candidate.asked.is_none_or(|asked| now.since(asked) >= URGENT_POLL_PERIOD);
         if candidate.asked.is_none() && candidate.id != self.primary {
-            // The poll names the latest term, which stops a replica that has missed the guarantee.
+            // The latest term, sent in the poll, stops a replica that missed the guarantee's start.
             let poll = self.poll_contents(cx, candidate.id);
             self.send_request(cx, candidate.id, &SentinelRequest::Poll(poll)).then_some(())?;
         }

@@ -50,7 +50,7 @@ use crate::state::conditions::Condition;
 use crate::state::shared_config::Overlay;
 use crate::state::{Control, Identity, Lane, Server, Stats};
 
-/// Why a node could not start. Each leaves the machine as it was.
+/// Why a node could not start, or exited with an error.
 #[derive(Debug, thiserror::Error)]
 enum StartError {
     #[error("directory {0} does not exist: create it, or change `dir`")]

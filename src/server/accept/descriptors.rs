@@ -25,23 +25,24 @@ const SPARE: u64 = 1024;
 const LAST: u64 = 16;
 /// A peer has one link to this node, and this node one to it.
 const LINKS_PER_PEER: u64 = 2;
-/// The clients that peers cannot displace, so that an operator can still connect.
+/// This many clients fit however many peers there are, so that an operator can still connect.
 const CLIENTS_MIN: usize = 16;
 
-/// The number of clients that fit beside the present peers. Like the limit, it is process-wide.
+/// The number of clients that fit in addition to the current peers. Like the descriptor limit, it
+/// is process-wide.
 static CAPACITY: AtomicUsize = AtomicUsize::new(usize::MAX);
 
 /// The number of descriptors that the node itself needs.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::server) struct Descriptors {
-    /// Those that were open when the node started listening.
+    /// The descriptors that were open when the node started listening.
     own: u64,
     /// The links to other nodes of the cluster, or a sentinel's connections.
     links: u64,
 }
 
 impl Descriptors {
-    /// Counts what is open by now.
+    /// Counts the descriptors that are open now.
     pub(in crate::server) fn count(server: &Server) -> Descriptors {
         let own = fs::read_dir("/proc/self/fd").map_or(0, Iterator::count) as u64;
         Descriptors { own, links: bus_links(server) }

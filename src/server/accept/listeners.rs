@@ -14,7 +14,7 @@ use crate::server::net::{Closer, Listener};
 use crate::server::workers::{Order, WorkerHandle};
 use crate::state::Server;
 
-/// The worker that accepts for all.
+/// The worker that accepts connections for all workers.
 const ACCEPTING_WORKER: usize = 0;
 
 /// What the node listens on.

@@ -177,7 +177,7 @@ impl AofDir {
         AofDirError::NoManifest { path: self.path.display().to_string(), name }
     }
 
-    /// The file whose permissions new files inherit, so that all parts have the same.
+    /// The file whose permissions new files inherit, so that all parts have the same permissions.
     pub(super) fn model(&self) -> PathBuf {
         let manifest = self.manifest();
         if manifest.exists() { manifest } else { self.old_file.clone() }
@@ -283,7 +283,7 @@ impl AofDir {
         let mut shorter = manifest.clone();
         shorter.history.clear();
         self.write_manifest(&shorter)?;
-        // A manifest may list a file as history that is part of the dataset, too.
+        // A manifest may list the same file both as history and as part of the dataset.
         let is_unused = |old: &&Part| manifest.parts().all(|part| part.name != old.name);
         let unused = manifest.history.iter().filter(is_unused);
         let paths: Vec<PathBuf> = unused.map(|part| self.file(&part.name)).collect();

@@ -38,7 +38,7 @@ impl Writer {
         }
         let end = self.server.stamped_end();
         let outcome = self.write_and_sync(end);
-        // A full sync may have replaced the dataset meanwhile: then the next base counts.
+        // A full sync may have replaced the dataset meanwhile. If so, wait for the next base.
         if !self.is_complete() {
             return;
         }
@@ -54,7 +54,7 @@ impl Writer {
     /// If a restart would not find the whole dataset, unless the shutdown is forced.
     pub(super) fn finish(&mut self) -> Result<(), Incomplete> {
         let is_forced = self.server.aof.flush() == Flush::Waived;
-        // A dataset that is still being loaded is in the file that it comes from.
+        // A dataset that is still being loaded is already on disk, in its source file.
         let is_wanted = self.server.settings.load().appendonly && !self.is_loading();
         if is_wanted && !is_forced {
             self.await_first_base();

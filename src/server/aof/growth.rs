@@ -16,7 +16,7 @@ pub(super) struct Growth {
     pub base_size: u64,
     /// The number of consecutive failed rewrites.
     pub failures: u64,
-    /// Since the latest rewrite began.
+    /// The time since the latest rewrite began.
     pub elapsed: Millis,
 }
 

@@ -1,8 +1,8 @@
 //! The AOF thread's part in the shard member's fsync mark (`shard/member/marks.rs`).
 //!
 //! Under `appendfsync always`, the thread reports each fsync to the member. It also records the
-//! fsynced offset in a small file next to the AOF's directory. An AOF that was shortened from
-//! outside looks like one with a torn, unacknowledged end; only that record tells them apart. The
+//! fsynced offset in a small file next to the AOF's directory. An AOF that was truncated by another
+//! program looks like one with a torn, unacknowledged end; only that record tells them apart. The
 //! record is a lower bound, so it needs an fsync only when it is created or lowered.
 
 use std::fs::{self, File};
@@ -36,7 +36,7 @@ pub(super) fn recorded_offset(directory: &AofDir) -> Option<u64> {
 }
 
 impl Reports {
-    /// Starts over for another AOF.
+    /// Resets the state for a new AOF.
     pub(super) fn reset(&mut self) {
         (self.stamp, self.record) = (None, None);
     }

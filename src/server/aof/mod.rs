@@ -142,7 +142,7 @@ fn resume(server: &Server, directory: &AofDir, position: Option<Position>, is_co
     let mut rng = Rng::from_entropy();
     if is_member && !is_complete {
         tracing::warn!("a file of the AOF is missing or was changed: this node is recovering");
-        // The data is at no position of the log, so it matches no mark and needs a full sync.
+        // The data has no log position, so it matches no fsync mark and needs a full sync.
         return server.notify_member(MemberEvent::Loaded(Some((ReplId::random(&mut rng), 0))));
     }
     let Some(Position { stored, db, is_exact }) = position.filter(|_| is_member) else {

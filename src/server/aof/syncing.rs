@@ -21,8 +21,8 @@ use crate::state::persistence::aof::Phase;
 const GATHER_STEP: Duration = Duration::from_micros(100);
 /// The longest time for which group commit spins instead of sleeping.
 const GATHER_BUSILY: Duration = Duration::from_micros(500);
-/// The estimated time per released client, on both ends of its connection, until it has written
-/// again. Multiplied by their number, it estimates when all have.
+/// The estimated time, in client and server together, that one released client needs to write
+/// again. Multiplied by the number of clients, it estimates when all have written.
 const TURN: Duration = Duration::from_micros(10);
 const SYNC_EVERY: Duration = Duration::from_secs(1);
 /// A sync that takes longer than this is counted as delayed.
@@ -78,7 +78,7 @@ impl Writer {
         if (written == self.synced && !self.has_unreported_stamp()) || aof.phase() != Phase::On {
             return;
         }
-        // The log has only grown by commands that the file leaves out.
+        // No fsync is needed if the log has only grown by commands that the file leaves out.
         let is_synced = self.open.as_ref().is_some_and(|open| open.incremental.output.is_synced());
         if is_synced && settings.appendfsync == Fsync::Always {
             return self.mark_durable(written);
@@ -148,7 +148,7 @@ impl Writer {
         if self.server.aof.phase() != Phase::On {
             return;
         }
-        // The member comes first, because a replica acknowledges as soon as the tracker wakes it.
+        // Notify the shard member first: a replica acknowledges as soon as the tracker wakes it.
         self.report_fsync(position);
         let (log, durability) = (&self.server.log, &self.server.durability);
         let is_stale = |open: &Open| !open.incremental.follows(log);

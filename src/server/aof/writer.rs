@@ -50,7 +50,7 @@ const BEHIND_MAX: u64 = 1024 * 1024 * 1024;
 pub(super) enum Event {
     /// The outcome of a background fsync of this file up to this position.
     Synced(Arc<File>, WritePosition, io::Result<()>),
-    /// The rewrite of this number has ended.
+    /// The rewrite with this number has ended.
     Rewritten(u64, io::Result<Written>),
 }
 
@@ -139,7 +139,7 @@ impl Writer {
         let incremental = Incremental::new(Output::new(file, checksum), log, point);
         drop(alone);
         let mut incremental = incremental.expect("the log cannot restart under the exclusive lock");
-        // It is written like any command, so that a full disk does not prevent the start.
+        // The checkpoint is queued like any command, so that a full disk does not prevent startup.
         stored.iter().for_each(|stored| incremental.queue_checkpoint(stored, point.db));
         incremental.earlier = vec![self.dir.fingerprint(&manifest)?];
         let written = incremental.written();
@@ -201,7 +201,7 @@ impl Writer {
         }
     }
 
-    /// Turns the AOF on or off according to `appendonly`, and starts it over if the log was
+    /// Turns the AOF on or off according to `appendonly`, and recreates it if the log was
     /// restarted.
     pub(super) fn apply_settings(&mut self) {
         let wanted = self.server.settings.load().appendonly;

@@ -136,8 +136,8 @@ impl Driver {
     /// Polls the nodes, and copies a newer shared configuration from them.
     ///
     /// A starting node then trusts its users if a majority has answered, because one of those nodes
-    /// has every acknowledged change. A cluster can also serve with a minority of its nodes; there
-    /// it waits for the others until `cluster-node-timeout`.
+    /// has every acknowledged change. A cluster can also serve with a minority of its nodes; in
+    /// that case, the starting node waits for the others for up to `cluster-node-timeout`.
     async fn poll(&mut self, server: &Server, view: &ClusterView) -> (Poll, io::Result<()>) {
         let is_starting = server.conditions.load().contains(Condition::USERS_UNCONFIRMED);
         if is_starting {
@@ -168,8 +168,8 @@ impl Driver {
     }
 }
 
-/// Whether this node is in a cluster, and most of its nodes have answered. The other nodes' tables
-/// count too, because that of a joining node is incomplete.
+/// Whether this node is in a cluster, and a majority of the nodes has answered. The other nodes'
+/// tables count too, because a joining node's own table is incomplete.
 fn has_majority(view: &ClusterView, poll: &Poll) -> bool {
     let mut tables = view.nodes.iter().filter_map(|node| poll.get(node.id)).peekable();
     let has_answered = |id| poll.get(id).is_some();

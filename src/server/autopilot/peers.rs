@@ -29,7 +29,8 @@ impl Peers {
         Peers { server, dialer, idle: RefCell::default() }
     }
 
-    /// The addresses of a host. IPv4 hides IPv6, because each address must lead to a node.
+    /// The addresses of a host. If it has IPv4 addresses, its IPv6 addresses are ignored, because
+    /// each address must lead to a node.
     pub async fn resolve(
         &self,
         host: &str,

@@ -14,7 +14,8 @@ use crate::cluster::ClusterView;
 use crate::cluster::autopilot::{Poll, Status};
 use crate::resp::encode_command;
 
-/// The limit for a lookup or a status. A poll with silent nodes must end while its tokens hold.
+/// The timeout for a name lookup or a status request. A poll with silent nodes must end before its
+/// tokens expire.
 const TIME_LIMIT: Duration = Duration::from_secs(2);
 
 pub(super) struct Poller {

@@ -54,7 +54,7 @@ impl Bus {
         }
     }
 
-    /// Replies with the node's status, or runs a command if its token fits that status.
+    /// Replies with the node's status, or runs a command if its token matches that status.
     pub(in crate::server) fn serve_autopilot(
         &mut self,
         request: AutopilotRequest,

@@ -54,7 +54,7 @@ pub(super) struct Incremental {
     pub output: Output,
     /// Makes the log retain what has not been written yet.
     reader: LogReader,
-    /// The count of the log's restarts when this began.
+    /// The log's restart count when this file was started.
     restarts: u64,
     stream: Stream,
     /// What is to be written next.
@@ -65,11 +65,11 @@ pub(super) struct Incremental {
     written_local: u64,
     /// The latest stamp in the file or in `pending`.
     stamp: Option<Stamp>,
-    /// Commands follow that stamp.
+    /// Whether commands follow the latest stamp.
     has_unstamped: bool,
-    /// The files that this one continues: two sequences while a rewrite replaces them, and none
-    /// before the first base. Only a write that ends with a stamp names them. Any other would vouch
-    /// for the stamp of an earlier process, which may have had other files.
+    /// Fingerprints of the files that precede this one: two while a rewrite replaces them, and none
+    /// before the first base. Only a write that ends with a stamp includes them. Any other write
+    /// would validate the stamp of an earlier process, which may have had other files.
     pub earlier: Vec<Fingerprint>,
 }
 
@@ -172,8 +172,8 @@ impl Incremental {
         }
     }
 
-    /// Ends a write with its stamp. Pings and barriers alone need none: a node that restarts before
-    /// them lacks nothing.
+    /// Ends a write with its stamp. Pings and barriers alone need none: a node that restarts at an
+    /// offset before them lacks no data.
     fn put_stamp(&mut self, options: WriteOptions) {
         let Some(stamp) = options.stamp.filter(|it| it.offset == self.read.offset) else { return };
         let is_due = self.has_unstamped

@@ -138,7 +138,7 @@ impl<M: Medium> Output<M> {
         Ok(())
     }
 
-    /// Adds their seal to `bytes`, and writes them into the preallocated space.
+    /// Appends a checksum record to `bytes`, and writes them into the preallocated space.
     fn write_sealed(&mut self, bytes: &mut Vec<u8>) -> io::Result<()> {
         Seal::of(bytes).write(self.end, bytes);
         self.is_dirty.set(true);

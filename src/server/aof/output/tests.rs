@@ -91,7 +91,7 @@ fn write_after_trimmed_space_is_not_treated_as_torn() {
     output.put(&mut COMMAND.to_vec(), 0, &[]).expect("it is written");
     output.finish().expect("it is synced");
     let mut bytes = text(&output);
-    // A value that was cut off, of which a part looks like space.
+    // A truncated value, part of which looks like preallocated space.
     bytes.extend(b"*2\r\n$4\r\nECHO\r\n$5000\r\n");
     let from = bytes.len() as u64;
     bytes.extend(seal::space(from, from.next_multiple_of(LINE_BYTES) + 640));
@@ -142,7 +142,7 @@ struct Image {
     durable: Vec<u8>,
     /// Sizes since the latest sync.
     sizes: Vec<usize>,
-    /// Nothing but space was written over or made since then.
+    /// Whether every change since that sync only created or overwrote preallocated space.
     is_space: bool,
 }
 

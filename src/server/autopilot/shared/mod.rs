@@ -24,7 +24,7 @@ use crate::spec::CmdError;
 use crate::state::control::{ReplyHandle, SharedRequest};
 use crate::state::shared_config::{Base, Edit};
 
-/// The time for an answer, and for that of a node that is marked FAIL but may be back.
+/// The reply timeout, and the shorter one for a node that is marked FAIL but may be back.
 const LIMIT: Duration = Duration::from_secs(5);
 const FAILED_LIMIT: Duration = Duration::from_millis(300);
 
@@ -74,7 +74,7 @@ impl Sharer {
                     let (settings, users) = (&*server.settings(), &*server.acl.users());
                     let base = Base { settings, users, new: server.acl.new_users(settings) };
                     let (document, reply) = edit.apply(newest, &base)?;
-                    // A later attempt may find its own deletions, and count none.
+                    // Keep the first reply: a retry may find the deletions done, and count none.
                     let reply = first_reply.get_or_insert(reply);
                     match proposal.end_round(self.ask_all(&view, Message::Store(document)).await) {
                         Ok(_) => return Ok(reply.clone()),

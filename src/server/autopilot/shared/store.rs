@@ -25,12 +25,13 @@ enum File {
     First(Record),
 }
 
-/// The node does not start, because its own files may have a revoked user.
+/// The error for an unreadable file. The node then refuses to start, because its local
+/// configuration may contain a revoked user.
 #[derive(Debug, thiserror::Error)]
 #[error("could not read {0} ({1}): replace it with another node's copy")]
 pub(in crate::server) struct Unreadable(String, io::Error);
 
-/// A document for the control loop, which drops the sender once it is in force.
+/// A document for the control loop, which drops the sender once the document is in force.
 pub(in crate::server) type Update = (Arc<Document>, oneshot::Sender<()>);
 
 /// An unbounded channel. A connection has at most one request in it.
@@ -49,7 +50,7 @@ impl<T> Queue<T> {
 
 pub(in crate::server) struct Store {
     path: PathBuf,
-    /// As in the file. It stays locked until a new document is in force.
+    /// The file's contents. An update holds the lock until the new document is in force.
     pub(super) record: Mutex<Record>,
     pub(super) requests: Queue<(SharedRequest, ReplyHandle)>,
     pub updates: Queue<Update>,

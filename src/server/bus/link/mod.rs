@@ -104,7 +104,7 @@ impl LinkTasks {
 
     /// Closes `old` after its queued frames, and holds this link's frames back until the peer has
     /// closed its end too. The peer thus receives the frames of both links, in order. The wait ends
-    /// after a quarter of the node timeout, so that heartbeats and the lease stay in time.
+    /// after a quarter of the node timeout, so that heartbeats and lease renewals are not late.
     pub(super) fn send_after(&self, old: LinkTasks, node_timeout: Duration) {
         let LinkTasks { queue, mut tasks, .. } = old;
         drop(queue);
@@ -152,7 +152,7 @@ impl Reader {
         drop(events.send(Event::Closed { link }).await);
     }
 
-    /// Names the cause if it is a difference between the two nodes' settings.
+    /// Logs a read error, and names the cause if it is a mismatch between the two nodes' settings.
     fn log_failure(&self, error: &io::Error) {
         if self.buffer.starts_with(&proof::SIGNATURE[..2]) {
             self.opener.auth_failed(&self.peer, &AuthError::NoSecret);
