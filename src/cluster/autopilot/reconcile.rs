@@ -110,8 +110,7 @@ fn learning(node: &Status, of: &Entry) -> Verdict {
 /// An unused shard need not: it may be unable to release its other nodes until the lost one is
 /// forgotten.
 fn forget(inventory: &Inventory<'_>) -> Option<Plan> {
-    // A member list of 2W + 1 nodes does not shrink by itself, even if the shape has smaller
-    // shards.
+    // A member list of 2W + 1 does not shrink by itself, even if the shape has smaller shards.
     let is_complete = |list: &Membership| {
         let live = inventory.live().filter(|node| list.members.contains(&node.me.id));
         list.problem.is_none()

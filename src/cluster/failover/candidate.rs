@@ -173,8 +173,7 @@ impl Candidacy {
         }
         if self.failures > 0 {
             let mut header = send::header(cx);
-            // Redis reports the owner of the lowest stale slot, which must not be the one added
-            // here.
+            // Redis reports the owner of the lowest stale slot, which must not be `extra`.
             let first = header.slots.iter().next();
             let is_older = |slot: Slot| {
                 cx.table.owner(slot).is_none_or(|owner| owner.config_epoch <= node.config_epoch)
