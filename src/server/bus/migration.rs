@@ -69,8 +69,8 @@ impl Bus {
     }
 }
 
-/// Reports to the state machine whether a paused slot is empty. Without a thread, it reports that
-/// the slot may have keys. The slot then keeps its owner, and its pause ends.
+/// Reports to the state machine whether a paused slot is empty. If no thread can be started, it
+/// reports that the slot may have keys. The slot then keeps its owner, and its pause ends.
 async fn count_keys(server: Arc<Server>, slot: Slot) {
     let count = move |server: &Server| {
         let count = |db| LockedSlots::in_background(&server.keyspace, db, |all| all.slot_len(slot));

@@ -87,7 +87,7 @@ pub(super) struct Bus {
     committing: BTreeMap<u64, Option<crate::state::control::ReplyHandle>>,
     /// The client of a CLUSTER REPLICATE that waits until the shard releases this node.
     departing: Option<crate::state::control::ReplyHandle>,
-    /// The keys are dropped again after the promotion, because the primary's stream is applied
+    /// Whether to drop the keys again after the promotion, because the primary's stream is applied
     /// until then.
     drops_keys_when_promoted: bool,
     links: BTreeMap<LinkId, LinkTasks>,

@@ -39,8 +39,8 @@ impl Bus {
         self.answer_committed();
     }
 
-    /// As [`Bus::perform`], and the workers' report is current afterwards even if no action shows a
-    /// change.
+    /// As [`Bus::perform`], but updates the cluster report for the workers even if no action
+    /// indicates a change.
     pub(super) fn perform_after_change(&mut self) {
         if self.actions.iter().all(is_routine) {
             self.publish_report();
@@ -54,7 +54,8 @@ impl Bus {
         self.view.report.store(Arc::new(report));
     }
 
-    /// Performs the actions in order. Clients can see their effects, so the report comes first.
+    /// Performs the actions in order. Clients can see their effects, so the cluster report is
+    /// updated first.
     fn perform_actions(&mut self) {
         let has_view = self.actions.iter().any(|action| matches!(action, Action::ViewChanged(_)));
         if !has_view && !self.actions.iter().all(is_routine) {
@@ -179,8 +180,6 @@ impl Bus {
         server.waiters.all().iter().for_each(|waiter| waiter.client.post(Mail::Recheck));
     }
 
-    /// Passes lost slots to the background thread, which deletes their keys once the commands that
-    /// are still using them have finished.
     /// Drops the keys that a former replica has received since [`Action::DropAllKeys`].
     pub(super) fn drop_late_keys(&mut self) {
         if std::mem::take(&mut self.drops_keys_when_promoted) {
@@ -195,7 +194,7 @@ impl Bus {
     }
 }
 
-/// Whether an action also occurs while the cluster does not change.
+/// Whether an action occurs in a stable cluster too, and so implies no change of state.
 fn is_routine(action: &Action) -> bool {
     matches!(
         action,
@@ -203,7 +202,7 @@ fn is_routine(action: &Action) -> bool {
     )
 }
 
-/// Waits until writes are paused, and sends [`Event::WritesPaused`].
+/// Waits until writes are paused, and sends [`Input::WritesPaused`].
 async fn report_paused(paused: oneshot::Receiver<u64>, events: Sender<Event>) {
     if let Ok(offset) = paused.await {
         // The send fails only if the process is shutting down.

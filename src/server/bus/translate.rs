@@ -36,7 +36,7 @@ impl BusPort {
     }
 }
 
-/// The client port of the bus's kind.
+/// The client port from which the bus port is derived: `tls-port` for a TLS bus, if it is set.
 fn main_port(settings: &Settings) -> u16 {
     if settings.tls_cluster && settings.tls_port != 0 { settings.tls_port } else { settings.port }
 }

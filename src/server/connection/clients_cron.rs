@@ -15,7 +15,7 @@ const IDLE_AFTER: Millis = Millis(2_000);
 /// Less than this is not worth waking a connection for.
 const SLACK_MIN: u64 = 1024;
 
-/// Whether nothing has come from a client, nor gone to it, for a while.
+/// Whether a client has neither sent nor received anything for a while.
 pub(super) fn is_idle(client: &ClientShared, now: Millis) -> bool {
     now.since(Millis(client.last_active.load(Ordering::Relaxed))) >= IDLE_AFTER
 }

@@ -56,7 +56,7 @@ impl Connection {
         None
     }
 
-    /// Whether the client has begun a TLS handshake, for whose answer it would wait in vain.
+    /// Whether the client has begun a TLS handshake on a plain port, which would never be answered.
     #[cold]
     fn rejects_first_bytes(&mut self) -> bool {
         self.is_new = false;
@@ -81,7 +81,7 @@ impl Connection {
             && self.progress == Progress::NeedsInput
             && !(self.held_up || self.released)
             && self.session.out().len() < LARGE_OUTPUT;
-        // The end of the stream shows again in the next read, also after an error.
+        // End of file or an error can be ignored here: the next read detects the closed stream.
         if may_read && let Poll::Ready(Ok(read @ 1..)) = self.read(cx) {
             *budget = budget.saturating_sub(read);
             self.note_input(read);

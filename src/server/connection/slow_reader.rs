@@ -20,8 +20,8 @@ use crate::state::metrics::memory::OutputShare;
 
 /// The allowance is a tenth of `maxmemory`, and at least this.
 const ALLOWANCE_MIN: u64 = 16 << 20;
-/// Beyond the allowance, a connection's output may grow by this much for any time, and by the
-/// allowance itself for [`BURST`].
+/// Beyond the allowance, a connection's output may grow by this much without a time limit, and by
+/// as much as the allowance during [`BURST`].
 const GROWTH_MAX: u64 = 1 << 20;
 const BURST: Millis = Millis(1000);
 

@@ -1,8 +1,8 @@
 //! The measurement of request durations for `/metrics`: from a request's arrival to the first write
 //! of its reply.
 //!
-//! A worker times the first reads of each tick, and after those a sample that stands for the
-//! others. A read that is not timed costs a decrement, and a write costs one test.
+//! A worker times the first reads of each tick, and after those a weighted sample of the rest. A
+//! read that is not timed costs a decrement, and a write costs one test.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -11,9 +11,10 @@ use super::Connection;
 use crate::engine::Progress;
 use crate::state::ClientFlags;
 
-/// The reads per tick that are all timed.
+/// In each tick, this many reads are timed before sampling starts.
 const EXACT_PER_TICK: u32 = 32;
-/// One in this many further reads is timed. A prime does not keep choosing the same connection.
+/// One in this many further reads is timed. It is prime, so that the same connection is not always
+/// chosen.
 const PERIOD: u32 = 127;
 /// The kernel measures a request's wait in the socket in its own ticks, which may be this long. A
 /// wait of one such tick therefore proves nothing.

@@ -79,7 +79,7 @@ fn load(server: &Server, settings: &Settings) -> Result<Users, LoadError> {
     Ok(server.acl.users().from_text(&text, &shown, password, new)?)
 }
 
-/// Warns if rules for the default user override `requirepass`, or if that is not UTF-8.
+/// Warns if rules for the default user override `requirepass`, or if its value is not UTF-8.
 fn warn_about_requirepass(server: &Server, settings: &Settings) {
     let users = server.acl.users();
     let user = users.default_user();
@@ -170,8 +170,8 @@ pub(in crate::server) fn serve(
     answer_to(waiting, answer);
 }
 
-/// Puts `users` in force. Sends `reply` when the connections are closed whose user was removed or
-/// has lost a subscribed channel. The requesting connection closes by itself after its reply.
+/// Puts `users` in force. Sends `reply` after closing the connections whose user was removed or has
+/// lost access to a subscribed channel. The requesting connection closes by itself after its reply.
 pub(super) fn replace_users(
     server: &Server,
     users: Users,

@@ -77,13 +77,14 @@ fn activate(context: Context) {
 }
 
 impl ConfigSet {
-    /// The `tls-` settings that it sets.
+    /// The `tls-` settings that the command sets.
     fn tls_names(&self) -> impl Iterator<Item = String> {
         let names = self.pairs.iter().map(|(name, _)| String::from_utf8_lossy(name));
         names.map(|name| name.to_ascii_lowercase()).filter(|name| name.starts_with("tls-"))
     }
 
-    /// Whether it must read the files. As in Redis, setting a path to its current value does.
+    /// Whether the command must reload the TLS files. As in Redis, even setting a path to its
+    /// current value reloads them.
     pub(super) fn needs_load(&self, after: &Settings) -> bool {
         let affects_context = self.tls_names().any(|name| !NOT_IN_CONTEXT.contains(&&*name));
         tls::is_wanted(after) && (tls::current().is_err() || affects_context)

@@ -22,7 +22,7 @@ const IDLE_CHECK_EVERY: Millis = Millis(1000);
 #[derive(Default)]
 pub(in crate::server) struct Cron {
     idle_checked: Millis,
-    /// Allocated at the first tick.
+    /// The bytes that were allocated as of the first tick.
     startup_bytes: u64,
     /// The value of `jemalloc-bg-thread` last passed to the allocator, or `None` before the first
     /// tick.

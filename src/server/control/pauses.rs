@@ -1,4 +1,4 @@
-//! Client pauses: the one of CLIENT PAUSE and the one of a shutdown, which end independently.
+//! Client pauses: one for CLIENT PAUSE and one for a shutdown, which end independently.
 //!
 //! FAILOVER and CLUSTER FAILOVER hold writes with a condition of their own.
 

@@ -58,7 +58,7 @@ pub(in crate::server) struct PendingShutdown {
     waiting: Vec<ReplyHandle>,
     pub by_signal: bool,
     began: Millis,
-    /// The log says that the shutdown waits for a script that cannot be killed.
+    /// Whether it has been logged that the shutdown waits for a script that cannot be killed.
     has_reported_script: bool,
 }
 
@@ -131,7 +131,7 @@ impl ControlLoop {
         self.advance_shutdown(began)
     }
 
-    /// Whether the node is a primary of a cluster that owns slots.
+    /// Whether the node is a cluster primary that owns slots.
     fn serves_slots(&self) -> bool {
         self.bus.as_ref().is_some_and(Bus::serves_slots)
     }
@@ -224,7 +224,8 @@ impl ControlLoop {
     }
 
     /// Whether the first AOF base or the final snapshot has to wait for a script. Commands are not
-    /// paused for the snapshot until then, so that SCRIPT KILL and SHUTDOWN are still answered.
+    /// paused for the snapshot until the script ends, so that SCRIPT KILL and SHUTDOWN are still
+    /// answered.
     fn awaits_script(&self) -> bool {
         let is_forced = self.ending.as_ref().is_some_and(|ending| ending.options.force);
         let aof = &self.server.aof;

@@ -45,7 +45,7 @@ impl Scheduler {
                 None => Poll::Pending,
             },
             (1, _) => control.requests.poll_take(cx).map(Work::Request),
-            // If the bus has no room, it wakes the loop when it has.
+            // A full bus wakes the loop once it has room again.
             (2, Some(bus)) if bus.can_publish() => control.outbox.poll_take(cx).map(Work::Messages),
             _ => Poll::Pending,
         })
@@ -75,7 +75,7 @@ impl Scheduler {
 mod tests {
     use super::*;
 
-    /// How often each source was served when `ready` of them always had something.
+    /// How often each source was served when the `ready` sources always had work.
     fn served(ready: &[usize], times: u32) -> [u32; 3] {
         let (mut turns, mut served) = (Scheduler::default(), [0; 3]);
         for _ in 0..times {

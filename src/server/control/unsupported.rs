@@ -121,7 +121,7 @@ pub(in crate::server) fn check(
     }
 }
 
-/// Logs the values that are followed only in part, unless `before` had them already.
+/// Logs the values that are only partly supported, unless `before` had them already.
 fn warn_of_partial_effect(settings: &Settings, before: Option<&Settings>) {
     for (setting, asks, reason) in PARTLY_FOLLOWED {
         if asks(settings) && !before.is_some_and(asks) {

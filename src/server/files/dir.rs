@@ -17,7 +17,7 @@ pub(in crate::server) fn enter(settings: &mut Settings) -> io::Result<()> {
     Ok(())
 }
 
-/// Enters another directory if the settings name another one.
+/// Changes the working directory if `dir` has changed.
 ///
 /// # Errors
 /// If that is not possible.

@@ -34,7 +34,7 @@ const EXHAUSTED_PAUSE: Duration = Duration::from_millis(50);
 /// The most inbound connections that may owe a proof, in addition to one for each known node. A
 /// further one closes the oldest, so idle connections cannot keep a node out.
 const UNPROVED_MAX: usize = 128;
-/// An inbound connection has the node timeout for its proof, within these bounds.
+/// An inbound connection must finish its proof within the node timeout, clamped to these bounds.
 const PROOF_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const PROOF_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 /// The longest wait for a peer to refuse this node's certificate, see [`await_refusal`].
@@ -64,7 +64,7 @@ pub(in crate::server::bus) struct Target {
     pub is_replacement: bool,
 }
 
-/// The reason why a connection has no common secret.
+/// The reason why a connection failed the proof of `cluster-secret`.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum AuthError {
     #[error(transparent)]
@@ -81,11 +81,11 @@ pub(super) enum AuthError {
     Random,
 }
 
-/// The state that the tasks which open links share.
+/// The state shared by the tasks that open links.
 pub(in crate::server::bus) struct Opener {
     server: Arc<Server>,
     pub(super) events: Sender<Event>,
-    /// Drawn at its first use.
+    /// This process's random ID, generated on first use.
     process: Cell<Option<ProcessId>>,
     /// The tasks of inbound connections that owe a proof, oldest first.
     unproved: RefCell<VecDeque<(Address, JoinHandle<()>)>>,
@@ -262,7 +262,7 @@ impl Opener {
         drop(self.events.send(event).await);
     }
 
-    /// Counts and logs a connection that is closed because it has no common secret.
+    /// Counts and logs a connection that is closed because it failed the proof of `cluster-secret`.
     pub(super) fn auth_failed(&self, peer: &dyn Display, error: &AuthError) {
         self.auth_failures.set(self.auth_failures.get() + 1);
         log_rejection(peer, &error.to_string());

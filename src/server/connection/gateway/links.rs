@@ -17,7 +17,7 @@ pub(super) enum Transport {
     #[default]
     None,
     Opening(Opening),
-    /// With the number of bytes of the link's output that are sent.
+    /// An open link, and how many bytes of its output have been sent.
     Open(Opened, usize),
 }
 

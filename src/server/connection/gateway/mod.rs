@@ -2,7 +2,7 @@
 //! home session and its links.
 //!
 //! It wraps an ordinary [`Connection`], which keeps the socket, the home session and the output
-//! limits. Unlike that, it does not move to another worker.
+//! limits. A gateway connection never moves to another worker.
 
 mod dial;
 mod links;
@@ -27,7 +27,8 @@ use crate::gateway::{self, Closure, HOME, LinkFailure, Router};
 use crate::server::net::{is_tls_hello, log_rejection};
 use crate::state::ClientFlags;
 
-/// The most rounds that a connection runs on its own node before the worker's others get a turn.
+/// The most rounds that a connection runs on its own node before it yields to the worker's other
+/// connections.
 const ROUNDS_MAX: usize = 16;
 /// The longest time for which replies wait for those of slower shards, to share one write.
 const COALESCE_MAX: Duration = Duration::from_millis(2);
@@ -90,7 +91,7 @@ impl Gateway {
         if self.home.session.is_killed() {
             return Poll::Ready(());
         }
-        // As in `Connection::postpones_write`. This also polls the sockets that had data again.
+        // As in `Connection::postpones_write`. The extra turn also re-polls sockets that had data.
         self.is_write_postponed = self.has_progressed && !self.is_write_postponed;
         if self.is_write_postponed {
             cx.waker().wake_by_ref();
@@ -129,7 +130,7 @@ impl Gateway {
         Some(())
     }
 
-    /// Advances the router and the home session in turns. Pending while a script is suspended.
+    /// Advances the router and the home session alternately. Pending while a script is suspended.
     fn run(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         for _ in 0..ROUNDS_MAX {
             ready!(self.run_home(cx));
@@ -179,7 +180,7 @@ impl Gateway {
     /// Runs the home session if it can run, and passes its output to the router.
     fn run_home(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let home = &mut self.home;
-        // The router checks permissions with the session's user, which only a run reloads.
+        // The router checks permissions with the session's user, which is reloaded only on a run.
         home.runnable |=
             home.context.worker.borrow().server.acl.version() != home.session.client.user_version;
         if home.runnable && !home.is_held_up() {
@@ -252,7 +253,7 @@ impl Gateway {
         coalesces
     }
 
-    /// The limits that a session applies while it builds replies.
+    /// Whether the output exceeds the limits that a session applies while it builds replies.
     #[cold]
     fn has_too_much_output(&mut self) -> bool {
         let mut worker = self.home.context.worker.borrow_mut();
