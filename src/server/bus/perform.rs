@@ -187,6 +187,8 @@ impl Bus {
         }
     }
 
+    /// Passes lost slots to the background thread, which deletes their keys once the commands that
+    /// are still using them have finished.
     fn drop_keys(&self, slots: impl Iterator<Item = Slot>) {
         if let Some(server) = &self.server {
             server.garbage.drop_slots(slots);
