@@ -64,7 +64,8 @@ pub struct Batch {
     pub(super) spans: Vec<Span>,
     requests: Vec<Entry>,
     bigs: Vec<Arc<Vec<u8>>>,
-    /// A request has taken the parser's slow path, so the input may no longer have it as RESP.
+    /// Whether any request took the parser's slow path. The input may no longer hold such a request
+    /// as RESP.
     has_assembled: bool,
 }
 

@@ -8,8 +8,8 @@ use super::batch::Batch;
 
 /// Larger buffers are freed instead of pooled.
 pub(super) const BUFFER_KEPT_MAX: usize = 64 * 1024;
-/// The pooled input buffers. More than one is needed only while other connections have partial
-/// requests.
+/// The maximum number of pooled input buffers. More than one is needed only while other connections
+/// have partial requests.
 const INPUTS_KEPT: usize = 4;
 const BATCHES_KEPT: usize = 2;
 /// The replies of many connections are written together, so many output buffers may be needed at

@@ -20,7 +20,7 @@ pub struct Malformed;
 pub struct Scanner {
     /// The start of the next element.
     at: usize,
-    /// The number of elements that must follow that one.
+    /// The number of elements that remain after the one at `at`.
     later: usize,
 }
 
@@ -29,7 +29,7 @@ impl Scanner {
     /// same frame with more bytes.
     ///
     /// # Errors
-    /// If the bytes are no frame.
+    /// If the bytes are not a valid frame.
     #[inline(always)]
     pub fn frame_len(&mut self, input: &[u8]) -> Result<Option<usize>, Malformed> {
         loop {

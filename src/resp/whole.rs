@@ -50,8 +50,8 @@ pub(super) fn whole_request(
     Some(at)
 }
 
-/// Reads `sigil`, a number of one to six digits and a line break; the number and where the line
-/// ends.
+/// Reads `sigil`, a number of one to six digits and a line break. Returns the number and where the
+/// line ends.
 #[inline(always)]
 fn small_number(input: &[u8], at: usize, sigil: u8) -> Option<(usize, usize)> {
     let line: &[u8; 4] = input.get(at..)?.first_chunk()?;

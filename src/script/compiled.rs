@@ -7,7 +7,7 @@ use super::Sha;
 struct Entry<T> {
     value: T,
     bytes: usize,
-    /// The script has been looked up since it was added or last spared.
+    /// Whether the script was looked up since it was added, or since eviction last skipped it.
     was_used: bool,
 }
 

@@ -34,7 +34,7 @@ use crate::types::memory::allocated;
 
 /// Nominal size of a block. A block may be larger, because commands are not split to fit.
 const BLOCK_BYTES: usize = 64 * 1024;
-/// Commands of this size are copied into a block of their own before the lock is taken.
+/// Commands of at least this size are copied into a block of their own before the lock is taken.
 const OWN_BLOCK_MIN: usize = BLOCK_BYTES / 2;
 
 /// Where propagated commands go.
@@ -141,8 +141,9 @@ impl Log {
         drop(trimmed);
     }
 
-    /// The bounds of the memory that the log takes beyond the backlog's size. They differ by the
-    /// large arguments, which the dataset may hold too, and by the AOF's write buffer.
+    /// Lower and upper bounds on the memory that the log takes beyond the backlog's size. They
+    /// differ by the large arguments, which the dataset may hold too, and by the AOF's write
+    /// buffer.
     #[must_use]
     pub fn memory_beyond_backlog(&self) -> RangeInclusive<u64> {
         self.inner.lock().memory_beyond_backlog()

@@ -135,12 +135,12 @@ impl Retained {
         (self.own_bytes, self.shared_bytes) = (0, 0);
         self.restarts += 1;
         self.ack_requested = 0;
-        // The replica-local writes applied to the discarded dataset.
+        // The replica-local writes belonged to the discarded dataset.
         self.local.forget(u64::MAX);
         std::mem::take(&mut self.blocks)
     }
 
-    /// The bounds of the memory that the blocks take in addition to the backlog's size.
+    /// Lower and upper bounds on the memory that the blocks take in addition to the backlog's size.
     pub(super) fn memory_beyond_backlog(&self) -> RangeInclusive<u64> {
         let beyond = |bytes: u64| bytes.saturating_sub(self.backlog);
         let copied = self.aof_reader.upgrade().map_or(0, |aof| aof.copied.load(Ordering::Relaxed));

@@ -107,8 +107,8 @@ impl Role {
 
     /// Where this node's propagated commands go. A primary logs them if it has a backlog or an
     /// append-only file (`has_file`). It also logs them if writes wait for replicas (`is_awaited`),
-    /// because they wait for an offset even while there is no replica. A replica's local writes go
-    /// only to its append-only file.
+    /// because such writes wait for an offset even while there is no replica. A replica's local
+    /// writes go only to its append-only file.
     #[must_use]
     pub fn logging(&self, has_file: bool, is_awaited: bool) -> Logging {
         match self.is_replica() {

@@ -202,7 +202,7 @@ fn string_len(line: &[u8]) -> Result<Option<usize>, ReplyError> {
     }
 }
 
-/// Decodes the frame of `len` bytes at the front of `input`, which holds no other frames.
+/// Decodes the scalar (non-aggregate) frame of `len` bytes at the front of `input`.
 fn scalar(input: &mut BytesMut, len: usize) -> Result<Value, ReplyError> {
     let frame = input.split_to(len).freeze();
     let decoded = decode_range(&frame).map_err(ReplyError::Malformed)?;

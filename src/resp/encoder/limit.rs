@@ -21,7 +21,8 @@ impl Encoder {
         self.dropped_at.is_some()
     }
 
-    /// Whether `bytes` more stay within the limit. If they do not, the encoder is over its limit.
+    /// Whether `bytes` more stay within the limit. If they do not, this marks the encoder as over
+    /// its limit.
     #[inline]
     pub fn fits(&mut self, bytes: usize) -> bool {
         let fits = self.buf.len().saturating_add(bytes) <= self.limit;
@@ -35,7 +36,7 @@ impl Encoder {
     fn drop_write(&mut self) {
         if self.dropped_at.is_none() {
             self.dropped_at = Some(self.buf.len());
-            // Later marks must differ from earlier ones: only a rewind to these undoes the drop.
+            // Add a byte, so that only a rewind to a mark from before the drop undoes it.
             self.buf.push(0);
         }
     }

@@ -2,8 +2,8 @@
 //!
 //! It owns a connection's input buffer and turns its bytes into the requests of a [`Batch`].
 //!
-//! - No byte is rescanned because more bytes arrived: 80,000 arguments in 1,460-byte reads
-//!   are linear.
+//! - No byte is rescanned because more bytes arrived: 80,000 arguments in 1,460-byte reads take
+//!   linear time.
 //! - Small arguments are never copied; big ones are read from the socket straight into their own
 //!   block.
 //! - The result does not depend on how the stream is split into reads.

@@ -1,8 +1,8 @@
 //! Atomic loading of function libraries.
 //!
-//! New libraries are compiled and run while the installed ones stay in place. Those are replaced
-//! only when nothing can fail any more. So an error needs no rollback, and the installed libraries
-//! keep the values of their local variables.
+//! New libraries are compiled and run while the installed ones stay in place. The installed ones
+//! are replaced only when nothing can fail any more. So an error needs no rollback, and the
+//! installed libraries keep the values of their local variables.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -105,7 +105,7 @@ fn refuse(frame: &mut Frame<'_>, text: &str) -> Raise {
     redis::raise(frame, text)
 }
 
-/// `redis.register_function(name, callback)`, or one table with these and more.
+/// `redis.register_function(name, callback)`, or its form with one table of named arguments.
 fn register_function(frame: &mut Frame<'_>) -> Outcome {
     let arguments = frame.top();
     frame.push_bound_value(2)?;
