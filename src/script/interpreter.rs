@@ -71,7 +71,7 @@ impl Interpreter {
         Interpreter { lua, handler, keys, args, pool, compiled, latest: None }
     }
 
-    /// Makes a new interpreter one of those that share `state`.
+    /// Adds a new interpreter to the pool that shares `state`.
     #[must_use]
     pub fn in_pool(mut self, state: Arc<PoolState>) -> Interpreter {
         self.pool = PoolView::new(state);

@@ -28,7 +28,8 @@ impl Default for PoolState {
 }
 
 impl PoolState {
-    /// Records how many scripts the server has cached. Each interpreter may keep as many compiled.
+    /// Records how many scripts the server has cached. Each interpreter may keep that many
+    /// compiled.
     pub fn set_script_count(&self, count: usize) {
         self.script_count.store(count, Ordering::Relaxed);
     }

@@ -28,7 +28,7 @@ pub fn push(frame: &mut Frame<'_>) -> Pushed {
     )
 }
 
-/// Tables that are nested deeper become nil, so those that contain themselves end, too.
+/// Tables that are nested deeper become nil, which also ends the recursion for cyclic tables.
 const DEPTH_MAX: usize = 16;
 /// The most bytes of a marker with its number or length.
 const HEADER_MAX: usize = 9;

@@ -19,7 +19,8 @@ fn has_name(frame: &Frame<'_>) -> Result<bool, Raise> {
     }
 }
 
-/// Returns the function for the text and the name on top, or nil and the compiler's error.
+/// Compiles the source and chunk name on top of the stack. Returns the function, or nil and the
+/// compiler's error.
 fn compile(frame: &mut Frame<'_>) -> Outcome {
     if frame.compile()? {
         return Ok(1);
@@ -78,7 +79,7 @@ fn load(frame: &mut Frame<'_>) -> Outcome {
     compile(frame)
 }
 
-/// Returns nil and the error on top, as a table if it is a string.
+/// Returns nil and the error on top of the stack. A string error is wrapped in an error table.
 fn reader_failed(frame: &mut Frame<'_>) -> Outcome {
     if let Some(text) = frame.bytes(frame.top()) {
         let text = [b"ERR ", text].concat();

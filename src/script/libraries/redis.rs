@@ -121,7 +121,7 @@ fn push_number(request: &mut OwnedRequest, number: f64) {
         EXPONENT_FROM..=EXACT_UP_TO => {
             request.push(itoa::Buffer::new().format(number as i64).as_bytes());
         }
-        // The shortest digits that identify the number, padded with zeros, as Redis 7.2 has it.
+        // The shortest digits that identify the number, padded with zeros, as in Redis 7.2.
         size if size > EXACT_UP_TO && size <= INTEGERS_END => {
             request.push(number.to_string().as_bytes());
         }

@@ -57,7 +57,7 @@ impl ArgTable {
         frame.truncate(0);
         assert!(frame.reserve(3), "{BOTTOM_HAS_ROOM}");
         let state = frame.state;
-        // SAFETY: there is room for the table, a key and a value. Its metatable is not asked.
+        // SAFETY: there is room for the table, a key and a value. No metamethod is called.
         let is_clean = count <= KEPT_MAX
             && unsafe {
                 ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, self.table.0);
@@ -70,7 +70,7 @@ impl ArgTable {
             };
         frame.truncate(0);
         if !is_clean {
-            // SAFETY: the number is one that `keep` gave, and is replaced below.
+            // SAFETY: the reference came from `keep`, and is replaced below.
             unsafe { ffi::luaL_unref(state, ffi::LUA_REGISTRYINDEX, self.table.0) };
             *self = ArgTable::new(frame, self.globals, self.name);
         }

@@ -11,16 +11,17 @@ const STAND_IN: &[u8] = b"char(1)'";
 const COMPILER_VALUES: usize = 8;
 
 impl Frame<'_> {
-    /// Replaces a text and its name, the two strings on top, by a function and returns true, or by
-    /// the compiler's error. Bytecode is refused like a text that begins with a control character.
+    /// Pops a source text and its chunk name. Pushes the compiled function and returns true, or
+    /// pushes the compiler's error and returns false. Bytecode is refused like a text that begins
+    /// with a control character.
     ///
     /// # Errors
     /// If there is no room on the stack, or no memory for the name.
     pub fn compile(&mut self) -> Result<bool, Raise> {
         let (text, name) = (self.top() - 1, self.top());
         assert!(self.kind(text) == Kind::String && self.kind(name) == Kind::String);
-        // The compiler does not protect its copy of the name, up to the first zero, from the
-        // garbage collector. The same string on the stack does.
+        // The compiler does not protect its copy of the name, up to the first NUL, from the garbage
+        // collector. Keeping the same interned string on the stack protects it.
         self.push_bytes(self.text(name).split(|&byte| byte == 0).next().unwrap_or_default())?;
         if !self.reserve(COMPILER_VALUES) {
             return Err(Raise::here("stack overflow"));

@@ -156,8 +156,8 @@ impl<'lua> Frame<'lua> {
     pub fn bytes(&self, index: usize) -> Option<&[u8]> {
         (self.kind(index) == Kind::String).then(|| {
             let mut len = 0;
-            // SAFETY: a string's bytes stay where they are as long as it is on the stack, from
-            // which only `&mut self` takes or changes a value.
+            // SAFETY: a string's bytes stay where they are as long as it is on the stack, and
+            // removing or changing a value there requires `&mut self`.
             unsafe {
                 let start = ffi::lua_tolstring(self.state, index as c_int, &raw mut len);
                 slice::from_raw_parts(start.cast(), len)
@@ -170,7 +170,7 @@ impl<'lua> Frame<'lua> {
     pub fn make_string(&self, index: usize) -> bool {
         match self.kind(index) {
             Kind::String => true,
-            // SAFETY: a number's text needs memory only, which is not refused.
+            // SAFETY: the conversion only allocates, and allocations are not refused here.
             Kind::Number => unsafe {
                 !ffi::lua_tolstring(self.state, index as c_int, ptr::null_mut()).is_null()
             },
@@ -287,8 +287,8 @@ impl<'lua> Frame<'lua> {
     pub fn push_settings(&self, values: [i32; SETTINGS]) -> Pushed {
         self.afford(size_of::<Settings>())?;
         self.room()?;
-        // SAFETY: there is room. The block is as large as asked for, and aligned for more than
-        // numbers of 32 bits.
+        // SAFETY: there is room. The block is as large as asked for, and its alignment is more than
+        // enough for `i32`.
         unsafe {
             let block = ffi::lua_newuserdata(self.state, size_of::<Settings>());
             block.cast::<Settings>().write(Cell::new(values));
@@ -312,8 +312,8 @@ impl<'lua> Frame<'lua> {
         Ok(())
     }
 
-    /// Pops `values` values, of which the first are settings, and pushes a closure with them as
-    /// upvalues.
+    /// Pops `values` values, the first of which must be the settings, and pushes a closure with
+    /// them as upvalues.
     pub fn bind<F>(&mut self, function: F, values: usize)
     where
         F: Fn(&mut Frame<'_>) -> Outcome + Copy,
@@ -341,8 +341,8 @@ impl<'lua> Frame<'lua> {
     /// If it was not.
     #[must_use]
     pub fn settings(&self) -> &Settings {
-        // SAFETY: only settings are bound first, and they live as long as the function that
-        // runs. An index above the number of a function's own values is no value.
+        // SAFETY: the first upvalue is always the settings, which live as long as the running
+        // function. A missing upvalue yields a null pointer.
         unsafe {
             let block = ffi::lua_touserdata(self.state, ffi::lua_upvalueindex(1));
             block.cast::<Settings>().as_ref().expect("the function is bound to settings")
@@ -352,8 +352,8 @@ impl<'lua> Frame<'lua> {
     /// Pops the top value and stores it in the Lua registry.
     pub fn keep(&mut self) -> Chunk {
         assert!(self.top() > 0, "there is a value to keep");
-        // SAFETY: there is one, and memory is not refused. Only the frame below all scripts keeps
-        // values, and it has room for the one that this call adds meanwhile.
+        // SAFETY: the stack is not empty, and memory is not refused. Only the bottom frame keeps
+        // values, and it has room for the temporary value that this call pushes.
         unsafe { Chunk(ffi::luaL_ref(self.state, ffi::LUA_REGISTRYINDEX)) }
     }
 
@@ -361,7 +361,7 @@ impl<'lua> Frame<'lua> {
     #[inline]
     pub fn push_chunk(&self, chunk: Chunk) -> Pushed {
         self.room()?;
-        // SAFETY: there is room. The number is one that the interpreter gave.
+        // SAFETY: there is room. The reference came from this interpreter's registry.
         unsafe { ffi::lua_rawgeti_(self.state, ffi::LUA_REGISTRYINDEX, chunk.0) };
         Ok(())
     }

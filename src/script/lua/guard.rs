@@ -240,7 +240,8 @@ unsafe fn push_contents(state: *mut lua_State, index: c_int) -> bool {
     }
 }
 
-/// Calls the function that the running one replaces, in its place. `upvalue` has its address.
+/// Calls the original of the running guard in the same frame. `upvalue` holds the original's
+/// address.
 #[inline]
 pub(super) unsafe fn original(state: *mut lua_State, upvalue: c_int) -> c_int {
     // SAFETY: the address is that of a function, which `guard` or `wraps` took from the
@@ -296,7 +297,7 @@ unsafe extern "C-unwind" fn reads(state: *mut lua_State) -> c_int {
 }
 
 unsafe extern "C-unwind" fn get_metatable(state: *mut lua_State) -> c_int {
-    // SAFETY: the interpreter calls it. What is read-only always has a metatable.
+    // SAFETY: the interpreter calls it. A read-only table always has a metatable.
     unsafe {
         if push_contents(state, 1) {
             ffi::lua_getmetatable(state, 1);
@@ -371,14 +372,15 @@ unsafe extern "C-unwind" fn resumes(state: *mut lua_State) -> c_int {
     unsafe { resume(state, 1, 1) }
 }
 
-/// The function that `coroutine.wrap` returns, with its coroutine first and then its own address.
+/// The function that `coroutine.wrap` returns. Its upvalues are the coroutine and the address of
+/// Lua's original function.
 unsafe extern "C-unwind" fn resumes_wrapped(state: *mut lua_State) -> c_int {
     // SAFETY: the interpreter calls it.
     unsafe { resume(state, ffi::lua_upvalueindex(1), 2) }
 }
 
 unsafe extern "C-unwind" fn wraps(state: *mut lua_State) -> c_int {
-    // SAFETY: the interpreter calls it; the original returns a function with its coroutine.
+    // SAFETY: the interpreter calls it; the original returns a closure over the coroutine.
     unsafe {
         original(state, 1);
         let function = ffi::lua_tocfunction(state, -1);
@@ -401,7 +403,8 @@ unsafe fn note_error(state: *mut lua_State) {
     }
 }
 
-/// `pcall`, which returns the message of an error table instead of the table, if that is a string.
+/// `pcall`, which returns the message of an error table instead of the table, if the message is a
+/// string.
 unsafe extern "C-unwind" fn pcall(state: *mut lua_State) -> c_int {
     // SAFETY: the interpreter calls it. The place for the first result is below the function.
     unsafe {
@@ -427,7 +430,7 @@ unsafe extern "C-unwind" fn pcall(state: *mut lua_State) -> c_int {
 
 /// Calls the error handler of `xpcall`, unless the thread's stack is nearly used up. A handler runs
 /// on top of the function that failed, and again if it fails itself. Lua counts those calls, but
-/// not that some of its functions take 8 KiB of stack each.
+/// ignores that some of its functions take 8 KiB of stack each.
 ///
 /// The instruction hook's errors bypass the handler too. Lua would run it with the hook disabled,
 /// so nothing could interrupt it.

@@ -42,7 +42,7 @@ impl<'lua> Frame<'lua> {
         self.shared.limit.get().max(self.shared.used.get())
     }
 
-    /// Adds the name of the setting to Lua's own error for memory that was refused.
+    /// Adds the name of the setting to Lua's own error for a refused allocation.
     pub fn explain_memory_error(&self, text: &mut Vec<u8>) {
         let (own, explanation) = NO_MEMORY.as_bytes().split_at("not enough memory".len());
         if self.shared.was_refused.get() && text.ends_with(own) {

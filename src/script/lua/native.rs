@@ -65,7 +65,7 @@ where
     const { assert!(size_of::<F>() == 0, "a function that scripts call captures nothing") };
     // SAFETY: a zero-sized type can be read from any aligned address, and a value of it exists.
     let function = unsafe { NonNull::<F>::dangling().read() };
-    // SAFETY: the interpreter lives while it calls.
+    // SAFETY: the interpreter outlives this call.
     let shared = unsafe { Shared::of(state) };
     shared.bounded.set(false);
     let left = {

@@ -28,7 +28,7 @@ pub(super) unsafe extern "C-unwind" fn to_number(state: *mut lua_State) -> c_int
 }
 
 pub(super) unsafe extern "C-unwind" fn to_string(state: *mut lua_State) -> c_int {
-    // SAFETY: the interpreter calls it. Nothing here has to be dropped if it is refused memory.
+    // SAFETY: the interpreter calls it. Nothing here has to be dropped if an allocation fails.
     unsafe {
         if ffi::lua_type(state, 1) == ffi::LUA_TNUMBER {
             let number = ffi::lua_tonumber(state, 1);

@@ -30,7 +30,7 @@ impl Frame<'_> {
         }
         let [arguments, results, handler] = [arguments, results, handler].map(|it| it as c_int);
         self.shared.bounded.set(true);
-        // SAFETY: function and arguments are there. Errors end here.
+        // SAFETY: the function and its arguments are on the stack. The call catches errors.
         let status = unsafe { ffi::lua_pcall(self.state, arguments, results, handler) };
         self.shared.bounded.set(false);
         self.shared.running.set(self.state);
@@ -53,7 +53,7 @@ impl Frame<'_> {
     /// is -1 for a native function.
     #[must_use]
     pub fn place(&self, level: usize) -> Option<(Vec<u8>, i32)> {
-        // SAFETY: the record is written before it is read; its text is one of C, which lives as
+        // SAFETY: the record is written before it is read; its text is a C string, which lives as
         // long as the function.
         unsafe {
             let mut record = std::mem::zeroed::<ffi::lua_Debug>();

@@ -27,14 +27,15 @@ pub(super) struct Shared {
     pub used: Cell<usize>,
     /// The memory limit in bytes.
     pub limit: Cell<usize>,
-    /// Lua's own code is running, which can handle a failed allocation.
+    /// Whether Lua's own code is running, which can handle a failed allocation.
     pub bounded: Cell<bool>,
-    /// Memory was refused since the latest garbage collection between scripts.
+    /// Whether an allocation was refused since the latest garbage collection between scripts.
     pub was_refused: Cell<bool>,
     /// The size above which garbage is collected and the limit is checked. It is the limit, or a
     /// little more if the live values come close to that.
     pub threshold: Cell<usize>,
-    /// Lua's own code has allocated beyond the threshold, so the instruction hook checks the limit.
+    /// Set when Lua's own code allocates beyond the threshold, so that the instruction hook checks
+    /// the limit.
     pub is_check_due: Cell<bool>,
     /// The main thread of the interpreter, or the Lua coroutine that is running.
     pub running: Cell<*mut lua_State>,
@@ -70,8 +71,8 @@ impl Shared {
     #[inline]
     pub(super) unsafe fn of<'lua>(state: *mut lua_State) -> &'lua Shared {
         let mut shared = ptr::null_mut();
-        // SAFETY: this reads two fields of the interpreter; the pointer is what `Lua` gave it, a
-        // block that it owns, and whose fields are all cells.
+        // SAFETY: this reads two fields of the interpreter; the pointer leads to the `Shared` that
+        // `Lua` owns, whose fields are all cells.
         unsafe {
             lua_getallocf(state, &raw mut shared);
             &*shared.cast::<Shared>()

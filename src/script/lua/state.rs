@@ -26,8 +26,9 @@ const GARBAGE_MIN: usize = 1 << 20;
 /// With a much longer pause, the strings no longer fit in the CPU caches.
 const GROWTH: c_int = 200;
 const GROWTH_IF_SMALL: c_int = 280;
-/// Errors that Lua makes outside of any protected call, where a refusal of memory would end the
-/// process. Strings are interned, so Lua needs no memory for a text that is kept.
+/// Errors that Lua raises outside of any protected call, where a refusal of memory would end the
+/// process. Strings are interned, so keeping these texts alive means that Lua need not allocate
+/// them.
 const UNPROTECTED_ERRORS: [&str; 3] =
     ["error in error handling", "C stack overflow", "cannot resume non-suspended coroutine"];
 
@@ -73,7 +74,7 @@ impl Lua {
             stack_base: Cell::new(0),
         });
         // SAFETY: `shared` stays where it is as long as the interpreter lives. The libraries are
-        // opened by a protected call, as they want to be.
+        // opened by a protected call, as Lua requires.
         let state = unsafe {
             let state = ffi::lua_newstate(allocate, (&raw const *shared).cast_mut().cast());
             assert!(!state.is_null(), "memory is not refused here");
@@ -117,7 +118,7 @@ impl Lua {
 
     /// The bottom frame, outside any script.
     pub fn frame(&mut self) -> Frame<'_> {
-        // SAFETY: the interpreter is this one's, and borrowed for as long as the frame lives.
+        // SAFETY: `self` owns the interpreter, and is borrowed for as long as the frame lives.
         unsafe { Frame::new(self.state, &self.shared) }
     }
 
@@ -153,7 +154,7 @@ impl Lua {
     /// Releases a value to the garbage collector. `others` is the number of similar values that
     /// stay.
     pub fn forget(&mut self, chunk: Chunk, others: usize) {
-        // SAFETY: the number is one that `keep` gave.
+        // SAFETY: the reference came from `keep`.
         unsafe { ffi::luaL_unref(self.state, ffi::LUA_REGISTRYINDEX, chunk.0) };
         // The value may have held more than its share of the live memory. To assume that it held
         // all would cause a full collection for each value that is released.
@@ -176,7 +177,7 @@ impl Lua {
         self.shared.host.set(Some(lasting));
         // An earlier script or compilation may have ended before the hook could check it.
         self.shared.is_check_due.set(false);
-        // SAFETY: these set some numbers.
+        // SAFETY: these calls only set fields of the interpreter.
         unsafe {
             set_growth(self.state, &self.shared);
             set_pace(self.state, PACE);
@@ -236,7 +237,7 @@ unsafe fn open_library(state: *mut lua_State, open: ffi::lua_CFunction) {
 /// `state` belongs to the interpreter of `shared`.
 unsafe fn set_growth(state: *mut lua_State, shared: &Shared) {
     let growth = if shared.used.get() < GARBAGE_MIN { GROWTH_IF_SMALL } else { GROWTH };
-    // SAFETY: this sets a number.
+    // SAFETY: this only sets a parameter of the collector.
     unsafe { ffi::lua_gc(state, ffi::LUA_GCSETPAUSE, growth) };
 }
 
@@ -263,8 +264,8 @@ pub(super) unsafe fn call_hook_soon(state: *mut lua_State) {
     unsafe { set_pace(state, 1) };
 }
 
-/// Whether the live values are within the memory limit, as far as Lua's own code has allocated
-/// them.
+/// Whether the live values are within the memory limit. This is checked only if Lua's own code has
+/// allocated beyond the threshold.
 ///
 /// # Safety
 /// As [`collect_for`].
@@ -279,7 +280,7 @@ unsafe fn check_memory(state: *mut lua_State, shared: &Shared) -> bool {
 /// checked. If the host has killed the script, it raises an error, and from then on at every
 /// instruction, so that `pcall` cannot suppress it.
 unsafe extern "C-unwind" fn pace(state: *mut lua_State, _: *mut lua_Debug) {
-    // SAFETY: the interpreter calls this; one made here. Nothing is to be dropped when the error
+    // SAFETY: the caller is an interpreter created by `Lua`. Nothing needs dropping when the error
     // is raised.
     unsafe {
         let shared = Shared::of(state);

@@ -12,7 +12,7 @@ impl<'a> Analysis<'a> {
             (function.kind, args)
             && let Kind::Input(input) = table.kind
         {
-            // Another function in its place could change the table.
+            // If the variable were reassigned, the new function could change the table.
             self.conditions.require(function.condition);
             self.escape_all(others);
             let kind = match (function.kind, input) {

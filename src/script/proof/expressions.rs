@@ -11,7 +11,8 @@ pub enum Place<'a> {
     Local(Value<'a>),
     /// A table and an index.
     Field(Value<'a>, Value<'a>),
-    /// The result of a call or of parentheses, or a global. A closed script assigns to none.
+    /// The result of a call or of parentheses, or a global. A closed script assigns to none of
+    /// these.
     Temporary(Value<'a>),
 }
 
@@ -97,8 +98,8 @@ impl<'a> Analysis<'a> {
     }
 
     /// Operands with any other operators. The result is unknown, so precedence hardly matters.
-    /// Operands escape, because a metamethod may receive them. That of `#` does not, unless `^`
-    /// follows, which binds tighter.
+    /// Operands escape, because a metamethod may receive them. The operand of `#` does not, unless
+    /// `^` follows, which binds tighter.
     fn operation(&mut self) -> Option<Value<'a>> {
         let mut is_first = true;
         loop {

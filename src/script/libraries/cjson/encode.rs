@@ -181,7 +181,7 @@ impl Writer<'_> {
     }
 }
 
-/// Like `number.floor() == number`, which is a call of the C library on the baseline of x86-64.
+/// Like `number.floor() == number`, which calls the C library on baseline x86-64.
 fn is_whole(number: f64) -> bool {
     number as i64 as f64 == number || number.floor() == number
 }

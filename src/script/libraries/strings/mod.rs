@@ -20,7 +20,7 @@ pub fn patch(frame: &mut Frame<'_>, table: usize) -> Pushed {
 /// The metacharacters of Lua patterns.
 const SPECIAL: &[u8] = b"^$*+?.([%-";
 
-/// A pattern ends at its first zero.
+/// A pattern ends at its first NUL.
 fn up_to_zero(pattern: &[u8]) -> &[u8] {
     pattern.split(|&byte| byte == 0).next().unwrap_or_default()
 }

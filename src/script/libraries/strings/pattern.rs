@@ -51,7 +51,7 @@ impl<'a> Matcher<'a> {
         &self.captures[..self.level]
     }
 
-    /// The byte of the pattern at `at`, zero behind its end.
+    /// The byte of the pattern at `at`, or zero past its end.
     #[inline]
     fn letter(&self, at: usize) -> u8 {
         self.pattern.get(at).copied().unwrap_or(0)
@@ -155,7 +155,8 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
-    /// `%f[set]`: between a byte that is not in the set and one that is; the rest of the pattern.
+    /// `%f[set]`: matches between a byte that is not in the set and one that is. Returns where the
+    /// pattern continues.
     fn frontier(&self, s: usize, p: usize) -> Matched {
         if self.letter(p) != b'[' {
             return Err(Raise::here("missing '[' after '%f' in pattern"));
