@@ -1,12 +1,14 @@
 //! Whether sentinels may still advertise this server as the primary.
 //!
 //! Some clients, such as redis-py, do not check ROLE on a new connection. If a sentinel that has
-//! not heard of a failover sends one to the former primary, it would read from a replica for good.
+//! not heard of a failover sends such a client to the former primary, the client would read from a
+//! replica indefinitely.
 
 use super::{HardState, SentinelPoll};
 use crate::base::{Millis, NodeId};
 
-/// How long clients may still arrive after the last sign. Sentinels poll every second.
+/// How long clients may still arrive after this server was last advertised. Sentinels poll every
+/// second.
 const LASTS_FOR: Millis = Millis::from_secs(5);
 
 /// The latest sign that a sentinel gives clients this server's address.

@@ -93,7 +93,7 @@ pub struct GroupState {
     pub current: Option<Group>,
     /// The members that were declared lost, for as long as a member list names them.
     pub lost: BTreeSet<NodeId>,
-    /// The oldest comes first.
+    /// The node's former groups, oldest first.
     pub former: Vec<FormerGroup>,
 }
 

@@ -8,7 +8,7 @@ use super::{Exit, FormerGroup, Group, GroupState, MembershipEntry, ParseError, T
 use crate::base::ReplId;
 
 /// A member's hard state. Its text form is one token of `nodes.conf`: `<term>;bound` or
-/// `<term>;free`, followed by the [`Mark`] mark if there is one. In a group it is
+/// `<term>;free`, followed by the [`Mark`] if there is one. In a group it is
 /// `<term>;bound:<group>`, which version 1 refuses to start with.
 ///
 /// Lost members and former groups follow as a second variable, which version 1 ignores.

@@ -43,7 +43,7 @@ impl ConnectionHandle {
                 Err(error) => Err(error),
             };
             if let Err(error) = ended {
-                // An instance that fails the handshake would only look down.
+                // Without this log line, a failed handshake would look like an outage.
                 if is_tls && error.kind() == ErrorKind::InvalidData {
                     log_rejection(&format!("{host}:{port}"), &format!("TLS link failed: {error}"));
                 }

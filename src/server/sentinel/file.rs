@@ -38,7 +38,7 @@ pub(in crate::server) enum FileError {
 pub(super) struct StateFile {
     /// `None` if no file can be written.
     path: Option<PathBuf>,
-    /// The directives that the next start reads from elsewhere.
+    /// The directives from other sources than this file, which the next start reads again.
     given: Vec<Directive>,
     /// The latest content, from which a deleted file is restored.
     text: Vec<u8>,
@@ -60,8 +60,8 @@ impl StateFile {
     ) -> Result<(StateFile, Machine), FileError> {
         let mut lines: Vec<_> = lines.iter().map(|line| (source_of(line), line.clone())).collect();
         let path = std::path::absolute(format!("sentinel-state-{}.conf", environment.port))?;
-        // A state file has failovers that the configuration file lacks, even if that is writable
-        // by now.
+        // An existing state file is used even if the configuration file has become writable,
+        // because it may record later failovers.
         if !fs::symlink_metadata(&path).is_ok_and(|file| is_own_file(&file)) {
             let (mut file, machine) = load(config, Source::ConfigFile, &lines, environment)?;
             match file.save(&machine.lines()) {
@@ -92,10 +92,10 @@ impl StateFile {
         Ok((file, machine))
     }
 
-    /// Puts the lines of the sentinel into the file as it is now, durably.
+    /// Merges the sentinel's `lines` into the file's current content, and saves it durably.
     ///
     /// # Errors
-    /// If it cannot be read or written; it is then as it was.
+    /// If the file cannot be read or written. It is then unchanged.
     pub(super) fn save(&mut self, lines: &[String]) -> io::Result<()> {
         let Some(path) = &self.path else { return Ok(()) };
         let current = current_text(path)?;
@@ -117,14 +117,14 @@ fn source_of(line: &SentinelLine) -> Source {
     }
 }
 
-/// Builds the sentinel, and the writer for `path`, which is the file of `own` directives.
+/// Builds the sentinel, and the writer for `path`. Directives in that file have the source `own`.
 fn load(
     path: &Path,
     own: Source,
     lines: &[(Source, SentinelLine)],
     environment: &Environment,
 ) -> Result<(StateFile, Machine), FileError> {
-    // The line number of a directive is its index in `lines`, which has the real place.
+    // A directive's line number is an index into `lines`, which has the real file and line.
     let located = |index: usize, mistake| {
         let place = lines[index].1.place.clone();
         FileError::Line { place, mistake }
@@ -147,7 +147,7 @@ fn load(
 }
 
 /// Locks a state file through a file beside it, because saving replaces the state file itself.
-/// `None` if `dir` takes no such file or lock.
+/// `None` if the lock file cannot be created, or the file system cannot lock it.
 fn lock(path: &Path) -> io::Result<Option<fs::File>> {
     let mut options = fs::File::options();
     options.append(true).create(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK);

@@ -69,7 +69,7 @@ pub(in crate::server) struct Dataset {
     server: Arc<Server>,
     walk: SnapshotIter,
     needs: RequiredVersion,
-    /// Whether a stream may have been extended when the snapshot began.
+    /// Whether a stream may have needed `VERSION_EXTENDED_STREAM` when the snapshot began.
     has_extended_streams: bool,
     functions: Arc<Sources>,
     /// Last, so that it is dropped after the values that the iterator holds.
@@ -77,7 +77,7 @@ pub(in crate::server) struct Dataset {
 }
 
 /// Starts a snapshot. Returns `None` if another is running, the dataset is only partly loaded, or
-/// the process exits. A script that the exit has killed may have left a part of its writes.
+/// the process is exiting, because a script killed by the exit may have left partial writes.
 pub(in crate::server) fn begin(
     server: &Arc<Server>,
     guard: &KeyspaceGuard<'_>,
@@ -159,12 +159,12 @@ impl Dataset {
     }
 
     /// The RDB version that the records will need; it may be newer than necessary. `lane` is the
-    /// calling thread's.
+    /// calling thread's shard of the keyspace lock.
     pub(in crate::server) fn version(&self, lane: Lane) -> u16 {
         if self.has_extended_streams {
             return VERSION_EXTENDED_STREAM;
         }
-        // In this order nothing is missed: the walk knows what has left the keyspace.
+        // Ask the iterator last: it knows of elements removed before or during the search.
         let is_timed = self.server.keyspace.has_expiring_elements(self.server.lane(lane))
             || self.walk.lost_expiring_elements();
         if is_timed { VERSION_TIMED } else { VERSION }

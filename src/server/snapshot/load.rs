@@ -40,7 +40,7 @@ pub(in crate::server) enum LoadError {
 /// Loads `dbfilename` into an empty keyspace; without such a file it stays empty. Blocks.
 ///
 /// # Errors
-/// See [`LoadError`]; part of the keys may be there then.
+/// See [`LoadError`]; the keyspace may then be partly loaded.
 pub(in crate::server) fn load_at_start(server: &Server) -> Result<(), LoadError> {
     // On a replica, the primary decides when keys expire. A primary that resumes its replication
     // stream must propagate a deletion for each key that it skips.

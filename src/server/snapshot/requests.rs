@@ -17,7 +17,7 @@ use crate::state::control::{Reload, ReplyHandle, SnapshotRequest};
 type Loading = oneshot::Receiver<Result<(), LoadError>>;
 
 impl ControlLoop {
-    /// Loads the snapshot, or the AOF if it is enabled, on another thread. Commands that need the
+    /// Loads the snapshot on another thread, unless the AOF is enabled. Commands that need the
     /// dataset are rejected meanwhile. A file that appeared after the LOADING state was decided,
     /// perhaps from a save, is not loaded.
     pub(in crate::server) fn start_loading(&self) -> Result<Option<Loading>, ControlError> {

@@ -67,8 +67,8 @@ pub(super) fn spawn(
     let (report, started) = std::sync::mpsc::channel();
     let thread = std::thread::Builder::new().name(format!("worker-{index}")).spawn(move || {
         super::memory::arenas::bind_worker(index);
-        // A local runtime must be built on its own thread. It saves each request the queue of a
-        // `LocalSet`.
+        // A local runtime must be built on its own thread. Unlike a `LocalSet`, it adds no second
+        // task queue to each request's path.
         let built = Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
         let runtime = match built {
             Ok(runtime) => runtime,

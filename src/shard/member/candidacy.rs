@@ -32,7 +32,8 @@ pub(super) struct Candidacy {
     pub has_caught_up: bool,
     pub votes: BTreeSet<NodeId>,
     pub rejections: BTreeMap<NodeId, Rejection>,
-    /// The nodes that have replied that they have seen no entry of the guarantee, or its end.
+    /// The nodes that have replied that they have seen no entry of the guarantee, or that it has
+    /// ended.
     pub unbound: BTreeSet<NodeId>,
     pub started_at: Millis,
     /// When the cluster last asked this node to campaign.
@@ -69,7 +70,7 @@ impl Candidacy {
         }
     }
 
-    /// Whether only a later generation could get the vote of the member that has rejected this one.
+    /// Whether only a later generation could get the vote of the member that sent `rejection`.
     pub fn is_fenced_by(&self, rejection: &Rejection) -> bool {
         let generation = rejection.voted_term.map_or(0, |term| term.generation);
         generation > self.term.generation

@@ -186,8 +186,8 @@ impl Member {
         }
     }
 
-    /// Stops telling the sentinels that this candidate may lead, once that is old news. The members
-    /// may be in a later group by now, where none would reject this node.
+    /// Stops telling the sentinels that this candidate may lead, after `SENTINEL_TIMEOUT`. The
+    /// members may be in a later group by now, where none would reject this node.
     fn expire_eligibility(&mut self) {
         let State::Candidate(candidacy) = &self.state else { return };
         if candidacy.quorum == Quorum::None {
@@ -267,7 +267,8 @@ impl Member {
     }
 
     /// Handles the reply of a node without the guarantee. If no other node of the shard has it,
-    /// this primary crashed before any of them had learned of the guarantee, so it starts again.
+    /// this primary crashed before any of them had learned of the guarantee, so the guarantee is
+    /// started again.
     pub(super) fn on_unbound(&mut self, from: NodeId, term: Term) {
         let State::Candidate(candidacy) = &mut self.state else { return };
         if candidacy.term != term || candidacy.lists.is_some() {

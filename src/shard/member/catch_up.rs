@@ -74,12 +74,12 @@ impl Pause {
         Pause(Some((term, now)))
     }
 
-    /// Whether the member does not replicate from the leader of `term` at present.
+    /// Whether the member is currently pausing its replication from the leader of `term`.
     pub fn holds(self, term: Term, now: Millis) -> bool {
         self.0.is_some_and(|(own, since)| own == term && (since..since + PAUSE).contains(&now))
     }
 
-    /// Whether it holds, and the member's log has stopped advancing.
+    /// Whether the pause is in effect, and the member's log has stopped advancing.
     pub fn has_settled(self, term: Term, now: Millis) -> bool {
         self.holds(term, now) && self.0.is_some_and(|(_, it)| now.since(it) >= DISCONNECT_TIME)
     }

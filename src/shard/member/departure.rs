@@ -150,7 +150,7 @@ impl Member {
         }
     }
 
-    /// The leader's periodic part: it releases the replicas that may leave, and probes the members
+    /// The leader's periodic work: it releases the replicas that may leave, and probes the members
     /// that the cluster no longer counts as part of the shard.
     pub(super) fn release_leavers(&mut self, out: &mut Output) {
         let now = self.now;
@@ -365,7 +365,7 @@ impl Member {
         };
         let generation = self.seen.generation.max(self.hard_state.generation()).saturating_add(1);
         tracing::warn!(generation, members = members.len(), "starting a new shard generation");
-        // Two replacements that share a member cannot both commit, since each needs all of its own.
+        // Two overlapping replacements cannot both commit, since each needs all of its members.
         let current = Membership { needed: members.len() - 1, members };
         self.stop(out);
         self.nominate(generation, JointMembership { current, next: None }, Quorum::All);

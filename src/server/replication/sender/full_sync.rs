@@ -26,7 +26,7 @@ impl ReplicaSender<'_> {
         write: &mut WriteHalf<Stream>,
     ) -> Result<(LogReader, u64), End> {
         self.server.stats.sync_full.fetch_add(1, Ordering::Relaxed);
-        // Count now: the replica acknowledges once it has loaded the RDB, which may be very soon.
+        // Read the count first: the replica may load the RDB and acknowledge it very soon.
         let before = self.acks.get();
         self.enter(Phase::WaitStart);
         let (waiting, mut events) = Waiting::new(&self.announced, unix_millis());

@@ -2,8 +2,9 @@
 //! replication log to it.
 //!
 //! Five futures run concurrently, and the first to end disconnects the replica. They watch the
-//! connection's mailbox, check its limits ([`limits`]), slow writers for it ([`flow`]), read its
-//! acknowledgements ([`listing`]), and send it data ([`full_sync`], then [`stream`]).
+//! connection's mailbox, check its limits ([`limits`]), throttle writers while the replica lags
+//! ([`flow`]), read its acknowledgements ([`listing`]), and send it data ([`full_sync`], then
+//! [`stream`]).
 
 mod flow;
 mod full_sync;

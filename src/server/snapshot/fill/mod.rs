@@ -1,10 +1,10 @@
 //! Parallel loading of an RDB into the keyspace, for a snapshot, an AOF base or a full sync.
 //!
 //! The calling thread reads the file: it finds the record boundaries, computes the checksum and
-//! distributes undecoded records in batches. One thread per core decodes them and inserts them,
-//! several keys per set of locks, as for a client's batch. With a single core, or if no thread
-//! can be started, the calling thread does that too. A value that is too large for a batch is
-//! decoded incrementally by the reading thread, so that memory holds no second copy of it.
+//! distributes undecoded records in batches. One thread per core, up to a limit, decodes them and
+//! inserts them, several keys per set of locks, as for a client's batch. With a single core, or if
+//! no thread can be started, the calling thread does that too. A value that is too large for a
+//! batch is decoded incrementally by the reading thread, so that memory holds no second copy of it.
 //!
 //! The queue of batches is bounded. Of several errors, the first in file order is reported.
 
@@ -33,7 +33,7 @@ const BATCH_BYTES: usize = 64 * 1024;
 const BATCH_KEYS: usize = 512;
 /// Batches that may wait for each thread.
 const BATCHES_WAITING: usize = 4;
-/// The fewest bytes of a key in the file, which bounds the untrusted key counts.
+/// The minimum size of a key in the file, which bounds the untrusted key counts.
 const KEY_BYTES_MIN: u64 = 4;
 
 /// The caller's hooks during a load.

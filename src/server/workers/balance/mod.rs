@@ -17,12 +17,13 @@ use crate::config::table::MoveConnections;
 use crate::server::workers::{Order, WorkerHandle};
 use crate::state::{Server, WorkerStats};
 
-/// A worker whose report is older is in a long command, and gets no connections.
+/// A worker whose report is older than this is presumably in a long command, and gets no
+/// connections.
 const REPORT_VALID_MILLIS: u64 = 250;
-/// How long a worker receives connections from only one other: a round, and the time that its
-/// reported load takes to follow.
+/// How long a worker receives connections from only one other worker: a round, plus the time until
+/// its reported load reflects the moves.
 const RESERVED_MILLIS: u64 = 600;
-/// The ticks that a worker has missed follow each other at once. Those after the first are ignored.
+/// Missed ticks fire in a burst, so a tick within this time of the previous one is ignored.
 const TICK_MIN: Duration = Duration::from_millis(50);
 
 static BOARD: OnceLock<Board> = OnceLock::new();
@@ -139,7 +140,7 @@ impl Balancer {
         self.server.stats.worker(self.worker)
     }
 
-    /// Takes a connection's turn. Returns the worker that the connection must move to.
+    /// Records a connection's turn. Returns the worker that the connection must move to.
     pub(in crate::server) fn after_turn(
         &self,
         usage: &mut Usage,

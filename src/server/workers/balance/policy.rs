@@ -8,7 +8,7 @@
 pub(super) type Load = u32;
 pub(super) const FULL: Load = 1_000_000;
 
-/// A worker with less load keeps its connections.
+/// A worker with less load than this keeps its connections.
 const BUSY_MIN: Load = FULL / 100 * 30;
 /// The difference between two loads that starts a round, and the difference that ends it.
 const GAP_MIN: Load = FULL / 100 * 20;
@@ -104,7 +104,7 @@ impl Policy {
         matches!(self.phase, Phase::Measuring(_) | Phase::Moving(_))
     }
 
-    /// Takes a connection's turn of `nanos`. Returns the worker that the connection moves to.
+    /// Records a connection's turn that took `nanos`. Returns the worker to move it to, if any.
     pub(super) fn after_turn(
         &mut self,
         usage: &mut Usage,
