@@ -33,7 +33,7 @@ pub enum Problem {
     Unassigned,
     /// This replica's primary has not started the guarantee, and may not support it.
     UnprotectedPrimary,
-    /// This replica is no member, because sentinels never promote it.
+    /// This replica is not a member, because sentinels never promote it.
     PriorityZero,
     /// This primary has the setting off, but the guarantee's end waits for these members.
     Ending(Vec<NodeId>),

@@ -1,9 +1,10 @@
 //! The confirmation of a primary's replies, as in Raft's ReadIndex. The server and the simulators
 //! both decide here whether a deferred reply may be sent.
 //!
-//! A reply that changes nothing waits for the [barrier](ReadIndex::barrier): the first byte that is
-//! appended after it. Once that byte is committed, the state that the reply shows is durable, and
-//! no other primary had been elected when the command ran. A write waits for its own bytes instead.
+//! The reply to a command that changes nothing waits for the [barrier](ReadIndex::barrier): the
+//! first byte that is appended after it. Once that byte is committed, the state that the reply
+//! shows is durable, and no other primary had been elected when the command ran. A write waits for
+//! its own bytes instead.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
@@ -29,9 +30,9 @@ pub struct ReadIndex {
 /// What [`ReadIndex::publish`] means for the replies that wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Published {
-    /// Some may now be sent.
+    /// The commit offset has advanced, so some replies may now be sent.
     pub has_committed: bool,
-    /// Those of linearizable reads have failed.
+    /// The waiting linearizable reads can no longer be confirmed.
     pub has_failed_reads: bool,
 }
 
@@ -54,7 +55,7 @@ impl ReadIndex {
         end + 1
     }
 
-    /// Takes the member's state. Call it under the member's lock, after every change.
+    /// Publishes the member's state. Call it under the member's lock, after every change.
     pub fn publish(&self, member: &Member) -> Published {
         // In this order, the end of the guarantee cannot release a read.
         let has_failed_reads = self.set_can_confirm_reads(member.can_confirm_reads());

@@ -40,7 +40,7 @@ pub struct SentinelPoll {
     /// The members that the sentinel knows.
     pub members: Vec<Peer>,
     /// The highest version of the protocol whose messages the sentinel relays. A version 1 member
-    /// refuses a poll that names one.
+    /// refuses a poll that includes a version.
     pub version: u8,
     /// The sentinel takes another server for the primary, or is promoting one. A poll of version 1
     /// cannot say so.

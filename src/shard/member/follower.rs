@@ -25,8 +25,8 @@ pub enum PrimaryRejected {
     LostState,
     /// The primary is outside this member's group, which has not ended.
     OtherGroup,
-    /// The primary is of the shard that this member has just left, or this member still has that
-    /// shard's ID.
+    /// The primary belongs to the shard that this member has just left, or this member still has
+    /// that shard's ID.
     FormerShard,
 }
 
@@ -133,7 +133,7 @@ impl Member {
         (self.state, self.upstream, self.is_primary_named) = (State::Idle, Upstream::Linked, false);
     }
 
-    /// Makes the primary's group this node's. A vote from an earlier stay in it applies again.
+    /// Joins the primary's group. If the node was in that group before, its old vote applies again.
     fn join(&mut self, group: Option<Group>) {
         let state = &mut self.hard_state;
         if state.group.active().is_some() {
@@ -278,7 +278,7 @@ impl Member {
         LogState { entry: self.entry.clone(), slots: self.slots.state().map(|it| (**it).clone()) }
     }
 
-    /// Takes the state of a log whose entries this process has not seen, unless it is the log of
+    /// Adopts the state of a log whose entries this process has not seen, unless it is the log of
     /// another group.
     fn adopt_log_state(&mut self, state: LogState) {
         let fits = |entry: &MembershipEntry| self.is_plausible(entry.term) && self.is_own(entry);

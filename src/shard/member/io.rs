@@ -21,7 +21,7 @@ pub enum FailoverAuthority {
     /// It promotes a node only after that node has won the shard votes.
     #[default]
     RequiresVotes,
-    /// It will do so, but some sentinels may not know yet that the guarantee is on.
+    /// It will require shard votes, but some sentinels may not know yet that the guarantee is on.
     Learning,
     /// A part of it may promote any replica, so the guarantee cannot hold.
     IgnoresVotes,
@@ -190,7 +190,7 @@ pub struct Output {
     pub slots: Option<SlotStatus>,
     /// See [`Member::active_group`](super::Member::active_group).
     pub active_group: Option<GroupId>,
-    /// This node of the group leads a later term than this node's log has.
+    /// Another node of the group, which leads a later term than this node's log has.
     pub follow: Option<NodeId>,
     /// The request of the [`Departure`] that may now take place.
     pub released: Option<u64>,

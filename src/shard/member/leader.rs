@@ -59,7 +59,7 @@ impl Member {
         (self.is_intact, self.keeps_leading, self.term_end) = (true, true, None);
         (self.has_pending_transfer, self.ended_by) = (false, None);
         self.links = Links::default();
-        // The node may have crashed before it saved the latest stage that its log has.
+        // The node may have crashed before it saved the group's latest stage, which its log has.
         let in_log = self.entry.as_ref().and_then(|entry| entry.group);
         let in_log = in_log.filter(|it| it.is_active && Some(it.id) == self.hard_state.group.id());
         self.set_entry(term, lists, in_log.or(self.hard_state.group.current));
@@ -133,7 +133,7 @@ impl Member {
             && self.entry.as_ref().is_some_and(|entry| !entry.lists.current.members.is_empty())
     }
 
-    /// Whether a replacement has left a lower W than the setting. Clients then wait.
+    /// Whether the replacement of lost members has left W below the setting. Clients then wait.
     pub(super) fn is_short_after_replacement(&self) -> bool {
         self.entry.as_ref().is_some_and(|MembershipEntry { term, lists, .. }| {
             let latest = lists.next.as_ref().unwrap_or(&lists.current);
@@ -248,9 +248,9 @@ impl Member {
         self.environment.electable.iter().copied().filter(|id| !knows(id)).collect()
     }
 
-    /// The member list that the shard should have. It shrinks below 2W + 1 only for an operator,
-    /// because a member that was dropped could not return once another has failed. Migrating
-    /// replicas stay in preference to failed members.
+    /// The member list that the shard should have. It shrinks below 2W + 1 only through an
+    /// operator's action, because a member that was dropped could not return once another has
+    /// failed. Migrating replicas stay in preference to failed members.
     pub(super) fn wanted_list(&self, present: &Membership) -> Membership {
         let mut list = self.working_list(present);
         let State::Leader(Leadership { leavers, .. }) = &self.state else { return list };

@@ -1,4 +1,4 @@
-//! A primary's table of the replicas that have named themselves in a handshake.
+//! A primary's table of the replicas that have identified themselves in a handshake.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,7 @@ impl Links {
         self.0.insert(id, Link { term, goal, acknowledged: 0, version });
     }
 
-    /// The nodes of a full table, of which the unknown ones must make room. Otherwise none.
+    /// All nodes if the table is full, so that the caller can drop unknown ones. Otherwise none.
     pub fn nodes_if_full(&self) -> Vec<NodeId> {
         if self.0.len() >= LINKS_MAX { self.0.keys().copied().collect() } else { Vec::new() }
     }
@@ -74,7 +74,7 @@ impl Links {
         self.0.values().any(|link| link.term.is_some() && link.acknowledged < link.goal)
     }
 
-    /// The replicas that speak less than `version`.
+    /// The replicas that speak only protocol versions below `version`.
     pub fn older_than(&self, version: u8) -> impl Iterator<Item = NodeId> {
         self.0.iter().filter(move |(_, link)| link.version < version).map(|(id, _)| *id)
     }

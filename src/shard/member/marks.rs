@@ -60,7 +60,7 @@ pub(super) struct LogView<'a> {
 impl LogView<'_> {
     /// A mark for the log's current term and `offset`.
     fn mark_at(&self, offset: u64) -> Option<Mark> {
-        // Without the group, which may be a proposal that is withdrawn for a rollback.
+        // Omit the group: it may be a proposal that is later withdrawn for a downgrade.
         let entry = MembershipEntry { group: None, ..self.entry?.clone() };
         Some(Mark { replid: Some(version_1::mark_id(self.me)), offset, entry })
     }
@@ -166,7 +166,7 @@ impl Marks {
         let wants_fsync_mark = self.is_always && hard_state.requires_quorum;
         let can_start = wants_fsync_mark && log.is_intact && self.synced.is_some();
         self.goal = can_start.then(|| self.goal.unwrap_or(log.end));
-        // One change at a time, so that no save in flight can have another mark than these two.
+        // One change at a time, so any save in flight has the persisted mark or the current one.
         let is_settled = persisted.mark == hard_state.mark;
         let is_due = is_settled && self.goal.is_some() && self.synced >= self.goal;
         let stays = match &hard_state.mark {

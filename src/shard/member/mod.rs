@@ -68,7 +68,7 @@ enum State {
 enum Upstream {
     Unlinked,
     /// The node has left a shard, and has not connected to its new primary yet. The link to its old
-    /// primary may still be open. Such a node is no follower.
+    /// primary may still be open. Such a node is not a follower.
     BetweenShards,
     /// The node has connected, and so knows whether its primary has the guarantee.
     Linked,
@@ -109,8 +109,8 @@ pub struct Member {
     /// Whether the node is intact: it has everything that it ever acknowledged. It then has an
     /// `entry`.
     is_intact: bool,
-    /// A candidate or leader is the node of its term. A leader is intact, has voted in its term and
-    /// in no later one, and its `entry` is of that term.
+    /// A candidate or leader is the node that its term names. A leader is intact, has voted in its
+    /// term and in no later one, and its `entry` is of that term.
     state: State,
     /// The offset at which the data of the latest entry's term ends, if the log has continued
     /// outside any term.

@@ -16,14 +16,15 @@ pub(super) fn groups_for(version: u8, groups: Groups) -> Groups {
     if version < 2 { Groups::default() } else { groups }
 }
 
-/// A member's ID, in the place of a mark where version 1 has a snapshot's replication ID. That
-/// version reads such a mark, finds no snapshot for it, and starts as a recovering member.
+/// A member's ID, for the field of a mark in which version 1 stores a snapshot's replication ID.
+/// That version reads such a mark, finds no snapshot for it, and starts as a recovering member.
 pub(super) fn mark_id(me: NodeId) -> ReplId {
     ReplId::from_text(&me.to_text()).expect("all IDs have the same text form")
 }
 
 impl Member {
-    /// Makes this member speak no later version than `version`. The simulators mix versions so.
+    /// Makes this member speak no later version than `version`. The simulators use this to mix
+    /// versions.
     pub fn limit_version(&mut self, version: u8) {
         self.version = self.version.min(version);
     }

@@ -196,8 +196,9 @@ impl Member {
     }
 
     /// Whether the candidate has every committed write that this recovering member may have lost.
-    /// All of them are of its voted term or earlier. So a log of a later term has them, and so has
-    /// the node of that term, if it is intact and was the last to write to its log.
+    /// All of them are from the member's voted term or earlier. So a log of a later term has them,
+    /// and so does the leader of the voted term, if it is intact and was the last to write to its
+    /// log.
     fn is_covered_by(&self, candidate: NodeId, position: LogPosition) -> bool {
         let voted_term = self.hard_state.voted_term;
         position.term > voted_term
@@ -304,7 +305,7 @@ impl Member {
         let State::Leader(leadership) = &mut self.state else {
             // Without a leader the report forces nothing: the next term is merely higher.
             self.seen.number = self.seen.number.max(number);
-            // The guarantee was ended here, which holds whichever replica campaigned meanwhile.
+            // An entry here that ends the guarantee stands even if a replica has campaigned since.
             // A node that has only lost its saved state lacks that entry, and is not trusted.
             let has_ended = self.entry.as_ref().is_some_and(|entry| entry.lists.is_off());
             if has_ended && !self.hard_state.requires_quorum {
@@ -325,7 +326,7 @@ impl Member {
         false
     }
 
-    /// The reported vote, if elections can have reached its term.
+    /// The reported vote, unless its term is implausibly high.
     fn credible(&self, now: Millis, vote: Option<Term>) -> Option<Term> {
         let highest = self.seen.number.max(now.0.saturating_add(REPORTED_TERM_SLACK));
         vote.filter(|vote| vote.number <= highest)

@@ -55,7 +55,7 @@ fn a_false_report_of_a_vote_starts_no_election() {
     }
 }
 
-/// Also a term beyond 2^48, which earlier versions wrote and could not read.
+/// Also covers a term beyond 2^48, which earlier versions wrote and could not read.
 #[test]
 fn a_true_report_of_a_vote_makes_the_leader_campaign_above_it() {
     for number in [7, (1 << 48) + 1] {

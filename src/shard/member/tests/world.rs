@@ -15,18 +15,18 @@ use crate::shard::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Without {
     Nothing,
-    /// Omitted: a vote fences only the old primary, not every lower term.
+    /// If omitted, a vote fences only the old primary, not every lower term.
     VoteFencesLowerTerms,
     VotePersisted,
     TermBeforeOffset,
-    /// Omitted: a member's log position has the term of its link, not that of its log.
+    /// If omitted, a member's log position has the term of its link, not that of its log.
     TermInLog,
     OwnTermFirst,
-    /// Omitted: a recovering member votes.
+    /// If omitted, a recovering member votes.
     RecoveringDoesNotVote,
-    /// Omitted: a recovering member is intact as soon as it connects.
+    /// If omitted, a recovering member is intact as soon as it connects.
     IntactAtGoal,
-    /// Omitted: a change of the members or of W takes effect at once.
+    /// If omitted, a change of the members or of W takes effect at once.
     JointConsensus,
 }
 
