@@ -118,7 +118,7 @@ fn plan(candidates: &[Candidate], replicas: usize) -> Result<Vec<Planned>, ToolE
     Ok(planned.collect())
 }
 
-/// Checks that `cluster-single-shard` is on no node, or on all nodes of the only shard.
+/// Checks that `cluster-single-shard` is set on no node, or on all nodes of the only shard.
 fn check_declaration(candidates: &[Candidate], shards: usize) -> Result<(), ToolError> {
     let declares = |node: &&Candidate| few_shards::is_on(&node.settings, SINGLE_SHARD);
     let Some(declaring) = candidates.iter().find(declares) else { return Ok(()) };
@@ -192,7 +192,7 @@ fn join(
     }
     for (index, node) in candidates.iter().enumerate() {
         // Distinct config epochs avoid collisions. A node that was in a cluster before refuses,
-        // because it has one.
+        // because it already has an epoch.
         let epoch = (index + 1).to_string();
         session.link(&node.me.address)?.call(&["CLUSTER", "SET-CONFIG-EPOCH", &epoch])?;
     }

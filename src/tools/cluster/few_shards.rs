@@ -11,8 +11,8 @@ pub(super) fn is_on(settings: &Named, name: &str) -> bool {
     settings.get(name).is_some_and(|value| value == "yes")
 }
 
-/// What a node lacks for its shard to take writes after the loss of its primary, as text that
-/// follows its name. `shard_size` is the number of the shard's nodes, if it has slots.
+/// Why a node's shard could not accept writes after losing its primary, as text that follows the
+/// node's name. `shard_size` is the number of the shard's nodes, if it has slots.
 pub(super) fn obstacle(settings: &Named, shard_size: Option<usize>) -> Option<String> {
     let acks: usize = settings.get(ACKS).and_then(|text| text.parse().ok()).unwrap_or(0);
     if !is_on(settings, SHARD_FAILOVER) {

@@ -188,7 +188,7 @@ impl<'a> LargeKey<'a> {
 
     /// Detects that the temporary key was evicted, and then created again by later commands.
     fn has_length_of(&mut self, entry: EntryRef<'_>) -> Result<bool, ToolError> {
-        /// Fields that expire so soon may have expired by the node's clock.
+        /// Fields that expire within this time may already have expired by the node's clock.
         const CLOCK_SKEW: Millis = Millis::from_secs(5);
         let (command, length, expired) = match Object::of(entry) {
             Object::String(_) => ("EXISTS", 1, 0),

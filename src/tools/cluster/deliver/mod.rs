@@ -80,8 +80,8 @@ enum Outcome {
 
 /// Queues keys and writes them to the primaries that serve their slots.
 pub(super) struct KeyWriter {
-    /// Its checkpoints cover all keys that are no longer queued. Recording them costs an INFO per
-    /// node and batch.
+    /// The router's checkpoints cover all keys that are no longer queued. Recording them costs an
+    /// INFO per node and batch.
     pub router: Router,
     /// Requests of a batch may be reordered, so it holds only the latest value of each key.
     batch: BTreeMap<Vec<u8>, KeyWrite>,
@@ -261,7 +261,7 @@ impl KeyWriter {
     /// Whether the primaries accept a command whose key and value have this many bytes.
     fn fits(&mut self, bytes: usize) -> bool {
         let bytes = bytes + COMMAND_OVERHEAD;
-        // The default of the lower setting also applies if CONFIG is not permitted.
+        // The cap is the default `proto-max-bulk-len`, which is also assumed if CONFIG is denied.
         let fetch = || command_limit(&self.router.primaries(), self.router.links(), STRING_MAX);
         bytes <= SIZE_SETTING_MIN || bytes <= *self.command_limit.get_or_insert_with(fetch)
     }

@@ -115,8 +115,8 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     finish(session, &entry, options.give_up_lost, &lines)
 }
 
-/// The repairs, except in slots that only the shards' logs may decide about, and the moves to
-/// finish.
+/// The repairs to make and the moves to finish. Slots whose ownership the shards' logs have yet to
+/// settle get no repair.
 fn repairs_and_moves(
     session: &Session,
     topology: &Topology,

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use crate::base::{NodeId, Slot, SlotSet};
 use crate::tools::client::Topology;
 
-/// How many keys of slots that it does not own each primary has.
+/// For each primary, the number of its keys in each slot that it does not own.
 pub(super) type Strays = BTreeMap<NodeId, BTreeMap<Slot, u64>>;
 
 /// One action on many slots.
@@ -25,7 +25,7 @@ pub(super) struct Repair {
 pub(super) enum Kind {
     /// Take slots that have no owner.
     Claim,
-    /// Give up an outdated claim to this owner.
+    /// Give up an outdated claim in favour of this owner.
     Yield(NodeId),
     /// Learn that this node is the owner.
     Learn(NodeId),

@@ -1,5 +1,5 @@
 //! The part of `fix --give-up-lost` for a shard whose primary runs, but which has too few intact
-//! members to elect one or to replace the forgotten members.
+//! members to elect a primary or to replace the forgotten members.
 
 use super::{Line, print_steps};
 use crate::tools::client::{Info, Member, ToolError, Topology, ranges};
@@ -10,7 +10,8 @@ fn lacks_quorum(primary: &Info) -> bool {
     primary.text("shard_promise") == "waiting" || primary.text("shard_problem") == "members-lost"
 }
 
-/// The most up-to-date node of the shard of `primary`, if that shard can elect none.
+/// The node to promote by force if the shard of `primary` lacks a quorum: `primary` itself if it
+/// reports `members-lost`, otherwise the most up-to-date node.
 fn forced_leader<'a>(
     session: &Session,
     topology: &'a Topology,
@@ -42,7 +43,7 @@ fn forced_leader<'a>(
     nodes.iter().max_by_key(rank).map(|best| promotion::furthest(&nodes, best))
 }
 
-/// Forces a failover in each such shard, after asking. Returns the steps.
+/// Forces a failover in each shard without a quorum, after asking the user. Returns the steps.
 ///
 /// # Errors
 /// If the user declines, or a node refuses or does not become primary.

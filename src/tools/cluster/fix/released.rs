@@ -12,8 +12,8 @@ use crate::tools::cluster::operation::{Operation, RUN_AGAIN};
 /// A target that can commit decides within this time.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The slots that a shard has released, or owns against another's claim. Its keys in them are no
-/// stray keys: at the other shard they could revive deleted ones.
+/// The slots that a shard has released, or owns while another shard claims them. Keys in these
+/// slots are not strays: moving them to the other shard could resurrect deleted keys.
 pub(super) fn unsettled_slots(session: &Session, topology: &Topology) -> SlotSet {
     let mut slots = SlotSet::empty();
     for primary in topology.primaries() {
@@ -58,7 +58,7 @@ pub(super) fn find(session: &Session, topology: &Topology, succeeded: &[Member])
             let later = released(source);
             transfers.retain(|transfer| later.contains(transfer));
         }
-        // The command gives up all of a source's transfers, so none may have a chance.
+        // The command gives up all of a source's transfers, so every one of them must be stuck.
         let is_stuck = !transfers.is_empty()
             && released(source) == transfers
             && !transfers.iter().any(|transfer| may_be_decided(source, transfer));

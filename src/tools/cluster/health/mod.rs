@@ -85,7 +85,7 @@ pub(super) fn write_obstacle(
     finding.is_error.then(|| format!("{}: {}", finding.what, finding.remedy))
 }
 
-/// Whether no error is left that gossip could still resolve. It does not revive a silent node.
+/// Whether no error is left that gossip could still resolve. Errors about silent nodes are ignored.
 pub(super) fn is_settled(topology: &Topology) -> bool {
     let errors = examine(topology).into_iter().filter(|finding| finding.is_error);
     errors.count() == topology.silent.len()

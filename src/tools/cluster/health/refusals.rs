@@ -7,7 +7,7 @@ use crate::state::conditions::Obstacle;
 use crate::tools::client::Info;
 use crate::tools::cluster::status::Status;
 
-/// The share of `maxmemory` from which a node that cannot evict gets a warning.
+/// The share of `maxmemory` at which a node that cannot evict gets a warning.
 const NEARLY_FULL_PERCENT: u64 = 90;
 
 /// The findings of one node. Each `what` is text that follows the node's name. `is_known` selects
@@ -51,7 +51,7 @@ pub(in crate::tools::cluster) fn examine(
     found
 }
 
-/// [`examine`], after the lack of a write quorum on a primary that clients use.
+/// The findings of [`examine`], preceded by an error if a primary in use lacks a write quorum.
 pub(in crate::tools::cluster) fn of_node(
     info: &Info,
     is_unused: bool,

@@ -106,7 +106,7 @@ impl Cluster<'_> {
                 "do not promote it: see the error about its primary",
             ));
         }
-        // The other problems are the primary's, or follow from the link's.
+        // The other problems are the primary's, or result from a broken link.
         let is_own = info.text("shard_problem") == "foreign-primary"
             || (info.text("shard_problem") == "recovering" && info.is_linked());
         if let Some(finding) = self.reported_problem(me, info).filter(|_| is_own) {

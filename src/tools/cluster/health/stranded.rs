@@ -9,7 +9,8 @@ use crate::tools::client::{Link, Login, Member, ToolError, Topology, discovery, 
 use crate::tools::cluster::databases;
 use crate::tools::cluster::status::Statuses;
 
-/// After a migration, a node deletes the keys in the background. Two counts this far apart show it.
+/// After a migration, a node deletes the keys in the background. Two counts this far apart detect
+/// such a deletion.
 const RECOUNT_DELAY: Duration = Duration::from_secs(1);
 
 /// Counts the stranded keys of each primary. The target of an atomic migration is skipped, because

@@ -6,7 +6,7 @@ const A: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
 const B: &str = "bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb";
 const C: &str = "cccccccccccccccccccccccccccccccccccccccc";
 
-/// A topology from what each node says; `flags slots` of each, the node itself first.
+/// A topology from each node's view: the ID and slots of every node, its own first.
 fn topology(views: &[[(&str, &str); 3]]) -> Topology {
     let node = |view: &[(&str, &str); 3]| {
         let line = |(index, (id, slots)): (usize, &(&str, &str))| {

@@ -237,7 +237,7 @@ fn shard_failover_obstacle(topology: &Topology, statuses: &Statuses) -> Option<S
     })
 }
 
-/// A `cluster-single-shard` that the slots contradict.
+/// Reports a `cluster-single-shard` setting that contradicts the slot assignment.
 fn declaration(topology: &Topology, statuses: &Statuses, found: &mut Vec<Finding>) {
     let mut nodes = with_settings(topology, statuses).into_iter();
     let is_split = topology.all_members().any(|it| (1..Slot::COUNT).contains(&it.slots.len()));

@@ -23,7 +23,8 @@ use crate::tools::client::{ToolError, ranges};
 use crate::tools::cluster::interrupt::Interrupt;
 use crate::tools::cluster::show::{self, Show};
 
-/// How long either side may be unavailable; a failover takes `cluster-node-timeout` and a little.
+/// How long either side may be unavailable; a failover takes `cluster-node-timeout` plus an
+/// election.
 const OUTAGE_LIMIT: Duration = Duration::from_secs(60);
 /// A shorter outage is not reported.
 const OUTAGE_NOTICE: Duration = Duration::from_secs(1);
@@ -70,7 +71,8 @@ pub(super) struct ImportDriver<'a> {
     pub listeners: BTreeMap<String, Listener>,
     /// Slots whose keys may differ without a notification.
     pub stale: SlotSet,
-    /// Keys that a primary of the source has in a slot of another, where no command can read them.
+    /// Keys that a primary of the source has in another primary's slot, where no command can read
+    /// them.
     pub misplaced: Names,
     /// Whether the import is to end with a cut-over.
     pub wants_cut_over: bool,
@@ -110,7 +112,7 @@ impl<'a> ImportDriver<'a> {
         }
     }
 
-    /// How often a key or library of the source was found to have been written to.
+    /// The number of detected writes to the source's keys and libraries.
     pub(super) fn source_writes(&self) -> u64 {
         self.copier.merge_state.source_writes + self.libraries.source_writes
     }
@@ -119,7 +121,7 @@ impl<'a> ImportDriver<'a> {
         self.stale = Slot::all().collect();
     }
 
-    /// Takes back the claim to be in sync.
+    /// Retracts the message that the target is in sync.
     fn report_lag(&mut self, reason: &str) {
         if std::mem::take(&mut self.has_claimed_sync) {
             let text = format!("the cluster is behind the source, do not switch now: {reason}");
@@ -141,7 +143,7 @@ impl<'a> ImportDriver<'a> {
         }
     }
 
-    /// Runs a step that is safe to repeat until it gets through, checking the topology in between.
+    /// Retries an idempotent step until it succeeds, checking the topology in between.
     ///
     /// # Errors
     /// If a node refuses for good, or is unavailable for too long.
@@ -289,8 +291,8 @@ impl<'a> ImportDriver<'a> {
         Ok(())
     }
 
-    /// Those of a source primary's keys whose slots belong to another. Fails if a slot belongs to
-    /// none, because waiting would not help.
+    /// Those of a source primary's keys whose slots belong to another primary. Fails if a slot has
+    /// no owner, because waiting would not help.
     fn foreign_keys(&self, node: &Primary, keys: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, ToolError> {
         let (primaries, mut foreign) = (&self.copier.source.primaries, Vec::new());
         for key in keys {

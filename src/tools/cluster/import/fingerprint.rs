@@ -9,7 +9,7 @@ use crate::types::{Hash, Stream, StreamId, ValueRef};
 /// A digest of a key's value, with the times at which the key and its hash fields expire.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Fingerprint {
-    /// Of everything but the expiring fields. Zero only for [`Fingerprint::ABSENT`].
+    /// Covers everything but the expiring fields. Zero only for [`Fingerprint::ABSENT`].
     digest: u64,
     /// [`Millis::MAX`] if the key does not expire.
     expiry: Millis,

@@ -11,7 +11,7 @@ use crate::tools::client::ToolError;
 use crate::tools::cluster::interrupt::Interrupt;
 use crate::tools::cluster::show;
 
-/// A source without a write for so long counts as quiet.
+/// A source without a write for this long counts as quiet.
 const QUIET: Duration = Duration::from_secs(1);
 /// The same for a cut-over of a source that cannot be paused.
 const QUIET_FOR_CUT_OVER: Duration = Duration::from_secs(3);
@@ -28,7 +28,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(50);
 
 /// The state in which an import has left both sides.
 pub(super) struct Ending {
-    /// The changes found while waiting in vain for the source to become quiet.
+    /// The writes detected while waiting for the source to become quiet; 0 if it became quiet.
     pub restless: u64,
     pub source_writes: Writes,
     /// Whether all replicas of the target have the imported keys.
@@ -163,7 +163,7 @@ fn wait_until_fenced_or_quiet(driver: &mut ImportDriver<'_>) -> Result<(), ToolE
     }
 }
 
-/// Waits until a failover of the target would lose no imported key; returns false if in vain.
+/// Waits until a failover of the target would lose no imported key; returns false on a timeout.
 fn wait_for_replicas(driver: &mut ImportDriver<'_>) -> Result<bool, ToolError> {
     let (mut started, mut checkpoint) =
         (Instant::now(), Checkpoint::of(&driver.copier.target.primaries));

@@ -21,7 +21,7 @@ pub(super) struct LibraryCopier {
     given: BTreeMap<String, Libraries>,
     /// The names of libraries that changed on both sides.
     pub conflicts: BTreeSet<Vec<u8>>,
-    /// How often the source's libraries were found changed.
+    /// The number of detected changes to the source's libraries.
     pub source_writes: u64,
     /// The number of commands that were sent to change the target.
     pub sent: u64,

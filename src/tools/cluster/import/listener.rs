@@ -12,7 +12,7 @@ use crate::tools::client::{Address, Link, Login, ToolError};
 
 /// The pause between two rounds of a listener's thread.
 const ROUND_PAUSE: Duration = Duration::from_millis(10);
-/// A connection that is silent for so long counts as broken.
+/// A connection that is silent for this long counts as broken.
 pub(super) const SILENCE_LIMIT: Duration = Duration::from_secs(10);
 /// The memory for the names that one listener has collected. Beyond it, all keys are compared.
 const PENDING_BYTES: usize = 32 << 20;

@@ -72,11 +72,11 @@ pub(super) struct Primaries {
 /// The differences between two readings.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
-    /// Slots that have another owner.
+    /// Slots whose owner has changed.
     pub moved: SlotSet,
     /// Whether a primary is gone or has a new replication ID, and so may have lost writes.
     pub has_failed_over: bool,
-    /// Whether the replication offsets leave it possible that it has lost writes of the import.
+    /// Whether, judging by replication offsets, a failover may have lost the import's writes.
     pub may_lack_writes: bool,
     /// Primaries that have restarted, each with its number of keys before and after.
     pub restarted: Vec<(Address, u64, u64)>,

@@ -57,8 +57,8 @@ impl Read for Snapshot {
 /// If the server does not answer, or accepts no replica.
 pub(super) fn start(address: &Address, login: &Login) -> Result<(Listener, Snapshot), ToolError> {
     let mut stream = Link::open(address, login, REPLY_LIMIT)?;
-    // A server may refuse either. The first saves it from writing a file. Without the second,
-    // Valkey 9 assumes a replica that cannot read expiring hash fields.
+    // A server may refuse either option. The first saves it from writing a file. Without the
+    // second, Valkey 9 assumes a replica that cannot read expiring hash fields.
     stream.call(&["REPLCONF", "capa", "eof"])?;
     let has_version = stream.call(&["REPLCONF", "version", "9.0.0"])?.error().is_none();
     let psync = ["PSYNC", "?", "-1"];

@@ -24,7 +24,7 @@ struct Imported {
     keys: u64,
     /// The keys that were found equal on both sides.
     verified: u64,
-    /// The changes found while waiting in vain for the source to become quiet.
+    /// The writes detected while waiting for the source to become quiet; 0 if it became quiet.
     restless: u64,
     libraries: usize,
     sources: usize,

@@ -75,7 +75,7 @@ pub(super) struct MergeState {
     scan: u32,
     /// Whether keys that existed before the import are deleted if the source lacks them.
     deletes_extra: bool,
-    /// How often a key of the source was found to have been written to.
+    /// The number of detected writes to the source's keys.
     pub source_writes: u64,
     /// Whether any key has ever had the origin [`Origin::Changed`] or [`Origin::Conflict`].
     pub has_differed: bool,
@@ -91,7 +91,7 @@ impl MergeState {
         self.record(xxh3_128(key), value, Origin::Existing);
     }
 
-    /// Whether the import has met this key in the target, or may have written it there.
+    /// Whether the import has seen this key in the target, or may have written it there.
     pub(super) fn knows(&self, key: &[u8]) -> bool {
         let id = xxh3_128(key);
         self.entries.contains_key(&id) || self.attempts.contains_key(&id)
@@ -107,7 +107,7 @@ impl MergeState {
     ) -> Decision {
         let id = xxh3_128(key);
         let explains = |earlier: &Fingerprint| earlier.ages_into(target, now, SLACK);
-        // A value that expires in a moment would explain an absent key without having been written.
+        // An absent key does not prove that a value about to expire was ever written.
         let is_applied = |value: &Fingerprint| value.is_absent() == target.is_absent();
         if let Some(value) = self.attempts.remove(&id).filter(|it| is_applied(it) && explains(it)) {
             self.record(id, value, Origin::Copied);
