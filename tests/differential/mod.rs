@@ -1,7 +1,7 @@
 //! The differential test. Generated scripts run on the oracle and on redpoll; all replies, the
 //! stored data and the command metadata must be equal. The oracle is Redis 8.8 if it is installed.
 //!
-//! By default every machine runs the same scripts, as many as fit in the time limit.
+//! By default every machine runs the same scripts, however long they take.
 //! `REDPOLL_DIFF_SECONDS` sets the duration and lifts the limit on their number.
 //! `REDPOLL_DIFF_SEED` sets the first seed (1). The grammar comes from the reference's COMMAND
 //! DOCS, restricted to the commands that the server under test lists.
