@@ -91,7 +91,8 @@ impl ConfigSet {
     }
 }
 
-/// The other nodes of a cluster with a TLS bus, of which one may be expelled, or else the primary.
+/// The peers against which new CAs are checked. With a TLS bus, these are the other nodes, one of
+/// which the CAs may reject. Otherwise, with `tls-replication`, the only peer is the primary.
 fn peers(server: &Server) -> tls::Peers {
     let settings = server.settings();
     if let Some(view) = server.cluster.as_ref().filter(|_| settings.tls_cluster) {

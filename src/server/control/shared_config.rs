@@ -56,8 +56,8 @@ fn publish(server: &Server, overlay: Overlay) {
     server.autopilot.overlay.store(Arc::new(overlay));
 }
 
-/// Changes the overlay after a command on the node's own port. Without its entry among the hidden
-/// values, the value in force counts as the node's own.
+/// Changes the overlay after a command on the node's own port. Removing an entry from
+/// `own_settings` or `own_users` makes the value in force the node's own.
 pub(super) fn edit_overlay<T>(server: &Server, edit: impl FnOnce(&mut Overlay) -> T) -> T {
     let mut overlay = Overlay::clone(&server.autopilot.overlay.load());
     let result = edit(&mut overlay);

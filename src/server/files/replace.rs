@@ -26,7 +26,7 @@ pub(in crate::server) enum New {
 /// is overwritten in place, which is not atomic.
 ///
 /// # Errors
-/// If any step fails; the old content then stands, unless the disk fails during an overwrite.
+/// If any step fails; the old content then remains, unless the disk fails during an overwrite.
 pub(in crate::server) fn replace(
     path: &Path,
     content: &[u8],
@@ -114,7 +114,7 @@ fn rename_over(path: &Path, content: &[u8], new: New, sync: bool) -> io::Result<
 
 /// Resolves symbolic links to the final path, which need not exist.
 pub(in crate::server) fn target(path: &Path) -> io::Result<PathBuf> {
-    /// As many as the system follows.
+    /// The kernel's limit on symbolic links in one path.
     const LINKS_MAX: usize = 40;
     let mut path = path.to_owned();
     for _ in 0..LINKS_MAX {

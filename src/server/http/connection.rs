@@ -22,12 +22,13 @@ use crate::server::accept::AcceptErrors;
 use crate::server::accept::descriptors::may_keep;
 use crate::server::net::{AcceptPolicy, Address, Handshakes, Listener, Port, Stream, tls};
 
-/// The connections of one listening socket. A further one replaces the least recently active, so
+/// Maximum connections per listening socket. A further one replaces the least recently active, so
 /// that idle peers cannot lock out a probe.
 const CONNECTIONS_MAX: usize = 64;
 /// The same bound while only the reserved descriptors are free.
 const CONNECTIONS_RESERVED: usize = 4;
-/// The request line and the headers. A browser sends the cookies of all ports of a host.
+/// Maximum size of the request line and the headers. A browser sends the cookies of all ports of a
+/// host.
 const HEAD_BYTES_MAX: usize = 32 * 1024;
 const BODY_BYTES_MAX: usize = 4 * 1024;
 

@@ -24,7 +24,7 @@ pub(super) fn obstacle(server: &Server) -> Option<&'static str> {
     data_obstacle(server).or(is_unconfirmed.then_some("waiting for the shared configuration"))
 }
 
-/// The same, whatever the node's users are.
+/// Like [`obstacle`], but ignores whether the shared configuration's users are confirmed.
 pub(in crate::server) fn data_obstacle(server: &Server) -> Option<&'static str> {
     if server.shutdown_at.load(Ordering::Relaxed) > 0 {
         return Some(SHUTTING_DOWN);

@@ -21,7 +21,7 @@ use crate::state::clients::client::Origin;
 use crate::state::control::{LocalKeyStats, ReplyHandle};
 use crate::state::{ClientShared, ControlRequest, Mail, Request, Server};
 
-/// After this time, a scrape does without the control plane's replies.
+/// After this time, a scrape stops waiting for the control plane's replies.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The text of `/metrics`.

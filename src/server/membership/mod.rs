@@ -16,7 +16,7 @@ use crate::state::conditions::Condition;
 use crate::state::persistence::aof::Flush;
 use crate::state::replication::shard::MemberHandle;
 
-/// How long the exit waits for the AOF's last fsync before the node gives up its intactness.
+/// How long the exit waits for the AOF's last fsync before the member stops counting as intact.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
 const FORCED_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -33,9 +33,9 @@ pub(super) fn finish_step(member: MemberHandle<'_>, changes: RoleChanges, order:
     }
 }
 
-/// The hard state to save at exit. A node with an AOF restarts from it, so it is intact only if the
-/// AOF holds every acknowledged write. This function has the AOF fsynced, whatever `appendfsync`
-/// is.
+/// The hard state to save at exit. A node with an AOF restarts from that file, so the node is
+/// intact only if the AOF holds every acknowledged write. This function has the AOF fsynced,
+/// whatever `appendfsync` is.
 pub(super) fn final_hard_state(server: &Server) -> Option<HardState> {
     let (member, aof) = (server.member()?, &server.aof);
     let is_loading = server.conditions.load().contains(Condition::LOADING);
@@ -48,7 +48,7 @@ pub(super) fn final_hard_state(server: &Server) -> Option<HardState> {
         while aof.flush() == Flush::Requested && Instant::now() < until {
             std::thread::sleep(POLL_INTERVAL);
         }
-        // An incomplete AOF gives way to the final snapshot.
+        // If the AOF is incomplete, a restart loads the final snapshot instead.
         if aof.flush() == Flush::Done || aof.has_final_snapshot.load(Ordering::Acquire) {
             server.notify_member(MemberEvent::DataSaved);
         }

@@ -121,7 +121,8 @@ impl StandaloneMember {
         self.update_eligibility();
     }
 
-    /// Tells the admission of linearizable reads which clients may expect a primary here.
+    /// Publishes whether sentinels may advertise this server as the primary. The admission check
+    /// for linearizable reads depends on that.
     fn update_advertised(&mut self) {
         let server = &self.server;
         let is_advertised = self.advertised.update(unix_millis(), !server.replication.is_replica())

@@ -7,7 +7,7 @@
 
 use tikv_jemalloc_ctl::{Access, AsName, opt};
 
-/// Assigns an arena to the calling worker, so that workers share none while there are enough.
+/// Assigns an arena to the calling worker, so that each has its own if there are enough arenas.
 pub(in crate::server) fn bind_worker(index: usize) {
     let arenas = opt::narenas::read().unwrap_or(1).max(1);
     // This fails if the environment has chosen per-CPU arenas, which need no binding.

@@ -33,7 +33,7 @@ static SYSTEM_BYTES: LazyLock<u64> = LazyLock::new(|| {
 pub(in crate::server) fn read(startup: u64) -> Resources {
     let mut resources =
         refresh_memory(Resources { startup, system: *SYSTEM_BYTES, ..Resources::default() });
-    // The fields after the executable's name, which may hold spaces, begin behind its parenthesis.
+    // The fields after the executable's name, which may hold spaces, begin after its closing `)`.
     if let Ok(stat) = fs::read_to_string("/proc/self/stat")
         && let Some((_, fields)) = stat.rsplit_once(')')
     {
@@ -74,7 +74,7 @@ pub(in crate::server) fn serve(request: MemoryRequest, waiting: Option<ReplyHand
             let text = report().into();
             answer_to(waiting, Ok(Value::Verbatim { format: *b"txt", text }));
         }
-        // Many gigabytes take longer than a heartbeat may wait.
+        // Purging many gigabytes on this thread would delay the cluster's heartbeats.
         MemoryRequest::Purge => side_thread::serve("purge", waiting, || {
             purge();
             Ok(Value::ok())

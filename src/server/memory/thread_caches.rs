@@ -24,21 +24,22 @@ const TCACHE_BYTES_MAX: u64 = 4 * MIB;
 const UNCOUNTED_PER_WORKER: u64 = 40 * 1024;
 /// This many workers always keep their tcache.
 const TCACHES_MIN: usize = 2;
-/// A worker measures its caches once for each of these in its share, counted in turns of its
-/// connections. One turn rarely caches more.
+/// A worker measures its caches every `SHARE / BYTES_PER_TURN` turns of its connections. One turn
+/// rarely caches more than this.
 const BYTES_PER_TURN: usize = 32 * 1024;
 /// The ticks in a second. More workers get a tcache, and idle interpreters are freed, this often.
 const TICKS_PER_SECOND: u32 = 10;
 
-/// The workers with a lower number may use their tcache.
+/// Workers whose index is below this may use their tcache.
 static TCACHES: AtomicUsize = AtomicUsize::new(usize::MAX);
 /// The bytes that each worker may keep in its slab cache and buffer pool.
 static SHARE: AtomicUsize = AtomicUsize::new(usize::MAX);
 /// The bytes in all slab caches and buffer pools, as the workers last measured them.
 static POOLED: AtomicU64 = AtomicU64::new(0);
 
-/// The budget for all tcaches. The slab caches and buffer pools get half as much again. The
-/// workers' stacks come out of the same margin above `maxmemory`, so they reduce the budget.
+/// The budget for all tcaches. The slab caches and buffer pools have a separate budget of half this
+/// size. The workers' stacks come out of the same margin above `maxmemory`, so they reduce the
+/// budget.
 fn tcache_budget(maxmemory: u64, workers: usize) -> u64 {
     (4 * MIB + maxmemory / 32).saturating_sub(workers as u64 * UNCOUNTED_PER_WORKER).max(MIB)
 }
@@ -54,7 +55,7 @@ fn cached_bytes() -> u64 {
     tcache_bytes() + POOLED.load(Ordering::Relaxed)
 }
 
-/// Like [`resources::refresh_memory`], with the cached bytes set apart.
+/// Like [`resources::refresh_memory`], but the cached bytes do not count as allocated.
 pub(in crate::server) fn refresh_sample(sample: Resources) -> Resources {
     set_apart(resources::refresh_memory(sample))
 }

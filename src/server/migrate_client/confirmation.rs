@@ -13,7 +13,8 @@ use crate::state::clients::client::Origin;
 use crate::state::replication::durability::{Requirement, Tenure};
 use crate::state::{ClientShared, Server};
 
-/// The ID of no connection. The durability tracker tells such waits apart by their tickets.
+/// A client ID that no connection has. The durability tracker tells such waits apart by their
+/// tickets.
 const NO_CLIENT: u64 = 0;
 
 struct Unparker(Thread);

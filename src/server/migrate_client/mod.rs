@@ -84,7 +84,8 @@ impl migrate_client::MigrateClient for ConnectionPool {
 }
 
 impl ConnectionPool {
-    /// Sends the requests on a pooled or new connection. Returns that too, if it is still usable.
+    /// Sends the requests on a pooled or new connection. Also returns the connection, if it is
+    /// still usable.
     fn exchange(
         &self,
         to: &MigrateTarget<'_>,

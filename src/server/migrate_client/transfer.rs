@@ -24,27 +24,27 @@ use crate::state::{Lane, Server};
 const RESOLUTION_TIMEOUT: Millis = Millis(2000);
 /// The number of keys that are revoked before their replies are read.
 const REVOKED_MAX: usize = 1000;
-/// The reply of a server that does not know the options.
+/// The reply of a server that does not know RESTORE-ASKING's fencing options.
 const UNSUPPORTED: &str = "ERR syntax error";
 
 /// A user, unless it is the default one, and a password.
 type Credentials = (Option<Vec<u8>>, Vec<u8>);
 
-/// The state of the resolution of slots.
+/// The state for resolving the keys that interrupted transfers have left in doubt.
 #[derive(Debug, Default)]
 pub(super) struct Resolver {
     /// Held during a resolution. A second one could revoke a key that is served again already.
     running: Mutex<()>,
     /// The credentials of the MIGRATE that left a slot's keys unresolved.
     credentials: Mutex<BTreeMap<Slot, Credentials>>,
-    /// The latest failure of each slot, so that the log has it once.
+    /// The latest failure of each slot, so that it is logged only once.
     logged: Mutex<BTreeMap<Slot, Failure>>,
 }
 
 /// A connection on which the term was confirmed after the attempt to take a slot's fence.
 struct Fenced {
     connection: Connection,
-    /// False if the target has no fences, or does not import the slot.
+    /// False if the target does not support fencing, or does not import the slot.
     holds_fence: bool,
 }
 

@@ -1,6 +1,7 @@
 //! Outgoing connections to other nodes, and the choice of their source address.
 //!
-//! Peers take a connection's source address for the node's address, unless it announces another.
+//! Peers treat a connection's source address as the node's address, unless the node announces
+//! another.
 
 use std::cell::Cell;
 use std::io;

@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 use tokio::sync::watch::{self, Receiver};
 use tokio::time::Instant;
 
-/// Lookups at the same time. Further callers wait, or fail if abandoned lookups fill every place.
+/// Maximum concurrent lookups. Further callers wait, or fail if abandoned lookups fill every place.
 const LOOKUPS_MAX: usize = 8;
 /// How long a result is cached. Unreachable peers are dialled ten times a second.
 const ANSWER_TTL: Duration = Duration::from_secs(1);

@@ -1,5 +1,5 @@
 //! Feeds of overviews. All viewers with the same login share one feed, whose collector runs on its
-//! own thread while any of them asks.
+//! own thread while any of them polls it.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -19,7 +19,7 @@ const FEEDS_MAX: usize = 8;
 /// How long a feed outlives its last request, so that a reload of the page keeps the plots.
 const LINGER: Duration = Duration::from_secs(30);
 
-/// The way to this node and to the others, and the viewer's login.
+/// How the collector connects to this node and to the others, and the viewer's login.
 pub struct ConsoleAccess {
     /// Opens a connection to this node, which works whatever its TLS settings demand of clients.
     pub(crate) connect: Arc<dyn Fn() -> io::Result<Socket> + Send + Sync>,
@@ -66,7 +66,7 @@ pub(crate) struct Endpoint {
     is_tls: bool,
     /// False if links between nodes use TLS but the collector cannot: it would expose the password.
     pub may_dial_peers: bool,
-    /// Whether the other nodes must accept this node's certificate for their own work.
+    /// Whether the other nodes must accept this node's certificate anyway, for the cluster bus.
     pub has_tls_bus: bool,
 }
 
@@ -84,7 +84,7 @@ impl Endpoint {
             "::*" | "::" => "::1".to_owned(),
             other => other.to_owned(),
         };
-        // Such a replica knows only its primary's plain port.
+        // Without `tls-replication`, a standalone replica knows only its primary's plain port.
         let has_plain_primary =
             !settings.cluster_enabled && settings.replicaof.is_some() && !settings.tls_replication;
         let may_dial_peers = !prefers_tls || (is_tls && !has_plain_primary);

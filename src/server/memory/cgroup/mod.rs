@@ -16,7 +16,7 @@ use crate::state::Server;
 
 /// cgroup v1 shows "no limit" as a number near 2^63 that depends on the page size.
 const UNLIMITED_MIN: u64 = 1 << 62;
-/// No more than this is read of a file. `memory.stat` has about 1 KB.
+/// The most bytes read from one file. `memory.stat` has about 1 KB.
 const FILE_BYTES_MAX: u64 = 64 * 1024;
 /// The limit is read again after this many ticks: one second.
 const TICKS_PER_READ: u32 = 10;

@@ -13,7 +13,7 @@ use crate::state::Server;
 use crate::state::conditions::Condition;
 use crate::types::{Defrag, blocks};
 
-/// A sample is used for `SAMPLE_SHARE` times its duration, within these limits.
+/// A sample is used for `SAMPLE_SHARE` times as long as it took to collect, within these limits.
 const SAMPLE_AGE_MIN: Duration = Duration::from_millis(1);
 const SAMPLE_AGE_MAX: Duration = Duration::from_millis(5);
 const SAMPLE_SHARE: u32 = 20;
@@ -50,7 +50,7 @@ struct Running {
     moved_at: Millis,
 }
 
-/// The state of defragmentation. The thread and the writers that help use it in turns.
+/// The state of defragmentation. The thread and the writers that help take turns using it.
 #[derive(Debug)]
 pub(super) struct Driver {
     policy: Policy,
@@ -72,12 +72,12 @@ impl Driver {
         Driver { policy, running: None, sample, sample_expires: now, started: now }
     }
 
-    /// Performs the policy's next action. `lane` is the calling thread's.
+    /// Performs the policy's next action. `lane` is the caller's shard of the keyspace lock.
     pub(super) fn turn(&mut self, server: &Server, lane: usize, resident: &ResidentSize) -> Turn {
         let instant = Instant::now();
         if instant >= self.sample_expires {
             self.sample = Sample { resident: resident.read(), ..probe::sample_allocators() };
-            // A sample that was preempted must not stay in use for long.
+            // The lifetime is capped, in case the thread was preempted while sampling.
             let lifetime = instant.elapsed() * SAMPLE_SHARE;
             self.sample_expires = instant + lifetime.clamp(SAMPLE_AGE_MIN, SAMPLE_AGE_MAX);
         }
@@ -112,8 +112,8 @@ impl Driver {
         }
     }
 
-    /// Runs one step of the pass. Returns its duration without the wait for the lane, or `None` if
-    /// it has met a reserved slot.
+    /// Runs one step of the pass. Returns its duration without the wait for the keyspace lock, or
+    /// `None` if it has met a reserved slot.
     fn step(&mut self, server: &Server, lane: usize, units: u64, now: Millis) -> Option<Duration> {
         let running = self.running.as_mut()?;
         let mut defrag = Defrag::new(units as usize);

@@ -35,7 +35,7 @@ const BLOCKED_INTERVAL: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(300);
 /// The most that all workers together allocate before they charge it to the allowance.
 const UNCHARGED_MAX: u64 = 1 << 20;
-/// The most that one writer allocates before it charges it: one slab.
+/// The most that one writer allocates before it charges the allowance: one slab.
 const UNCHARGED_PER_WRITER_MAX: u64 = 64 << 10;
 /// The most allocated bytes for which a writer helps at one time.
 const CHARGE_MAX: u64 = 4 << 20;

@@ -31,7 +31,7 @@ pub(super) struct Watermarks {
     pub low: u64,
     /// Above this, writers help.
     pub high: u64,
-    /// The bound that the node keeps.
+    /// The level that resident memory should not exceed.
     pub bound: u64,
 }
 

@@ -1,6 +1,6 @@
 //! The state of one TLS connection: rustls' unbuffered connection, and the bytes in transit.
 //!
-//! Records are read into and written from a buffer of the thread. A session has buffers of its own
+//! Records are read into and written from a thread-local buffer. A session has buffers of its own
 //! only for leftovers, so an idle one has none.
 
 use std::cell::Cell;
@@ -252,7 +252,7 @@ impl Session {
         self.flush(socket)
     }
 
-    /// Runs rustls without new input. It still needs the beginning of a handshake message.
+    /// Runs rustls without new input. Any partly received message must still be passed to it.
     fn run(&mut self, job: Job<'_, '_>) -> io::Result<()> {
         let mut partial = std::mem::take(&mut self.partial);
         let used = self.process(&mut partial, job)?;

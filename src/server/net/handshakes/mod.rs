@@ -2,7 +2,7 @@
 //!
 //! A listening socket has at most `tls-max-pending-handshakes` in progress. Further connections
 //! wait in the kernel's backlog. So that silent peers cannot hold all places until their timeout, a
-//! waiting connection replaces the oldest handshake once that has had [`GRACE`].
+//! waiting connection replaces the oldest handshake once that has run for [`GRACE`].
 
 mod rejections;
 mod threads;
@@ -31,7 +31,7 @@ use crate::state::metrics::handshakes::{HANDSHAKES, InProgress};
 
 /// The time for which a handshake keeps its place although other connections wait.
 const GRACE: Duration = Duration::from_secs(2);
-/// The handshakes of the HTTP port while only the reserved descriptors are free.
+/// Maximum pending handshakes on the HTTP port while only the reserved descriptors are free.
 const PENDING_RESERVED: usize = 2;
 /// The first byte of a TLS connection: the type of a handshake record.
 const HANDSHAKE_RECORD: u8 = 0x16;
@@ -52,7 +52,7 @@ pub(in crate::server) enum Port {
 
 /// The kinds of connection that a listening socket accepts, and the bounds of their handshakes.
 pub(in crate::server) struct AcceptPolicy {
-    /// With `None`, every connection is taken for a plain one, without waiting for its first byte.
+    /// With `None`, every connection is treated as plain, without waiting for its first byte.
     pub tls: Option<Arc<ServerConfigs>>,
     pub allows_plain: bool,
     pub timeout: Duration,
