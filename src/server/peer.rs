@@ -15,7 +15,7 @@ use crate::state::Server;
 /// The longest reply during the login, when the peer is not trusted yet.
 pub(super) const LOGIN_REPLY_MAX: u64 = 4096;
 
-/// Logs in with PEER LOGIN. Without an `expected` ID, the peer may be any node, also this one.
+/// Logs in with PEER LOGIN. Without an `expected` ID, the peer may be any node, including this one.
 pub(super) async fn prove_secret(
     server: &Server,
     expected: Option<NodeId>,

@@ -114,7 +114,7 @@ impl Stream {
     /// receives the last reply and the end of the stream together.
     pub(in crate::server) fn cork(&self) {
         if let Some(stream) = self.tcp() {
-            // Without the cork the reply is only sent earlier.
+            // If corking fails, the reply is merely sent earlier.
             #[cfg(target_os = "linux")]
             drop(SockRef::from(stream).set_tcp_cork(true));
             #[cfg(not(target_os = "linux"))]

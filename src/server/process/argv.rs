@@ -32,7 +32,7 @@ pub(in crate::server) fn hide(arguments: &[&[u8]], secrets: &[(usize, usize)]) -
 
 /// The address of the first argument.
 fn start() -> io::Result<u64> {
-    /// Among the fields after the executable's name, which may hold spaces.
+    /// The index among the fields after the executable's name, which may hold spaces.
     const ARG_START: usize = 45;
     let stat = fs::read_to_string("/proc/self/stat")?;
     let fields = stat.rsplit_once(')').map(|(_, fields)| fields);

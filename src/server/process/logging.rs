@@ -79,7 +79,7 @@ fn one_line(event: &[u8]) -> Cow<'_, [u8]> {
 }
 
 impl Write for Sink {
-    /// Takes a whole event: the layers write each at once.
+    /// Takes a whole event: the `tracing` layers write each event in one call.
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         if crash::is_in_progress() {
             return Ok(event.len()); // the crash report ends the log

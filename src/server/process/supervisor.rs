@@ -28,8 +28,8 @@ enum Phase {
     Serving,
     /// A shutdown has begun, and may still be cancelled.
     Ending,
-    /// The same after `STOPPING=1`. systemd then kills a process that does not end, so a shutdown
-    /// by command sends it only when it can no longer fail.
+    /// A shutdown has begun, and `STOPPING=1` has been sent. systemd then kills a process that does
+    /// not end, so SHUTDOWN sends this notification only when the shutdown can no longer fail.
     Stopping,
 }
 

@@ -25,7 +25,7 @@ pub(in crate::server) fn user_id() -> u32 {
 /// # Errors
 /// If there is no such process, or this user may not signal it.
 pub(crate) fn send_signal(pid: u32, signal: libc::c_int) -> io::Result<()> {
-    // Other numbers name groups of processes.
+    // Zero and negative numbers would signal groups of processes.
     let pid = i32::try_from(pid).ok().filter(|pid| *pid > 0).ok_or(io::ErrorKind::InvalidInput)?;
     // SAFETY: the call takes no pointers.
     if unsafe { libc::kill(pid, signal) } == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }

@@ -1,5 +1,5 @@
 //! Diskless loading (`repl-diskless-load`): a full sync is loaded into a temporary keyspace while
-//! it arrives. That replaces the current keyspace atomically once it is complete. A failed sync
+//! it arrives. Once complete, that keyspace atomically replaces the current one. A failed sync
 //! leaves the current data untouched, unless `flushdb` has dropped it beforehand.
 //!
 //! A loader thread decodes. The link passes it the received bytes, and the replication thread stays
@@ -58,8 +58,8 @@ pub(super) fn is_wanted(server: &Server, id: Option<ReplId>) -> Option<WhileLoad
 }
 
 /// Whether the old data may be dropped before the new data has arrived. A shard member may hold the
-/// last copy of an acknowledged write, and an empty primary shows only at the end of the transfer.
-/// Such a replica loads through a file, which also needs memory for only one dataset.
+/// last copy of an acknowledged write, and an empty primary is detected only at the end of the
+/// transfer. Such a replica loads through a file, which also needs memory for only one dataset.
 fn may_flush_early(server: &Server) -> bool {
     let is_member = server.member().is_some_and(|member| member.requires_quorum());
     !is_member && !server.settings.load().replica_refuse_empty_primary

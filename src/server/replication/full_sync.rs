@@ -237,8 +237,8 @@ impl FullSyncs {
         file.finish()?.finish(mark)
     }
 
-    /// Writes the snapshot to a file. That becomes the node's RDB file, unless FLUSHALL has run
-    /// since its count was `flushes`.
+    /// Writes the snapshot to a file. The file becomes the node's RDB file, unless FLUSHALL has run
+    /// meanwhile. `flushes` is the FLUSHALL count at the start.
     fn write_file(&self, mut dataset: Dataset, point: SyncPoint, flushes: u64) -> io::Result<File> {
         let settings = self.server.settings();
         let name = Path::new(OsStr::from_bytes(&settings.dbfilename));

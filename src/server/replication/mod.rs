@@ -86,7 +86,7 @@ impl Replicator {
         drop(self.orders.send(order));
     }
 
-    /// Becomes a primary; returns when it is one.
+    /// Promotes this node to primary, and waits until that is done.
     pub(super) async fn promote(&self) {
         let (done, ended) = oneshot::channel();
         self.order(Order::Promote { is_failover: true, done: Some(done), waiting: None });

@@ -16,9 +16,9 @@ use crate::server::files::data_file::{self, Replacement};
 use crate::server::net::Stream;
 use crate::shard::StaleTerm;
 
-/// Read at a time.
+/// Bytes read at a time.
 const READ_BYTES: usize = 256 * 1024;
-/// A received RDB is fsynced after each this many bytes, which keeps the final fsync short.
+/// A received RDB is fsynced each time it grows by this much, which keeps the final fsync short.
 const SYNC_BYTES: usize = 8 << 20;
 /// The interval of keepalives to the primary during a full sync.
 pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);

@@ -91,7 +91,7 @@ pub(super) fn promote(server: &Server, name: ReplId, client: Option<&str>, is_fa
             server.replication.promotions.record(Promotion { at: unix_millis(), from });
         }
         if server.aof.has_dropped_data.swap(false, Ordering::AcqRel) {
-            // This starts a new AOF, which a restart needs in order not to load the dropped keys.
+            // This starts a new AOF, so that a restart does not load the dropped keys.
             server.log.restart(end);
             server.durability.reset_disk_offset();
         }

@@ -168,7 +168,8 @@ pub(super) fn hosts(leaf: &X509Certificate<'_>) -> Vec<String> {
     alternative_names(leaf).iter().filter_map(host).collect()
 }
 
-/// Whether a subject alternative name is a DNS name. Only otherwise is the common name a host.
+/// Whether any subject alternative name is a DNS name. If none is, the common name counts as a host
+/// name.
 pub(super) fn has_dns_name(leaf: &X509Certificate<'_>) -> bool {
     alternative_names(leaf).iter().any(|name| matches!(name, GeneralName::DNSName(_)))
 }

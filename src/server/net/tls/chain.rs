@@ -22,7 +22,7 @@ const WEAK_SIGNATURE: &str = "its chain has a signature algorithm that is weak o
     such as SHA-1, SHA-224, or RSA-PSS with a salt that is not as long as the digest";
 
 /// The encoded identifiers of the extensions that may be critical. Like Redis, redpoll accepts any
-/// certificate policy, and looks up no revocation.
+/// certificate policy, and does not check revocation.
 const KNOWN_EXTENSIONS: [&[u8]; 12] = [
     &[0x55, 0x1d, 15],                // keyUsage
     &[0x55, 0x1d, 17],                // subjectAltName
@@ -95,7 +95,8 @@ impl<'a> Certificate<'a> {
         self.is_named_by(self)
     }
 
-    /// Whether subject and issuer have one name. A CA issues such certificates to change its key.
+    /// Whether subject and issuer have the same name. A CA issues such certificates to change its
+    /// key.
     fn is_self_issued(&self) -> bool {
         self.subject == self.issuer
     }

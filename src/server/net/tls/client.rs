@@ -90,7 +90,7 @@ impl Client {
         Ok(Client { template, trust, sni, checks_names, is_node: false, aliases: Mutex::default() })
     }
 
-    /// A client inside a node: it shows and accepts the same certificates as the node's links.
+    /// A client inside a node: it presents and accepts the same certificates as the node's links.
     ///
     /// # Errors
     /// If TLS is not configured.

@@ -42,8 +42,8 @@ pub(crate) struct Context {
     /// verified once per token.
     pub(super) trust_period: Arc<()>,
     pub(super) files: Files,
-    /// The CA files that a reload has last refused for the sake of peers. Successive contexts share
-    /// them.
+    /// The CA files that a reload has last refused because they would lock out peers. Successive
+    /// contexts share them.
     pub(super) refused: Arc<Mutex<Option<Vec<PemFile>>>>,
 }
 

@@ -46,8 +46,8 @@ impl PemFile {
 
     /// Reads the certificate files of a CA directory, in the order of their names.
     ///
-    /// If the directory has the links of `openssl rehash`, only these count, as in Redis.
-    /// Otherwise every file counts that contains certificates. The second list has the other files.
+    /// If the directory has the links of `openssl rehash`, only these count, as in Redis. Otherwise
+    /// every file that contains certificates counts. The second list has the other files.
     pub(super) fn read_directory(
         setting: &'static str,
         directory: &Path,

@@ -1,8 +1,8 @@
 //! The rules by which one [`Context`] replaces another.
 //!
 //! An automatic reload must not break what works: it installs no files under which the node's own
-//! chain verifies worse than it does now. Peers may have other CAs and settings than this node, so
-//! a check that the previous chain also fails proves nothing.
+//! chain fails a check that it passes now. The CAs and settings of peers may differ from this
+//! node's, so a check that the previous chain also fails proves nothing.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -30,7 +30,7 @@ const TRIAL_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Peers {
     /// Their hosts and TLS client ports.
     pub addresses: Vec<(String, u16)>,
-    /// How many of them an automatic reload may refuse.
+    /// How many of these nodes the CAs of an automatic reload may lock out.
     pub expelled_max: usize,
 }
 
@@ -98,7 +98,7 @@ impl Context {
                 return Err(ConfigError::new(self.setting(role), UNTIMELY));
             }
         }
-        // If the node's certificate moves to another CA, its peers' are about to move too.
+        // If the node's certificate moves to another CA, its peers' certificates will soon follow.
         let moves = |role| {
             let before = &previous.own(role).cert;
             before.first() != self.own(role).cert.first() && !self.trust.has_root_of(before)
@@ -138,8 +138,9 @@ impl Context {
         Err(ConfigError::new(setting, reason))
     }
 
-    /// Refuses CAs that lose the issuer of the node's certificate, unless they have that of its
-    /// replacement. That issuer completes the served chain, and usually signs for clients too.
+    /// Refuses a CA set that drops the issuer of the node's certificate, unless it has the issuer
+    /// of the new certificate. That issuer completes the served chain, and usually signs for
+    /// clients too.
     fn check_own_root(&self, previous: &Context, settings: &Settings) -> Result<(), ConfigError> {
         let loses_root = |role| {
             let (before, after) = (&previous.own(role).cert, &self.own(role).cert);
@@ -157,8 +158,9 @@ impl Context {
     /// Refuses CAs that would cut this node off from more peers than it may expel. Open links may
     /// have outdated certificates, so this asks the peers for their current ones.
     ///
-    /// Files that were refused once were not meant to expel one node. They wait until they accept
-    /// every peer, so that neither a restart nor the last renewal but one lets them through.
+    /// Files that were refused once were not meant to expel one node. They stay refused until they
+    /// accept every peer. Otherwise they could pass while a peer restarts, or when only one peer
+    /// has yet to renew its certificate.
     fn check_peers(&self, previous: &Context, peers: &Peers) -> Result<(), String> {
         let was_refused = self.refused.lock().as_ref() == Some(&self.files.authorities);
         let lost_max = if was_refused { 0 } else { peers.expelled_max };
@@ -179,8 +181,9 @@ impl Context {
         }
     }
 
-    /// The verdicts on an own chain: of every peer on its usages, of a peer with this node's CAs,
-    /// of another node, and of a peer that trusts a root which this node does not know.
+    /// The results of four checks of this node's own chain: the usage check that every peer makes,
+    /// verification with this node's CAs, another node's name check, and verification by a peer
+    /// that trusts a root unknown to this node.
     fn verdicts(
         &self,
         previous: &Context,

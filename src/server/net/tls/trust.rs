@@ -13,7 +13,7 @@ use super::chain::{self, Certificate};
 use super::explain::refusal;
 use super::name::Name;
 
-/// The most issuers that one search tries, plus the signatures that it verifies. That suffices for
+/// The most steps in one search. A step tries an issuer or verifies a signature. That suffices for
 /// OpenSSL's limit of 100 intermediates.
 const STEPS_MAX: usize = 202;
 
@@ -80,7 +80,7 @@ impl Trust {
         }
     }
 
-    /// The leaf of an `own` chain and its known issuers below the root. Valid issuers are
+    /// The leaf of this node's `own` chain and its known issuers below the root. Valid issuers are
     /// preferred.
     pub(super) fn path<'a>(
         &'a self,

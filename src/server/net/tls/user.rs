@@ -19,8 +19,8 @@ pub(in crate::server) fn has_expired(der: &CertificateDer<'_>) -> bool {
     !certificate::parse(der).is_ok_and(|leaf| Period::of(&leaf).check(UnixTime::now()).is_ok())
 }
 
-/// Makes the client the first enabled user that its verified certificate names. If there is no such
-/// user, the client stays the default user, and the ACL log records the name.
+/// Logs the client in as the first enabled user that its verified certificate names. If there is no
+/// such user, the client stays the default user, and the ACL log records the name.
 ///
 /// # Errors
 /// If the certificate has expired since it was verified. Resuming a session verifies nothing and

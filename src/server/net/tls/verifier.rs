@@ -15,7 +15,7 @@ use super::chain::Certificate;
 use super::explain::refusal;
 use super::trust::Trust;
 
-/// The names of which a peer's certificate must have one.
+/// The accepted names. A peer's certificate must have one of them.
 #[derive(Clone, Debug)]
 pub(super) enum Names {
     /// Any name will do, as in Redis.

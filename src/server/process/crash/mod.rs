@@ -90,7 +90,7 @@ impl Report {
         signals::start_watchdog();
         let (path, format) =
             LOG.get().map_or((None, LogFormat::Text), |(path, format)| (path.as_deref(), *format));
-        // The file may have been rotated. The logger's descriptor serves if none is free.
+        // The file may have been rotated. If it cannot be opened, use the logger's descriptor.
         let descriptor = path.and_then(signals::open_for_append);
         let descriptor = descriptor.unwrap_or_else(|| LOG_DESCRIPTOR.load(Ordering::Relaxed));
         let report = Report { descriptor, format };

@@ -21,7 +21,7 @@ const FATAL: [(c_int, &str); 5] = [
 /// A report that takes longer than this, for example on a blocked pipe, is abandoned.
 const REPORT_SECONDS_MAX: u32 = 20;
 const FRAMES_MAX: usize = 48;
-/// Addresses this close above the executable's base are in the executable.
+/// Addresses within this distance above the executable's base are in the executable.
 const EXECUTABLE_BYTES_MAX: usize = 1 << 30;
 
 /// The address at which the executable is loaded.
@@ -76,7 +76,7 @@ extern "C" fn report_signal(signal: c_int) {
     report.end(signal)
 }
 
-/// Stores the return addresses of this thread; how many.
+/// Stores this thread's return addresses in `frames`, and returns their number.
 #[cfg(target_env = "gnu")]
 fn capture(frames: &mut [*mut c_void]) -> usize {
     // SAFETY: the pointer is valid for that many writes.

@@ -22,8 +22,8 @@ use crate::shard::MemberEvent;
 use crate::state::Mail;
 
 impl PrimaryLink {
-    /// Receives and loads a full sync. Until it has arrived, the shard member still stands for the
-    /// old data.
+    /// Receives and loads a full sync. Until it has arrived, the shard member's state still
+    /// describes the old data.
     pub(super) async fn receive(
         &mut self,
         wire: &mut Wire,

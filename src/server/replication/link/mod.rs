@@ -73,7 +73,7 @@ impl PrimaryLink {
             let was_up = self.with_role(|role| role.is_linked());
             let (reason, now) = (with_causes(&cut), unix_millis());
             self.with_role(|role| {
-                // INFO prints it, and it can quote the primary.
+                // INFO prints the reason, which may contain text from the primary.
                 let printable = reason.replace(char::is_control, " ").chars().take(300).collect();
                 if let Some(upstream) = &mut role.upstream {
                     upstream.last_error = Some(printable);
@@ -81,7 +81,7 @@ impl PrimaryLink {
             });
             if was_up || reason != last_logged.0 || now.since(last_logged.1) >= LOG_REPEAT_INTERVAL
             {
-                // A failover closes the link and briefly has no leader, so neither is a warning.
+                // A closed link and a brief lack of a leader are normal in a failover.
                 let is_closed = was_up && matches!(cut, LinkError::Closed);
                 if is_closed || (cut.is_election() && reason != last_logged.0) {
                     tracing::info!(host, port, reason = %reason, "link to the primary is down");
@@ -115,7 +115,7 @@ impl PrimaryLink {
         }
     }
 
-    /// The primary's address. In a cluster, the port is that of the link's kind.
+    /// The primary's address. In a cluster, `is_tls` selects its TLS port or its plain port.
     fn choose_address(&mut self, is_tls: bool) -> Option<(String, u16)> {
         let mut chosen = None;
         if let (Some(view), Some(primary)) = (&self.server.cluster, &mut self.cluster_primary) {

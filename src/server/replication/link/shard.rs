@@ -42,7 +42,7 @@ impl PrimaryLink {
             .map_err(|_| LinkError::NotPersisted)
     }
 
-    /// Fails if this member has voted since the handshake, and so keeps its data.
+    /// Fails if this member has voted since the handshake, because it must then keep its data.
     pub(super) fn check_term(&self) -> Result<(), LinkError> {
         let accepts = self.server.member().is_none_or(|member| member.accepts_full_sync());
         accepts.then_some(()).ok_or(LinkError::StaleTerm(StaleTerm))

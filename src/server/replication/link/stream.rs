@@ -150,7 +150,8 @@ impl PrimaryLink {
         progress
     }
 
-    /// Records that `count` bytes have arrived. The session has not been fed `buffered` bytes.
+    /// Records that `count` bytes have arrived. `buffered` is the number of received bytes not yet
+    /// fed to the session.
     fn on_received(
         &self,
         state: &mut StreamState,
@@ -185,7 +186,7 @@ impl PrimaryLink {
     }
 }
 
-/// Reads from the primary. Returns the number of bytes, and whether none had been there at first.
+/// Reads from the primary. Returns the number of bytes, and whether the read had to wait.
 async fn read_noting_wait(wire: &mut Wire) -> Result<(usize, bool), LinkError> {
     let (mut read, mut has_waited) = (pin!(wire.read_some()), false);
     let count = poll_fn(|cx| {

@@ -25,7 +25,7 @@ impl ReplicaSender<'_> {
         loop {
             let now = self.pace();
             if self.ask == SyncRequest::Legacy {
-                // Such a replica never acknowledges.
+                // A replica that uses SYNC never acknowledges.
                 self.meter.borrow_mut().acknowledge(now, self.sent.get().unwrap_or(0));
             }
             self.report_lag(now);
