@@ -79,7 +79,7 @@ fn choose_primaries(places: &[Place], shards: &mut [Shard]) {
     shards.iter_mut().for_each(|shard| shard[1..].sort_unstable());
 }
 
-/// Divides all slots into so many runs of the same length, give or take one.
+/// Divides all slots into `count` ranges of the same length, give or take one.
 pub(super) fn slots(count: usize) -> Vec<SlotSet> {
     let first = |index: usize| (index * Slot::COUNT + count / 2) / count;
     let run = |index: usize| (first(index)..first(index + 1)).map(|slot| slot as u16);

@@ -127,10 +127,10 @@ pub(super) fn restart_notice(primary: &Member) -> String {
     )
 }
 
-/// A new member list needs a quorum of the old one, which a shard of two has lost with a member.
-/// A primary of release 52ac145 is then told to start a new list. It is the elected leader and
+/// Forces a new member list on a primary of release 52ac145. That release needs a quorum of the old
+/// list, which a shard of two lacks after losing a member. The primary is the elected leader and
 /// intact, so it has every acknowledged write, and GIVE-UP-DATA gives up nothing. Returns whether
-/// it was told. `is_confirmed`: the user has already agreed to it.
+/// the command was sent. `is_confirmed`: the user has already agreed to it.
 pub(super) fn restart_if_stuck(
     operation: &Operation<'_>,
     topology: &Topology,
@@ -159,7 +159,8 @@ pub(super) fn restart_if_stuck(
     Ok(true)
 }
 
-/// Waits until a new member list is in force, or waits only for replicas other than `old`.
+/// Waits until a new member list is in force, or until the shard is waiting only for replicas other
+/// than `old`.
 pub(super) fn wait_for_guarantee(
     operation: &Operation<'_>,
     primary: &Member,

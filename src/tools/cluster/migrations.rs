@@ -27,7 +27,7 @@ pub(super) struct Options {
     all: bool,
 }
 
-/// What can be done with a migration; Valkey can only cancel all of a node's.
+/// What can be done with a migration; Valkey can only cancel all of a node's migrations at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Action {
     Pause,

@@ -256,7 +256,8 @@ impl NewNode {
     }
 }
 
-/// Waits until a new node sees the cluster as up, if `model` does: it takes no slots before.
+/// Waits until a new node sees the cluster as up, if `model` does. Until then, the new node accepts
+/// no slots.
 ///
 /// # Errors
 /// If it does not.

@@ -69,7 +69,7 @@ fn continues_log_of(info: &Info, other: &Info) -> bool {
 }
 
 /// The node that loses the least in a failover without a quorum: `best`, unless a recovering node
-/// has its log and more.
+/// has a log that extends that of `best`.
 pub(super) fn furthest<'a>(nodes: &[(&'a Member, Info)], best: &(&'a Member, Info)) -> &'a Member {
     let ahead = nodes.iter().filter(|(_, info)| continues_log_of(info, &best.1));
     ahead.max_by_key(|(_, info)| info.offset()).unwrap_or(best).0

@@ -26,7 +26,7 @@ impl Checkpoint {
 /// The import's knowledge of which of its writes the target may have lost.
 pub(super) struct TargetHealth {
     checkpoint: Checkpoint,
-    /// The nodes that have all writes whose overwritten values the merge state has dropped.
+    /// The nodes that have every write for which the merge state no longer keeps the old value.
     up_to_date: BTreeSet<String>,
     /// Set, with the reason, if the target may have lost keys that the merge state cannot identify.
     pub possible_loss: Option<String>,

@@ -10,8 +10,8 @@ use crate::tools::cluster::{Session, show};
 
 const NO_FAILOVER: &str = "cluster-replica-no-failover";
 
-/// Keeps the nodes that `moves` will add to a shard with the guarantee from being promoted, unless
-/// they can be members.
+/// Disables failover on the nodes that `moves` will add to a shard with the durability guarantee,
+/// unless they can be members.
 ///
 /// # Errors
 /// If such a node refuses the setting. No slot has moved then.

@@ -36,8 +36,9 @@ use crate::tools::threads::map_concurrently;
 /// `cluster-node-timeout` and an election.
 const RETRY_LIMIT: Duration = Duration::from_secs(120);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
-/// How often a step restarts an atomic migration that began and then failed. The interval doubles
-/// with each restart, so that a cause which fails every attempt at once has 7.5 seconds to pass.
+/// How many times a step restarts an atomic migration that began and then failed. The interval
+/// doubles with each restart, so that a transient fault has 7.5 seconds to clear even if every
+/// attempt fails immediately.
 const RESTARTS_MAX: u32 = 4;
 
 /// How slots are moved.
@@ -83,7 +84,7 @@ struct Work<'a> {
     topology: &'a Topology,
     steps: Mutex<VecDeque<Step>>,
     /// The key-by-key steps that wait for the atomic ones to end. A node refuses to open a slot
-    /// during an atomic migration, and the reverse.
+    /// during an atomic migration, and vice versa.
     postponed: Mutex<VecDeque<Step>>,
     /// The slots of the steps under way: key-by-key ones, then atomic ones.
     active: Mutex<[SlotSet; 2]>,

@@ -12,7 +12,8 @@ use crate::tools::client::{
 use crate::tools::cluster::balance::{Move, by_pair};
 use crate::tools::cluster::{Session, show};
 
-/// How long gossip may bring no news to the primaries. It needs a second or two.
+/// How long the wait for the primaries to agree may go without progress. Gossip normally takes a
+/// second or two.
 const AGREEMENT_LIMIT: Duration = Duration::from_secs(60);
 
 /// The moves, and the cluster as it was before them.

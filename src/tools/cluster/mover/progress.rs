@@ -42,7 +42,7 @@ impl Progress {
     }
 }
 
-/// One step's part of the bar. It is taken back if the step is dropped unfinished.
+/// One step's part of the bar. It is rolled back if the step is dropped unfinished.
 pub(super) struct StepProgress<'a> {
     all: &'a Progress,
     slots: usize,

@@ -19,7 +19,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const ROUND_LIMIT: Duration = Duration::from_millis(700);
 /// The number of points in the plots.
 const HISTORY: usize = 180;
-/// Further nodes are shown only as the witness reports them.
+/// The most nodes to connect to. Further nodes are shown only as the witness reports them.
 pub(super) const NODES_MAX: usize = 100;
 const DIALS_MAX: usize = 32;
 

@@ -1,6 +1,7 @@
-//! The nodes of an overview, and the decision which of them may receive the password. No I/O.
+//! The nodes of an overview, and which of them may receive the password. No I/O.
 //!
-//! One node, the *witness*, lists the others: the entry node, or another while it does not answer.
+//! One node, the *witness*, lists the others: the entry node, or another node while the entry node
+//! does not answer.
 
 use std::time::{Duration, Instant};
 
@@ -26,7 +27,7 @@ pub(super) struct Listed {
     /// The name under which a sentinel monitors it.
     pub name: Option<String>,
     pub may_dial: bool,
-    /// Why the witness takes it for down.
+    /// Why the witness considers it down.
     pub trouble: Option<String>,
     /// The line about a standalone replica in its primary's INFO.
     pub replica_line: Option<String>,
@@ -131,7 +132,8 @@ pub(super) fn of_standalone(
     all
 }
 
-/// A sentinel and the primaries that it monitors. They have other users, so none is dialled.
+/// A sentinel and the primaries that it monitors. The primaries have their own ACL users, so none
+/// is dialled.
 pub(super) fn of_sentinel(entry: Listed, info: &Info, readings: &Readings) -> Vec<Listed> {
     let now = entry.listed_at;
     let primary = |line: &str| {

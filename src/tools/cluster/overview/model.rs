@@ -87,7 +87,7 @@ pub struct Totals {
 /// The hit ratios that the primaries report for other memory limits.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct HitEstimate {
-    /// With a half, once, twice and four times `maxmemory`. `None` while a primary lacks data.
+    /// At 0.5, 1, 2 and 4 times `maxmemory`. `None` while a primary lacks data.
     pub percents: Option<[f64; 4]>,
 }
 
@@ -143,7 +143,7 @@ pub struct Node {
     pub keys: Option<u64>,
     pub memory: Option<u64>,
     pub max_memory: Option<u64>,
-    /// Without the links of other nodes' gateways, whose clients count there.
+    /// Excludes the links from other nodes' gateways, whose clients are counted on those nodes.
     pub clients: Option<u64>,
     /// Those of the clients that use a gateway port.
     #[serde(default)]

@@ -71,7 +71,7 @@ impl Query {
         Query::CachedInfo,
     ];
 
-    /// The command's name, its arguments, and the seconds between two of them.
+    /// The command's name, its arguments, and its polling interval in seconds.
     fn declaration(self) -> (&'static str, &'static str, u64) {
         match self {
             Query::Hello => ("HELLO", "2", 0),
@@ -127,7 +127,7 @@ impl Query {
         Duration::from_secs(self.declaration().2)
     }
 
-    /// Whether a node in this mode has an answer.
+    /// Whether the query applies to a node in this mode.
     pub(super) fn applies(self, mode: Mode, owns_slots: bool) -> bool {
         match self {
             Query::Hello | Query::Info => true,
@@ -178,7 +178,7 @@ pub(super) enum Refusal {
     Denied,
     /// The server lacks the command.
     Unknown,
-    /// An error that may pass, such as LOADING or BUSY.
+    /// An error that may be transient, such as LOADING or BUSY.
     Other(String),
 }
 

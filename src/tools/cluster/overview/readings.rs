@@ -27,7 +27,7 @@ pub(super) struct Readings {
     pub recent_latencies: Histogram,
     pub slots: Vec<SlotReading>,
     slots_read_at: Option<Instant>,
-    /// How often in a row INFO has counted more keys than the node's slots have.
+    /// How many times in a row INFO has counted more keys than the node's slots have.
     surpluses: u8,
     /// A sentinel's findings about each primary that it monitors.
     pub groups: BTreeMap<String, BTreeMap<Query, Vec<Finding>>>,
@@ -52,7 +52,7 @@ pub(super) struct Counters {
     pub evictions: f64,
 }
 
-/// The error codes that the state of a node causes, and no mistake of a client.
+/// The error codes caused by a node's state rather than by a client's mistake.
 pub(super) const REFUSAL_CODES: [&str; 7] =
     ["OOM", "MISCONF", "NOREPLICAS", "NOACK", "MASTERDOWN", "CLUSTERDOWN", "BUSY"];
 
@@ -192,7 +192,7 @@ impl Readings {
         self.replies.insert(query, slots.as_ref().map(|_| Value::Null).map_err(Refusal::clone));
         let mut slots = match slots {
             Ok(slots) => slots,
-            // The earlier readings stay during a passing error, and those of the fallback.
+            // Keep the readings from before a transient error, or from the fallback query.
             Err(Refusal::Other(_) | Refusal::Unknown) => return,
             Err(Refusal::Denied) => Vec::new(),
         };

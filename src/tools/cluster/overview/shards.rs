@@ -53,7 +53,8 @@ pub(super) fn assemble(subjects: &[Subject<'_>], mode: Mode, failovers: &[Failov
     shards
 }
 
-/// The node that has replaced a failed primary, which then belongs to no shard until it returns.
+/// The node that has replaced a failed primary. The failed node belongs to no shard until it
+/// returns.
 fn successor<'a>(
     subject: Subject<'_>,
     node: &Node,

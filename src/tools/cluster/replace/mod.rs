@@ -1,4 +1,4 @@
-//! `replace-node`: gives a new node the role of a live or dead one, and removes that one.
+//! `replace-node`: gives a new node the role of a live or dead node, and removes the old node.
 
 mod plan;
 mod preflight;
@@ -81,7 +81,7 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         Plan::Replica(primary) | Plan::Promote(primary) => (primary, primary),
     };
     let before = Info::fetch(&model.address, &session.login).unwrap_or_default();
-    // What a node has lost as a replica counts, also if that was before this run.
+    // Data that the node lost as a replica counts, even if it was lost before this run.
     let baseline = if new.is_replica {
         Baseline::default()
     } else {
