@@ -151,7 +151,7 @@ pub(super) fn is_output_closed() -> bool {
     OUTPUT_ERROR.lock().is_some()
 }
 
-/// Checks that the output was written. A reader that has gone, such as `head`, is no failure.
+/// Checks that the output was written. A reader that has exited, such as `head`, is not a failure.
 ///
 /// # Errors
 /// If a write failed, for example on a full disk.

@@ -24,7 +24,7 @@ pub(super) enum Measure {
 }
 
 impl Measure {
-    /// The field of CLUSTER SLOT-STATS that has it.
+    /// The field of CLUSTER SLOT-STATS that reports this measure.
     fn field(self) -> &'static str {
         match self {
             Measure::Slots | Measure::Keys => "key-count",

@@ -1,4 +1,4 @@
-//! `slots`: who owns what, and which slots are the heaviest.
+//! `slots`: the owners of the slots, and the heaviest slots.
 
 use serde::Serialize;
 
@@ -41,10 +41,10 @@ struct Heavy {
     size: u64,
 }
 
-/// Shows them.
+/// Shows the owners of the slots, and the heaviest slots.
 ///
 /// # Errors
-/// If a node does not answer, or cannot tell.
+/// If a node does not answer, or does not report the measure.
 pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError> {
     let topology = session.fetch_topology(options.node.as_ref())?;
     let mut slots = measure(session, &topology, options.by)?;

@@ -1,4 +1,4 @@
-//! Snapshots: received from a server as by a replica, and decoded.
+//! Snapshots: fetching one from a server as a replica would, and decoding it.
 
 use std::fmt::Display;
 use std::io::{self, Read};

@@ -110,7 +110,8 @@ pub(super) fn fetch_all(topology: &Topology, login: &Login) -> Statuses {
 }
 
 /// Re-reads INFO, for [`GRACE`] at most, of nodes that are disconnected, behind, or see the cluster
-/// as down. A replica that is then still behind its primary's first offset lags by that long.
+/// as down. A replica that is then still behind the offset first read from its primary lags by at
+/// least that long.
 pub(super) fn settle(topology: &Topology, login: &Login, statuses: &mut Statuses) {
     let until = Instant::now() + GRACE;
     while Instant::now() < until {

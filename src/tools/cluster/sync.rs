@@ -36,7 +36,7 @@ pub(super) fn credentials_problem(
     }
 }
 
-/// Fails early where a replica could only wait in vain.
+/// Fails early if the replica could never authenticate to its primary.
 ///
 /// # Errors
 /// If `primary` refuses the replication credentials of the node behind `replica`.

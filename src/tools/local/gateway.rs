@@ -60,7 +60,7 @@ impl Gateway {
         nodes.iter().find_map(|node| node.configured_port(self.setting))
     }
 
-    /// Prints the option without which the gateway cannot use a further node.
+    /// Prints the option that an additional node needs to work with the gateway.
     pub(super) fn print_join_hint(&self, dir: &Path) {
         if self.has_secret {
             println!(

@@ -19,7 +19,8 @@ use crate::tools::client::{Address, Info, Link, Login, ToolError};
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// In effect no limit: the final save of a large dataset may take very long.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
-/// How often SHUTDOWN may fail on an accepted connection, as it does with the wrong certificates.
+/// How many times SHUTDOWN may fail on an accepted connection, as it does with the wrong
+/// certificates.
 const SHUTDOWN_FAILURES_MAX: u32 = 100;
 const POLL_EVERY: Duration = Duration::from_millis(50);
 /// The distance from a node's client port to its cluster bus port.

@@ -13,7 +13,7 @@ const SINGLE_SHARD: &str = "--cluster-single-shard yes --cluster-shard-failover 
 /// The empty file that marks the directory of a single shard's node.
 const MARKER: &str = "single-shard";
 
-/// The numbers of primaries and of the replicas of each.
+/// The number of primaries, and of replicas per primary.
 #[derive(Clone, Copy)]
 pub(super) struct Shape {
     pub masters: u16,
@@ -22,7 +22,8 @@ pub(super) struct Shape {
 }
 
 impl Shape {
-    /// The shape that the options ask for. A single shard in `dir` stays one without its option.
+    /// The shape that the options ask for. An existing single shard in `dir` keeps its shape even
+    /// without `--single-shard`.
     ///
     /// # Errors
     /// If a single shard is wanted, and `dir` has other nodes.

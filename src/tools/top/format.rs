@@ -1,4 +1,4 @@
-//! Numbers and times in few columns.
+//! Compact formatting of numbers and times.
 
 use ratatui::style::Color;
 

@@ -19,7 +19,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 pub use self::screen::Screen;
 use super::cluster::overview::{Collector, Target, model};
 
-/// How long a new overview may wait for the screen.
+/// How long a new overview may wait before it is drawn.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Watch a cluster, or a node with its replicas, in the terminal.

@@ -203,7 +203,7 @@ fn draw_plots(frame: &mut Frame<'_>, area: Rect, history: &[Point]) {
         let latest = known(history.last(), label);
         frame.render_widget(Line::from(vec![name.dim(), " ".into(), latest.bold()]), title);
         let values: Vec<u64> = history.iter().rev().take(plot.width.into()).map(value).collect();
-        // The widget multiplies the values, so they are scaled here. The highest leaves a margin.
+        // Scale the peak to 90% of the height here: the widget's multiplication could overflow.
         let highest = values.iter().copied().max().unwrap_or(0).max(1) as f64;
         let heights = values.iter().map(|value| (*value as f64 / highest * 900.0) as u64);
         let sparkline = Sparkline::default().data(heights).max(1000).fg(color);

@@ -1,8 +1,8 @@
 //! Relocation of jemalloc's small allocations out of its sparse slabs.
 //!
 //! jemalloc serves each size class of each arena from the oldest slab that has room. An allocation
-//! is moved within its own arena and past the thread cache, so it always moves to an older slab and
-//! repeated passes converge.
+//! is moved within its own arena and bypasses the thread cache, so it always moves to an older slab
+//! and repeated passes converge.
 
 use std::alloc::Layout;
 use std::ffi::{CStr, c_uint, c_void};

@@ -72,7 +72,7 @@ impl Point {
     }
 
     /// The position of a member with any score. A score that is not a geohash is converted to an
-    /// integer as the processor does it in Redis.
+    /// integer as Redis' C cast does on x86-64.
     #[must_use]
     pub fn of_member(score: f64) -> Point {
         const TOP: f64 = (1_u64 << 63) as f64;
@@ -234,7 +234,7 @@ fn latitude_distance(one: Point, other: Point) -> f64 {
     EARTH_RADIUS_METRES * (radians(other.latitude) - radians(one.latitude)).abs()
 }
 
-/// The highest precision, in bits per coordinate, at which nine cells are sure to cover the radius.
+/// Estimates the highest precision, in bits per coordinate, at which nine cells cover the radius.
 fn steps_for(radius: f64, latitude: f64) -> u32 {
     if radius == 0.0 {
         return STEP_MAX;

@@ -111,7 +111,7 @@ fn search<'a>(places: &'a [(u64, String)], centre: Point, shape: &Shape) -> Vec<
     found
 }
 
-/// Numbers and FNV-1a digests of the members that Redis 7.0.15 returned.
+/// Counts and FNV-1a digests of the members that Redis 7.0.15 returned.
 #[test]
 fn searches_visit_places_in_the_order_of_redis() {
     let mut places: Vec<(u64, String)> = (0..2000)

@@ -6,10 +6,10 @@
 //! less memory (see [`admission`]).
 //!
 //! Fields may expire. A listpack then has an extra entry with the times (`packed.rs`), and a table
-//! gets a second table and an index (`timed.rs`). Both go with the last expiry, so a hash without
-//! expiring fields pays nothing for the feature. A hash has no clock: an expired field remains
-//! until the caller calls [`Collection::expire`]. A packed hash then removes all expired fields. A
-//! big one hides all and removes some. A hidden field is invisible but still uses memory.
+//! gets a second table and an index (`timed.rs`). These are freed once no field has an expiry, so a
+//! hash without expiring fields pays nothing for the feature. A hash has no clock: an expired field
+//! remains until the caller calls [`Collection::expire`]. A packed hash then removes all expired
+//! fields. A big one hides all and removes some. A hidden field is invisible but still uses memory.
 
 mod expiry;
 mod iter;

@@ -12,7 +12,7 @@ use crate::tools::cluster::{health, show};
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 /// Attempts to find two nodes at the same offset before writes are paused for it.
 const ATTEMPTS_WITHOUT_PAUSE: u32 = 3;
-/// The pause doubles with each attempt, from the first of these milliseconds to the second.
+/// The shortest and longest write pause. The pause doubles with each attempt.
 const PAUSE_MILLIS: (u64, u64) = (25, 1600);
 
 /// The new node's counters of lost data from before it joined the shard.
@@ -42,7 +42,8 @@ pub(super) fn is_full_cache(info: &Info) -> bool {
     limit > 0 && info.text("maxmemory_policy") != "noeviction" && memory(info) >= limit / 10 * 9
 }
 
-/// Why a synced replica has lost data or would lose some as a primary, as a predicate.
+/// Why a synced replica has lost data or would lose some as a primary, as text that follows its
+/// name.
 fn replica_problem(primary: &Info, own: &Info, baseline: Baseline) -> Option<String> {
     const RESYNC: &str = "remove it with `del-node`, which makes the next run sync it again";
     let (now, limit) = (Baseline::of(own), own.number("maxmemory"));
@@ -126,7 +127,7 @@ pub(super) fn promoted_replica(
     Ok(())
 }
 
-/// The one of two compared nodes that stays in the shard, and so must not lack keys.
+/// Which of the two compared nodes stays in the shard, and so must not lack keys.
 #[derive(Clone, Copy)]
 enum Keeper {
     Primary,
