@@ -6,16 +6,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use support::{Client, Value};
 
-/// Keys with this tag belong together, and are written by one thread.
+/// A client that is the only writer of the keys with its hash tag.
 pub struct Application {
     tag: String,
     port: u16,
     clients: BTreeMap<u16, Client>,
-    /// How often everything was done.
+    /// The number of rounds so far.
     pub rounds: i64,
 }
 
-/// Where a command is to go instead.
+/// Parses a redirect: whether it is ASK rather than MOVED, and the target port.
 fn redirect(reply: &Value) -> Option<(bool, u16)> {
     let text = reply.is_error().then(|| reply.text())?;
     let asks = text.starts_with("ASK ");
@@ -32,7 +32,7 @@ impl Application {
         self.clients.entry(port).or_insert_with(|| Client::connect(port))
     }
 
-    /// Runs commands, more than one as a transaction, until they are not sent elsewhere.
+    /// Runs one command, or several as a transaction. Follows redirects and retries on TRYAGAIN.
     #[track_caller]
     fn run(&mut self, commands: &[String]) -> Vec<Value> {
         let (mut port, mut asks) = (self.port, false);
@@ -72,13 +72,13 @@ impl Application {
         }
     }
 
-    /// How often everything was done, as the keys say.
+    /// The number of rounds according to the stored counter.
     pub fn count(&mut self) -> i64 {
         let count = self.run(&[format!("GET {{{}}}:count", self.tag)]);
         if count[0].is_null() { 0 } else { count[0].text().parse().expect("a number") }
     }
 
-    /// Does everything once, and compares every answer.
+    /// Updates each key once, and checks every reply.
     #[track_caller]
     pub fn round(&mut self) {
         self.rounds += 1;
@@ -93,7 +93,7 @@ impl Application {
         assert_eq!(both, vec![Value::Bulk(n.to_string().into()); 2], "{tag}: an old value");
     }
 
-    /// [`Application::round`] until it is told to stop.
+    /// Repeats [`Application::round`] until `stop` is set.
     pub fn work(mut self, stop: &AtomicBool) -> Application {
         while !stop.load(Ordering::SeqCst) {
             self.round();

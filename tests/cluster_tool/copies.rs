@@ -1,4 +1,4 @@
-//! Keys leave a cluster and come into one: backups, and imports from servers in use.
+//! Copying keys out of and into a cluster: backups, and imports from servers in use.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

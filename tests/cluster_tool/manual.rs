@@ -1,4 +1,4 @@
-//! What shells and `man` are told fits the program.
+//! Shell completions and man pages match the program's command line.
 
 use std::fs;
 use std::process::{Command, Output};

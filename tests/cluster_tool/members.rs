@@ -87,7 +87,7 @@ fn replicas_take_over_from_dead_primaries() {
     let left = done(&["del-node", &nodes[2], &nodes[0], "--yes"]);
     assert!(left.contains("CLUSTER RESET"), "it could not be told: {left}");
 
-    // One primary of three is no majority.
+    // One primary of three is not a majority.
     cluster.nodes[1].kill();
     replicas.nodes[0].kill();
     let few = run(&["failover", &spare[1], "--force"]);

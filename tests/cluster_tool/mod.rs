@@ -20,7 +20,7 @@ use std::process::{Command, Stdio};
 use support::Kind::{Redis, Redpoll};
 use support::{TestCluster, TestServer};
 
-/// What a run of the tool has come to.
+/// The result of a run of the tool.
 #[derive(Debug)]
 struct Run {
     code: i32,
@@ -46,7 +46,7 @@ fn run(args: &[&str]) -> Run {
     Run { code, out: text(&output.stdout), err: text(&output.stderr) }
 }
 
-/// Runs the tool, which must succeed; what it printed.
+/// Runs the tool, which must succeed, and returns its output.
 #[track_caller]
 fn done(args: &[&str]) -> String {
     let run = run(args);

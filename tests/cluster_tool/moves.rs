@@ -1,4 +1,4 @@
-//! Slots move while applications use them, and the tool is killed on the way.
+//! Slots move while applications use them, and the tool is killed partway through.
 
 use std::io::Read;
 use std::process::{Command, Stdio};
@@ -129,7 +129,7 @@ fn atomic_migration_is_paused_resumed_and_cancelled() {
     eventually("the target has keys", || {
         cluster.nodes[1].client().run("CLUSTER COUNTKEYSINSLOT 3300").int() > 0
     });
-    // From now on it takes hours, unless it is cancelled.
+    // At this rate the migration takes hours, unless it is cancelled.
     assert!(client.run("CONFIG SET cluster-migration-max-rate 10").is_ok());
     eventually("it is under way", || list().contains("\"keys_total\":100"));
     let held = done(&["migrations", &nodes[2], "--do", "pause", "--json"]);

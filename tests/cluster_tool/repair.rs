@@ -25,9 +25,9 @@ fn fix_completes_an_interrupted_migration() {
     send(1, &format!("CLUSTER SETSLOT 3300 IMPORTING {}", ids[0]));
     send(0, &format!("CLUSTER SETSLOT 3300 MIGRATING {}", ids[1]));
     send(0, &format!("MIGRATE 127.0.0.1 {} {{{TAG}}}1 0 60000", cluster.nodes[1].port()));
-    // A mark that no move has left, and unassigned slots.
+    // An IMPORTING state without a matching migration, and unassigned slots.
     send(2, &format!("CLUSTER SETSLOT 5 IMPORTING {}", ids[1]));
-    // The owner first: the others hear from it.
+    // Start with the owner, which would otherwise announce the slots to the others again.
     send(2, "CLUSTER DELSLOTSRANGE 16000 16010");
     for node in &cluster.nodes[..2] {
         node.client().run("CLUSTER DELSLOTSRANGE 16000 16010");

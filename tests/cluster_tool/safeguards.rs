@@ -119,7 +119,7 @@ fn slots_released_to_a_lost_shard_are_taken_back_only_on_request() {
     let (mut cluster, mut spare) = guaranteed_cluster();
     let (entry, target) = (address(&cluster.nodes[0]), id(&cluster.nodes[1]));
     ok(&cluster.nodes[0], "SET {b} kept");
-    // The source sends no grant until its replica has the release.
+    // The source does not grant the slot to the target until its replica has the release entry.
     spare.nodes[0].pause();
     ok(&cluster.nodes[0], &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {target}"));
     eventually("the source has released the slot", || {

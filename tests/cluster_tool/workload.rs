@@ -290,7 +290,8 @@ impl Shards {
         }
     }
 
-    /// Sends `command` to the replica. `then` gets the old primary when the others know the new.
+    /// Sends `command` to the replica. Calls `then` with the old primary once all primaries know of
+    /// the promotion.
     pub fn promote_replica(&mut self, command: &str, then: impl FnOnce(&mut TestServer)) {
         std::mem::swap(&mut self.primaries[0], &mut self.replica);
         ok(self.primary(0), command);
@@ -378,7 +379,7 @@ fn move_atomically(slot: u16, from: &TestServer, to: &TestServer) {
         Kind::Redis88 => (to, format!("CLUSTER MIGRATION IMPORT {slot} {slot}")),
         _ => (from, format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {}", id(to))),
     };
-    // A node refuses while an earlier migration ends, or this one runs. A failed one is repeated.
+    // The command is refused while this or an earlier migration runs. It restarts a failed one.
     eventually("the slot has moved", || {
         owns(to, slot) || {
             node.client().run(&command);

@@ -31,7 +31,7 @@ const THRESHOLDS: [usize; 12] = [
 const LARGEST: usize = 1 << 20;
 const SIZES: usize = 3 * THRESHOLDS.len() + 3;
 
-/// So many rounds give each command in each context every size with every key state.
+/// In this many rounds, each command runs in each context with every size and key state.
 pub const ROUNDS: u64 = (SIZES * KeyState::ALL.len()) as u64;
 /// Coprime with [`ROUNDS`]: a few rounds already spread over sizes and states.
 const STRIDE: u64 = 67;
@@ -79,7 +79,7 @@ impl KeyState {
         [KeyState::Present, KeyState::Missing, KeyState::Expired, KeyState::WrongType];
 }
 
-/// What determines a case.
+/// The inputs that determine a case.
 pub struct Coordinates<'a> {
     pub seed: u64,
     pub round: u64,
@@ -98,9 +98,9 @@ pub struct Case {
     pub keys: Vec<Vec<u8>>,
     /// A key that the request does not name. In a cluster it is in the same slot.
     pub other_key: Vec<u8>,
-    /// Requests that run before it.
+    /// Requests that run before `request`.
     pub preparation: Vec<Request>,
-    /// Requests that give a blocked client something to be served with.
+    /// Writes that unblock the client if the request blocks.
     pub wake_up: Vec<Request>,
 }
 

@@ -35,9 +35,9 @@ const LEFT_OUT: &[&str] = &[
     "cluster|flushslots",
 ];
 
-/// The test stops after so many failures: each one costs new nodes.
+/// The test stops after this many failures: each one costs new nodes.
 const FAILURES_MAX: usize = 10;
-/// The data of the nodes is compared after so many commands.
+/// The data of the nodes is compared after this many commands.
 const COMMANDS_PER_CHECK: usize = 8;
 
 fn variable(name: &str) -> Option<u64> {

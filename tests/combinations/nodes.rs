@@ -87,7 +87,7 @@ impl Nodes {
             }
         }
         if cases.iter().any(|case| !case.preparation.is_empty()) {
-            // When this key has expired, so have all that were given a millisecond before it.
+            // When this key has expired, so have all earlier keys with a TTL of one millisecond.
             expect_ok(client, "SET clock 1 PX 1");
             let began = std::time::Instant::now();
             while client.run("EXISTS clock").int() == 1 {

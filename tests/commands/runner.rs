@@ -13,7 +13,7 @@ impl Runner {
         self.call(&line.split_whitespace().collect::<Vec<_>>())
     }
 
-    /// Runs a command of any bytes.
+    /// Runs a command whose arguments may be arbitrary bytes.
     pub fn call<A: AsRef<[u8]>>(&mut self, args: &[A]) -> Value {
         self.0.run(args)
     }

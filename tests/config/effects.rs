@@ -269,7 +269,7 @@ fn a_replica_migrates_only_above_the_barrier() {
     let orphan = format!("master_port:{}\r\n", cluster.nodes[1].port());
     let has_moved =
         || replicas.iter().any(|it| it.client().run("INFO replication").text().contains(&orphan));
-    // A replica moves after five seconds.
+    // If it were allowed, a replica would migrate after five seconds.
     assert!(!support::until(std::time::Duration::from_secs(8), has_moved));
     configure("cluster-migration-barrier 1");
     eventually("a replica moves", has_moved);

@@ -32,7 +32,7 @@ fn addresses_are_added_while_the_accepting_worker_is_busy() {
     }
     let sort = encode(&["SORT", "list", "ALPHA", "DESC", "LIMIT", "0", "1"]);
     for busy in 0..2 {
-        // Some seconds of work, if it is a build for tests.
+        // This takes a few seconds in a test build.
         clients[busy].send(&sort.repeat(10)).expect("the server reads");
         for addresses in ["127.0.0.1 127.0.0.2", "127.0.0.1"] {
             let set = clients[1 - busy].call(&["CONFIG", "SET", "bind", addresses]);

@@ -182,7 +182,7 @@ fn is_about((listed, of, _): &(&str, &str, &str), name: &str, value: &str) -> bo
     (*listed == "*" || *listed == name) && (*of == "*" || *of == value)
 }
 
-/// A directive that does not exist: as the last one, it ends the oracle before it listens.
+/// A directive that does not exist: placed last, it makes the oracle exit before listening.
 const LAST: [&str; 2] = ["--zz", "1"];
 
 /// The names and aliases of settings that both sides have.
@@ -193,7 +193,7 @@ fn shared_names() -> impl Iterator<Item = (&'static Setting, &'static str)> {
     names.filter(|(_, name)| !NEWER_NAMES.contains(name))
 }
 
-/// Those that can be changed on both sides without harm.
+/// The shared settings that can be changed on both sides without harm.
 fn comparable_names() -> impl Iterator<Item = &'static str> {
     let is_comparable = |name: &&str| NOT_CHANGED.iter().all(|(listed, _)| listed != name);
     shared_names().map(|(_, name)| name).filter(is_comparable)

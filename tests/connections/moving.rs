@@ -42,7 +42,7 @@ fn busy_connections_of_one_worker_are_spread_over_both() {
     eventually("the startup probe has left", || {
         info_number(&mut operator, "connected_clients") == 1.0
     });
-    // New connections alternate between the workers, so every second one is on the same.
+    // New connections alternate between the workers, so every second one shares a worker.
     let mut clients = super::clients(&server, 8);
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {

@@ -2,7 +2,7 @@
 
 use support::{Oracle, TestServer};
 
-/// Each pipeline runs on a new connection, as a user that may not run MULTI if it begins with AUTH.
+/// Each pipeline runs on a new connection. The user `limited` may not run MULTI.
 const PIPELINES: &[&str] = &[
     "WATCH a; SET a 1; MULTI; GET a; EXEC",
     "SET a 2; WATCH a; MULTI; INCR a; EXEC; GET a",

@@ -26,7 +26,7 @@ fn filled(directives: &[&str]) -> TestServer {
     server
 }
 
-/// Requests whose replies are thousands of times as large as they and the data are.
+/// Requests whose replies are thousands of times larger than the request and the stored data.
 fn amplifying() -> Vec<String> {
     let times = |text: &str| text.repeat(REPEATS);
     vec![

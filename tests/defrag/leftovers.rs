@@ -57,7 +57,7 @@ fn idle_worker_and_replication_threads_pin_no_slabs() {
     }
     assert_eq!(primary.run("WAIT 1 0").int(), 1);
     for client in [&mut primary, &mut replica] {
-        // A pass makes the threads that tick flush at once.
+        // A defragmentation pass makes threads flush their caches at their next tick.
         ok(client, EAGER);
         eventually("the slabs are freed", || info(client, "allocator_frag_bytes") < 3 * MIB);
     }

@@ -146,7 +146,7 @@ fn with_plain_doubles(oracle: Oracle, value: &Value) -> Value {
     }
 }
 
-/// The elements of an aggregate, `size` at a time, in an order of their own.
+/// The elements of an aggregate, `size` at a time, in a canonical order.
 pub fn sorted(value: &Value, size: usize) -> Vec<Vec<Value>> {
     let mut groups: Vec<Vec<Value>> = match value {
         Value::Array(items) | Value::Set(items) => items.chunks(size).map(<[_]>::to_vec).collect(),

@@ -1,5 +1,6 @@
 //! Behavior that Redis has corrected since 7.0, in cases that generated scripts rarely or never
-//! reach: replies that depend on time, and commands that only clients may no longer send.
+//! reach: replies that depend on time, and commands that are now refused from clients but still
+//! applied from an AOF.
 
 use std::fs;
 

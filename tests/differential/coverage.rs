@@ -28,7 +28,7 @@ impl Coverage {
         }
     }
 
-    /// Names, out of these, that were never accepted.
+    /// The commands among `names` that were never accepted.
     pub fn never(&self, names: &BTreeSet<String>) -> Vec<String> {
         let accepted = |name: &String| self.counts.get(name).is_some_and(|c| c.accepted > 0);
         names.iter().filter(|name| !accepted(name)).cloned().collect()

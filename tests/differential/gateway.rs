@@ -1,5 +1,5 @@
-//! Subjects behind a gateway, and the requests that they can be compared on. The routes in the
-//! command table decide that.
+//! Servers under test (subjects) behind a gateway. The routes in the command table decide which
+//! requests can be compared with the oracle.
 
 use std::io;
 
@@ -56,7 +56,7 @@ pub struct Endpoint {
     pub port: u16,
     /// The first primary comes first, and the node with `port` last.
     pub nodes: Vec<u16>,
-    /// One side of the pair is a gateway. Both then get the same treatment.
+    /// Whether either side of the pair is a gateway. Its restrictions then apply to both sides.
     pub is_restricted: bool,
 }
 
@@ -70,7 +70,8 @@ impl Endpoint {
         self.is_restricted && command(args).is_some_and(|it| it.route == Route::Refused)
     }
 
-    /// Sends a request to the client, or else to every node. Returns the first reply.
+    /// Sends a request through `client`, or to every node if the gateway refuses the command.
+    /// Returns the first reply.
     pub fn call<A: AsRef<[u8]>>(&self, client: &mut Client, args: &[A]) -> io::Result<Value> {
         if !self.is_for_nodes(args) {
             return client.try_call(args);
@@ -86,7 +87,7 @@ fn command<A: AsRef<[u8]>>(args: &[A]) -> Option<&'static Registered> {
     args.get(1).and_then(|name| table.find_subcommand(found, name.as_ref())).or(Some(found))
 }
 
-/// The selection of one connection's requests. The default is for a single shard.
+/// Selects the requests that one connection may send. The default is for a single shard.
 #[derive(Default)]
 pub struct Filter {
     /// As in [`Cluster`].
@@ -120,8 +121,8 @@ impl Filter {
         }
     }
 
-    /// Like [`Filter::offers`], but several shards get no transaction or split command that spans
-    /// slots. The `oracle` finds the keys.
+    /// Like [`Filter::offers`], but with several shards it also rejects transactions and split
+    /// commands that span slots. The `oracle` finds the keys.
     pub fn admits(&mut self, args: &[Vec<u8>], oracle: &mut Client) -> bool {
         if !self.offers(args) {
             return false;
@@ -144,7 +145,7 @@ impl Filter {
     }
 }
 
-/// Gives one text to each of the two errors to which the gateway of several shards adds a remedy.
+/// Normalizes the cross-slot and database errors, to which a multi-shard gateway adds advice.
 pub fn without_remedies(reply: Value) -> Value {
     const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
     const DATABASE: [&str; 6] = [

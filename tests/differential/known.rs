@@ -68,9 +68,9 @@ fn number(step: &Step, at: usize) -> Option<i128> {
 pub fn is_left_out(oracle: Oracle, step: &Step) -> bool {
     oracle == Oracle::Redis88
         && match step.args[0].to_ascii_uppercase().as_slice() {
-            // It cuts the index to 32 bits.
+            // Redis 8.8 truncates the index to 32 bits.
             b"LSET" => number(step, 2).is_some_and(|index| i32::try_from(index).is_err()),
-            // In a cluster, it takes options for the missing keys.
+            // In a cluster, Redis 8.8 mistakes options for the missing keys.
             b"MSETEX" => number(step, 1).is_some_and(|keys| 2 + 2 * keys > step.args.len() as i128),
             _ => false,
         }

@@ -25,7 +25,7 @@ fn shared(pair: &Pair) -> Vec<String> {
     reference.intersection(&subject).cloned().collect()
 }
 
-/// Asks both the same about each shared command and lists the differences.
+/// Sends both servers the same query about each shared command and lists the differences.
 fn differences(pair: &Pair, question: &[&str], protocol: &str) -> Vec<String> {
     let (mut reference, mut subject) = (pair.reference.client(), pair.subject.client());
     reference.call(&["HELLO", protocol]);
@@ -43,7 +43,7 @@ fn differences(pair: &Pair, question: &[&str], protocol: &str) -> Vec<String> {
     found
 }
 
-/// Flags, categories and subcommands in an order of their own.
+/// Sorts flags, categories and subcommands, and drops arguments added after Redis 7.0.
 fn normal(value: Value) -> Value {
     match value {
         Value::Set(items) => {
@@ -136,7 +136,7 @@ fn first_difference(path: &str, a: &Value, b: &Value, found: &mut Vec<String>) {
     }
 }
 
-/// Is this question in `known.txt`?
+/// Whether `known.txt` lists this request.
 fn is_known<A: AsRef<[u8]>>(pair: &Pair, args: &[A]) -> bool {
     let args: Vec<&[u8]> = args.iter().map(AsRef::as_ref).collect();
     pair.known.covers(&Step::once(&args))

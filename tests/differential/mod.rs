@@ -151,13 +151,13 @@ fn the_reference_agrees_with_itself() {
 
 #[test]
 fn a_server_that_behaves_differently_is_noticed() {
-    // The same program, with one threshold and one policy changed.
+    // The same program, with one encoding threshold changed.
     let oracle = Oracle::Redis70;
     let Some(reference) = oracle.start(&["--enable-debug-command", "yes"]) else { return };
     let changed = ["--hash-max-listpack-entries", "100"];
     let Some(subject) = oracle.start(&changed) else { return };
     let mut pair = Pair::of(oracle, reference, subject);
-    // As long as a slow machine takes to find one and to shorten it.
+    // Long enough for a slow machine to find a difference and to shrink its script.
     let long = Duration::from_secs(120);
     let limits = Limits { findings: 1, shrink_time: long, ..Limits::seconds(long.as_secs()) };
     let (_, findings) = explore(&mut pair, 1, limits);
@@ -193,7 +193,7 @@ fn generator(pair: &Pair) -> Generator {
     let grammars = grammar::all(&mut pair.reference.client());
     let mut known: HashSet<String> = metadata::command_list(&mut pair.subject.client()).collect();
     if pair.oracle == Oracle::Redis70 {
-        // It accepts arguments that later versions refuse, and then has other data.
+        // Redis 7.0 accepts arguments that later versions refuse, so the data would diverge.
         known.retain(|name| !["xsetid", "lrem"].contains(&name.as_str()));
     }
     Generator::new(&grammars, |name| known.contains(name))

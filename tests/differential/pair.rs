@@ -54,7 +54,7 @@ pub struct Mismatch {
 }
 
 impl Mode {
-    /// The mode of a seed: each part in turn.
+    /// The mode for a seed. Consecutive seeds cycle through the options.
     pub fn of(seed: u64) -> Mode {
         Mode {
             protocol: if seed.is_multiple_of(2) { 3 } else { 2 },

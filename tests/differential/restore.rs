@@ -35,7 +35,7 @@ const VALUES: &[&str] = &[
     "XADD k 1-1 f v; XGROUP CREATE k g 0; XREADGROUP GROUP g c STREAMS k >; XADD k 1-5 f v",
 ];
 
-/// Makes values beyond their packed encodings.
+/// Commands that grow values beyond their packed encodings.
 const GROWING: &[&str] =
     &["SADD k m", "HSET k f", "ZADD k 1 m", "RPUSH k long-element-", "SADD k "];
 

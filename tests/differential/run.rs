@@ -243,7 +243,7 @@ impl<'a> Run<'a> {
         }
         let passed = self.main.since.elapsed();
         let each = |(step, (a, b)): (&Step, (&Value, &Value))| match step.how {
-            // One page of a scan may be any page.
+            // The contents of a single page of a scan are unspecified.
             How::WholeScan => a.is_error() == b.is_error(),
             _ => {
                 let [a, b] = &self.comparable(step, [a, b]);
@@ -386,7 +386,7 @@ fn changes(other: &mut Both) -> io::Result<(i64, i64)> {
         let line = text.lines().find_map(|l| l.strip_prefix("rdb_changes_since_last_save:"));
         line.and_then(|count| count.trim().parse().ok()).expect("INFO counts changes")
     };
-    // A gateway reports only the first primary's.
+    // A gateway reports only the first primary's count.
     let further = other.shards.iter_mut().skip(1).map(|it| count(&it.run("INFO persistence")));
     Ok((count(&reference), count(&subject) + further.sum::<i64>()))
 }

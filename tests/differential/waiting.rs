@@ -21,11 +21,11 @@ const LISTS: &[Scenario] = &[
     (&["BLMOVE l m LEFT RIGHT 0"], &["RPUSH l a b"]),
     (&["BLMOVE l l LEFT RIGHT 0"], &["RPUSH l a b"]),
     (&["BRPOPLPUSH l m 0"], &["RPUSH l a b"]),
-    // One that is served makes another's key ready.
+    // Serving one client makes another client's key ready.
     (&["BLMOVE l m LEFT RIGHT 0", "BLPOP m 0"], &["RPUSH l a b"]),
     (&["BLPOP m 0", "BLMOVE l m LEFT RIGHT 0"], &["RPUSH l a b"]),
     (&["BRPOPLPUSH l m 0", "BRPOPLPUSH m l 0"], &["RPUSH l a"]),
-    // The destination is no list by the time the element comes.
+    // The destination is not a list by the time the element arrives.
     (&["BLMOVE l m LEFT RIGHT 0", "BLPOP l 0"], &["SET m v", "RPUSH l a b"]),
     (&["BLMPOP 0 2 k l LEFT COUNT 2"], &["RPUSH l a b c"]),
     (&["BLMPOP 0 2 k l RIGHT COUNT 5"], &["RPUSH l a b c"]),

@@ -82,8 +82,8 @@ impl Files {
         Files(files.collect())
     }
 
-    /// Whether the node is intact with these files, of which one has another content. A second
-    /// restart must not make it intact.
+    /// Whether the node is intact with these files, after `path` is overwritten with `content`. A
+    /// second restart must not make it intact.
     fn is_intact_with(&self, node: &mut TestServer, path: &Path, content: &[u8]) -> bool {
         self.0.iter().for_each(|(path, bytes)| fs::write(path, bytes).expect("it is restored"));
         fs::write(path, content).expect("it is changed");

@@ -274,7 +274,7 @@ fn expired_key_is_deleted_in_the_log_before_it_is_reported_absent() {
         let mut local = primary(true);
         prepare(&mut local, "SET k v PX 10; SET other v");
         local.advance_clock(Millis(20));
-        // A pause forbids the deletion, so only this key's reader waits for its end.
+        // A pause forbids the deletion, so only this key's reader waits for the pause to end.
         local.server.conditions.set(Condition::PAUSE_WRITES, true);
         send(&mut local, "GET other");
         assert_eq!(commit_all(&mut local), ["\"v\""]);

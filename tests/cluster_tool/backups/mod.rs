@@ -28,7 +28,7 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("a path in UTF-8")
 }
 
-/// Those of the kinds that can be started here.
+/// The server kinds among `kinds` that are installed.
 fn installed<const N: usize>(kinds: [Kind; N]) -> impl Iterator<Item = Kind> {
     kinds.into_iter().filter(|kind| kind.is_installed())
 }
@@ -57,7 +57,7 @@ fn restored(backup: &Path) -> TestServer {
     node
 }
 
-/// The tool while it runs. Dropping it kills the tool.
+/// A running tool process, which is killed on drop.
 struct Background(Option<Child>);
 
 impl Background {

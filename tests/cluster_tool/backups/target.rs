@@ -1,4 +1,4 @@
-//! Restores into a cluster that fails, is full, or loses the tool.
+//! Restores into a cluster that fails or is full, and restores that are interrupted.
 
 use redpoll::base::Rng;
 use support::Kind::{Redis, Redpoll};

@@ -134,14 +134,14 @@ fn a_source_that_cannot_be_paused_has_to_be_quiet_for_three_seconds() {
 #[test]
 fn a_conflict_before_or_during_the_pause_leaves_the_source_open() {
     for is_late in [false, true] {
-        // Without CLIENT PAUSE the source takes writes until CONFIG SET closes it.
+        // Without CLIENT PAUSE the source takes writes until CONFIG SET makes it refuse them.
         let (source, cluster) = setup(&["SET a 1", "ACL SETUSER mover on >pw ~* &* +@all"]);
         run_all(&source, &["ACL SETUSER mover -client|pause"]);
         let options = [&LOGIN[..], &["--cut-over", "--live", "--json"]].concat();
         let import = Import::start(&cluster.nodes[0], &source, &options);
         arrives(&cluster, "a", Some("1"));
         ask(&cluster, "SET a target");
-        // Ctrl-C during the first copy would abort the import. It ends before this many polls.
+        // Ctrl-C during the first copy would abort the import. That copy ends before five polls.
         let stats = || source.client().run("INFO commandstats").text();
         let polls = |text: String| {
             let (_, rest) = text.split_once("function|list:calls=")?;

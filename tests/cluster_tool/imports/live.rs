@@ -15,7 +15,7 @@ fn writes_of_applications_that_switch_early_are_kept() {
     for command in ["SET session renewed", "INCR counter", "DEL deleted", "SET created 1"] {
         ask(&cluster, command);
     }
-    // Reading a HyperLogLog changes its bytes, but is no write.
+    // Reading a HyperLogLog changes its bytes, but is not a write.
     ask(&cluster, "PFCOUNT visitors");
     run_all(&source, &["PFADD visitors b"]);
     eventually("the session expires", || source.client().run("EXISTS session").int() == 0);

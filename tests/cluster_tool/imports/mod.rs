@@ -14,7 +14,7 @@ use tempfile::NamedTempFile;
 
 use crate::cluster_tool::{address, command};
 
-/// Redis where it is installed, as most sources are.
+/// Redis if it is installed, because most real sources are Redis servers.
 fn source_kind() -> Kind {
     if Kind::Redis.is_installed() { Kind::Redis } else { Kind::Redpoll }
 }
@@ -92,7 +92,7 @@ impl Import {
         fs::read_to_string(self.output.path()).expect("text")
     }
 
-    /// Waits until the import has printed a text so many times.
+    /// Waits until the import has printed `text` this many times.
     #[track_caller]
     fn wait_for(&mut self, text: &str, times: usize) {
         eventually(text, || {
@@ -108,7 +108,7 @@ impl Import {
         assert!(status.expect("kill").success());
     }
 
-    /// Waits for the end, which must have this exit code. Returns all output.
+    /// Waits for the import to exit, and checks its exit code. Returns all output.
     #[track_caller]
     fn ends_with(mut self, code: i32) -> String {
         eventually("the import ends", || self.child.try_wait().expect("our child").is_some());

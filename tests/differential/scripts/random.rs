@@ -58,7 +58,7 @@ fn random_scripts_have_equal_replies() {
         args.chain(std::iter::repeat_n("5", rng.index(20))).map(Vec::from).collect()
     };
     let commands: Vec<_> = (0..SCRIPTS).map(command).collect();
-    // Fractions become arguments as in Redis 7.0.
+    // Redpoll converts fractional Lua numbers to command arguments as Redis 7.0 does.
     let found = compare(Pair::start_with, Oracle::Redis70, &commands);
     assert!(found.is_empty(), "{} differ\n{}", found.len(), found.join("\n"));
 }

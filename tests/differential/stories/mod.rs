@@ -119,7 +119,7 @@ fn settle(barriers: &mut [Barrier]) {
     barriers.iter_mut().for_each(Barrier::wait);
 }
 
-/// Whether a command never blocks in a scenario, but may wait for a thread that is no worker.
+/// Whether a command never blocks in a scenario, but may wait for a thread that is not a worker.
 fn is_administrative(command: &str) -> bool {
     ["CONFIG ", "CLIENT ", "FLUSHALL"].iter().any(|name| command.starts_with(*name))
         && !command.starts_with("CLIENT REPLY")
@@ -195,7 +195,7 @@ impl Stage<'_> {
         }
     }
 
-    /// An argument with the id of the connection that it names.
+    /// Replaces an argument `$name` by the ID of that connection.
     fn named(&self, arg: String) -> String {
         let named = arg.strip_prefix('$').and_then(|name| self.clients.get(name));
         named.map_or(arg.clone(), |(_, id)| id.to_string())
@@ -242,7 +242,7 @@ fn read(client: &mut Client) -> Option<String> {
     })
 }
 
-/// Arguments between spaces; quotes keep spaces.
+/// Splits a line at spaces, except inside quotes.
 fn split_args(line: &str) -> Vec<String> {
     let (mut args, mut quoted, mut arg) = (Vec::new(), false, None::<String>);
     for c in line.chars() {

@@ -27,7 +27,7 @@ pub struct Request {
     pub outcome: Outcome,
 }
 
-/// The violations among `requests`, in which those of each connection are in the order of sending.
+/// The violations among `requests`. Each connection's requests must be in the order sent.
 pub fn check(requests: &[Request], list: &[u64]) -> Vec<String> {
     let (mut found, mut positions) = (Vec::new(), BTreeMap::new());
     for (position, id) in (1..).zip(list) {
