@@ -91,3 +91,14 @@ fn broken_links_and_paths_are_found() {
     assert_eq!(broken("`src/rng.rs` `ase/` `other.rs` `scripts/gone --flag`"), 4);
     assert_eq!(broken("```\n`other.rs`\n```"), 0);
 }
+
+#[test]
+fn summary_lists_every_page_and_the_readme_is_short() {
+    let read = |page: &str| fs::read_to_string(root().join(page)).unwrap();
+    let (summary, files) = (read("docs/SUMMARY.md"), repository_files());
+    let listed: BTreeSet<_> = summary.lines().flat_map(links).chain(["SUMMARY.md"]).collect();
+    let pages = files.iter().filter_map(|file| file.strip_prefix("docs/"));
+    let missing: Vec<_> = pages.filter(|it| it.ends_with(".md") && !listed.contains(it)).collect();
+    assert!(missing.is_empty(), "docs/SUMMARY.md lacks {missing:?}");
+    assert!(read("README.md").lines().count() <= 100, "move text from the README to docs/");
+}
