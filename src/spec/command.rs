@@ -145,7 +145,8 @@ impl CommandSpec {
 pub enum DatabaseUse {
     /// The connection's database if the command works on data, otherwise none.
     Selected,
-    /// Those that the arguments from this index on name; with keys, the connection's too.
+    /// The databases named by the arguments from this index on, and the connection's if the command
+    /// has keys.
     NamedFrom(usize),
     /// The connection's, and those named after the word `DB` from this index on.
     DbOptionFrom(usize),
@@ -199,16 +200,16 @@ pub enum Plan {
     Transfer,
     /// Like [`Plan::ByData`], and also locks its last key in the database that it names.
     TwoDatabases,
-    /// Like [`Plan::ByData`], but needs the exclusive lock if an option contains `*`, which makes a
-    /// key name of each element.
+    /// Like [`Plan::ByData`], but needs the exclusive lock if an option contains `*`, because a key
+    /// name is then built from each element.
     Patterns,
     /// Visits slots that it does not name, one at a time. It runs by itself and holds no key's
     /// lock. Inside a transaction or script, which holds slot locks, it needs the exclusive lock.
     AllSlots,
     /// Needs the exclusive keyspace lock.
     Exclusive,
-    /// Begins or discards a transaction, and may share a batch. The requests that follow a
-    /// beginning are planned as queued.
+    /// Begins or discards a transaction, and may share a batch. The requests that follow MULTI are
+    /// planned as queued.
     Boundary,
     /// Runs the queued requests of the connection, holding the locks of all their keys.
     Transaction,
@@ -331,7 +332,7 @@ pub enum Begin {
 #[derive(Clone, Copy, Debug)]
 pub enum Find {
     /// Up to `last_key` after the first (negative: counted from the last argument), every
-    /// `step`-th; with a `limit` of n > 1 only the first n-th part of the arguments left.
+    /// `step`-th; with a `limit` of n > 1 only the first 1/n of the remaining arguments.
     Range {
         last_key: i16,
         step: u16,

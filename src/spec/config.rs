@@ -32,7 +32,7 @@ bitflags! {
         const NEWER = 1 << 6;
         /// The shared configuration may have it. No hook may refuse a change of such a setting.
         const SHARED = 1 << 7;
-        /// It cannot be shared, although its section can.
+        /// Excluded from the shared configuration, although its section is included.
         const LOCAL = 1 << 8;
     }
 }

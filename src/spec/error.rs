@@ -1,5 +1,5 @@
 //! Error replies. `Display` gives the wire text without `-` and CRLF. Its first word is the code
-//! that clients match on, so every text equals Redis' byte for byte.
+//! that clients match on, and texts that Redis also has must equal Redis' byte for byte.
 
 use std::borrow::Cow;
 
@@ -128,7 +128,7 @@ impl CmdError {
         ])
     }
 
-    /// The error for an EXEC that was rejected with this one.
+    /// The EXECABORT reply to an EXEC that was rejected with this error.
     #[must_use]
     pub fn of_exec(&self) -> CmdError {
         let text = self.to_string();

@@ -52,7 +52,7 @@ impl Acl {
         self.users.load_full()
     }
 
-    /// What `own` has become in `users`. A deleted user has no permissions.
+    /// The current version of the user `own` in `users`. A deleted user has no permissions.
     #[must_use]
     pub fn current(&self, users: &Users, own: &User) -> Arc<User> {
         let user = users.get(&own.name).filter(|user| user.id == own.id);

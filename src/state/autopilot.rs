@@ -13,7 +13,7 @@ use crate::config::Settings;
 pub struct Autopilot {
     pub is_started: AtomicBool,
     pub is_founding: AtomicBool,
-    /// Only the control plane replaces it.
+    /// The shared configuration in force. Only the control plane replaces it.
     pub overlay: ArcSwap<Overlay>,
     /// The latest verdict, and the shape for which it holds.
     verdict: Mutex<Option<(Shape, Verdict)>>,

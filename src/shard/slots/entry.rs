@@ -74,11 +74,12 @@ pub enum SlotEntry {
     Reclaim(TransferId),
     /// The target takes the slots, unless the transfer is decided already.
     Acquire(TransferId, Acquisition),
-    /// The target never takes the slots of this source node, unless it has taken them already.
+    /// The target refuses this transfer from the given source node, unless it is decided already.
     Abort(TransferId, NodeId),
     /// The source has closed all its transfers with a lower ID than this one.
     Forget(TransferId),
-    /// The target takes slots from a source that keeps none in its log, and may take them back.
+    /// The target takes slots from a source whose log does not record slots. That source may take
+    /// them back.
     AcquireUnconfirmed(Acquisition),
     /// That source has stopped claiming the slots.
     Confirm(SlotSet),

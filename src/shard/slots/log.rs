@@ -76,8 +76,8 @@ impl SlotLog {
         !self.uncommitted.is_empty()
     }
 
-    /// Takes the commit offset of the leader of `term`. Returns whether a slot entry has just been
-    /// committed.
+    /// Applies the commit offset of the leader of `term`. Returns whether a slot entry has just
+    /// been committed.
     pub fn commit(&mut self, term: Term, offset: u64) -> bool {
         let before = self.committed;
         while let Some(&(end, ticket)) = self.uncommitted.front() {

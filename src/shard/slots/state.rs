@@ -37,8 +37,9 @@ pub struct SlotState {
     /// A primary deletes the keys that it finds in them.
     pub given_away: SlotSet,
     pub open: BTreeMap<Slot, OpenSlot>,
-    /// The shard IDs of MIGRATING slots' targets, which identify the successor of a forgotten one.
-    /// They are only hints: the text form of the state omits them, so a member may lack them.
+    /// The shard IDs of MIGRATING slots' targets, which identify the successor of a forgotten
+    /// target. They are only hints: the text form of the state omits them, so a member may lack
+    /// them.
     pub target_shards: BTreeMap<NodeId, ReplId>,
     /// The open transfers from this shard.
     pub releases: BTreeMap<TransferId, Release>,
@@ -118,7 +119,7 @@ impl SlotState {
                     self.give_away(&release.slots);
                 }
             }
-            // A MIGRATING state has outlasted the release, and stays.
+            // A slot that was MIGRATING before the release stays MIGRATING.
             SlotEntry::Reclaim(id) => {
                 if let Some(release) = self.releases.remove(id) {
                     self.owned = self.owned.union(&release.slots);
@@ -195,8 +196,8 @@ impl SlotState {
         }
     }
 
-    /// Takes slots, unless this log has some of them. The `Finish` of its own open transfer would
-    /// otherwise delete the keys that have just arrived.
+    /// Takes slots, unless this log owns or has released some of them. The `Finish` of its own open
+    /// transfer would otherwise delete the keys that have just arrived.
     fn acquire(&mut self, slots: &SlotSet) -> bool {
         let is_free = slots.intersection(&self.owned.union(&self.released())).is_empty();
         if is_free {

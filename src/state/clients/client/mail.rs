@@ -131,8 +131,8 @@ impl Mailbox {
         std::mem::take(&mut inner.notices) + self.collected_notices.swap(0, Ordering::Relaxed)
     }
 
-    /// Shows `each` the pushes after the first `seen` messages, and leaves them in place. Returns
-    /// the number of messages.
+    /// Calls `each` on the pushes after the first `seen` messages, and leaves them in place.
+    /// Returns the number of messages.
     pub fn inspect_pushes(&self, seen: usize, mut each: impl FnMut(&Value)) -> usize {
         let inner = self.inner.lock();
         for mail in inner.mail.iter().skip(seen) {

@@ -62,14 +62,15 @@ pub struct Client {
 #[derive(Debug)]
 pub enum Peer {
     Proving(Exchange),
-    /// The connection has proved `cluster-secret`, and has not chosen its user yet.
+    /// The connection has proved that it knows `cluster-secret`, and has not chosen its user yet.
     Proved,
     /// The next request is a retry. If it blocks, it has used this much of its timeout.
     Retrying(Millis),
 }
 
 impl Client {
-    /// Whether the connection has proved `cluster-secret`, and has not become a gateway's link.
+    /// Whether the connection has proved that it knows `cluster-secret`, and has not become a
+    /// gateway's link.
     #[must_use]
     pub fn has_proved_secret(&self) -> bool {
         matches!(self.peer.as_deref(), Some(Peer::Proved))

@@ -243,7 +243,7 @@ impl ClientShared {
         self.mailbox.collect(waker, mail);
     }
 
-    /// Shows `each` the pushes after the first `seen` messages, and leaves them in the mailbox.
+    /// Calls `each` on the pushes after the first `seen` messages, and leaves them in the mailbox.
     /// Returns the number of messages.
     pub fn inspect_pushes(&self, seen: usize, each: impl FnMut(&Value)) -> usize {
         self.mailbox.inspect_pushes(seen, each)

@@ -85,8 +85,8 @@ impl PubSub {
         self.order.lock()
     }
 
-    /// The subscribers of `channel` that a message would reach, with patterns unless it is a shard
-    /// channel.
+    /// The number of subscribers that a message to `channel` would reach, including pattern
+    /// subscribers unless it is a shard channel.
     #[must_use]
     pub fn receivers(&self, shard: bool, channel: &[u8]) -> usize {
         let kind = if shard { SubscriptionKind::ShardChannel } else { SubscriptionKind::Channel };
@@ -116,7 +116,7 @@ impl PubSub {
         found
     }
 
-    /// Subscribes a connection; false if it was already.
+    /// Subscribes a connection. Returns false if it was already subscribed.
     pub fn subscribe(
         &self,
         kind: SubscriptionKind,
@@ -306,7 +306,7 @@ impl PubSub {
         }
     }
 
-    /// Channels with a subscriber whose names match, in no order.
+    /// The channels that match `pattern` and have a subscriber, in no particular order.
     #[must_use]
     pub fn channels(&self, shard: bool, pattern: Option<&[u8]>) -> Vec<Bytes> {
         let table = if shard { &self.shard_channels } else { &self.channels };
@@ -316,7 +316,7 @@ impl PubSub {
             .collect()
     }
 
-    /// Subscribers of a channel, those of patterns not counted.
+    /// The number of a channel's subscribers, not counting pattern subscribers.
     #[must_use]
     pub fn subscribers(&self, shard: bool, channel: &[u8]) -> usize {
         let table = if shard { &self.shard_channels } else { &self.channels };
@@ -329,7 +329,7 @@ impl PubSub {
         self.count(SubscriptionKind::Pattern)
     }
 
-    /// Channels with a subscriber: global ones and those of shards.
+    /// The numbers of global channels and of shard channels that have a subscriber.
     #[must_use]
     pub fn channel_counts(&self) -> (usize, usize) {
         (self.count(SubscriptionKind::Channel), self.count(SubscriptionKind::ShardChannel))
@@ -343,7 +343,7 @@ pub fn post(client: &Arc<ClientShared>, message: Arc<Value>) {
 
 /// Encodes a message once for all its recipients.
 fn message(kind: &[u8], parts: &[&[u8]]) -> Arc<Value> {
-    /// More than the header and the line break of a bulk string take.
+    /// An upper bound on the size of a bulk string's header and CRLF.
     const FRAMING: usize = 32;
     let bytes = parts.iter().map(|part| part.len() + FRAMING).sum::<usize>();
     let mut out = Encoder::with_capacity(kind.len() + FRAMING + bytes);

@@ -71,7 +71,7 @@ const FLAGS: ClientFlags = ClientFlags::TRACKING
     .union(ClientFlags::NO_LOOP);
 
 impl Tracking {
-    /// Connections that track.
+    /// The number of connections with tracking on.
     #[inline]
     #[must_use]
     pub fn clients(&self) -> usize {
@@ -109,7 +109,8 @@ impl Tracking {
         }
     }
 
-    /// Turns tracking off. What the connection has read stays in the table until it changes.
+    /// Turns tracking off. The keys that the connection has read stay in the table until they
+    /// change or are evicted from it.
     pub fn turn_off(&self, client: &mut Client) {
         if !client.flags.contains(ClientFlags::TRACKING) {
             return;

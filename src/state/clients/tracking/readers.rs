@@ -41,7 +41,7 @@ struct Stripe {
 
 #[derive(Debug)]
 struct Entry {
-    /// Where the key stands in `Stripe::keys`.
+    /// The key's index in `Stripe::keys`.
     at: usize,
     readers: Ids,
 }

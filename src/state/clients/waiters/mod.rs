@@ -114,7 +114,7 @@ impl QueuePosition {
     }
 }
 
-/// The reply to a connection that waited.
+/// The reply to a client that was blocked.
 #[derive(Debug)]
 pub struct Served {
     pub waiter: Arc<Waiter>,
@@ -225,7 +225,7 @@ impl Waiters {
     }
 
     /// Whether a waiter of the key claims idle entries. It may then get an entry although the
-    /// waiter ahead of it in its line gets none.
+    /// waiter ahead of it in its queue gets none.
     #[must_use]
     pub fn has_claimers(&self, name: &Name) -> bool {
         self.claimers.contains_key(name)
