@@ -67,7 +67,7 @@ pub trait MigrateClient: std::fmt::Debug + Send + Sync {
     /// Makes one attempt to resolve the unresolved keys of a slot.
     fn resolve_slot(&self, server: &Server, slot: Slot);
 
-    /// Closes connections that have been idle for long.
+    /// Closes connections that have been idle for too long.
     fn close_idle(&self);
 }
 

@@ -1,6 +1,6 @@
 //! Control requests: the operations that commands delegate to the control plane.
 //!
-//! A handler never performs these itself. It posts an [`ControlRequest`], and the connection waits
+//! A handler never performs these itself. It posts a [`ControlRequest`], and the connection waits
 //! for the reply while its worker serves other clients.
 
 pub mod migrate_client;
@@ -44,12 +44,12 @@ pub enum Request {
     Memory(MemoryRequest),
     /// DEBUG LOADAOF: the dataset is replaced by what is in the append-only file.
     LoadAof,
-    /// CLIENT PAUSE until then; `None` ends a pause.
+    /// CLIENT PAUSE; `None` ends a pause.
     Pause(Option<Pause>),
     Shutdown(Shutdown),
 }
 
-/// PEER STATUS, or with a command PEER IF.
+/// PEER STATUS, or PEER IF when `command` is set.
 #[derive(Debug)]
 pub struct AutopilotRequest {
     pub local: crate::cluster::autopilot::Local,
@@ -121,7 +121,7 @@ pub enum AclRequest {
     DelUser(Vec<Vec<u8>>),
     Load,
     Save,
-    /// A random password of so many hexadecimal digits.
+    /// A random password of this many hexadecimal digits.
     GenPass {
         digits: usize,
     },

@@ -52,7 +52,7 @@ pub struct Outbox {
 struct Inner {
     messages: VecDeque<Published>,
     bytes: usize,
-    /// Connections that have published while it was full.
+    /// Connections that have published while the outbox was full.
     crowding: BTreeSet<u64>,
     /// The waiting connections in arrival order, and the set of their IDs.
     line: VecDeque<Arc<ClientShared>>,

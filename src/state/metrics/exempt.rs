@@ -79,7 +79,7 @@ pub(super) struct Correction {
 pub(super) struct Corrector {
     /// Whether there has been a sample. Before the first, the estimate lacks the server itself.
     has_started: bool,
-    /// Since when the samples have been above the estimate, and by how much at least.
+    /// When the samples began to exceed the estimate, and their smallest excess since then.
     rise: Option<(Millis, u64)>,
 }
 

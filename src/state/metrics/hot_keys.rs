@@ -13,7 +13,7 @@ use super::slowlog::trim_arg;
 use crate::base::{CachePadded, Millis, Rng, SlotSet};
 use crate::keyspace::Key;
 
-/// Longer key names are reported in part.
+/// Longer key names are truncated.
 const NAME_BYTES_MAX: usize = 1024;
 
 /// The options of HOTKEYS START.
@@ -24,7 +24,7 @@ pub struct Options {
     /// The number of keys to report.
     pub count: usize,
     pub duration: Option<Millis>,
-    /// One command in so many is sampled.
+    /// One command in this many is sampled.
     pub sample_ratio: u64,
     /// `None` selects all slots.
     pub slots: Option<SlotSet>,

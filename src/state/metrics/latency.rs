@@ -55,7 +55,7 @@ impl LatencyMonitor {
         events.iter().find(|(name, _)| name.as_bytes() == event).map(|(_, spikes)| spikes.clone())
     }
 
-    /// Forgets `event`, or every event; the number forgotten.
+    /// Forgets `event`, or every event. Returns the number of events removed.
     pub fn reset(&self, event: Option<&[u8]>) -> usize {
         let mut events = self.0.lock();
         let before = events.len();

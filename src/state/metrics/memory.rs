@@ -57,13 +57,13 @@ pub struct MemorySampler {
     system: CachePadded<AtomicU64>,
 }
 
-/// The proof that a snapshot holds old values. They are exempt from `maxmemory` while it exists.
+/// A guard that exempts the old values that a snapshot holds from `maxmemory`.
 #[derive(Debug)]
 pub struct SnapshotExemption {
     _shared: Arc<()>,
 }
 
-/// One connection's bytes of unsent output. They are exempt from `maxmemory` while it exists.
+/// One connection's bytes of unsent output, exempt from `maxmemory` until this is dropped.
 #[derive(Debug)]
 pub struct OutputShare {
     total: Arc<CachePadded<AtomicU64>>,

@@ -1,5 +1,5 @@
-//! Per-slot statistics. They are always collected, because that costs only one cache line per
-//! command.
+//! Per-slot statistics. In cluster mode they are always collected, because that costs only one
+//! cache line per command.
 
 use std::sync::OnceLock;
 

@@ -61,7 +61,7 @@ impl SlowLog {
     }
 }
 
-/// What stands in the place of a secret.
+/// The placeholder for a secret.
 pub const REDACTED: &[u8] = b"(redacted)";
 
 /// Trims a command's arguments to what the log keeps of them, as Redis does; those numbered in

@@ -49,7 +49,7 @@ pub struct CommandStats {
     pub nanos: Counter,
     /// Refused before it ran.
     pub rejected: Counter,
-    /// Ran and answered an error.
+    /// Ran and replied with an error.
     pub failed: Counter,
     pub latency: std::sync::OnceLock<Histogram>,
 }
@@ -144,7 +144,8 @@ impl WorkerStats {
 pub struct Stats {
     /// Every batch reads this, so it is kept apart from the shared counters.
     workers: CachePadded<Box<[WorkerStats]>>,
-    /// The per-slot counters that all workers use if their own would take too much memory.
+    /// The per-slot counters of the apply threads. Workers use them too if their own would take too
+    /// much memory.
     pub shared_by_slot: BySlot,
     pub gateway: super::gateway::GatewayStats,
     pub connections_received: AtomicU64,

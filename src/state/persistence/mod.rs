@@ -62,7 +62,7 @@ pub struct Persistence {
 }
 
 impl Persistence {
-    /// Changes that the last save does not have, of `changes` since the start.
+    /// The number of changes that the last save lacks, given the total `changes` since startup.
     #[must_use]
     pub fn unsaved(&self, changes: u64) -> u64 {
         changes.saturating_sub(self.saved_changes.load(Ordering::Relaxed))

@@ -6,9 +6,9 @@ use crate::state::Server;
 use crate::state::conditions::Condition;
 
 impl Server {
-    /// Makes the replicas acknowledge `offset` now. One byte beyond the log's end appends a
-    /// barrier. During a manual failover the log must not grow: the last barrier covers earlier
-    /// commands, and [`Server::end_manual_failover`] covers later ones.
+    /// Makes the replicas acknowledge `offset` now. If it is one byte beyond the log's end, this
+    /// appends a barrier. During a manual failover the log must not grow: the last barrier covers
+    /// earlier commands, and [`Server::end_manual_failover`] covers later ones.
     pub fn request_ack(&self, offset: u64) {
         if !self.conditions.load().contains(Condition::MANUAL_FAILOVER) {
             self.log.request_ack(offset);

@@ -47,7 +47,7 @@ impl Replication {
         }
     }
 
-    /// Locks the role. Hold the guard briefly, and take no other lock meanwhile.
+    /// Locks the role. Hold the guard briefly, and take no lock but the log's meanwhile.
     pub fn lock(&self) -> MutexGuard<'_, Role> {
         self.role.lock()
     }

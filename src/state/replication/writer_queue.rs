@@ -189,7 +189,7 @@ fn grant(inner: &mut Inner, available: u64, now: Millis) -> Vec<Arc<WriteTurn>> 
         // The limit has passed every write so far, so they are all paid for.
         *spare = (*spare).max(0);
     }
-    // Without a limit, there may be no further call.
+    // Without a limit, grant every turn now, because this function may not be called again.
     let unmeasured_max = if limits.is_empty() { usize::MAX } else { UNMEASURED_MAX };
     let mut turns = Vec::new();
     waiting.retain(|entry| {

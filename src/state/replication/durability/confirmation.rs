@@ -11,7 +11,7 @@ impl Durability {
         self.read_index.tenure()
     }
 
-    /// Starts the next tenure. Clients with IDs below `next_client` have known the previous one.
+    /// Starts the next tenure. Clients with IDs below `next_client` connected in an earlier one.
     pub fn end_tenure(&self, next_client: u64) {
         self.first_client_of_tenure.store(next_client, Ordering::SeqCst);
         self.read_index.end_tenure();
@@ -44,7 +44,7 @@ impl Durability {
         }
     }
 
-    /// Whether it is useless to wait for `need`.
+    /// Whether `need` can no longer be met.
     #[must_use]
     pub fn has_failed(&self, need: &Requirement) -> bool {
         self.read_index.has_failed(need.tenure, need.is_linearizable)

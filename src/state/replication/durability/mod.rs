@@ -150,7 +150,7 @@ impl Durability {
         self.settle();
     }
 
-    /// Takes the member's state, and ends the waits that it decides.
+    /// Publishes the member's state, and ends the waits that have now succeeded or failed.
     pub fn publish(&self, member: &Member) {
         let published = self.read_index.publish(member);
         if published.has_failed_reads {
@@ -178,7 +178,7 @@ impl Durability {
         self.replicas.lock().remove(&replica);
     }
 
-    /// Up to where the log is on disk.
+    /// The offset up to which the log is on disk.
     #[must_use]
     pub fn synced_to(&self) -> u64 {
         match self.on_disk.load(Ordering::SeqCst) {

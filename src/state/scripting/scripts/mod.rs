@@ -207,7 +207,7 @@ impl Scripts {
         lease
     }
 
-    /// Takes an interpreter back, unless all has been flushed meanwhile.
+    /// Takes an interpreter back, unless SCRIPT FLUSH has run meanwhile.
     pub fn take_back(&self, lane: usize, lease: Box<Lease>) {
         let lane = &self.lanes[lane];
         let mut idle = lane.interpreters.lock();
@@ -248,8 +248,8 @@ impl Scripts {
         self.all_running().any(|running| running.is_older(duration, now))
     }
 
-    /// Whether a script has itself run for `threshold`. The time for which it has made way for
-    /// others does not count, or many short scripts side by side would all become busy.
+    /// Whether a script has itself run for `threshold`. Time spent suspended does not count, or
+    /// many concurrent short scripts would all become busy.
     #[must_use]
     pub fn is_any_busy(&self, threshold: Millis) -> bool {
         self.all_running().any(|running| running.is_busy(threshold))
@@ -268,7 +268,8 @@ impl Scripts {
         Arc::clone(&self.random)
     }
 
-    /// Notes that a thread runs a script or a function. It has fewer than [`SUSPENDED_MAX`] others.
+    /// Notes that a thread runs a script or a function. The thread must have fewer than
+    /// [`SUSPENDED_MAX`] others in progress.
     pub fn begin(&self, lane: usize, now: Millis, form: Form, by_primary: bool) -> &Running {
         let [first, ..] = &self.lanes[lane].running;
         let is_free = |running: &&Running| running.since.load(Ordering::Relaxed) == 0;
