@@ -38,7 +38,7 @@ pub struct Identity {
     pub executable: String,
     /// Kernel and machine, as `uname` prints them.
     pub os: String,
-    /// `None` when the node was started without one.
+    /// `None` if the node was started without a configuration file.
     pub config_file: Option<PathBuf>,
     pub worker_threads: usize,
     /// The process is a sentinel: it stores no keys and monitors other servers.
@@ -127,7 +127,7 @@ impl Server {
     }
 
     /// The number of databases that a file or a primary may fill. The replica of a cluster's only
-    /// shard takes all, because its primary may have `cluster-single-shard` before it does.
+    /// shard accepts all, because `cluster-single-shard` may be enabled on its primary first.
     #[must_use]
     pub fn loadable_databases(&self) -> usize {
         let is_replica = self.conditions.load().contains(Condition::REPLICA);
@@ -232,7 +232,7 @@ impl Server {
     /// The process's use of memory as of now.
     #[must_use]
     pub fn read_memory(&self, now: Millis) -> Resources {
-        // Costs less than the rest of the report it is made for.
+        // A new sample costs less than the rest of the report that needs it.
         self.memory.read_if_older(Millis(1), now, self);
         self.memory.load()
     }

@@ -9,8 +9,9 @@ use crate::config::shared::{Document, SettingEntries, entries_for, swap_settings
 use crate::config::{Setting, Settings};
 use crate::resp::Value;
 
-/// The size to which a document may grow. Deletions have twice that, so that a full document does
-/// not prevent a revocation. It then still fits the lowest `client-query-buffer-limit`.
+/// The size to which a document may grow. The limit for ACL DELUSER is twice that, so that a full
+/// document does not prevent a revocation. The document then still fits the lowest
+/// `client-query-buffer-limit`.
 const DOCUMENT_MAX: usize = 256 << 10;
 
 /// The document in force, and the node's own values that it hides.
@@ -71,7 +72,7 @@ impl Overlay {
         users
     }
 
-    /// The shared settings for which this node has another value that is not the default.
+    /// The shared settings whose local value differs from both the shared value and the default.
     pub fn overrides(&self) -> impl Iterator<Item = &String> {
         let differs = |(name, own): &(&String, &String)| {
             let default =

@@ -20,7 +20,7 @@ const ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
 pub const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The reply timeout for a node that its peers already flag as PFAIL or FAIL.
 const FAILING_TIMEOUT: Duration = Duration::from_secs(1);
-/// How the reason for a node's silence starts if another node has its address.
+/// The prefix of a silent node's reason when another node now has its address.
 pub const ADDRESS_REUSED: &str = "another node answers there";
 /// The reason if a peer has dropped the address, which it does when another node answers there.
 pub const NO_ADDRESS: &str = "no node knows its address";
@@ -51,8 +51,8 @@ pub fn fetch_topology(entry: &Address, login: &Login) -> Result<Topology, ToolEr
     Ok(completed(topology))
 }
 
-/// Asks only `entry` and the primaries, one after another with `ask`, and lists no silent nodes.
-/// Each slot is left only in the own line of its owner.
+/// Asks only `entry` and the primaries, one after another with `ask`, and lists no silent nodes. If
+/// several nodes claim a slot, only the owner's `Node::me` keeps it.
 ///
 /// # Errors
 /// If `entry` does not answer, or a slot has an owner that does not.
@@ -86,7 +86,7 @@ pub fn fetch_primaries(
     Err(failure.unwrap_or(ToolError::Unhealthy(unserved)))
 }
 
-/// Queries the nodes that answered before again. Silent nodes cost no further timeout.
+/// Re-queries the nodes that answered before. Silent nodes cost no further timeout.
 pub fn refresh(known: &Topology, login: &Login) -> Topology {
     let members: Vec<Member> = known.nodes.iter().map(|node| node.me.clone()).collect();
     let mut topology = Topology { nodes: Vec::new(), silent: known.silent.clone() };

@@ -69,7 +69,7 @@ impl Info {
         property(self.text(field), name).and_then(|count| count.parse().ok()).unwrap_or(0)
     }
 
-    /// The names of the fields that start with `prefix`, each also without it.
+    /// The names of the fields that start with `prefix`, each with and without the prefix.
     pub fn names(&self, prefix: &str) -> impl Iterator<Item = (&str, &str)> {
         self.0.keys().filter_map(move |name| Some((name.as_str(), name.strip_prefix(prefix)?)))
     }

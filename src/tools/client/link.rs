@@ -257,7 +257,7 @@ impl Link {
     /// [`Link::ask`] for a command whose answer is text.
     ///
     /// # Errors
-    /// As [`Link::ask`], and if the answer is none.
+    /// As [`Link::ask`], and if the reply is not text.
     pub fn text(&mut self, line: &str) -> Result<String, ToolError> {
         let reply = self.ask(&split_args(line))?;
         match reply.text() {
@@ -292,7 +292,8 @@ impl Link {
         self.read_reply_to(command).or_else(|error| if is_refusal { Ok(first) } else { Err(error) })
     }
 
-    /// Accepts the hostnames in this node's reply to CLUSTER NODES in the nodes' certificates.
+    /// Records the hostnames in a reply to CLUSTER NODES as valid names for the nodes'
+    /// certificates.
     pub fn learn_hostnames(&self, nodes: &str) {
         if let Some(client) = &self.tls {
             member::hostnames(nodes).for_each(|(at, name)| client.learn_hostname(&at.host, name));
@@ -341,8 +342,8 @@ impl Link {
         }
     }
 
-    /// Reads `count` replies, as of a transaction. Returns the first error among them, also from
-    /// inside the reply to EXEC, or else the last reply.
+    /// Reads `count` replies, such as those of a transaction. Returns the first error among them,
+    /// also from inside the reply to EXEC, or else the last reply.
     ///
     /// # Errors
     /// As [`Link::read`].

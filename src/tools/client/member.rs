@@ -44,9 +44,9 @@ pub struct OpenSlot {
 /// The state of an open slot, with the other node of its migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// Migrating to this node.
+    /// Migrating to the given node.
     To(NodeId),
-    /// Importing from this node.
+    /// Importing from the given node.
     From(NodeId),
 }
 

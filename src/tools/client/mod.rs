@@ -1,5 +1,5 @@
-//! The tools' client for redpoll, Redis and Valkey. It blocks, prints nothing and has no options
-//! of the command line.
+//! The tools' client for redpoll, Redis and Valkey. It blocks, prints nothing and has no
+//! command-line options.
 //!
 //! - A [`Link`] is one connection, and [`Links`] a thread's pool of them.
 //! - [`Info`], [`Member`], [`Job`] and [`reply`] interpret a node's replies.

@@ -44,7 +44,7 @@ impl Links {
         self.forget();
     }
 
-    /// The connection to a node. One that has broken is to be [dropped](Links::forget).
+    /// The connection to a node. If it breaks, the caller must [drop](Links::forget) it.
     ///
     /// # Errors
     /// As [`Link::open`].

@@ -248,7 +248,7 @@ impl Router {
     }
 
     /// Sends every pending request once. All nodes get their requests before any reply is read.
-    /// Returns the errors of the connections, each with whether that was open before.
+    /// Returns the errors of the connections, each with whether its connection was already open.
     fn attempt<R: Borrow<Request>>(
         &mut self,
         batch: &mut Batch,
@@ -339,7 +339,7 @@ impl Router {
         None
     }
 
-    /// Adopts the view of another node each time. If that view is stale, redirects correct it.
+    /// Adopts the view of the next node in turn. If that view is stale, redirects correct it.
     fn refresh_topology(&mut self) {
         self.topology_source = (self.topology_source + 1) % self.addresses.len();
         let source = &self.addresses[self.topology_source];

@@ -109,7 +109,7 @@ impl Line<'_> {
         self.command.get_name() == "call"
     }
 
-    /// Where the run of long options starts that ends the `arguments` of the command of `call`.
+    /// The index at which the trailing long options start in the `arguments` of `call`'s command.
     fn start_of_options(&self, arguments: &[OsString]) -> usize {
         let length = |token: &OsString| {
             let text = token.to_str().filter(|text| text.starts_with("--"))?;

@@ -15,7 +15,7 @@ pub struct Running {
     /// The milliseconds that the script has run, without the time for which it was suspended.
     pub(super) ran: AtomicU64,
     pub(super) state: AtomicU8,
-    /// The request's arguments. Recorded only if the script runs for long.
+    /// The request's arguments. Recorded only if the script runs for a long time.
     pub(super) call: Mutex<Vec<Box<[u8]>>>,
 }
 
@@ -25,7 +25,7 @@ pub(super) const BY_PRIMARY: u8 = 1 << 2;
 pub(super) const FUNCTION: u8 = 1 << 3;
 /// The request has been recorded in `Running::call`.
 const DESCRIBED: u8 = 1 << 4;
-/// Ending the script would show: it has published, or is a part of a transaction.
+/// Clients would notice an interruption: the script has published, or is part of a transaction.
 const INDIVISIBLE: u8 = 1 << 5;
 /// The server has killed the script on its own initiative. Set together with `KILLED`.
 pub(super) const INTERRUPTED: u8 = 1 << 6;

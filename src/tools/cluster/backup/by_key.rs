@@ -1,7 +1,7 @@
 //! Saves slots key by key, for slots that no single snapshot holds completely.
 //!
-//! Keys move from the owner to the target only. The owner is read first, so a key that the owner
-//! no longer has is at the target when that is listed.
+//! Keys move from the owner to the target only. The owner is read first, so a key that the owner no
+//! longer has is at the target by the time the target's keys are listed.
 
 use std::collections::BTreeSet;
 use std::fs::File;

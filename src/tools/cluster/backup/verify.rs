@@ -41,7 +41,7 @@ pub(super) struct Unsupported {
     pub type_name: String,
 }
 
-/// Stray keys: keys that only a node without their slot had.
+/// Stray keys: keys found only on a node that did not own their slot.
 ///
 /// They occur after an aborted migration, and in backups that redis-cli or an earlier release took
 /// while slots moved. A key-by-key migration leaves the only copy of a key at the target. But the

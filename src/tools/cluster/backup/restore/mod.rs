@@ -380,7 +380,7 @@ impl<'a> Restore<'a> {
     }
 }
 
-/// Whether the backup uses several databases, and all primaries have these.
+/// Whether the backup uses a database other than 0, and every primary has all of its databases.
 fn has_all_databases(
     session: &Session,
     backup: &Verified,

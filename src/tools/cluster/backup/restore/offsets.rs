@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 use crate::base::{Slot, SlotSet};
 use crate::tools::client::Checkpoint;
 
-/// When a replication stream has so many spans, the older ones are merged.
+/// When a replication stream has this many spans, the older ones are merged.
 const SPANS_MAX: usize = 4096;
 
 /// Keys whose writes are in a replication stream up to `offset`.

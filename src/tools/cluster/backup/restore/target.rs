@@ -12,7 +12,7 @@ use crate::tools::client::{
 use crate::tools::cluster::Session;
 use crate::tools::cluster::backup::refetch_topology;
 
-/// A replica whose offset does not advance for so long is reported instead of awaited.
+/// A replica whose offset does not advance for this long is reported instead of awaited.
 const REPLICA_STALL_LIMIT: Duration = Duration::from_secs(10);
 
 /// The primaries of the target cluster at one time.
