@@ -67,7 +67,7 @@ pub(super) mod testing {
         }
     }
 
-    /// Asserts that short steps make the same moves as one long step, and none makes many. Returns
+    /// Asserts that short steps make as many moves as one long step, and at most 70 each. Returns
     /// the number of moves.
     pub fn assert_short_steps(value: &mut impl Collection) -> u64 {
         let (total, _) = pass(usize::MAX, |cursor, defrag| value.defragment(cursor, defrag));

@@ -46,8 +46,8 @@ pub(super) fn merge_into(registers: &mut Registers, bytes: &[u8]) {
     dispatch!(level(), simd => merge_with(simd, registers, bytes));
 }
 
-/// Three bytes hold four registers, so a shuffle moves each three into a lane of 32 bits. The
-/// compiler does not find that by itself.
+/// Three bytes hold four registers, so a shuffle moves each group of three into a 32-bit lane. The
+/// compiler does not vectorize this by itself.
 #[inline(always)]
 fn merge_with<S: Simd>(simd: S, registers: &mut Registers, bytes: &[u8]) {
     // The upper half is loaded four bytes early, so that it ends with the block.

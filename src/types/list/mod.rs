@@ -79,7 +79,8 @@ impl Collection for List {
 }
 
 impl List {
-    /// The list's representation, with back lengths if it would no longer be short with `element`.
+    /// The list's representation, converted to have back lengths if `element` would take it past
+    /// the limits of a forward listpack.
     #[inline]
     fn shape_for(&mut self, element: &[u8]) -> ShapeMut<'_, Nodes> {
         let mut shape = self.0.shape_mut();
@@ -397,7 +398,7 @@ impl List {
 }
 
 /// Passes the position of each element that equals the needle to `found`. Returns false as soon as
-/// that does.
+/// `found` does.
 #[inline]
 fn each_equal<'a>(
     elements: impl Iterator<Item = ValueRef<'a>>,

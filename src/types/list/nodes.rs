@@ -16,7 +16,7 @@ const BYTES_SAFE: usize = 8192;
 
 /// # Invariants (asserted by [`Nodes::check`])
 /// - No node is empty, unless it is the only one.
-/// - A node past its limit has a single element.
+/// - A node past its limit has a single element, unless the limit was lowered (not asserted).
 #[derive(Clone)]
 pub(super) struct Nodes {
     nodes: VecDeque<Node>,

@@ -130,7 +130,7 @@ impl Pack {
     }
 
     /// # Panics
-    /// If the pack's block would have another size; only `seal` ends growing.
+    /// If the old or new form is `Growing`, which has different block sizes; use `seal` instead.
     pub fn set_form(&mut self, form: Form) {
         assert!(
             form != Form::Growing && self.form() != Form::Growing,
@@ -299,7 +299,7 @@ impl Pack {
     /// Offers the block to `defrag`.
     pub fn defragment(&mut self, defrag: &mut Defrag) {
         let form = self.form();
-        // SAFETY: the block was allocated there with this size, and only the result is kept.
+        // SAFETY: the block came from the allocator for its size, and only the new address is kept.
         self.0 = unsafe {
             match self.heap_bytes() {
                 0 => return,
@@ -318,8 +318,8 @@ impl Pack {
 impl Drop for Pack {
     #[inline]
     fn drop(&mut self) {
-        // SAFETY: by the invariants the block was allocated there, with the size of its form and
-        // length.
+        // SAFETY: by the invariants the block has the size `heap_bytes`, and came from the
+        // allocator for that size.
         unsafe {
             match self.heap_bytes() {
                 0 => {}

@@ -36,7 +36,7 @@ fn layout(len: usize) -> Layout {
 
 impl Shared {
     /// # Panics
-    /// If there are more bytes than a `u32` counts.
+    /// If the length does not fit in a `u32`.
     #[must_use]
     pub fn new(bytes: &[u8]) -> Shared {
         let layout = layout(bytes.len());

@@ -206,8 +206,9 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
         self.defragment_chunks(cursor, 0, defrag, |_, _| {}, |_, _, _| 0)
     }
 
-    /// As `defragment`, and lets `key` and `value` offer the allocations that they own. `value`
-    /// resumes at a cursor of `bits` bits; the entry takes [`ENTRY_BITS`] more, then the chunk.
+    /// As `defragment`, and lets `key` and `value` offer the allocations that they own. The cursor
+    /// holds, from its low end: the cursor of `value` (`bits` bits), the entry's index
+    /// ([`ENTRY_BITS`]), and the chunk's index.
     pub fn defragment_with(
         &mut self,
         (cursor, bits): (u64, u32),

@@ -65,7 +65,7 @@ pub(super) struct Slot {
     count: u64,
 }
 
-/// When an entry was last delivered, and how often.
+/// When an entry was last delivered, and how many times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Delivery {
     pub at: Millis,
@@ -287,7 +287,7 @@ impl Group {
         }
     }
 
-    /// Changes when and how often a pending entry was delivered; false if no consumer owns it.
+    /// Changes a pending entry's delivery time and count; false if no consumer owns it.
     pub fn set_delivery(&mut self, id: StreamId, delivery: Delivery) -> bool {
         let slot = self.pending.get(&id).filter(|slot| slot.consumer != RELEASED);
         let Some(number) = slot.map(|slot| slot.consumer) else { return false };

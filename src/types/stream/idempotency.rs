@@ -1,4 +1,4 @@
-//! Idempotent production (XADD IDMP): which entry each recent message of a producer became.
+//! Idempotent production (XADD IDMP): maps each producer's recent messages to their entry IDs.
 //!
 //! A record expires `duration_secs` after the time in its entry's ID, or when its producer has
 //! `max_size` newer records. Records leave in the order in which they were added. Lookups ignore
@@ -24,7 +24,7 @@ const PRODUCER_BYTES: usize = 64;
 /// stream's slot.
 const CLEANUP_DELAY_MS: u64 = 1000;
 
-/// How long and how many records a stream keeps.
+/// How many records a stream keeps, and for how long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IdmpLimits {
     pub duration_secs: u32,
@@ -57,7 +57,7 @@ pub struct Idempotency {
     pub added: u64,
     /// Messages that were recognized as duplicates.
     pub duplicates: u64,
-    /// Each has a record. Clones share a producer until one of them changes it.
+    /// Every producer has at least one record. Clones share producers (copy-on-write).
     producers: SortedMap<Name, Arc<Producer>>,
     /// Producers by the time of their oldest record.
     by_age: SortedMap<(u64, Name), ()>,
@@ -100,21 +100,22 @@ impl Idempotency {
         self.records == 0 && self.added == 0 && self.duplicates == 0
     }
 
-    /// The entry that a message became, unless its record has expired.
+    /// The ID of the entry created for a message, unless its record has expired.
     #[must_use]
     pub fn find(&self, producer: &[u8], iid: &[u8], now: Millis) -> Option<StreamId> {
         let id = self.producers.get(producer)?.get(iid);
         id.filter(|id| !self.limits.is_expired(id.ms, now))
     }
 
-    /// Records that a message became the entry `id`, in place of any earlier record of it.
+    /// Records that a message was stored as the entry `id`, replacing any earlier record.
     pub fn record(&mut self, producer: &[u8], iid: &[u8], id: StreamId) {
         let max_size = self.limits.max_size as usize;
         self.added = self.added.saturating_add(1);
         self.edit(producer, |producer| producer.push(iid, id, max_size));
     }
 
-    /// Frees the expired records of at most `max_producers` producers. Returns their number.
+    /// Frees the expired records of at most `max_producers` producers. Returns the number of
+    /// records freed.
     pub fn expire(&mut self, now: Millis, max_producers: usize) -> usize {
         let (limits, before) = (self.limits, self.records);
         for _ in 0..max_producers {
@@ -134,7 +135,7 @@ impl Idempotency {
     /// Changes a producer, which is created if it is missing and dropped if it becomes empty.
     fn edit(&mut self, name: &[u8], change: impl FnOnce(&mut Producer)) {
         match self.producers.get(name) {
-            // This precedes the copy of a shared producer, which has a different capacity.
+            // Measure first: the copy of a shared producer may have a different capacity.
             Some(producer) => self.bytes -= footprint(name, producer),
             None => drop(self.producers.insert(name.into(), Arc::default())),
         }

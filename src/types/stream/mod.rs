@@ -125,8 +125,8 @@ impl Stream {
         self.0.ids
     }
 
-    /// Overrides the last id and, if given, what else XSETID sets. The caller has checked that no
-    /// live entry is past `last`.
+    /// Overrides the last id and, if given, the other values that XSETID sets. The caller has
+    /// checked that no live entry is past `last`.
     pub fn set_ids(
         &mut self,
         last: StreamId,
@@ -330,7 +330,7 @@ impl Stream {
         inner.bytes += state.heap_bytes();
     }
 
-    /// Frees the expired idempotency records of a few producers. Returns their number.
+    /// Frees the expired idempotency records of a few producers. Returns how many records it freed.
     #[inline]
     pub fn expire_records(&mut self, now: Millis) -> usize {
         /// More than one, because an XADD may add a producer.
@@ -354,11 +354,11 @@ impl Stream {
         self.0.nodes.iter().map(|(&id, pack)| (id, pack.bytes()))
     }
 
-    /// Appends a dump's node. The ids that the stream remembers follow, as if its live entries had
-    /// been added one by one; [`Stream::restore_ids`] sets those that the dump has.
+    /// Appends a dump's node. The stream's ID metadata is updated as if the node's live entries had
+    /// been added one by one; [`Stream::restore_ids`] then sets the dump's values.
     ///
     /// # Errors
-    /// If the bytes are no node, or its entries do not follow those before.
+    /// If the bytes are not a valid node, or its entries do not follow those before.
     pub fn push_node(&mut self, id: StreamId, bytes: &[u8]) -> Result<(), Malformed> {
         let (live, last) = node::parse(id, bytes)?;
         let inner = &mut *self.0;
@@ -430,8 +430,8 @@ impl Inner {
         room.is_some()
     }
 
-    /// Rewrites a node, if it still exists, without its deleted entries once they are most of it.
-    /// Nodes never merge: their boundaries decide how much an approximate trim removes.
+    /// Rewrites a node, if it still exists, without its deleted entries once at least half are
+    /// deleted. Nodes never merge: their boundaries decide how much an approximate trim removes.
     fn purge(&mut self, node_id: StreamId) {
         let Some(pack) = self.nodes.get_mut(node_id) else { return };
         if let Some(purged) = Node::of(node_id, pack).purged() {

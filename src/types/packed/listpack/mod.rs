@@ -137,7 +137,7 @@ impl<'a> Listpack<'a> {
     #[inline(always)]
     #[must_use]
     pub fn entry(&self, at: usize) -> Option<(ValueRef<'a>, usize)> {
-        // The terminator is no valid entry, so the end needs no test of its own.
+        // The terminator is not a valid entry, so the end needs no test of its own.
         let (value, size) = decode(self.0, at)?;
         Some((value, at + size + if self.is_forward() { 0 } else { back_length_size(size) }))
     }
@@ -189,7 +189,8 @@ impl<'a> Listpack<'a> {
         Some(self.entry(self.seek(index)?)?.0)
     }
 
-    /// The first of entries `from`, `from + 1 + skip`, … that equals the needle, and where it is.
+    /// The offset of the first entry that equals the needle. The search starts at the offset
+    /// `from`, and skips `skip` entries after each comparison.
     #[inline]
     #[must_use]
     pub fn find(&self, from: usize, skip: usize, needle: &Needle<'_>) -> Option<usize> {

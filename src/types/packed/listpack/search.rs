@@ -13,7 +13,8 @@ const FILTERED_MIN: usize = 256;
 const LANES: usize = 64;
 
 impl Listpack<'_> {
-    /// Whether an entry from the offset `from` on may equal the needle. False is certain.
+    /// Whether an entry from the offset `from` on may equal the needle. There are no false
+    /// negatives.
     #[inline]
     #[must_use]
     pub fn may_contain(&self, from: usize, needle: &Needle<'_>) -> bool {

@@ -130,7 +130,7 @@ pub fn remove(pack: &mut Pack, at: usize, count: usize) -> usize {
     removed
 }
 
-/// Replaces `removed` = (entries, bytes) from `at` on by `values`, in one move of what follows.
+/// Replaces `removed` = (entries, bytes) from `at` on by `values`, moving the tail only once.
 fn splice(pack: &mut Pack, at: usize, removed: (usize, usize), values: &[ValueRef<'_>]) {
     let list = Listpack::of(pack);
     let (counted, is_forward) = (list.count_field(), list.is_forward());
