@@ -31,7 +31,7 @@ fn shard_of_two() -> Cluster {
     cluster
 }
 
-/// A new node of the cluster, with the setting.
+/// A new node of the cluster, with `min-replicas-to-ack` set.
 fn add_node(cluster: &Cluster, primary: Option<&TestServer>) -> TestServer {
     let node = start(member_directives(&[]));
     eventually_ok(&node, &format!("CLUSTER MEET 127.0.0.1 {}", cluster.voters[0].port()));

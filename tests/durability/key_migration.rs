@@ -87,7 +87,7 @@ fn when_resolved(node: &TestServer, command: &str) -> Value {
     reply.expect("just seen")
 }
 
-/// A MIGRATE through a relay, which has passed the fence on and holds the restore back.
+/// A MIGRATE through a relay, which has forwarded the fencing command and withholds the RESTORE.
 struct HeldRestore {
     client: Client,
     restore: Vec<u8>,

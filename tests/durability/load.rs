@@ -129,7 +129,7 @@ struct Facts {
 pub enum Replies {
     /// Reads are linearizable, and a retried write that changes nothing is confirmed.
     Confirmed,
-    /// Neither, as in release 52ac145.
+    /// Neither reads nor no-op writes are confirmed, as in release 52ac145.
     Unconfirmed,
 }
 

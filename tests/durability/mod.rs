@@ -32,7 +32,7 @@ use support::{Client, StopOnDrop, TestServer, encode, eventually, until};
 const WRITERS: usize = 4;
 /// The primary is killed after a random number of replies below this, while writes are in flight.
 const ANSWERS_MAX: usize = 400;
-/// Keys that a writer sets at once, at most.
+/// The maximum number of keys that a writer sets at once.
 const TOGETHER_MAX: usize = 8;
 
 fn variable(name: &str, otherwise: u64) -> u64 {
@@ -126,7 +126,7 @@ fn in_a_transaction(
     Ok(())
 }
 
-/// How many of these keys there are.
+/// How many of these keys exist.
 fn count_of(client: &mut Client, keys: &[String]) -> i64 {
     let args: Vec<&str> =
         std::iter::once("EXISTS").chain(keys.iter().map(String::as_str)).collect();

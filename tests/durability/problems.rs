@@ -107,7 +107,7 @@ fn members_under_a_sentinel_report_what_keeps_them_from_the_guarantee() {
     assert_eq!(info(&replica, "shard_promise"), "ending");
     assert_eq!(info(&replica, "shard_lacks"), "");
 
-    // No server that the sentinel has polled last knows the members.
+    // After this restart, no server that answers the sentinel knows the member list.
     replica.kill();
     replica.restart();
     eventually("the sentinel has polled", || info(&replica, "shard_lacks").contains("not answer"));

@@ -93,7 +93,7 @@ fn primary_killed_and_restarted_at_once_loses_no_write() {
 fn paused_primary_loses_no_write() {
     rounds(&[], |primary, rng| {
         primary.pause();
-        // About as long as it takes to elect another.
+        // About as long as it takes to elect another primary.
         until(Duration::from_millis(rng.u64(NODE_TIMEOUT..4 * NODE_TIMEOUT)), || false);
         primary.resume();
     });

@@ -91,7 +91,7 @@ fn slots_survive_failovers_in_a_new_shard_and_on_the_way_back() {
     assert_eq!(value, 2);
     cluster.shard.remove(at).kill();
 
-    // Back again, which drains the new shard; then into the drained shard, key by key.
+    // Move the slot back, which drains the new shard; then return it there key by key.
     ask(&cluster, &["SET", "other", "1"]);
     let source = &cluster.shard[cluster.primary().expect("a primary")];
     let target = &new[target];

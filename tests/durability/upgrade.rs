@@ -106,7 +106,7 @@ impl Deployment<'_> {
             self.switch(replicas[0], program, verifier);
         }
         for (turn, at) in primaries.into_iter().enumerate() {
-            // Every other primary is simply restarted.
+            // Every second primary is restarted without a failover.
             if turn % 2 == 0 {
                 self.demote(at);
                 wait_until_guaranteed(&self.nodes, self.shards);

@@ -58,7 +58,7 @@ fn percentage_follows_the_limit_and_bytes_do_not() {
     write_limit(&server, "memory.max", "209715200");
     eventually("maxmemory has doubled", || limits(client) == [200 * MIB, 150 * MIB]);
 
-    // An invalid file keeps its previous limit, which the second file is above.
+    // An invalid file keeps its previous limit, which applies once the other file's is higher.
     write_limit(&server, "memory.max", "");
     write_limit(&server, "memory/memory.limit_in_bytes", "104857600");
     eventually("the lower limit applies", || limits(client)[0] == 100 * MIB);

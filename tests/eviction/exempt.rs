@@ -118,7 +118,7 @@ fn eviction_notices_evict_no_further_keys() {
                 for_keys(listener, &keys, "GET", &[]);
             }
         }
-        // Half of the keys must go. Their notices take more memory than they did.
+        // Half of the keys must be evicted. The notifications take more memory than those keys.
         let limit = used(client) - KEYS as u64 * 1024;
         set_limit(client, limit);
         wait_until_settled(client, limit);

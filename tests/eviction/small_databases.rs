@@ -62,7 +62,7 @@ fn databases_shrink_after_a_flush_and_after_many_misses() {
     }
 }
 
-/// Eviction frees no cell at once, so it must not remove keys to pay for the cells of empty slots.
+/// The cells of emptied slots are freed later, so their memory must not cause further evictions.
 #[test]
 fn medium_databases_are_evicted_in_proportion_to_the_excess() {
     const KEYS: u64 = 8 * 5000;

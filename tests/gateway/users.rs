@@ -18,7 +18,7 @@ fn user_has_the_rights_that_it_has_on_the_executing_node() {
     nodes[2].client().check("ACL DELUSER app => 1");
     assert!(app.is_closed_after_draining());
     client(&nodes[0]).check("AUTH app new => +OK\nGET a => same users on all nodes\nGET c => 1");
-    // A gateway without a password does not open a node that has one.
+    // A gateway without a password gives no access to a node that has one.
     on_all(&nodes[2..], "CONFIG SET requirepass secret");
     client(&nodes[0]).check("GET a => NOPERM");
     client(&nodes[2]).check("GET b => NOAUTH\nDBSIZE => NOAUTH\nAUTH secret => +OK\nDBSIZE => 3");

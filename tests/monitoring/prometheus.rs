@@ -60,12 +60,12 @@ fn fetch(port: u16, path: &str) -> Option<String> {
     (reply.status == 200).then_some(reply.body)
 }
 
-/// The names of the metrics in which `promtool` finds a fault of style.
+/// The names of the metrics in which `promtool` finds a lint problem.
 fn criticized(directory: &Path, text: &str) -> BTreeSet<String> {
     let file = directory.join("metrics");
     fs::write(&file, text).expect("a file");
     let file = file.to_str().expect("a plain name");
-    // The status 3 means that the text is valid, but has such faults.
+    // The status 3 means that the text is valid, but has lint problems.
     let check = "promtool check metrics < \"$0\" || [ $? = 3 ]";
     let (is_valid, output) = run_to_end("sh", &["-c", check, file]);
     assert!(is_valid, "{output}");

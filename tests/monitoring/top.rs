@@ -110,7 +110,7 @@ fn watch_cluster(kind: Kind) {
         }
     }
 
-    // The entry node dies, and another node becomes the witness.
+    // The entry node dies, and the tool reads the topology from another node.
     cluster.nodes[0].kill();
     run(&cluster.nodes[2], "CLUSTER FAILOVER TAKEOVER");
     let overview = top.sees("the failover", |overview| {
@@ -375,7 +375,7 @@ fn reset_of_a_replica_is_no_promotion() {
 #[test]
 fn a_gateway_client_counts_once_and_gateway_ports_may_differ() {
     let cluster = gateway::primaries(&[]);
-    // A node without the port serves links too.
+    // A node without a gateway port still serves the other nodes' gateways.
     run(&cluster.nodes[2], "CONFIG SET gateway-port 0 gateway-tls-port 0");
     let (is_ok, output) = support::shards::tool(&format!("check {}", address(&cluster.nodes[0])));
     assert!(is_ok && !output.contains("gateway"), "{output}");

@@ -9,7 +9,7 @@ use support::{Client, eventually, free_port, redis_cli, run_to_end};
 
 const REDPOLL: &str = env!("CARGO_BIN_EXE_redpoll");
 
-/// Two ports in a row.
+/// The first of two consecutive ports.
 fn two_ports() -> u16 {
     loop {
         let first = free_port();

@@ -121,7 +121,7 @@ fn systemd_accepts_the_unit_files() {
     let directory = tempfile::tempdir().expect("a directory");
     for unit in ["redpoll.service", "redpoll-sentinel.service"] {
         let text = fs::read_to_string(format!("{}/configs/{unit}", env!("CARGO_MANIFEST_DIR")));
-        // The program has to be there.
+        // The check requires the unit's executable to exist.
         let text =
             text.expect("a unit").replace("/usr/local/bin/redpoll", env!("CARGO_BIN_EXE_redpoll"));
         assert!(text.contains("\nRuntimeDirectoryPreserve=yes\n"), "the units share the directory");

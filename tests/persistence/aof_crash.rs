@@ -76,7 +76,7 @@ fn push(
     Ok(())
 }
 
-/// Several commands in one piece, their replies one by one.
+/// Sends a pipeline of increments, and records each reply as it arrives.
 fn pipeline(
     client: &mut Client,
     id: u64,
@@ -94,7 +94,7 @@ fn pipeline(
     Ok(())
 }
 
-/// Two counters that only a transaction changes; in one piece or step by step.
+/// Increments two counters in one transaction, which is pipelined if `at_once` is set.
 fn pair(client: &mut Client, id: u64, at_once: bool) -> std::io::Result<i64> {
     let names = [format!("{id}:left"), format!("{id}:right")];
     let lines = [vec!["MULTI"], vec!["INCR", &names[0]], vec!["INCR", &names[1]], vec!["EXEC"]];

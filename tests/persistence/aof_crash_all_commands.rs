@@ -12,7 +12,7 @@ use super::aof_crash::variable;
 
 const ROUNDS: u64 = 3;
 const WRITERS: u8 = 4;
-/// Things that happen before a crash, at most.
+/// The maximum number of events injected before a crash.
 const EVENTS_MAX: usize = 5;
 
 /// Turns the AOF off and on. Writes are durable again once the first base is complete.

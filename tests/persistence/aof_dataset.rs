@@ -76,7 +76,7 @@ pub fn info(client: &mut Client, name: &str) -> String {
     found.unwrap_or_else(|| panic!("no {name} in {info}")).to_owned()
 }
 
-/// Rewrites and waits for the end of it.
+/// Rewrites the AOF and waits until the rewrite has finished.
 pub fn rewrite(client: &mut Client) {
     let before: u64 = info(client, "aof_rewrites").parse().expect("a number");
     let reply = client.run("BGREWRITEAOF");

@@ -8,7 +8,7 @@ use support::{Kind, TestServer, eventually};
 use crate::persistence::aof_dataset::{add, digest, files, fill};
 use crate::persistence::aof_files::{ALWAYS, refusal};
 
-/// A stopped server with a snapshot, and the digest of that.
+/// A stopped server with a snapshot, and the digest of its data.
 fn with_snapshot() -> (TestServer, String) {
     let mut server = TestServer::start(&["--enable-debug-command", "yes"]);
     let mut client = server.client();
@@ -136,7 +136,7 @@ fn stale_aof_does_not_override_a_newer_snapshot() {
     server.set_directives(&without);
     server.restart();
     server.client().run("SET new 1");
-    // Saves for the last time.
+    // The shutdown saves a final snapshot.
     server.stop();
     server.set_directives(&ALWAYS);
     server.restart();

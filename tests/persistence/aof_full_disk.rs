@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::persistence::aof_dataset::{digest, files, info, rewrite};
 
-/// Blocks of 512 bytes that a file may have.
+/// A shell wrapper that limits each file to 400 blocks of 512 bytes.
 const LIMIT: &str = "trap '' XFSZ; ulimit -S -f 400; exec \"$@\"";
 const REFUSAL: &str = "MISCONF Errors writing to the AOF file: File too large";
 
@@ -108,7 +108,7 @@ fn leftovers(directory: &Path) -> Vec<PathBuf> {
     paths.filter(|path| path.to_string_lossy().contains("temp-")).collect()
 }
 
-/// Sets `count` keys of a thousand bytes; all are taken.
+/// Sets `count` keys of a thousand bytes; every write must succeed.
 fn set(client: &mut Client, prefix: &str, count: usize) {
     let value = "v".repeat(1000);
     for number in 0..count {

@@ -37,7 +37,7 @@ enum Scenario {
     Rewritten,
     /// Failed rewrites, which leave a base with several incremental files.
     Split,
-    /// The file was off for a while.
+    /// The AOF was turned off for a while.
     Paused,
 }
 

@@ -7,7 +7,7 @@ use redpoll::base::{Millis, Slot};
 use redpoll::protocols::parse_nodes_conf;
 use support::{Client, Kind, TestServer};
 
-/// DEBUG DIGEST there, before and after the writes that only the append-only file has.
+/// DEBUG DIGEST on that release, before and after the writes that only the append-only file has.
 const SAVED: &str = "5a8318fe5028e36e0bfa900ffaf66f59a592d250";
 const APPENDED: &str = "bcdb5d767c3a9c9671067f1521c8ee5048666065";
 /// The original length of the last AOF file. The recorded copy omits its preallocated space.

@@ -1,4 +1,4 @@
-//! Files that version 52ac145 wrote open whole. They are in `recorded/52ac145/`.
+//! Files written by version 52ac145 load without loss. They are in `recorded/52ac145/`.
 
 use std::collections::BTreeMap;
 use std::fs;

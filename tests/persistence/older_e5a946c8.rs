@@ -1,5 +1,5 @@
-//! Files that shard members of version e5a946c8 wrote open whole, and leave the members intact.
-//! They are in `recorded/e5a946c8/`, with the DEBUG DIGEST of every node in `digest`.
+//! Files written by shard members of version e5a946c8 load without loss, and leave the members
+//! intact. They are in `recorded/e5a946c8/`, with the DEBUG DIGEST of every node in `digest`.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -21,7 +21,7 @@ fn a_crash_during_a_save_leaves_the_old_file() {
         kept = client.run("DBSIZE").int();
         let file = server.directory().join("dump.rdb");
         let saved = fs::read(&file).expect("a snapshot");
-        // A new key, so that a whole snapshot with it has one key more.
+        // Add a key, so that the next snapshot has one more key if it completes.
         client.call(&["SET", &format!("more:{round}"), "not saved"]);
         client.run("BGSAVE");
         server.kill();

@@ -190,13 +190,13 @@ fn files_are_written_where_dir_says() {
         eventually("the files are there", || {
             server.directory().join("there/appendonlydir").exists()
         });
-        // Redis does not end before its first base is complete.
+        // Redis refuses to shut down before its first AOF base is complete.
         eventually("the first base is complete", || {
             info(&mut client, "aof_rewrite_in_progress") == "0"
         });
         assert!(!server.directory().join("appendonlydir").exists());
     }
-    // All or nothing.
+    // CONFIG SET is atomic: if another setting fails, `dir` stays unchanged.
     let server = TestServer::start(&["--enable-protected-configs", "yes"]);
     let mut client = server.client();
     let refused = client.run("CONFIG SET dir / bind 203.0.113.1");

@@ -1,4 +1,4 @@
-//! The largest number of databases, which a range of bytes cannot express.
+//! Replication with the maximum of 256 databases, a count that does not fit in a `u8`.
 
 use support::{TestServer, eventually};
 

@@ -12,7 +12,7 @@ fn pairs() -> impl Iterator<Item = (Kind, Kind)> {
     pairs.into_iter().filter(|pair| pair.0.is_installed() && pair.1.is_installed())
 }
 
-/// A small and a large hash; two fields of three expire in another century.
+/// A small and a large hash; two in three fields expire in the distant future.
 fn fill(client: &mut Client, prefix: &str) {
     for group in 0..70_u64 {
         let key = format!("{prefix}{}", if group < 2 { "small" } else { "large" });

@@ -149,8 +149,8 @@ impl Plan {
         Plan { persistence: Persistence::Always, faults: nodes.iter().map(fault).collect(), ..self }
     }
 
-    /// Adds a fault, unless its node is taken. During an operation, at most one node loses its
-    /// data, so that no shard may wait.
+    /// Adds a fault, unless its node already has one or is being replaced. During an operation, at
+    /// most one node loses its data, so that every shard can recover by itself.
     fn add(&mut self, mut fault: Fault) {
         let is_replaced =
             matches!(self.operation, Operation::Replace { node, .. } if node == fault.node);

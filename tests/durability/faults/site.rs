@@ -224,8 +224,8 @@ impl Site {
         }
     }
 
-    /// Forces a failover in each shard that waits, to its most up-to-date node. Writes that only
-    /// other nodes had are lost.
+    /// Forces a failover in each shard that cannot recover by itself, to its most up-to-date node.
+    /// Writes that only other nodes had are lost.
     pub fn give_up_data(&self) {
         for shard in self.shards() {
             let servers = || shard.iter().map(|node| &self.nodes[*node].server);

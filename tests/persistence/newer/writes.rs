@@ -183,7 +183,7 @@ fn writes_are_applied(kind: Kind) {
     copy_aof(&peer, &from_aof);
     from_aof.restart();
     // The peer does not propagate everything, such as reads of a consumer's history. The reference
-    // is therefore what it makes of its own AOF.
+    // is therefore the peer's data after it has loaded its own AOF.
     peer.restart();
     let synced = redpoll(&[]);
     replicate(&synced, &peer);
