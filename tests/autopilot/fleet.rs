@@ -105,7 +105,7 @@ impl Fleet {
         });
     }
 
-    /// The indexes of the nodes of each shard with slots. The coordinator is first in the first.
+    /// The indexes of the nodes of each shard with slots. The coordinator is at `[0][0]`.
     pub fn shards_seen_by(&self, node: &TestServer) -> Vec<Vec<usize>> {
         let text = node.client().run("CLUSTER NODES").text();
         let lines: Vec<Vec<&str>> = text.lines().map(|line| line.split(' ').collect()).collect();

@@ -8,7 +8,8 @@ use support::{Client, Kind, TestServer, eventually, gateway};
 
 use super::fleet::Fleet;
 
-/// Every node's own configuration has `eve` and `bob`, so only the document keeps them out.
+/// Every node's own configuration has `eve` and `bob`, so only the shared configuration revokes
+/// their access.
 const USERS: &str = "--user repl on >r +@all ~* --primaryuser repl --primaryauth r \
     --user eve on >old +@all ~* --user bob on >old +@all ~*";
 
@@ -34,7 +35,7 @@ fn user_that_is_revoked_while_nodes_are_down_or_joining_never_returns() {
     fleet.nodes[2].kill();
     fleet.client().check("ACL DELUSER eve => 1\nACL SETUSER bob resetpass >new => +OK");
     (0..2).for_each(|at| fleet.nodes[at].kill());
-    // The node that has missed the changes and a new one are alone.
+    // Start only the node that missed the changes, and a new node.
     fleet.add(1);
     fleet.start([2, 3]);
     eventually("the new node has joined", || support::nodes_seen_by(&fleet.nodes[3]).len() > 1);

@@ -17,7 +17,7 @@ fn join(one: &TestServer, other: &TestServer) {
     assert!(one.client().call(&["CLUSTER", "MEET", "127.0.0.1", &port]).is_ok());
 }
 
-/// The line of a node in CLUSTER NODES of another, or of itself.
+/// The line about `of` in the CLUSTER NODES reply of `observer`.
 fn line(observer: &TestServer, of: &TestServer) -> String {
     let port = format!(":{}@", of.port());
     let text = observer.client().run("CLUSTER NODES").text();

@@ -73,7 +73,7 @@ fn address_depends_on_the_connection_and_survives_a_restart() {
     assert_eq!(redirect(&mut client), format!("MOVED 3300 127.0.0.1:{}", owner.port()));
     assert!(!client.run("CLUSTER NODES").text().contains("127.0.0.99"));
     client.run("RESET");
-    // The control loop answers a report that follows another of its commands.
+    // After SAVECONFIG in a transaction, the control loop also answers CLUSTER NODES.
     for command in ["MULTI", "CLUSTER SAVECONFIG", "CLUSTER NODES"] {
         assert!(!client.run(command).is_error());
     }

@@ -363,7 +363,7 @@ fn intercept_migration() -> (TestServer, TestServer, TcpStream) {
 #[test]
 fn writes_pause_only_when_the_backlog_is_within_its_limit() {
     let _plain = support::tls::disable();
-    // The sockets cannot hold a value, so the source is still sending it when its key arrives.
+    // The value exceeds the socket buffers, so it is still being sent when its key arrives.
     let value = "x".repeat(24 << 20);
     for (limit, is_within) in [(-1, true), (25 << 20, true), (23 << 20, false)] {
         let (source, _target, link) = intercept_migration();

@@ -30,7 +30,7 @@ const SHORT_NODE_TIMEOUT: u32 = 2000;
 /// FAIL flag is cleared after twice the node timeout.
 const LONG_NODE_TIMEOUT: u32 = 30_000;
 
-/// A key of each of three equal parts of the slots, with its slot.
+/// One key in each third of the slot range, with its slot.
 const KEYS: [(&str, usize); 3] = [("b", 3300), ("c", 7365), ("a", 15495)];
 
 fn view_of(observer: &TestServer, of: &TestServer) -> NodeView {
@@ -208,7 +208,7 @@ fn redis_joins_a_redpoll_cluster() {
     mixed_cluster_works(&[Redpoll, Redis, Redpoll]);
 }
 
-/// MEET, then FORGET: the other side of joining.
+/// CLUSTER FORGET undoes a CLUSTER MEET.
 #[test]
 fn a_forgotten_node_is_gone_from_the_tables() {
     let cluster = TestCluster::start(3);

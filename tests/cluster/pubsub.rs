@@ -2,7 +2,7 @@
 
 use support::{Client, TestCluster, TestServer, eventually};
 
-/// A key and shard channel of the last third, and its slot.
+/// A key and shard channel in the last third of the slot range, and its slot.
 const NAME: &str = "a";
 const SLOT: usize = 15495;
 

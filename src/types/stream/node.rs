@@ -22,7 +22,7 @@ const OVERHEAD_SAME: usize = 3;
 const OVERHEAD_OTHER: usize = 4;
 /// Fewer bytes of deleted entries than this are not worth rewriting a node.
 const PURGE_BYTES_MIN: usize = 256;
-/// Nothing may make a node larger.
+/// The hard limit on a node's size, whatever the settings.
 const BYTES_MAX: usize = listpack::MAX_BYTES;
 
 /// A node's master entry, and where its entries begin.
@@ -301,14 +301,14 @@ impl Values for Line<'_> {
     }
 }
 
-/// A node without entries, which gets its id and fields from the first.
+/// An empty node whose master entry has the field names of `fields`.
 pub(super) fn new(fields: Added<'_>) -> Pack {
     let mut pack = Pack::growing_listpack();
     listpack::append(&mut pack, &Master(fields));
     pack
 }
 
-/// Appends an entry to the node, which has room for it. `same`: it has the node's fields.
+/// Appends an entry to the node, which has room for it.
 pub(super) fn append(pack: &mut Pack, node: Summary, id: StreamId, fields: Added<'_>) {
     let ms = id.ms.wrapping_sub(node.id.ms) as i64;
     let seq = id.seq.wrapping_sub(node.id.seq) as i64;

@@ -20,7 +20,7 @@ pub struct Range<'a> {
 }
 
 impl<'a> Range<'a> {
-    /// The same entries, the newest first. None must have been read yet.
+    /// The same entries, the newest first. Call this before reading any entry.
     pub(super) fn backwards(self) -> RangeBack<'a> {
         RangeBack(self)
     }

@@ -181,7 +181,7 @@ fn a_long_key_can_be_shared() {
     assert_eq!(held.bytes(), key(7), "it outlives the table's");
 }
 
-/// A segment's count is bounded, because it bounds the work of one insertion.
+/// A long value is stored out of line, and is freed when a short value replaces it.
 #[test]
 fn long_elements_leave_the_arena() {
     let mut table = table(5);
@@ -217,7 +217,7 @@ fn defragmentation_moves_every_unshared_allocation_in_short_steps() {
 
 #[test]
 fn a_table_shrinks_with_its_elements() {
-    // The most bytes per element, which takes 16 or 309 in an arena.
+    // Value length, and the heap bytes allowed per element (16 and 309 of them are in the arena).
     for (value, most) in [(8, 50), (300, 520)] {
         let mut table = filled(20_000, &vec![7; value]);
         for number in 0..19_900_u32 {

@@ -17,7 +17,7 @@ pub enum LexBound<'a> {
 }
 
 impl LexBound<'_> {
-    /// Whether the member is in bounds, if this is the lower one.
+    /// Whether the member satisfies `self` as a lower bound.
     pub(super) fn is_before(self, member: &[u8]) -> bool {
         match self {
             LexBound::Min => true,
@@ -27,7 +27,7 @@ impl LexBound<'_> {
         }
     }
 
-    /// Whether the member is in bounds, if this is the upper one.
+    /// Whether the member satisfies `self` as an upper bound.
     pub(super) fn is_after(self, member: &[u8]) -> bool {
         match self {
             LexBound::Min => false,

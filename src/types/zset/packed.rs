@@ -20,7 +20,7 @@ pub(super) fn parse_score(value: ValueRef<'_>) -> Option<f64> {
     }
 }
 
-/// The integer as which Redis would pack this score, if any. -0 becomes 0.
+/// The integer that Redis would store for this score, if any. -0 becomes 0.
 pub(super) fn whole(score: f64) -> Option<i64> {
     const LARGEST: f64 = (1_u64 << 62) as f64;
     Some(score as i64).filter(|&whole| score.abs() <= LARGEST && whole as f64 == score)

@@ -20,7 +20,7 @@ use crate::types::table::Table;
 pub(super) struct Tree {
     pub(super) root: Root,
     len: usize,
-    /// All but the root's arrays, whose capacity a clone does not keep.
+    /// Excludes the root's arrays, whose capacity a clone does not keep.
     heap_bytes: usize,
 }
 
@@ -274,7 +274,7 @@ fn remove_below<const N: usize>(inner: &mut Inner<N>, entry: Entry<'_>, heap: &m
     true
 }
 
-/// Removes up to `count` entries from `rank` on, as far as they are in one leaf. Returns how many.
+/// Removes up to `count` entries from `rank` on, stopping at the leaf's end. Returns how many.
 fn remove_run<const N: usize>(
     inner: &mut Inner<N>,
     (mut rank, count): (usize, usize),
@@ -387,7 +387,7 @@ fn fits<const N: usize>(inner: &Inner<N>, right: usize, known: usize) -> bool {
     }
 }
 
-/// Checks a subtree whose entries follow `last`; returns how many they are and its heap bytes.
+/// Checks a subtree whose entries follow `last`; returns its entry count and heap bytes.
 fn check(node: &Node, last: &mut Option<(f64, Vec<u8>)>) -> (usize, usize) {
     match node {
         Node::Leaf(pack) => {

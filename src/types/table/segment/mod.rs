@@ -183,7 +183,7 @@ impl Segment {
             self.rebuild(self.heads.len() * 3 / 2, size, hasher);
         }
         self.append(hash, key, value);
-        // Shorter values take long to fill the arena, which is when `make_room` compacts it.
+        // `make_room` compacts only a full arena, which shorter replacement values fill slowly.
         if self.garbage >= GARBAGE_MIN && self.garbage * 2 >= self.arena.len() {
             self.compact(hasher);
         }
