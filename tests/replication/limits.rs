@@ -52,7 +52,7 @@ fn lagging_replica_is_disconnected_and_resyncs_partially() {
         if kinds.0 == Kind::Redis && !is_usual_reference() {
             return;
         }
-        // The backlog has all that is missed.
+        // The backlog is large enough for everything that the replica misses.
         let directives = ["--repl-backlog-size", "64mb"];
         let (primary, replica) = pair(kinds, &directives, &[]);
         let set_limit = |limit| {

@@ -47,7 +47,7 @@ fn expect_reloaded(node: &mut TestServer) {
     assert_eq!(info(node, "role"), "master");
 }
 
-/// Expects a reply, however it is marked or quoted.
+/// Runs a command and compares its reply, ignoring `+` and quotes.
 #[track_caller]
 fn is(client: &mut Client, line: &str, expected: &str) {
     assert_eq!(client.run(line).to_string().replace(['+', '"'], ""), expected, "{line}");
@@ -166,7 +166,7 @@ fn write(port: u16, id: u64, stop: &AtomicBool) {
     }
 }
 
-/// Bytes of some hundred commands.
+/// The size in bytes of several hundred commands.
 const MUCH: i64 = 50_000;
 
 #[test]

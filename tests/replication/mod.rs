@@ -84,7 +84,7 @@ fn a_link_may_break_inside_a_transaction_and_inside_a_value() {
     for (primary, replica) in PAIRS {
         let (primary, proxy, replica) = behind_proxy(primary, replica);
         let mut client = primary.client();
-        // A transaction of some hundred bytes, then values of some hundred thousand.
+        // A transaction of a few hundred bytes, then values of a few hundred kilobytes.
         for (cut, key) in [(70, "t"), (150, "u"), (300, "v"), (5_000, "w"), (120_000, "x")] {
             wait_until_in_sync(&primary, &[&replica]);
             proxy.cut_after(cut);

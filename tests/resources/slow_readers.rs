@@ -19,7 +19,7 @@ fn nearly_full(workers: &str) -> TestServer {
 
 #[test]
 fn stalled_monitor_is_closed_and_evicts_no_keys() {
-    // Lines count toward `maxmemory` while they wait in the mailbox for another, stalled worker.
+    // Use one worker: MONITOR lines in a stalled worker's mailbox would count toward `maxmemory`.
     let server = nearly_full("1");
     let (mut monitor, mut client, text) = (server.client(), server.client(), "x".repeat(100_000));
     assert!(monitor.run("MONITOR").is_ok());
@@ -48,7 +48,7 @@ fn slow_readers_get_backpressure_and_evict_no_keys() {
         }
     }
     assert_eq!((number(&server, "evicted_keys"), number(&server, "evicted_clients")), (0, 0));
-    // All replies together have 160 MB.
+    // The replies total 160 MB.
     assert!(number(&server, "used_memory_peak") < 90 * MIB as i64);
 }
 

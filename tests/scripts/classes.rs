@@ -7,7 +7,8 @@ use crate::scripts::{reply, show};
 
 const DEADLOCK: &str = "-ERR Script deadlock";
 
-/// Increments its key. With an argument, it waits at the gate and then increments that key too.
+/// A script that increments `KEYS[1]`. Given an argument, it then waits at the gate and increments
+/// the undeclared key `ARGV[1]`.
 fn transfer() -> String {
     gated(
         "redis.call('incr', KEYS[1]) if ARGV[1] then GATE redis.call('incr', ARGV[1]) end return 1",

@@ -13,7 +13,7 @@ fn active_expiry_spares_keys_that_an_open_script_may_still_lock() {
     let script =
         gated("local x = redis.call('exists', 'x') GATE return x + redis.call('exists', 'y')");
     let mut caller = server.client();
-    // A transaction has one time, so the key is alive when the script begins.
+    // Time is frozen during a transaction, so the key is alive when the script begins.
     for line in ["MULTI", "SET x 1 PX 50"] {
         caller.run(line);
     }

@@ -35,7 +35,7 @@ impl Call {
     }
 }
 
-/// Loads the functions on the primary and the scripts on `node`; every way to call them.
+/// Loads the functions on the primary and the scripts on `node`. Returns every way to call them.
 fn calls(primary: &TestServer, node: &TestServer) -> Vec<Call> {
     let mut calls = Vec::new();
     for (index, flags) in DECLARATIONS.into_iter().enumerate() {
@@ -159,7 +159,8 @@ fn blocked_clients(admin: &mut Client) -> usize {
     count.expect("INFO has the field")
 }
 
-/// A connection for each call, and one on which the call is queued; with the request to send.
+/// Opens two connections per call: one with the call queued in MULTI, and a plain one. Returns each
+/// with the request that runs the call.
 fn prepare<'a>(node: &TestServer, calls: &'a [Call]) -> Vec<(&'a Call, Client, Vec<u8>)> {
     let mut prepared = Vec::new();
     for call in calls {

@@ -1,4 +1,4 @@
-//! No client sees a part of a script's effects, whenever the script locks its slots.
+//! No client sees a script's partial effects, no matter when the script locks its slots.
 
 use support::{encode, eventually};
 

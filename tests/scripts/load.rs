@@ -12,7 +12,8 @@ use crate::scripts::show;
 const ACCOUNTS: usize = 6;
 const BALANCE: i64 = 1_000;
 
-/// Takes the amount from one account, computes, gives it to the other; both need not be declared.
+/// Takes the amount from one account, computes, and adds it to the other. Either key may be
+/// undeclared.
 const MOVE: &str = "redis.call('decrby', ARGV[1], ARGV[3])
     local n = 0 for i = 1, tonumber(ARGV[4]) do n = n + 1 end
     redis.call('incrby', ARGV[2], ARGV[3]) return 1";

@@ -1,4 +1,4 @@
-//! Requests that have waited for a script. Nothing that was decided before the wait may count.
+//! Requests that have waited for a script. Checks made before the wait must be repeated.
 
 use support::{Client, TestServer, encode, eventually};
 
@@ -85,7 +85,8 @@ fn blocked_client_needs_its_permission_when_it_is_served() {
 #[test]
 fn scripts_side_by_side_do_not_age_each_other() {
     let server = start_patient("1", &["--busy-reply-threshold", "2000"]);
-    // Each takes a sixteenth of the worker, so none has run for the threshold when all are older.
+    // Each script gets a sixteenth of the worker: its age passes the threshold, its run time does
+    // not.
     let script = gated("GATE");
     let begin_one = |key: u8| begin_gated(&server, &["EVAL", &script, "1", &key.to_string()]);
     let mut first = begin_one(0);

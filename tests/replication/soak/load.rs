@@ -108,7 +108,7 @@ const REDPOLL_ONLY: &[&str] = &[
     "WAITAOF 0 1 10",
 ];
 
-/// Keys that are dumped, to be restored as another of the same kind.
+/// The prefixes of the keys that are dumped, and then restored to a key with the same prefix.
 const DUMPED: &[&str] = &["s", "n", "l", "h", "t", "z", "x", "p", "g"];
 
 /// The generator of the writers' commands.
@@ -175,13 +175,13 @@ impl Load {
     }
 }
 
-/// A moment that is about to come, or just over, in milliseconds.
+/// A Unix time in milliseconds, shortly before or after now.
 fn soon(rng: &mut Rng) -> u128 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis();
     now + rng.u128(..300) - 100
 }
 
-/// Dumps a key; a command that restores it elsewhere, if it is there.
+/// Dumps a random key and returns a RESTORE command for its payload; `None` if the key is missing.
 fn restored(client: &mut Client, rng: &mut Rng) -> io::Result<Option<Vec<u8>>> {
     let kind = DUMPED[rng.usize(..DUMPED.len())];
     let [from, to] = [(); 2].map(|()| format!("{kind}{}", rng.u32(..5)));

@@ -20,7 +20,7 @@ pub fn directives(kind: Kind, rng: &mut Rng) -> Vec<String> {
     draw("auto-aof-rewrite-min-size", &["20kb", "100kb", "64mb"]);
     draw("lazyfree-lazy-user-flush", either);
     draw("replica-lazy-flush", either);
-    // Not those of sorted sets: a listpack writes a score of -0 as 0, in Redis, too.
+    // The sorted set thresholds stay fixed: as in Redis, a listpack stores a score of -0 as 0.
     draw("hash-max-listpack-entries", &["4", "128"]);
     draw("set-max-intset-entries", &["4", "512"]);
     draw("list-max-listpack-size", &["3", "-2"]);
@@ -60,7 +60,7 @@ const CHANGES: &[(&str, &[&str])] = &[
     ("lazyfree-lazy-server-del", EITHER),
 ];
 
-/// Only redpoll has it.
+/// A runtime setting that Redis lacks.
 const REDPOLL_ONLY: (&str, &[&str]) = ("min-replicas-to-ack", &["0", "1"]);
 
 /// Commands that undo the settings which block writers or keep nodes from converging.

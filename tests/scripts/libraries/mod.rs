@@ -69,7 +69,7 @@ fn functions(client: &mut Client, form: Form) -> Vec<String> {
     let found = match form {
         Form::Script | Form::Function => run(client, form, &format!("{WALK} return all()")),
         Form::Loading => {
-            // A library that loads has a table `redis` of its own, and the methods of strings.
+            // While it loads, a library sees a separate `redis` table, and the string methods.
             let code = format!(
                 "#!lua name=walk\n{WALK} local seen = redis
                  redis.register_function('walk', function()
@@ -180,7 +180,7 @@ fn node_answers_every_library_function_that_fails_in_its_own_error_handler() {
     }
 }
 
-/// Each of these would take minutes or hours, without an instruction of Lua.
+/// Each of these would take minutes or hours, without executing a Lua instruction.
 #[test]
 fn long_library_calls_end_at_the_time_limit() {
     let server = TestServer::start(&["--script-time-max", "50"]);
@@ -209,7 +209,7 @@ fn command_takes_as_many_arguments_as_unpack_gives() {
     }
 }
 
-/// Lua makes this error outside of any protected call, where a refusal of memory ends the process.
+/// Lua builds this error outside any protected call, where a failed allocation ends the process.
 #[test]
 fn node_survives_too_many_nested_coroutines_at_the_memory_limit() {
     let server = start();
@@ -249,7 +249,7 @@ fn table_stays_consistent_when_its_growth_is_refused() {
     }
 }
 
-/// The words of the name of every command and subcommand, with its least number of words.
+/// The name of every command and subcommand, split into arguments, with its minimum arity.
 fn commands(client: &mut Client) -> Vec<(Vec<String>, usize)> {
     let (mut entries, mut found) = (client.run("COMMAND").items(), Vec::new());
     while let Some(entry) = entries.pop() {
@@ -282,7 +282,7 @@ fn commands_with_too_few_arguments_are_answered_in_scripts() {
                 let is_refused = ["-ERR Wrong number of args", "-ERR Unknown Redis command"];
                 assert!(is_refused.iter().any(|it| refusal.starts_with(it)), "{name:?}: {refusal}");
                 let answer = ask("acl_check_cmd");
-                // A container with an unknown subcommand is no command.
+                // A container with an unknown subcommand is not a valid command.
                 let is_answer = !answer.starts_with('-') || answer.contains("Invalid command");
                 assert!(is_answer, "{name:?}: {answer}");
             }

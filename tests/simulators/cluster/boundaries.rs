@@ -33,7 +33,7 @@ const LAYOUTS: [Layout; 10] = [
     (2, &[5, 3], 2),
 ];
 
-/// The tasks from which a seed draws its own few.
+/// The tasks from which each seed draws a few.
 const TASKS: &[Task] = &[
     Task::AddNode,
     Task::MoveReplica,

@@ -77,8 +77,8 @@ fn a_replica_without_the_setting_stays_connected() {
     assert_eq!(world.aim.coverage.reached("partial resync"), resyncs);
 }
 
-/// The guarantee is restarted, and one replica is partitioned at a random point of that. It returns
-/// just when the cluster might elect it. Random faults follow.
+/// The guarantee is restarted, and one replica is partitioned at a random point of the restart. The
+/// replica returns just when the cluster might elect it. Random faults follow.
 fn begin_without_a_replica(seed: u64) {
     let (needed, replicas) = [(1, 2), (1, 2), (2, 2), (1, 3), (2, 4)][(seed % 5) as usize];
     let mut world = waiting_for(seed, needed, replicas);

@@ -40,7 +40,7 @@ fn replica_from_another_shard_is_not_elected_before_its_full_sync() {
         world.run(Millis(300));
         world.crash_for(1, Millis::from_secs(8));
         world.plane.timing.full_sync = Millis(20);
-        // The newcomer asks first.
+        // Pause the other replica, so that the newcomer campaigns first.
         world.pause(5, SECOND);
         world.admin(3, &Admin::Failover(Failover::Force)).expect("a replica");
         let is_primary = |it: &World, node| it.machine(node).table().me().is_primary();
@@ -94,7 +94,7 @@ fn replica_joins_a_group_only_with_the_shard_id_of_its_primary() {
 }
 
 /// The successor does not claim the slot that the log has released, so the lost primary keeps one.
-/// It needs the new replica to close that transfer.
+/// The successor needs the new replica to close that transfer.
 #[test]
 fn new_replica_follows_a_successor_that_has_left_a_slot_to_its_predecessor() {
     let mut world = busy_shards(1, &[2, 2, 2]);

@@ -1,4 +1,4 @@
-//! The planner on polls that are made by hand: zones, and the thresholds of migrations.
+//! The planner on constructed poll results: zones, and the thresholds of migrations.
 
 use std::collections::BTreeSet;
 
@@ -87,7 +87,7 @@ fn shards_and_primaries_are_spread_over_equal_zones_in_any_order() {
     }
 }
 
-/// Primaries with so many slots each, which want to be `shards` shards.
+/// Primaries with the slot counts `counts`, whose desired shape has `shards` shards.
 fn owners(shards: u16, counts: &[u16]) -> Vec<Status> {
     let (mut nodes, mut first) = (nodes(counts.len() as u16, 0), 0);
     for (node, count) in nodes.iter_mut().zip(counts) {
@@ -110,7 +110,7 @@ fn moved(nodes: &[Status]) -> Result<u16, State> {
 
 #[test]
 fn slots_move_only_beyond_two_percent_or_to_drain_a_shard() {
-    // Two percent of 4096 are 81.9.
+    // Two percent of 4096 is 81.9.
     assert_eq!(moved(&owners(4, &[4177, 4015, 4096, 4096])), Err(State::Ok));
     assert_eq!(moved(&owners(4, &[4178, 4055, 4055, 4096])), Ok(41));
     assert_eq!(moved(&owners(4, &[4014, 4137, 4137, 4096])), Ok(41));

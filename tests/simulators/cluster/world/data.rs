@@ -55,8 +55,9 @@ pub struct DataPlane {
     pub(super) exchanges: Vec<Exchange>,
     /// The slots that the operator has begun to move key by key.
     pub(super) opened: SlotSet,
-    /// Those of them that a target without slots in its log has taken, outside the guarantee,
-    /// each with the source's log. Its conflict is excused until the slot is moved back.
+    /// The opened slots taken by a target that has no slot log, and so no guarantee, each with the
+    /// ID of the source's slot log. An ownership conflict there is tolerated until the slot is
+    /// moved back.
     pub(super) taken_without_log: BTreeMap<Slot, SlotLogId>,
 }
 
@@ -66,7 +67,7 @@ struct Redirected {
     /// The source, its session, and the offset whose commit confirms the redirect.
     unconfirmed: Option<(usize, u64, u64)>,
     target: usize,
-    /// When it arrives at the target, or is given up if it is unconfirmed.
+    /// When the request reaches the target, or is abandoned if the redirect is unconfirmed.
     due: Millis,
 }
 

@@ -40,7 +40,7 @@ enum Phase {
     Starting,
     Asking(Asking),
     Sending(VecDeque<Order>),
-    /// It waits for the reply to a command, and then sends the rest.
+    /// The node waits for the reply to a command, and then sends the remaining commands.
     Awaiting {
         number: u64,
         until: Millis,
@@ -61,7 +61,7 @@ struct Asking {
     is_full: bool,
 }
 
-/// A command on its way. It may outlive its sender, and reach another node than the intended one.
+/// A command on its way. It may outlive its sender, and reach a node other than the intended one.
 pub(super) struct Command {
     number: u64,
     from: usize,
@@ -69,7 +69,7 @@ pub(super) struct Command {
     order: Order,
     sent_at: Millis,
     due: Millis,
-    /// The node that has accepted it, and replies when its shard has released it.
+    /// The node that has accepted the command, and replies once its shard lets it leave.
     waits_on: Option<usize>,
 }
 
