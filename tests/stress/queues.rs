@@ -10,7 +10,7 @@ use crate::stress::{Run, pipeline, run};
 const PRODUCERS: u64 = 3;
 const CONSUMERS: u64 = 4;
 const MOVERS: u64 = 2;
-/// In different slots. What is pushed to the first is moved to the last.
+/// Lists in different slots. Elements pushed to the first are moved to the last.
 const QUEUES: [&str; 4] = ["in", "q1", "q2", "out"];
 /// Producers pause while more than this many elements are queued.
 const BACKLOG_MAX: i64 = 200;
@@ -47,7 +47,7 @@ fn wait_for_consumers(run: &Run, client: &mut Client) {
     }
 }
 
-/// Whether nothing is left, and nothing will come.
+/// Whether the producers have finished and all queues are empty.
 fn is_over(run: &Run, client: &mut Client) -> bool {
     // Check `done` first. An element that is being moved is always in one of the queues.
     run.done.load(Ordering::SeqCst) && client.run("EXISTS in q1 q2 out").int() == 0

@@ -1,4 +1,4 @@
-//! House rules that the compiler and clippy cannot see: which module may import which, how long
+//! Lint rules that the compiler and clippy cannot check: which module may import which, how long
 //! files and functions may be, what may not be called where.
 //!
 //! Works on text: comments and literals are blanked first, so a rule never fires on prose. Every
@@ -199,7 +199,7 @@ fn check_layers(source: &Source) -> Vec<Breach> {
         let what = "a module without a layer: add it to LAYERS";
         return if listed { Vec::new() } else { vec![source.breach("layers", 1, what)] };
     };
-    // Statements, not lines: a `use crate::{` runs over several.
+    // Check whole statements, because a `use crate::{` can span several lines.
     let product: String = source
         .code_lines()
         .map(|(n, line)| if source.test_lines[n - 1] { "\n".into() } else { format!("{line}\n") })
@@ -262,7 +262,7 @@ fn check_sizes(source: &Source) -> Vec<Breach> {
     }
     for (index, line) in source.text.lines().enumerate() {
         let columns = line.chars().count();
-        // A sample of what another program wrote stays as it was written.
+        // A literal in a test may exceed the limit, so that sample output need not be wrapped.
         let is_comment = line.trim_start().starts_with("//");
         let code = lines.get(index).map_or("", |line| line.trim_end());
         let sample = source.test_lines[index] && !is_comment && code.len() <= COLUMNS_MAX;
@@ -328,7 +328,7 @@ fn check_sockets(source: &Source) -> Vec<Breach> {
     breaches
 }
 
-/// Marks of unfinished work, paths of one machine, and words that promise instead of saying.
+/// Finds markers of unfinished work, machine-specific paths, and marketing words.
 fn check_words(path: &str, text: &str) -> Vec<Breach> {
     let forbidden = [
         concat!("FIX", "ME"),

@@ -1,4 +1,4 @@
-//! A source file as text, with what is not code blanked and what is a test marked.
+//! A source file as text, with comments and literals blanked and test code marked.
 
 /// A source file: as written, and with comments and literals blanked.
 pub struct Source {

@@ -47,8 +47,8 @@ const IMPL_FILES_MAX: usize = 8;
 const CEILINGS: &[(&str, &str, usize)] =
     &[("commands", "Ctx", 18), ("keyspace", "LockedSlots", 9), ("state", "Server", 10)];
 
-/// The parts of the cluster module that a statement in `module` names, by `crate` or by `super`.
-/// A name that the cluster module re-exports counts as a part without a place.
+/// The parts of the cluster module that a statement in `module` names, by `crate` or by `super`. A
+/// name that the cluster module re-exports counts as a part that is not in `CLUSTER`.
 fn named_parts<'a>(statement: &'a str, module: &[&str]) -> Vec<&'a str> {
     let to_root = vec!["super"; module.len() - 1].join("::");
     let starts = ["crate::cluster", to_root.as_str()].into_iter().flat_map(|prefix| {
@@ -93,8 +93,8 @@ fn implemented(line: &str) -> Option<&str> {
     path.rsplit("::").next()
 }
 
-/// The types that more files implement than they may, each with the number of those files. An
-/// `impl` belongs to the nearest type of its name.
+/// The types whose `impl` blocks are spread over too many files, each with the number of those
+/// files. An `impl` belongs to the nearest type of its name.
 fn spread_types(sources: &[Source]) -> Vec<(String, usize)> {
     let mut definitions: BTreeMap<&str, Vec<&Source>> = BTreeMap::new();
     for source in sources {

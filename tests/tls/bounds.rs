@@ -35,7 +35,7 @@ fn wrong_kind_of_client_is_closed_at_once_and_logged_once() {
     eventually("all are counted", || info(port, "tls_connections_rejected") == "10");
     for reason in ["plain text on the TLS port", "TLS handshake on the plain port"] {
         let lines = server.log().matches(reason).count();
-        // A slow machine may reach a second window.
+        // A slow machine may reach the log's next rate-limit window.
         assert!((1..=2).contains(&lines), "{reason}: {lines}");
     }
     let echoed = server.client().call(&[&b"ECHO"[..], b"\x16\x03\x01"]);

@@ -198,7 +198,7 @@ fn dial(identity: Arc<SingleCertAndKey>, is_tls12: bool, options: &str) -> Strin
         let connection = ServerConnection::new(Arc::new(config)).expect("a connection");
         let mut stream = StreamOwned::new(connection, listener.accept()?.0);
         stream.read_exact(&mut [0])?;
-        // The tool ignores an error to its first command, CLIENT INTERNAL-ADDRESSES.
+        // The tool ignores an error reply to its first command, CLIENT INTERNAL-ADDRESSES.
         stream.write_all(&b"-ERR reached\r\n".repeat(2))?;
         stream.read_to_end(&mut Vec::new())
     });

@@ -31,7 +31,7 @@ fn pipelines_of_all_sizes_are_answered_in_both_versions_and_across_key_updates()
     for version in [&TLS12, &TLS13] {
         let config = Some(tls::client_config(&[version]));
         let mut client = Client::try_connect_with(server.address(), config).expect("connected");
-        // The replies lie around the sizes of a record and of a write.
+        // The reply sizes are near those of a TLS record and of a socket write.
         for len in [0, 1, 16_373, 16_374, 16_375, 16_384, 65_525, 65_526, 65_527, 200_000] {
             let connection = client.tls().expect("TLS");
             assert_eq!(connection.protocol_version(), Some(version.version));

@@ -41,8 +41,8 @@ pub struct Data {
     pub disk_fails_until: Millis,
     /// The protocol steps that the world has not yet collected.
     pub steps: Vec<String>,
-    /// Another primary has started a term, and this one has not had the guarantee since. It may
-    /// never hear of that, and reports that its writes are not protected.
+    /// Another primary has started a term, and this one has not had the guarantee since. This
+    /// server may never learn of that term, and reports that its writes are not protected.
     pub is_bypassed: bool,
 }
 

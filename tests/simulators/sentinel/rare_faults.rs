@@ -187,7 +187,7 @@ fn primary_that_missed_the_end_of_its_proposed_group_learns_of_it() {
     end_guarantee_without_primary(world);
 }
 
-/// The sentinel cannot tell whether the one that it does not reach requires shard votes.
+/// The sentinel cannot tell whether the sentinel that it cannot reach requires shard votes.
 #[test]
 fn sentinel_that_missed_the_start_of_the_guarantee_does_not_end_it() {
     let mut world = group(1, &[Persistence::Always; 3]);
@@ -210,7 +210,7 @@ fn guarantee_is_reported_as_kept_only_when_every_sentinel_knows_of_it() {
     for seed in 1..=2 {
         let mut world = World::with_guarantee(seed, &Shape::SMALL);
         await_guarantee(&mut world);
-        // The primary restarts the guarantee before it has saved its end.
+        // The primary restarts the guarantee before it has saved that the guarantee ended.
         world.run(SECOND);
         world.data(0).disk_fails_until = world.now + LIMIT;
         world.set_wanted(0, 0);
@@ -281,7 +281,7 @@ fn two_sentinels_that_name_different_primaries_agree_without_the_third() {
     });
 }
 
-/// With that vote, the empty server would pass for a primary that has turned the guarantee off.
+/// If it voted, the empty server would pass for a primary that has turned the guarantee off.
 #[test]
 fn empty_server_gets_no_vote_request_that_was_meant_for_its_predecessor() {
     for seed in 0..20 {

@@ -205,7 +205,7 @@ impl Server {
             let host = hosts.host(*replica);
             lines.push(format!("slave{number}:ip={host},port=6379,state=online,offset=1,lag=0"));
         }
-        // A server that keeps acknowledged writes has its dataset in `data`.
+        // A server with the durability guarantee has its dataset in `data`.
         if self.data.is_none() {
             lines.push(format!("master_replid:{}", self.dataset.replid));
             if let Some((replid, offset)) = self.dataset.promoted_from {

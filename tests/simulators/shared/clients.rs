@@ -37,7 +37,7 @@ struct Deferred {
     request: Request,
     ticket: Ticket,
     node: usize,
-    /// That of the process which ran the request.
+    /// The read index of the process that ran the request.
     read_index: Rc<ReadIndex>,
     tenure: Tenure,
     is_linearizable: bool,

@@ -147,7 +147,8 @@ impl Store {
         self.member.final_hard_state()
     }
 
-    /// Whether a crash leaves this node recovering, because its hard state has no mark.
+    /// Whether a crash leaves this node recovering, because its hard state lacks the `appendfsync
+    /// always` mark.
     pub fn loses_data_in_crash(&self) -> bool {
         self.is_shutting_down && self.file.persistence != Persistence::Always
             || !self.member.is_persisted()

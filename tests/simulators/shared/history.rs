@@ -70,7 +70,8 @@ impl History {
         ticket
     }
 
-    /// Records an operation's outcome, and checks the operations that no longer wait for any.
+    /// Records an operation's outcome, and checks the key's operations up to the first one whose
+    /// outcome is still unknown.
     pub fn end(&mut self, ticket: Ticket, is_acknowledged: bool) -> Result<(), String> {
         let Some(Register { possible, open, acknowledged }) = self.registers.get_mut(&ticket.0)
         else {

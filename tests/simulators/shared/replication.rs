@@ -213,7 +213,7 @@ fn advance<D: Deployment>(world: &mut D, node: usize, link: &mut Link) -> bool {
             let has_ended = group.is_some_and(|it| ends_group(&world.store(link.primary).data, it));
             let store = world.store(node);
             let accepted = store.member.accept_primary(reply, primary);
-            // The manual's promise ends with the group.
+            // Once its group has ended, the node need not be intact.
             store.must_be_intact &= !has_ended || accepted.is_err();
             if accepted.is_err() {
                 return false;

@@ -53,7 +53,8 @@ pub struct Store {
     /// The version of the program that the next start runs.
     pub installed: u8,
     pub is_shutting_down: bool,
-    /// Whether the manual promises that this node is intact. The member's own answer may be worse.
+    /// Whether the manual promises that this node is intact. The member may still report that it is
+    /// recovering.
     pub must_be_intact: bool,
 }
 
@@ -216,7 +217,7 @@ impl Store {
 }
 
 /// Whether the manual lets the shard of these servers wait for GIVE-UP-DATA: none of them commits,
-/// and those that must be intact are no election quorum.
+/// and those that must be intact do not form an election quorum.
 pub fn has_lost_quorum(shard: &[&Store]) -> bool {
     let position = |store: &&&Store| (store.data.membership().map(|it| it.term), store.end());
     let bound = shard.iter().filter(|store| store.member.requires_quorum());
@@ -232,7 +233,7 @@ pub fn has_lost_quorum(shard: &[&Store]) -> bool {
     let is_start = |it: &MembershipEntry| {
         it.lists.starting().is_some() || it.group.is_some_and(|it| !it.is_active)
     };
-    // A GIVE-UP-DATA that promoted nobody leaves a replica's vote for itself, which hides that.
+    // An exception: a GIVE-UP-DATA that promoted no node has left a replica's vote for itself.
     let has_given_up = |store: &&Store| {
         let vote = store.member.final_hard_state().voted_term;
         let is_later = vote > entry.map(|it| it.term);

@@ -1,5 +1,6 @@
 //! Invariants that hold while an operator changes a cluster: planned failovers, both kinds of slot
-//! migration, pauses and ACL changes. These may delay and redirect a client, and do nothing else.
+//! migration, pauses and ACL changes. These may delay and redirect a client, but must have no other
+//! effect.
 
 mod operator;
 mod router;
@@ -23,7 +24,7 @@ const LIBRARY: &str = "#!lua name=bank
 redis.register_function('transfer', function(keys, args)
     redis.call('DECRBY', keys[1], args[1]) redis.call('INCRBY', keys[2], args[1])
 end)";
-/// Some tens of milliseconds.
+/// Enough loop iterations to take tens of milliseconds.
 const SLOW_ROUNDS: u32 = 5_000_000;
 
 fn account(tag: &str, index: usize) -> String {

@@ -8,8 +8,8 @@ const DATABASES: usize = 16;
 /// A text that is the same for servers that hold the same keys with the same values. Leaves the
 /// client in database 0.
 ///
-/// This is DEBUG DIGEST, unless the reference is another server than usual: digests are made of
-/// scores as they are printed, and of times of fields, and versions differ in both.
+/// This is DEBUG DIGEST, unless the reference is not the usual Redis 7.0: that digest depends on
+/// how scores are printed and on field expiry times, and versions differ in both.
 ///
 /// # Panics
 /// If the server refuses.
@@ -22,7 +22,7 @@ pub fn digest(client: &mut Client) -> String {
     portable_digest(client)
 }
 
-/// A [`digest`] that is comparable among all kinds of server. It leaves out the times of fields.
+/// A [`digest`] that is comparable among all kinds of server. It leaves out field expiry times.
 ///
 /// # Panics
 /// If the server refuses.

@@ -35,12 +35,12 @@ pub struct Grammar {
     /// `get` or `object|encoding`.
     pub name: String,
     pub group: String,
-    /// May wait for data: its timeouts must stay as generated.
+    /// Whether the command may block. If so, its timeouts must stay as generated.
     pub blocking: bool,
     args: Vec<Arg>,
 }
 
-/// An argument of a generated request that is no fixed token.
+/// An argument of a generated request that is not a fixed token.
 #[derive(Clone, Debug)]
 pub struct Parameter {
     /// Its index in the request.

@@ -165,7 +165,7 @@ pub fn pattern(rng: &mut Rng) -> Vec<u8> {
     pick(rng, PATTERNS).to_vec()
 }
 
-/// The digest of `a`, that of no value, or a malformed one.
+/// The digest of `a`, a digest that matches no value, or a malformed one.
 pub fn digest(rng: &mut Rng) -> Vec<u8> {
     pick(rng, &["e6c632b61e964e1f", "E6C632B61E964E1F", "0000000000000000", "e6c632b6"]).into()
 }

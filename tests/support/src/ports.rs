@@ -6,12 +6,11 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 
-/// The first port. All of them, and the bus ports, lie below those that Linux gives to connections
-/// (32768 and up).
+/// The first port. All client and bus ports lie below Linux's ephemeral port range (32768 and up).
 const FIRST: u16 = 10_500;
 /// The offset of a server's cluster bus port from its client port.
 const BUS: u16 = 10_000;
-/// No more than this, so that no port is the bus port of another.
+/// The number of ports. With more, one server's port could be another's bus port.
 const COUNT: u16 = BUS;
 
 /// Returns a port that is unused, as is its cluster bus port. No other call returns the same port,

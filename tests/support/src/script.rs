@@ -18,7 +18,7 @@ pub enum How {
     WholeScan,
     /// A PEXPIRE: then wait until the key is gone from both servers.
     UntilExpired,
-    /// On another connection than the rest.
+    /// Sent on a second connection.
     ByOther,
 }
 
@@ -314,7 +314,7 @@ fn corrupt(rng: &mut Rng, grammar: &Grammar, command: &mut Vec<Vec<u8>>) {
     match rng.u32(..4) {
         _ if at == command.len() => command.push(pools::odd(rng)),
         0 => drop(command.remove(at)),
-        // A corrupted timeout may block forever; a corrupted TTL may expire on one server only.
+        // A corrupted timeout may block forever; see `NEWER` for the other commands.
         _ if grammar.blocking || NEWER.contains(&grammar.name.as_str()) => {}
         1 => command.push(pools::odd(rng)),
         2 => command.insert(at, pools::odd(rng)),

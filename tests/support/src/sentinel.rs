@@ -83,7 +83,7 @@ impl TestSentinel {
         assert!(until(START_LIMIT, answers), "the sentinel does not answer: {command:?}");
     }
 
-    /// As by `kill -9`.
+    /// Kills the sentinel with SIGKILL.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
             drop(child.kill());

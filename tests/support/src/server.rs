@@ -96,7 +96,7 @@ impl TestServer {
         TestServer::start_kind(Kind::Redpoll, directives)
     }
 
-    /// [`TestServer::start`] for either program.
+    /// [`TestServer::start`] for any kind of server.
     ///
     /// # Panics
     /// As [`TestServer::start`].
@@ -419,7 +419,7 @@ pub fn is_usual_reference() -> bool {
 /// The reference's program with this suffix, such as `server` or `check-rdb`.
 ///
 /// # Panics
-/// If `REDPOLL_REFERENCE` is no path that ends in `-server`.
+/// If `REDPOLL_REFERENCE` is not a path that ends in `-server`.
 #[must_use]
 pub fn reference(suffix: &str) -> String {
     let named = std::env::var("REDPOLL_REFERENCE").unwrap_or_else(|_| "redis-server".into());

@@ -29,7 +29,7 @@ impl Value {
     /// Reads one reply; attributes before it are dropped.
     ///
     /// # Errors
-    /// What the stream reports; `InvalidData` when a reply starts with an unknown byte.
+    /// Any I/O error of the stream; `InvalidData` when a reply starts with an unknown byte.
     pub fn read(from: &mut impl BufRead) -> io::Result<Value> {
         let line = read_line(from)?;
         let (kind, rest) = line.split_first().ok_or_else(|| invalid("an empty line"))?;
@@ -95,7 +95,7 @@ impl Value {
     }
 
     /// # Panics
-    /// If this is no integer.
+    /// If this is not an integer.
     #[must_use]
     #[track_caller]
     pub fn int(&self) -> i64 {

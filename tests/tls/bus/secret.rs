@@ -130,7 +130,7 @@ fn connections_without_a_proof_are_bounded_in_number_and_time() {
     let secret = format!("--cluster-secret {FIRST}");
     let (node, friend) = (start(Redpoll, &secret), start(Redpoll, &secret));
     let port = bus_port(&node);
-    // 128, and one for each known node.
+    // The limit on unauthenticated connections is 128, plus one for each known node.
     let mut idle: Vec<Client> = (0..129).map(|_| Client::connect(port)).collect();
     idle[0].set_read_limit(Duration::from_millis(100));
     assert!(!idle[0].is_closed_after_draining());

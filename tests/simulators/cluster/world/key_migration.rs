@@ -254,8 +254,8 @@ impl World {
         views.flat_map(|view| view.open_slots()).next().is_some()
     }
 
-    /// Follows `cluster check` if a source has failed over without its record of a move outside the
-    /// guarantee, or if no node of a MIGRATING slot's target shard is left.
+    /// Applies the remedy from `cluster check` if a source has failed over without its record of a
+    /// move outside the guarantee, or if no node of a MIGRATING slot's target shard is left.
     pub(super) fn settle_moves_without_log(&mut self) {
         for node in self.primaries() {
             let machine = self.machine(node);
@@ -288,7 +288,7 @@ impl World {
             let source = view.importing_from(slot).map(|named| view.owner(slot).unwrap_or(named));
             match (self.migrating_to(node, slot), source.and_then(|it| self.find(view.node(it).id)))
             {
-                // A restart without the guarantee has opened it, or the two shards have merged.
+                // A restart without the guarantee opened the slot, or the two shards have merged.
                 (Some(other), _) | (_, Some(other))
                     if other == node || !self.plane.opened.contains(slot) =>
                 {

@@ -30,7 +30,7 @@ pub enum Task {
     RemoveReplica,
     /// A machine is lost. It is later forgotten and replaced.
     LoseMachine,
-    /// A machine that was taken for lost starts again.
+    /// A machine that was presumed lost starts again.
     ReturnMachine,
     /// An atomic migration of one slot.
     MoveSlot,
@@ -41,7 +41,8 @@ pub enum Task {
     MoveKeys,
     /// `min-replicas-to-ack` is set to 0 on every node, or back.
     ToggleGuarantee,
-    /// It is set to 0 in one shard, which then moves slots as a Valkey shard does, or back.
+    /// `min-replicas-to-ack` is set to 0 in one shard, or back. At 0, the shard moves slots as a
+    /// Valkey shard does.
     ToggleShard,
     /// `min-replicas-to-ack` is set to 1 or 2 on one node.
     ChangeAcks,
@@ -90,7 +91,8 @@ impl World {
         self.order(node, &Admin::Meet { ip, port: 6379, bus_port: 16379 });
     }
 
-    /// Sends a command to a node, if that is awake. Returns whether the node accepted it.
+    /// Sends a command to a node, unless it is down or paused. Returns whether the node accepted
+    /// it.
     pub(super) fn order(&mut self, node: usize, command: &Admin) -> bool {
         self.is_awake(node) && self.submit(node, command).is_ok()
     }
@@ -189,8 +191,8 @@ impl World {
         true
     }
 
-    /// Whether the operator may take a node away for good. The manual forbids that two members
-    /// forget each other, so the previous replacement must be complete.
+    /// Whether the operator may take a node away for good. The manual forbids two members to forget
+    /// each other, so the previous replacement must be complete.
     fn may_retire(&self, node: usize) -> bool {
         let is_first = self.tally.machines_lost == 0;
         let has_copy = |it: &usize| self.stored(*it).link.as_ref().is_some_and(|link| link.is_up());

@@ -19,7 +19,7 @@ const SETTLES_WITHIN: Millis = Millis::from_secs(40);
 const GIVES_UP_AFTER: Millis = Millis::from_secs(6);
 const MIGRATION_ATTEMPTS: usize = 10;
 const REPAIR_EVERY: Millis = Millis(500);
-/// A replica without a primary is told to take over at one repair in this many.
+/// A replica without a primary is told to take over in one out of this many repair steps.
 const TAKEOVER_EVERY: usize = 8;
 
 impl World {
@@ -230,7 +230,8 @@ impl World {
         }
     }
 
-    /// Whether `owner` is no running primary, and `node` knows a replica that can take its slots.
+    /// Whether `owner` is not a running primary, and `node` knows a replica that can take its
+    /// slots.
     fn awaits_failover(&self, node: usize, owner: NodeId) -> bool {
         self.primaries().into_iter().all(|it| self.id(it) != owner)
             && self.machine(node).table().replicas_of(owner).next().is_some()
@@ -312,7 +313,8 @@ impl World {
         self.machine(node).table().me().slots.contains(slot)
     }
 
-    /// Makes a node forget a lost machine, once that has neither slots nor this node as a replica.
+    /// Makes a node forget a lost machine, once that machine has neither slots nor this node as a
+    /// replica.
     fn forget_lost(&mut self, node: usize, lost: usize) {
         let (id, table) = (self.stored(lost).me, self.machine(node).table());
         let Some(entry) = table.get(id) else {
@@ -358,7 +360,7 @@ impl World {
     }
 
     /// Closes the open transfers whose target has given up its log or was dissolved, and so cannot
-    /// report a decision. The latter must not lose a write.
+    /// report a decision. If the target was dissolved, no write may be lost.
     fn give_up_transfers(&mut self) -> bool {
         let mut has_given_up = false;
         for node in self.primaries() {

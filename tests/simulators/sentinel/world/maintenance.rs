@@ -163,7 +163,8 @@ impl World {
         is_old
     }
 
-    /// Replaces a machine by an empty replica of the primary, or of another server if it was that.
+    /// Replaces a machine by an empty replica of the primary, or of another server if the machine
+    /// was the primary.
     fn replace_machine(&mut self, place: Place) -> bool {
         if !self.may_lose_data(place) || !self.lost.is_empty() && self.unsettled().is_some() {
             return false;

@@ -32,7 +32,7 @@ impl World {
                     && self.old_sentinels.contains(&place)
                     && request.starts_with(b"visit ")
                 {
-                    // Its polls end before the version.
+                    // An old sentinel's polls end before the version field.
                     let tokens: Vec<&[u8]> = request.split(|byte| *byte == b' ').take(6).collect();
                     *request = tokens.join(&b' ');
                 }

@@ -59,7 +59,7 @@ pub struct Fleet {
     hosts: Vec<Host>,
     commands: Vec<Command>,
     sent: u64,
-    /// The latest node that has decided as a coordinator, and when.
+    /// The node that last made a decision as coordinator, and when.
     coordinator: Option<(usize, Millis)>,
     /// Earlier answers to a lookup of the seeds.
     old_seeds: Vec<BTreeSet<String>>,
@@ -70,7 +70,7 @@ pub struct Fleet {
 
 impl Fleet {
     pub fn new(seed: u64, setup: Setup, shape: Shape) -> Fleet {
-        // The logs are simulated also without the guarantee.
+        // The logs are simulated even without the guarantee.
         let empty = super::Shape { primaries: 0, replicas_each: 0 };
         let mut world = World::keeping_data(seed, empty, 1);
         world.settings.replicas_to_ack = setup.acks;
@@ -228,7 +228,8 @@ impl Fleet {
         self.world.nodes[node].view.as_ref().is_some_and(|view| view.size > 0)
     }
 
-    /// One lookup of the seeds. It never lists a cluster's worth of empty nodes and hides others.
+    /// One lookup of the seeds. It is always accurate when a partial answer could let the empty
+    /// nodes form a second cluster.
     fn look_up_seeds(&mut self, shape: Shape) -> BTreeSet<String> {
         let nodes = self.world.present();
         let all: BTreeSet<_> = nodes.iter().map(|it| self.world.nodes[*it].ip.clone()).collect();
