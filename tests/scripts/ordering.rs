@@ -85,8 +85,7 @@ fn blocked_client_needs_its_permission_when_it_is_served() {
 #[test]
 fn scripts_side_by_side_do_not_age_each_other() {
     let server = start_patient("1", &["--busy-reply-threshold", "2000"]);
-    // Each script gets a sixteenth of the worker: its age passes the threshold, its run time does
-    // not.
+    // Each script gets a sixteenth of the worker: its age exceeds the threshold, not its run time.
     let script = gated("GATE");
     let begin_one = |key: u8| begin_gated(&server, &["EVAL", &script, "1", &key.to_string()]);
     let mut first = begin_one(0);

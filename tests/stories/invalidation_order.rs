@@ -62,7 +62,7 @@ fn own_invalidation_survives_a_restarted_script() {
     let server = TestServer::start(&[]);
     let mut client = tracking_client(&server);
     client.run("GET tracked");
-    // The undeclared key restarts the script after its first write.
+    // The script accesses an undeclared key after its first write.
     let script = "redis.call('SET', KEYS[1], 1) return redis.call('SET', 'undeclared', 1)";
     client
         .send(&[encode(&["EVAL", script, "1", "tracked"]), encode(&["PING"])].concat())

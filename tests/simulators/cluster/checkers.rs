@@ -38,8 +38,7 @@ impl Epochs {
         }
         before.0 = current;
         // A replica sends its primary's config epoch, and its primary may change. A vote is built
-        // before the save that it waits for, so it may be sent after a frame with a newer config
-        // epoch.
+        // before the save that it waits for, so it may follow a frame with a newer config epoch.
         let is_vote = matches!(frame.body, Body::AuthAck | Body::ShardMessage(_));
         if header.primary.is_none() && !is_vote {
             let config = header.config_epoch.0;
