@@ -9,7 +9,7 @@ const HEAD: &str = "\
 This page is generated from the declarations in `src/commands/` (`scripts/regen`); do not edit it.
 
 Commands and arguments behave as in Redis 8.8, apart from [the differences](../differences.md).
-Newer ones are marked **beyond 7.0**, with the Redis or Valkey version that introduced
+Those that Redis 7.0 lacks are marked **beyond 7.0**, with the Redis or Valkey version that added
 them. Options marked **redpoll only** exist in neither, and `COMMAND DOCS` does not list them.
 In the syntax, `[ ]` is optional, `|` separates alternatives, and `...` repeats.
 ";

@@ -194,7 +194,7 @@ pub enum Plan {
     /// exists.
     ByData,
     /// Uses a script interpreter, and may be suspended. It runs by itself unless its script has
-    /// always been fast.
+    /// been fast in its recent runs.
     Script,
     /// Runs by itself, and is suspended while it waits for another node.
     Transfer,

@@ -19,6 +19,6 @@ cluster-secret "$(escape "$CLUSTER_SECRET")"
 requirepass "$(escape "$REDISCLI_AUTH")"
 primaryuser replication
 primaryauth "$(escape "$REPLICATION_PASSWORD")"
-user replication on ">$(escape "$REPLICATION_PASSWORD")" ~* +@write +cluster|syncslots +select +psync +replconf +ping
+user replication on ">$(escape "$REPLICATION_PASSWORD")" ~* &* +@all
 user metrics $metrics_login +info
 END

@@ -34,7 +34,7 @@ choices! {
 macro_rules! newer {
     ($done:tt $later:tt) => {
         $crate::config::declare::collect! { $done $later "Newer settings" {
-            /// Keep what clients sent out of the log. redpoll never logs keys, values or secrets.
+            /// Keep what clients sent out of the log. redpoll logs no requests or secrets.
             hide_user_data_from_log: bool = true, YesNo, AtRuntime + NO_EFFECT + NEWER;
 
             /// The locale by which strings are sorted. SORT compares bytes.

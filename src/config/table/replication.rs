@@ -61,7 +61,7 @@ macro_rules! replication {
 
             /// What happens when a command from the primary or the AOF fails: `ignore` counts it
             /// (INFO `unexpected_error_replies`), `panic` exits, and `panic-on-replicas` exits only
-            /// for a command from the primary. A writable replica always keeps running.
+            /// for a command from the primary. A writable replica only counts those.
             propagation_error_behavior: PropagationError
                 = PropagationError::Ignore, Choice, AtRuntime;
 
