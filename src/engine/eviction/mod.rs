@@ -40,7 +40,8 @@ const NEAR: u64 = 32;
 const EVICTED_AHEAD_MAX: u64 = 128 * 1024;
 /// Usage may exceed the limit by `1 / SLACK` of it before writers ignore a round's time limit.
 const SLACK: u64 = 64;
-/// The most keys that a round evicts past its time limit. Even small ones take about 16 MB.
+/// A round continues past its time limit only up to this many keys. Even small ones take about 16
+/// MB.
 const OVERTIME_KEYS_MAX: usize = 256 * 1024;
 /// The number of keys evicted between two clock readings.
 const STRIDE: usize = 16;

@@ -11,8 +11,8 @@ const PRIOR_HITS: f32 = 4.0;
 const PRIOR_RATE: f32 = 0.05;
 /// The weight of a band's observations in the prior of the next band.
 const NEIGHBOR_WEIGHT: f32 = 0.7;
-/// The weights of [`recency_bonus`] for all keys, and for reused keys. Together they cost 0.7 %
-/// more misses on recorded traces.
+/// The weights of [`recency_bonus`] for all keys, and for reused keys. The bonus guards against
+/// outdated observations, at the cost of about 1 % more misses on recorded traces.
 const RECENCY: (f32, f32) = (0.5, 0.1);
 /// The weight for reused keys in a new cache, which has seen first reuses but no second ones yet.
 /// It decays four times as fast as the observations.

@@ -204,7 +204,7 @@ impl Lua {
     /// Runs a full garbage collection.
     #[cold]
     pub fn collect_garbage(&mut self) {
-        // SAFETY: a collection calls nothing of ours.
+        // SAFETY: the state is valid, and a collection calls none of our code but the allocator.
         unsafe { ffi::lua_gc(self.state, ffi::LUA_GCCOLLECT, 0) };
         self.settled = self.memory();
         self.shared.was_refused.set(false);

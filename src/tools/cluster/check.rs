@@ -33,7 +33,7 @@ struct Line {
     link: Option<&'static str>,
     /// How far a replica whose link is up is behind its primary.
     lag_bytes: Option<u64>,
-    /// The INFO field of that name, where `min-replicas-to-ack` is set.
+    /// The state of the guarantee (INFO `shard_promise`), if `min-replicas-to-ack` is set.
     shard_promise: Option<String>,
     /// The atomic slot migrations that the node is sending.
     migrations: Option<usize>,

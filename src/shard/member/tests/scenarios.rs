@@ -11,7 +11,8 @@ const P: usize = 0;
 const A: usize = 1;
 const B: usize = 2;
 
-/// Runs a scenario with all rules and without one. Only the second run must lose a write.
+/// Runs a scenario with all rules and then without `rule`. The first run must lose no write, and
+/// the second must lose one.
 fn needs(rule: Without, scenario: impl Fn(&mut World)) {
     let lost = |without| {
         let mut world = World::new(1, 3, 1, without);

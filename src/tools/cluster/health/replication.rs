@@ -144,7 +144,8 @@ impl Cluster<'_> {
         ))
     }
 
-    /// A replica's report about a primary without `min-replicas-to-ack`, which reports nothing.
+    /// A replica's report that its primary lacks `min-replicas-to-ack`. Such a primary does not
+    /// report the problem itself.
     fn unprotected_primary(&self, me: &Member, info: &Info) -> Option<Finding> {
         let primary = self.info(self.topology.member(me.primary?)?)?;
         let is_unreported = info.text("shard_problem") == "unprotected-primary"
