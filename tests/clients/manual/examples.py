@@ -58,13 +58,13 @@ def outage():
 
 @contextmanager
 def killing_blocked_clients():
-    """Kills each client that blocks on the first node, and then pushes an element to `{b}list`."""
+    """Kills each client in BLPOP on the first node, and then pushes an element to `{b}list`."""
     node = redis.Redis("127.0.0.1", int(PORTS["7001"]), password=os.environ["REDIS_PASSWORD"])
     done = threading.Event()
 
     def kill():
         while not done.wait(0.01):
-            for blocked in [it["id"] for it in node.client_list() if "b" in it["flags"]]:
+            for blocked in [it["id"] for it in node.client_list() if it["cmd"] == "blpop"]:
                 node.client_kill_filter(_id=blocked)
                 while node.client_list(client_id=[blocked]):
                     time.sleep(0.01)
