@@ -21,7 +21,14 @@
       diagram.element = element;
     }
     const mermaid = Reflect.get(globalThis, "mermaid");
-    mermaid.initialize({ startOnLoad: false, theme });
+    // Mermaid measures its labels, so the font must be there first.
+    await document.fonts.ready;
+    mermaid.initialize({
+      startOnLoad: false,
+      theme,
+      fontFamily: "Open Sans",
+      themeVariables: { fontSize: "14px" },
+    });
     await mermaid.run({ querySelector: ".diagram" });
     // The diagrams have moved the heading that the URL names.
     if (isFirst) document.querySelector(":target")?.scrollIntoView();

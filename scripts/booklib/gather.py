@@ -13,7 +13,7 @@ from pathlib import Path
 
 SUMMARY = Path("docs/SUMMARY.md")
 IMAGES = {".jpg", ".png", ".svg"}
-LANGUAGES = {".json": "json", ".service": "ini", ".toml": "toml", ".yaml": "yaml", ".yml": "yaml"}
+LANGUAGES = {".json": "json", ".service": "ini", ".yaml": "yaml", ".yml": "yaml"}
 # Code blocks and code spans match first, so that their content is not taken for a link.
 CODE_OR_LINK = re.compile(
     r"(?P<ticks>`+).*?(?<!`)(?P=ticks)(?!`)|\]\((?P<path>[^\s():#]+)(?=[)#])", re.DOTALL
