@@ -220,21 +220,25 @@ impl Node {
         Ok(Info::parse(&self.query("CLUSTER", "INFO")?).text("cluster_slots_assigned") == "0")
     }
 
-    /// Sends a command with one argument, and returns the text of its reply. Retries without a
-    /// timeout while the node replies LOADING, as it does at startup and during a full sync.
-    pub(super) fn query(&self, command: &str, what: &str) -> Result<String, LocalError> {
+    /// Sends a command. Retries without a timeout while the node replies LOADING, as it does at
+    /// startup and during a full sync.
+    fn call_when_loaded(&self, command: &[&str]) -> Result<Value, LocalError> {
         loop {
-            let answer = self.call(&[command, what]).map_err(|cause| {
-                failed(format!("could not send {command} {what} to {}", self.address), cause)
+            let answer = self.call(command).map_err(|cause| {
+                failed(format!("could not send {} to {}", command.join(" "), self.address), cause)
             })?;
-            match (answer.text(), answer.error()) {
-                (Some(text), _) => return Ok(String::from_utf8_lossy(text).into_owned()),
-                (_, Some(error)) if error.starts_with(b"LOADING ") => {
-                    std::thread::sleep(POLL_EVERY);
-                }
-                _ => return Err(self.refused(command, &answer)),
+            if !answer.error().is_some_and(|error| error.starts_with(b"LOADING ")) {
+                return Ok(answer);
             }
+            std::thread::sleep(POLL_EVERY);
         }
+    }
+
+    /// Sends a command with one argument, and returns the text of its reply.
+    pub(super) fn query(&self, command: &str, what: &str) -> Result<String, LocalError> {
+        let answer = self.call_when_loaded(&[command, what])?;
+        let text = answer.text().ok_or_else(|| self.refused(command, &answer))?;
+        Ok(String::from_utf8_lossy(text).into_owned())
     }
 
     /// Polls until `done` returns true. `what` describes the condition in the timeout error.
@@ -263,9 +267,7 @@ impl Node {
     }
 
     pub(super) fn expect_ok(&self, command: &[&str]) -> Result<(), LocalError> {
-        let answer = self.call(command).map_err(|cause| {
-            failed(format!("could not send {} to {}", command.join(" "), self.address), cause)
-        })?;
+        let answer = self.call_when_loaded(command)?;
         if answer == Value::ok() {
             return Ok(());
         }
