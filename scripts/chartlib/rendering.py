@@ -21,6 +21,9 @@ REFUSALS = {
     "resources.limits=null": "set resources.limits.memory",
     "tls.authClients=true": "needs tls.existingSecret",
     "config.requirepass=x": "config.requirepass conflicts",
+    "fullnameOverride=a.b": "a Service's name",
+    r"podLabels.app\.kubernetes\.io/name=x": "the selector's labels",
+    "readinessProbe=null": "missing property 'readinessProbe'",
     "preset=fast": "/preset",
     "replicaCount=3": "'replicaCount' not allowed",
 }
@@ -80,11 +83,12 @@ def check_variant(engine: Engine, values: Json, pods: int, settings: dict[str, s
     login = Login(passwords["password"], certificates if "tls" in values else None)
     eventually("the node answers", lambda: node.process.poll() is not None or login.call(node.ip, "PING"), pause=0.05)
     assert node.process.poll() is None, node.log.read_text()
-    found = {name: login.call(node.ip, "CONFIG", "GET", name)[1] for name in settings}
+    # A node that has no cluster yet runs admin commands only for this user.
+    replication = Login(passwords["replication-password"], login.certificates, "replication")
+    found = {name: replication.call(node.ip, "CONFIG", "GET", name)[1] for name in settings}
     assert found == settings, found
     login.connect(node.ip, GATEWAY_PORT).close()
     Login(passwords["metrics-password"], login.certificates, "metrics").info(node.ip, "server")
-    Login(passwords["replication-password"], login.certificates, "replication").call(node.ip, "PING")
 
 
 def main() -> None:

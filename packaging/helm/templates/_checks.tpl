@@ -17,6 +17,12 @@
 {{- if and .Values.tls.authClients (not .Values.tls.existingSecret) }}
   {{- fail "tls.authClients needs tls.existingSecret" }}
 {{- end }}
+{{- if not (regexMatch "^[a-z][-a-z0-9]*$" (include "redpoll.fullname" .)) }}
+  {{- fail "a Service's name begins with a letter, and has only a-z, 0-9 and dashes: set fullnameOverride" }}
+{{- end }}
+{{- if pick (.Values.podLabels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance" }}
+  {{- fail "podLabels must not replace the selector's labels" }}
+{{- end }}
 {{- range keys $cluster.config }}
   {{- if regexMatch "^(.*-port|port|dir|aclfile|requirepass|(primary|master)(user|auth)|availability-zone|autopilot-(seeds|shards|replicas)|cluster-(enabled|secret|announce-ip|announce-hostname))$" . }}
     {{- fail (printf "config.%s conflicts with the chart's own directives: see values.yaml" .) }}

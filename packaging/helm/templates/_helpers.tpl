@@ -15,7 +15,7 @@
 {{- end }}
 
 {{- define "redpoll.secretName" -}}
-{{ .Values.auth.existingSecret | default (include "redpoll.fullname" .) }}
+{{ .Values.auth.existingSecret | default (include "redpoll.fullname" .) | quote }}
 {{- end }}
 
 {{- define "redpoll.selectorLabels" -}}

@@ -36,11 +36,11 @@ spec:
       tlsConfig:
         serverName: {{ include "redpoll.host" $ }}
         ca:
-          secret: { name: {{ . }}, key: ca.crt }
+          secret: { name: {{ quote . }}, key: ca.crt }
         {{- if $.Values.tls.authClients }}
         cert:
-          secret: { name: {{ . }}, key: tls.crt }
-        keySecret: { name: {{ . }}, key: tls.key }
+          secret: { name: {{ quote . }}, key: tls.crt }
+        keySecret: { name: {{ quote . }}, key: tls.key }
         {{- end }}
       {{- end }}
 {{- end }}

@@ -57,7 +57,7 @@ spec:
         {{- with .Values.tls.existingSecret }}
         - name: tls
           secret:
-            secretName: {{ . }}
+            secretName: {{ quote . }}
         {{- end }}
   volumeClaimTemplates:
     - apiVersion: v1
