@@ -41,6 +41,7 @@ pub const IF: Command = Command::new(
         complexity: "O(N) where N is the number of nodes",
         arity: Arity::Exact(4),
         args: &[Arg::string("token"), Arg::string("step")],
+        plan: Plan::AllSlots,
         ..INTERNAL
     },
     take_step,
@@ -50,19 +51,29 @@ fn take_step(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     check_proof(cx)?;
     let token = serde_json::from_slice(args.bytes()?).map_err(|_| CmdError::Syntax)?;
     let step: Step = serde_json::from_slice(args.bytes()?).map_err(|_| CmdError::Syntax)?;
+    let command = step.command().map_err(|_| CmdError::Syntax)?;
     match step {
         Step::Meet { .. } => {}
         _ if is_loading(cx) => return Err(CmdError::Loading),
-        Step::Migrate { .. } => cluster::may_move_slots(cx)?,
+        Step::Migrate { slots, room, .. } => {
+            cluster::may_move_slots(cx)?;
+            let all = cx.db.all_slots(args.plan())?;
+            let is_moved =
+                |slot: &Slot| slots.iter().any(|it| (it.0..=it.1).contains(&slot.number()));
+            let sizes = Slot::all().filter(is_moved).map(|slot| all.slot_size(slot).1);
+            if room.is_some_and(|room| sizes.sum::<u64>() > room) {
+                return Err(CmdError::text("OOM The target lacks the memory: raise maxmemory"));
+            }
+        }
         _ => {}
     }
-    post(cx, Some((token, step.command().map_err(|_| CmdError::Syntax)?)))
+    post(cx, Some((token, command)))
 }
 
 pub const FUNCTIONS: Command = Command::new(
     CommandSpec {
         name: "peer|functions",
-        summary: "Give a new shard the function libraries of the autopilot's coordinator",
+        summary: "Give function libraries to a shard that is new or has none",
         complexity: "O(N) where N is the number of functions on the payload",
         arity: Arity::Exact(3),
         flags: INTERNAL
@@ -76,7 +87,8 @@ pub const FUNCTIONS: Command = Command::new(
     |cx, args| {
         check_proof(cx)?;
         let view = cx.view.ok_or(CmdError::ClusterDisabled)?;
-        if Slot::all().filter(|slot| view.is_mine(*slot)).count() > 1 {
+        let is_new = Slot::all().filter(|slot| view.is_mine(*slot)).count() <= 1;
+        if !is_new && !cx.server.functions.sources().is_empty() {
             return Err(CmdError::text(OUTDATED));
         }
         let payload = args.bytes()?;
@@ -152,6 +164,9 @@ fn post(cx: &mut Ctx<'_>, command: Option<(Token, Admin)>) -> CmdResult<Reply> {
         verdict: server.autopilot.verdict(settings).unwrap_or_default(),
         is_loading: is_loading(cx),
         has_keys: !cluster::local_key_stats(cx, 0).is_empty,
+        is_login_refused: link_problem.as_ref().is_some_and(|it| {
+            ["NOAUTH", "WRONGPASS", "NOPERM"].iter().any(|code| it.contains(code))
+        }),
         link_problem,
         shared_version: server.autopilot.overlay.load().document.version,
         used_memory: server.read_memory(cx.now).allocated,

@@ -81,8 +81,7 @@ fn take_every_step(fleet: &mut Fleet, fault: Fault) {
 
 fn loses_no_write(fault: Fault) {
     let mut fleet = Fleet::formed(1, 2, DURABLE);
-    let library = "#!lua name=lib\nredis.register_function('f', function() return 8 end)";
-    assert_eq!(fleet.client().call(&["FUNCTION", "LOAD", library]).text(), "lib");
+    fleet.load_function();
     fleet.add(3);
     fleet.start(3..6);
     let (stop, ports) = (&AtomicBool::new(false), fleet.nodes.iter().map(|it| it.port()));

@@ -125,6 +125,11 @@ impl Fleet {
         self.shards_seen_by(self.running().next().expect("a node runs"))
     }
 
+    pub fn load_function(&self) {
+        let library = "#!lua name=lib\nredis.register_function('f', function() return 8 end)";
+        assert_eq!(self.client().call(&["FUNCTION", "LOAD", library]).text(), "lib");
+    }
+
     pub fn client(&self) -> Client {
         gateway::client(self.running().next().expect("a node runs"))
     }

@@ -1,8 +1,9 @@
 //! The replacement of lost nodes.
 
 use support::shards::tool;
+use support::{TestServer, eventually};
 
-use super::fleet::{DURABLE, Fleet};
+use super::fleet::{DURABLE, Fleet, reports};
 
 #[test]
 fn node_without_its_disk_is_replaced() {
@@ -35,8 +36,11 @@ fn spare_replaces_a_dead_node_which_later_returns() {
     fleet.add(1);
     fleet.start([3]);
     fleet.wait_for_shape(1, 2);
+    let removals = |fleet: &Fleet| fleet.nodes[3].log().matches("node removed").count();
+    let before = removals(&fleet);
     fleet.start([dead]);
     fleet.wait_for_shape(1, 3);
+    assert_eq!(removals(&fleet), before, "the node has returned during its ban");
     fleet.wait_for("ok", "does not need node-3");
     fleet.client().check("GET k => v");
 }
@@ -60,4 +64,48 @@ fn keys_from_a_snapshot_older_than_a_migration_wait_for_an_operator() {
     fleet.wait_for_shape(3, 0);
     assert_eq!(fleet.nodes[3].client().run("DBSIZE").int(), 0);
     keys().for_each(|key| fleet.client().check(&format!("GET {key} => new")));
+}
+
+#[test]
+fn shard_that_restarts_without_data_gets_the_functions_again() {
+    let mut fleet = Fleet::formed(3, 0, "");
+    fleet.load_function();
+    // The coordinator gets them from the third shard, and the second from the coordinator.
+    for shard in &fleet.shards()[..2] {
+        fleet.nodes[shard[0]].kill();
+        fleet.start([shard[0]]);
+    }
+    let has_library = |node: &TestServer| {
+        node.client().run("INFO memory").text().contains("number_of_libraries:1")
+    };
+    eventually("all have the library", || fleet.nodes.iter().all(has_library));
+}
+
+#[test]
+fn refused_replication_login_is_reported() {
+    let mut fleet = Fleet::new(1, 2, &format!("{DURABLE} --primaryuser nobody --primaryauth x"));
+    fleet.start(0..3);
+    fleet.wait_for("blocked", "correct primaryuser and primaryauth");
+    fleet.set("primaryuser", "default");
+    fleet.wait_for_shape(1, 2);
+}
+
+#[test]
+fn check_and_fix_promote_a_restarted_replica_beside_an_empty_replacement() {
+    let mut fleet = Fleet::formed(3, 1, "--appendonly yes --appendfsync always");
+    fleet.set("cluster-replica-validity-factor", 10);
+    fleet.client().check("MSET a 1 b 2 c 3 d 4 e 5 f 6 g 7 h 8 => +OK\nWAITAOF 1 1 0 => 1");
+    let has_keys = |it: &Vec<usize>| fleet.nodes[it[0]].client().run("DBSIZE").int() > 0;
+    let shard = fleet.shards().into_iter().find(has_keys).expect("a shard with keys");
+    fleet.nodes[shard[1]].kill();
+    fleet.wipe([shard[0]]);
+    fleet.start(shard.clone());
+    let replica = &fleet.nodes[shard[1]];
+    eventually("it is blocked", || reports(replica, "blocked", "no replica has taken over"));
+    let output = tool(&format!("check {}", replica.address())).1;
+    assert!(output.contains("the keys of its own files"), "{output}");
+    let (is_ok, output) = tool(&format!("fix --yes --give-up-lost {}", replica.address()));
+    assert!(is_ok, "{output}");
+    fleet.wait_for_shape(3, 1);
+    fleet.client().check("DBSIZE => 8");
 }

@@ -6,8 +6,7 @@ use super::fleet::{DURABLE, Fleet, under_writes};
 
 fn grow_and_shrink(mut fleet: Fleet, (small, large): (usize, usize), replicas: usize) {
     let (kept, all) = (small * (replicas + 1), large * (replicas + 1));
-    let library = "#!lua name=lib\nredis.register_function('f', function() return 8 end)";
-    assert_eq!(fleet.client().call(&["FUNCTION", "LOAD", library]).text(), "lib");
+    fleet.load_function();
     // No node fails here, so a stalled machine must not cause a failover.
     fleet.set("cluster-node-timeout", 30_000);
     under_writes(fleet.client(), || {
@@ -54,4 +53,22 @@ fn slots_stay_while_the_autopilot_is_paused_or_memory_is_short() {
     assert_eq!(fleet.shards().len(), 4);
     fleet.set("maxmemory", 0);
     fleet.wait_for_shape(3, 0);
+}
+
+#[test]
+fn one_large_slot_causes_no_eviction_at_its_target() {
+    let mut fleet = Fleet::formed(4, 0, "--maxmemory-policy volatile-lru");
+    // Each node gets one value. That of the last node fits only if it is thought to be spread out.
+    for (node, megabytes) in fleet.nodes.iter().zip([20, 20, 20, 24]) {
+        let mut client = node.client();
+        let key = (0..).find(|key| client.run(&format!("SET {key} v EX 9999")).is_ok());
+        let (key, offset) = (key.expect("a key"), megabytes << 20);
+        assert_eq!(client.run(&format!("SETRANGE {key} {offset} v")).int(), offset + 1);
+    }
+    fleet.set("maxmemory", "44mb");
+    fleet.set("autopilot-shards", 3);
+    fleet.wait_for("blocked", "The target lacks the memory");
+    fleet.set("maxmemory", 0);
+    fleet.wait_for_shape(3, 0);
+    fleet.client().check("DBSIZE => 4");
 }

@@ -85,7 +85,10 @@ fn every_link_and_path_in_the_docs_exists() {
 fn broken_links_and_paths_are_found() {
     let files = ["src/base/rng.rs".to_owned()];
     let broken = |text: &str| broken_references("docs/page.md", text, &files).len();
-    assert_eq!(broken("# A `b`, c\n[x](#a-b-c) [y](../README.md#limits) [z](https://a.example)"), 0);
+    assert_eq!(
+        broken("# A `b`, c\n[x](#a-b-c) [y](../README.md#limits) [z](https://a.example)"),
+        0
+    );
     assert_eq!(broken("[x](#missing) [y](missing.md) [z](../README.md#missing)"), 3);
     assert_eq!(broken("`src/base/rng.rs` `base/` `rng.rs` `src/base` `/etc/` `bytes/s`"), 0);
     assert_eq!(broken("`src/rng.rs` `ase/` `other.rs` `scripts/gone --flag`"), 4);

@@ -35,16 +35,18 @@ pub(super) fn plan(inventory: &Inventory<'_>) -> Option<Plan> {
     let slot_bytes = (from.local.used_memory / has.max(1) as u64).max(1);
     let most = if to.me.slots.is_empty() { 1 } else { BATCH_SLOTS.max(BATCH_BYTES / slot_bytes) };
     let slots: SlotSet = slots.iter().take(most as usize).collect();
-    let needed = to.local.used_memory.saturating_add(slot_bytes.saturating_mul(slots.len() as u64));
-    // A cache's shards are normally full, and only draining a shard reduces its total capacity.
-    if (1..needed).contains(&to.local.maxmemory) && (is_draining || !to.local.evicts_any_key) {
+    // A cache fills every shard by itself, and loses no memory unless a shard is drained.
+    let is_limited = to.local.maxmemory > 0 && (is_draining || !to.local.evicts_any_key);
+    let room = is_limited.then(|| to.local.maxmemory.saturating_sub(to.local.used_memory));
+    // This assumes slots of equal size. Only the source knows their real size, and checks again.
+    if room.is_some_and(|room| slot_bytes.saturating_mul(slots.len() as u64) > room) {
         let remedy = "raise maxmemory or autopilot-shards, or delete keys";
         let reason = format!("{target} lacks the memory for the slots of {source}: {remedy}");
         return Some(State::Blocked.because(reason).into());
     }
     let slots = ranges(&slots).iter().map(|it| (it.0.number(), it.1.number())).collect();
     let doing = format!("moving slots from {source}, which has {has}, to {target}");
-    Some(Plan::step(from, Step::Migrate { to: to.me.id, slots }, doing))
+    Some(Plan::step(from, Step::Migrate { to: to.me.id, slots, room }, doing))
 }
 
 /// Of the moves that balance the cluster, those for the shard with the fewest slots.

@@ -12,6 +12,7 @@ use crate::base::{Millis, NodeId};
 /// The number of attempts at one step after which the autopilot asks for an operator.
 const ATTEMPTS_MAX: u32 = 3;
 const PAUSED: &str = "run CONFIG SET autopilot-paused no to continue";
+const BANNED: &str = "this node was forgotten, and rejoins when cluster-blacklist-ttl has passed";
 
 #[derive(Clone, Copy, Debug)]
 pub struct Timeouts {
@@ -25,8 +26,8 @@ pub struct Timeouts {
 pub struct Decision {
     pub verdict: Verdict,
     pub order: Option<Order>,
-    /// Orders for this node itself, whose results do not matter.
-    pub meetings: Vec<Order>,
+    /// Orders that any node may send, and whose results do not matter.
+    pub repairs: Vec<Order>,
 }
 
 /// The attempts at the latest step.
@@ -36,6 +37,8 @@ struct Attempts {
     count: u32,
     next_at: Millis,
     error: Option<String>,
+    /// The verdict after too many attempts. It stays while the next attempt runs.
+    alarm: Option<Verdict>,
 }
 
 #[derive(Debug, Default)]
@@ -45,6 +48,8 @@ pub struct Pilot {
     dead_since: BTreeMap<NodeId, Millis>,
     blocked_since: Option<Millis>,
     attempts: Option<Attempts>,
+    /// Since when each primary with slots has had no functions, while this one has some.
+    without_functions: BTreeMap<NodeId, Millis>,
 }
 
 impl Pilot {
@@ -61,18 +66,24 @@ impl Pilot {
             return Decision {
                 verdict: State::Waiting.because(reason),
                 order: None,
-                meetings: vec![],
+                repairs: vec![],
             };
         };
         let dead = me.others.iter().filter(|it| it.is_failing && poll.get(it.id).is_none());
         let since = |it: &Entry| (it.id, self.dead_since.get(&it.id).copied().unwrap_or(now));
         self.dead_since = dead.map(since).collect();
-        let (clusters, mut meetings) = (poll.clusters(), reconnections(me, poll));
+        let (clusters, mut repairs) = (poll.clusters(), reconnections(me, poll));
+        repairs.extend(self.restore_functions(now, me, poll));
         let mut plan = match &clusters[..] {
             _ if me.local.is_paused => paused(me).into(),
+            // The others would forget it again after each MEET, and its shard would lose a member.
+            _ if is_banned(me, poll) => {
+                repairs.clear();
+                State::Waiting.because(BANNED).into()
+            }
             [] => self.found(me, poll, founding),
             [cluster] if me.is_empty() => {
-                meetings.extend(cluster.iter().map(|it| Order::new(me, poll.meeting(it))));
+                repairs.extend(cluster.iter().map(|it| Order::new(me, poll.meeting(it))));
                 let advice = "if this lasts, check the cluster bus ports";
                 let joining = State::Working.because(format!("joining the cluster; {advice}"));
                 // A node learns of no slots while all their owners are down.
@@ -80,7 +91,7 @@ impl Pilot {
                 verdicts.find(|it| it.state == State::Blocked).cloned().unwrap_or(joining).into()
             }
             _ => match poll.coordinator_of(me).filter(|it| it.me.id != me.me.id) {
-                Some(it) if clusters.len() == 1 => return self.follow(me, it, meetings),
+                Some(it) if clusters.len() == 1 => return self.follow(me, it, repairs),
                 _ => self.coordinate(now, me, poll, timeouts.replace_after),
             },
         };
@@ -93,7 +104,7 @@ impl Pilot {
             ));
         }
         let verdict = self.delay_alarm(now, plan.verdict, timeouts.node_timeout);
-        Decision { verdict, order: plan.order, meetings }
+        Decision { verdict, order: plan.order, repairs }
     }
 
     /// Records that the node has refused the latest order, or has not answered.
@@ -108,7 +119,7 @@ impl Pilot {
         }
     }
 
-    fn follow(&mut self, me: &Status, coordinator: &Status, meetings: Vec<Order>) -> Decision {
+    fn follow(&mut self, me: &Status, coordinator: &Status, repairs: Vec<Order>) -> Decision {
         (self.attempts, self.blocked_since) = (None, None);
         let verdict = match &coordinator.local {
             it if it.shape == me.local.shape || it.verdict.state == State::Blocked => {
@@ -116,7 +127,21 @@ impl Pilot {
             }
             _ => reconcile::other_shape(coordinator, me),
         };
-        Decision { verdict, order: None, meetings }
+        Decision { verdict, order: None, repairs }
+    }
+
+    /// Gives this primary's functions to primaries that have none, as after a restart without data
+    /// files. It waits first, so that it does not undo a FUNCTION FLUSH that is still on its way.
+    fn restore_functions(&mut self, now: Millis, me: &Status, poll: &Poll) -> Vec<Order> {
+        let owners = me.others.iter().filter(|it| it.slot_count() > 1 && !it.is_failing);
+        let is_source = me.local.functions != 0 && me.me.slot_count() > 1 && me.has_lease;
+        let lacking = owners.filter_map(|it| poll.get(it.id)).filter(|it| {
+            is_source && !me.local.is_paused && it.local.functions == 0 && !it.local.is_loading
+        });
+        let since = |id| (id, self.without_functions.get(&id).copied().unwrap_or(now));
+        self.without_functions = lacking.map(|it| since(it.me.id)).collect();
+        let due = self.without_functions.iter().filter(|it| now.since(*it.1) >= Token::LIFETIME);
+        due.filter_map(|it| Some(Order::new(poll.get(*it.0)?, Step::CopyFunctions))).collect()
     }
 
     /// Founds the cluster after two polls, between which this node has published its `is_founding`
@@ -167,8 +192,14 @@ impl Pilot {
         let Verdict { state, reason: doing } = plan.verdict.clone();
         self.attempts
             .take_if(|it| state == State::Ok || (plan.order.is_some() && it.doing != doing));
-        let Some(order) = &plan.order else { return };
-        let first = Attempts { doing, count: 0, next_at: now, error: None };
+        let Some(order) = &plan.order else {
+            let alarm = self.attempts.as_ref().and_then(|it| it.alarm.clone());
+            if let Some(alarm) = alarm.filter(|_| state == State::Working) {
+                plan.verdict = alarm;
+            }
+            return;
+        };
+        let first = Attempts { doing, count: 0, next_at: now, error: None, alarm: None };
         let attempts = self.attempts.get_or_insert(first);
         if attempts.count >= ATTEMPTS_MAX {
             let source = poll.get(order.to).filter(|_| matches!(order.step, Step::Migrate { .. }));
@@ -179,6 +210,7 @@ impl Pilot {
                 attempts.doing,
                 error.unwrap_or("it has no effect")
             ));
+            attempts.alarm = Some(plan.verdict.clone());
             self.blocked_since = Some(Millis::ZERO);
         }
         if now < attempts.next_at {
@@ -201,6 +233,10 @@ impl Pilot {
             _ => verdict,
         }
     }
+}
+
+fn is_banned(me: &Status, poll: &Poll) -> bool {
+    poll.all().any(|node| node.banned.contains(&me.me.id))
 }
 
 fn paused(node: &Status) -> Verdict {

@@ -54,9 +54,13 @@ fn add_replica(inventory: &Inventory<'_>) -> Option<Plan> {
     let is_due =
         |it: &&Shard<'_>| inventory.missing() == 0 || (it.slots > 0 && !inventory.is_forming());
     let shards = inventory.incomplete().filter(is_due).filter(|it| it.primary.live.is_some());
-    let shard =
-        shards.min_by_key(|it| if it.slots > 0 { it.kept().count() } else { usize::MAX })?;
     let free = free_nodes(inventory);
+    // Nodes arrive one by one, so each goes to a shard that lacks its zone.
+    let overlap = |shard: &Shard<'_>| free.iter().map(|it| shard.kept_in(&it.me.zone)).min();
+    let shard = shards.min_by_key(|it| match it.slots > 0 {
+        true => (it.kept().count(), overlap(it)),
+        false => (usize::MAX, None),
+    })?;
     // On a tie, draw from the largest zone, or the last shard would get two nodes from that zone.
     let node = free.iter().min_by_key(|node| {
         let zone = &node.me.zone;
@@ -148,12 +152,19 @@ fn forget(inventory: &Inventory<'_>) -> Option<Plan> {
     Some(Plan::step(on, Step::Forget(entry.id), doing))
 }
 
-/// A problem that the autopilot could solve only at the risk of data loss.
+/// A problem that needs an operator, mostly because its remedy may give up data.
 pub(super) fn damage(inventory: &Inventory<'_>) -> Option<Verdict> {
     let of_shard = |shard: &Shard<'_>| {
         let name = shard.name();
         let is_target = inventory.targets.iter().any(|it| std::ptr::eq(it, shard));
+        let mut live = shard.members.iter().filter_map(|member| member.live);
+        let refused = live.find(|node| node.local.is_login_refused);
         match shard.primary.live {
+            Some(_) if refused.is_some() => Some(format!(
+                "{} cannot log in to its primary {name}: correct primaryuser and primaryauth, or \
+                 that user's permissions",
+                refused?.me.name()
+            )),
             None if shard.slots > 0 && shard.primary.entry.is_failing => Some(format!(
                 "the primary {name} is down, and no replica has taken over: start its shard's \
                  nodes, or run `redpoll cluster check` for the ways to go on without them"

@@ -104,10 +104,12 @@ pub struct Local {
     pub has_keys: bool,
     /// On a replica whose link to its primary is down: the reason.
     pub link_problem: Option<String>,
+    /// That reason is the user or password for replication.
+    pub is_login_refused: bool,
     pub used_memory: u64,
     pub maxmemory: u64,
     pub evicts_any_key: bool,
-    /// A digest of the function libraries.
+    /// A digest of the function libraries, or 0 if it has none.
     pub functions: u64,
     /// The version of the shared configuration.
     pub shared_version: crate::config::shared::Version,
@@ -155,6 +157,8 @@ impl Token {
 pub struct Status {
     pub me: Entry,
     pub others: Vec<Entry>,
+    /// The nodes that it has forgotten lately, and tells the others to forget.
+    pub banned: BTreeSet<NodeId>,
     pub token: Token,
     pub has_lease: bool,
     pub membership: Option<Membership>,
@@ -176,6 +180,7 @@ impl Status {
         let mut status = Status {
             me: Entry::of(table.me()),
             others: others.map(Entry::of).collect(),
+            banned: machine.banned().collect(),
             token: Token::default(),
             has_lease: now < machine.lease(),
             membership: machine.shard_report().map(Membership::of),

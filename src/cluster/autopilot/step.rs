@@ -31,6 +31,8 @@ pub enum Step {
     Migrate {
         to: NodeId,
         slots: Vec<(u16, u16)>,
+        /// The source refuses the step if these slots have more bytes.
+        room: Option<u64>,
     },
 }
 
@@ -52,7 +54,7 @@ impl Step {
             Step::Forget(node) => Admin::Forget(node.to_string()),
             Step::Failover => Admin::Failover(Failover::Ask),
             Step::CopyFunctions => return Err(AdminError::Syntax),
-            Step::Migrate { to, slots } => {
+            Step::Migrate { to, slots, .. } => {
                 let ranges = slots.iter().map(|(first, last)| format!("{first} {last} "));
                 let line = format!("SLOTSRANGE {}NODE {to}", ranges.collect::<String>());
                 let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();

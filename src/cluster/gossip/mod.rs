@@ -117,6 +117,10 @@ impl Bus {
         self.blacklist.insert(id, until);
     }
 
+    pub fn banned(&self) -> impl Iterator<Item = NodeId> {
+        self.blacklist.keys().copied()
+    }
+
     pub fn is_banned(&self, id: NodeId) -> bool {
         self.blacklist.contains_key(&id)
     }

@@ -181,6 +181,11 @@ impl Machine {
         self.log.conflicts()
     }
 
+    /// The nodes that were forgotten less than `cluster-blacklist-ttl` ago.
+    pub fn banned(&self) -> impl Iterator<Item = NodeId> {
+        self.bus.banned()
+    }
+
     /// This node's slots that are MIGRATING to a shard of which it knows no primary.
     #[must_use]
     pub fn slots_without_target(&self) -> SlotSet {

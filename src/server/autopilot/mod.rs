@@ -104,7 +104,7 @@ impl Driver {
             let reason = format!("this node cannot copy the shared configuration ({error})");
             decision.verdict = State::Waiting.because(reason + ": remove the cause");
             // A new node must have the users before it joins.
-            decision.meetings.retain(|_| view.size > 0);
+            decision.repairs.retain(|_| view.size > 0);
         }
         server.autopilot.is_founding.store(self.pilot.is_founding(), Ordering::SeqCst);
         let state = decision.verdict.state;
@@ -122,13 +122,13 @@ impl Driver {
                 }
             }
         }
-        for meeting in &decision.meetings {
-            drop(self.send(server, meeting).await);
+        for repair in &decision.repairs {
+            drop(self.send(server, repair).await);
         }
         match state {
             _ if decision.order.is_some() || self.pilot.is_founding() => SOON,
             _ if server.conditions.load().contains(Condition::USERS_UNCONFIRMED) => BUSY,
-            State::Ok if decision.meetings.is_empty() => IDLE,
+            State::Ok if decision.repairs.is_empty() => IDLE,
             _ => BUSY,
         }
     }

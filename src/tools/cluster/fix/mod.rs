@@ -134,7 +134,9 @@ fn repairs_and_moves(
     }
     let mut repairs = plan(topology, &strays, &abandoned);
     repairs.iter_mut().for_each(|repair| repair.slots = repair.slots.without(&unsettled));
-    repairs.retain(|repair| !repair.slots.is_empty());
+    // No node needs to learn of an owner that does not answer, and is about to be replaced.
+    let is_moot = |kind| matches!(kind, Kind::Learn(owner) if topology.node(owner).is_none());
+    repairs.retain(|repair| !(repair.slots.is_empty() || is_moot(repair.kind)));
     for repair in repairs.iter_mut().filter(|_| options.delete_stray_keys) {
         if let Kind::Bring(owner) = repair.kind {
             repair.kind = Kind::Delete(owner);
@@ -235,8 +237,8 @@ impl Promotion<'_> {
 
     fn line(&self) -> Line {
         let caveat = match (self.has_copy, self.has_quorum) {
-            (false, true) => ", WITHOUT a copy of its data",
-            (false, false) => ", WITHOUT a copy of its data or a quorum (GIVE-UP-DATA)",
+            (false, true) => ", WITHOUT a current copy of its data",
+            (false, false) => ", WITHOUT a current copy of its data or a quorum (GIVE-UP-DATA)",
             (true, false) => ", WITHOUT a quorum (GIVE-UP-DATA): acknowledged writes may be lost",
             (true, true) => "",
         };

@@ -46,6 +46,8 @@ fn silent(topology: &Topology, statuses: &Statuses, found: &mut Vec<Finding>) {
         let has_copy =
             |node: &&Member| info(node).is_none_or(|it| promotion::has_copy(topology, node, &it));
         let replica = topology.replicas(seen.id).find(has_copy);
+        let has_loaded_keys =
+            |node| info(node).is_some_and(|it| it.keys() > 0 && it.never_synced());
         let no_quorum = (topology.replicas(seen.id).filter(|_| !seen.slots.is_empty()))
             .map(|replica| promotion::missing_quorum(topology, &info(replica)?, info))
             .reduce(Option::and)
@@ -59,6 +61,10 @@ fn silent(topology: &Topology, statuses: &Statuses, found: &mut Vec<Finding>) {
             _ if seen.slots.is_empty() => "start it, or use `replace-node` or `del-node`",
             _ if no_quorum.is_some() => promotion::NO_QUORUM_REMEDY,
             Some(_) => "start it, or promote its replica with `failover --force` or `replace-node`",
+            None if topology.replicas(seen.id).any(has_loaded_keys) => {
+                "start it with its data, or use `fix --give-up-lost` to promote its replica, which \
+                 has only the keys of its own files"
+            }
             None => {
                 "no replica has its keys: start it with its data, or accept the loss with `fix \
                  --give-up-lost`"

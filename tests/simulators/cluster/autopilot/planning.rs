@@ -19,6 +19,10 @@ fn nodes(shards: u16, replicas: u16) -> Vec<Status> {
 
 /// The coordinator's decision, when all nodes know each other's state.
 fn decide(nodes: &[Status]) -> (State, Option<Order>) {
+    round(&mut Pilot::default(), 1, nodes)
+}
+
+fn round(pilot: &mut Pilot, now: u64, nodes: &[Status]) -> (State, Option<Order>) {
     let mut poll = Poll::default();
     for node in nodes {
         let others = nodes.iter().filter(|it| it.me.id != node.me.id).map(|it| it.me.clone());
@@ -26,8 +30,8 @@ fn decide(nodes: &[Status]) -> (State, Option<Order>) {
     }
     let me = nodes.iter().find_map(Status::coordinator).expect("slot 0 has an owner").id;
     let timeouts = Timeouts { replace_after: Millis(1000), node_timeout: Millis::ZERO };
-    let decision = Pilot::default().decide(Millis(1), me, &poll, timeouts);
-    (decision.verdict.state, decision.order)
+    let mut decision = pilot.decide(Millis(now), me, &poll, timeouts);
+    (decision.verdict.state, decision.order.or(decision.repairs.pop()))
 }
 
 /// All ways to put nodes into zones of equal size, up to the zones' names.
@@ -153,5 +157,43 @@ fn a_migration_must_fit_into_maxmemory_unless_a_cache_is_balanced() {
         (nodes[0].local.used_memory, nodes[1].local.used_memory) = (4000 << 20, 12384 << 20);
         (nodes[0].local.maxmemory, nodes[0].local.evicts_any_key) = (maxmemory, evicts);
         assert_eq!(moved(&nodes), if fits { Ok(256) } else { Err(State::Blocked) });
+    }
+}
+
+#[test]
+fn a_replica_that_arrives_alone_goes_to_the_shard_that_lacks_its_zone() {
+    for zone in 0..3 {
+        let mut nodes = owners(3, &[5461, 5461, 5462, 0, 0, 0, 0]);
+        for (at, zone) in [0, 1, 2, 1, 2, 0, zone].into_iter().enumerate() {
+            let primary = (3..6).contains(&at).then(|| nodes[at - 3].me.id);
+            let node = &mut nodes[at];
+            (node.me.primary, node.me.is_replica) = (primary, primary.is_some());
+            (node.me.zone, node.local.shape) =
+                (zone.to_string(), Some(Shape { shards: 3, replicas: 2 }));
+        }
+        let step = decide(&nodes).1.expect("a step").step;
+        assert_eq!(step, Step::Replicate(nodes[(zone + 1) % 3].me.id));
+    }
+}
+
+#[test]
+fn a_migration_that_keeps_failing_is_blocked_also_during_its_attempts() {
+    let (mut nodes, mut pilot) = (owners(2, &[16000, 384]), Pilot::default());
+    for number in 0..10 {
+        nodes[0].is_migrating = number % 2 == 1;
+        let state = round(&mut pilot, 10_000 * number, &nodes).0;
+        assert_eq!(state, if number < 6 { State::Working } else { State::Blocked }, "{number}");
+    }
+    assert_eq!(round(&mut pilot, 100_000, &owners(2, &[8192, 8192])).0, State::Ok);
+}
+
+#[test]
+fn functions_are_restored_only_after_a_flush_would_have_reached_all_shards() {
+    let (mut nodes, mut pilot) = (owners(2, &[8192, 8192]), Pilot::default());
+    for (now, functions, copies) in
+        [(0, 1, 0), (4999, 1, 0), (5000, 1, 1), (5001, 0, 0), (6000, 1, 0)]
+    {
+        nodes[0].local.functions = functions;
+        assert_eq!(usize::from(round(&mut pilot, now, &nodes).1.is_some()), copies, "at {now}");
     }
 }

@@ -200,6 +200,7 @@ impl Fleet {
             let mut others = self.status(*node).others.into_iter();
             others.all(|it| it.is_connected && !it.is_failing && ip_of(it.id) == Some(&it.ip))
         };
+        let functions = |node| self.status(node).local.functions;
         let is_weak = |node: &usize| match world.stored(*node) {
             store if self.setup.acks > 0 => store.problem().is_some(),
             store => store.upstream.is_some() && !store.link.iter().any(|link| link.is_up()),
@@ -215,6 +216,8 @@ impl Fleet {
             "the slots are uneven"
         } else if nodes.iter().filter(|it| self.serves_slots(**it)).any(is_weak) {
             "a shard is not healthy"
+        } else if owners.iter().any(|it| functions(*it) != functions(owners[0])) {
+            "a shard lacks the functions"
         } else if !self.commands.is_empty() || !owners.iter().all(|it| world.takes_writes(*it)) {
             "a command is on its way, or a primary does not serve"
         } else if nodes.iter().any(|it| world.stored(*it).is_shutting_down) {

@@ -207,7 +207,7 @@ impl Fleet {
         driver.rounds += 1;
         driver.pause = match state {
             _ if decision.order.is_some() || driver.pilot.is_founding() => SOON,
-            State::Ok if decision.meetings.is_empty() => IDLE,
+            State::Ok if decision.repairs.is_empty() => IDLE,
             _ => BUSY,
         };
         if driver.verdict(driver.basis.1) != Some(&decision.verdict) {
@@ -222,7 +222,7 @@ impl Fleet {
             self.coordinator = Some((node, now));
             self.check_verdict(status, state);
         }
-        Phase::Sending(decision.order.into_iter().chain(decision.meetings).collect())
+        Phase::Sending(decision.order.into_iter().chain(decision.repairs).collect())
     }
 
     fn send(&mut self, from: usize, order: Order, rest: VecDeque<Order>) -> Phase {
@@ -299,7 +299,9 @@ impl Fleet {
                 Err("LOADING".to_owned())
             }
             Step::CopyFunctions if status.me.is_replica => Err("READONLY".to_owned()),
-            Step::CopyFunctions if self.world.slot_count(to) <= 1 => {
+            Step::CopyFunctions
+                if self.world.slot_count(to) <= 1 || status.local.functions == 0 =>
+            {
                 let [from, to] = [from, to].map(|node| self.world.stored(node).data.lineage());
                 self.functions.insert(to, self.functions.get(&from).copied().unwrap_or(0));
                 Ok(())

@@ -207,8 +207,9 @@ impl Fleet {
     /// Acts as `redpoll cluster fix --delete-stray-keys`, if the autopilot names that remedy.
     fn delete_stray_keys(&mut self) {
         for node in self.world.running() {
-            let me = self.world.machine(node).table().me();
+            let table = self.world.machine(node).table();
             let slots = self.world.stored(node).data.keys.keys().copied().map(slot_of);
+            let (me, slots) = (table.me(), slots.chain(table.importing.keys().copied()));
             let stray: SlotSet = slots.filter(|slot| !me.slots.contains(*slot)).collect();
             let is_advised = self.status(node).local.verdict.reason.contains("--delete-stray-keys");
             if me.is_primary() && !stray.is_empty() && is_advised {
