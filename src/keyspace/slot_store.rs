@@ -93,7 +93,7 @@ impl Tally {
         self.forget_elements(|| entry.next_element_expiry());
     }
 
-    /// Undoes the count of [`Tally::note_elements`] for a collection.
+    /// Stops counting a collection that [`Tally::note_elements`] counted.
     #[inline]
     pub fn forget_elements(&mut self, next: impl FnOnce() -> Millis) {
         if self.subexpiry != 0 && next() < Millis::MAX {

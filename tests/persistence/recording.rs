@@ -37,7 +37,7 @@ impl Recording {
         fs::write(to, fs::read(self.path(from)).expect("a recorded file")).expect("a copy");
     }
 
-    /// Gives `nodes` the files in `shard/`, whose nodes had the ports from `first` on.
+    /// Copies the recorded files in `shard/` to `nodes`. The recorded ports start at `first`.
     pub fn copy_shard(&self, first: u16, nodes: &[TestServer]) {
         let own = |(old, node): (u16, &TestServer)| {
             [(old, node.port()), (old + 10_000, node.port() + 10_000)]

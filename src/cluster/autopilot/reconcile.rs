@@ -257,7 +257,11 @@ fn move_replica(inventory: &Inventory<'_>) -> Option<Plan> {
 fn unready(inventory: &Inventory<'_>) -> Option<Verdict> {
     if inventory.missing() > 0 {
         let (missing, all) = (inventory.missing(), inventory.shape.nodes());
-        let reason = format!("the cluster lacks {missing} of its {all} nodes: start them");
+        let silent = inventory.poll.silent.first().map_or(String::new(), |it| format!(" ({it})"));
+        let reason = format!(
+            "the cluster lacks {missing} of its {all} nodes{silent}: start them, or see INFO \
+             autopilot on those that run"
+        );
         return Some(State::Waiting.because(reason));
     }
     if inventory.targets.len() < inventory.shape.shards.into()

@@ -100,7 +100,7 @@ pub fn admit_read(
 /// Refuses the requests of a client that mistakes this replica for the primary.
 fn admit_on_replica(cx: &mut Ctx<'_>, keys: &[Key<'_>]) -> Result<(), Refusal> {
     let expects_primary = match cx.view {
-        // Without READONLY, routing accepts keys here only while view and role disagree.
+        // Without READONLY, keys get here only while the view shows this replica as a primary.
         Some(_) => !keys.is_empty() && !cx.client.flags.contains(ClientFlags::READONLY),
         None => cx.server.durability.expects_primary(cx.client.shared.id),
     };

@@ -234,6 +234,6 @@ fn check_users(cx: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
     }
     Err(CmdError::text(
         "LOADING Waiting for the other nodes, which may have newer users. Only the replication \
-         user works meanwhile",
+         user works meanwhile: log in with primaryuser and primaryauth",
     ))
 }

@@ -230,7 +230,7 @@ impl Loading {
                 }
                 rename(&mut group.options, command, called);
             }
-            // Redis accepts this in the file. A failover must reconfigure at least one replica.
+            // Redis accepts 0 in the file. Use 1, or a failover could not reconfigure replicas.
             (b"parallel-syncs", [b"0"]) => group.options.parallel_syncs = 1,
             (_, [value]) => {
                 let option = GroupOption::find(name).ok_or(DirectiveError::Unknown)?;

@@ -196,7 +196,7 @@ impl SlotState {
         }
     }
 
-    /// Takes slots, unless this log owns or has released some of them. The `Finish` of its own open
+    /// Takes slots, unless this log owns or has released some of them. The `Finish` of an earlier
     /// transfer would otherwise delete the keys that have just arrived.
     fn acquire(&mut self, slots: &SlotSet) -> bool {
         let is_free = slots.intersection(&self.owned.union(&self.released())).is_empty();

@@ -24,6 +24,8 @@ pub const REPLY_LIMIT: Duration = Duration::from_secs(60);
 const DIAL_LIMIT: Duration = Duration::from_secs(5);
 /// How long a node that is loading its dataset may report no progress.
 const LOADING_LIMIT: Duration = Duration::from_secs(600);
+/// How long a starting node may take to confirm its users.
+const USERS_LIMIT: Duration = Duration::from_secs(3);
 const INTERNAL_ADDRESSES: [&str; 3] = ["CLIENT", "INTERNAL-ADDRESSES", "ON"];
 
 /// A command and its arguments.
@@ -219,11 +221,17 @@ impl Link {
     /// If the connection breaks, or the node refuses.
     pub fn ask<A: AsRef<[u8]>>(&mut self, command: &[A]) -> Result<Value, ToolError> {
         let what = format!("{} to load its dataset", self.address);
+        let started = std::time::Instant::now();
+        // Such a node may wait for ever, and its error names the remedy.
+        let needs_other_user = |text: &[u8]| {
+            text.starts_with(b"LOADING Waiting for the other nodes")
+                && started.elapsed() > USERS_LIMIT
+        };
         wait_for(&what, LOADING_LIMIT, || {
             let reply = self.call(command)?;
             match reply.error() {
                 None => Ok(Poll::Done(reply)),
-                Some(text) if text.starts_with(b"LOADING ") => {
+                Some(text) if text.starts_with(b"LOADING ") && !needs_other_user(text) => {
                     let progress =
                         Info::section(self, "persistence")?.number("loading_loaded_bytes");
                     Ok(Poll::Pending { progress, reason: format!("it has read {progress} bytes") })

@@ -23,7 +23,8 @@ pub(super) fn examine_shared(statuses: &Statuses) -> impl Iterator<Item = Findin
         (
             "shared_overrides",
             "shared settings override a node's own value",
-            "remove them with CONFIG UNSET, or from the nodes' files",
+            "CONFIG UNSET restores the nodes' own values; to keep the shared ones, remove these \
+             settings from the nodes' files",
         ),
         (
             "shared_invalid",
