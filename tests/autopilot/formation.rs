@@ -113,7 +113,7 @@ fn shape_that_cannot_fail_over_is_refused() {
 
 #[test]
 fn tool_names_the_replication_user_to_which_a_lone_node_is_limited() {
-    let mut fleet = Fleet::new(3, 0, "--primaryuser replication");
+    let mut fleet = Fleet::new(3, 0, "--primaryuser replication --primaryauth password");
     fleet.start([0]);
     let (is_healthy, output) = tool(&format!("check {}", fleet.nodes[0].address()));
     assert!(!is_healthy && output.contains("primaryuser"), "{output}");

@@ -221,7 +221,7 @@ impl Link {
     /// If the connection breaks, or the node refuses.
     pub fn ask<A: AsRef<[u8]>>(&mut self, command: &[A]) -> Result<Value, ToolError> {
         let what = format!("{} to load its dataset", self.address);
-        let started = std::time::Instant::now();
+        let started = Instant::now();
         // Such a node may wait for ever, and its error names the remedy.
         let needs_other_user = |text: &[u8]| {
             text.starts_with(b"LOADING Waiting for the other nodes")
