@@ -197,7 +197,12 @@ fn configuration(deployment: &Deployment, secure_port: u16) -> String {
 #[test]
 fn prometheus_scrapes_every_metric_of_the_rules_and_the_dashboard() {
     let (deployment, port, _tls) = (Deployment::start(), free_port(), tls::enable());
-    let (_secure, secure_port) = start(&["--requirepass", "secret", "--min-replicas-to-ack", "1"]);
+    // This node also has the metrics of the guarantee and of the autopilot.
+    let directives = format!(
+        "--requirepass secret --min-replicas-to-ack 1 --cluster-enabled yes \
+         --cluster-secret {SECRET} --autopilot-seeds 127.0.0.1"
+    );
+    let (_secure, secure_port) = start(&directives.split(' ').collect::<Vec<_>>());
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("prometheus.yml");
     fs::write(file, configuration(&deployment, secure_port)).expect("a file");
@@ -208,7 +213,7 @@ fn prometheus_scrapes_every_metric_of_the_rules_and_the_dashboard() {
         |expression: &str, value: &str| query(port, expression).is_some_and(|it| it == [value]);
     eventually("all are scraped twice", || is("count(count_over_time(redis_up[1h]) > 1)", "5"));
     eventually("both nodes are in one shard", || {
-        is("count by (shard_id) (redis_cluster_node_info)", "2")
+        is("count by (shard_id) (redis_cluster_node_info{job=\"redpoll\"})", "2")
     });
 
     let (known, dashboard) = (api(port, "label/__name__/values"), read(DASHBOARD));
