@@ -18,6 +18,7 @@ mod migration;
 pub(crate) mod net;
 mod peer;
 mod process;
+mod readiness;
 mod replication;
 mod sentinel;
 mod snapshot;

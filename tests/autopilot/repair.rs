@@ -1,7 +1,7 @@
 //! The replacement of lost nodes.
 
 use support::shards::tool;
-use support::{TestServer, eventually};
+use support::{TestServer, eventually, nodes_seen_by};
 
 use super::fleet::{DURABLE, Fleet, reports};
 
@@ -43,6 +43,20 @@ fn spare_replaces_a_dead_node_which_later_returns() {
     assert_eq!(removals(&fleet), before, "the node has returned during its ban");
     fleet.wait_for("ok", "does not need node-3");
     fleet.client().check("GET k => v");
+}
+
+#[test]
+fn replaced_node_that_returns_during_its_ban_stays_outside() {
+    let settings = format!("{DURABLE} --cluster-blacklist-ttl 3600 --autopilot-replace-after 1");
+    let mut fleet = Fleet::formed(1, 2, &settings);
+    let dead = fleet.shards()[0][1];
+    fleet.nodes[dead].kill();
+    fleet.add(1);
+    fleet.start([3]);
+    fleet.wait_for_shape(1, 2);
+    fleet.start([dead]);
+    eventually("the node waits", || reports(&fleet.nodes[dead], "waiting", "was forgotten"));
+    assert_eq!(nodes_seen_by(&fleet.nodes[3]).len(), 3);
 }
 
 #[test]

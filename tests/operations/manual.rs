@@ -88,10 +88,12 @@ fn every_recipe_of_the_manual_works_as_printed() {
     if !Kind::Redis.is_installed() || !may_unshare("-rnpf") {
         return;
     }
-    let recipes = all_recipes();
+    let mut recipes = all_recipes();
     assert!(recipes.len() >= 12, "{recipes:?}");
     let only = env::var("REDPOLL_RECIPE").unwrap_or_default();
-    for (name, recipe) in recipes.iter().filter(|(name, _)| name.to_lowercase().contains(&only)) {
+    recipes.retain(|(name, _)| name.to_lowercase().contains(&only));
+    assert!(!recipes.is_empty(), "no recipe's name contains {only:?}");
+    for (name, recipe) in &recipes {
         if let Err(printed) = run(recipe) {
             panic!("{name}\n{recipe}\n--- printed\n{printed}");
         }

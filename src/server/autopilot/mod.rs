@@ -14,7 +14,7 @@ use self::peers::Peers;
 use self::poller::Poller;
 use self::shared::Sharer;
 use self::shared::store::Store;
-use super::http::data_obstacle;
+use super::readiness::data_obstacle;
 use crate::base::Millis;
 use crate::cluster::ClusterView;
 use crate::cluster::autopilot::{Order, Pilot, Poll, Shape, State, Step, Timeouts, Verdict};

@@ -9,7 +9,6 @@ mod connection;
 mod console;
 mod login;
 mod message;
-mod readiness;
 mod routes;
 mod scrape;
 
@@ -21,7 +20,6 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
 
 pub use self::console::{ConsoleAccess, set_console_collector};
-pub(super) use self::readiness::{data_obstacle, lacks_write_quorum};
 use self::routes::Routes;
 use super::accept::Admitter;
 use super::net::Listener;

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use hyper::StatusCode;
 use hyper::header::{self, HeaderValue};
 
+use super::access;
 use super::console::Console;
 use super::login::{Credentials, log_in, may_run};
 use super::message::{Request, Response, read_only, response, text};
 use super::scrape::scrape;
-use super::{access, readiness};
 use crate::server::accept::Admitter;
+use crate::server::readiness;
 use crate::state::Server;
 
 /// The state that the routes share. It lives on the `http` thread.

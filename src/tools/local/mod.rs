@@ -217,7 +217,7 @@ fn dir_option(dir: &Path) -> String {
 /// Forms a cluster from new nodes, or waits until restarted nodes have re-formed their cluster.
 fn form(nodes: &[Node], shape: Shape) -> Result<(), LocalError> {
     let masters = usize::from(shape.masters);
-    nodes.iter().try_for_each(Node::wait_until_loaded)?;
+    nodes.iter().try_for_each(Node::wait_until_answering)?;
     let are_new = nodes.iter().map(Node::is_new).collect::<Result<Vec<_>, _>>()?;
     let is_new = are_new.iter().all(|new| *new);
     if is_new {

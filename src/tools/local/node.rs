@@ -206,7 +206,7 @@ impl Node {
 /// Commands sent to the node.
 impl Node {
     /// Waits until the node replies to PING, and then until CLUSTER MYID succeeds.
-    pub(super) fn wait_until_loaded(&self) -> Result<(), LocalError> {
+    pub(super) fn wait_until_answering(&self) -> Result<(), LocalError> {
         self.wait("a reply to PING", |node| Ok(node.call(&["PING"]).is_ok()))?;
         self.query("CLUSTER", "MYID").map(drop)
     }

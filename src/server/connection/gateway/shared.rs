@@ -68,7 +68,7 @@ impl Gateways {
         let is_lacking = is_used
             && (matches!(state, State::Down(Why::Minority | Why::ShardVotes))
                 || server.conditions.load().contains(Condition::LEASE_EXPIRED)
-                || crate::server::http::lacks_write_quorum(server));
+                || crate::server::readiness::lacks_write_quorum(server));
         let since = is_lacking.then(|| self.lacking_since.get().unwrap_or_else(Instant::now));
         self.lacking_since.set(since);
         let is_isolated =

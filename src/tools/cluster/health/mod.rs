@@ -9,6 +9,7 @@ pub(super) mod stranded;
 #[cfg(test)]
 mod tests;
 mod topology;
+mod zones;
 
 use serde::Serialize;
 
@@ -69,6 +70,7 @@ pub(super) fn examine_all(topology: &Topology, statuses: &Statuses) -> Vec<Findi
     let nodes =
         topology.nodes.iter().filter_map(|node| Some((&node.me, statuses.get(&node.me.id)?)));
     found.extend(drift::examine(&nodes.collect::<Vec<_>>()));
+    found.extend(zones::examine(topology, statuses));
     found.extend(autopilot::examine(statuses));
     found.extend(autopilot::examine_shared(statuses));
     found.sort_by_key(|finding| !finding.is_error);

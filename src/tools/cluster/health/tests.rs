@@ -184,3 +184,43 @@ fn differences_are_warnings_that_show_no_secret() {
     ];
     assert_eq!(found, expected.map(|text| format!("warning: {text}")));
 }
+
+/// The findings about zones. Each word of `layout` is a shard, and each letter is the zone of one
+/// node, with the primary first. A node with `-` has no zone.
+fn zone_findings(layout: &str, acks: &str) -> Vec<String> {
+    let (mut nodes, mut statuses) = (Vec::new(), Statuses::new());
+    for (slot, shard) in layout.split(' ').enumerate() {
+        let primary = nodes.len() + 1;
+        for (number, zone) in (primary..).zip(shard.chars()) {
+            let role = match number == primary {
+                true => format!("master - 0 0 1 connected {slot}"),
+                false => format!("slave {primary:040} 0 0 1 connected"),
+            };
+            let line = format!("{number:040} h:{number}@1 myself,{role}");
+            let me = member::parse(&line).expect("a line").remove(0);
+            let settings = named(&[
+                ("availability-zone", &zone.to_string().replace('-', "")),
+                ("cluster-shard-failover", "yes"),
+                ("min-replicas-to-ack", acks),
+            ]);
+            let (users, functions, migrations) = (named(&[]), named(&[]), Ok(Vec::new()));
+            let status = Status { info: info(""), settings, users, functions, migrations };
+            statuses.insert(me.id, status);
+            nodes.push(Node { me, others: Vec::new() });
+        }
+    }
+    let found = examine_all(&Topology { nodes, silent: Vec::new() }, &statuses);
+    found.into_iter().map(|it| it.what).filter(|what| what.contains("zone")).collect()
+}
+
+#[test]
+fn zone_with_a_whole_shard_or_half_of_the_primaries_is_reported() {
+    for layout in ["ab bc ca", "ab ac bc ba ca", "a b c", "aa aa aa", "aa ab c-", "ab ba"] {
+        assert_eq!(zone_findings(layout, "0"), [""; 0], "{layout}");
+    }
+    let whole = r#"h:4 and all its replicas are in zone "b""#;
+    assert_eq!(zone_findings("aab bbb cac", "0"), [whole]);
+    let half = r#"zone "a" has 2 of the 4 primaries: if it is lost, no replica can be elected"#;
+    assert_eq!(zone_findings("abc acb bca cab", "0"), [half]);
+    assert_eq!(zone_findings("abc acb bca cab", "1"), [""; 0]);
+}

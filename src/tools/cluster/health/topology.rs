@@ -231,7 +231,7 @@ fn with_settings<'a>(
 }
 
 /// Why the shards cannot be relied on to fail over by their own votes.
-fn shard_failover_obstacle(topology: &Topology, statuses: &Statuses) -> Option<String> {
+pub(super) fn shard_failover_obstacle(topology: &Topology, statuses: &Statuses) -> Option<String> {
     let nodes = with_settings(topology, statuses);
     if nodes.is_empty() {
         return Some("the nodes' settings are unknown".to_owned());

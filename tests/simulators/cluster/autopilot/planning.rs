@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use protocols::base::{Millis, NodeId, Rng};
 use protocols::cluster::autopilot::{Order, Pilot, Poll, Shape, State, Status, Step, Timeouts};
 
+const TIMEOUTS: Timeouts = Timeouts { replace_after: Millis(1000), node_timeout: Millis::ZERO };
+
 /// The empty primaries of a shape.
 fn nodes(shards: u16, replicas: u16) -> Vec<Status> {
     let (shape, mut rng) = (Shape { shards, replicas }, Rng::from_seed(1));
@@ -29,8 +31,7 @@ fn round(pilot: &mut Pilot, now: u64, nodes: &[Status]) -> (State, Option<Order>
         poll.add("10.0.0.1", Status { others: others.collect(), ..node.clone() });
     }
     let me = nodes.iter().find_map(Status::coordinator).expect("slot 0 has an owner").id;
-    let timeouts = Timeouts { replace_after: Millis(1000), node_timeout: Millis::ZERO };
-    let mut decision = pilot.decide(Millis(now), me, &poll, timeouts);
+    let mut decision = pilot.decide(Millis(now), me, &poll, TIMEOUTS);
     (decision.verdict.state, decision.order.or(decision.repairs.pop()))
 }
 
@@ -195,5 +196,26 @@ fn functions_are_restored_only_after_a_flush_would_have_reached_all_shards() {
     {
         nodes[0].local.functions = functions;
         assert_eq!(usize::from(round(&mut pilot, now, &nodes).1.is_some()), copies, "at {now}");
+    }
+}
+
+#[test]
+fn a_forgotten_node_meets_nobody_until_the_last_ban_has_ended() {
+    for is_empty in [false, true] {
+        for bans in 0..=2 {
+            let mut nodes = owners(2, &[8192, 8192, 0]);
+            let mut forgotten = nodes.pop().expect("three nodes");
+            let (id, mut poll) = (forgotten.me.id, Poll::default());
+            forgotten.others.extend(nodes.iter().filter(|_| !is_empty).map(|it| it.me.clone()));
+            poll.add("10.0.0.1", forgotten);
+            for (at, node) in nodes.iter().enumerate() {
+                let others = vec![nodes[1 - at].me.clone()];
+                let banned = (at < bans).then_some(id).into_iter().collect();
+                poll.add("10.0.0.1", Status { others, banned, ..node.clone() });
+            }
+            let decision = Pilot::default().decide(Millis(1), id, &poll, TIMEOUTS);
+            let meets = decision.repairs.iter().filter(|it| matches!(it.step, Step::Meet { .. }));
+            assert_eq!(meets.count(), if bans == 0 { 2 } else { 0 }, "{is_empty} {bans}");
+        }
     }
 }

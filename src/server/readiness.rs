@@ -25,7 +25,7 @@ pub(super) fn obstacle(server: &Server) -> Option<&'static str> {
 }
 
 /// Like [`obstacle`], but ignores whether the shared configuration's users are confirmed.
-pub(in crate::server) fn data_obstacle(server: &Server) -> Option<&'static str> {
+pub(super) fn data_obstacle(server: &Server) -> Option<&'static str> {
     if server.shutdown_at.load(Ordering::Relaxed) > 0 {
         return Some(SHUTTING_DOWN);
     }
@@ -51,7 +51,7 @@ pub(in crate::server) fn data_obstacle(server: &Server) -> Option<&'static str> 
 
 /// Whether this primary cannot commit, and may have been replaced. The primary of a cluster's only
 /// shard has no lease that would show that.
-pub(in crate::server) fn lacks_write_quorum(server: &Server) -> bool {
+pub(super) fn lacks_write_quorum(server: &Server) -> bool {
     let settings = server.settings.load();
     let applies = settings.cluster_enabled
         && (settings.cluster_shard_failover || settings.cluster_single_shard);
