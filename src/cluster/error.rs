@@ -1,4 +1,4 @@
-//! The errors of CLUSTER subcommands. The texts are those of Redis, or of Valkey for its commands.
+//! The errors of CLUSTER subcommands. An error that Redis or Valkey also has uses their text.
 
 use crate::base::Slot;
 

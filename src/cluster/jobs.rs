@@ -107,7 +107,7 @@ impl Job {
 /// The running and recently finished migration jobs of a node.
 #[derive(Clone, Debug, Default)]
 pub struct Jobs {
-    /// The newest first. Invariant: the standing lists the slots of the granted exports.
+    /// The jobs, newest first. Invariant: `Standing::given` lists the slots of the granted exports.
     list: VecDeque<Job>,
     /// The paused slots last sent to the data plane.
     paused: PausedSlots,
@@ -320,7 +320,8 @@ impl Jobs {
         let job = self.get_mut(id)?;
         message.clone_into(&mut job.message);
         let (side, transfer) = (job.side, job.transfer);
-        // A promoted replica may still claim slots that were logged as ours without a transfer.
+        // If the log has acquired the slots without an ownership transfer, a promoted replica may
+        // still claim them. The source then gets no refusal.
         let may_be_taken = job.is_logged && transfer.is_none();
         if job.is_granted() {
             cx.save_soon();
@@ -349,7 +350,8 @@ impl Jobs {
         self.given().map(|job| (job.granted_in, job.slots.clone())).collect()
     }
 
-    /// Leaves the granted exports to gossip and timeouts, because the log has lost its transfers.
+    /// Lets gossip and timeouts resolve the granted exports, because the log no longer records
+    /// their ownership transfers.
     pub(super) fn detach_from_log(&mut self, cx: &mut Context) {
         for job in self.list.iter_mut().filter(|job| job.is_granted() && job.is_logged) {
             (job.transfer, job.target_log, job.is_logged) = (None, None, false);

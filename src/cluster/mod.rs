@@ -20,8 +20,8 @@
 //! | `machine` | the owner of all components, which routes inputs and changes this node's role |
 //! | [`balance`], [`autopilot`] | the plans of the cluster tool and of the autopilot |
 //!
-//! This module never reads a clock, opens a socket or uses unseeded randomness. The simulator runs
-//! clusters of these state machines under injected faults, and a seed reproduces a run.
+//! The state machine never reads a clock, opens a socket or uses unseeded randomness. The simulator
+//! runs clusters of these state machines under injected faults, and a seed reproduces a run.
 
 pub mod admin;
 pub mod autopilot;

@@ -1,4 +1,4 @@
-//! The subcommands that change no role and no slot: MEET, FORGET, SET-CONFIG-EPOCH and others.
+//! MEET, FORGET, SET-CONFIG-EPOCH and FAILOVER GIVE-UP-DATA.
 
 use tracing::warn;
 
@@ -18,7 +18,8 @@ pub fn meet(cx: &mut Context, ip: &str, port: u16, bus_port: u16) {
 pub fn forget(cx: &mut Context, bus: &mut Bus, name: &str) -> Result<(), AdminError> {
     let id = match resolve(cx, name) {
         Ok(id) => id,
-        // A peer that got the FORGET first has already propagated it to this node.
+        // Succeed if a peer has already propagated the FORGET to this node, or if only the shard's
+        // member list still names the ID.
         Err(error) => match name.parse::<NodeId>() {
             Ok(id) if bus.is_banned(id) || cx.is_shard_member(id) => {
                 cx.declare_lost(id);

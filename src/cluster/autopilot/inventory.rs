@@ -11,11 +11,12 @@ use crate::base::{NodeId, Slot};
 pub(super) struct Member<'a> {
     /// The node's entry in its own table if it is live, and otherwise in the polling node's table.
     pub entry: &'a Entry,
-    /// Its status if it is *live*: it has answered, and the bus reaches it.
+    /// The node's status if the node is *live*: it has answered the poll, and the bus reaches it.
     pub live: Option<&'a Status>,
-    /// It has been dead for `autopilot-replace-after`, or another node has its name.
+    /// The node is dead, and has been for `autopilot-replace-after` or another node has its name.
     pub is_lost: bool,
-    /// It is among the first [`Shape::nodes`] by name, ignoring lost ones. The rest are *surplus*.
+    /// The cluster needs this node: sorted by name and ignoring lost nodes, it is among the first
+    /// [`Shape::nodes`]. The nodes after those are *surplus*.
     pub is_kept: bool,
 }
 
@@ -77,7 +78,7 @@ pub(super) struct Inventory<'a> {
     pub me: &'a Status,
     pub poll: &'a Poll,
     pub shape: Shape,
-    /// In the order of their names.
+    /// All nodes in the polling node's table, sorted by name.
     pub members: Vec<Member<'a>>,
     /// The shards that the cluster is to have.
     pub targets: Vec<Shard<'a>>,
@@ -112,7 +113,7 @@ impl<'a> Inventory<'a> {
         self.members.iter().filter_map(|member| member.live)
     }
 
-    /// The target shards with too few kept nodes.
+    /// The target shards that have fewer nodes than desired, not counting lost and surplus nodes.
     pub fn incomplete(&self) -> impl Iterator<Item = &Shard<'a>> {
         self.targets.iter().filter(|shard| shard.kept().count() < self.shape.shard_size())
     }
@@ -122,13 +123,14 @@ impl<'a> Inventory<'a> {
         self.shape.nodes() - self.members.iter().filter(|member| member.is_kept).count()
     }
 
-    /// Whether the cluster is new: only its founder's slot has an owner.
+    /// Whether the cluster is new: no slot has an owner except slot 0, which the founder takes.
     pub fn is_forming(&self) -> bool {
         self.live().flat_map(Status::entries).flat_map(|it| &it.slots).all(|it| *it == (0, 0))
     }
 }
 
-/// Whether `new` has the name of `old`. The bus drops an address at which another node answers.
+/// Whether `new` has the name of `old`. If the bus has cleared the address of `old`, because
+/// another node answered there, only the hostnames are compared.
 fn has_name_of(new: &Entry, old: &Entry) -> bool {
     if old.ip.is_empty() { new.hostname == old.hostname } else { new.name() == old.name() }
 }
@@ -142,7 +144,7 @@ fn sort_key(name: &str) -> Vec<(usize, Vec<u8>)> {
 /// The shards, in the order of their primaries' names.
 fn shards<'a>(members: &[Member<'a>]) -> Vec<Shard<'a>> {
     let by_id: BTreeMap<_, _> = members.iter().map(|it| (it.entry.id, it.entry)).collect();
-    // After a failover, a replica may still name the former primary.
+    // Follow the chain of primaries: after a failover, a replica may still name the former primary.
     let head = |member: &Member<'a>| {
         let chain = std::iter::successors(Some(member.entry), |it| Some(*by_id.get(&it.primary?)?));
         chain.take(members.len()).find(|it| !it.is_replica).unwrap_or(member.entry).id
@@ -160,8 +162,9 @@ fn shards<'a>(members: &[Member<'a>]) -> Vec<Shard<'a>> {
     heads.iter().filter(|(head, member)| *head == member.entry.id).map(shard).collect()
 }
 
-/// Takes the shards that need the fewest changes. Among new nodes, it spreads the primaries over
-/// the zones, because a failover without the guarantee needs a majority of the primaries.
+/// Removes and returns the shards that the cluster is to have: those that need the fewest changes.
+/// Among new nodes, it spreads the primaries over the zones, because a failover without the
+/// guarantee needs a majority of the primaries.
 fn take_targets<'a>(shards: &mut Vec<Shard<'a>>, shape: Shape) -> Vec<Shard<'a>> {
     let mut targets: Vec<Shard<'a>> = Vec::new();
     while targets.len() < usize::from(shape.shards) {

@@ -35,7 +35,8 @@ pub(super) fn plan(inventory: &Inventory<'_>) -> Option<Plan> {
     let slot_bytes = (from.local.used_memory / has.max(1) as u64).max(1);
     let most = if to.me.slots.is_empty() { 1 } else { BATCH_SLOTS.max(BATCH_BYTES / slot_bytes) };
     let slots: SlotSet = slots.iter().take(most as usize).collect();
-    // A cache fills every shard by itself, and loses no memory unless a shard is drained.
+    // If the target may evict any key, being full is normal. Its memory then limits the move only
+    // when a shard is drained, because that reduces the cluster's total memory.
     let is_limited = to.local.maxmemory > 0 && (is_draining || !to.local.evicts_any_key);
     let room = is_limited.then(|| to.local.maxmemory.saturating_sub(to.local.used_memory));
     // This assumes slots of equal size. Only the source knows their real size, and checks again.
@@ -49,7 +50,8 @@ pub(super) fn plan(inventory: &Inventory<'_>) -> Option<Plan> {
     Some(Plan::step(from, Step::Migrate { to: to.me.id, slots, room }, doing))
 }
 
-/// Of the moves that balance the cluster, those for the shard with the fewest slots.
+/// The source, target and slots of the next migration: of those that would balance the cluster, the
+/// one whose target has the fewest slots.
 fn next_pair<'a>(inventory: &Inventory<'a>) -> Option<(&'a Status, &'a Status, SlotSet)> {
     let (mut owned, mut shares) = (Vec::new(), Vec::new());
     for (shards, weight) in [(&inventory.targets, 1.0), (&inventory.others, 0.0)] {

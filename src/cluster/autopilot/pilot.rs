@@ -76,7 +76,8 @@ impl Pilot {
         repairs.extend(self.restore_functions(now, me, poll));
         let mut plan = match &clusters[..] {
             _ if me.local.is_paused => paused(me).into(),
-            // The others would forget it again after each MEET, and its shard would lose a member.
+            // A banned node sends no MEET: the others would forget it again each time, and its
+            // shard would lose a member.
             _ if is_banned(me, poll) => {
                 repairs.clear();
                 State::Waiting.because(BANNED).into()
@@ -86,7 +87,8 @@ impl Pilot {
                 repairs.extend(cluster.iter().map(|it| Order::new(me, poll.meeting(it))));
                 let advice = "if this lasts, check the cluster bus ports";
                 let joining = State::Working.because(format!("joining the cluster; {advice}"));
-                // A node learns of no slots while all their owners are down.
+                // Repeat a `blocked` verdict of the cluster's nodes: this node cannot finish
+                // joining while all slot owners are down, because it learns of no slots.
                 let mut verdicts = cluster.iter().map(|it| &it.local.verdict);
                 verdicts.find(|it| it.state == State::Blocked).cloned().unwrap_or(joining).into()
             }
@@ -187,7 +189,8 @@ impl Pilot {
         }
     }
 
-    /// Repeats a step only when the previous attempt can no longer start.
+    /// Withholds a repeated step until the token of the previous attempt has expired. Reports
+    /// `blocked` after `ATTEMPTS_MAX` attempts.
     fn limit_attempts(&mut self, now: Millis, poll: &Poll, plan: &mut Plan) {
         let Verdict { state, reason: doing } = plan.verdict.clone();
         self.attempts
@@ -248,7 +251,7 @@ fn silence(poll: &Poll) -> String {
     format!("{first}: check autopilot-seeds and the running nodes")
 }
 
-/// Meets the known nodes that have moved to another address, or have forgotten this node.
+/// MEET orders for the known nodes that have moved to another address or forgotten this node.
 fn reconnections(me: &Status, poll: &Poll) -> Vec<Order> {
     let meeting = |entry: &Entry| {
         let node = poll.get(entry.id)?;

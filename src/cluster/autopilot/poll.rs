@@ -20,7 +20,7 @@ impl Poll {
         if status.me.ip.is_empty() {
             ip.clone_into(&mut status.me.ip);
         }
-        // It is not yet known whether such a node has keys.
+        // Count the node as silent: whether it has keys is unknown until it has finished loading.
         if status.local.is_loading && status.is_empty() {
             return self.silent.push(format!("{}: it is loading", status.me.name()));
         }
@@ -61,8 +61,9 @@ impl Poll {
         clusters.into_iter().map(|cluster| cluster.1).collect()
     }
 
-    /// Whether the answers of this node and of its coordinator are all that it needs. An idle
-    /// cluster's polls therefore grow with the number of nodes, and not with its square.
+    /// Whether the node `me` needs to poll only itself and its coordinator: it sees no failure or
+    /// broken link, and another node coordinates. This keeps the polling traffic of an idle cluster
+    /// linear in the number of nodes.
     #[must_use]
     pub fn suffices_for(&self, me: NodeId) -> bool {
         self.get(me).is_some_and(|me| {

@@ -12,7 +12,8 @@ use crate::base::Slot;
 const FIX: &str = "run `redpoll cluster fix --delete-stray-keys` if a restart or failover has \
     brought back outdated keys, and otherwise `redpoll cluster fix`";
 
-/// The first step that applies. Only the first three run while a node is down or a shard damaged.
+/// The first step that applies. While a node is down or a shard is damaged, only `forget`,
+/// `add_replica` and `rejoin` can yield a step.
 pub(super) fn plan(inventory: &Inventory<'_>) -> Plan {
     let plan = forget(inventory)
         .or_else(|| add_replica(inventory))
@@ -27,7 +28,8 @@ pub(super) fn plan(inventory: &Inventory<'_>) -> Plan {
     plan.unwrap_or_else(|| result(inventory).into())
 }
 
-/// The kept nodes of unused shards. Replicas leave first, because their primary must release them.
+/// The non-surplus nodes of unused shards, which are free to join another shard. A primary is free
+/// only after those replicas have left, because it must release them.
 fn free_nodes<'a>(inventory: &Inventory<'a>) -> Vec<&'a Status> {
     let of_shard = |shard: &Shard<'a>| {
         let is_last = shard.primary.is_kept && shard.kept().count() == 1;
@@ -73,8 +75,9 @@ fn add_replica(inventory: &Inventory<'_>) -> Option<Plan> {
     Some(replicate(node, shard))
 }
 
-/// Attaches a replica that cannot reach its shard's log by itself: it follows a lost replica, or a
-/// fault during a change of roles has left it in another group.
+/// Attaches a replica to its shard's primary again if the replica cannot recover by itself: it
+/// replicates from a lost node, or a fault during a role change has made it refuse the primary's
+/// log.
 fn rejoin(inventory: &Inventory<'_>) -> Option<Plan> {
     let is_listed = |node: &Status| {
         let owners = inventory.live().filter(|it| !it.me.slots.is_empty());
@@ -114,7 +117,8 @@ fn learning(node: &Status, of: &Entry) -> Verdict {
 /// An unused shard need not: it may be unable to release its other nodes until the lost one is
 /// forgotten.
 fn forget(inventory: &Inventory<'_>) -> Option<Plan> {
-    // A member list of 2W + 1 does not shrink by itself, even if the shape has smaller shards.
+    // A member list never shrinks by itself below 2 * `min-replicas-to-ack` + 1 nodes. A lost node
+    // that it still names may therefore be forgotten once enough members are live.
     let is_complete = |list: &Membership| {
         let live = inventory.live().filter(|node| list.members.contains(&node.me.id));
         list.problem.is_none()
@@ -214,7 +218,8 @@ fn unsettled(inventory: &Inventory<'_>) -> Option<Verdict> {
         let (name, command) = (node.me.name(), "`redpoll cluster migrations`");
         return Some(State::Working.because(format!("{name} is migrating slots; see {command}")));
     }
-    // A new node may never learn of a lost primary.
+    // Do not wait for agreement on a replica of a lost primary: a new node may never learn of that
+    // primary.
     let is_orphan = |it: &Status| it.me.primary.is_some_and(|id| inventory.poll.get(id).is_none());
     inventory.live().find_map(|node| {
         let is_known = |other: &&Status| node.entry(other.me.id).is_some_and(|it| agree(it, other));

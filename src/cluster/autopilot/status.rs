@@ -50,7 +50,7 @@ pub struct Entry {
     pub epoch: u64,
     /// The first and last slot of each range, in ascending order.
     pub slots: Vec<(u16, u16)>,
-    /// It is marked PFAIL or FAIL, or has no address.
+    /// The node is marked PFAIL or FAIL, or has no address.
     pub is_failing: bool,
     pub is_connected: bool,
 }
@@ -104,12 +104,12 @@ pub struct Local {
     pub has_keys: bool,
     /// On a replica whose link to its primary is down: the reason.
     pub link_problem: Option<String>,
-    /// That reason is the user or password for replication.
+    /// The link is down because the primary refuses this replica's login.
     pub is_login_refused: bool,
     pub used_memory: u64,
     pub maxmemory: u64,
     pub evicts_any_key: bool,
-    /// A digest of the function libraries, or 0 if it has none.
+    /// A digest of the function libraries, or 0 if the node has none.
     pub functions: u64,
     /// The version of the shared configuration.
     pub shared_version: crate::config::shared::Version,
@@ -157,7 +157,7 @@ impl Token {
 pub struct Status {
     pub me: Entry,
     pub others: Vec<Entry>,
-    /// The nodes that it has forgotten lately, and tells the others to forget.
+    /// The nodes that this node has recently forgotten, and that its gossip tells others to forget.
     pub banned: BTreeSet<NodeId>,
     pub token: Token,
     pub has_lease: bool,
@@ -215,7 +215,8 @@ impl Status {
         hasher.finish()
     }
 
-    /// Whether the node, whose current status this is, runs a command with this token.
+    /// Whether a command with `token` may run: the token has not expired, and matches the node's
+    /// current status, `self`.
     #[must_use]
     pub fn accepts(&self, token: Token) -> bool {
         let age = self.token.at.checked_sub(token.at);

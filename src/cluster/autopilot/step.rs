@@ -17,9 +17,9 @@ pub enum Step {
         port: u16,
         bus_port: u16,
     },
-    /// Take slot 0.
+    /// Found the cluster by taking slot 0.
     Found,
-    /// Take all other slots.
+    /// Take all slots except slot 0.
     TakeSlots,
     Replicate(NodeId),
     /// Leave the shard, to begin a new one.
@@ -31,7 +31,7 @@ pub enum Step {
     Migrate {
         to: NodeId,
         slots: Vec<(u16, u16)>,
-        /// The source refuses the step if these slots have more bytes.
+        /// The target's free memory in bytes. The source refuses the step if the slots are larger.
         room: Option<u64>,
     },
 }
@@ -83,10 +83,10 @@ impl Order {
 pub enum State {
     Ok,
     Working,
-    /// It waits for nodes, or is paused.
+    /// The autopilot waits for nodes, or is paused.
     #[default]
     Waiting,
-    /// It needs an operator.
+    /// The autopilot needs an operator.
     Blocked,
 }
 
@@ -104,7 +104,7 @@ impl State {
     }
 }
 
-/// `autopilot_state` and `autopilot_reason`.
+/// The state and its explanation, which INFO shows as `autopilot_state` and `autopilot_reason`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
     pub state: State,

@@ -6,7 +6,7 @@ use crate::base::Slot;
 /// A slot and its size.
 type SizedSlot = (Slot, u64);
 
-/// Levels the accounts, unless all are within the threshold already.
+/// Moves slots between the nodes' accounts, unless every node is within the threshold of its share.
 pub(super) fn level(accounts: &mut [Account], precision: Precision) {
     set_targets(accounts);
     if !accounts.iter().any(|account| account.is_off_by(precision.threshold)) {
@@ -128,8 +128,8 @@ fn slots_to_fill<'a>(slots: impl Iterator<Item = &'a SizedSlot>, room: u64) -> u
 }
 
 /// Drops empty slots from the ends of `piece`. Moving them balances nothing, and only avoids
-/// splitting a range. So the leading ones move only if they do not outnumber the rest, and the
-/// trailing ones only if, in addition, they end the range.
+/// splitting a range. Leading empty slots therefore stay in `piece` only if they do not outnumber
+/// the slots from its first to its last non-empty one. Trailing ones must also end the range.
 fn trim_empty(piece: &[SizedSlot], ends_range: bool) -> &[SizedSlot] {
     let is_used = |(_, size): &SizedSlot| *size > 0;
     let Some((first, last)) = piece.iter().position(is_used).zip(piece.iter().rposition(is_used))

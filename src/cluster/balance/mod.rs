@@ -30,11 +30,11 @@ pub struct Share {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Reason {
-    /// A key-by-key move of it is unfinished.
+    /// A key-by-key move of the slot is unfinished.
     Begun,
-    /// An atomic migration of it is running.
+    /// An atomic migration of the slot is running.
     Travels,
-    /// The user asked for it.
+    /// The operator asked for this move.
     Asked,
     /// Its owner has a weight of zero.
     Drain,
@@ -57,8 +57,8 @@ pub struct Move {
 pub struct Precision {
     /// Nothing moves while every node is within this many percent of its share.
     pub threshold: f64,
-    /// Once slots move, the percentage to reach. It is below the threshold, so that the next few
-    /// writes do not call for another rebalance.
+    /// A rebalance aims to bring every node within this many percent of its share. The value is
+    /// below the threshold, so that the next few writes do not call for another rebalance.
     pub target: f64,
 }
 

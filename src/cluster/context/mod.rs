@@ -153,7 +153,8 @@ impl Context {
         std::mem::take(&mut self.pending.state)
     }
 
-    /// Whether a view must be published now. A takeover's view waits for its claim.
+    /// Whether a view must be published now. After a failover to this node, no view is published
+    /// until the new slot claim may be announced.
     pub fn take_stale_view(&mut self) -> bool {
         !self.persisted.is_taking_over() && std::mem::take(&mut self.pending.view)
     }

@@ -236,7 +236,8 @@ impl Context {
         Some(Ok(()))
     }
 
-    /// Starts an admin command. The result is for [`Context::end_command`].
+    /// Starts an admin command. Returns whether an fsync was already scheduled, which the caller
+    /// passes to [`Context::end_command`].
     pub fn begin_command(&mut self) -> bool {
         std::mem::take(&mut self.pending.sync)
     }

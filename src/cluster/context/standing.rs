@@ -23,9 +23,9 @@ pub struct StepDown {
 /// The facts that components publish. Each comment names the writer.
 #[derive(Clone, Debug)]
 pub struct Standing {
-    /// `failover::health`.
+    /// The cluster state. Written by `failover::health`.
     pub state: State,
-    /// `failover::manual`.
+    /// On a primary: the manual failover in progress. Written by `failover::manual`.
     pub step_down: Option<StepDown>,
     /// `failover::lease`: this node has won an election that too few voters have confirmed yet.
     pub is_unconfirmed: bool,
@@ -39,7 +39,7 @@ pub struct Standing {
 
 impl Standing {
     pub(super) fn new(hard_state: &HardState) -> Standing {
-        // This holds until the member's first output.
+        // This initial eligibility applies until the shard member's first output.
         let eligibility = match hard_state.requires_quorum {
             true => LeaderEligibility::Ineligible,
             false => LeaderEligibility::Unrestricted,

@@ -61,7 +61,7 @@ pub struct Candidacy {
     since: Option<Millis>,
     /// The random part of that delay, in milliseconds.
     jitter: u64,
-    /// When the latest attempt times out. Invariant: an attempt follows a delay.
+    /// When the latest attempt times out. Invariant: set only if `since` is set.
     deadline: Option<Millis>,
     /// The number of consecutive failed attempts.
     failures: u32,
@@ -207,8 +207,8 @@ impl Candidacy {
     /// the vote may be split.
     ///
     /// A voter refuses the siblings of its candidate for a while after each vote, so two siblings
-    /// that both retry would keep their voters for ever. The worse-ranked one therefore pauses
-    /// until its voters may vote again and its rival has asked them.
+    /// that both retry would split the vote forever. The worse-ranked one therefore pauses long
+    /// enough for that refusal to end and for its rival to ask again.
     pub fn record_rival_request(&mut self, cx: &Context, header: &Header) {
         let Some(((epoch, attempt), until)) =
             self.attempts.last_key_value().zip(self.deadline.as_mut())

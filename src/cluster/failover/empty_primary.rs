@@ -26,12 +26,12 @@ const WAIT_MIN: Millis = Millis(5000);
 /// Whether this primary, after a restart, is waiting for a replica to take over.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TakeoverWait {
-    /// It is not waiting. This state is final.
+    /// The node is not waiting. This state is final.
     #[default]
     Done,
-    /// It is loading and silent on the bus. If loading exceeds the node timeout, a replica takes
-    /// over. Otherwise it requests a takeover if the loaded dataset is empty. Invariant: the bus is
-    /// silent only in this state.
+    /// The primary is loading and silent on the bus. If loading exceeds the node timeout, a replica
+    /// takes over. Otherwise it requests a takeover if the loaded dataset is empty. Invariant: the
+    /// bus is silent only in this state.
     Loading,
     Requested {
         since: Millis,

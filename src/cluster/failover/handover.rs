@@ -17,7 +17,7 @@ use crate::cluster::context::Context;
 use crate::cluster::frame::NodeFlags;
 use crate::cluster::topology::Node;
 
-/// The time for one attempt: a manual failover has timed out on both nodes by then.
+/// The time for one attempt: slightly more than the default `cluster-manual-failover-timeout`.
 const ATTEMPT: Millis = Millis(5_300);
 /// The drain ends when no client has been redirected for this long.
 const DRAIN_QUIET: Millis = Millis(500);
@@ -27,7 +27,7 @@ const DRAIN_MAX: Millis = Millis(3_000);
 /// A replica's connection to this primary.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplicaLink {
-    /// Only replicas that can be asked to take over announce their node ID.
+    /// The replica's node ID. Only replicas that can be asked to take over announce it.
     pub node: Option<NodeId>,
     pub is_redpoll: bool,
     pub is_online: bool,

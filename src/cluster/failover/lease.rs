@@ -56,7 +56,7 @@ pub struct Lease {
     until: Millis,
     /// Voters have granted a lease since this node came to need one.
     was_granted: bool,
-    /// Invariant: an endless lease does not expire.
+    /// Set from the lease's expiry until its renewal. Invariant: `None` for an endless lease.
     expired: Option<LeaseExpired>,
     /// Invariant: set exactly when [`Context::is_unconfirmed`] is true.
     unconfirmed: Option<UnconfirmedElection>,

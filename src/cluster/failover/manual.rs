@@ -16,8 +16,8 @@ use crate::cluster::link::LinkId;
 /// The state of a manual failover, on the primary or on the replica.
 #[derive(Clone, Debug, Default)]
 pub struct ManualFailover {
-    /// When the failover times out. Invariant: without it, no other field is set, and the
-    /// standing has no [`StepDown`].
+    /// When the failover times out. Invariant: without it, no other field is set, and `Standing`
+    /// has no [`StepDown`].
     end: Option<Millis>,
     /// On the primary: the link that carried the request. Cleared once writes are paused.
     asked_on: Option<LinkId>,
@@ -25,7 +25,7 @@ pub struct ManualFailover {
     target_offset: Option<u64>,
     /// On the replica: the election may start, because it has caught up or the failover is forced.
     can_start: bool,
-    /// On the replica: take over without failover votes (TAKEOVER). Invariant: it can start.
+    /// On the replica: take over without failover votes (TAKEOVER). Implies `can_start`.
     skips_votes: bool,
 }
 

@@ -39,7 +39,8 @@ pub struct ShardFailover {
 }
 
 impl ShardFailover {
-    /// Marks the primary as FAIL if the rule applies, or logs why it does not. The cron calls this.
+    /// Marks the primary as FAIL if shard votes alone may replace it, or logs the obstacle. The
+    /// cron calls this.
     pub fn tick(&mut self, cx: &mut Context, bus: &mut Bus) {
         let primary = failing_primary(cx);
         if primary.is_some() || is_primary_late(cx) {
@@ -66,7 +67,7 @@ pub(super) fn applies(cx: &Context) -> bool {
     failing_primary(cx).is_some() && obstacle(cx).is_none()
 }
 
-/// This replica's primary, if the setting is on.
+/// This replica's primary, if `cluster-shard-failover` is on.
 fn watched_primary(cx: &Context) -> Option<&Node> {
     cx.table.get(cx.table.me().primary.filter(|_| cx.settings.shard_failover)?)
 }
@@ -92,7 +93,8 @@ fn obstacle(cx: &Context) -> Option<Obstacle> {
     if let Some(node) = cx.table.iter().find(is_unprotected) {
         return Some(Obstacle::UnprotectedNode(node.id));
     }
-    // PFAIL would not do: on an isolated replica, the primary may time out before the members.
+    // Judge by recent frames, not by PFAIL: an isolated replica may mark its primary as PFAIL
+    // before it marks the other members.
     let is_reached =
         |it: &&Node| it.is_me() || cx.now.since(it.data_received) <= cx.settings.half_timeout();
     let reached = members(cx).filter_map(|id| cx.table.get(id)).filter(is_reached).count();

@@ -102,8 +102,9 @@ bitflags! {
         const SHARD_MESSAGES = 1 << 15;
         /// The sender's shard keeps its slots in its log, and understands transfer messages.
         const SLOT_LOG = 1 << 12;
-        /// The sender has addresses or a zone for clients, which this heartbeat lacks; or it sends
-        /// only its hostname, and must not be taken for Redis 7.0. A redpoll flag.
+        /// The heartbeat omits the addresses or zone that the sender announces for clients. Also
+        /// set if the hostname is the only extension, so that the sender is not mistaken for Redis
+        /// 7.0. A redpoll flag.
         const ANNOUNCEMENT_WITHHELD = 1 << 8;
     }
 }

@@ -12,7 +12,8 @@ use crate::shard::{ParseError, parse, parse_slot};
 /// node leads that log answers, and no other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransferMessage {
-    /// The source asks for the decision. An undecided target aborts the transfer.
+    /// The source asks whether the target has acquired the slots. An undecided target aborts the
+    /// transfer.
     Ask { id: TransferId, target: SlotLogId },
     /// The target's committed decision.
     Decided { id: TransferId, target: SlotLogId, is_acquired: bool },

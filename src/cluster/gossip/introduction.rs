@@ -33,7 +33,8 @@ pub(super) fn contacts_for(cx: &Context, peer: NodeId) -> Vec<&Node> {
     contacts
 }
 
-/// On a leader: sends the members their contacts, after its member list or its table has grown.
+/// On a leader: sends each member a PONG that gossips about the nodes of `contacts_for`. Called
+/// after the member list or the node table has grown.
 pub fn send_contacts(cx: &mut Context, bus: &mut Bus) {
     let output = cx.member();
     if let Some(report) = output.report.as_ref().filter(|_| output.leading.is_some()) {

@@ -70,8 +70,9 @@ pub struct Bus {
     blacklist: BTreeMap<NodeId, Millis>,
     /// Outgoing heartbeats must scan the table for PFAIL flags. Invariant: set if any node has one.
     suspects: bool,
-    /// This node sends nothing, so that a replica with the data can take over. A loading Redis node
-    /// looks the same, because it accepts no bus connections.
+    /// This primary is loading and sends nothing but failover votes, so that a replica with the
+    /// data can take over. A loading Redis node looks the same, because it accepts no bus
+    /// connections.
     is_silent: bool,
     stats: Stats,
 }

@@ -109,8 +109,7 @@ impl Bus {
         }
     }
 
-    /// Sends the first frame on an outbound link: a MEET if the peer does not know this node yet,
-    /// otherwise a PING.
+    /// Sends a MEET on an outbound link if the peer does not know this node yet, otherwise a PING.
     ///
     /// The time of an unanswered ping is kept, because a new connection does not prove that the
     /// peer is alive.

@@ -104,7 +104,8 @@ pub enum TargetMessage {
     /// The source is to send its function libraries. Sources that do not know this message skip it.
     RequestFunctions,
     RequestPause,
-    /// This log will hold the decision. It is sent as a capability, which other servers ignore.
+    /// The ID of the log that will record whether the target takes the slots. It is sent as a
+    /// capability, which other servers ignore.
     SlotLog(SlotLogId),
     RequestFailover,
 }
@@ -143,7 +144,8 @@ pub enum Stage {
     /// On the source: the target may take the slots. On the target: it has taken them, and
     /// announces that once it is persisted.
     Granted,
-    /// The target has failed and may have taken the slots. No node serves them until that is known.
+    /// The target has failed or is overdue, and may have taken the slots. The source answers
+    /// commands for them with an error until it knows the outcome.
     Unsettled,
     /// The slots were not claimed in time. They return to the source once that is persisted.
     TakingBack,

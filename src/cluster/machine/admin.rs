@@ -118,7 +118,8 @@ impl Machine {
         Ok(())
     }
 
-    /// CLUSTER REPLICATE NO ONE. A group member first waits until its group has released it.
+    /// CLUSTER REPLICATE NO ONE. Under the durability guarantee, a replica first waits until its
+    /// shard has released it.
     fn replicate_no_one(&mut self) -> Result<(), AdminError> {
         if self.bridge.is_departing() {
             return Err(AdminError::AlreadyLeaving);

@@ -39,7 +39,7 @@
 //! # Invariants
 //! - No frame carries an epoch, a vote or a slot claim that a restart could lose, see
 //!   `context::saving`.
-//! - The current epoch and the epoch of the last vote never decrease.
+//! - The current epoch and the epoch of the last vote decrease only by CLUSTER RESET HARD.
 //! - This node votes at most once per epoch.
 //!
 //! Each component states its own invariants on its fields. Debug builds assert them after every

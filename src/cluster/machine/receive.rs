@@ -38,7 +38,7 @@ impl Machine {
                 self.heartbeat(Incoming { link, sender, header: &frame.header, heartbeat });
             }
             (_, Body::ShardMessage(message)) => self.receive_shard_message(link, sender, message),
-            (None, _) => {} // an unknown node may send only heartbeats
+            (None, _) => {} // all other frames from an unknown node are ignored
             (Some(sender), Body::Fail(node)) => failure::on_fail_message(cx, sender, node),
             (Some(_), Body::Publish(message)) => cx.emit(Action::Deliver { message, shard: false }),
             (Some(_), Body::PublishShard(message)) => {

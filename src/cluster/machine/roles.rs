@@ -132,7 +132,8 @@ impl Machine {
     /// Makes this replica the empty primary of a new shard.
     pub(super) fn leave_for_own_shard(&mut self) {
         info!("reconfiguring this replica as an empty primary");
-        // A replica does not save its own config epoch, but its peers remember it.
+        // Take a new config epoch: a replica does not save its own, so it is 0 after a restart,
+        // while the peers remember the old value.
         if self.cx.table.me().config_epoch == ConfigEpoch(0) {
             self.cx.defer_claims(true);
             self.cx.bump_own_epoch();

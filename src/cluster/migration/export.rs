@@ -50,8 +50,8 @@ pub(super) fn may_migrate(cx: &Context) -> Result<(), JobError> {
     }
 }
 
-/// The node that owns all the slots, if there are any. The error is the first slot without an
-/// owner, or `None` if a second owner comes first.
+/// The node that owns all of `slots`; `Ok(None)` if the set is empty. Fails at the first slot that
+/// has no owner, with that slot, or that has a different owner, with `None`.
 pub(super) fn one_owner(cx: &Context, slots: &SlotSet) -> Result<Option<NodeId>, Option<Slot>> {
     slots.iter().try_fold(None, |owner, slot| {
         let found = cx.table.owner_id(slot).ok_or(Some(slot))?;

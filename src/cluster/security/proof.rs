@@ -25,7 +25,7 @@ pub const SIGNATURE: [u8; 4] = *b"RPs1";
 const HELLO_LEN: usize = SIGNATURE.len() + size_of::<ProcessId>() + size_of::<Nonce>();
 const PROOF_LEN: usize = 32;
 
-/// A random value that the driver draws once.
+/// The random ID by which a process recognizes a connection to itself.
 pub type ProcessId = [u8; 16];
 /// An unpredictable value that the driver draws for each connection.
 pub type Nonce = [u8; 32];

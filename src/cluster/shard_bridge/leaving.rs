@@ -22,7 +22,8 @@ const RELEASE_TIMEOUT: Millis = Millis(5000);
 const CYCLE_RUNS_MAX: u32 = 20;
 
 impl Bridge {
-    /// Starts a move. An operator's move takes precedence over automatic ones.
+    /// Starts a move to another shard, which waits until this shard releases this node. An
+    /// operator's move takes precedence over automatic ones.
     pub fn await_release(
         &mut self,
         cx: &mut Context,
@@ -93,15 +94,15 @@ impl Bridge {
         self.pending_move.is_none() && !is_needed && is_spare
     }
 
-    /// Whether a new shard ID must wait: a member decides only when it knows whether its log has
-    /// slots.
+    /// Whether this node must postpone reacting to its primary's new shard ID, because the member
+    /// has not yet reported whether its log has slots.
     fn awaits_log(&self, cx: &Context) -> bool {
         cx.shard_hard_state().group.active().is_some() && !self.knows_logged_slots
     }
 
-    /// Whether this node leaves its group because `primary` is its own and has a new shard ID. If
-    /// that primary has slots, it may have joined another shard and been promoted there, and this
-    /// node has none of that shard's data. A member stays if its own log has slots.
+    /// Whether this node leaves its group because it replicates from `primary`, which has a new
+    /// shard ID. If that primary has slots, it may have joined another shard and been promoted
+    /// there, and this node has none of that shard's data. A member stays if its own log has slots.
     pub fn leaves_with(&self, cx: &Context, primary: &Node) -> bool {
         let (me, hard_state) = (cx.table.me(), cx.shard_hard_state());
         let has_moved = me.primary == Some(primary.id) && me.shard != primary.shard;
@@ -156,8 +157,9 @@ impl Bridge {
         None
     }
 
-    /// Two primaries of a group can each give way to the other, one to a slot claim and one to an
-    /// announcement. The node with the lower ID then becomes a primary again, and campaigns.
+    /// Whether this node must become a primary again, because it and its primary replicate from
+    /// each other. That happens if one yields to a slot claim and the other to a `Leads` message.
+    /// The node with the lower ID breaks the cycle.
     pub fn must_break_cycle(&mut self, cx: &Context) -> bool {
         let (me, primary) = (cx.my_id(), cx.table.primary_of(cx.table.me()));
         let is_cycle = primary.primary == Some(me) && cx.shard_hard_state().requires_quorum;

@@ -80,12 +80,13 @@ pub fn announce_leadership(cx: &mut Context, bus: &Bus) {
     astray.into_iter().for_each(|to| send_shard_message(cx, bus, to, message.clone()));
 }
 
-/// Whether a shard message goes to the member. Only a node of its group or of this shard may send a
-/// request. Replies may come from a member that has left the shard meanwhile.
+/// Whether a received shard message is passed to the local member. Only a node of its group or of
+/// this shard may send a request. Replies may come from a member that has left the shard meanwhile.
 pub fn admits(cx: &Context, node: &Node, message: &ShardMessage) -> bool {
     let primary = cx.table.served_by();
-    // A member may have left for the node that has replaced this primary without shard votes. If
-    // this primary continued without that member, it would take the slots back from a later group.
+    // Ignore a member's notice that it has left, if its new primary has replaced this one without
+    // shard votes. This primary would otherwise continue without that member, and take the slots
+    // back from the newer group.
     let theirs = cx.table.primary_of(node);
     if matches!(message.kind, MessageKind::Gone { exit: Exit::Left, .. })
         && theirs.is_voter()

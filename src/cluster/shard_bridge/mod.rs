@@ -50,7 +50,7 @@ impl Bridge {
     /// The member's periodic input, or `None` if the durability guarantee is not in use. `wanted`
     /// is `min-replicas-to-ack`.
     pub fn member_tick(&self, cx: &Context, log: &ByLog, wanted: usize) -> Option<shard::Input> {
-        // The member must also see the tick on which it has nothing more to report.
+        // Keep ticking after the guarantee is turned off, until the member has cleared its report.
         let is_in_use = cx.shard_hard_state().requires_quorum
             || cx.standing.member.report.is_some()
             || !cx.is_guarantee_off();
@@ -80,9 +80,9 @@ impl Bridge {
         let non_members = shard().filter(|node| {
             node.is_replica() && !node.has(NodeFlags::FAIL) && !needs_shard_votes(cx, node)
         });
-        // The shard ID also covers replicas that have not learned of a new primary yet.
-        // A failover without the guarantee can leave two primaries with one shard ID. The other one
-        // has slots of its own, or is up and claims none.
+        // Matching by shard ID includes replicas that have not learned of a new primary yet. But a
+        // failover without the guarantee can leave two separate primaries with one shard ID, so
+        // skip the replicas of another primary that has slots, or is up and claims none.
         let has_split_off = |node: &Node| {
             let other = cx.table.primary_of(node);
             other.is_voter()
@@ -132,7 +132,8 @@ impl Bridge {
 
     /// Publishes the member's output. Its messages are sent only after its hard state is on disk.
     pub fn apply_output(&mut self, cx: &mut Context, bus: &mut Bus, mut output: Output) {
-        // The member learns of the setting with its first tick, and has no report before that.
+        // The member learns of `min-replicas-to-ack` with its first tick, and has no report before
+        // that.
         let is_unrestricted = output.eligibility == LeaderEligibility::Unrestricted;
         if is_unrestricted && output.report.is_none() && is_replica_with_setting(cx) {
             output.eligibility = LeaderEligibility::Ineligible;

@@ -7,7 +7,8 @@ use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, ReplId, SlotSet};
 use crate::cluster::frame::NodeFlags;
 use crate::cluster::link::LinkId;
 
-/// The most unanswered pings recorded per node. PONGs answer the oldest, so later ones are dropped.
+/// The most unanswered pings recorded per node. Further pings are not recorded, because each PONG
+/// is matched with the oldest ping.
 pub const UNANSWERED_MAX: usize = 8;
 
 /// A node's network address. Unknown ports are 0, and an unknown IP is empty.
@@ -67,7 +68,7 @@ pub struct Node {
     pub outbound: Option<LinkId>,
     /// When the oldest unanswered PING was sent.
     pub ping_sent: Option<Millis>,
-    /// When this node last sent it a MEET after CLUSTER MEET. Cleared by the second frame on
+    /// When this node last sent the peer a MEET after CLUSTER MEET. Cleared by the second frame on
     /// the peer's own link; until then the peer may not have added this node to its table.
     pub met_at: Option<Millis>,
     /// When this node sent the latest ping or vote request for which the peer granted a lease.
@@ -80,8 +81,8 @@ pub struct Node {
     /// The human-readable node name. Empty when not announced.
     pub nodename: String,
     pub announcement: Announcement,
-    /// It may be sent this node's announcement. Cleared with the outbound link, because the peer
-    /// may restart as a different server, such as Redis.
+    /// The peer may be sent this node's `Announcement`. Cleared with the outbound link, because the
+    /// peer may restart as a different server, such as Redis.
     pub reads_announcements: bool,
     /// The shard ID. Unknown for nodes older than Redis 7.2.
     pub shard: Option<ReplId>,
@@ -108,10 +109,10 @@ pub struct Node {
     pub failed_at: Millis,
     /// When it last announced its own FAIL, which a primary does after restarting without data.
     pub own_fail_at: Option<Millis>,
-    /// When this node learned that it had become a primary.
+    /// When this node learned that the peer had become a primary.
     pub promoted_at: Millis,
-    /// When this node last voted for one of its replicas. `voted_for` is that replica, with the
-    /// vote's epoch.
+    /// When this node last voted for one of the peer's replicas. `voted_for` is that replica, with
+    /// the vote's epoch.
     pub voted_at: Option<Millis>,
     pub voted_for: Option<(NodeId, Epoch)>,
     pub replication_offset: u64,

@@ -13,7 +13,7 @@ pub enum State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Why {
     Starting,
-    /// This primary restarted without its data and waits for a replica to take over.
+    /// This primary is loading, or restarted without its data, and a replica may take over.
     TakeoverWait,
     /// This primary lacks a quorum of shard votes, so another member may be more up to date.
     ShardVotes,

@@ -152,8 +152,8 @@ impl ClusterView {
         self.owners.contains(&self.me)
     }
 
-    /// The last of the consecutive slots from `first` on that are [simply](Self::is_simply_mine)
-    /// this node's.
+    /// The last slot of the run that starts at `first`, in which this node owns every slot and none
+    /// is MIGRATING or IMPORTING. `None` if `first` is not such a slot.
     #[must_use]
     pub fn end_of_own_range(&self, first: Slot) -> Option<Slot> {
         Slot::all().skip(first.index()).take_while(|&slot| self.is_simply_mine(slot)).last()
@@ -188,7 +188,7 @@ impl ClusterView {
     /// The node at an index of this view.
     ///
     /// # Panics
-    /// If the index is another view's.
+    /// If the index is out of range, which one from another view can be.
     #[must_use]
     pub fn node(&self, index: NodeIndex) -> &ViewNode {
         &self.nodes[usize::from(index.0)]

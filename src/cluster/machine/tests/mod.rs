@@ -100,7 +100,7 @@ impl Fixture {
             }
         }
         fixture.actions.clear();
-        fixture.now = fixture.now + Millis(20); // what changes from now on is saved at once
+        fixture.now = fixture.now + Millis(20); // past `SAVE_PAUSE`: the next save starts at once
         fixture
     }
 

@@ -26,7 +26,7 @@ fn updates(fixture: &mut Fixture, peer: char) -> Vec<(NodeId, ConfigEpoch)> {
 #[test]
 fn the_higher_epoch_wins_a_slot_and_an_equal_one_does_not() {
     let mut fixture = Fixture::new();
-    claim(&mut fixture, 'c', 2, slots(100..300)); // stored: 3, b's: 2
+    claim(&mut fixture, 'c', 2, slots(100..300)); // c's known epoch is 3, and b's is 2
     assert_eq!(fixture.owner(150), Some(id('b')), "an equal epoch moves nothing");
     claim(&mut fixture, 'c', 3, slots(100..300));
     assert_eq!(fixture.owner(150), Some(id('c')));

@@ -210,8 +210,8 @@ impl ByEpoch {
 
 /// Sends an UPDATE about an owner that beats one of the sender's claims.
 ///
-/// A replica learns of its own primary's newer epoch last: with that epoch it could be elected
-/// while it still claims slots that have moved to other shards.
+/// If several owners qualify, the sender's own primary is reported last. With that primary's newer
+/// epoch, a replica could be elected while it still claims slots that have moved to other shards.
 pub fn correct_stale_claim(cx: &mut Context, bus: &mut Bus, sender: NodeId, header: &Header) {
     let Some(node) = cx.table.get(sender) else { return };
     if node.slots == header.slots {

@@ -65,8 +65,9 @@ pub fn accept_update(cx: &mut Context, subject: NodeId, config_epoch: ConfigEpoc
 /// Whether a header that names `primary` is older than its sender's promotion.
 pub fn predates_promotion(cx: &Context, node: &Node, primary: NodeId, header: &Header) -> bool {
     // Each pair of nodes has two links, so a header from before a promotion can arrive after the
-    // claim. It would take the slots away again, and send replicas back to the old primary. After
-    // the node timeout it counts as current: a node without shard votes may step down.
+    // claim. It would take the slots away again, and send replicas back to the old primary. One
+    // node timeout after the promotion, such a header counts as current, because a node without
+    // shard votes may step down.
     let is_recent = cx.now.0.abs_diff(node.promoted_at.0) <= cx.settings.node_timeout.0;
     let had_the_slots = || !header.slots.intersection(&node.slots).is_empty();
     let is_replaced =

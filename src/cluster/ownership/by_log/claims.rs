@@ -135,8 +135,8 @@ impl ByLog {
         slots
     }
 
-    /// Claims the slots that are claimable. Call it after a commit. The claim
-    /// waits for a later commit if entries that gain slots have been appended since.
+    /// Claims the owned slots that need no operator's decision. Call it after a commit. Slots
+    /// gained by entries that are still uncommitted are left for a later commit.
     pub(super) fn claim_owned(&mut self, cx: &mut Context, jobs: &Jobs, state: &SlotState) {
         let claimable = self.claimable(cx, jobs, state);
         let slots = self.gains.iter().fold(claimable, |slots, (_, gain)| slots.without(gain));
@@ -317,7 +317,8 @@ fn is_declined(jobs: &Jobs, acquisition: &Acquisition) -> bool {
     job.is_some_and(|job| matches!(job.stage, Stage::TakingBack | Stage::Failed))
 }
 
-/// The unconfirmed slots among `missing` that their source claims.
+/// The slots among `missing` that must go back to their source: their acquisition is unconfirmed,
+/// and the source's shard claims them.
 fn to_return(cx: &Context, state: &SlotState, missing: &SlotSet) -> SlotSet {
     let mut slots = SlotSet::empty();
     for acquisition in &state.unconfirmed {

@@ -280,7 +280,8 @@ impl ByLog {
         let named = || cx.table.get(*cx.table.importing.get(&slot)?);
         let owner = cx.table.owner(slot).or_else(named).filter(|_| !state.owned.contains(slot));
         let Some((source, epoch)) = owner.map(|node| (node.id, node.config_epoch)) else {
-            // Owner and source may both be unknown briefly, so an open or requested slot waits.
+            // Add the slot only if the log owns it, or it is neither being imported nor requested.
+            // Otherwise wait, because its owner may be unknown only briefly.
             if state.owned.contains(slot) || !bump && asked.is_none() {
                 self.append_for(cx, &[number], SlotEntry::Add(slots), assign);
             }

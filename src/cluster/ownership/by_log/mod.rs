@@ -76,7 +76,8 @@ enum Step {
 pub struct ByLog {
     /// The member's latest status. Invariant: [`Context::slot_state`] returns its slot state.
     status: SlotStatus,
-    /// The latest ticket, see [`shard::slots::SlotLog`].
+    /// The *ticket* (sequence number) of the latest entry that the member was asked to append, see
+    /// [`shard::slots::SlotLog`].
     issued: u64,
     /// The steps that wait for a commit, each with the ticket of its entry. Invariant: the tickets
     /// ascend and are at most `issued`, and steps wait only on a leader.
@@ -87,7 +88,7 @@ pub struct ByLog {
     /// Paused slots whose keys the driver is counting.
     counting: BTreeMap<Slot, Purpose>,
     commands: Commands,
-    /// For each node that has sent a frame: whether its shard keeps its slots in the log.
+    /// For each node that has sent a heartbeat: whether its shard keeps its slots in the log.
     peers: BTreeMap<NodeId, bool>,
     /// Another reachable primary with this shard's ID, and when it was detected.
     twin: Option<(NodeId, Millis)>,
@@ -97,7 +98,8 @@ pub struct ByLog {
     conflicts: SlotSet,
     /// The node that took the shard's last slots.
     drained_to: Option<NodeId>,
-    /// Sources that may have released slots to this log and have not asked yet, and since when.
+    /// Sources that may have released slots to this log and have not yet asked for its decision,
+    /// and since when.
     askers: BTreeMap<NodeId, Millis>,
     /// When this node last reported a decision, or began to lead.
     decided_at: Millis,
@@ -192,7 +194,8 @@ impl ByLog {
             // The log no longer has its transfers, so gossip and timeouts decide about the exports.
             self.open.clear();
             jobs.detach_from_log(cx);
-            // End imports by the previous slot state, whose decisions a source may already know.
+            // Resolve the imports that await a commit from the previous slot state, because a
+            // source may already know that state's decisions.
             if let Some(state) = before.state.filter(|_| cx.table.me().is_primary()) {
                 for id in jobs.ids(|job| job.stage == Stage::Acquiring) {
                     self.end_import(cx, jobs, &state, id);
@@ -348,9 +351,9 @@ impl ByLog {
     }
 }
 
-/// Whether this is a primary that cannot know which slots its shard owns, because it has
-/// restarted without its log and does not lead. The same holds while it ends its group: the
-/// log's slots count again if that end is never committed.
+/// Whether this is a primary that cannot know which slots its shard owns, because it has restarted
+/// without its log and does not lead. The same holds while the entry that ends the guarantee is
+/// uncommitted: if it never commits, the log decides about the slots again.
 fn lacks_slot_state(cx: &Context) -> bool {
     let is_unknown = cx.slot_state().is_none()
         && cx.member().leading.is_none_or(|leading| leading.group.is_none());

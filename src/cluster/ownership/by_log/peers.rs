@@ -13,7 +13,7 @@ use crate::cluster::jobs::Jobs;
 use crate::cluster::topology::Node;
 use crate::shard::slots::{OpenSlot, SlotEntry, SlotState};
 
-/// The most entries that may wait for their commit before messages of other nodes are dropped.
+/// Transfer messages from other nodes are dropped while this many steps wait for a commit.
 const WAITING_MAX: usize = 1024;
 
 impl ByLog {
@@ -79,7 +79,8 @@ impl ByLog {
     }
 }
 
-/// Only a leader sends transfer messages. It has loaded its data, so its bus is not silent.
+/// Sends a transfer message on the outbound link to `to`, if there is one. `Bus::is_silent` needs
+/// no check: only a leader sends these messages, and it has finished loading.
 pub(super) fn send_message(cx: &mut Context, to: NodeId, message: TransferMessage) {
     if let Some(link) = cx.table.get(to).and_then(|node| node.outbound) {
         let frame = Frame { header: send::header(cx), body: Body::Transfer(message) };

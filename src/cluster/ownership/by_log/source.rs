@@ -58,7 +58,7 @@ fn is_named(release: &Release, names: &[String]) -> bool {
 
 impl ByLog {
     /// Releases the slots of an export whose target has all the data. The job fails if this node
-    /// stops being a primary, so the copy has every write that its log has.
+    /// stops being a primary, so the target's copy has every write to the slots in this node's log.
     pub fn release_export(&mut self, cx: &mut Context, jobs: &mut Jobs, id: JobId) {
         let (leading, epoch, now) = (self.leading(cx), cx.table.me().config_epoch, cx.now);
         let Some(job) = jobs.get_mut(id) else { return };

@@ -1,7 +1,8 @@
 //! The target's side of an ownership transfer: `Acquire` or `Abort`, and discarding decisions.
 //!
-//! An import fails when this node stops being a primary. So the grant of a running import finds the
-//! complete copy earlier in this node's log, and a successor can only abort.
+//! An import fails when this node stops being a primary. When the grant for a running import
+//! arrives, this node's log therefore has all imported keys. A newly promoted primary has no
+//! running import, so it can only abort an undecided transfer.
 
 use tracing::info;
 
@@ -44,8 +45,8 @@ impl ByLog {
 
     /// Whether this node, which keeps no slots in its log, may import a slot key by key. It would
     /// take the slot without asking the source, whose primary may be deposed and lack the latest
-    /// keys. So a node with `min-replicas-to-ack` waits for its guarantee if the source could be
-    /// asked.
+    /// keys. So a node with `min-replicas-to-ack` waits for its guarantee unless the source is
+    /// known to keep no slots in its log.
     pub(super) fn may_import_from(&self, cx: &Context, source: NodeId) -> bool {
         self.may_take_slots(cx)
             && (cx.settings.replicas_to_ack == 0
@@ -161,7 +162,7 @@ impl ByLog {
     }
 
     pub(super) fn tick_decisions(&mut self, cx: &mut Context, jobs: &Jobs, state: &SlotState) {
-        // An import that was acquiring its slots when this node was elected again.
+        // Finish the imports that are still acquiring: a new term drops their waiting steps.
         for id in jobs.ids(|job| job.stage == Stage::Acquiring) {
             self.after_barrier(cx, Step::EndImport(id));
         }

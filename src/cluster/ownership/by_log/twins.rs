@@ -15,7 +15,8 @@ use crate::cluster::gossip::Bus;
 use crate::cluster::topology::Node;
 
 impl ByLog {
-    /// The leader's periodic check. The commit of the barrier shows that it still leads.
+    /// Takes a new shard ID once another primary has shared this one for two node timeouts. It
+    /// first commits a barrier entry, which proves that this node still leads.
     pub fn tick_twin(&mut self, cx: &mut Context) {
         let (twin, now) = (live_twin(cx), cx.now);
         let known = self.twin.filter(|(id, _)| Some(*id) == twin);

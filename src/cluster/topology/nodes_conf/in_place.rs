@@ -27,7 +27,8 @@ pub(super) const NODE: &str = "redpoll-node";
 const VARS_LEN: usize = 512;
 /// An update has space for this many lines of the file's longest length. Moving a slot changes two.
 const LINES: usize = 3;
-/// The most bytes reserved for these lines. For a larger change the file is replaced.
+/// The most bytes reserved in an update for changed node lines. For a larger change the file is
+/// replaced.
 const LINES_LEN_MAX: usize = 256 * 1024;
 
 /// One of the two update lines in the reserved tail.

@@ -81,7 +81,7 @@ pub fn add_moves(text: &mut String, arrivals: &ImportStates, grants: &ImportStat
     }
 }
 
-/// The variables that hold those imports and grants.
+/// The variables that hold the imports and grants of atomic slot migrations.
 const ARRIVALS: &str = "redpoll-arriving";
 const GRANTS: &str = "redpoll-granted";
 
@@ -93,7 +93,7 @@ pub fn add_bus_port(text: &mut String, bus_port: Option<u16>) {
     }
 }
 
-/// The variable that holds that port.
+/// The variable that holds the bus port to keep across restarts.
 const BUS_PORT: &str = "redpoll-bus-port";
 
 /// The fields of a node's line between its address and its slots. `Display` is their text.

@@ -1,4 +1,4 @@
-//! Routing tests: one case per row of the decision table, in order, and per error text.
+//! Routing tests: the checks of `decide`, in order, and each error text.
 
 use super::*;
 use crate::base::{Millis, Rng};

@@ -108,7 +108,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// O(nodes + ranges of slots).
+    /// Builds a report from the node table. O(nodes + ranges of slots).
     pub(in crate::cluster) fn new(
         table: &NodeTable,
         endpoint_type: EndpointType,

@@ -22,7 +22,7 @@ fn set_slot(
     }
 }
 
-/// A cluster in which slot 0 is MIGRATING from `source` to `target`.
+/// Sets slot 0 to IMPORTING on `target` and to MIGRATING on `source`.
 fn open(world: &mut World, source: usize, target: usize) {
     assert_eq!(set_slot(world, target, SetSlot::Importing, source), Some(Ok(())));
     assert_eq!(set_slot(world, source, SetSlot::Migrating, target), Some(Ok(())));
@@ -120,7 +120,7 @@ fn final_setslot_survives_a_failover_of_the_source() {
 fn slot_moves_key_by_key_to_and_from_a_shard_without_a_slot_log() {
     let mut world = World::new();
     open(&mut world, S, PLAIN);
-    // Such a target serves the slot before the source has heard of it, as in Redis.
+    // A target without the guarantee serves the slot before the source knows of that, as in Redis.
     world.nodes[S].commits = false;
     assert_eq!(set_slot(&mut world, PLAIN, SetSlot::Node, PLAIN), Some(Ok(())));
     world.nodes[S].commits = true;
@@ -264,7 +264,7 @@ fn shard_changes_no_slots_outside_its_log_until_the_end_of_its_group_is_committe
     assert_eq!(set_slot(&mut world, T, SetSlot::Node, T), Some(refused));
     assert_eq!(set_slot(&mut world, T, SetSlot::Importing, S), None);
 
-    // A replacement of lost members cancels the end, and the log's slots count again.
+    // The guarantee does not end after all, so the log decides about the slots again.
     world.nodes[T].is_ending = false;
     world.run(200);
     assert_eq!(world.reply(T), Some(Ok(())));

@@ -39,7 +39,7 @@ fn source_grants_only_after_its_release_is_committed() {
     world.release(S, T);
     world.run(1000);
     assert!(!world.deliver_grant());
-    world.fail_over(S, 2); // without the release, and the barrier of its question
+    world.fail_over(S, 2); // the new primary lacks the `Release` and the barrier after it
     world.run(500);
     assert_eq!(world.servers(0), [S2]);
 }
@@ -101,7 +101,7 @@ fn slots_do_not_return_before_their_first_transfer_is_closed() {
     assert!(world.deliver_grant());
     world.nodes[S].is_isolated = false;
     world.admin(T, &Admin::BumpEpoch).expect("an epoch");
-    world.nodes[T].commits = false; // the target answers no question
+    world.nodes[T].commits = false; // so the target cannot report its decision
     world.run(1500);
     assert_eq!(world.copy(T, S, 9), Err(JobError::StillHeld(slot(0)).into()));
     assert!(!world.has_dropped(S), "the claim alone deletes nothing");
@@ -186,7 +186,7 @@ fn operator_takes_slots_back_from_a_lost_target_for_good() {
 #[test]
 fn foreign_claim_deletes_no_key_and_moves_no_node() {
     let mut world = World::new();
-    world.nodes[S].commits = false; // keeps the check for two servers quiet
+    world.nodes[S].commits = false; // or `settle` would find two nodes serving slot 0
     let all: Vec<_> = (0..100).map(slot).collect();
     for command in [Admin::DelSlots(all.clone()), Admin::AddSlots(all.clone()), Admin::BumpEpoch] {
         world.admin(PLAIN, &command).expect("a valid command");

@@ -242,7 +242,7 @@ impl World {
         self.step(node, Input::Connected { node: id_of_peer, opened });
     }
 
-    /// Performs all actions, and checks that no slot ever has two servers.
+    /// Performs all actions, and checks that slot 0 is never served by two nodes.
     fn settle(&mut self) {
         let mut count = 0;
         while let Some((node, action)) = self.actions.pop_front() {
