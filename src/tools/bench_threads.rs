@@ -20,7 +20,7 @@ use crate::state::clients::client::Origin;
 use crate::state::{Client, ClientShared, Server};
 
 const VALUE: [u8; 64] = [b'v'; 64];
-/// About the memory of one key with that value.
+/// The approximate memory usage of one key that holds `VALUE`.
 const KEY_BYTES: u64 = 100;
 /// With eviction, this many times more keys are written than fit.
 const OVERCOMMIT: u64 = 16;
@@ -152,7 +152,8 @@ fn measure(
         let spawn = |index| {
             let started = std::thread::Builder::new().spawn_scoped(scope, move || work(index));
             started.unwrap_or_else(|error| {
-                // The threads that have started wait at the barrier, so the scope cannot end.
+                // Exit instead of panicking: the scope would wait forever for the threads that are
+                // already blocked at the barrier.
                 eprintln!("redpoll: could not start a thread: {error}");
                 std::process::exit(1)
             })

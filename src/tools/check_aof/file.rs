@@ -39,7 +39,7 @@ pub(super) enum Verdict {
 struct End {
     /// The length of the valid prefix.
     good: u64,
-    /// The truncation is to a timestamp.
+    /// Whether the prefix ends because of `--truncate-to-timestamp`.
     is_time: bool,
 }
 
@@ -261,7 +261,8 @@ impl Sink for Tally {
     }
 }
 
-/// Any file may select any database.
+/// The number of databases assumed for an RDB. It is large because the check does not know the
+/// server's `databases` setting.
 const DATABASES: usize = 1 << 16;
 
 impl Checker<'_> {

@@ -34,7 +34,7 @@ struct Mode {
 /// The reason why the check stops early. Earlier findings have already been printed.
 #[derive(Debug)]
 enum Stop {
-    /// The files are invalid. The text ends the output.
+    /// The arguments or files are invalid, or a repair was not made. The text is printed last.
     Invalid(String),
     /// An I/O error on a file or on the terminal.
     Output(io::Error),
@@ -108,7 +108,7 @@ fn head(file: &fs::File) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Whether this is how a manifest begins.
+/// Whether `head`, the beginning of a file, looks like an AOF manifest.
 fn is_manifest(head: &[u8]) -> bool {
     let mut lines = head.split(|&byte| byte == b'\n').filter(|line| !line.starts_with(b"#"));
     lines.find(|line| !line.is_empty()).is_some_and(|line| line.starts_with(b"file"))

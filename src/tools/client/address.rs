@@ -35,7 +35,8 @@ impl FromStr for Address {
     /// Reads `host:port`; an IPv6 address may be in brackets.
     fn from_str(text: &str) -> Result<Address, String> {
         if text.contains("://") {
-            // A URL that is valid here has been replaced by its address, so say what is wrong.
+            // The command-line parser has already replaced valid node URLs by their addresses.
+            // Parse this URL to report why it is invalid.
             text.parse::<Url>()?;
         }
         let wrong = || format!("{:?} is not host:port, such as 127.0.0.1:7001", redacted(text));

@@ -20,9 +20,10 @@ const ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
 pub const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The reply timeout for a node that its peers already flag as PFAIL or FAIL.
 const FAILING_TIMEOUT: Duration = Duration::from_secs(1);
-/// The prefix of a silent node's reason when another node now has its address.
+/// The prefix of `Silent::why` if a node with a different ID answers at the expected address.
 pub const ADDRESS_REUSED: &str = "another node answers there";
-/// The reason if a peer has dropped the address, which it does when another node answers there.
+/// The text of `Silent::why` for a node whose address its peers have dropped (`noaddr`). They drop
+/// it when a different node answers there.
 pub const NO_ADDRESS: &str = "no node knows its address";
 const MAX_THREADS: usize = 32;
 
@@ -67,7 +68,7 @@ pub fn fetch_primaries(
         node.others.retain(|it| !matches!(it.health, Health::Unknown | Health::Handshake));
         for other in &node.others {
             other.slots.without(&unclaimed).iter().for_each(|slot| unclaimed.insert(slot));
-            // A node that is marked as failed may take long to refuse a connection.
+            // Skip primaries marked FAIL, because connecting to them may take long to fail.
             if other.is_primary() && other.health != Health::Failed && asked.insert(other.id) {
                 unread.extend(ask(&other.address).map_err(|error| failure = Some(error)));
             }
@@ -86,7 +87,7 @@ pub fn fetch_primaries(
     Err(failure.unwrap_or(ToolError::Unhealthy(unserved)))
 }
 
-/// Re-queries the nodes that answered before. Silent nodes cost no further timeout.
+/// Queries again only the nodes that answered before, to avoid more timeouts on the others.
 pub fn refresh(known: &Topology, login: &Login) -> Topology {
     let members: Vec<Member> = known.nodes.iter().map(|node| node.me.clone()).collect();
     let mut topology = Topology { nodes: Vec::new(), silent: known.silent.clone() };
@@ -94,7 +95,8 @@ pub fn refresh(known: &Topology, login: &Login) -> Topology {
     completed(topology)
 }
 
-/// The most informative line about each node that `nodes` know and that is not among them.
+/// For each node that `nodes` list but that has not answered, the most informative CLUSTER NODES
+/// line that passes `filter`.
 fn unanswered(nodes: &[Node], filter: impl Fn(&Member) -> bool) -> Vec<Member> {
     let answered: BTreeSet<NodeId> = nodes.iter().map(|node| node.me.id).collect();
     let rank = |seen: &Member| (seen.health != Health::Unknown, seen.config_epoch, seen.health);

@@ -168,7 +168,7 @@ impl ToolError {
 
     /// Whether the error is transient, as during a failover, so that a retry may succeed.
     pub fn is_transient(&self) -> bool {
-        /// Replies during a role change, or while a replica is slow.
+        /// Substrings of transient error replies, such as those during a failover or a migration.
         const PASSING: [&str; 21] = [
             "LOADING",
             "CLUSTERDOWN",

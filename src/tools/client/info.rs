@@ -142,7 +142,7 @@ impl Info {
         self.is_linked() || !(self.never_synced() || self.is_loading() || was_flushed)
     }
 
-    /// Whether this member of a shard with `min-replicas-to-ack` has all that it acknowledged.
+    /// Whether this shard member (`min-replicas-to-ack`) still has every write it acknowledged.
     pub fn is_intact(&self) -> bool {
         self.number("shard_whole") == 1
     }
@@ -163,7 +163,8 @@ impl Info {
         self.members().next().is_some() && answering as u64 <= self.number("shard_acks_needed")
     }
 
-    /// The slots that this primary has released, with the target whose decision they wait for.
+    /// The slots that this primary has released in a migration, grouped by the target that has yet
+    /// to accept or reject them.
     pub fn released_slots(&self) -> Vec<(NodeId, SlotSet)> {
         let transfer = |text: &str| {
             let (target, slots) = text.split_once('=')?;
@@ -172,7 +173,7 @@ impl Info {
         self.text("cluster_slots_released").split(',').filter_map(transfer).collect()
     }
 
-    /// The slots that this primary's log owns although another shard claims them.
+    /// The slots that this shard owns according to its replication log, but another shard claims.
     pub fn slots_in_conflict(&self) -> SlotSet {
         self.slots("cluster_slots_in_conflict")
     }
@@ -188,7 +189,7 @@ impl Info {
     }
 
     /// Whether CLUSTER FORGET makes this primary replace a member without the member's help.
-    /// Release 52ac145 does not.
+    /// Older releases, which do not report `shard_protocol`, cannot do that.
     pub fn replaces_lost_members(&self) -> bool {
         !self.text("shard_protocol").is_empty()
     }

@@ -33,7 +33,7 @@ impl Job {
         field(&self.0, name).or_else(|| field(&self.0, in_redis)).map(lossy).unwrap_or_default()
     }
 
-    /// `None` if the server does not report the field.
+    /// A numeric field; `None` if the server does not report it.
     pub fn number(&self, name: &str) -> Option<u64> {
         number(&self.0, name)
     }

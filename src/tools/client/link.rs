@@ -24,7 +24,7 @@ pub const REPLY_LIMIT: Duration = Duration::from_secs(60);
 const DIAL_LIMIT: Duration = Duration::from_secs(5);
 /// How long a node that is loading its dataset may report no progress.
 const LOADING_LIMIT: Duration = Duration::from_secs(600);
-/// How long a starting node may take to confirm its users.
+/// How long to wait for a starting node that is still confirming its ACL users with its peers.
 const USERS_LIMIT: Duration = Duration::from_secs(3);
 const INTERNAL_ADDRESSES: [&str; 3] = ["CLIENT", "INTERNAL-ADDRESSES", "ON"];
 
@@ -46,7 +46,8 @@ pub struct Login {
     pub own_node: Option<OwnNode>,
 }
 
-/// The node in whose process the console's collector runs. It is not dialled.
+/// The node that hosts the web console. The console reaches it by calling `connect` instead of
+/// dialling its address.
 #[derive(Clone)]
 pub struct OwnNode {
     pub address: Address,
@@ -69,7 +70,7 @@ impl Login {
     }
 }
 
-/// One connection.
+/// A blocking connection to one node.
 pub struct Link {
     address: Address,
     tls: Option<Arc<Client>>,
@@ -222,7 +223,8 @@ impl Link {
     pub fn ask<A: AsRef<[u8]>>(&mut self, command: &[A]) -> Result<Value, ToolError> {
         let what = format!("{} to load its dataset", self.address);
         let started = Instant::now();
-        // Such a node may wait for ever, and its error names the remedy.
+        // A node may wait forever for its peers to confirm its ACL users. After `USERS_LIMIT`,
+        // return its error, which names the remedy.
         let needs_other_user = |text: &[u8]| {
             text.starts_with(b"LOADING Waiting for the other nodes")
                 && started.elapsed() > USERS_LIMIT
@@ -310,7 +312,7 @@ impl Link {
 
     /// The error for a command that this node refused.
     pub fn refusal<A: AsRef<[u8]>>(&self, command: &[A], answer: &[u8]) -> ToolError {
-        // A node that does not know AUTH or MIGRATE repeats the arguments, with the password.
+        // Cut off the arguments that an "unknown command" error echoes: they may hold a password.
         let answer = String::from_utf8_lossy(answer);
         let answer = answer.split(", with args beginning with").next().unwrap_or_default();
         ToolError::Refused {
@@ -388,7 +390,7 @@ impl Link {
         Ok(self.received.split())
     }
 
-    /// Gives back the end of what [`Link::stream`] has just returned.
+    /// Puts back the unconsumed end of the bytes that [`Link::stream`] has just returned.
     pub fn unread(&mut self, rest: BytesMut) {
         self.received = rest;
     }
@@ -424,7 +426,7 @@ impl Link {
         let started = Instant::now();
         let count = loop {
             match self.stream.read(&mut chunk) {
-                // `Interrupt` handles Ctrl-C.
+                // Retry after a signal. Ctrl-C is handled by `Interrupt`, not here.
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     break Err(timed_out(&self.awaited(), started.elapsed()));
@@ -461,7 +463,7 @@ fn timed_out(what: &str, after: Duration) -> io::Error {
 
 /// A command's name for messages. Its arguments are left out: they may be passwords.
 fn name<A: AsRef<[u8]>>(command: &[A]) -> String {
-    /// Commands that are named by their first two arguments, or three.
+    /// Commands with subcommands, each with the number of leading tokens to show in messages.
     const CONTAINERS: [(&str, usize); 4] =
         [("CLUSTER", 3), ("CONFIG", 3), ("FUNCTION", 2), ("COMMAND", 2)];
     let first = command.first().map(|arg| String::from_utf8_lossy(arg.as_ref()).to_uppercase());

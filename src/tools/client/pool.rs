@@ -53,7 +53,7 @@ impl Links {
         Ok(self.put(link))
     }
 
-    /// Takes a node's link out of the pool, or opens one. Also returns whether it was open.
+    /// Takes a node's link out of the pool, or opens one. The flag is true for a pooled link.
     pub(super) fn take(&mut self, address: &Address) -> Result<(Link, bool), ToolError> {
         if let Some(link) = self.open.remove(address) {
             return Ok((link, true));

@@ -16,7 +16,7 @@ pub fn show(slots: &SlotSet) -> String {
 
 /// [`show`] for one line: the slots that do not fit are only counted.
 pub fn show_short(slots: &SlotSet) -> String {
-    /// Ranges that fit into a line.
+    /// The most ranges that are shown in full.
     const RUNS: usize = 6;
     let runs = nodes_conf::ranges(slots);
     if runs.len() <= RUNS {

@@ -15,7 +15,7 @@ use crate::resp::client::encode_command;
 pub const STALL_LIMIT: Duration = Duration::from_secs(60);
 /// Attempts without a pause: enough for a chain of redirects or a closed idle connection.
 const IMMEDIATE_ATTEMPTS: usize = 4;
-/// For [`Router::try_run`]: the most redirects of one request, and requests in one attempt.
+/// In [`Router::try_run`], the most redirects that one request follows.
 const REDIRECTS_MAX: usize = 7;
 const WINDOW_MAX: usize = 512;
 

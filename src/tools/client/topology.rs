@@ -27,7 +27,7 @@ pub struct Node {
 /// A *silent* node: one that its peers list, but that did not answer the tool.
 #[derive(Clone, Debug)]
 pub struct Silent {
-    /// As another node sees it.
+    /// The node's line in a peer's CLUSTER NODES.
     pub seen: Member,
     pub why: String,
     /// Whether it runs and replied with an error, such as NOAUTH or LOADING.

@@ -143,11 +143,12 @@ impl Line<'_> {
     fn option(&mut self, arg: &Arg, name: OsString, value: Option<OsString>) {
         let long = arg.get_long().unwrap_or_default();
         match value {
-            // Joined, so that a password that starts with `-` is not reported as an option.
+            // Join with `=`, so that clap does not take a password starting with `-` for an option.
             Some(value) if long.contains("pass") => {
                 self.rewritten.push([name, value].join("=".as_ref()));
             }
-            // These take a URL themselves. The source of an import has its own login.
+            // Keep the URL in `--url`, and in the options of `import`, whose source has its own
+            // login.
             value if long == "url" || self.command.get_name() == "import" => {
                 self.rewritten.extend([name].into_iter().chain(value));
             }

@@ -90,7 +90,7 @@ fn examine(session: &Session, address: &Address) -> Result<Candidate, ToolError>
     const ZONE: &str = "availability-zone";
     let mut link = session.link_soon(address)?;
     let me = new_node::check_new(&mut link, &Topology::default())?.me;
-    // Only some products have these settings.
+    // Ignore errors, because not all of redpoll, Redis and Valkey have these settings.
     let read = |name| status::settings(&mut link, name).unwrap_or_default();
     let mut settings: Named =
         [ZONE, SINGLE_SHARD, SHARD_FAILOVER, ACKS].into_iter().flat_map(read).collect();

@@ -22,8 +22,8 @@ pub(super) fn in_use(link: &mut Link) -> Result<Vec<u32>, ToolError> {
     Ok([0].into_iter().chain(others).collect())
 }
 
-/// False if the node is known to have only database 0. The user may be denied SELECT and CONFIG,
-/// but not HELLO.
+/// False if the node is known to have only database 0. Tries SELECT, then CONFIG GET, and finally
+/// HELLO, which no ACL can deny.
 fn may_have_several(link: &mut Link) -> Result<bool, ToolError> {
     match link.select(1) {
         Ok(()) => return link.select(0).map(|()| true),

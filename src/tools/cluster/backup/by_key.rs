@@ -25,7 +25,7 @@ use crate::tools::client::{Direction, Link, Member, ToolError, Topology, ranges}
 use crate::tools::cluster::deliver::payload;
 use crate::tools::cluster::{Session, databases};
 
-/// Keys that are requested together. The node buffers their values.
+/// The number of keys per pipeline. It is small because the node buffers all their values.
 const KEYS_TOGETHER: usize = 32;
 
 /// Saves `slots` into one file for the owner and one for the target, with the given `names`.

@@ -112,7 +112,7 @@ fn create_durably(path: &Path) -> io::Result<()> {
     let missing = path.ancestors().take_while(|it| !it.exists()).count();
     fs::create_dir_all(&path)?;
     for parent in path.ancestors().skip(1).take(missing) {
-        // A parent may be writable without being readable.
+        // Skip a parent that cannot be opened: it may be writable without being readable.
         File::open(parent).map_or(Ok(()), |parent| sync_directory(&parent))?;
     }
     Ok(())

@@ -13,16 +13,16 @@ use crate::tools::client::{ToolError, ranges};
 pub(super) const MANIFEST: &str = "cluster.json";
 pub(super) const REDIS_CLI_MANIFEST: &str = "nodes.json";
 
-/// A reader that ignores the slots of the snapshots can restore the backup.
+/// The manifest version if every key in every snapshot belongs to the backup.
 const VERSION_UNFILTERED: u32 = 1;
-/// Some snapshots contain keys that must be left out.
+/// The manifest version if a snapshot has keys outside its listed slots, so readers must filter.
 const VERSION_FILTERED: u32 = 2;
 
 /// The contents of [`MANIFEST`]. Earlier releases did not write the optional fields.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Manifest {
     version: u32,
-    /// The keys that belong to the backup, in all snapshots, without stray keys.
+    /// The number of keys in all snapshots, counting only those in each snapshot's listed slots.
     pub keys: Option<u64>,
     pub snapshots: Vec<Snapshot>,
 }
@@ -35,9 +35,9 @@ pub(super) struct Snapshot {
     pub id: String,
     /// The slots whose keys in this file belong to the backup.
     pub slots: String,
-    /// All keys of the file.
+    /// The number of keys in the file.
     pub keys: u64,
-    /// The keys of the file that are outside `slots`.
+    /// The number of keys in the file that are outside `slots`.
     pub left_out: Option<u64>,
     /// The slots in which the node had keys although it neither owned nor migrated them.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -69,14 +69,15 @@ struct RedisCliNode {
 /// The files of a backup in any supported format.
 pub(super) struct Listing {
     pub files: Vec<ListedFile>,
-    /// The keys that belong to the backup. Only a backup that accounts for moving slots has this.
+    /// The manifest's total number of keys. `None` for a single file, and for a backup made by
+    /// redis-cli or an earlier release.
     pub keys: Option<u64>,
 }
 
 pub(super) struct ListedFile {
     pub path: PathBuf,
     pub slots: SlotSet,
-    /// The other slots whose keys in this file may be the only copies.
+    /// The slots in which a key outside `slots` may be the only copy (see `verify::Strays`).
     pub stray_slots: SlotSet,
     /// The file's entry, if the manifest is [`MANIFEST`].
     pub entry: Option<Snapshot>,

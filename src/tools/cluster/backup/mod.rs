@@ -140,7 +140,8 @@ impl Backup<'_> {
             }
             if self.saved.len() > saved_before {
                 stall = Stall::default();
-                // The first snapshot has brought the function libraries.
+                // Allow key-by-key reads only after the first successful round, because only
+                // snapshots contain the function libraries.
                 self.reads_by_key |= saved_before == 0;
             }
             let Obstacle { reason, limit } =
@@ -210,7 +211,7 @@ impl Backup<'_> {
     }
 }
 
-/// Fetches the topology again, from the first node of an earlier one that answers.
+/// Fetches the topology again, trying the nodes of `earlier` in turn as the entry node.
 fn refetch_topology(session: &Session, earlier: &Topology) -> Result<Topology, ToolError> {
     let mut result = Err(ToolError::Failed("no node of the cluster answers".to_owned()));
     for node in &earlier.nodes {

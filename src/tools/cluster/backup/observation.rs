@@ -24,7 +24,8 @@ pub(super) struct Observation {
 }
 
 impl Observation {
-    /// Reads the counters before the slots, so that the counters cover a longer time.
+    /// Observes a node before its keys are read. Fetches the counters before the slots, so that the
+    /// counters cover the longer interval.
     ///
     /// # Errors
     /// If the node does not answer.
@@ -35,7 +36,7 @@ impl Observation {
         Ok(Observation { migrating, ..Observation::new(me, &info) })
     }
 
-    /// Reads the counters after the slots.
+    /// Observes a node after its keys were read. Fetches the counters after the slots.
     ///
     /// # Errors
     /// If the node does not answer.
@@ -46,7 +47,7 @@ impl Observation {
         Ok(Observation { migrating, ..Observation::new(me, &info) })
     }
 
-    /// `info` is empty if the user may not run INFO. Only the config epoch is compared then.
+    /// `info` is empty if the user may not run INFO. The run ID and the counters then never change.
     fn new(me: Member, info: &Info) -> Observation {
         let calls = |command: &str| info.count(&format!("cmdstat_{command}"), "calls");
         Observation {

@@ -128,7 +128,7 @@ fn check_owner(topology: &Topology, owner: NodeId) -> Result<(), Obstacle> {
         let reason = format!("{name} has slots and does not answer: {}", silent.why);
         let limit = match (silent.refused, has_replica) {
             (false, true) => STALL_LIMIT,
-            // A replica that was just promoted may have been asked a moment too early.
+            // Retry briefly anyway: the topology may have been fetched during a promotion.
             _ => Duration::from_secs(1),
         };
         return Err(Obstacle { reason, limit });

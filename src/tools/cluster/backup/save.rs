@@ -76,7 +76,8 @@ pub(super) fn save_snapshot(
             strays.insert(Slot::of(key));
         }
     })?;
-    // Redis lets a replica join a snapshot that was started for another one.
+    // Reject a snapshot that predates the first observation. Redis can send one, because it lets a
+    // replica share a snapshot that was started for another replica.
     if scan.offset.is_some_and(|own| own < offset) {
         return Ok(Saved::nothing(format!("{node} sent a snapshot from before the backup")));
     }

@@ -50,8 +50,8 @@ pub(super) struct Unsupported {
 pub(super) struct Strays {
     /// Their [fingerprints](fingerprint).
     pub keys: BTreeSet<u128>,
-    /// Whether some keys are in both their owner's snapshot and another. An atomic migration
-    /// duplicates every key that is not deleted, so without duplicates the stray keys have moved.
+    /// Whether the stray keys may have been deleted by clients. True if some other key is in both
+    /// its owner's snapshot and another one, because such duplicates indicate an atomic migration.
     pub are_doubtful: bool,
 }
 
@@ -92,7 +92,7 @@ pub(in crate::tools::cluster) fn run(
 pub(super) fn verify(path: &Path) -> Result<Verified, ToolError> {
     let listing = manifest::list(path)?;
     let mut verified = Verified::default();
-    // The databases of the keys outside the slots of their file, unless these are known copies.
+    // Possible stray keys (those outside their file's slots), as fingerprint and database.
     let mut foreign = BTreeMap::new();
     for file in &listing.files {
         let scan = Scan::of(&file.path, &file.slots, |database, key, info| {

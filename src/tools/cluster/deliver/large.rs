@@ -38,7 +38,7 @@ enum Built {
     ElementTooLarge,
 }
 
-/// One large key on its way into the cluster.
+/// The state of writing one large key to the cluster.
 pub(super) struct LargeKey<'a> {
     writer: &'a mut KeyWriter,
     key: &'a [u8],
@@ -118,7 +118,7 @@ impl<'a> LargeKey<'a> {
     }
 
     fn build_by_commands(&mut self) -> Result<Built, ToolError> {
-        // The target may know a type that this program cannot decode.
+        // If the payload cannot be decoded here, use the script: the target may know its type.
         let Ok(value) = dump::read(self.payload, &self.writer.limits) else {
             return Ok(Built::ElementTooLarge);
         };
@@ -186,7 +186,8 @@ impl<'a> LargeKey<'a> {
         self.writer.router.call(request).map(drop)
     }
 
-    /// Detects that the temporary key was evicted, and then created again by later commands.
+    /// Whether the temporary key has as many elements as `entry`. It has fewer if it was evicted
+    /// and then created again by later commands.
     fn has_length_of(&mut self, entry: EntryRef<'_>) -> Result<bool, ToolError> {
         /// Fields that expire within this time may already have expired by the node's clock.
         const CLOCK_SKEW: Millis = Millis::from_secs(5);

@@ -13,7 +13,7 @@ use crate::tools::client::Checkpoint;
 /// When a replication stream has this many spans, the older ones are merged.
 const SPANS_MAX: usize = 4096;
 
-/// Keys whose writes are in a replication stream up to `offset`.
+/// A range of key positions whose writes are all at or before the replication offset `offset`.
 #[derive(Clone, Copy)]
 struct Span {
     first: u64,
@@ -35,7 +35,7 @@ impl Span {
 #[derive(Clone)]
 pub(super) struct Lineage {
     pub id: String,
-    /// The ID of the primary that it replaced, and the first offset that it did not replicate.
+    /// The previous replication ID (`master_replid2`), and the first offset not received under it.
     pub previous: Option<(String, u64)>,
 }
 
@@ -60,7 +60,7 @@ impl Unwritten {
     }
 }
 
-/// The acknowledged writes, while no slot changes its shard.
+/// The replication offsets of the acknowledged writes. Valid only while no slot changes its shard.
 pub(super) struct WriteOffsets {
     /// The slots of each shard.
     shards: Vec<SlotSet>,
@@ -77,7 +77,7 @@ impl WriteOffsets {
     pub(super) fn record(&mut self, (first, last): (u64, u64), checkpoint: &Checkpoint) {
         let Checkpoint { slot, info, .. } = checkpoint;
         let Some(shard) = self.shards.iter().position(|it| it.contains(*slot)) else { return };
-        // A node that has been demoted in the meantime reports the stream of its successor.
+        // Ignore the offset of a node that has since been demoted: it is that of the new primary.
         let offset = info.reported("master_repl_offset").filter(|_| info.text("role") == "master");
         let id = offset.map(|_| info.text("master_replid").to_owned()).filter(|id| !id.is_empty());
         let spans = self.streams.entry((shard, id)).or_default();

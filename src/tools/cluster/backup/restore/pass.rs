@@ -35,7 +35,7 @@ impl Selection {
     }
 }
 
-/// The keys of a pass that the key writer does not count.
+/// The counts of keys that a pass skipped or found missing. `KeyWriter` counts the others.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Counts {
     /// Keys that have expired, and hashes whose fields have all expired.
@@ -212,7 +212,7 @@ impl Sink for Pass<'_> {
         })
     }
 
-    /// The user has agreed to skip these keys before the first pass.
+    /// Skips the key. `Restore::new` has already refused the backup if skipping is not allowed.
     fn unsupported(&mut self, _: u8, _: &[u8], _: &str) -> Result<(), Fault> {
         Ok(())
     }

@@ -51,7 +51,8 @@ impl Target {
                 ToolError::Failed(reason)
             });
         }
-        // A primary that is marked as failed acknowledges writes until it learns of its successor.
+        // Wait for the failover of a primary marked FAIL: it may still acknowledge writes, which
+        // would be lost.
         let mut views = topology.nodes.iter().flat_map(|node| &node.others);
         if let Some(failed) = views.find(|seen| {
             let is_replaceable = || topology.replicas(seen.id).count() > 0;
