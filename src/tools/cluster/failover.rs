@@ -198,7 +198,7 @@ pub(super) fn promote(
     }
     operation.check_interrupt("the failover")?;
     let mut link = session.link(address)?;
-    // An automatic failover may have been faster.
+    // Skip the command if an automatic failover has already promoted the replica.
     if discovery::ask(&mut link)?.me.is_replica {
         link.ask(&command)?;
         operation.record(format!("started a failover from {} to {address}", primary.name()));
@@ -209,7 +209,7 @@ pub(super) fn promote(
         if me.is_replica {
             if asked.elapsed() > RETRY_INTERVAL && me.primary == Some(primary.id) {
                 asked = Instant::now();
-                // The next poll shows the outcome.
+                // Ignore the reply: the next poll shows the outcome.
                 drop(link.call(&command));
             }
             return Some(why_not_promoted(session, replica, primary));

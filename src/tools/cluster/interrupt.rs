@@ -53,8 +53,8 @@ impl Interrupt {
         REQUESTED.load(Ordering::Relaxed)
     }
 
-    /// Sets the last message of a second Ctrl-C: what is still running or half done, and how to
-    /// continue.
+    /// Sets the message that a second Ctrl-C prints before the exit: what is still running or half
+    /// done, and how to continue.
     pub(super) fn on_exit(&self, left_behind: impl Into<String>) {
         *self.0.left_behind.lock() = Some(left_behind.into());
     }

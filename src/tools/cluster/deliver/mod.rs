@@ -24,9 +24,10 @@ const BATCH_KEYS: usize = 2048;
 const BATCH_BYTES: usize = 4 << 20;
 /// Keys whose values are read back together. Their sizes in the cluster are unknown.
 const COMPARISON_KEYS: usize = 64;
-/// A larger value is not read back: another encoding of it might exceed the longest reply.
+/// Larger values are not read back for comparison, because the node's encoding of them might exceed
+/// `STRING_MAX`, the longest string that the reply decoder accepts.
 const COMPARABLE_BYTES: usize = STRING_MAX / 2;
-/// The settings that limit the size of a command, and the lowest value that they accept.
+/// The settings that limit the size of a command. Neither can be set below `SIZE_SETTING_MIN`.
 const SIZE_SETTINGS: [&str; 2] = ["proto-max-bulk-len", "client-query-buffer-limit"];
 pub(super) const SIZE_SETTING_MIN: usize = 1 << 20;
 /// Room for the other arguments of a command, and for a transaction around it.
@@ -80,10 +81,10 @@ enum Outcome {
 
 /// Queues keys and writes them to the primaries that serve their slots.
 pub(super) struct KeyWriter {
-    /// The router's checkpoints cover all keys that are no longer queued. Recording them costs an
-    /// INFO per node and batch.
+    /// Sends the writes. If it records checkpoints, they cover all keys that are no longer queued,
+    /// at the cost of one INFO per node and batch.
     pub router: Router,
-    /// Requests of a batch may be reordered, so it holds only the latest value of each key.
+    /// The queued writes. Only the latest one per key is kept, because the router may reorder them.
     batch: BTreeMap<Vec<u8>, KeyWrite>,
     batch_bytes: usize,
     replace: bool,
@@ -92,7 +93,8 @@ pub(super) struct KeyWriter {
     pub absolute_expiry: bool,
     /// Whether an existing key that has the value being sent counts as written, not as kept.
     pub accepts_equal_keys: bool,
-    /// The dialect that a node last accepted after it had refused a payload's version.
+    /// The dialect to convert non-portable payloads to: the last one tried after a node refused a
+    /// payload's format.
     dialect: Option<Dialect>,
     /// The largest command that all primaries accept; fetched for the first large key.
     command_limit: Option<usize>,
@@ -170,7 +172,7 @@ impl KeyWriter {
             }
         }
         failure.map_or(Ok(()), Err)?;
-        // A retry finds the keys that the first attempt wrote.
+        // Also compare values after a retry: a key may exist because the first attempt wrote it.
         let compares = self.accepts_equal_keys || self.router.disruptions() != disruptions;
         for writes in existing.chunks(COMPARISON_KEYS) {
             let equal = if compares { self.count_equal(writes)? } else { 0 };

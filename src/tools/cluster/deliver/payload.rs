@@ -63,7 +63,7 @@ fn canonical_form(payload: &[u8], now: Millis, limits: &Limits) -> Option<Vec<u8
     let value = without_expired_fields(dump::read(payload, limits).ok()?, now)?;
     let entry = value.into_entry(b"", None, 0);
     let mut form = value_digest(entry.view()).into_bytes();
-    // The digest covers neither the expiry of fields nor consumer groups.
+    // Append field expiry times and consumer groups, which the digest does not cover.
     match Object::of(entry.view()) {
         Object::Hash(hash) => {
             let mut expiring: Vec<_> = hash.expiring().collect();

@@ -58,7 +58,7 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     let entry = session.entry(options.node.as_ref());
     let given_up = give_up_waits(session, &entry, options)?;
     let mut topology = settled(&entry, &session.login, health::is_settled)?;
-    // The primaries that are given up still count for the majority of an election.
+    // Keep the full topology: lost primaries still count toward the size of an election's majority.
     let whole = topology.clone();
     let (succeeded, mut lost) = match options.give_up_lost {
         true => give_up(&mut topology)?,
@@ -115,8 +115,8 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     finish(session, &entry, options.give_up_lost, &lines)
 }
 
-/// The repairs to make and the moves to finish. Slots whose ownership the shards' logs have yet to
-/// settle get no repair.
+/// The repairs to make and the moves to finish. Slots in an undecided transfer or an ownership
+/// conflict (see `released::unsettled_slots`) are not repaired.
 fn repairs_and_moves(
     session: &Session,
     topology: &Topology,
@@ -128,7 +128,7 @@ fn repairs_and_moves(
     let abandoned =
         if options.delete_stray_keys { one_sided_imports(topology) } else { SlotSet::empty() };
     moves.retain(|one| !abandoned.contains(one.slot));
-    // The target of a move has keys of slots that it does not own yet.
+    // Keys on the target of an unfinished move are not strays, though it does not own their slot.
     for one in &moves {
         strays.entry(one.to).or_default().remove(&one.slot);
     }
@@ -332,7 +332,8 @@ fn apply(
     };
     let commands = match repair.kind {
         Kind::Claim => {
-            // The node may still list an owner for them, which ADDSLOTS would refuse.
+            // ADDSLOTS refuses slots for which the node still lists an owner, so delete those
+            // first.
             let seen = discovery::ask(&mut link)?;
             let taken: SlotSet = seen.claims().into_values().flat_map(SlotSet::iter).collect();
             let taken = repair.slots.intersection(&taken);
@@ -363,6 +364,6 @@ fn apply(
             return bring_home(session, address, owner, &repair.slots, moving);
         }
     };
-    // A change that a shard has committed takes effect even if nodes.conf is slow to be saved.
+    // Accept this error: the committed change takes effect even if saving nodes.conf is slow.
     link.ask_all_except(&commands, &["ERR The change is committed"]).map(drop)
 }

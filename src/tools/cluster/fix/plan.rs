@@ -76,7 +76,8 @@ pub(super) fn plan(topology: &Topology, strays: &Strays, abandoned: &SlotSet) ->
                 add(Kind::Learn(owner), id, slot);
             }
         }
-        // A replica keeps the state of a SETSLOT that its primary has replicated and then refused.
+        // Check the replicas too: a slot stays open on a replica if its primary replicated a
+        // SETSLOT and then refused it.
         let open = topology.replicas(id).chain([&node.me]).flat_map(|member| &member.open);
         let stale = open.filter(|open| !unfinished.contains(open.slot));
         stale.for_each(|open| add(Kind::Close, id, open.slot));
@@ -87,7 +88,7 @@ pub(super) fn plan(topology: &Topology, strays: &Strays, abandoned: &SlotSet) ->
             }
         }
     }
-    // Owners first, then what depends on them.
+    // The order of `Kind` puts ownership changes before the repairs that depend on them.
     repairs.sort_by_key(|repair| (repair.kind, repair.node));
     repairs
 }

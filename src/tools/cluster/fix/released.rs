@@ -1,5 +1,5 @@
-//! The part of `fix` for slots whose owner the shards' logs have not settled. `--give-up-lost`
-//! returns them to their source if the target's shard cannot decide on the transfer.
+//! The part of `fix` for slots in an undecided transfer or an ownership conflict. If the target's
+//! shard cannot decide on a transfer, `--give-up-lost` makes the source close it.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use crate::tools::client::{Info, Member, ToolError, Topology, ranges};
 use crate::tools::cluster::Session;
 use crate::tools::cluster::operation::{Operation, RUN_AGAIN};
 
-/// A target that can commit decides within this time.
+/// How long to wait for the target's decision before a transfer counts as stuck.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The slots that a shard has released, or owns while another shard claims them. Keys in these
@@ -41,7 +41,8 @@ pub(super) fn find(session: &Session, topology: &Topology, succeeded: &[Member])
         let is_involved = |lost: &Member| {
             [*target, successor].contains(&lost.id) || !lost.slots.intersection(slots).is_empty()
         };
-        // The source leaves the slots to their claimant only if it reaches that node.
+        // Do not give up while the source cannot see that another primary claims the slots: it
+        // would take them back instead of leaving them to that primary.
         let is_unseen = |claimant: &Member| {
             topology.node(source.id).is_none_or(|node| {
                 let seen = node.view_of(claimant.id).filter(|_| node.sees(claimant.id));
@@ -58,7 +59,7 @@ pub(super) fn find(session: &Session, topology: &Topology, succeeded: &[Member])
             let later = released(source);
             transfers.retain(|transfer| later.contains(transfer));
         }
-        // The command gives up all of a source's transfers, so every one of them must be stuck.
+        // CANCELSLOTMIGRATIONS closes all of a source's transfers, so all of them must be stuck.
         let is_stuck = !transfers.is_empty()
             && released(source) == transfers
             && !transfers.iter().any(|transfer| may_be_decided(source, transfer));

@@ -17,7 +17,8 @@ pub(super) fn examine(statuses: &Statuses) -> Option<Finding> {
     })
 }
 
-/// The entries of the shared configuration that hide a node's own value, or that it cannot apply.
+/// Warnings for shared settings that override a node's own value, and for shared settings or users
+/// that a node cannot apply.
 pub(super) fn examine_shared(statuses: &Statuses) -> impl Iterator<Item = Finding> {
     let checks = [
         (

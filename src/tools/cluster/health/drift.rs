@@ -132,7 +132,7 @@ fn settings(nodes: &[Subject<'_>], found: &mut Vec<Finding>) {
             continue;
         }
         for nodes in if is_in(PRODUCT_SPECIFIC) { &apart } else { &together } {
-            // A node that lacks the setting does not differ.
+            // Nodes that do not have the setting are left out of the comparison.
             let holders = by_value(nodes.iter().filter_map(|(member, status)| {
                 Some((member.name(), setting_value(name, status.setting(name)?)))
             }));

@@ -81,8 +81,8 @@ const MEMORY_REMEDY: &str =
     "raise maxmemory, delete keys, add a shard, or choose a maxmemory-policy that evicts them";
 const DISK_REMEDY: &str = "check its disk and its log";
 
-/// An obstacle that only delays commands, or that the tool's own connection may cause, is a
-/// warning.
+/// The finding for an obstacle. Refused commands are errors. Delays, unconfirmed users and
+/// `maxclients`, which the tool's own connection may have reached, are warnings.
 fn describe(obstacle: Obstacle) -> Finding {
     let error = |what: &str, remedy: &str| Finding::error(what.to_owned(), remedy);
     let warning = |what: &str, remedy: &str| Finding::warning(what.to_owned(), remedy);
@@ -167,13 +167,13 @@ fn is_inferred(obstacle: Obstacle, info: &Info, status: Option<&Status>) -> bool
         Obstacle::ClientPause => info.text("paused_reason") == "client_pause",
         Obstacle::Failover => info.text("paused_reason") == "failover_in_progress",
         Obstacle::Shutdown => info.text("paused_reason") == "shutdown_in_progress",
-        // The rules about links and shards read these from other fields.
+        // Not inferred here: the `replication` module detects these from other fields.
         Obstacle::Stale
         | Obstacle::Leaderless
         | Obstacle::Loading
         | Obstacle::ClusterDown
         | Obstacle::ReadsNotGuaranteed => false,
-        // Such a server refuses INFO while it is busy, and has no lease.
+        // Such a server refuses INFO while it is busy, and has no lease or shared users.
         Obstacle::Busy | Obstacle::LeaseExpired | Obstacle::UsersUnconfirmed => false,
     }
 }

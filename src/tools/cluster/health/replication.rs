@@ -8,18 +8,19 @@ use crate::tools::client::{Info, Member, Topology, ranges};
 use crate::tools::cluster::status::{GRACE, Status, Statuses};
 use crate::tools::cluster::{promotion, show};
 
-/// The remedy for slots that one shard's log owns while another shard claims them.
+/// The remedy for slots that one shard owns according to its replication log, but another claims.
 pub(in crate::tools::cluster) const CONFLICT_REMEDY: &str = "if this lasts, send it CLUSTER \
     SETSLOT slot NODE id for each slot: with the other primary's ID it deletes its keys; with its \
     own ID it serves them again, which hides the writes that the other shard has acknowledged";
 
-/// What the rules of this module look at.
+/// The input of this module's checks.
 struct Cluster<'a> {
     topology: &'a Topology,
     statuses: &'a Statuses,
 }
 
-/// `is_down_explained`: another finding already says why nodes may see the cluster as down.
+/// Runs this module's checks on all nodes. If `is_down_explained`, another finding already explains
+/// `cluster_state:fail`, so that state is not reported.
 pub(super) fn examine(
     topology: &Topology,
     statuses: &Statuses,
@@ -49,7 +50,7 @@ pub(super) fn examine(
         } else if !me.slots.is_empty() {
             found.extend(cluster.shard(me, info, status));
         } else {
-            // No client depends on this shard yet, but slots cannot move to it.
+            // Only warn: a shard without slots serves no clients, but slots cannot move to it.
             let finding = cluster.reported_problem(me, info).filter(|it| it.is_error);
             found.extend(finding.map(|finding| Finding { is_error: false, ..finding }));
         }
@@ -67,7 +68,7 @@ pub(super) fn examine(
     found
 }
 
-/// Whether the shard of a primary takes writes, and with which guarantee.
+/// The problem, if any, that blocks writes on the primary `me` or weakens their durability.
 pub(super) fn examine_shard(topology: &Topology, me: &Member, status: &Status) -> Option<Finding> {
     match &status.info {
         Ok(info) => Cluster { topology, statuses: &Statuses::new() }.shard(me, info, status),
@@ -106,7 +107,8 @@ impl Cluster<'_> {
                 "do not promote it: see the error about its primary",
             ));
         }
-        // The other problems are the primary's, or result from a broken link.
+        // Report only the replica's own problems. Other values of `shard_problem` concern the
+        // primary, or result from a broken link.
         let is_own = info.text("shard_problem") == "foreign-primary"
             || (info.text("shard_problem") == "recovering" && info.is_linked());
         if let Some(finding) = self.reported_problem(me, info).filter(|_| is_own) {
@@ -157,7 +159,7 @@ impl Cluster<'_> {
     fn reported_problem(&self, me: &Member, info: &Info) -> Option<Finding> {
         let [reason, remedy] =
             ["shard_reason", "shard_remedy"].map(|field| self.with_names(info.text(field)));
-        // A command in the remedy needs the node ID.
+        // Keep the node IDs in a remedy that suggests CLUSTER FORGET, which takes an ID.
         let remedy = if remedy.contains("FORGET") { info.text("shard_remedy") } else { &remedy };
         let name = &me.address;
         Some(match info.text("shard_problem") {
@@ -179,7 +181,7 @@ impl Cluster<'_> {
         })
     }
 
-    /// Whether the shard of a primary takes writes, and with which guarantee.
+    /// The problem, if any, that blocks writes on the primary `me` or weakens their durability.
     fn shard(&self, me: &Member, info: &Info, status: &Status) -> Option<Finding> {
         let reported = self.reported_problem(me, info);
         if reported.as_ref().is_some_and(|finding| finding.is_error) {
@@ -265,7 +267,8 @@ impl Cluster<'_> {
         Some(Finding::warning(what, remedy))
     }
 
-    /// Slots that a primary with `min-replicas-to-ack` keeps but may not serve.
+    /// Findings for a primary's slots that await a transfer's decision, are claimed by another
+    /// shard, or are MIGRATING to an unknown shard.
     fn transfers(&self, me: &Member, info: &Info) -> Vec<Finding> {
         let name = &me.address;
         let released = |(target, slots): (NodeId, SlotSet)| {
@@ -274,7 +277,7 @@ impl Cluster<'_> {
             let remedy = "if this lasts, restore the target's shard; if that is lost, `fix \
                           --give-up-lost` takes the slots back";
             let problem = self.topology.primary_of(target).and_then(|it| self.info(it));
-            // Every migration passes through this state.
+            // Only warn if the target is healthy: normal migrations pass through this state.
             match problem.map(|info| info.text("shard_problem")) {
                 Some("none" | "") => Finding::warning(what, remedy),
                 _ => Finding::error(what, remedy),
@@ -311,7 +314,7 @@ impl Cluster<'_> {
             let what = format!("a migration of slots {slots} from {name}{target} is {state}");
             found.push(Finding::warning(what, "`migrations` shows, resumes or cancels it"));
         }
-        // Redis 8.4 and later have their own protocol.
+        // Redis 8.4 and later lack CLUSTER GETSLOTMIGRATIONS, but count migrations in this field.
         let tasks = self.info(me).map(|info| info.number("cluster_slot_migration_active_tasks"));
         if found.is_empty() && tasks.is_some_and(|tasks| tasks > 0) {
             let what = format!("a slot migration is running on {name}");
@@ -321,8 +324,9 @@ impl Cluster<'_> {
     }
 }
 
-/// Signs that a linked replica has other data than its primary. One alone may be harmless: the
-/// counter may predate the last full sync, and nodes delete some keys in the background.
+/// Reports a connected replica that lacks keys or has failed to run replicated commands. Either
+/// sign alone is only a warning: nodes delete some keys in the background, and the failures may
+/// predate the last full sync.
 fn divergence(me: &Member, own: &Info, primary: &Info) -> Option<Finding> {
     let (name, failed) = (&me.address, own.number("unexpected_error_replies"));
     let missing = match own.offset() == primary.offset() {
@@ -340,8 +344,8 @@ fn divergence(me: &Member, own: &Info, primary: &Info) -> Option<Finding> {
     }
 }
 
-/// The node's refusals. `has_error`: the rules of this module have found an error on the node,
-/// which describes its link or its shard in more detail.
+/// Findings for the commands that the node refuses or delays. If `has_error`, the node already has
+/// a more detailed error about its link or shard, so refusals with those causes are omitted.
 fn own_refusals(me: &Member, info: &Info, status: &Status, has_error: bool) -> Vec<Finding> {
     let is_unused = me.is_primary() && me.slots.is_empty();
     let is_known = |obstacle| match obstacle {

@@ -32,7 +32,7 @@ pub(in crate::tools::cluster) fn find(
     let primaries: Vec<&Member> = topology.primaries().filter(is_idle).collect();
     let results = discovery::in_parallel(&primaries, |primary| {
         let mut counts = stranded(primary, login).map_err(|error| error.reason())?;
-        // `fix` leaves the keys of these slots alone, and they have a finding of their own.
+        // Omit slots in an ownership conflict: they have their own finding, and `fix` skips them.
         if let Some(Ok(info)) = statuses.get(&primary.id).map(|status| &status.info) {
             let conflicts = info.slots_in_conflict();
             counts.retain(|slot, _| !conflicts.contains(*slot));

@@ -9,7 +9,7 @@ use crate::tools::cluster::few_shards::{self, SINGLE_SHARD};
 use crate::tools::cluster::promotion;
 use crate::tools::cluster::status::{Named, Statuses};
 
-/// `statuses` supply the settings and refine the remedies, and may be empty.
+/// Runs this module's checks. `statuses` supplies settings and refines remedies; it may be empty.
 pub(super) fn examine(topology: &Topology, statuses: &Statuses) -> Vec<Finding> {
     let mut found = Vec::new();
     uncovered(topology, &mut found);

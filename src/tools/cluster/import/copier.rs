@@ -30,7 +30,8 @@ return 1";
 
 /// Larger payloads are kept out of scripts, whose memory is limited.
 const SCRIPT_BYTES: usize = 32 << 20;
-/// A compare-and-set fails again only if the key is rewritten with an equal value every time.
+/// The most compare-and-write rounds for one batch before the import fails. A compare-and-set keeps
+/// failing only if an application keeps rewriting the key with an equal value.
 const MAX_ROUNDS: usize = 16;
 /// The most names that are kept for the report on keys that applications wrote.
 const MAX_NAMES: usize = 1000;
@@ -62,7 +63,7 @@ pub(super) struct Copier<'a> {
     pub target: Endpoint,
     pub merge_state: MergeState,
     limits: Limits,
-    /// Read from the target for the first large value.
+    /// The target's command size limit, fetched when the first large value is written.
     command_limit: Option<usize>,
     /// Whether a key that the merge state does not know is written without reading the target
     /// first.
@@ -72,7 +73,8 @@ pub(super) struct Copier<'a> {
     skips_unsupported: bool,
     /// Keys that were skipped, with their types.
     pub skipped: BTreeMap<Vec<u8>, String>,
-    /// The source's streams. Client tracking does not report changes to consumer groups.
+    /// The source's stream keys. They are polled, because client tracking does not report changes
+    /// to consumer groups.
     pub streams: BTreeSet<Vec<u8>>,
     /// Names of keys whose origin is [`Origin::Changed`] or [`Origin::Conflict`].
     kept: BTreeSet<Vec<u8>>,
@@ -239,7 +241,7 @@ impl<'a> Copier<'a> {
         Err(ToolError::Failed(format!("key {key} changes in the cluster whenever it is copied")))
     }
 
-    /// Reserves half of the names for conflicts, which matter more.
+    /// Records a key's name for the report. Half of `MAX_NAMES` is reserved for conflicts.
     fn record_kept(&mut self, key: &[u8], origin: Origin) {
         let limit = if origin == Origin::Conflict { MAX_NAMES } else { MAX_NAMES / 2 };
         if self.kept.len() < limit {
@@ -247,7 +249,7 @@ impl<'a> Copier<'a> {
         }
     }
 
-    /// Returns the keys that have to be compared again.
+    /// Sends the writes to the target. Returns the keys that have to be compared again.
     fn write<'k>(&mut self, all: &[Write<'k>]) -> Result<Vec<(&'k [u8], &'k Reading)>, ToolError> {
         let size = |it: &Write| it.key.len() + it.source.payload.len() + COMMAND_OVERHEAD;
         let is_large = all.iter().any(|it| size(it) > SIZE_SETTING_MIN);

@@ -1,8 +1,8 @@
 //! Keeping the target equal to the source through scans, notifications and topology changes.
 //!
 //! A key is up to date if it was compared after the listener of its primary had started, and again
-//! after each notification. Whatever breaks that chain makes slots stale, and a scan of both
-//! sides compares their keys again.
+//! after each notification. If notifications may have been missed, the affected slots are marked
+//! stale, and a scan of both sides compares their keys again.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -26,9 +26,9 @@ use crate::tools::cluster::show::{self, Show};
 /// How long either side may be unavailable; a failover takes `cluster-node-timeout` plus an
 /// election.
 const OUTAGE_LIMIT: Duration = Duration::from_secs(60);
-/// A shorter outage is not reported.
+/// How long an outage must last before it is reported.
 const OUTAGE_NOTICE: Duration = Duration::from_secs(1);
-/// A shorter delay in copying changes is not reported.
+/// How long copying the latest changes may take before the lag is reported.
 const LAG_NOTICE: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -67,7 +67,7 @@ pub(super) struct ImportDriver<'a> {
     pub libraries: LibraryCopier,
     pub health: TargetHealth,
     pub change_source: ChangeSource,
-    /// By the node ID of the source's primary.
+    /// The listener for each primary of the source, by node ID.
     pub listeners: BTreeMap<String, Listener>,
     /// Slots whose keys may differ without a notification.
     pub stale: SlotSet,
@@ -157,7 +157,8 @@ impl<'a> ImportDriver<'a> {
             let started = Instant::now();
             let must_check = failing_since.is_some()
                 || self.next_check.is_due()
-                // The source may have restarted, and must not be read before that is known.
+                // A failed listener may mean that the source has restarted: check before reading
+                // it.
                 || self.listeners.values().any(Listener::has_failed);
             let checked = if must_check { self.check() } else { Ok(()) };
             let error = match checked.and_then(|()| step(self)) {
@@ -312,7 +313,8 @@ impl<'a> ImportDriver<'a> {
         Ok(foreign)
     }
 
-    /// Records a foreign key that the verification has not found through the owner of its slot.
+    /// During verification, records `key` as misplaced if `node` has it but its slot's owner does
+    /// not.
     fn record_if_misplaced(&mut self, node: &Primary, key: &[u8]) {
         const COUNT: usize = 1000;
         let (copier, slot) = (&mut self.copier, Slot::of(key));

@@ -124,7 +124,7 @@ impl Fence {
         let mut fenced = Vec::new();
         for (node, writes) in self.nodes.iter().filter(|(_, writes)| **writes != Writes::Accepted) {
             let links = source.router.links();
-            // The setting comes first, so that the paused writes succeed.
+            // Restore the setting before unpausing, so that the paused writes succeed.
             let before = self.settings.get(node).filter(|_| *writes == Writes::Rejected);
             let is_restored =
                 before.map(|it| links.query(node, &["CONFIG", "SET", MIN_REPLICAS, it]).is_ok());

@@ -13,7 +13,7 @@ pub(super) struct Fingerprint {
     digest: u64,
     /// [`Millis::MAX`] if the key does not expire.
     expiry: Millis,
-    /// Boxed because few keys have any, and the merge state holds a fingerprint for every key.
+    /// A hash's expiring fields. Boxed because few keys have any, and every key has a fingerprint.
     fields: Option<Box<ExpiringFields>>,
 }
 
@@ -100,7 +100,7 @@ fn unordered(kind: u64, digests: impl Iterator<Item = u64>) -> u64 {
     mix_numbers(kind, &[digests.fold(0, u64::wrapping_add)])
 }
 
-/// Leaves out the cached count of a HyperLogLog, which changes when PFCOUNT only reads it.
+/// Digests a string. Omits a HyperLogLog's cached count, which even a read by PFCOUNT changes.
 fn string_digest(text: &[u8]) -> u64 {
     match text {
         [b'H', b'Y', b'L', b'L', 0 | 1, 0, 0, 0, rest @ ..] if rest.len() > 8 => {
@@ -126,8 +126,8 @@ fn hash_digest(hash: &Hash, fields: &mut Option<Box<ExpiringFields>>) -> u64 {
     mix_numbers(5, &[sum])
 }
 
-/// Leaves out when consumers were last seen, which changes with every poll, and the idempotency
-/// state, which depends on time and on each server's settings.
+/// Digests a stream. Omits the consumers' last-seen times, which change with every poll, and the
+/// idempotency state, which depends on time and on each server's settings.
 fn stream_digest(stream: &Stream) -> u64 {
     let last = stream.ids().last;
     let mut digest = mix_numbers(6, &[last.ms, last.seq, stream.ids().entries_added]);

@@ -13,7 +13,7 @@ use crate::tools::cluster::show;
 
 /// A source without a write for this long counts as quiet.
 const QUIET: Duration = Duration::from_secs(1);
-/// The same for a cut-over of a source that cannot be paused.
+/// How long a source that cannot be paused must go without a write before a cut-over.
 const QUIET_FOR_CUT_OVER: Duration = Duration::from_secs(3);
 /// How long an import without `--cut-over` waits for the source to become quiet.
 const QUIET_LIMIT: Duration = Duration::from_secs(3);
@@ -43,7 +43,7 @@ fn verify(driver: &mut ImportDriver<'_>) -> Result<bool, ToolError> {
     catch_up(driver)
 }
 
-/// Returns whether the source had been written to.
+/// Copies the pending changes. Returns whether any write to the source was detected.
 fn catch_up(driver: &mut ImportDriver<'_>) -> Result<bool, ToolError> {
     let before = driver.source_writes();
     driver.catch_up()?;

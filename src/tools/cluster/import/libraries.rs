@@ -8,7 +8,8 @@ use crate::tools::client::{Address, Links, ToolError, reply};
 /// The code of libraries, by name.
 type Libraries = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// The state of copying libraries. A version that an application loads into the target stays.
+/// The state of copying libraries. A version that an application loads into the target during the
+/// import is not overwritten.
 #[derive(Default)]
 pub(super) struct LibraryCopier {
     /// The source's libraries when they were last read.
@@ -104,7 +105,8 @@ impl LibraryCopier {
                 }
             }
         }
-        // A function that has moved to another library can be loaded once its old one is replaced.
+        // Retry the refused libraries. If a function has moved between libraries, its new library
+        // loads only after the old one has been replaced.
         refused.into_iter().try_for_each(|code| load(to, code))
     }
 }

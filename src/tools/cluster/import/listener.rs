@@ -112,8 +112,8 @@ impl Listener {
 
     /// Waits until each listener has received all changes made before this call, or has failed.
     pub(super) fn wait_for_all<'l>(listeners: impl Iterator<Item = &'l Listener>) {
-        // The current round may have begun earlier, and a node may send an invalidation just after
-        // the reply that ends the next one.
+        // Wait for three rounds: the current one may have begun before this call, and a node may
+        // send an invalidation just after the reply that ends the second.
         let rounds = |listener: &Listener| listener.0.rounds.load(Ordering::SeqCst);
         let goals: Vec<_> = listeners.map(|listener| (listener, rounds(listener) + 3)).collect();
         while goals
@@ -131,7 +131,7 @@ fn receive_invalidations(link: &mut Link, pending: &Mutex<Pending>) -> Result<()
         match &push[..] {
             [kind, keys] if kind.text() == Some(b"invalidate") => match keys.items() {
                 Some(keys) => pending.lock().record_changed(keys.iter().filter_map(Value::text)),
-                // The message does not say which database.
+                // A null key list means a flush, and does not say of which database.
                 None => pending.lock().record_all_changed("a database of the source was flushed"),
             },
             _ => {}

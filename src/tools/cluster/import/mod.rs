@@ -150,7 +150,8 @@ fn open_source(options: &Options) -> Result<Endpoint, ToolError> {
     Ok(source)
 }
 
-/// Compares addresses, and run IDs because one node may have several addresses.
+/// Fails if the source is part of the target cluster. Compares run IDs as well as addresses,
+/// because one node may have several addresses.
 fn refuse_overlap(source: &Endpoint, target: &Endpoint) -> Result<(), ToolError> {
     let is_target = |theirs: &primaries::Primary| {
         let run_id = theirs.info.text("run_id");
@@ -164,7 +165,7 @@ fn refuse_overlap(source: &Endpoint, target: &Endpoint) -> Result<(), ToolError>
 }
 
 fn import(driver: &mut ImportDriver<'_>, options: &Options) -> Result<Ending, ToolError> {
-    // Ctrl-C is the regular end of a live import, but starts no cut-over during the first copy.
+    // Ctrl-C during the first copy aborts the import, except with `--live` and no `--cut-over`.
     let completes_copy = options.live && !options.cut_over;
     let stop = defer_interrupt(match completes_copy {
         true => "the copy and its verification",

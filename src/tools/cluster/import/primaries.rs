@@ -16,7 +16,7 @@ pub(super) fn read_info(link: &mut Link) -> Result<Info, ToolError> {
     let commands = [split_args("INFO"), split_args("INFO commandstats")];
     let replies = link.call_all(&commands)?;
     let info = Info::of(&replies);
-    // The key counts of a node that is loading would look like a loss of data.
+    // Treat loading as an error, because the partial key counts would look like data loss.
     let loading = info.is_loading().then_some(b"LOADING the dataset".as_slice());
     match replies.first().and_then(Value::error).or(loading) {
         Some(text) => Err(link.refusal(&commands[0], text)),
@@ -156,7 +156,7 @@ impl Primaries {
             let differs = |name| old.info.text(name) != new.info.text(name);
             changes.has_failed_over |= differs("master_replid");
             changes.may_lack_writes |= differs("master_replid") && !new.has_writes_of(old);
-            // CONFIG RESETSTAT sets the numbers to zero.
+            // A count that has dropped to zero means CONFIG RESETSTAT, not a flush.
             changes.has_flushed |= ["cmdstat_flushall", "cmdstat_flushdb"].iter().any(|name| {
                 ![0, old.info.count(name, "calls")].contains(&new.info.count(name, "calls"))
             });

@@ -19,12 +19,13 @@ use crate::tools::cluster::snapshot;
 const WHOLE_DATABASE: [&str; 3] = ["flushall", "flushdb", "swapdb"];
 /// A primary starts its stream only after an acknowledgement, so one is sent this often.
 const ACK_INTERVAL: Duration = Duration::from_millis(50);
-/// The parts of a snapshot that wait to be decoded.
+/// The most snapshot chunks that may wait to be decoded.
 const BUFFERED_PARTS: usize = 16;
 
 struct Replica {
     stream: Link,
-    /// For requests: a primary does not answer on a replication link. Opened after the snapshot.
+    /// A second connection for queries, because a primary does not reply on a replication link. It
+    /// is opened after the snapshot.
     control: Option<Link>,
     login: Login,
     /// The replication ID, until [`Replica::hide_version`] has run.
@@ -104,7 +105,7 @@ impl Replica {
         let mut stream = Link::open(self.stream.address(), &self.login, REPLY_LIMIT)?;
         let next = self.offset.saturating_add(1).to_string();
         stream.send(&encode_command(&["PSYNC", &id, &next]))?;
-        // If the backlog is too short, the first connection still serves the import.
+        // If the partial resync is refused, keep using the first connection.
         if stream.line().is_ok_and(|line| line.starts_with("+CONTINUE")) {
             stream.limit_waits(ACK_INTERVAL)?;
             self.stream = stream;
@@ -122,7 +123,7 @@ impl Replica {
         let end = end.ok_or_else(|| control.strange("INFO replication"))?;
         let mut received_at = Instant::now();
         loop {
-            // Offset 0 keeps the link alive, and WAIT never counts the tool as having a write.
+            // The ACK keeps the link alive. Its offset is 0 so that WAIT does not count the tool.
             self.stream.send(&encode_command(&["REPLCONF", "ACK", "0"]))?;
             if self.offset >= end {
                 self.control = Some(control);

@@ -118,7 +118,7 @@ pub(super) fn finished(
     show.result(&result)
 }
 
-/// What the import has left out, or cannot vouch for.
+/// Warnings about keys that the import has left out, or whose values it cannot guarantee.
 fn warnings(driver: &ImportDriver<'_>, ending: &Ending) -> Vec<String> {
     let (copier, mut warnings) = (&driver.copier, Vec::new());
     for (key, kind) in &copier.skipped {
@@ -157,10 +157,10 @@ fn warnings(driver: &ImportDriver<'_>, ending: &Ending) -> Vec<String> {
     warnings
 }
 
-/// Why the import fails, if writes of applications to the target make it fail.
+/// The error text if applications have written to the target in a way that fails the import.
 pub(super) fn problem(driver: &ImportDriver<'_>, expects_writers: bool) -> Option<String> {
     let copier = &driver.copier;
-    // Counting takes long, and the source may be paused.
+    // Count only if some key has differed: counting is slow, and the source may be paused.
     let count = |origin| match copier.merge_state.has_differed {
         true => copier.merge_state.count(origin, unix_millis()),
         false => 0,

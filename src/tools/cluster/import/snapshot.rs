@@ -39,7 +39,7 @@ fn copy_one(
     let (keys, readings) = (Vec::new(), Vec::new());
     let mut sink = Batcher { driver, primary, bar, keys, readings, bytes: 0, failure: None };
     let read = snapshot::read(bytes, format!("the snapshot of {}", primary.address), &mut sink);
-    // The cause says more than the fact that the snapshot ended early.
+    // Prefer the sink's or the listener's error to the "truncated snapshot" error that it causes.
     let result = match sink.failure.take() {
         Some(failure) => Err(failure),
         None => {
@@ -116,7 +116,7 @@ impl Sink for Batcher<'_, '_> {
         self.end_on_error(skipped)
     }
 
-    /// Libraries are read with FUNCTION LIST, in both modes.
+    /// Ignores the library: `LibraryCopier` reads the libraries with FUNCTION LIST.
     fn function(&mut self, _: Vec<u8>) -> Result<(), Fault> {
         Ok(())
     }

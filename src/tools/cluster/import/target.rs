@@ -69,7 +69,8 @@ impl TargetHealth {
             return Some("a primary of the cluster has changed, and may lack the latest writes");
         }
         if changes.has_failed_over {
-            // No write of the import is lost, so an earlier value is the write of an application.
+            // The failover lost none of the import's writes, so do not report it to the merge
+            // state.
             self.up_to_date.extend(owners.map(|primary| primary.id.clone()));
             self.checkpoint = Checkpoint::of(now);
             return Some("a primary of the cluster has changed");

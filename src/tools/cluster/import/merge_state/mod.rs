@@ -11,9 +11,10 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::fingerprint::Fingerprint;
 use crate::base::Millis;
 
-/// Clocks differ a little, and MIGRATE shifts an expiry time by its time in transit.
+/// The tolerance for comparing expiry times. Clocks differ a little, and MIGRATE shifts an expiry
+/// time by its time in transit.
 const SLACK: Millis = Millis(2000);
-/// The most values that are remembered for a failover of the target.
+/// The most overwritten values that are remembered to recognize writes lost in a target failover.
 const OVERWRITTEN_MAX: usize = 1 << 20;
 
 /// A hash of a key's name.
@@ -107,7 +108,8 @@ impl MergeState {
     ) -> Decision {
         let id = xxh3_128(key);
         let explains = |earlier: &Fingerprint| earlier.ages_into(target, now, SLACK);
-        // An absent key does not prove that a value about to expire was ever written.
+        // If the key is absent, do not count an attempted write of a value as applied, even if that
+        // value could have expired since.
         let is_applied = |value: &Fingerprint| value.is_absent() == target.is_absent();
         if let Some(value) = self.attempts.remove(&id).filter(|it| is_applied(it) && explains(it)) {
             self.record(id, value, Origin::Copied);
