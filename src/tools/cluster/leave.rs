@@ -148,11 +148,11 @@ fn drain(
         carry_out(session, &topology, &unfinished, moving)?;
     }
     let topology = reshard::healthy_topology(session, Some(entry))?;
-    // The resumed migrations may have moved all of them.
+    // The resumed migrations may have moved all of the node's slots.
     if topology.member(leaving.id).is_none_or(|node| node.slots.is_empty()) {
         return Ok(());
     }
-    // A primary without slots is a spare, or is about to leave as well.
+    // Primaries without slots receive none: they are spares, or are about to leave as well.
     let takes = |primary: &&Member| primary.id == leaving.id || !primary.slots.is_empty();
     let share = |primary: &Member| Share {
         node: primary.id,
@@ -235,7 +235,7 @@ pub(super) fn forget(
     })?;
     for (index, node) in others.nodes.iter().enumerate() {
         match operation.session.link(&node.me.address)?.ask(&["CLUSTER", "FORGET", &id]) {
-            // Gossip may have been faster.
+            // The node may already have learned of the removal by gossip.
             Err(error) if error.is_reply("ERR Unknown node") => {}
             reply => drop(reply?),
         }
@@ -251,7 +251,7 @@ pub(super) fn forget(
     verified.map(drop)
 }
 
-/// Makes a forgotten node that answers forget the cluster. A replica also drops its data.
+/// Sends CLUSTER RESET SOFT to the removed node, if it answers. A replica also drops its data.
 ///
 /// # Errors
 /// If it refuses.

@@ -18,7 +18,7 @@ fn wait_for_info(
     })
 }
 
-/// Adds the shard's own account of its problem to `text`.
+/// Appends the INFO field `shard_reason` to `text`, unless that field is empty.
 fn with_reason(info: &Info, text: String) -> String {
     match info.text("shard_reason") {
         "" => text,
@@ -54,7 +54,8 @@ pub(super) fn advice_on_other_member(
     let info = Info::fetch(&primary.address, &session.login).ok()?;
     let lost = info.members().find(|id| *id != old.id && topology.silent(*id).is_some())?;
     let silent = info.members().filter(|id| topology.node(*id).is_none()).count() as u64;
-    // A replacement needs n - W members.
+    // Replacing a member needs n - W of the n members, so at most W (`shard_acks_needed`) may be
+    // down.
     let remedy = match silent <= info.number("shard_acks_needed") {
         true => " or replaced too",
         false => "; if it is lost too, remove it with `del-node` and run `fix --give-up-lost`",
@@ -102,8 +103,8 @@ pub(super) fn check_removal(
     }
 }
 
-/// Waits until a forgotten node is off the member list. A primary of release 52ac145 keeps it there
-/// if the shard would have too few members.
+/// Waits until a forgotten node is off the member list. Does not wait if the primary runs an older
+/// release and has no spare member, because such a primary keeps the node on the list.
 pub(super) fn wait_for_removal(
     operation: &Operation<'_>,
     primary: &Member,
@@ -127,10 +128,10 @@ pub(super) fn restart_notice(primary: &Member) -> String {
     )
 }
 
-/// Forces a new member list on a primary of release 52ac145. That release needs a quorum of the old
-/// list, which a shard of two lacks after losing a member. The primary is the elected leader and
-/// intact, so it has every acknowledged write, and GIVE-UP-DATA gives up nothing. Returns whether
-/// the command was sent. `is_confirmed`: the user has already agreed to it.
+/// Forces a new member list on a primary of an older release (see `Info::replaces_lost_members`).
+/// Such a primary needs a quorum of the old list, which a shard of two lacks after losing a member.
+/// As the intact, elected leader it has every acknowledged write, so GIVE-UP-DATA loses nothing.
+/// Asks the user first, unless `is_confirmed`. Returns whether the command was sent.
 pub(super) fn restart_if_stuck(
     operation: &Operation<'_>,
     topology: &Topology,

@@ -142,7 +142,7 @@ struct Session {
     common: Common,
     show: Show,
     login: Login,
-    /// The command changes the cluster's shape, and has not yet looked for an autopilot.
+    /// Whether the tool still has to check if an autopilot would undo this command's changes.
     may_be_undone: AtomicBool,
 }
 
@@ -242,7 +242,7 @@ impl Session {
         }
     }
 
-    /// Connections on which a reply may take long.
+    /// A connection pool with the default reply timeout, `REPLY_LIMIT`.
     fn links(&self) -> Links {
         Links::new(self.login.clone(), REPLY_LIMIT)
     }

@@ -45,7 +45,7 @@ pub(super) struct Copied {
     users_copied: Option<usize>,
     /// The file in which the new node saved its users.
     users_saved_in: Option<String>,
-    /// `None` if they were skipped, or came by replication.
+    /// `None` if the functions were skipped, came by replication, or the tool may not copy them.
     functions_copied: Option<usize>,
     /// How the new node differs from the node that it was modelled on.
     differences: Vec<Finding>,
@@ -156,7 +156,7 @@ impl NewNode {
         let write = command.iter().map(|arg| arg.to_vec()).collect();
         let commands = [set("0"), write, set(&value)];
         let replies = self.link.call_all(&commands)?;
-        // A failure to restore the setting matters most.
+        // Report the last error, because a failure to restore the setting matters most.
         let mut results = commands.iter().zip(&replies).rev();
         match results.find_map(|(command, reply)| Some((command, reply.error()?))) {
             Some((command, error)) => Err(self.link.refusal(command, error)),
@@ -241,7 +241,7 @@ impl NewNode {
         let (link, mut met_at) = (&mut self.link, Instant::now());
         operation.wait_for_views(&all, &what, |topology| {
             secret.iter_mut().for_each(SecretCheck::warn_of_refusals);
-            // A handshake that times out on a busy node is not repeated.
+            // Repeat MEET, because the nodes do not retry a handshake that has timed out.
             if met_at.elapsed() >= MEET_AGAIN_AFTER {
                 met_at = Instant::now();
                 let unaware = |node: &&Node| node.me.id != me.id && node.view_of(me.id).is_none();

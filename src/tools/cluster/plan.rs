@@ -21,7 +21,7 @@ pub(super) struct Line {
     pub to: String,
     pub slots: String,
     pub count: usize,
-    /// Keys, bytes or whatever is balanced; slots otherwise.
+    /// The total size of the slots, in the unit being balanced: slots, keys, bytes or microseconds.
     pub size: u64,
     pub reason: Reason,
     /// Only for display; the ids identify the nodes.

@@ -15,7 +15,7 @@ pub(super) const NO_QUORUM_REMEDY: &str = "start the missing members with their 
 pub(super) fn is_address_reused(topology: &Topology, id: NodeId) -> bool {
     let silent = topology.silent(id);
     silent.is_some_and(|it| {
-        // `seen` may come from a peer that has not noticed yet.
+        // Check `why` too: `seen` may come from a peer that has not dropped the address yet.
         let is_dropped = it.seen.health == Health::Unknown || it.why == NO_ADDRESS;
         is_dropped || it.why.starts_with(ADDRESS_REUSED)
     })
@@ -28,7 +28,7 @@ pub(super) fn has_foreign_data(topology: &Topology, replica: &Member, info: &Inf
 
 /// Whether a replica has a complete, though possibly outdated, copy of its own primary's data.
 pub(super) fn has_copy(topology: &Topology, replica: &Member, info: &Info) -> bool {
-    // A node that is still in its group after a restart has loaded that group's data.
+    // A replica that still reports a `shard_group` after a restart has loaded its shard's data.
     let is_restored = !info.text("shard_group").is_empty()
         && info.text("shard_problem") != "foreign-primary"
         && !info.is_loading()
@@ -85,7 +85,8 @@ pub(super) fn missing_quorum(
 ) -> Option<String> {
     match info.text("shard_promise") {
         "" => return None,
-        // A replica with the setting is not electable before it has connected to a primary.
+        // While the guarantee is starting, no quorum is needed, unless the replica has never
+        // connected to a primary: it cannot be elected before that.
         "starting" if !info.never_synced() => return None,
         _ => {}
     }

@@ -182,7 +182,7 @@ fn new_moves(
 ) -> Result<(Vec<Move>, Vec<Oversized>), ToolError> {
     let (by, threshold, shares) = (options.by(), options.threshold(), options.shares(topology)?);
     let mut slots = measure(session, topology, by)?;
-    // A slot that is already moving counts for its target.
+    // Treat a slot that is already moving as owned by its target.
     let targets: BTreeMap<Slot, NodeId> = started.iter().map(|one| (one.slot, one.to)).collect();
     for owned in &mut slots {
         owned.owner = *targets.get(&owned.slot).unwrap_or(&owned.owner);

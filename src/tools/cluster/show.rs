@@ -167,7 +167,7 @@ fn print_line(line: &[u8]) {
     }
 }
 
-/// Prints serialized JSON. The serializer has escaped only the control characters below 0x20.
+/// Prints serialized JSON, escaping the control characters above 0x1f, which the serializer keeps.
 fn print_json(text: &str) {
     JSON_PENDING.store(false, Ordering::Relaxed);
     let mut line = String::with_capacity(text.len());
@@ -243,7 +243,7 @@ fn printable(message: &str, is_styled: bool) -> String {
     text
 }
 
-/// `[OK]` and the like, coloured on a terminal.
+/// Prefixes `text` with `[OK]`, which is green on a terminal.
 pub(super) fn good(text: &str) -> String {
     format!("{} {text}", style("[OK]").green())
 }

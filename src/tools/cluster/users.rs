@@ -25,7 +25,7 @@ pub(super) fn list(link: &mut Link) -> Result<Users, ToolError> {
 fn parse_line(line: &[u8]) -> Option<(Vec<u8>, Argv)> {
     let mut tokens = line.strip_prefix(b"user ")?.split(|byte| *byte == b' ');
     let name = tokens.next()?.to_vec();
-    // `alldbs` is Valkey's default, and Redis refuses it.
+    // Drop `alldbs`: it is Valkey's default, and Redis refuses it.
     let rules = tokens.filter(|token| !token.is_empty() && *token != b"alldbs");
     Some((name, rules.map(<[u8]>::to_vec).collect()))
 }

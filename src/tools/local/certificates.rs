@@ -1,7 +1,7 @@
 //! The certificates of `redpoll local up --tls`: a CA, a pair for all nodes, and one for clients.
 //!
-//! A deployment uses TLS if it has them. The CA's key is never saved, so trusting that CA trusts
-//! only these two pairs.
+//! A deployment uses TLS if these files exist. The CA's key is never saved, so no further
+//! certificate can be signed with it.
 
 use std::error::Error;
 use std::fs::{self, OpenOptions};
@@ -16,7 +16,7 @@ use super::LocalError;
 use super::node::failed;
 use crate::server::net::tls::{Client, ClientOptions};
 
-/// The subdirectory of a deployment that holds them, next to the nodes' directories.
+/// The subdirectory for the certificates, next to the nodes' directories.
 const SUBDIRECTORY: &str = "local-tls";
 
 /// The certificate files of a deployment, which may not exist.

@@ -17,7 +17,7 @@ use crate::tools::client::{Address, Info, Link, Login, ToolError};
 
 /// The timeout of [`Node::wait`].
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
-/// In effect no limit: the final save of a large dataset may take very long.
+/// The reply timeout of SHUTDOWN. It is in effect unlimited, because the final save may take long.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 /// How many times SHUTDOWN may fail on an accepted connection, as it does with the wrong
 /// certificates.
@@ -87,7 +87,7 @@ impl Node {
         let port = self.optional_port("HTTP", HTTP_OFFSET);
         let mut options = vec!["--http-port".to_owned(), port.to_string()];
         if self.certificates.exist() {
-            // A browser has no client certificate, and does not trust the deployment's CA.
+            // Allow plain HTTP: a browser has no client certificate, and does not trust this CA.
             options.extend(["--tls-http", "optional"].map(String::from));
         }
         options

@@ -45,12 +45,12 @@ pub(super) fn ranges(ranges: &[(u16, u16)]) -> String {
     }
 }
 
-/// A number that may be unknown.
+/// Formats `value` with `show`, or as `-` if it is unknown.
 pub(super) fn known<T>(value: Option<T>, show: impl Fn(T) -> String) -> String {
     value.map_or_else(|| "-".to_owned(), show)
 }
 
-/// The terminal's own palette, which suits its background.
+/// The colour of a level. It comes from the terminal's own palette, so it suits the background.
 pub(super) fn color(level: Level) -> Color {
     match level {
         Level::Ok => Color::Green,

@@ -41,7 +41,7 @@ pub struct Screen {
     overview: Option<Overview>,
     tab: Tab,
     shading: Shading,
-    /// The number of lines above the visible ones, and of the visible ones.
+    /// The number of lines scrolled off the top.
     scroll: usize,
     page: usize,
     is_paused: bool,

@@ -9,7 +9,7 @@ use crate::base::Slot;
 
 const SHADES: [&str; 9] = ["·", "▁", "▂", "▃", "▄", "▅", "▆", "▇", "█"];
 const COLORS: [Color; 5] = [Color::Cyan, Color::Magenta, Color::Green, Color::Blue, Color::Yellow];
-/// The columns of the slot numbers on the left.
+/// The width of the left margin, which shows the slot numbers.
 const MARGIN: usize = 6;
 
 /// The measure by which the map is shaded.

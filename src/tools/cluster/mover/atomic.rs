@@ -65,7 +65,7 @@ pub(super) fn migrate(
     progress: &StepProgress<'_>,
 ) -> Result<bool, ToolError> {
     let slots: SlotSet = ends.slots.iter().copied().collect();
-    // Another client, or an earlier run of this tool, may have started it.
+    // Join a migration of these slots that another client or an earlier run has already started.
     let is_running = |job: &Job| !job.is_over() && exports_any(job, &ends.slots);
     let joined = Job::list(links.to(from)?)?.iter().any(is_running);
     if !joined {
@@ -77,7 +77,7 @@ pub(super) fn migrate(
     let what = format!("{} to own slots {}", ends.to.address, ranges::show_short(&slots));
     let mut polls_while_running = 0;
     wait_for(&what, OWNERSHIP_LIMIT, || {
-        // Ownership decides, because a source that has lost its last slot forgets its jobs.
+        // Check ownership before the job: a source that has lost its last slot forgets its jobs.
         if owns(links, &ends.to.address, ends.to.id, &slots)? {
             return Ok(Poll::Done(true));
         }

@@ -25,7 +25,7 @@ pub(super) struct KeyMover<'a> {
     pub pace: &'a mut Pace,
 }
 
-/// The keys of one database on their way between two nodes.
+/// The source, target and database of a key transfer.
 #[derive(Clone, Copy)]
 struct Route<'a> {
     from: &'a Address,
@@ -56,7 +56,7 @@ impl KeyMover<'_> {
         // The other nodes are notified so that they redirect clients correctly at once.
         let assign = setslot(slots, "NODE", to.id);
         self.send(&to.address, &assign, &[])?;
-        // A source that has lost its last slot becomes a replica.
+        // Tolerate these errors: a source that has lost its last slot becomes a replica.
         let emptied = ["ERR Please use SETSLOT only with masters", "UNBLOCKED", "NOREPLICAS"];
         self.send(&from.address, &assign, &emptied)?;
         for primary in &ends.other_primaries {
@@ -118,7 +118,7 @@ impl KeyMover<'_> {
                 return Ok(());
             }
             left = found.iter().map(|(slot, _)| *slot).collect();
-            // If the target lacks the database, MIGRATE would put the keys into another one.
+            // Fail here if the target lacks the database: MIGRATE would put the keys into another.
             self.links.to(route.to)?.select(route.database)?;
             let (mut sent, started) = (0, Instant::now());
             let mut batches = Vec::new();
@@ -202,7 +202,7 @@ impl KeyMover<'_> {
         let Route { from, to, database, .. } = route;
         let port = self.links.migrate_port(from, to)?;
         for key in keys {
-            // The slot is IMPORTING on the target, or on a node that returns stray keys.
+            // Both need ASKING: the slot is IMPORTING on `to`, or on a `from` with stray keys.
             let dump = [split_args("ASKING"), vec![b"DUMP".to_vec(), key.clone()]];
             let ours = self.links.to(from)?.call_all(&dump)?.pop().unwrap_or(Value::Null);
             let theirs = self.links.to(to)?.call_all(&dump)?.pop().unwrap_or(Value::Null);

@@ -1,4 +1,4 @@
-//! The protection of a shard with `min-replicas-to-ack` from the nodes of a drained shard.
+//! Disables failover on drained nodes that will join a shard with `min-replicas-to-ack`.
 //!
 //! A primary that loses its last slot becomes a replica of the slot's new owner, and so do its
 //! replicas. If they cannot be members there, they could be promoted without shard votes.

@@ -34,7 +34,7 @@ pub(super) fn primary<'a>(
     Some(replica.filter(|_| is_lost).unwrap_or(member))
 }
 
-/// Asks the first node of `known` that answers.
+/// Finds the current source and target of `slots` by asking the first node of `known` that answers.
 ///
 /// # Errors
 /// If no node answers, or it does not know the target.

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-/// Other clients hardly notice a batch of this duration.
+/// The target duration of one batch: short enough that other clients hardly notice it.
 const AIM: Duration = Duration::from_millis(10);
 const FIRST: usize = 64;
 const MOST: usize = 4096;
@@ -16,7 +16,7 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// Always `fixed` keys, if that is given.
+    /// Uses a constant batch size of `fixed` keys if that is given, and an adaptive size otherwise.
     pub(super) fn new(fixed: Option<usize>) -> Pace {
         Pace { keys: fixed.unwrap_or(FIRST).max(1), is_fixed: fixed.is_some() }
     }

@@ -13,7 +13,7 @@ use crate::tools::client::reply::{field, lossy, number, unsigned};
 use crate::tools::client::{Address, Direction, Job, property};
 use crate::tools::cluster::show;
 
-/// The length of each list.
+/// The most items in each list of the overview.
 const ITEMS_MAX: usize = 20;
 /// How long a migration stays listed after its end.
 const ENDED_FOR_MILLIS: u64 = 600_000;

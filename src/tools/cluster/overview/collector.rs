@@ -19,7 +19,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const ROUND_LIMIT: Duration = Duration::from_millis(700);
 /// The number of points in the plots.
 const HISTORY: usize = 180;
-/// The most nodes to connect to. Further nodes are shown only as the witness reports them.
+/// The most nodes to connect to. Further nodes are shown only as another node reports them.
 pub(super) const NODES_MAX: usize = 100;
 const DIALS_MAX: usize = 32;
 
@@ -37,7 +37,7 @@ pub(in crate::tools) struct Collector {
     /// The entry node's ID in a cluster, once it is known.
     entry_id: Option<String>,
     peers: BTreeMap<String, Probe>,
-    /// The witness's latest reply to CLUSTER NODES.
+    /// The latest CLUSTER NODES reply of the node that lists the others, normally the entry node.
     view: Vec<Member>,
     listed: Vec<Listed>,
     history: VecDeque<Point>,
@@ -107,8 +107,8 @@ impl Collector {
         }
     }
 
-    /// Repeats while replies reveal more nodes or more queries, so that the first round is
-    /// complete.
+    /// Runs one round of queries. Loops while replies reveal more nodes or more queries, so that
+    /// even the first overview is complete.
     fn query_all(&mut self, round: Instant) {
         let deadline = round + ROUND_LIMIT;
         loop {
@@ -143,7 +143,7 @@ impl Collector {
         }
     }
 
-    /// Updates the list of nodes. Without a witness, the list stays as it is.
+    /// Updates the list of nodes. If no node can provide one, the previous list is kept.
     fn relist(&mut self, now: Instant) {
         let readings = &self.entry.readings;
         self.mode = readings.mode().unwrap_or(self.mode);
@@ -177,7 +177,7 @@ impl Collector {
         let peers = self.peers.iter().filter(is_itself).map(|(_, probe)| probe);
         let mut witnesses = std::iter::once(&self.entry).chain(peers).filter(|it| !it.is_slow());
         let (witness, mut view) = witnesses.find_map(|it| Some((it, it.readings.view()?)))?;
-        // A node learns its own IP address from its first peer.
+        // A node without peers does not know its own IP address, so use the one that was dialled.
         for me in view.iter_mut().filter(|member| member.is_myself && !member.has_address()) {
             me.address = witness.address.clone();
         }

@@ -18,9 +18,9 @@ use crate::tools::cluster::health::{self, stranded};
 use crate::tools::cluster::status::{GRACE, Named, Probed, Status, Statuses};
 
 const INSPECTION_INTERVAL: Duration = Duration::from_secs(60);
-/// The search for stranded keys sends a command for each slot to each primary with surplus keys.
-/// It is repeated sooner only while it finds some. The interval also applies to a user that is
-/// denied an inspection's commands, because each denial is an entry in the ACL log.
+/// The interval between searches for stranded keys, which cost one command per slot. A search is
+/// repeated sooner only while it finds keys. This is also the inspection interval for a user who is
+/// denied the commands, because each denial adds an entry to the ACL log.
 const LONG_INTERVAL: Duration = Duration::from_secs(600);
 const FINDINGS_MAX: usize = 100;
 const NOT_INSPECTED: &str = "not inspected yet";
@@ -41,7 +41,7 @@ pub(super) struct Inspector {
 type Inspection = (Statuses, Option<Vec<health::Finding>>);
 
 impl Inspector {
-    /// The current findings. `view` is the witness's reply to CLUSTER NODES.
+    /// The current findings. `view` is the CLUSTER NODES reply from which `subjects` were listed.
     pub(super) fn update(
         &mut self,
         subjects: &[Subject<'_>],
@@ -62,7 +62,7 @@ impl Inspector {
             return Section { items: Vec::new(), note };
         };
         items.extend(unexplained_refusals(subjects));
-        // A user's lack of permissions says nothing about the cluster's health.
+        // Replace NOPERM findings by one note: they say nothing about the cluster's health.
         let count = items.len();
         items.retain(|it| !(it.what.contains(" not checked on ") && it.what.contains("NOPERM")));
         let note = "this user may not run all commands of the check (NOPERM)";
@@ -84,7 +84,8 @@ impl Inspector {
             let Some(me) = &readings.me else { continue };
             let refusal = readings.refusal(Query::Info).map(|it| it.explain(Query::Info));
             let mut info = readings.info.clone().ok_or_else(|| refusal.unwrap_or_default());
-            // A replica lags if it has not reached the offset that its primary had a while ago.
+            // Use each primary's previous INFO, so that a replica counts as lagging only if it has
+            // not reached that earlier offset.
             if let Some(now) = info.as_mut().ok().filter(|_| me.is_primary()) {
                 current.insert(me.id, now.clone());
                 let before = earlier.as_mut().and_then(|(_, it)| it.remove(&me.id));

@@ -60,8 +60,8 @@ impl Listed {
 }
 
 /// The nodes of a cluster. A node may be dialled only while the witness has a working bus link to
-/// it: another program may listen at the address of a failed node, and anyone can be the subject of
-/// an unfinished handshake.
+/// it: another program may listen at the address of a failed node. Nodes in handshake are left out,
+/// because their identity is unverified.
 pub(super) fn of_cluster(view: &[Member], entry: &Listed, now: Instant) -> Vec<Listed> {
     let witness = view.iter().find(|member| member.is_myself).map(Member::name).unwrap_or_default();
     let listed = |member: &Member| {

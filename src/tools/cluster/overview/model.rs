@@ -71,7 +71,7 @@ impl<T> Default for Section<T> {
 pub struct Totals {
     pub nodes: usize,
     pub nodes_down: usize,
-    /// On the primaries.
+    /// The number of keys on the primaries.
     pub keys: Option<u64>,
     pub clients: Option<u64>,
     /// Those of the clients that use a gateway port.
@@ -152,7 +152,7 @@ pub struct Node {
     /// Per second, as in [`Point`].
     pub errors: Option<u64>,
     pub evictions: Option<u64>,
-    /// 100 is one core.
+    /// CPU usage, where 100 is one fully used core.
     pub cpu_percent: Option<f64>,
     pub lag_bytes: Option<u64>,
 }

@@ -14,16 +14,16 @@ use crate::tools::client::reply::{field, lossy};
 use crate::tools::client::{Address, Link, Login, ToolError};
 use crate::tools::cluster::health::refusals::is_full;
 
-/// Each refused command or login is an entry in the node's ACL log, so they are repeated rarely.
+/// How long to wait before repeating a denied or unknown query. Each denial adds an ACL log entry.
 const DENIED_RETRY: Duration = Duration::from_secs(300);
 const LOGIN_RETRY: Duration = Duration::from_secs(60);
-/// Each failed handshake counts as a rejected connection on the node.
+/// How long to wait after a failed TLS handshake. The node counts each as a rejected connection.
 const HANDSHAKE_RETRY: Duration = Duration::from_secs(10);
 /// A node whose replies take longer is shown as slow.
 const SLOW_AFTER: Duration = Duration::from_secs(1);
 /// How long a read waits for bytes that should be there already.
 const SHORT_WAIT: Duration = Duration::from_millis(2);
-/// Rounds do not start at exact intervals.
+/// How early a query may count as due, because rounds do not start at exact intervals.
 const JITTER: Duration = Duration::from_millis(500);
 /// The limit for the replies of one round. The statistics of all slots take 2.5 MB.
 const REPLY_BYTES_MAX: u64 = 16 << 20;
@@ -144,7 +144,7 @@ impl Probe {
     }
 
     fn close(&mut self, error: &ToolError) {
-        // In TLS 1.3, the alert about a refused certificate may be lost in a reset.
+        // Count a reset as a TLS refusal too: in TLS 1.3 it can discard the certificate alert.
         use ErrorKind::{BrokenPipe, ConnectionReset, InvalidData, UnexpectedEof};
         let kinds = [BrokenPipe, ConnectionReset, InvalidData, UnexpectedEof];
         let is_tls_refusal = matches!(self.state, State::Dialing { is_tls: true, .. })
@@ -269,7 +269,7 @@ impl Connection {
 
     fn record(&mut self, readings: &mut Readings, reply: Value) -> Result<(), ToolError> {
         let Some((query, about)) = self.pending.pop_front() else { return Ok(()) };
-        // An error about one group, such as NOQUORUM, is an answer.
+        // An error about one monitored primary, such as NOQUORUM, is a result and not a refusal.
         let is_answer = reply.error().map(Refusal::of).is_none_or(|refusal| {
             matches!((refusal, &about), (Refusal::Other(_), About::Group(_)))
         });

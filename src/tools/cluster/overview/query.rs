@@ -11,7 +11,8 @@ use crate::tools::client::{Info, property};
 /// The name of the collector's connections in CLIENT LIST.
 pub(super) const CLIENT_NAME: &str = "redpoll-overview";
 
-/// A decoded reply takes about 1 KB per slot, which counts toward the node's `maxmemory`.
+/// The most slots in one CLUSTER SLOT-STATS. A decoded reply takes about 1 KB per slot, which
+/// counts toward the `maxmemory` of the node that hosts the console.
 const SLOTS_PER_COMMAND: u16 = 256;
 
 /// The subject of one command of a query.
@@ -26,7 +27,7 @@ pub(super) enum About {
 
 pub(super) type Commands = Vec<(About, Vec<u8>)>;
 
-/// The order of the variants is the order in a pipeline.
+/// A kind of request that the collector sends. Queries are pipelined in the order of the variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Query {
     /// Every user may send HELLO, so its reply always shows that a node is alive.
@@ -37,7 +38,7 @@ pub(super) enum Query {
     Nodes,
     /// Atomic migrations, as redpoll and Valkey list them.
     Migrations,
-    /// The same for Redis 8.4.
+    /// Atomic migrations, as Redis 8.4 lists them.
     MigrationTasks,
     SlowCommands,
     LargeRequests,
@@ -47,7 +48,7 @@ pub(super) enum Query {
     SlotStats,
     /// One command for each slot, for a server without CLUSTER SLOT-STATS.
     KeyCounts,
-    /// These two have one command for each group of a sentinel.
+    /// One command for each primary that a sentinel monitors. The same holds for `CachedInfo`.
     Quorum,
     CachedInfo,
 }

@@ -14,7 +14,8 @@ use crate::tools::cluster::health::{Finding, refusals};
 /// The replies on one connection. They are discarded with it.
 #[derive(Default)]
 pub(super) struct Readings {
-    /// Large replies are kept only in their parsed form, and are null here.
+    /// The latest reply to each query. Large replies are parsed into other fields and stored as
+    /// null.
     replies: BTreeMap<Query, Result<Value, Refusal>>,
     pub info: Option<Info>,
     /// The node's own line of CLUSTER NODES.
@@ -66,7 +67,7 @@ pub(super) struct SlotReading {
     pub load: Option<u64>,
 }
 
-/// The circumstances of a reply.
+/// The send time of a pipeline of queries, and the connection's traffic before it.
 #[derive(Clone, Copy)]
 pub(super) struct Exchange {
     pub sent_at: Instant,
@@ -122,8 +123,8 @@ impl Readings {
         !self.slots.is_empty() && !self.slots.iter().any(is_known)
     }
 
-    /// Whether the node seems to have keys outside its slots. One surplus may be a deletion between
-    /// the two counts.
+    /// Whether the node seems to have keys outside its slots. INFO must exceed the per-slot counts
+    /// twice in a row, because keys may be deleted between the two queries.
     pub(super) fn has_surplus_keys(&self) -> bool {
         let has_no_slots =
             self.me.as_ref().is_some_and(|me| me.is_primary() && me.slots.is_empty());
@@ -238,7 +239,7 @@ impl Counters {
         counters
     }
 
-    /// A counter that CONFIG RESETSTAT has reset has the rate 0.
+    /// The growth of each counter per second; 0 if it has decreased, as after CONFIG RESETSTAT.
     fn rates_since(self, before: Counters, seconds: f64) -> Counters {
         let rate = |part: fn(&Counters) -> f64| (part(&self) - part(&before)).max(0.0) / seconds;
         Counters {

@@ -154,7 +154,7 @@ pub(super) fn refusals(subject: Subject<'_>) -> Vec<Finding> {
     let Some(info) = info(subject) else { return subject.listed.findings.clone() };
     let is_in_cluster = info.number("cluster_enabled") == 1;
     let is_unused = is_in_cluster && !subject.listed.is_replica && subject.listed.slots.is_empty();
-    // These have states of their own.
+    // Omit obstacles that `condition` shows as node states, or that do not matter without slots.
     let is_known = |obstacle| match obstacle {
         Obstacle::Loading | Obstacle::ClusterDown => true,
         Obstacle::FewReplicas | Obstacle::ReadsNotGuaranteed => is_unused,
@@ -188,7 +188,7 @@ fn without_connection(subject: Subject<'_>) -> Condition {
     match (&listed.trouble, failure) {
         _ if subject.is_displaced() => (Level::Error, DOWN, Some(ADDRESS_REUSED.to_owned())),
         (Some(trouble), _) => (Level::Error, DOWN, Some(trouble.clone())),
-        // After a failed handshake, only the witness shows that the node runs.
+        // A failed TLS handshake is only a warning if another node reports that this one is up.
         (None, Some(it)) if it.is_refusal || (it.is_tls_refusal && !listed.is_entry) => {
             let state = if refusals::is_full(&it.why) { "limited" } else { "no access" };
             (Level::Warning, state, Some(it.why.clone()))

@@ -36,7 +36,7 @@ pub(super) fn totals(subjects: &[Subject<'_>], shards: &[Shard]) -> Totals {
     }
 }
 
-/// The means over the primaries, weighted by their lookups.
+/// The primaries' estimated hit ratios, averaged with their numbers of lookups as weights.
 fn hit_estimate(nodes: &[(bool, &Readings)]) -> Option<HitEstimate> {
     let primaries = nodes.iter().filter(|node| !node.0).filter_map(|node| node.1.info.as_ref());
     let infos: Vec<_> = primaries.filter(|info| !info.text("hit_ratio").is_empty()).collect();
@@ -59,7 +59,7 @@ fn hit_estimate(nodes: &[(bool, &Readings)]) -> Option<HitEstimate> {
     (!infos.is_empty()).then(|| HitEstimate { percents: all() })
 }
 
-/// `None` until a node has answered INFO twice.
+/// The plots' data point for this round; `None` until a node has answered INFO twice.
 pub(super) fn point(subjects: &[Subject<'_>], time: u64) -> Option<Point> {
     let all = current(subjects);
     all.iter().find(|(_, readings)| readings.rates.is_some())?;
@@ -103,7 +103,7 @@ pub(super) fn slots(subjects: &[Subject<'_>]) -> SlotUsage {
     let measure = |part: fn(&SlotReading) -> Option<u64>| {
         let mut known = readings().filter_map(|it| Some((it.slot, part(it)?))).peekable();
         known.peek()?;
-        // The readings of a slot's old and new owner may overlap.
+        // Take the maximum, not the sum: a slot's old and new owner may both have reported it.
         let mut values = vec![0_u64; Slot::COUNT];
         known.for_each(|(slot, value)| values[slot.index()] = values[slot.index()].max(value));
         Some(summarize(&values))

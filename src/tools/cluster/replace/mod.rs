@@ -81,7 +81,7 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         Plan::Replica(primary) | Plan::Promote(primary) => (primary, primary),
     };
     let before = Info::fetch(&model.address, &session.login).unwrap_or_default();
-    // Data that the node lost as a replica counts, even if it was lost before this run.
+    // If the node is already a replica, use a zero baseline so that its earlier losses count too.
     let baseline = if new.is_replica {
         Baseline::default()
     } else {
@@ -125,8 +125,8 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     })
 }
 
-/// The topology, and the name of the old node. After an interruption the old node may be dead or
-/// reset, and the new one in the cluster; or only the old one may still know the others.
+/// The topology, and the name of the old node. Handles an interrupted run: asks the new node if the
+/// named one is dead or reset, and adds an old node that its peers have already forgotten.
 fn fetch_topology(
     session: &Session,
     args: &[String],
@@ -248,7 +248,7 @@ fn gather<'a>(
                 promoted.push(primary.id);
             }
         }
-        // A member that still names the old node shows that its shard has had no failover.
+        // If a replica of the old node still lists it as a member, the shard has not failed over.
         let is_member = |replica: &Member| {
             Info::fetch(&replica.address, &session.login).is_ok_and(|it| it.lists_member(old.id))
         };
@@ -280,7 +280,7 @@ impl Replacement<'_> {
     ) -> Result<Topology, ToolError> {
         let (old, new, primary) = (self.old, self.new, self.primary);
         let mut topology = topology.clone();
-        // Peers may have forgotten an old node without slots already, so it takes no part.
+        // Leave an old node without slots out of the waits: its peers may have forgotten it.
         let is_leaving = old.slots.is_empty();
         let position = topology.nodes.iter().position(|node| is_leaving && node.me.id == old.id);
         let leaving = position.map(|position| topology.nodes.remove(position));
@@ -292,7 +292,7 @@ impl Replacement<'_> {
                 return Err(ToolError::Unhealthy(format!("{} answers again", old.address)));
             }
             topology = failover::promote(operation, &topology, replica, old, Mode::Force)?;
-            // A Redis replica syncs with whatever node answers at its primary's address.
+            // Recheck the keys: a Redis replica syncs with any node at its primary's address.
             let keys = Info::read(&mut operation.session.link(&replica.address)?)?.keys();
             if keys == 0 && self.before.persistent_keys() > 0 {
                 let what = format!("{} has lost its keys during the failover", replica.address);

@@ -5,7 +5,7 @@ use crate::base::NodeId;
 use crate::tools::client::{Direction, Member, ToolError, Topology};
 use crate::tools::cluster::{failover, join, leave, promotion};
 
-/// What the driver found out beyond the topology.
+/// The facts that planning needs and the topology does not show, collected by `gather`.
 #[derive(Default)]
 pub(super) struct PlanInputs<'a> {
     /// For a dead owner of slots: its best replica, and whether that has a copy of its data.
@@ -72,7 +72,8 @@ pub(super) fn plan<'a>(
     )))
 }
 
-/// Refuses while the old node may still serve clients unseen, or slots migrate to or from it.
+/// Fails if the old node may serve clients without answering the tool, if slots are migrating to or
+/// from it, or if another node refuses the tool.
 fn check_quiet(topology: &Topology, old: &Member) -> Result<(), ToolError> {
     leave::check_others(topology, old.id)?;
     let name = old.name();
@@ -153,7 +154,7 @@ pub(super) fn new_primary<'a>(
         let is_resumed = owner.id == new.id || new.primary == Some(owner.id);
         (!is_resumed, topology.replicas(owner.id).count())
     });
-    // The shard may have no slots.
+    // Also consider primaries without slots, because the dead node's shard may have none.
     let mut primaries = owners().chain(topology.primaries());
     primaries.find(|primary| shard.contains(&primary.id)).or(guess)
 }

@@ -8,7 +8,8 @@ use crate::tools::cluster::operation::Operation;
 use crate::tools::cluster::status::Status;
 use crate::tools::cluster::{health, show};
 
-/// How long a difference may last without shrinking. Nodes delete some keys in the background.
+/// How long a discrepancy, such as missing keys, may last before it is reported. Nodes delete some
+/// keys in the background.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 /// Attempts to find two nodes at the same offset before writes are paused for it.
 const ATTEMPTS_WITHOUT_PAUSE: u32 = 3;
@@ -143,7 +144,8 @@ enum Sample {
     Detached,
 }
 
-/// Returns false if the nodes cannot be compared, because the replica is detached.
+/// Compares key counts at the same offset, and fails if `keeper` lacks keys. Returns false if the
+/// nodes cannot be compared, because the replica is detached.
 fn compare_keys(
     operation: &Operation<'_>,
     primary: &Member,
@@ -172,7 +174,8 @@ fn compare_keys(
         };
         let missing = match keeper {
             Keeper::Replica => missing_keys(&theirs, &own),
-            // A replica never deletes an expired key that its primary does not have.
+            // Ignore keys with a TTL: a replica never deletes an expired key that its primary
+            // lacks.
             Keeper::Primary => theirs.persistent_keys().saturating_sub(own.persistent_keys()),
         };
         if missing == 0 {
