@@ -1,4 +1,4 @@
-//! The operator's tools (layer L9), which are subcommands of the same binary as the server.
+//! L9: the operator's tools, which are subcommands of the same binary as the server.
 
 pub mod bench_threads;
 pub mod check_aof;
