@@ -22,8 +22,8 @@ const HORIZON: Millis = Millis(2_000);
 const FULL_SYNC_HORIZON: Millis = Millis(5_000);
 /// Unused credit is capped at `1 / BURST` of the room.
 const BURST: u64 = 16;
-/// `1 / SPARED` of a replica's progress reduces the lag with which its stream began, and the same
-/// amount is set aside for small writes.
+/// Of the bytes that a replica takes, `1 / SPARED` is deducted from its tolerated initial lag, so
+/// that this lag drains. The same amount is added to `Permit::spare` for small writes.
 const SPARED: u64 = 8;
 
 /// The settings of flow control, for one replica.
@@ -56,7 +56,7 @@ pub struct Permit {
     /// Writers wait while the log has reached this offset.
     pub limit: u64,
     /// Additional bytes that small writes may take beyond the limit. Without them, one large write
-    /// would stop all others until its size is paid off.
+    /// would stop all others until the limit has advanced past it.
     pub spare: u64,
 }
 
@@ -66,7 +66,7 @@ pub enum FlowState {
     /// Flow control does not apply to the replica.
     #[default]
     Off,
-    /// The lag is in the free half of the room.
+    /// The lag has grown by less than half of `Policy::room`, so writers are not slowed.
     Idle,
     Slowing,
     /// The replica is inactive, and writers no longer wait for it.

@@ -12,7 +12,7 @@ use std::mem::size_of;
 
 use super::journal::{Commands, put_select};
 
-/// A piece takes no more commands once it has this many bytes.
+/// A piece (`LocalChunk`) takes no more commands once it has this many bytes.
 const PIECE_BYTES: usize = 64 * 1024;
 
 /// A write position: an offset in the replication log and one in the replica-local writes. Both

@@ -263,7 +263,8 @@ impl Group {
     /// that has lost or has gone silent.
     pub fn may_campaign(&mut self, cx: &mut Context) -> bool {
         if let Some(seen) = self.election.rival_seen {
-            // Without a replica to promote, each sentinel in turn would win an election and abort.
+            // Keep waiting if no replica can be promoted, or each sentinel in turn would win an
+            // election and abort.
             let is_gone = cx.now.since(seen) > silence_limit(cx)
                 && (self.odown_since.is_none() || select_replica(self, cx).is_some());
             if is_gone || self.is_split(cx) {

@@ -174,7 +174,8 @@ impl Group {
         self.needs_shard_votes || self.failover().needed_shard_votes
     }
 
-    /// Ends the attempt. Shard votes make an early retry harmless.
+    /// Ends the attempt. With the durability guarantee, the next one may start soon, because shard
+    /// votes make an early retry harmless.
     fn abort(&mut self, cx: &mut Context, reason: &'static str) {
         self.emit(cx, Level::Warning, reason, self.primary);
         if self.has_guarantee() {
@@ -195,8 +196,8 @@ impl Group {
         }
     }
 
-    /// Handles the restart of a server. The chosen replica may have lost its data, so no other
-    /// server is made its replica on the strength of the earlier choice.
+    /// Handles the restart of a server. If it is the chosen replica, it may have lost its data, so
+    /// the failover ends without pointing further servers to it.
     pub fn record_restart_in_failover(&mut self, cx: &mut Context, id: InstanceId) {
         let Some(failover) = self.failover.as_ref().filter(|it| it.chosen == Some(id)) else {
             return;
@@ -290,8 +291,9 @@ impl Group {
         self.emit(cx, Level::Notice, "+failover-state-wait-promotion", chosen);
     }
 
-    /// Gives up a promotion that is not confirmed in time. A pending promotion also keeps a live
-    /// primary from turning the durability guarantee on.
+    /// Gives up a promotion that is not confirmed in time. `MEMBER_STEP_TIMEOUT` also applies
+    /// before the durability guarantee is on, because a pending promotion keeps a live primary from
+    /// turning it on.
     fn wait_for_promotion(&mut self, cx: &mut Context) {
         let has_votes = self.has_guarantee();
         let delays_guarantee =
@@ -314,7 +316,7 @@ impl Group {
         let from = self.primary().address.clone();
         self.call_client_script(cx, true, &from);
         self.broadcast_hello(cx);
-        // If the old primary is alive, it still accepts writes, which would be lost.
+        // Demote the old primary at once. If it is alive, it accepts writes that would be lost.
         if self.send_replicaof(cx, self.primary, Some(id)) {
             self.emit(cx, Level::Notice, "+convert-to-slave", self.primary);
         }
@@ -362,8 +364,9 @@ impl Group {
             let replica = self.get(*id);
             replica.reconf != Reconf::Done && !replica.is_down()
         };
-        // The new primary may need the remaining replicas for writes, or new shard votes. Until the
-        // failover ends, this sentinel neither relays its vote requests nor helps to replace it.
+        // Time out sooner with the guarantee: the new primary may need the remaining replicas for
+        // writes, or new shard votes. Until the failover ends, this sentinel neither relays its
+        // vote requests nor helps to replace it.
         let is_late = self.has_waited(cx, self.options.failover_timeout)
             || self.needs_shard_votes && self.has_waited(cx, MEMBER_STEP_TIMEOUT);
         // If the promoted replica goes down, it still becomes the group's primary. A new failover

@@ -77,7 +77,7 @@ impl Machine {
         let cx = &mut self.cx;
         let Some(group) = self.groups.get_mut(&hello.group) else { return };
         group.get_mut(from).last_hello = cx.now;
-        // The next failover has to outrank this configuration, whatever the sender's epoch is.
+        // Adopt the config epoch too, because the next failover needs a higher epoch than that.
         group.adopt(cx, hello.epoch.max(hello.config_epoch));
         let is_known = |member: &Instance| member.address.is_spelled_like(&hello.primary);
         if hello.config_epoch > cx.epoch || !(is_resolved || group.members.values().any(is_known)) {

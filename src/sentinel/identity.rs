@@ -73,9 +73,9 @@ impl Group {
             && !data.is_related(&self.primary().report.dataset)
     }
 
-    /// Checks a server that comes from a configuration that did not know the current primary. One
-    /// of the two configurations may have described another deployment under the same group name,
-    /// so the server is forgotten if it has unrelated data. Returns whether it was forgotten.
+    /// Checks a server that was listed before a hello announced a previously unknown primary. The
+    /// two may belong to different deployments with the same group name, so the server is forgotten
+    /// if it has unrelated data. Returns whether it was forgotten.
     pub fn forget_if_unrelated(&mut self, cx: &mut Context, id: InstanceId) -> bool {
         let (server, primary) = (self.get(id), self.primary());
         if !server.is_unproven || !primary.is_identified(cx) || self.failover.is_some() {

@@ -149,11 +149,12 @@ pub(super) struct Instance {
     pub refused_poll_at: Option<Millis>,
     /// For another sentinel: when its latest hello arrived.
     pub last_hello: Millis,
-    /// The configuration in that hello.
+    /// For another sentinel: the configuration in its latest hello.
     pub view: Option<View>,
     /// Sentinels have announced this process as a server of another group.
     pub is_claimed: bool,
-    /// The entry is from a configuration that did not know the current primary.
+    /// This server was listed before a hello announced a previously unknown primary, and its data
+    /// has not been compared with that primary's yet.
     pub is_unproven: bool,
     /// A refusal to reconfigure this server has been logged.
     pub is_refusal_logged: bool,

@@ -151,7 +151,7 @@ impl Machine {
         let now = self.cx.now;
         let overrun = now.since(self.next_tick);
         let has_slept = self.went_back || now.since(self.last_tick) > self.cx.timing.tilt_trigger;
-        // Ticks that follow each other without a gap would starve the replies that they wait for.
+        // Delay the next tick after a slow one. Back-to-back ticks would leave replies unread.
         if std::mem::take(&mut self.has_ticked) && overrun >= OVERRUN_MIN && !has_slept {
             self.next_tick = now + overrun.min(STALL_MIN);
         } else if now >= self.next_tick {

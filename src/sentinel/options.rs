@@ -52,7 +52,7 @@ impl Options {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OptionKind {
     Plain,
-    /// Never shown in logs or events. A change reconnects to the servers.
+    /// A user name or password. A change reconnects to the servers.
     Credential,
     /// The path of a script, with the prefix of its error messages.
     Script(&'static str),
@@ -173,9 +173,9 @@ pub(super) struct Globals {
     pub resolve_hostnames: bool,
     /// Announce host names instead of IP addresses to clients, sentinels and replicas.
     pub announce_hostnames: bool,
-    /// Empty: the address that this sentinel connects from.
+    /// The IP address in hellos. If empty, the connection's local address is used.
     pub announce_ip: Vec<u8>,
-    /// 0: the port that it listens on.
+    /// The port in hellos. If 0, the listening port is used.
     pub announce_port: u16,
     pub sentinel_user: Vec<u8>,
     pub sentinel_pass: Vec<u8>,

@@ -91,13 +91,14 @@ impl Group {
             && !self.of_kind(Kind::Sentinel).any(|other| self.disagrees(cx, other));
         let is_own_decision = server.is_replaced || is_ordered;
         let is_authorized = is_own_decision || self.is_confirmed(cx);
-        // A sentinel that has met no other one is a majority by itself, even with a wrong address.
+        // Discarding unrelated data also needs the quorum: a sentinel that knows no other sentinel
+        // is a majority by itself, even if its primary's address is wrong.
         let (data, source) = (&server.report.dataset, &self.primary().report.dataset);
         let lacks_quorum = !is_own_decision
             && !data.is_empty()
             && !data.is_related(source)
             && self.confirmations(cx) < self.quorum as usize;
-        // An elected primary may need this replica before it takes any write.
+        // An elected primary gets the replica even while empty: it may need it to take any write.
         let is_elected = self.config_epoch > Epoch(0) && source.replid2.is_some();
         let refusal = match self.veto(cx, server, self.primary()) {
             None if self.would_wipe(server) && !is_elected => {

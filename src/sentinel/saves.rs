@@ -15,7 +15,7 @@ use crate::base::{Epoch, Millis};
 
 /// With fewer groups than this, every change is saved at once.
 const MANY_GROUPS: u64 = 8;
-/// The pause between deferred saves grows with the size of the file, up to a limit.
+/// The pause between deferred saves, in milliseconds for each group, up to `PAUSE_MAX`.
 const PAUSE_PER_GROUP: u64 = 10;
 const PAUSE_MAX: Millis = Millis::from_secs(3);
 /// Primaries that go down within this time belong to one mass failure.
@@ -23,7 +23,7 @@ const MASS_FAILURE_WINDOW: Millis = Millis::from_secs(30);
 /// Epochs reserved for each group.
 const RESERVED_PER_GROUP: u64 = 8;
 
-/// The changes that the file lacks, and the epochs that it covers in advance.
+/// The save schedule: whether a deferred save is pending, and the epochs that the file reserves.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Saves {
     is_deferred: bool,

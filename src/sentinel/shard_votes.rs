@@ -192,7 +192,8 @@ impl Group {
             None if self.servers().all(has_reported) => false,
             None => self.needs_shard_votes,
         };
-        // An absent member's last status would revive the guarantee under the next primary.
+        // Drop the stale status of members that are down. It would turn the guarantee on again
+        // under the next primary.
         for server in self.members.values_mut().filter(|it| !needs_votes && it.is_down()) {
             server.member.take_if(|member| member.answer.requires_quorum);
         }
@@ -213,8 +214,9 @@ impl Group {
         (from, to): (NodeId, NodeId),
         message: ShardMessage,
     ) {
-        // A new connection may lead to an empty replacement server. If that voted, it would know
-        // the latest term, and so pass for a primary that has turned the guarantee off.
+        // Relay only on the connection that delivered the member's status. A new connection may
+        // lead to an empty replacement server. If that server voted, it would know the latest term,
+        // and so pass for a primary that has turned the guarantee off.
         let is_it = |server: &&Instance| {
             let connection = cx.links.get(server.link).connection();
             server

@@ -26,7 +26,8 @@ impl Advertised {
         Advertised { at: (hard_state.requires_quorum && has_led).then_some(now) }
     }
 
-    /// A poll of version 1 does not say which server the sentinel takes for the primary.
+    /// Records a sentinel's poll. A poll of protocol version 1 does not say which server the
+    /// sentinel regards as the primary, so it counts only if this server is a primary.
     pub fn on_poll(&mut self, now: Millis, poll: &SentinelPoll, is_primary: bool) {
         if is_primary || poll.version > 1 && !poll.names_other_primary {
             self.at = Some(now);
@@ -39,7 +40,7 @@ impl Advertised {
         if is_primary {
             self.at = self.at.and(Some(now));
         }
-        // The clock may have been set back.
+        // Use the absolute difference, because the clock may have been set back.
         self.at.is_some_and(|at| now.0.abs_diff(at.0) < LASTS_FOR.0)
     }
 }

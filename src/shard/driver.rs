@@ -15,7 +15,7 @@ pub trait Log {
     /// Appends a membership entry, and returns the offset just after it.
     fn append(&mut self, entry: &MembershipEntry) -> u64;
 
-    /// Appends a record, and returns the offset just after it.
+    /// Appends a record (the text of a slot entry), and returns the offset just after it.
     fn append_record(&mut self, text: &str) -> u64;
 }
 

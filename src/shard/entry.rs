@@ -18,7 +18,7 @@ pub struct MembershipEntry {
 
 const PREFIX: &str = "redpoll-shard";
 
-/// The start of a PING's argument that is a record: an entry of the slot state.
+/// The prefix that marks a PING's argument as a *record*: a log entry that changes the slot state.
 pub const RECORD_PREFIX: &str = "redpoll-log/";
 
 impl MembershipEntry {

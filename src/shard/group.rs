@@ -86,7 +86,7 @@ pub struct FormerGroup {
     pub voted_term: Option<Term>,
 }
 
-/// The part of the hard state that version 2 adds.
+/// The part of the hard state that protocol version 2 adds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupState {
     /// The node's group. It has one only while it requires a quorum.

@@ -33,13 +33,14 @@ impl HardState {
         self.voted_term.map_or(0, |term| term.generation)
     }
 
-    /// Ends the node's part in its group, and with it the need for a quorum. The vote is kept with
-    /// the record of the group. If an active group continues, the vote means nothing elsewhere.
+    /// Takes the node out of its group, so that it no longer needs a quorum to lead. The voted term
+    /// is saved in the record of the former group. If the group is active and continues without
+    /// this node, the voted term is then cleared, because it means nothing in another group.
     pub fn leave(&mut self, exit: Exit) {
-        // The vote in a group that has ended would only force an election in the next shard.
+        // Drop a vote from an ended group: it would only force an election in the next shard.
         let has_ended = !self.requires_quorum && !self.group.former.is_empty();
         self.voted_term.take_if(|_| has_ended && exit == Exit::Left);
-        // The other members may have activated a group that is only proposed here.
+        // A leaving node remembers even a proposed group, which the others may have activated.
         let counts = |group: &Group| group.is_active || exit == Exit::Left;
         if let Some(Group { id, is_active }) = self.group.current.filter(counts) {
             self.group.remember(FormerGroup { id, exit, voted_term: self.voted_term });
@@ -55,8 +56,8 @@ impl HardState {
 /// loads this data is intact; `member/marks.rs` has the rules. Text form: `<id>@<offset>;<entry>`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mark {
-    /// The member's ID. Release 52ac145 wrote the snapshot's replication ID, or `None` (`-`) if the
-    /// data was in the append-only file.
+    /// The member's node ID. Protocol version 1 instead wrote the snapshot's replication ID, or
+    /// `None` (`-`) if the data was in the append-only file.
     pub replid: Option<ReplId>,
     /// The offset of the saved data, or 0 for the fsync mark.
     pub offset: u64,

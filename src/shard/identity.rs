@@ -57,7 +57,8 @@ impl Identity {
         format!("{} {} {generation}", self.version, format_optional(self.group))
     }
 
-    /// Reads the value of `REPLCONF shard-member`. `option` is what the replica has sent before.
+    /// Reads the value of `REPLCONF shard-member`. `option` is the replica's preceding
+    /// `REPLCONF shard-group`, if it sent one.
     ///
     /// # Errors
     /// If the value is malformed.
@@ -75,8 +76,8 @@ impl Identity {
 pub struct Groups {
     /// The primary's own group.
     pub own: Option<Group>,
-    /// Set if the replica's group is a former group of the primary. A primary that is new to the
-    /// protocol says [`Exit::Left`] too.
+    /// How the primary exited the replica's group, if it was once part of that group. A primary
+    /// that has the guarantee configured but has never had a term reports [`Exit::Left`] too.
     pub exit: Option<Exit>,
 }
 

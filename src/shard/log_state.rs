@@ -13,7 +13,7 @@ use crate::base::{NodeId, ReplId};
 pub struct LogState {
     /// The latest membership entry.
     pub entry: Option<MembershipEntry>,
-    /// The slot state. It counts only if its group is the active one of `entry`.
+    /// The slot state. It is valid only if `entry` names the same group as active.
     pub slots: Option<SlotState>,
 }
 

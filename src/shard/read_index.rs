@@ -57,13 +57,14 @@ impl ReadIndex {
 
     /// Publishes the member's state. Call it under the member's lock, after every change.
     pub fn publish(&self, member: &Member) -> Published {
-        // In this order, the end of the guarantee cannot release a read.
+        // Update the flag first. The end of the guarantee raises the commit offset to `u64::MAX`,
+        // which must not confirm a waiting read.
         let has_failed_reads = self.set_can_confirm_reads(member.can_confirm_reads());
         let has_committed = member.commit_offset().is_some_and(|offset| self.commit(offset));
         Published { has_committed, has_failed_reads }
     }
 
-    /// Returns whether reads could be confirmed until now, and no longer can.
+    /// Sets whether reads can be confirmed. Returns true if that has changed from true to false.
     pub fn set_can_confirm_reads(&self, can_confirm: bool) -> bool {
         self.can_confirm_reads() != can_confirm && self.can_confirm_reads.swap(can_confirm, SeqCst)
     }

@@ -81,7 +81,7 @@ impl<S: Storage> Relay<S> {
                 self.sentinels.on_poll(now, poll, self.storage.saved().requires_quorum);
                 None
             }
-            // This server has missed the start of the guarantee, and would win without votes.
+            // A server that missed the guarantee's start must not campaign: it would need no votes.
             SentinelRequest::Campaign
                 if self.sentinels.know_of_lost_state(self.storage.saved()) =>
             {

@@ -12,7 +12,8 @@ const REACHABLE_FOR: Millis = Millis::from_secs(3);
 /// Maximum number of sentinels that are remembered, more than any real shard has. The one with the
 /// oldest poll is dropped first.
 const SENTINELS_MAX: usize = 100;
-/// A sentinel that polls again after a reply has persisted what that reply said.
+/// The number of polls after which a sentinel has saved that the guarantee is on. It learns that
+/// from the reply to the first poll, and saves it before it sends the second.
 const POLLS_TO_PERSIST: u32 = 2;
 
 #[derive(Clone, Debug)]
@@ -25,7 +26,7 @@ struct LastPoll {
 }
 
 impl LastPoll {
-    /// A poll from before a backward clock jump must not stay recent.
+    /// The poll's age, as an absolute difference, so that a backward clock jump also ages it.
     fn age(&self, now: Millis) -> Millis {
         Millis(now.0.abs_diff(self.at.0))
     }

@@ -19,7 +19,7 @@ pub struct Autopilot {
     verdict: Mutex<Option<(Shape, Verdict)>>,
 }
 
-/// The desired shape, if the autopilot is on.
+/// The desired numbers of shards and replicas, if the autopilot is on.
 #[must_use]
 pub fn shape(settings: &Settings) -> Option<Shape> {
     let (shards, replicas) = (settings.autopilot_shards, settings.autopilot_replicas);
@@ -27,14 +27,14 @@ pub fn shape(settings: &Settings) -> Option<Shape> {
 }
 
 impl Autopilot {
-    /// Returns whether the verdict is new.
+    /// Stores the verdict for `shape`. Returns whether it differs from the previous verdict.
     pub fn publish(&self, shape: Shape, verdict: &Verdict) -> bool {
         let before = self.verdict.lock().replace((shape, verdict.clone()));
         before.is_none_or(|before| before.1 != *verdict)
     }
 
-    /// `None` if the autopilot is off. An `ok` for an earlier shape is never returned, because an
-    /// operator waits for `ok` before it stops nodes.
+    /// The verdict for the configured shape, or `None` if the autopilot is off. An `ok` for an
+    /// earlier shape is never returned, because an operator waits for `ok` before it stops nodes.
     #[must_use]
     pub fn verdict(&self, settings: &Settings) -> Option<Verdict> {
         let wanted = shape(settings)?;

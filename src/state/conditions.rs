@@ -142,8 +142,8 @@ impl Conditions {
         if now.0 < self.lease.load(Ordering::Relaxed) { Condition::empty() } else { self.lapse() }
     }
 
-    /// Records the lease's expiry. The control plane clears the condition and wakes the waiting
-    /// clients when it renews the lease.
+    /// Records that the lease has expired. The control plane clears the condition and wakes the
+    /// waiting clients when it renews the lease.
     #[cold]
     fn lapse(&self) -> Condition {
         self.set(Condition::LEASE_EXPIRED, true);

@@ -15,7 +15,8 @@ use crate::types::Kind;
 /// The background thread takes this many values at a time, so that other threads can help free the
 /// rest.
 const BATCH_MAX: usize = 64;
-/// Up to this many freed bytes still count as pending, so that small tables share one update.
+/// Freed bytes are subtracted from the pending total once they exceed this, so that many small
+/// values share one update of the counters.
 const UNREPORTED_MAX: usize = 16 * 1024;
 
 /// The background thread's work queue. Garbage is memory that is no longer reachable, so it is
@@ -59,7 +60,7 @@ fn objects(garbage: &Garbage) -> usize {
 
 /// Whether this node has no use for a slot's keys any more.
 fn is_lost(view: &ClusterView, slot: Slot) -> bool {
-    // A replica has the keys that its primary has.
+    // A replica never empties a slot on its own: it keeps the keys that its primary has.
     let is_replica = view.my_primary.is_some();
     let is_coming = view.importing_from(slot).is_some() || view.arriving.contains(slot);
     !is_replica && !view.is_mine(slot) && !is_coming && !view.held.contains(slot)
@@ -109,7 +110,7 @@ impl LazyFree {
         let mut undeleted = self.undeleted.lock();
         let is_queued = undeleted.contains(slot);
         undeleted.remove(slot);
-        // A view that was loaded before the lock may predate the loss.
+        // Load the view under the lock: an earlier one may predate the loss of the slot.
         is_queued && is_lost(&published.load(), slot)
     }
 

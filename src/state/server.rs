@@ -91,7 +91,7 @@ pub struct Server {
     pub watches: Watches,
     /// MIGRATE's client for other nodes. Set once sockets may be opened.
     pub migrate_client: OnceLock<Box<dyn MigrateClient>>,
-    /// The unresolved keys and the fences of key-by-key migrations. A side table.
+    /// The unresolved keys and the fences of key-by-key migrations.
     pub key_transfers: Mutex<KeyTransfers>,
     pub memory: MemorySampler,
     pub defrag: Defragmentation,
@@ -232,7 +232,7 @@ impl Server {
     /// The process's use of memory as of now.
     #[must_use]
     pub fn read_memory(&self, now: Millis) -> Resources {
-        // A new sample costs less than the rest of the report that needs it.
+        // Take a fresh sample: it costs less than the rest of the report that needs it.
         self.memory.read_if_older(Millis(1), now, self);
         self.memory.load()
     }

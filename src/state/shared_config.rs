@@ -35,7 +35,8 @@ impl Overlay {
             names.filter(|it| !self.own_settings.contains_key(*it)).cloned().collect();
     }
 
-    /// The same for users. An entry disappears only if its change was not acknowledged.
+    /// Applies the document to `users`. A user that it no longer lists gets the node's own
+    /// definition back, which happens only if the change that added it was not acknowledged.
     pub fn apply_to_users(&mut self, users: &Users, catalog: &Catalog) -> Users {
         let (mut before, mut users) = (std::mem::take(&mut self.own_users), users.clone());
         for name in self.document.users.keys().map(String::as_bytes) {
@@ -47,7 +48,8 @@ impl Overlay {
         users
     }
 
-    /// The same for the users of ACL LOAD. Shared users keep the IDs that they have `in_force`.
+    /// Applies the document to the users that ACL LOAD has read. Shared users keep their IDs from
+    /// `in_force`.
     pub fn apply_to_loaded(
         &mut self,
         loaded: &Users,
@@ -102,7 +104,7 @@ pub struct Edit {
     pub checked_under: Arc<Document>,
 }
 
-/// The values in force on the node that edits. They are the base of an entry that is new.
+/// The settings and users in force on the editing node. A new shared entry starts from these.
 pub struct Base<'a> {
     pub settings: &'a Settings,
     pub users: &'a Users,
@@ -119,7 +121,8 @@ impl Edit {
         mut document: Document,
         base: &Base<'_>,
     ) -> Result<(Document, Value), String> {
-        // Otherwise a revoked user could restore itself on a node that has missed the revocation.
+        // Refuse the edit if its author's user has changed. Otherwise a revoked user could restore
+        // itself on a node that has missed the revocation.
         if document.users.get(&self.author) != self.checked_under.users.get(&self.author) {
             return Err("ERR This connection's user has changed meanwhile: try again".to_owned());
         }

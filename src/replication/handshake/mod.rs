@@ -121,7 +121,7 @@ enum PeerIdentity {
     Unknown,
     /// The next reply after AUTH's is that to CLUSTER MYID.
     Requested,
-    /// That reply is a bulk string, and the next line is the ID.
+    /// The reply to CLUSTER MYID is a bulk string, and the next line is the ID.
     Arriving,
     /// The peer has the expected ID, or this node is not in a cluster.
     Accepted,
@@ -149,8 +149,8 @@ impl Handshake {
         out.push(Action::Send(command(&[b"PING"])));
         let identity = match (params.primary, &params.auth) {
             (None, _) => PeerIdentity::Accepted,
-            // A replication user usually may not run CLUSTER MYID, and the primary's ACL LOG would
-            // record each attempt.
+            // Skip CLUSTER MYID: a replication user usually may not run it, and the primary's ACL
+            // LOG would record each attempt.
             (Some(_), Some((Some(_), _))) => PeerIdentity::Unknown,
             (Some(_), _) => PeerIdentity::Requested,
         };

@@ -23,7 +23,7 @@ const BLOCK_OVERHEAD: usize = 128;
 const TRIM_EVERY_BLOCKS: usize = 4;
 /// The most blocks that one trim releases, which bounds the time for which it holds the lock.
 const TRIMMED_MAX: usize = 1024;
-/// The most bytes that a trim copies to release a large argument, for the same reason.
+/// The most bytes that a trim copies to release a large argument. The copy is made under the lock.
 const CUT_MAX: usize = 16 << 20;
 
 /// An immutable part of the log.

@@ -46,7 +46,8 @@ impl Machine {
         let (address, name) = (Address::new(host, port), name_text(name));
         let mut group =
             new_group(&mut self.cx, &self.groups, &name, address, quorum).map_err(wrong)?;
-        // A group of this name may have been removed after a vote in any epoch so far.
+        // Refuse votes up to the current epoch: this sentinel may have cast one for a removed group
+        // of the same name.
         group.election = Election::after(self.cx.epoch);
         let more = format!("quorum {quorum}");
         group.emit_with(&mut self.cx, Level::Warning, "+monitor", group.primary, &more);

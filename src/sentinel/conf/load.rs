@@ -214,7 +214,7 @@ impl Loading {
         let is_superseded = self.is_saved_before(source, &group_name);
         let group = self.groups.get_mut(&group_name).ok_or(DirectiveError::NoSuchPrimary)?;
         match (name, args) {
-            // A config epoch applies to the address in the same file, which saved state overrides.
+            // Ignore this epoch: it belongs to a primary address that saved state has overridden.
             (b"config-epoch", [_]) if is_superseded => {}
             (b"config-epoch", [arg]) => raise(&mut group.config_epoch, arg)?,
             (b"leader-epoch", [arg]) => {
@@ -256,8 +256,8 @@ fn raise(epoch: &mut Epoch, value: &[u8]) -> Result<(), DirectiveError> {
     Ok(())
 }
 
-/// Creates a group with an unused name. Hellos are separated by commas and events by spaces, so a
-/// name can contain neither.
+/// Creates a group with an unused name. The fields of a hello are separated by commas, and those of
+/// an event by spaces, so a name can contain neither.
 pub(in crate::sentinel) fn new_group(
     cx: &mut Context,
     groups: &BTreeMap<String, Group>,

@@ -42,7 +42,8 @@ pub fn rewrite(text: &[u8], lines: &[String], given: &[Directive]) -> Vec<u8> {
             wanted.add(args, line.clone());
         }
     }
-    // These options have no line because they are back at their defaults.
+    // The options left in `given` are at their defaults now. Write the default explicitly where
+    // another source would set a different value.
     for Assignment { mut option, value, default } in given.into_values() {
         if value != default && wanted.has_group_of(&option) {
             option.push(default);

@@ -23,7 +23,7 @@ pub(super) struct Candidacy {
     /// The member lists for the term's first membership entry. `None` if this node does not know
     /// the members; it then campaigns only to find a more up-to-date node.
     pub lists: Option<JointMembership>,
-    /// Unless it is [`Quorum::Election`], `lists` is known.
+    /// The votes needed to win. `lists` can be `None` only with [`Quorum::Election`].
     pub quorum: Quorum,
     /// The generation of this node's vote before the campaign.
     pub previous_generation: u64,

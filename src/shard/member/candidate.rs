@@ -17,15 +17,16 @@ const RETRY_JITTER: u64 = 250;
 /// How long a candidate that has found a more up-to-date member waits for the remaining replies
 /// before it transfers leadership.
 const TRANSFER_AFTER: Millis = Millis(300);
-/// The same wait for a candidate that has caught up. It expects the paused members' votes, although
-/// the leader is ahead.
+/// Replaces `TRANSFER_AFTER` for a candidate that has caught up with the paused members. It waits
+/// longer because their votes can elect it even though the leader's log is ahead.
 const TRANSFER_AFTER_CATCH_UP: Millis = Millis(1000);
 /// A replica ends its campaign if the cluster has not repeated its request for this long.
 const CAMPAIGN_TIMEOUT: Millis = Millis(1000);
 /// Under sentinels, a candidate relies on an earlier term or on unused votes for at most this long.
 pub(super) const SENTINEL_TIMEOUT: Millis = Millis(3000);
-/// Sentinels accept a forced primary only while its term is the latest. It skips this many terms,
-/// because the other members keep campaigning until the sentinels have noticed it.
+/// Sentinels accept a forced primary only while its term is the latest. A forced primary therefore
+/// skips this many terms, because the other members keep campaigning until the sentinels have
+/// noticed it.
 const FORCED_TERM_LEAD: u64 = 8;
 
 impl Member {
@@ -36,8 +37,8 @@ impl Member {
     }
 
     pub(super) fn on_campaign_request(&mut self, end: u64, is_forced: bool, out: &mut Output) {
-        // Sentinels ask a primary to campaign only if it may have been replaced. Its earlier term
-        // must not make them promote it.
+        // Sentinels ask a primary to campaign only if it may have been replaced. So stop reporting
+        // it as eligible merely because it led an earlier term.
         self.keeps_leading = false;
         let is_bootstrap = matches!(&self.state, State::Leader(leadership) if leadership.is_first);
         let is_starting = is_bootstrap && self.commit_offset().is_none();
@@ -49,8 +50,8 @@ impl Member {
             return;
         }
         match &mut self.state {
-            // The first entry is not committed, so possibly no other node has it. No member could
-            // then vote for this node in a further term.
+            // Do not campaign before the guarantee's first entry is committed. If no other node has
+            // that entry, no member could vote for this node in a later term.
             _ if is_starting => {}
             State::Candidate(candidacy) => {
                 candidacy.requested_at = self.now;
@@ -122,7 +123,8 @@ impl Member {
     /// Turns the durability guarantee on, if enough replicas have caught up.
     pub(super) fn bootstrap(&mut self, end: u64, out: &mut Output) {
         let list = self.working_list(&Membership::default());
-        // The relay notices the start of a guarantee by the change of the saved state.
+        // Under sentinels, wait until the end of the previous guarantee is saved: the relay detects
+        // a new guarantee by comparing the hard state with the saved one.
         let is_end_unsaved = !self.environment.is_cluster && self.persisted.requires_quorum;
         if list.members.is_empty() || is_end_unsaved || self.marks.is_shutting_down() {
             return;
@@ -238,8 +240,8 @@ impl Member {
             return false;
         }
         if candidacy.quorum == Quorum::All {
-            // Only this node would have counted its vote in the new generation. That vote must not
-            // outbid the more up-to-date node, which as a replica cannot start a generation.
+            // Withdraw this node's vote in the new generation, which only it has counted. That vote
+            // would outrank the more up-to-date node, which as a replica cannot start a generation.
             let generation = candidacy.previous_generation;
             self.hard_state.voted_term = Some(Term { generation, ..candidacy.term });
         }
@@ -317,7 +319,7 @@ impl Member {
             && !lists.has_quorum(&BTreeSet::from([self.me]))
             && lists.has_quorum(&replicas);
         let may_start = self.speaks_version_2() && self.now >= self.backoff_until;
-        // After a leadership transfer, this node is known to be the most up to date.
+        // Skip the catch-up after a leadership transfer: this node is then the most up to date.
         if is_useful && may_start && !self.has_pending_transfer {
             self.catch_up.get_or_insert(CatchUp::new(term, self.now));
         }

@@ -1,8 +1,8 @@
 //! The ways out of a group: a replica asks its leader to release it, a primary dissolves the group,
 //! and the remaining members replace those that are lost.
 //!
-//! The step of leaving itself is always safe. To the old group it is a restart without data. The
-//! wait before it makes sure that the group does not depend on that data.
+//! Leaving is always safe: to the old group, it looks like a restart without data. A node still
+//! waits to be released first, so that the group no longer depends on that node's data.
 
 use std::collections::BTreeSet;
 
@@ -60,7 +60,7 @@ impl Member {
     /// Handles the entry that ends the guarantee.
     pub(super) fn end_group(&mut self) {
         self.exit_group(Exit::Ended);
-        // The entry may arrive just after a campaign has begun, for lists that no longer apply.
+        // Stop any campaign that began just before the entry: its member lists no longer apply.
         if !self.is_follower() {
             self.state = State::Idle;
         }
@@ -182,12 +182,13 @@ impl Member {
         if self.peer(from).is_none() && self.lists(from) {
             self.declare_lost(from);
         }
-        // A node of the shard cannot return while its last vote here is above the leader's term.
+        // A former member cannot rejoin while its last vote in this group is above the leader's
+        // term, so the leader campaigns in a higher term.
         let has_asked = matches!(&self.state, State::Leader(it) if it.has_asked);
         if let Some(vote) = voted_term.filter(|_| has_asked && self.peer(from).is_some()) {
             self.on_higher_term(vote.without_generation());
         }
-        // A later leader may have carried on with the group.
+        // Ignore the reported end if this log has a later term, whose leader continued the group.
         let has_ended = exit == Exit::Ended && self.log_position(0).term <= voted_term;
         let may_end = self.hard_state.group.active().is_some() || !self.environment.is_cluster;
         if has_ended && may_end && self.leader_term().is_none() {
@@ -198,8 +199,9 @@ impl Member {
         }
     }
 
-    /// Under sentinels: tells a member that its group has ended. A candidate would go on to lead,
-    /// so it is not told once a new guarantee has started. In a cluster, the transport replies.
+    /// Under sentinels: tells a member that its group has ended. A candidate is not told once a new
+    /// guarantee has started, because the reply would let it lead without votes. In a cluster, the
+    /// transport replies.
     pub(super) fn report_end_of_group(&mut self, request: &ShardMessage) -> Option<MessageKind> {
         let FormerGroup { exit, voted_term, .. } = self.hard_state.group.former(request.group)?;
         match request.kind {
@@ -241,7 +243,8 @@ impl Member {
 /// A joint change needs the write quorum of the old list. If lost members make that impossible, the
 /// primary campaigns in a higher generation and needs the vote of every remaining member. Every old
 /// write quorum includes one of them, so the old generation never commits again. A lost member that
-/// returns campaigns only in the generation of its own log, and cannot outbid them.
+/// returns campaigns only in the generation of its own log, so its terms stay below those of the
+/// new generation.
 impl Member {
     /// Whether a member list of this node's log names `id`.
     #[must_use]
@@ -329,7 +332,7 @@ impl Member {
     }
 
     /// Whether a new generation is due: to replace members, or because an earlier attempt has left
-    /// votes behind that no term of this generation can outbid.
+    /// votes that are higher than any term of this generation.
     fn needs_generation(&self, mine: LogPosition) -> bool {
         match &self.state {
             State::Leader(leadership) => {

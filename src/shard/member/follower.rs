@@ -44,8 +44,9 @@ impl Member {
     }
 
     /// Prepares to replicate from the primary that sent `reply`. The caller must then wait for
-    /// [`Member::is_persisted`]. `primary` is its node ID, if it was found by that ID as in a
-    /// cluster: a node that has lost its hard state has a new ID there.
+    /// [`Member::is_persisted`]. `primary` is the primary's node ID in a cluster. The ID proves
+    /// that the primary has kept its hard state, because a cluster node that loses it gets a new
+    /// ID.
     ///
     /// # Errors
     /// [`PrimaryRejected`]
@@ -57,14 +58,15 @@ impl Member {
         if reply.term().is_some_and(|term| !self.is_plausible(term)) {
             return Err(PrimaryRejected::StaleTerm);
         }
-        // With its former shard ID, this node's promotion would not look like a failover.
+        // Do not join before the new shard ID is known. Under its former shard ID, this node's
+        // promotion would not look like a failover.
         let is_joining = reply.groups().own.is_some() && self.hard_state.group.current.is_none();
         if is_joining && self.environment.lacks_shard_id {
             return Err(PrimaryRejected::FormerShard);
         }
         if self.upstream == Upstream::BetweenShards {
-            // The old primary's reply would make this node electable in the new shard, with the
-            // data of the old one.
+            // Refuse a late reply from the old primary. It would make this node electable in the
+            // new shard, with the data of the old one.
             if primary != self.environment.primary {
                 return Err(PrimaryRejected::FormerShard);
             }
@@ -99,7 +101,8 @@ impl Member {
         if groups.exit == Some(Exit::Ended) {
             return Ok(mine.map(|_| Exit::Ended));
         }
-        // In a cluster, this node would not be that primary's replica unless they shared a shard.
+        // In a cluster, the primary is known to be in this node's shard. If its group is only
+        // proposed, the shard's previous guarantee has therefore ended.
         let is_off = match reply {
             HandshakeReply::Leads(..) => {
                 is_identified && groups.own.is_some_and(|it| !it.is_active)
@@ -235,8 +238,8 @@ impl Member {
         // A proposal is acknowledged only once it is persisted, which the next handshake ensures.
         let group = self.hard_state.group.id();
         let has_saved_group = group.is_none() || self.persisted.group.id() == group;
-        // An old entry that ends a guarantee may have a higher term than the primary's. Only a new
-        // handshake then binds this node to the present guarantee.
+        // An old entry that ends a guarantee may have a higher term than the primary's. Applying it
+        // clears `requires_quorum`, and only a new handshake sets that again.
         let is_bound = self.hard_state.requires_quorum
             || self.entry.as_ref().is_none_or(|entry| entry.lists.is_off());
         is_of_term && is_bound && has_saved_group && self.has_persisted(term)
@@ -350,7 +353,7 @@ impl Member {
     pub(super) fn end_full_sync(&mut self, state: Option<LogState>) {
         self.marks.on_data_replaced();
         if let Some(state) = state.filter(|_| self.is_follower()) {
-            // The entry may bring a group, as it would in the stream.
+            // Apply the entry as if it came in the stream, because it may update this node's group.
             state.entry.iter().for_each(|entry| self.apply_entry(entry.clone()));
             self.adopt_log_state(state);
         }

@@ -35,7 +35,7 @@ pub struct Environment {
     pub is_replica: bool,
     /// On a cluster's replica: its primary.
     pub primary: Option<NodeId>,
-    /// This node is a cluster's replica that does not know the shard ID of its primary yet.
+    /// This node is a replica in a cluster and does not know the shard ID of its primary yet.
     pub lacks_shard_id: bool,
     /// This node is a replica whose primary has not failed.
     pub has_primary: bool,

@@ -59,14 +59,15 @@ impl Member {
         (self.is_intact, self.keeps_leading, self.term_end) = (true, true, None);
         (self.has_pending_transfer, self.ended_by) = (false, None);
         self.links = Links::default();
-        // The node may have crashed before it saved the group's latest stage, which its log has.
+        // Prefer the log's group: the node may have crashed before it saved the group's activation.
         let in_log = self.entry.as_ref().and_then(|entry| entry.group);
         let in_log = in_log.filter(|it| it.is_active && Some(it.id) == self.hard_state.group.id());
         self.set_entry(term, lists, in_log.or(self.hard_state.group.current));
         true
     }
 
-    /// Sets the leader's next membership entry. Version 1 can read one that ends the guarantee.
+    /// Sets the leader's next membership entry. An entry that ends the guarantee has no group or
+    /// generation, so that protocol version 1 can read it.
     fn set_entry(&mut self, term: Term, lists: JointMembership, group: Option<Group>) {
         self.hard_state.group.current = group;
         self.entry = Some(match lists.is_off() {
@@ -108,7 +109,8 @@ impl Member {
         self.links.has_caught_up(*id, self.counted_version())
     }
 
-    /// The offset that a replica has acknowledged, as far as it counts.
+    /// The offset that a replica has acknowledged, or 0 if its protocol version is too old to
+    /// count.
     fn acknowledged_by(&self, id: &NodeId) -> u64 {
         self.links.acknowledged(*id, self.counted_version()).unwrap_or(0)
     }

@@ -68,7 +68,7 @@ impl LogView<'_> {
 
 /// Loading and replacing the data.
 impl Marks {
-    /// Records the end of loading. Returns false if the member has already moved on without it.
+    /// Records the end of loading. Returns false if loading was already regarded as finished.
     pub fn finish_loading(&mut self) -> bool {
         !std::mem::replace(&mut self.is_loaded, true)
     }
@@ -166,7 +166,8 @@ impl Marks {
         let wants_fsync_mark = self.is_always && hard_state.requires_quorum;
         let can_start = wants_fsync_mark && log.is_intact && self.synced.is_some();
         self.goal = can_start.then(|| self.goal.unwrap_or(log.end));
-        // One change at a time, so any save in flight has the persisted mark or the current one.
+        // Set or drop the fsync mark only after the previous change is saved, so that any save in
+        // flight has either the persisted mark or the current one.
         let is_settled = persisted.mark == hard_state.mark;
         let is_due = is_settled && self.goal.is_some() && self.synced >= self.goal;
         let stays = match &hard_state.mark {

@@ -6,8 +6,8 @@
 //! cannot acknowledge data that one of its votes did not take into account.
 //!
 //! `voter`, `candidate`, `leader`, `follower` and `departure` have the rules, and `report` explains
-//! their state. `version_1` has what only release 52ac145 needs. `Links`, `Marks`, `CatchUp`,
-//! `Pause` and `Logged` keep their own state.
+//! their state. `version_1` has the compatibility with protocol version 1. `Links`, `Marks`,
+//! `CatchUp`, `Pause` and `Logged` keep their own state.
 
 mod candidacy;
 mod candidate;
@@ -87,7 +87,8 @@ impl Upstream {
 struct Seen {
     number: u64,
     generation: u64,
-    /// The generation of a log, which unlike that of a vote shows that a replacement took place.
+    /// The highest generation in another node's log. Unlike a vote in a generation, a log entry
+    /// proves that the lost members were replaced.
     log_generation: u64,
 }
 
@@ -100,7 +101,7 @@ pub struct Member {
     /// The highest version of the protocol that this member speaks.
     version: u8,
     environment: Environment,
-    /// It has a group or a mark only while it requires a quorum.
+    /// The current hard state. It has a group or a mark only while `requires_quorum` is set.
     hard_state: HardState,
     /// The hard state that is known to be on disk.
     persisted: HardState,
@@ -109,8 +110,8 @@ pub struct Member {
     /// Whether the node is intact: it has everything that it ever acknowledged. It then has an
     /// `entry`.
     is_intact: bool,
-    /// A candidate or leader is the node that its term names. A leader is intact, has voted in its
-    /// term and in no later one, and its `entry` is of that term.
+    /// The member's role. The term of a candidate or leader names this node. A leader is intact,
+    /// has voted in its term and in no later one, and its `entry` is of that term.
     state: State,
     /// The offset at which the data of the latest entry's term ends, if the log has continued
     /// outside any term.
@@ -283,7 +284,7 @@ impl Member {
         self.assert_invariants(&[]);
     }
 
-    /// In debug builds, checks what the comments of the fields state, and that the hard state
+    /// In debug builds, checks the invariants documented on the fields, and that the hard state
     /// covers every vote among `messages`.
     fn assert_invariants(&self, messages: &[(NodeId, ShardMessage)]) {
         if !cfg!(debug_assertions) {
@@ -423,7 +424,7 @@ impl Member {
     }
 
     /// Whether this member accepts a term from another member or from its primary. Each generation
-    /// starts with a new number.
+    /// raises the term number, so a valid generation never exceeds that number.
     fn is_plausible(&self, term: Term) -> bool {
         term.generation <= term.number
             && term.number <= self.next_number().max(ceiling(self.term_at_start, self.now))

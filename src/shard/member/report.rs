@@ -165,8 +165,8 @@ impl Member {
         }
     }
 
-    /// Whether the guarantee has started, but members that are down or lost prevent commits. The
-    /// guarantee then holds for a new leader as it would for the old one.
+    /// Whether the guarantee has started, but members that are down or lost prevent commits. A new
+    /// leader then reports the guarantee as `kept`, although it has committed nothing yet.
     fn is_stalled(&self) -> bool {
         self.active_group().is_some() && self.write_problem().is_some()
     }

@@ -39,9 +39,9 @@ impl Member {
         if self.hard_state.group.current.is_some() { 2 } else { 0 }
     }
 
-    /// On the leader of an active group: the term to name to a replica of version 1. That replica
-    /// gets the data, but never counts. The term makes it wait for shard votes, which it never
-    /// gets.
+    /// On the leader of an active group: the term to send in the handshake to a replica of version
+    /// 1. That replica gets the data, but its acknowledgements never count. Given a term, it needs
+    /// shard votes to be promoted, and no member grants them.
     pub(super) fn admit_version_1(
         &mut self,
         id: NodeId,
@@ -116,7 +116,8 @@ impl Member {
             Some(group) if group.is_active => Some(group),
             Some(_) if self.has_version_1_replica() => None,
             Some(group) => {
-                // After a crash, a log without the proposal would not belong to the active group.
+                // Activate only after the proposal is fsynced. Otherwise a crash could leave a log
+                // that does not belong to the active group.
                 let is_synced = matches!(&self.state, State::Leader(leadership)
                     if self.fsync_limit().is_none_or(|it| Some(it) >= leadership.proposal_end));
                 let is_persisted = is_synced && self.persisted.group.id() == Some(group.id);

@@ -1,5 +1,5 @@
-//! The answers of a member to other nodes: to their shard messages, by the voting rule, and to
-//! their handshakes, in which they report their votes.
+//! The voter's side of the shard protocol: the handling of shard messages, the voting rule, and the
+//! replicas' handshakes, in which they report their votes.
 
 use super::candidacy::Rejection;
 use super::catch_up::Pause;
@@ -70,8 +70,8 @@ impl Member {
                 (self.backoff_until, self.has_pending_transfer) = (now, true);
                 out.start_failover = true;
             }
-            // The candidate for which this leader was holding off has given up. It may have another
-            // primary, and would then report its vote in no handshake.
+            // The candidate for which this leader was holding off has given up. If it now has
+            // another primary, no handshake will report its vote, so the leader asks for it.
             MessageKind::TransferLeadership => {
                 let is_astray = self.lists(from) && self.peer(from).is_none();
                 if let State::Leader(leadership) = &mut self.state {
@@ -156,7 +156,8 @@ impl Member {
         if is_forced {
             self.on_forced_candidate_rejected(term, position);
         }
-        // A leader that asks for a reported vote needs the full rejection.
+        // Never answer `Unbound` after a vote in a higher term: the leader needs to learn that
+        // term.
         let is_probe = position.term.is_none() && self.hard_state.voted_term < Some(term);
         if group.is_some() && is_probe && self.is_unbound() {
             return MessageKind::Unbound { term };
@@ -269,7 +270,8 @@ impl Member {
     ) -> Option<HandshakeReply> {
         let version = identity.version.min(self.version);
         let (theirs, own) = (identity.group.and_then(Group::active), &self.hard_state.group);
-        // A node that wants the guarantee and has never had a term cannot be the group's successor.
+        // A node with the guarantee configured but no term yet cannot have the data of the
+        // replica's group, so it answers like a node that has left that group.
         let is_new = self.environment.wanted > 0 && self.hard_state.voted_term.is_none();
         let exit = own.former(theirs).map(|former| former.exit);
         let exit = exit.or(theirs.filter(|_| is_new).map(|_| Exit::Left));
@@ -305,8 +307,9 @@ impl Member {
         let State::Leader(leadership) = &mut self.state else {
             // Without a leader the report forces nothing: the next term is merely higher.
             self.seen.number = self.seen.number.max(number);
-            // An entry here that ends the guarantee stands even if a replica has campaigned since.
-            // A node that has only lost its saved state lacks that entry, and is not trusted.
+            // If this log has the entry that ended the guarantee, adopt the replica's vote, so that
+            // the replica accepts this primary even if it has campaigned since. A node that has
+            // merely lost its saved state lacks that entry, so replicas still refuse it.
             let has_ended = self.entry.as_ref().is_some_and(|entry| entry.lists.is_off());
             if has_ended && !self.hard_state.requires_quorum {
                 self.hard_state.voted_term = self.hard_state.voted_term.max(credible);

@@ -81,9 +81,9 @@ pub enum SlotEntry {
     /// The target takes slots from a source whose log does not record slots. That source may take
     /// them back.
     AcquireUnconfirmed(Acquisition),
-    /// That source has stopped claiming the slots.
+    /// The source of an `AcquireUnconfirmed` has stopped claiming the slots.
     Confirm(SlotSet),
-    /// That source has kept the slots, or taken them back.
+    /// The source of an `AcquireUnconfirmed` has kept the slots, or taken them back.
     Return(SlotSet),
     /// No change. Its commit shows that the earlier entries are committed, and that the leader
     /// still led when it appended this one.

@@ -10,7 +10,7 @@ use crate::shard::Term;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
     Acquired(Acquisition),
-    /// With the source's primary at the time.
+    /// The target has refused the transfer. The node is the source's primary at the time.
     Aborted(NodeId),
 }
 
@@ -213,8 +213,9 @@ impl SlotState {
         });
     }
 
-    /// An atomic migration has left a copy here, which is deleted. A key-by-key migration has left
-    /// the only copy of its keys, so the slot is IMPORTING again.
+    /// Gives unconfirmed slots back to their source. An atomic migration has left a copy here,
+    /// which is deleted. A key-by-key migration has left the only copy of its keys, so the slot is
+    /// IMPORTING again.
     fn return_unconfirmed(&mut self, slots: &SlotSet) {
         for acquisition in self.unconfirmed.clone() {
             let returned = acquisition.slots.intersection(slots);

@@ -31,7 +31,7 @@ impl Display for Ranges<'_> {
     }
 }
 
-/// Open slots: `5><node>,6<<node>`.
+/// MIGRATING (`>`) and IMPORTING (`<`) slots: `5><node>,6<<node>`.
 struct OpenSlots<'a>(&'a BTreeMap<Slot, OpenSlot>);
 
 impl Display for OpenSlots<'_> {

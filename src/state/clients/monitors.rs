@@ -11,7 +11,7 @@ use crate::state::{ClientShared, Mail};
 /// The connections in MONITOR mode.
 #[derive(Debug, Default)]
 pub struct Monitors {
-    /// How many there are.
+    /// The length of `clients`, readable without the lock.
     count: AtomicUsize,
     clients: RwLock<Vec<Arc<ClientShared>>>,
 }
@@ -41,7 +41,7 @@ impl Monitors {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Sends a line to all monitors. The write lock gives them all one order.
+    /// Sends a line to all monitors. The write lock makes all of them see lines in the same order.
     pub fn show(&self, line: Vec<u8>) {
         let line = Arc::new(Value::Simple(line.into()));
         self.clients.write().iter().for_each(|client| client.post(Mail::Push(Arc::clone(&line))));

@@ -18,7 +18,7 @@ const STRIPES: usize = 8;
 /// A killed connection, and the reply that waits until it is closed.
 type Killed = (Arc<ClientShared>, Option<Arc<DeferredReply>>);
 
-/// Every connection by id. A side table that any thread may read; ids are never used twice.
+/// Every connection by id. Any thread may read the table. IDs are never reused.
 #[derive(Debug)]
 #[repr(align(128))]
 pub struct Registry {
@@ -37,7 +37,7 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// For connections spread over `workers` threads.
+    /// Creates a registry for connections spread over `workers` threads.
     #[must_use]
     pub fn new(workers: usize) -> Registry {
         Registry {

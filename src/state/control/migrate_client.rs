@@ -5,7 +5,8 @@ use crate::cluster::key_transfers::Unresolved;
 use crate::state::Server;
 use crate::state::conditions::Condition;
 
-/// The target's reply to a step of a fenced migration of a slot that it does not import.
+/// The target's error for a migration step under the durability guarantee, if it is not importing
+/// the slot.
 pub const NOT_IMPORTING: &str = "ERR This node is not importing the slot";
 
 /// The target of a MIGRATE, with its credentials and timeout.

@@ -14,8 +14,8 @@ const SMALL_RISE: u64 = 64 * 1024;
 /// A larger rise must show in all samples of this period. Memory that only passes through, such as
 /// a value between its removal and the lazy-free queue, then evicts nothing.
 const RISE_CONFIRMED_AFTER: Millis = Millis(20);
-/// A batch that has run for this long may have built a large reply or intermediate result, and a
-/// script may have allocated much more than its interpreter reported.
+/// Once a batch or script has run for this long, the exempt memory has no upper bound. It may have
+/// built a large reply or intermediate result, or allocated much more than Lua last reported.
 const LONG_RUN: Millis = Millis(10);
 
 /// The bounds of the exempt memory, in bytes.
@@ -31,7 +31,7 @@ impl Exempt {
     pub(super) fn of(server: &Server, now: Millis) -> Exempt {
         let log = server.log.memory_beyond_backlog();
         let interpreters = server.scripts.interpreter_bytes() as u64;
-        // In this order, a value that moves to the lazy-free queue is not missed.
+        // Read `removed` first, so that a value that moves to the lazy-free queue is not missed.
         let removed = server.keyspace.accounting().removed() + server.garbage.pending_bytes();
         let departing = removed + server.clients.eviction_notices.bytes();
         let cells = server.keyspace.spare_cell_bytes();
@@ -39,7 +39,7 @@ impl Exempt {
         let output = 2 * server.memory.unsent_output();
         Exempt {
             min: log.start() + interpreters + cells,
-            // The allocator rounds Lua's blocks up.
+            // The extra quarter allows for the allocator rounding Lua's blocks up.
             max: log.end() + interpreters + interpreters / 4 + departing + cells + output,
             is_open_ended: server.memory.has_snapshot()
                 || server.scripts.any_has_run_for(LONG_RUN, now)
@@ -105,7 +105,7 @@ impl Corrector {
             return excess;
         }
         let (since, least) = self.rise.map_or((now, excess), |(at, least)| (at, least.min(excess)));
-        // The clock may have been set back.
+        // Use the absolute difference, because the clock may have been set back.
         if now.0.abs_diff(since.0) < RISE_CONFIRMED_AFTER.0 {
             self.rise = Some((since, least));
             return 0;

@@ -178,7 +178,8 @@ impl MemorySampler {
         is_claimed
     }
 
-    /// The duration of a sample. With many cores, the allocator has many counters to sum.
+    /// How long the latest sample between ticks took. With many cores, the allocator has many
+    /// counters to sum.
     #[must_use]
     pub fn cost(&self) -> Duration {
         Duration::from_micros(self.cost_micros.load(Ordering::Relaxed))

@@ -5,8 +5,8 @@
 
 use std::cell::Cell;
 
-/// A command, its client, and the latest command that it ran in turn. Commands are given by their
-/// index in the command table.
+/// A command, its client, and the latest command nested in it, as in a script or transaction.
+/// Commands are given by their index in the command table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Running {
     pub client: u64,

@@ -12,7 +12,7 @@ use crate::state::{BySlot, Histogram};
 /// The maximum number of distinct error codes counted. Redis has the same limit, which keeps
 /// scripts from filling the memory.
 const ERROR_CODES_MAX: usize = 128;
-/// A code is shorter than this.
+/// An error's first word counts as its code only if it has fewer bytes than this.
 const ERROR_CODE_MAX: usize = 32;
 
 /// A counter with one writing thread: an increment is a plain load and store, never a locked one.
@@ -102,7 +102,7 @@ pub struct WorkerStats {
     pub requests: RequestDurations,
     /// Indexed by the command's number in the command table.
     pub by_command: Box<[CommandStats]>,
-    /// Used in clusters.
+    /// The per-slot counters, used only in cluster mode.
     pub by_slot: BySlot,
 }
 
@@ -184,7 +184,8 @@ pub struct Stats {
 }
 
 impl Stats {
-    /// For `workers` threads that touch keys and a table of `commands` commands.
+    /// Creates the statistics for `workers` threads that touch keys and a table of `commands`
+    /// commands.
     #[must_use]
     pub fn new(workers: usize, commands: usize) -> Stats {
         let workers = CachePadded((0..workers).map(|_| WorkerStats::new(commands)).collect());
@@ -208,8 +209,8 @@ impl Stats {
         self.workers.iter().map(|worker| counter(worker).get()).fold(0, u64::wrapping_add)
     }
 
-    /// Counts an error reply of the thread with this lane under its code, the first word of its
-    /// text; a text without one is an `ERR`.
+    /// Counts an error reply for the thread with this lane. The error's code is the first word of
+    /// `text`, or `ERR` if the text has no valid code.
     pub fn count_error(&self, lane: usize, text: &str) {
         let is_code = |token: &&str| {
             (1..ERROR_CODE_MAX).contains(&token.len())

@@ -1,5 +1,5 @@
-//! Shared status of the append-only file (AOF). Only the AOF thread updates it; other threads read
-//! it and leave requests for that thread.
+//! Shared status of the append-only file (AOF). The AOF thread reports its progress here; other
+//! threads read it, and leave requests and notes about snapshots for that thread.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
 

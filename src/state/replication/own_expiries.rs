@@ -61,7 +61,7 @@ impl OwnExpiries {
         Some(name)
     }
 
-    /// How many there are.
+    /// The number of keys with a replica-local expiry.
     #[must_use]
     pub fn len(&self) -> usize {
         self.count.load(Ordering::Relaxed)

@@ -47,7 +47,7 @@ impl Server {
     }
 }
 
-/// The server's interface to its shard member. Each method takes the member's mutex once.
+/// The server's interface to its shard member. Its methods take the member's mutex themselves.
 #[derive(Clone, Copy)]
 pub struct MemberHandle<'a> {
     server: &'a Server,

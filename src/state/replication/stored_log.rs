@@ -23,7 +23,7 @@ impl Server {
     pub fn stamped_end(&self) -> (WritePosition, Option<Stamp>) {
         let Some(mut member) = self.member() else { return (self.log.write_position(), None) };
         member.with_member(|member, _| {
-            // The ID is read last. A later ID covers the earlier bytes, but not the reverse.
+            // Read the ID last: a newer ID is valid for older offsets, but not the reverse.
             let end = self.log.write_position();
             let replid = self.replication.lock().identity.id;
             (end, member.stamp(replid, end.offset))

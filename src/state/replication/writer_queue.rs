@@ -23,7 +23,7 @@ use crate::state::{ClientShared, Mail};
 const SPARE_MAX: i64 = 256 * 1024;
 /// How long the bytes of a granted turn are set aside, if its connection does not run.
 const SET_ASIDE_FOR: Millis = Millis(100);
-/// The most turns that run at once for connections whose excess is not known yet.
+/// The most turns that run at once for connections that have no `Estimate::excess` yet.
 const UNMEASURED_MAX: usize = 8;
 
 /// The expected size of a turn's writes in the log.
@@ -186,7 +186,7 @@ fn grant(inner: &mut Inner, available: u64, now: Millis) -> Vec<Arc<WriteTurn>> 
     let mut available = available.saturating_sub(running().map(Estimate::bytes).sum());
     let mut unmeasured = running().filter(|estimate| estimate.excess.is_none()).count();
     if available > 0 {
-        // The limit has passed every write so far, so they are all paid for.
+        // The limit is beyond every write so far, so reset a negative `spare` to zero.
         *spare = (*spare).max(0);
     }
     // Without a limit, grant every turn now, because this function may not be called again.

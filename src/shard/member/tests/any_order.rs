@@ -109,8 +109,8 @@ fn no_order_of_events_loses_an_acknowledged_write() {
     assert!(acknowledged > seeds(300).count(), "{acknowledged}: nothing was tested");
 }
 
-/// As above in a group, whose nodes also leave, return and are forgotten. The operator follows the
-/// rule never to forget two nodes, which could then forget each other.
+/// Random events in a group whose nodes also leave, return and are forgotten. Only one node is ever
+/// forgotten, because an operator must not make two nodes forget each other.
 #[test]
 fn no_order_of_events_loses_a_write_in_a_group() {
     let mut generations = 0;

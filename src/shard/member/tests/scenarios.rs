@@ -129,7 +129,7 @@ fn primary_that_restarts_with_less_data_transfers_leadership() {
     }
 }
 
-/// Its replicas keep replicating, so they are always past the offset at which it sent the request.
+/// The leader's replicas keep replicating, so they pass the offset at which it requested votes.
 #[test]
 fn leader_that_campaigns_again_gets_the_votes_of_its_replicas() {
     let mut world = shard();
@@ -313,7 +313,7 @@ fn operator_can_force_a_failover_with_data_loss() {
     assert!(world.acknowledged.contains_key(&write));
 }
 
-/// B has campaigned without success. It would otherwise wait for a primary that knows of that term.
+/// B has campaigned without success. P must adopt B's term, or B would refuse P as its primary.
 #[test]
 fn failed_candidate_accepts_a_primary_that_turned_the_guarantee_off() {
     let mut world = shard();

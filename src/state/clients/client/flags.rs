@@ -54,7 +54,8 @@ bitflags! {
         const REDIRECTS = 1 << 30;
         /// CLIENT INTERNAL-ADDRESSES ON.
         const INTERNAL_ADDRESSES = 1 << 31;
-        /// The session runs the requests of a gateway client, as its home session or on a link.
+        /// The session runs the requests of a gateway client, on the gateway's node or on the node
+        /// to which the gateway forwards them.
         const GATEWAY = 1 << 24;
         /// The session has refused a gateway's request, and refuses all until PEER RESUME.
         const FENCED = 1 << 29;

@@ -14,7 +14,7 @@ use crate::spec::CmdError;
 
 /// The capacity that an empty mailbox retains.
 const MAIL_KEPT: usize = 4;
-/// The capacity to which it grows at once when a burst exceeds that.
+/// The capacity to which a mailbox grows at once when it exceeds `MAIL_KEPT` messages.
 const MAIL_BURST: usize = 64;
 
 /// A message for a connection.
@@ -31,7 +31,7 @@ pub enum Mail {
     Durable { ticket: u64 },
     /// The connection's ACL user has been changed or deleted.
     UserChanged,
-    /// CLIENT PAUSE has ended.
+    /// Makes the connection run again, for example because a pause has ended or it may write.
     Wake,
     /// A slot reservation or an older request that the connection waits for has ended.
     ReservationEnded,

@@ -38,7 +38,8 @@ pub struct Client {
     /// The version of the table of users that `user` was looked up in.
     pub user_version: u64,
     pub flags: ClientFlags,
-    /// How many more requests with `Plan::ByData` run alone, because one has met a large value.
+    /// How many more requests whose cost depends on the data run in a batch of their own, because a
+    /// recent one found a large value or could block.
     pub unbatched: u8,
     /// The replication log position after this connection's latest write.
     pub logged_to: WritePosition,

@@ -282,8 +282,8 @@ impl PubSub {
     }
 
     /// Ends the subscriptions to shard channels whose slots this node does not serve. A connection
-    /// that may have subscribed during a change of the view calls this again. That is free if there
-    /// was no new subscription.
+    /// that may have subscribed during a change of the view calls this again. The repeated call
+    /// returns at once if there was no new subscription.
     pub fn drop_shard_channels(&self, view: &ClusterView) {
         let mut dropped_for = self.dropped_for.lock();
         if *dropped_for == Some(view.version) {

@@ -97,7 +97,8 @@ pub struct QueuePosition {
 }
 
 impl QueuePosition {
-    /// The position after all clients that can get nothing if this one gets nothing.
+    /// The position to skip to if this client gets nothing: the end of its wait queue. An XREAD
+    /// client competes with no other, so nothing is skipped for it.
     #[must_use]
     pub fn end_of_queue(&self) -> QueuePosition {
         let alone = self.line == WaitQueue::Reader;

@@ -5,7 +5,8 @@ use std::sync::atomic::Ordering;
 use super::{Durability, Requirement, Tenure};
 
 impl Durability {
-    /// The current tenure. It changes only under the exclusive lock.
+    /// The current tenure (the period since the latest demotion). It changes only under the
+    /// exclusive lock.
     #[must_use]
     pub fn tenure(&self) -> Tenure {
         self.read_index.tenure()

@@ -129,7 +129,8 @@ impl Durability {
         self.on_disk.store(NOTHING, Ordering::SeqCst);
     }
 
-    /// Makes all waiting connections recheck their requirements, after a change of settings.
+    /// Makes all waiting connections recheck their requirements, after a change of settings or when
+    /// reads can no longer be confirmed.
     pub fn recheck(&self) {
         for line in &self.queues {
             let waiting: Vec<_> =
@@ -221,7 +222,7 @@ impl Durability {
                 return false;
             }
         }
-        // Checked last, because the offsets of a later tenure prove nothing.
+        // Checked last: after a demotion, the offsets above may belong to another primary's writes.
         !self.has_failed(need)
     }
 

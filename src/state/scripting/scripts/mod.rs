@@ -52,7 +52,7 @@ pub enum Unkillable {
 /// The script cache and the scripting state of all threads.
 pub struct Scripts {
     known: RwLock<BTreeMap<Sha, Arc<CachedScript>>>,
-    /// The scripts that EVAL has added to `known`, whose write lock is taken first.
+    /// The scripts that EVAL has added to `known`. Take the write lock of `known` before this one.
     evictable: Mutex<Vec<Arc<CachedScript>>>,
     /// The number of scripts that were evicted.
     pub evicted: AtomicU64,
@@ -185,7 +185,7 @@ impl Scripts {
         self.text_bytes.load(Ordering::Relaxed)
     }
 
-    /// The memory usage of all interpreters in bytes.
+    /// The memory usage of the interpreters in bytes, as each thread last measured its idle ones.
     #[must_use]
     pub fn interpreter_bytes(&self) -> usize {
         self.lanes.iter().map(|lane| lane.memory.load(Ordering::Relaxed)).sum()
@@ -255,7 +255,7 @@ impl Scripts {
         self.all_running().any(|running| running.is_busy(threshold))
     }
 
-    /// The form of a busy script that the server may not end.
+    /// If a busy script or function cannot be interrupted by the server: which of the two it is.
     #[must_use]
     pub fn busy_and_uninterruptible(&self, threshold: Millis) -> Option<Form> {
         let mut busy = self.all_running().filter(|running| running.is_busy(threshold));
