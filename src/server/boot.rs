@@ -116,8 +116,8 @@ pub fn run(arguments: &[OsString], mode: Mode) -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(error) => {
-            // Logging may not be set up yet, and an operator who starts a node by hand watches the
-            // terminal.
+            // Also print to stderr: logging may not be set up yet, and an operator who starts a
+            // node by hand watches the terminal.
             let error = with_causes(&error);
             tracing::error!(%error, "exiting after a fatal error");
             eprintln!("redpoll: {error}");
@@ -237,7 +237,7 @@ fn prepare_control() -> Result<impl FnOnce(ControlLoop) -> Result<(), StartError
         let server = Arc::clone(&control.server);
         let local = tokio::task::LocalSet::new();
         let result = local.block_on(&runtime, control.run(signals));
-        // Other threads may wait for suspended scripts, whose partial writes are not persisted.
+        // Kill scripts, since other threads may wait for them. Their partial writes are not saved.
         server.scripts.kill_all();
         Ok(result?)
     })
@@ -308,7 +308,7 @@ fn build(
     let lanes = Lane::count(worker_threads);
     let keyspace = Keyspace::new(databases, KeyHasher::seeded(&mut rng), lanes);
     let stats = Stats::new(Lane::counted(worker_threads), Table::get().all().len());
-    // Requests are served before the bus has started.
+    // Set `CLUSTER_DOWN` here, because requests are served before the bus has started.
     let is_down = view.as_ref().is_some_and(|view| view.state != State::Ok);
     let server =
         Server::new(identity, settings, keyspace, stats, control, view, &Table::get().catalog);

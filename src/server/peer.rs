@@ -32,7 +32,7 @@ pub(super) async fn prove_secret(
         let login = encode_command(&[b"PEER", &b"LOGIN"[..], id.as_bytes(), &message]);
         let reply = call(stream, &login, LOGIN_REPLY_MAX).await?;
         if let Some(error) = reply.error() {
-            // The error for an unknown command quotes the binary message.
+            // Cut at the first comma, after which an unknown-command error quotes binary arguments.
             let text = error.split(|&byte| byte == b',').next().unwrap_or_default();
             return Err(io::Error::other(String::from_utf8_lossy(text)));
         }

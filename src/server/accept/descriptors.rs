@@ -18,8 +18,8 @@ const KEPT: u64 = 32;
 const KEPT_FOR_HTTP: u64 = 12;
 /// Descriptors reserved for the handshake threads, if the node uses TLS.
 const KEPT_FOR_TLS: u64 = 16;
-/// If the hard limit allows it, the limit is raised by this much more. That leaves room for pending
-/// handshakes, MIGRATE, the console, and peers that join at once.
+/// Extra descriptors that the node requests if the hard limit allows it. They leave room for
+/// pending handshakes, MIGRATE, the console, and peers that join at once.
 const SPARE: u64 = 1024;
 /// Clients are refused when fewer descriptors than this are free, whatever uses the others.
 const LAST: u64 = 16;
@@ -28,8 +28,8 @@ const LINKS_PER_PEER: u64 = 2;
 /// This many clients fit however many peers there are, so that an operator can still connect.
 const CLIENTS_MIN: usize = 16;
 
-/// The number of clients that fit in addition to the current peers. Like the descriptor limit, it
-/// is process-wide.
+/// The number of descriptors left for clients after the node's own reserve. It is a static because
+/// the descriptor limit is process-wide.
 static CAPACITY: AtomicUsize = AtomicUsize::new(usize::MAX);
 
 /// The number of descriptors that the node itself needs.

@@ -200,7 +200,7 @@ impl AofDir {
         self.open_locked(&self.file(&part.name))
     }
 
-    /// Locks the last incremental file against other processes, until the result is dropped.
+    /// Locks the last incremental file against other processes, until the returned file is dropped.
     pub(super) fn lock(&self) -> Result<Option<File>, AofDirError> {
         let manifest = self.read_manifest()?.unwrap_or_default();
         let last = manifest.increments.last().map(|part| self.file(&part.name));

@@ -143,7 +143,8 @@ impl Loader<'_> {
             let last = last.map_err(AofDirError::io("read", path))?;
             named.contains(&directory.fingerprint(&manifest)?.and(&last))
         } else {
-            // Earlier releases wrote no fingerprint, but always a base, and no RDB is empty.
+            // Earlier releases wrote no fingerprint. Their AOF counts as complete if it has a base,
+            // unless that base is an RDB file of zero bytes.
             let is_empty = directory.size_of(manifest.base.iter())? == 0;
             manifest.base.iter().any(|it| !(is_empty && it.name.ends_with(b".rdb")))
         };

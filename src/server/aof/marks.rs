@@ -1,9 +1,9 @@
 //! The AOF thread's part in the shard member's fsync mark (`shard/member/marks.rs`).
 //!
 //! Under `appendfsync always`, the thread reports each fsync to the member. It also records the
-//! fsynced offset in a small file next to the AOF's directory. An AOF that was truncated by another
-//! program looks like one with a torn, unacknowledged end; only that record tells them apart. The
-//! record is a lower bound, so it needs an fsync only when it is created or lowered.
+//! fsynced offset in a small file next to the AOF's directory. Without that record, an AOF that
+//! another program has truncated would look like one that lost only unacknowledged writes in a
+//! crash. The record is a lower bound, so it needs an fsync only when it is created or lowered.
 
 use std::fs::{self, File};
 use std::io;

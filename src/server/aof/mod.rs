@@ -49,7 +49,7 @@ pub(super) struct AppendOnly {
 
 impl AppendOnly {
     /// Starts the thread. With `load`, it first loads the dataset. If that fails the process exits,
-    /// because it would run without data that its operator considers durable.
+    /// rather than run without data that its operator considers durable.
     ///
     /// # Errors
     /// If the thread cannot be spawned, or there is no working directory.

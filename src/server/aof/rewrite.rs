@@ -69,7 +69,7 @@ impl Writer {
     pub(super) fn rewrite_if_wanted(&mut self) {
         let server = Arc::clone(&self.server);
         let has_to_begin = self.open.is_none() && server.settings.load().appendonly;
-        // Unless the first base needs the ticket, it is kept only while this rewrite must wait.
+        // The ticket blocks new scripts. Drop it unless the first base or this rewrite must wait.
         let ticket = self.queued.take_if(|_| !has_to_begin);
         let is_beginning = has_to_begin || server.aof.phase() == Phase::WritingFirstBase;
         if self.rewrite.is_some() || is_beginning || self.is_loading() {
@@ -105,7 +105,7 @@ impl Writer {
         self.server.aof.flush() == Flush::Requested && self.server.settings.load().appendonly
     }
 
-    /// Whether the files have grown enough.
+    /// Whether the AOF has grown enough for an automatic rewrite.
     fn is_rewrite_due(&self) -> bool {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let aof = &self.server.aof;
@@ -304,7 +304,7 @@ impl Writer {
         let directory = &self.dir;
         let mut manifest = match &mut self.open {
             Some(open) => {
-                // A crash may leave either manifest.
+                // A crash may leave either manifest, so record the fingerprints for both.
                 let synced = open.incremental.add_base(written.fingerprint);
                 synced.map_err(AofDirError::io("write to", directory.path()))?;
                 open.manifest.clone()

@@ -33,7 +33,7 @@ const SYNC_DELAY_THRESHOLD: Duration = Duration::from_secs(2);
 pub(super) struct GroupCommit {
     /// How long the latest sync took.
     took: Duration,
-    /// The number of clients that waited for it or for the next one.
+    /// The number of clients that were waiting when the latest fsync ended.
     size: usize,
 }
 
@@ -55,7 +55,7 @@ impl Writer {
             }
             return;
         }
-        // Spin: the clients return too soon for this thread, and perhaps its core, to sleep.
+        // Spin instead of sleeping, because the clients are expected to write again very soon.
         let until = Instant::now() + took.min(GATHER_BUSILY);
         while durability.waiting() < size.div_ceil(2) && Instant::now() < until {
             std::thread::yield_now();

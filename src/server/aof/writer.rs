@@ -58,7 +58,7 @@ pub(super) enum Event {
 pub(super) struct Open {
     pub manifest: Manifest,
     pub incremental: Incremental,
-    /// The size of the other files.
+    /// The total size of the base and the earlier incremental files.
     pub other_bytes: u64,
     /// The incremental file's temporary path, while it has no base yet.
     pub temporary: Option<PathBuf>,
@@ -222,8 +222,8 @@ impl Writer {
         } else if !wanted && was_open {
             tracing::info!("append-only file turned off");
             server.aof.off_since.store(unix_millis().0, Ordering::Relaxed);
-            // In this order, a client that turns the AOF on again meanwhile sees a rewrite in
-            // progress until its own rewrite is scheduled.
+            // Close before cancelling the rewrite. A client that turns the AOF on again meanwhile
+            // then sees a rewrite in progress until its own rewrite is scheduled.
             self.close();
             self.abandon_rewrite();
             server.durability.reset_disk_offset();

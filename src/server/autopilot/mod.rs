@@ -24,12 +24,12 @@ use crate::resp::encode_command;
 use crate::state::conditions::Condition;
 use crate::state::{Server, autopilot};
 
-/// The pauses between rounds: after a step or a change, while something is to be done, and
-/// otherwise.
+/// The pauses between rounds: `SOON` after a step or while founding the cluster, `BUSY` while work
+/// remains, and `IDLE` otherwise.
 const SOON: Duration = Duration::from_millis(200);
 const BUSY: Duration = Duration::from_secs(1);
 const IDLE: Duration = Duration::from_secs(10);
-/// CLUSTER REPLICATE may wait for five seconds, and then for the disk.
+/// The timeout for one step. CLUSTER REPLICATE may wait for five seconds, and then for the disk.
 const STEP_LIMIT: Duration = Duration::from_secs(10);
 
 /// Starts the thread once `autopilot-seeds` is set. After a failure, the next call tries again.
@@ -135,9 +135,10 @@ impl Driver {
 
     /// Polls the nodes, and copies a newer shared configuration from them.
     ///
-    /// A starting node then trusts its users if a majority has answered, because one of those nodes
-    /// has every acknowledged change. A cluster can also serve with a minority of its nodes; in
-    /// that case, the starting node waits for the others for up to `cluster-node-timeout`.
+    /// A starting node then treats its ACL users as up to date if a majority has answered, because
+    /// one of those nodes has every acknowledged change. A cluster can also serve with a minority
+    /// of its nodes; in that case, the starting node waits for the others for up to
+    /// `cluster-node-timeout`.
     async fn poll(&mut self, server: &Server, view: &ClusterView) -> (Poll, io::Result<()>) {
         let is_starting = server.conditions.load().contains(Condition::USERS_UNCONFIRMED);
         if is_starting {
@@ -181,7 +182,7 @@ fn has_majority(view: &ClusterView, poll: &Poll) -> bool {
 }
 
 fn publish(server: &Server, shape: Shape, verdict: Verdict) {
-    // The reason may quote a peer, and becomes a line of INFO.
+    // Replace control characters: the reason may quote a peer, and becomes a line of INFO.
     let verdict = verdict.state.because(verdict.reason.replace(char::is_control, " "));
     if server.autopilot.publish(shape, &verdict) {
         let (state, reason) = (verdict.state.name(), verdict.reason);

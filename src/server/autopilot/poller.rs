@@ -14,8 +14,8 @@ use crate::cluster::ClusterView;
 use crate::cluster::autopilot::{Poll, Status};
 use crate::resp::encode_command;
 
-/// The timeout for a name lookup or a status request. A poll with silent nodes must end before its
-/// tokens expire.
+/// The timeout for a name lookup or a status request. Even if some nodes do not answer, a poll must
+/// end within `Token::LIFETIME`, after which nodes refuse the steps planned from it.
 const TIME_LIMIT: Duration = Duration::from_secs(2);
 
 pub(super) struct Poller {
@@ -42,7 +42,7 @@ impl Poller {
     async fn resolve(&self, view: &ClusterView) -> (BTreeSet<SocketAddr>, Vec<String>) {
         let settings = self.peers.server.settings();
         let is_tls = settings.dials_peers_with_tls();
-        // Only the seeds count for founding a cluster.
+        // Until the cluster is founded, poll only the seeds.
         let known = view.nodes.iter().filter(|node| view.size > 0 && !node.ip.is_empty());
         let known = known.map(|node| (node.ip.clone(), node.client_port(is_tls)));
         let (mut all, mut unresolved) = (BTreeSet::new(), Vec::new());

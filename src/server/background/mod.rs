@@ -91,7 +91,7 @@ impl BackgroundThread {
 #[derive(Default)]
 struct LostSlots {
     slots: VecDeque<Slot>,
-    /// While they wait for reservations: the ticket that keeps new scripts from starting.
+    /// Keeps new scripts from starting while the deletion waits for running scripts to end.
     ticket: Option<Ticket>,
 }
 

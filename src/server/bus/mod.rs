@@ -167,7 +167,7 @@ impl Bus {
         })
     }
 
-    /// The initial view.
+    /// A copy of the current cluster view.
     pub(super) fn view(&self) -> ClusterView {
         ClusterView::clone(&self.view)
     }

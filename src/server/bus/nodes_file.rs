@@ -61,7 +61,7 @@ impl NodesFile {
     /// If another process holds the lock.
     pub(super) fn open(path: PathBuf) -> Result<NodesFile, NodesFileError> {
         let lock = take_lock(&path)?;
-        // Redis locks the file itself.
+        // Also check for a lock on `nodes.conf` itself, which a running Redis would hold.
         if let Ok(file) = File::open(&path)
             && let Err(TryLockError::WouldBlock) = file.try_lock()
         {
@@ -77,7 +77,7 @@ impl NodesFile {
     /// If the file cannot be read or is corrupt.
     pub(super) fn read(&self, now: Millis, tls_bus: bool) -> Result<Option<Saved>, NodesFileError> {
         let text = match fs::read(&self.path) {
-            // Redis writes node names in whatever encoding the operator used.
+            // Decode lossily: Redis writes node names in whatever encoding the operator used.
             Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(cause) => return Err(failed("read", &self.path, cause)),

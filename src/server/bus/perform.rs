@@ -99,7 +99,7 @@ impl Bus {
                 }
                 Action::StopReplicating => {
                     let (done, leads) = oneshot::channel();
-                    // After CLUSTER RESET, the node knows only itself.
+                    // A node that knows only itself was promoted by CLUSTER RESET, not a failover.
                     let is_failover = self.machine.table().ids().len() > 1;
                     self.order(Order::Promote { is_failover, done: Some(done), waiting: None });
                     tokio::task::spawn_local(report_promoted(leads, self.sender.clone()));

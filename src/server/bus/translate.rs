@@ -15,7 +15,8 @@ const BUS_PORT_OFFSET: u16 = 10_000;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BusPort {
     pub number: u16,
-    /// The port dates from before a change of `tls-cluster`, or such a change is being prepared.
+    /// Whether the port must stay the same after a restart, because `tls-cluster` has changed or is
+    /// about to, which can change the default bus port.
     pub is_kept: bool,
 }
 

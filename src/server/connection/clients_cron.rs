@@ -12,7 +12,7 @@ const CRON_INTERVAL: Millis = Millis(1_000);
 /// After this idle time, a connection releases the buffer space that its incomplete request does
 /// not use.
 const IDLE_AFTER: Millis = Millis(2_000);
-/// Less than this is not worth waking a connection for.
+/// The least unused query buffer space, in bytes, for which an idle connection is woken.
 const SLACK_MIN: u64 = 1024;
 
 /// Whether a client has neither sent nor received anything for a while.

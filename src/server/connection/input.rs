@@ -39,8 +39,8 @@ impl Connection {
         }
     }
 
-    /// As [`Connection::receive`], for a connection that has requests to run but must not.
-    /// Also returns `None` if it may run again.
+    /// As [`Connection::receive`], for a connection whose requests are held back until its client
+    /// reads more replies. Also returns `None` when that backpressure has ended.
     #[cold]
     pub(super) fn receive_under_backpressure(&mut self, cx: &mut Context<'_>) -> Option<Poll<()>> {
         if !self.has_backpressure() {

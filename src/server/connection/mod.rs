@@ -42,7 +42,7 @@ const LARGE_OUTPUT: usize = 64 * 1024;
 const USUAL_INPUT: usize = 64 * 1024;
 /// The number of messages for which a worker keeps room after a burst.
 const MAIL_KEPT: usize = 256;
-/// The longest timer. A longer wait rechecks the clock and sets another.
+/// The maximum duration of a timer. A longer wait rechecks the clock and sets another.
 const ALARM_MAX: Duration = Duration::from_secs(3600);
 
 /// The bytes that a gateway connection keeps outside its session.
@@ -59,7 +59,8 @@ struct Relayed {
 pub(super) struct Connection {
     stream: Stream,
     session: Session,
-    /// The turn that is suspended in a script. It has the real session, and cannot change threads.
+    /// The turn that is suspended in a script. It holds the session until it ends, and cannot move
+    /// to another thread.
     suspended: Option<Box<Suspended>>,
     context: Rc<WorkerContext>,
     /// Output that the socket did not take at once; never empty.
@@ -80,7 +81,7 @@ pub(super) struct Connection {
     released: bool,
     /// The client has published faster than the cluster bus could send.
     publishes: bool,
-    /// The client is blocked by the outbox's backpressure.
+    /// The client must wait, because the queue of messages for the cluster bus is full.
     held_up: bool,
     /// The peer has closed its sending side, but still expects a reply.
     ended: bool,
@@ -139,7 +140,8 @@ impl Connection {
                 server.clients.remove(&client);
             }));
         }
-        // A gateway would otherwise open a new link, and its client would not notice CLIENT KILL.
+        // Notify a gateway that its link is closed on purpose. It would otherwise open a new link,
+        // and its client would not notice CLIENT KILL.
         let is_ended = client.is_killed() || self.progress == Progress::Closing;
         if client.is_gateway_link() && is_ended && self.backlog.is_none() {
             drop(self.stream.try_write(scanner::KILLED));
@@ -246,7 +248,7 @@ impl Connection {
         self.held_up
     }
 
-    /// Runs what can be run now.
+    /// Runs the session for one turn.
     fn run(&mut self) {
         self.runnable = false;
         if self.session.parser().capacity() > USUAL_INPUT {

@@ -39,8 +39,8 @@ impl Connection {
         self.backlog.as_ref().map_or(0, |backlog| backlog.retained())
     }
 
-    /// Exempts the unsent output, and the requests that wait behind it. Returns whether the
-    /// connection has or had any.
+    /// Exempts the unsent output and the requests buffered behind it from `maxmemory`. Returns
+    /// whether the connection has an exemption, or had one until this call.
     pub(super) fn exempt_output(&mut self) -> bool {
         let built = self.session.out().len() + self.relayed.output;
         let built = Some(built).filter(|&bytes| bytes >= LARGE_OUTPUT);

@@ -16,8 +16,8 @@ const EXACT_PER_TICK: u32 = 32;
 /// One in this many further reads is timed. It is prime, so that the same connection is not always
 /// chosen.
 const PERIOD: u32 = 127;
-/// The kernel measures a request's wait in the socket in its own ticks, which may be this long. A
-/// wait of one such tick therefore proves nothing.
+/// The longest kernel tick. The kernel measures a request's wait in the socket in whole ticks, so a
+/// wait up to this long may be a rounding error and is ignored.
 const KERNEL_TICK_MAX: Duration = Duration::from_millis(10);
 
 /// A worker's choice of the reads to time.
@@ -56,7 +56,7 @@ pub(super) struct Timing {
 }
 
 impl Connection {
-    /// Called after a read.
+    /// Starts timing the request that was just read, if the sampler selects it.
     #[inline]
     pub(super) fn sample_request(&mut self) {
         if let Some(weight) = self.context.sampler.next_weight() {
@@ -71,7 +71,7 @@ impl Connection {
             let settings = worker.settings();
             settings.http_port != 0 && settings.latency_tracking
         };
-        // Otherwise the next write would be the reply to an earlier request.
+        // Time only an idle connection. On a busy one, the next write answers an earlier request.
         let is_idle = self.progress == Progress::NeedsInput && self.backlog.is_none();
         if is_wanted && is_idle && self.timing.is_none() {
             let queued = self.stream.time_since_input().filter(|&it| it > KERNEL_TICK_MAX);

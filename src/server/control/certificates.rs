@@ -154,14 +154,14 @@ impl Reloader {
             None if tls::is_wanted(after) => return,
             None => tls::install(None),
         }
-        // A running check has the previous settings.
+        // Discard any running check for changed files, because it uses the previous settings.
         (self.check, self.last_error) = (None, None);
         publish(server);
     }
 
     /// Collects the result of a check for changed files, and starts the next one when it is due.
     pub(super) fn tick(&mut self, server: &Server) {
-        // The pending context is derived from the current one.
+        // Do not replace the current context while a CONFIG SET is deriving a new one from it.
         if self.is_loading() {
             return;
         }

@@ -33,7 +33,7 @@ pub(in crate::server) struct Loaded {
 /// The configuration file, which CONFIG REWRITE writes.
 #[derive(Clone)]
 pub(in crate::server) struct ConfigFile {
-    /// Absolute: the process changes its directory.
+    /// An absolute path, because the process changes its working directory.
     pub path: PathBuf,
     /// The settings that included files define.
     included: Vec<&'static Setting>,

@@ -92,7 +92,7 @@ pub(super) struct ControlLoop {
     pub bus: Option<Bus>,
     /// `None` in clusters, and on a sentinel.
     pub membership: Option<StandaloneMember>,
-    /// `None` on a server.
+    /// `None` unless this process is a sentinel.
     pub watch: Option<SentinelDriver>,
     pub pauses: Pauses,
     pub reloader: Reloader,

@@ -70,7 +70,7 @@ impl Pauses {
         wanted.set(Condition::PAUSE_ALL, self.shutdown || pauses_reads);
         let both = Condition::PAUSE_WRITES.union(Condition::PAUSE_ALL);
         let ended = server.conditions.load().intersection(both).difference(wanted);
-        // In this order no write slips through between two pauses.
+        // Set the new conditions before clearing the old, so that no write runs between two pauses.
         server.conditions.set(wanted, true);
         server.conditions.set(ended, false);
         if !ended.is_empty() {

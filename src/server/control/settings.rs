@@ -88,7 +88,7 @@ const HOOKS: &[ConfigHook<ControlLoop>] = &[
         apply: |node, Change { before, after, .. }| {
             let is_ended = before.cluster_single_shard && !after.cluster_single_shard;
             if is_ended && after.appendonly && after.cluster_enabled {
-                // The next start would refuse the AOF's writes to other databases.
+                // Rewrite the AOF: the next start would refuse its writes to nonzero databases.
                 node.server.aof.request_rewrite(false);
             }
         },

@@ -34,7 +34,7 @@ const GATEWAYS_WAIT_MAX: Millis = Millis(2000);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Handover,
-    /// Gateways close their links to a former primary once their requests are refused.
+    /// Waits for gateways to close their links, which they do once this node refuses requests.
     Gateways {
         deadline: Millis,
     },
@@ -250,7 +250,7 @@ impl ControlLoop {
                  SHUTDOWN NOSAVE FORCE exits without saving"
             );
         }
-        // A signal cannot be answered with an error, and its sender expects the process to end.
+        // After a signal, keep waiting: its sender cannot get an error, and expects an exit.
         if !ending.by_signal {
             self.cancel_shutdown();
         }

@@ -25,10 +25,10 @@ use crate::server::net::{AcceptPolicy, Address, Handshakes, Listener, Port, Stre
 /// Maximum connections per listening socket. A further one replaces the least recently active, so
 /// that idle peers cannot lock out a probe.
 const CONNECTIONS_MAX: usize = 64;
-/// The same bound while only the reserved descriptors are free.
+/// Replaces `CONNECTIONS_MAX` while only the reserved file descriptors are free.
 const CONNECTIONS_RESERVED: usize = 4;
-/// Maximum size of the request line and the headers. A browser sends the cookies of all ports of a
-/// host.
+/// Maximum size of the request line and the headers. It is generous because a browser sends the
+/// cookies of all ports of a host.
 const HEAD_BYTES_MAX: usize = 32 * 1024;
 const BODY_BYTES_MAX: usize = 4 * 1024;
 
@@ -103,7 +103,8 @@ pub(super) async fn accept_all(listener: Listener, routes: Rc<Routes>) -> io::Re
             Rc::new(Activity { at: Cell::new(Instant::now()), is_answering: Cell::new(false) });
         let task = serve(stream, peer, Rc::clone(&routes), Rc::clone(&activity));
         open.push(Open { task: tokio::task::spawn_local(task), activity });
-        // The replaced connection closes, and the new one is read, before the next is accepted.
+        // Yield, so that the replaced connection closes and the new one is read before the next
+        // accept.
         tokio::task::yield_now().await;
     }
 }

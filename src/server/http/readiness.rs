@@ -49,8 +49,8 @@ pub(in crate::server) fn data_obstacle(server: &Server) -> Option<&'static str> 
     shard.filter(|shard| !shard.is_intact).map(|_| "recovering the shard's acknowledged writes")
 }
 
-/// Whether this primary cannot commit, and may have been replaced. The primary of a cluster's only
-/// shard has no lease that would show that.
+/// Whether this primary cannot commit, and may have been replaced. In a cluster with one shard, the
+/// primary has no lease whose expiry would reveal this.
 pub(in crate::server) fn lacks_write_quorum(server: &Server) -> bool {
     let settings = server.settings.load();
     let applies = settings.cluster_enabled

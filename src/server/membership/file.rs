@@ -138,7 +138,8 @@ pub(in crate::server) fn path_for(settings: &Settings) -> PathBuf {
 const HEAD: &str = "# Shard vote state of this server. Do not copy this file to another server.";
 
 fn write(path: &Path, me: NodeId, hard_state: &HardState) -> io::Result<()> {
-    // Each variable has its own line, so that version 1 skips the second.
+    // Each variable has its own line, so that releases with version 1 of the shard protocol skip
+    // the second one.
     let hard_state = hard_state.to_string().replacen(' ', "\n", 1);
     let text = format!("{HEAD}\nmember {me}\nnotes {hard_state}\n");
     replace(path, text.as_bytes(), New::Shared, true)

@@ -121,7 +121,8 @@ impl ConnectionPool {
     }
 }
 
-/// Starts a thread that tries once to resolve each slot with unresolved keys, if there is one.
+/// Starts a thread that makes one attempt to resolve the keys that interrupted MIGRATEs have left
+/// in doubt. Returns `None` if there are no such keys, or the thread cannot start.
 pub(super) fn start_resolution(server: &Arc<Server>) -> Option<JoinHandle<()>> {
     let view =
         server.cluster.as_ref().filter(|_| server.settings.load().min_replicas_to_ack > 0)?;

@@ -41,7 +41,7 @@ pub(super) struct Resolver {
     logged: Mutex<BTreeMap<Slot, Failure>>,
 }
 
-/// A connection on which the term was confirmed after the attempt to take a slot's fence.
+/// A connection on which this node has requested a slot's fence, and then confirmed its own term.
 struct Fenced {
     connection: Connection,
     /// False if the target does not support fencing, or does not import the slot.
@@ -107,7 +107,7 @@ impl ConnectionPool {
         if holds_fence {
             requests.iter_mut().for_each(add_fenced_option);
         }
-        // A second attempt on another connection would not hold the fence.
+        // Do not retry on another connection, which would not hold the fence.
         let mut outcome = match converse(&mut connection, &to, &requests) {
             Ok(outcome) => {
                 self.keep(&to, connection);
@@ -149,7 +149,7 @@ impl ConnectionPool {
     }
 
     /// Revokes the target's copies of the unresolved keys in the slot of `key`, and serves those
-    /// keys again. The target is the node that ASK names, whichever server a MIGRATE names.
+    /// keys again. It contacts the slot's migration target, even if MIGRATE named another server.
     fn resolve(
         &self,
         server: &Server,

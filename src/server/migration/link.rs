@@ -35,7 +35,8 @@ use crate::shard::slots::TransferId;
 
 /// Bytes read from the replication log at a time.
 const CHUNK_BYTES: usize = 256 * 1024;
-/// A backlog of this size is sent quickly enough that writes may be paused for it.
+/// Writes may be paused for the ownership transfer once at most this much of the log is unsent.
+/// `slot-migration-max-failover-repl-bytes` can raise the threshold.
 const NEAR_BYTES: u64 = 256 * 1024;
 /// The polling interval for settings, progress and due keepalives.
 const TICK: Duration = Duration::from_millis(100);

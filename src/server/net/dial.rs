@@ -116,7 +116,7 @@ impl Dialer {
         opened.unwrap_or_else(|_| Err(handshake_timeout()))
     }
 
-    /// [`Dialer::dial_with`] the node's own certificates if `is_tls`.
+    /// Like [`Dialer::dial_with`], using the node's own certificates if `is_tls`.
     ///
     /// # Errors
     /// If no address accepts, or the handshake fails.

@@ -17,7 +17,7 @@ pub(in crate::server) enum Listener {
 }
 
 impl Listener {
-    /// The setting that this socket belongs to; `None` for a Unix socket.
+    /// The service that this socket belongs to; `None` for a Unix socket.
     pub(in crate::server) fn service(&self) -> Option<Service> {
         match self {
             Listener::Tcp(_, service) => Some(*service),

@@ -23,7 +23,7 @@ const ANSWER_TTL: Duration = Duration::from_secs(1);
 /// The resolved addresses, or the system's error text.
 type Answer = Result<Vec<SocketAddr>, String>;
 
-/// A lookup, which has its time and its answer once it has ended.
+/// The receiver for a lookup's completion time and answer. It holds `None` until the lookup ends.
 type Lookup = Receiver<Option<(Instant, Answer)>>;
 
 /// A resolver that shares concurrent lookups and caches results briefly.

@@ -19,8 +19,8 @@ pub(in crate::server) fn hide(arguments: &[&[u8]], secrets: &[(usize, usize)]) -
         return Ok(());
     }
     let begin = start()? + (shown.len() - own.len()) as u64;
-    // The system shows the very bytes that the process was given. No reference to them is held, and
-    // code that reads the arguments later sees the asterisks.
+    // The process list reads the arguments from this process's memory, so overwrite them there. No
+    // Rust reference points to them, and code that reads them later sees the asterisks.
     let memory = OpenOptions::new().write(true).open("/proc/self/mem")?;
     for &(index, from) in secrets {
         let before: usize = arguments[..index].iter().map(|arg| arg.len() + 1).sum();
@@ -32,7 +32,7 @@ pub(in crate::server) fn hide(arguments: &[&[u8]], secrets: &[(usize, usize)]) -
 
 /// The address of the first argument.
 fn start() -> io::Result<u64> {
-    /// The index among the fields after the executable's name, which may hold spaces.
+    /// The index of `arg_start` in `/proc/self/stat`, counted from after the executable's name.
     const ARG_START: usize = 45;
     let stat = fs::read_to_string("/proc/self/stat")?;
     let fields = stat.rsplit_once(')').map(|(_, fields)| fields);

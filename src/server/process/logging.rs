@@ -29,7 +29,7 @@ struct Sink(Arc<Mutex<Option<LogFile>>>);
 
 /// An open log file and its path.
 struct LogFile {
-    /// Absolute: the process may change its directory.
+    /// An absolute path, because the process may change its working directory.
     path: PathBuf,
     file: File,
     /// The device and inode of `file`.

@@ -95,8 +95,8 @@ pub(super) fn promote(server: &Server, name: ReplId, client: Option<&str>, is_fa
             server.log.restart(end);
             server.durability.reset_disk_offset();
         }
-        // A member that has just restarted has no backlog, but its writes wait for other members
-        // that may be at the same offset.
+        // A member that has just restarted has no backlog. Create one, so that members at the same
+        // offset can do a partial resync: new writes wait for their acknowledgements.
         let is_member = server.member().is_some_and(|member| member.requires_quorum());
         if is_member && server.replication.lock().can_partial_resync {
             change_within(server, &guard, Input::CreateBacklog { name, end });

@@ -1,5 +1,5 @@
-//! The replication thread. Only it changes this node's role, so no command from a former primary's
-//! stream can run after the change.
+//! The replication thread. After startup, only this thread changes the node's role, so no command
+//! from a former primary's stream can run after the change.
 
 use std::io;
 use std::sync::Arc;

@@ -63,7 +63,7 @@ impl SentinelDriver {
         self.connections.len()
     }
 
-    /// Builds the state machine from the configuration, and saves its ID there.
+    /// Builds the state machine from the configuration, and saves its state, including its ID.
     ///
     /// # Errors
     /// If there is no file, a line is invalid, or the state cannot be saved.

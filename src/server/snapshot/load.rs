@@ -232,7 +232,7 @@ impl FileHost<'_> {
             (SavedReplPosition { id: Some(id), offset: Some(offset), db: Some(db) }, _) => {
                 ReplPosition { id, offset, db }
             }
-            // The position counts in elections, although no partial resync can continue from it.
+            // Keep the offset for shard elections. The random ID rules out a partial resync.
             (_, Some(StoredLog { stamp, .. })) => {
                 ReplPosition { id: ReplId::random(&mut rng), offset: stamp.offset, db: 0 }
             }

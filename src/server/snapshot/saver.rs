@@ -91,8 +91,8 @@ impl Saver {
 
     /// BGSAVE.
     ///
-    /// # Errors
-    /// If a save is running, or if an AOF rewrite is running and SCHEDULE was not given.
+    /// # Errors If a save or another snapshot is running, or if an AOF rewrite is running and
+    /// SCHEDULE was not given.
     pub(in crate::server) fn background(
         &mut self,
         server: &Arc<Server>,
@@ -206,7 +206,7 @@ impl Saver {
         }
     }
 
-    /// Starts a save if a save point is reached.
+    /// Starts the scheduled save, or a background save if a save point is reached.
     pub(in crate::server) fn tick(&mut self, server: &Arc<Server>, now: Millis) {
         let postpones = Condition::LOADING.union(Condition::SHUTTING_DOWN);
         if self.is_busy(server) || server.conditions.load().intersects(postpones) {

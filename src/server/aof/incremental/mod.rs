@@ -42,7 +42,7 @@ pub(super) struct WriteOptions {
     pub second: Option<u64>,
     /// The number of bytes to preallocate.
     pub ahead: u64,
-    /// The stamp for the position at which the write ends, on a shard member.
+    /// On a shard member: the stamp, an annotation with the log position at the end of the write.
     pub stamp: Option<Stamp>,
     /// Write the stamp even if the log has only grown by commands that the file leaves out.
     pub is_final: bool,
@@ -68,8 +68,9 @@ pub(super) struct Incremental {
     /// Whether commands follow the latest stamp.
     has_unstamped: bool,
     /// Fingerprints of the files that precede this one: two while a rewrite replaces them, and none
-    /// before the first base. Only a write that ends with a stamp includes them. Any other write
-    /// would validate the stamp of an earlier process, which may have had other files.
+    /// before the first base. Only a write that ends with a stamp includes them. After any other
+    /// write, they could make the loader trust a stamp from an earlier process, which may have had
+    /// other files.
     pub earlier: Vec<Fingerprint>,
 }
 
@@ -108,8 +109,8 @@ impl Incremental {
         (self.pending, self.stamp) = (position::checkpoint(stored, db), Some(stored.stamp));
     }
 
-    /// Records that this file may also continue a new base. A file that has a stamp is written and
-    /// fsynced now.
+    /// Adds the fingerprint of a new base that this file continues. If the file has a stamp, the
+    /// fingerprints are written and fsynced at once.
     ///
     /// # Errors
     /// On an I/O error.
@@ -172,8 +173,8 @@ impl Incremental {
         }
     }
 
-    /// Ends a write with its stamp. Pings and barriers alone need none: a node that restarts at an
-    /// offset before them lacks no data.
+    /// Appends the stamp (the log position) to a write. None is needed if the log has only grown by
+    /// pings and barriers: a node that restarts at an offset before them lacks no data.
     fn put_stamp(&mut self, options: WriteOptions) {
         let Some(stamp) = options.stamp.filter(|it| it.offset == self.read.offset) else { return };
         let is_due = self.has_unstamped
@@ -217,7 +218,7 @@ impl Incremental {
         }
         let bytes =
             pieces.iter().map(|piece| piece.len()).sum::<usize>() + self.stream.buffered_len();
-        // A large command is in two growing buffers at once.
+        // Count the bytes four times: a large command is in two buffers, and each may double.
         self.reader.note_copied(self.pending.capacity() + 4 * bytes);
         for piece in pieces {
             let left = usize::try_from(until - self.read.offset).unwrap_or(usize::MAX);

@@ -118,7 +118,7 @@ impl<M: Medium> Output<M> {
         if len == 0 {
             return Ok(());
         }
-        // Only the last write may be torn.
+        // Fsync the previous write first, so that a crash can tear only the last one.
         if self.is_unsynced.get() {
             self.sync()?;
         }
@@ -203,9 +203,9 @@ impl<M: Medium> Output<M> {
         self.sync()
     }
 
-    /// Ensures preallocated space for `len` bytes, their checksum record and some more. A file must
-    /// end with unused space as long as it may be written into. Returns false if the disk is full
-    /// or preallocation would not pay off.
+    /// Ensures preallocated space for `len` bytes and their checksum record, plus one spare line so
+    /// that the file still ends with unused space. Returns false if the disk is full or
+    /// preallocation would not pay off.
     fn has_space(&mut self, len: u64, ahead: u64) -> io::Result<bool> {
         let room = len + SEAL_MAX + LINE_BYTES;
         if self.end + room <= self.space_end {
@@ -239,7 +239,7 @@ impl<M: Medium> Output<M> {
         Ok(true)
     }
 
-    /// Writes and fsyncs a marker (a checksum record of no bytes) before anything follows it.
+    /// Writes the start or end marker of the checksummed writes, and fsyncs it at once.
     fn mark(&mut self, seal: Seal) -> io::Result<()> {
         let mut text = Vec::new();
         seal.write(self.end, &mut text);

@@ -31,7 +31,7 @@ const FAILED_LIMIT: Duration = Duration::from_millis(300);
 pub(super) struct Sharer {
     pub peers: Rc<Peers>,
     pub store: Arc<Store>,
-    /// This node makes one change at a time.
+    /// Held during a change, so that this node makes only one at a time.
     pub turn: Mutex<()>,
 }
 

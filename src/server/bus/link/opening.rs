@@ -31,7 +31,7 @@ use crate::state::Server;
 
 /// The pause after a failed accept, which usually means that a resource is exhausted.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(50);
-/// The most inbound connections that may owe a proof, in addition to one for each known node. A
+/// The most inbound connections that have yet to prove the secret, plus one per known node. A
 /// further one closes the oldest, so idle connections cannot keep a node out.
 const UNPROVED_MAX: usize = 128;
 /// An inbound connection must finish its proof within the node timeout, clamped to these bounds.
@@ -87,7 +87,7 @@ pub(in crate::server::bus) struct Opener {
     pub(super) events: Sender<Event>,
     /// This process's random ID, generated on first use.
     process: Cell<Option<ProcessId>>,
-    /// The tasks of inbound connections that owe a proof, oldest first.
+    /// The tasks of inbound connections that have yet to prove the secret, oldest first.
     unproved: RefCell<VecDeque<(Address, JoinHandle<()>)>>,
     auth_failures: Cell<u64>,
 }

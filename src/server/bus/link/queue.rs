@@ -87,9 +87,9 @@ impl SendQueue {
         self.flow.bytes.get()
     }
 
-    /// Whether publishers must wait for the peer to read. If so, [`Event::Drained`] follows when it
-    /// has. `limit` is `cluster-link-sendbuf-limit`, or 0 for none. The threshold is at most half
-    /// of it, so that published messages alone do not exceed it.
+    /// Whether publishers must wait for the peer to read. If so, [`Event::Drained`] is sent once
+    /// the queue has shrunk. `limit` is `cluster-link-sendbuf-limit`, or 0 for none. The threshold
+    /// is at most half of it, so that published messages alone do not exceed it.
     pub(in crate::server::bus) fn needs_backpressure(&self, limit: u64, now: Instant) -> bool {
         let most = if limit == 0 { BACKPRESSURE_BYTES } else { BACKPRESSURE_BYTES.min(limit / 2) };
         let needs_backpressure = self.bytes() > most && now - self.flow.moved.get() < STALLED_AFTER;

@@ -46,7 +46,7 @@ impl Drop for Descriptor {
 
 /// Opens a link to a node, as the client's user.
 pub(super) fn open(server: &Arc<Server>, node: &ViewNode, client: &Client) -> Opening {
-    // The other node would not notice a revoked password.
+    // Refuse a login that may have been revoked, because the other node checks no password.
     if crate::commands::autopilot::may_be_revoked(server, client) {
         let reason = "this node waits for the other nodes, which may have newer users".to_owned();
         return Box::pin(async { Err(LinkFailure::Unreachable(reason)) });

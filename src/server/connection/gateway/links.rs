@@ -13,7 +13,7 @@ use crate::gateway::{HOME, Link, LinkFailure};
 /// The connection of a link.
 #[derive(Default)]
 pub(super) enum Transport {
-    /// The link is new, or leads to the home session.
+    /// The link is new, or leads to the client's session on this node and needs no socket.
     #[default]
     None,
     Opening(Opening),

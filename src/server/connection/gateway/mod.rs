@@ -1,5 +1,5 @@
 //! The task of a gateway connection: moves bytes between the client's socket, its [`Router`], its
-//! home session and its links.
+//! session on this node (the home session) and its links to other nodes.
 //!
 //! It wraps an ordinary [`Connection`], which keeps the socket, the home session and the output
 //! limits. A gateway connection never moves to another worker.
@@ -91,7 +91,8 @@ impl Gateway {
         if self.home.session.is_killed() {
             return Poll::Ready(());
         }
-        // As in `Connection::postpones_write`. The extra turn also re-polls sockets that had data.
+        // Postpone the write by one turn, as `Connection::postpones_write` does. The extra turn
+        // also re-polls sockets that had data.
         self.is_write_postponed = self.has_progressed && !self.is_write_postponed;
         if self.is_write_postponed {
             cx.waker().wake_by_ref();
@@ -107,7 +108,8 @@ impl Gateway {
         }
     }
 
-    /// Reads requests, also during a round, to notice a disconnection. `None` ends the connection.
+    /// Reads from the client, even while requests are in progress, to notice a disconnection.
+    /// Returns `None` if the connection must end.
     fn read_client(&mut self, cx: &mut Context<'_>) -> Option<()> {
         let has_enough = self.router.parser.buffered() > READ_AHEAD_MAX
             && (self.router.is_busy() || self.router.closure().is_some())
@@ -224,7 +226,7 @@ impl Gateway {
         drop(buffers);
         let (input, output) = (router.parser.buffered(), router.held_bytes());
         home.relayed = Relayed { input, input_capacity: router.input_bytes(), output };
-        // `timeout` does not close a blocked client.
+        // Flag a client with requests in progress as blocked, so that `timeout` does not close it.
         home.session.client.set(ClientFlags::BLOCKED, router.is_busy());
         home.publish_sizes();
         self.count_waiting(self.router.is_waiting());

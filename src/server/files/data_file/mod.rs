@@ -103,8 +103,8 @@ pub(in crate::server) fn sync_data(file: &File) -> io::Result<()> {
     Ok(())
 }
 
-/// Renames a file over `to`, durably. Fsync the file first, because the new name may reach the disk
-/// at once.
+/// Renames a file over `to`, durably. The caller must fsync the file first, because the new name
+/// may reach the disk at once.
 ///
 /// # Errors
 /// On an I/O error.

@@ -50,7 +50,7 @@ impl Replacement {
         number.parse::<u64>().ok().and(pid.parse().ok())
     }
 
-    /// Renames the file to `name` in the same directory. Fsync it first.
+    /// Renames the file to `name` in the same directory. The caller must have fsynced it.
     ///
     /// # Errors
     /// On an I/O error.

@@ -76,7 +76,7 @@ impl Endpoint {
         let prefers_tls = settings.tls_cluster || settings.tls_replication || settings.port == 0;
         let is_tls = settings.tls_port != 0 && prefers_tls;
         let port = if is_tls { settings.tls_port } else { settings.port };
-        // An address that starts with a dash may not exist on this machine.
+        // Prefer an address without a leading dash, which marks it as optional and possibly absent.
         let bind = settings.bind.iter().min_by_key(|address| address.starts_with(b"-"));
         let bind = String::from_utf8_lossy(bind.map_or(b"*", Vec::as_slice));
         let host = match bind.trim_start_matches('-') {

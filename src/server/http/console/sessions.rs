@@ -13,7 +13,7 @@ use crate::acl::{User, Users};
 use crate::server::http::login::Credentials;
 
 const IDLE_LIMIT: Duration = Duration::from_secs(3600);
-/// A further login ends the user's least recently used session, so no user can displace another.
+/// The session limit per user. A further login ends that user's least recently used session.
 const SESSIONS_PER_USER: usize = 16;
 const SESSIONS_MAX: usize = 1024;
 

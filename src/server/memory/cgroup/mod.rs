@@ -53,7 +53,7 @@ impl MemoryLimit {
                 if !dir.is_dir() {
                     tracing::warn!(dir = %dir.display(), "cgroup-dir is not a directory");
                 }
-                // CONFIG SET can change the working directory.
+                // Use an absolute path, because CONFIG SET can change the working directory.
                 files::under(&std::path::absolute(dir).unwrap_or_else(|_| dir.into()), &groups)
             }
             None => files::mounted(&read("/proc/self/mountinfo"), &groups),

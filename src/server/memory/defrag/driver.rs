@@ -90,7 +90,7 @@ impl Driver {
             Action::Purge => {
                 resources::purge();
                 self.sample = Sample { resident: resident.read(), dirty: 0, ..self.sample };
-                // Another action comes next, even if the dirty pages could not be purged.
+                // Keep this sample briefly, so that a purge without effect is not repeated at once.
                 self.sample_expires = Instant::now() + SAMPLE_AGE_MIN;
                 Turn::Purged
             }

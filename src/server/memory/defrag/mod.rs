@@ -138,7 +138,8 @@ impl Shared {
         if debt == 0 {
             return ALLOWANCE_MIN;
         }
-        // A waiting writer does not tick, and each block in its cache would pin a draining slab.
+        // Flush the thread cache now: this writer cannot do so while it waits for the driver, and
+        // each cached block would keep its slab from being freed.
         blocks::flush_thread_cache();
         for _ in 0..debt.div_ceil(driver::step_units(&settings)) {
             let Some(mut driver) = self.driver.try_lock_for(TURN_TIMEOUT) else { break };
@@ -159,7 +160,7 @@ impl DefragHelper for Shared {
         if self.allowance.fetch_sub(charge, Ordering::Relaxed) <= charge {
             let allowance = self.check_resident(server, lane, allocated);
             self.allowance.store(allowance as i64, Ordering::Relaxed);
-            // The moves have allocated too, but no new memory.
+            // Do not charge the allocations of defragmentation itself, which only moved data.
             probe::take_allocated(0);
         }
     }

@@ -16,7 +16,7 @@ const USUAL_BYTES: usize = 2 * 1024;
 const BYTES_MAX: usize = 16 * 1024;
 
 /// Reads the `ClientHello` into `received`, and returns the key exchange groups that it offers.
-/// Returns none for a malformed or truncated message, which the session then reports.
+/// Returns an empty list for a malformed or truncated message, which the session then reports.
 pub(super) async fn read_groups(
     socket: &mut TcpStream,
     received: &mut Vec<u8>,

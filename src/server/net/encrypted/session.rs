@@ -170,7 +170,7 @@ impl Session {
             scratch[..kept].copy_from_slice(&self.partial);
             let received = &mut scratch[..kept + count];
             let used = self.process(received, Job::Decrypt(into));
-            // The alert tells the peer why, if it still listens.
+            // After an error, try to send the TLS alert that reports the reason to the peer.
             let used = used.inspect_err(|_| drop(self.flush(socket)))?;
             self.partial = received[used..].to_vec();
             Poll::Ready(Ok(true))

@@ -107,7 +107,7 @@ impl<'a> Certificate<'a> {
             return Err(CertificateError::BadSignature);
         }
         check_key(&issuer.parsed)?;
-        // x509-parser verifies these two, and no other weak algorithm.
+        // Refuse RSA with SHA-1 here. It is the only weak algorithm that x509-parser would accept.
         let is_weak = [OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA].contains(&algorithm.algorithm);
         let has_other_salt = matches!(
             SignatureAlgorithm::try_from(algorithm),
@@ -120,8 +120,8 @@ impl<'a> Certificate<'a> {
             Err(X509Error::SignatureUnsupportedAlgorithm) => {}
             result => return result.map_err(|_| CertificateError::BadSignature),
         }
-        // x509-parser lacks ECDSA with SHA-512 or P-521. Their identifiers are a tag, a length and
-        // an object identifier, without parameters.
+        // x509-parser lacks ECDSA with SHA-512 or P-521, so fall back to webpki. Its identifiers
+        // for these are a tag byte, a length byte and the object identifier.
         let wanted = algorithm.algorithm.as_bytes();
         let mut algorithms = webpki::ALL_VERIFICATION_ALGS.to_vec();
         algorithms.retain(|algorithm| algorithm.signature_alg_id().get(2..) == Some(wanted));

@@ -47,7 +47,8 @@ impl PemFile {
     /// Reads the certificate files of a CA directory, in the order of their names.
     ///
     /// If the directory has the links of `openssl rehash`, only these count, as in Redis. Otherwise
-    /// every file that contains certificates counts. The second list has the other files.
+    /// every file that contains certificates counts. The second list has the files that could not
+    /// be read or parsed.
     pub(super) fn read_directory(
         setting: &'static str,
         directory: &Path,
@@ -117,10 +118,10 @@ impl PemFile {
 
     /// The decoded certificate sections, at least one.
     fn sections(&self) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
-        // The PEM parser skips sections whose label it does not know.
+        // Change the label, because the PEM parser skips sections whose label it does not know.
         let text = self.text().replace(" TRUSTED CERTIFICATE-----", " CERTIFICATE-----");
         let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-        // The parser's error may quote a line, and the file may also hold a key.
+        // Omit the parser's error: it may quote a line, and the file may also hold a private key.
         let found = found.map_err(|_| self.error("the file is not valid PEM"))?;
         if found.is_empty() {
             return Err(self.error("the file contains no certificate in PEM format"));

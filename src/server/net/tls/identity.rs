@@ -25,11 +25,11 @@ const UNSUPPORTED_ENCRYPTION: &str = "the key's encryption is not supported: con
 const UNSUPPORTED_KEY: &str = "the key is malformed or not supported: use RSA with 2048 to 8192 \
     bits, ECDSA with P-256, P-384 or P-521, or Ed25519";
 
-/// The pair for a node's outgoing links.
+/// The certificate chain and key for a node's outgoing links.
 #[derive(Debug)]
 pub(super) struct ClientIdentity {
     pub pair: Arc<CertifiedKey>,
-    /// Whether a peer has requested it, or one of its predecessors, in a handshake.
+    /// Whether a peer has ever requested a client certificate. The flag survives reloads.
     pub was_asked: Arc<AtomicBool>,
 }
 
@@ -54,7 +54,7 @@ pub(super) fn load(
     let mut chain = pair.chain.certificates()?;
     let key = private_key(&pair.key.text(), passphrase).map_err(|why| pair.key.error(why))?;
     let key = any_supported_type(&key).map_err(|_| pair.key.error(UNSUPPORTED_KEY))?;
-    // rustls' own comparison cannot parse a version 1 certificate.
+    // Compare the keys here, because rustls' own check cannot parse an X.509 version 1 certificate.
     let leaf = chain.first().and_then(|der| certificate::parse(der).ok());
     let is_match = leaf
         .zip(key.public_key())
@@ -74,7 +74,7 @@ fn private_key(
         return Err(UNSUPPORTED_ENCRYPTION);
     }
     let is_encrypted = text.contains("-----BEGIN ENCRYPTED PRIVATE KEY-----");
-    // The PEM parser skips sections whose label it does not know.
+    // Change the label, because the PEM parser skips sections whose label it does not know.
     let text = text.replace(" ENCRYPTED PRIVATE KEY-----", " PRIVATE KEY-----");
     let key = PrivateKeyDer::from_pem_slice(text.as_bytes())
         .map_err(|_| "the file contains no private key in PEM format")?;

@@ -68,7 +68,7 @@ impl PeerChain {
         let role = if self.is_server { Role::Server } else { Role::Client };
         let verify = |time| context.for_nodes.verify(&self.leaf, &self.intermediates, role, time);
         match verify(self.opened_at) {
-            // A CA's certificate has been renewed since.
+            // A CA's certificate may have been renewed since the link opened: try the current time.
             Err(CertificateError::NotValidYet) => verify(UnixTime::now()),
             result => result,
         }

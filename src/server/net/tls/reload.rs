@@ -35,8 +35,8 @@ pub(crate) struct Peers {
 }
 
 impl Context {
-    /// Builds a context at startup, or for a CONFIG SET of the settings `names`. Files that these
-    /// do not name change only as in a [`Context::reload`]. This blocks.
+    /// Builds a context at startup, or for a CONFIG SET of the settings `names`. The files of other
+    /// settings are replaced only if [`Context::reload`] accepts them. This blocks.
     ///
     /// # Errors
     /// If a file or a setting is unusable, or if a certificate that is not valid now would replace
@@ -98,7 +98,8 @@ impl Context {
                 return Err(ConfigError::new(self.setting(role), UNTIMELY));
             }
         }
-        // If the node's certificate moves to another CA, its peers' certificates will soon follow.
+        // If the node's certificate moves to another CA, its peers' certificates will soon follow,
+        // so open links are not verified again.
         let moves = |role| {
             let before = &previous.own(role).cert;
             before.first() != self.own(role).cert.first() && !self.trust.has_root_of(before)
@@ -158,9 +159,9 @@ impl Context {
     /// Refuses CAs that would cut this node off from more peers than it may expel. Open links may
     /// have outdated certificates, so this asks the peers for their current ones.
     ///
-    /// Files that were refused once were not meant to expel one node. They stay refused until they
-    /// accept every peer. Otherwise they could pass while a peer restarts, or when only one peer
-    /// has yet to renew its certificate.
+    /// Once refused, the same CA files stay refused until a handshake succeeds with every peer.
+    /// Otherwise they could pass while a peer restarts, or when only one peer has yet to renew its
+    /// certificate.
     fn check_peers(&self, previous: &Context, peers: &Peers) -> Result<(), String> {
         let was_refused = self.refused.lock().as_ref() == Some(&self.files.authorities);
         let lost_max = if was_refused { 0 } else { peers.expelled_max };

@@ -28,7 +28,7 @@ const EXECUTABLE_BYTES_MAX: usize = 1 << 30;
 static BASE: AtomicUsize = AtomicUsize::new(0);
 
 pub(super) fn install() {
-    // The first call loads the unwinder, which allocates.
+    // Capture once now: the first call loads the unwinder and allocates, which a handler must not.
     capture(&mut [std::ptr::null_mut()]);
     // SAFETY: `Dl_info` consists of pointers, which may be null, and is valid for writes.
     let base = unsafe {
@@ -106,7 +106,7 @@ pub(super) fn die(signal: c_int) -> ! {
     // SAFETY: the calls take no pointers.
     unsafe {
         libc::raise(signal);
-        // The kernel ignores that signal in process 1. Shells use this status for it.
+        // In process 1 the kernel ignores the signal, so exit with the status that shells use.
         libc::_exit(128 + signal)
     }
 }

@@ -90,7 +90,8 @@ impl PrimaryLink {
         Ok(())
     }
 
-    /// `replica-refuse-empty-primary`, when the primary has no keys.
+    /// Called when the primary has no keys. Fails if this replica has some and
+    /// `replica-refuse-empty-primary` is set.
     fn refuse_empty_primary(&self) -> Result<(), LinkError> {
         let refuses = self.server.settings.load().replica_refuse_empty_primary;
         if refuses && !async_load::is_empty(&self.server) {

@@ -25,7 +25,7 @@ use crate::server::replication::receive::{LinkError, Wire};
 use crate::state::replication::durability::Requirement;
 use crate::state::{Client, ClientShared, Mail, Server};
 
-/// The ticket of the link's only kind of wait, which is for the AOF's fsync.
+/// The link's ticket in the durability tracker. One suffices, because it only waits for fsyncs.
 const TICKET: u64 = 0;
 /// The bytes of the stream that are buffered for parallel apply.
 const REFILL_BYTES: usize = 384 * 1024;

@@ -19,7 +19,8 @@ const BUSY_TICK: Duration = Duration::from_millis(1);
 const IDLE_TICK: Duration = Duration::from_millis(100);
 
 impl ReplicaSender<'_> {
-    /// Keeps the replica's permit and its reported lag up to date. Never returns.
+    /// Keeps updating the replica's reported lag and its permit, which limits the log's growth.
+    /// Never returns.
     pub(super) async fn control_flow(&self) -> End {
         let (writers, id) = (&self.server.replication.writers, self.client.id);
         loop {

@@ -87,8 +87,8 @@ impl ReplicaSender<'_> {
     ) -> Result<(), End> {
         loop {
             match self.next_event(write, events, !is_marked).await? {
-                // No grace for a replica that stops reading: it stalls the others that share this
-                // snapshot.
+                // Keepalives do not extend the timeout here, because a replica that stops reading
+                // stalls the others that share this snapshot.
                 Some(Event::Chunk(bytes)) => {
                     send(self.server, write, &bytes, |_| false).await?;
                     self.last_sent.set(unix_millis());

@@ -27,7 +27,7 @@ pub(super) struct Inserter<'a> {
     pub merges: bool,
     began: Millis,
     pub keep_expired: AtomicBool,
-    /// How many keys each slot of a database is going to have.
+    /// For each database, the estimated number of keys per slot.
     pub expected: Box<[AtomicU32]>,
     loaded: AtomicU64,
     expired: AtomicU64,

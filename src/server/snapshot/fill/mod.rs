@@ -167,7 +167,7 @@ struct Distributor<'a> {
     placing: &'a Inserter<'a>,
     host: &'a mut dyn Host,
     size: u64,
-    /// None: there are no other threads.
+    /// The queue to the inserting threads, or `None` if the reading thread inserts the keys itself.
     batches: Option<SyncSender<RawBatch>>,
     /// The next batch, with keys of one database.
     batch: RawBatch,

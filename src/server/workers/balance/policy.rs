@@ -125,12 +125,13 @@ impl Policy {
 }
 
 impl Round {
-    /// Decides on a connection whose measured turns took `nanos`.
+    /// Returns the target worker if a connection whose measured turns took `nanos` should move.
     fn take(&mut self, nanos: u32) -> Option<usize> {
         let share = u64::from(self.own) * u64::from(nanos) / self.nanos.max(nanos.into());
         let load = share as Load;
-        // A move must at least halve the gap if it reverses it. The connection is then too heavy
-        // to move back. In particular, a worker keeps its only busy connection.
+        // If a move makes the target the busier worker, it must at least halve the gap. The
+        // connection is then too heavy to move back. In particular, a worker keeps its only busy
+        // connection.
         if load > self.gap / 4 * 3 || self.gap < GAP_SETTLED {
             return None;
         }

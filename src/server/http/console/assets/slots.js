@@ -28,7 +28,7 @@ const MISSING = {
  * @param {string} title
  */
 function band(name, ranges, title) {
-  // A single slot would be invisible.
+  // Draw each range at least 24 slots wide, because a single slot would be invisible.
   const path = ranges.map(([first, last]) => `M${first},0h${Math.max(last - first + 1, 24)}V1H${first}Z`);
   return svg(`path.${name}`, { d: path.join("") }, svg("title", {}, title));
 }
