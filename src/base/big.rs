@@ -6,10 +6,10 @@ use std::cmp::Ordering;
 /// The number of decimal digits that fit in a limb, and the corresponding power of ten.
 const CHUNK_DIGITS: usize = 9;
 const CHUNK: u64 = 1_000_000_000;
-/// Bits of a quotient.
+/// The number of quotient bits that `divided_by` computes.
 const QUOTIENT_BITS: i32 = 67;
 
-/// Little-endian limbs; the last one is not zero.
+/// A natural number as little-endian limbs. The last limb is not zero.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Big(Vec<u32>);
 

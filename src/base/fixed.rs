@@ -3,7 +3,8 @@
 //! The standard library falls back to big integers for the 17 digits of a stored score,
 //! which takes ten times as long.
 
-/// The most decimals: 10^20 times a 53-bit mantissa is below 2^120.
+/// The maximum number of decimals. It cannot overflow `u128`: 10^20 times a 53-bit mantissa is
+/// below 2^120.
 pub(super) const DECIMALS_MAX: usize = 20;
 
 const POWERS_OF_TEN: [u128; DECIMALS_MAX + 1] = {
@@ -17,8 +18,8 @@ const POWERS_OF_TEN: [u128; DECIMALS_MAX + 1] = {
 };
 
 /// The magnitude of `value` as its integer part and its `decimals` decimals, with ties rounded to
-/// even. `None` for a magnitude of 2^32 or more, for infinity and NaN, for no decimals or too many,
-/// and if the decimals exceed 64 bits.
+/// even. `None` for a magnitude above `u32::MAX`, for infinity and NaN, for no decimals or too
+/// many, and if the decimals exceed 64 bits.
 #[inline]
 pub(super) fn round(value: f64, decimals: usize) -> Option<(u64, u64)> {
     const FRACTION_BITS: u32 = f64::MANTISSA_DIGITS - 1;

@@ -3,8 +3,8 @@
 /// Whether `text` matches `pattern`: `*`, `?`, `[a-z]`, `[^x]` and `\` to quote; bytes, not
 /// characters.
 ///
-/// An unclosed `[` closes at the pattern's end, as Redis has it. O(pattern × text) at worst: a `*`
-/// that fails to match only ever sends the search back to the latest `*`.
+/// An unclosed `[` closes at the pattern's end, as in Redis. O(pattern × text) at worst: a `*` that
+/// fails to match only ever sends the search back to the latest `*`.
 #[must_use]
 pub fn matches(pattern: &[u8], text: &[u8], ignore_case: bool) -> bool {
     let (mut p, mut t) = (0, 0);
@@ -66,7 +66,8 @@ impl<'a> Pattern<'a> {
     }
 }
 
-/// Matches one byte against the pattern element at `p`; the index after that element if it matches.
+/// Matches one byte against the pattern element at `p`. Returns the index after that element if it
+/// matches.
 fn match_one(pattern: &[u8], p: usize, byte: u8, ignore_case: bool) -> Option<usize> {
     let fold = |b: u8| if ignore_case { b.to_ascii_lowercase() } else { b };
     match *pattern.get(p)? {

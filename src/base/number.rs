@@ -114,7 +114,8 @@ pub fn format_shortest(value: f64) -> DoubleText {
     }
 }
 
-/// Prints a double as C's `%.17g` does, and Redis 7.0: for files, digests and scripts' arguments.
+/// Prints a double like C's `%.17g`, as Redis 7.0 does. Used for files, digests and scripts'
+/// arguments.
 #[must_use]
 pub fn format_double(value: f64) -> DoubleText {
     if value.is_nan() {

@@ -10,8 +10,8 @@ impl Rng {
         Rng(fastrand::Rng::with_seed(seed))
     }
 
-    /// Seeded from the operating system. Use this in drivers, never in a state machine under
-    /// simulation.
+    /// A generator whose seed differs between runs: `fastrand` derives it from the clock and the
+    /// thread ID. Use this in drivers, never in a state machine under simulation.
     #[must_use]
     #[expect(clippy::disallowed_methods, reason = "the one place that asks the system")]
     pub fn from_entropy() -> Rng {

@@ -26,8 +26,8 @@ struct Node<V> {
     right: Link<V>,
 }
 
-/// A node's heap priority. The hash is not seeded, since there is nothing to gain from choosing bad
-/// names.
+/// A node's heap priority. The hash is not seeded, so this map is only for trusted names, such as
+/// those of ACL users.
 fn rank(name: &[u8]) -> u64 {
     let mix = |sum: u64, byte: &u8| (sum ^ u64::from(*byte)).wrapping_mul(0x9E37_79B9_7F4A_7C15);
     let sum = name.iter().fold(name.len() as u64, |sum, byte| mix(sum, byte).rotate_left(29));

@@ -114,7 +114,7 @@ const fn build_tables() -> [[u16; 256]; 8] {
 }
 
 /// CRC16/XMODEM by slicing eight bytes at a time: a 16-byte key takes 11 ns instead of the 48 ns of
-/// a bytewise loop, and a whole hot GET takes 30.
+/// a bytewise loop. For comparison, a whole GET of a cached key takes 30 ns.
 #[inline]
 fn crc16(bytes: &[u8]) -> u16 {
     let mut crc = 0u16;

@@ -33,7 +33,7 @@ impl Clock {
 
     /// Reads the system clock again, so that its adjustments take effect within one tick.
     pub fn resync(&mut self) {
-        // A preemption between the two readings would put this clock ahead by that delay.
+        // Retry after a preemption between the two readings, which would put this clock ahead.
         for _ in 0..RESYNC_ATTEMPTS {
             self.base = now();
             self.unix_at_base = unix_time();
@@ -50,7 +50,7 @@ impl Clock {
         now()
     }
 
-    /// An earlier reading, which costs nothing.
+    /// The monotonic reading from the latest resync. This does not read the clock.
     #[inline]
     #[must_use]
     pub(super) fn base(&self) -> Instant {

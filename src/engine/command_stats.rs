@@ -24,7 +24,7 @@ pub(super) struct DeferredCommand {
 }
 
 impl DeferredCommand {
-    /// Captures the last request of a batch, whose reply the connection is waiting for.
+    /// Captures the request whose reply the connection is waiting for.
     pub(super) fn of(step: &Step<'_>, started_at: Instant) -> Option<Box<DeferredCommand>> {
         let (request, command) = (step.request.into(), step.command?);
         Some(Box::new(DeferredCommand { request, command, started_at }))

@@ -67,7 +67,8 @@ impl Session {
     }
 }
 
-/// PFCOUNT counts as a read, although it may propagate its cached result.
+/// Whether a command with these flags may write. PFCOUNT counts as a read, although it may
+/// propagate its cached result.
 pub(super) fn may_write(flags: Flags) -> bool {
     flags.contains(Flags::WRITE)
         || (flags.contains(Flags::MAY_REPLICATE) && !flags.contains(Flags::READONLY))

@@ -136,11 +136,11 @@ impl<'a> Batch<'a> {
             }
             let has = |flag| found.as_ref().is_ok_and(|command| command.flags.contains(flag));
             let queued = in_multi && found.is_ok() && !has(Flags::NOT_QUEUED);
-            // The checks without locks do not know of a transaction that this batch begins.
+            // Start a new batch, so that `before_keys` sees the MULTI flag and rejects this.
             if queued && has(Flags::NO_MULTI) && !self.steps.is_empty() {
                 break;
             }
-            // The permissions of the next request depend on the database that a SELECT queues.
+            // A queued SELECT ends the batch: the next request's permissions depend on it.
             let selects = queued && has(Flags::SELECTS);
             let is_boundary = found.as_ref().is_ok_and(|it| it.spec.plan == Plan::Boundary);
             let mut alone = !queued && found.as_ref().is_ok_and(|it| is_alone(it, request, client));
@@ -269,7 +269,7 @@ impl<'a> Batch<'a> {
                 self.needs
                     .places
                     .extend(self.keys[first..].iter().map(|key| Place { db, slot: key.slot }));
-                // A cluster routes the transaction even if all its keys are in other databases.
+                // In a cluster, keep one key, so that commands in other databases are routed too.
                 self.keys.truncate(first + usize::from(server.cluster.is_some()));
             }
             self.add_needs(server, command, request);
@@ -282,7 +282,7 @@ impl<'a> Batch<'a> {
                             .plan((server, settings, context.table), command, request)
                             .needs_token);
             } else if command.flags.contains(Flags::SELECTS) {
-                // A queued ACL change may decide whether this SELECT is permitted.
+                // Lock everything if a queued ACL change may decide whether this SELECT succeeds.
                 self.needs.exclusive |= transaction.flags.contains(Flags::ADMIN);
                 let databases = match client.is_trusted() {
                     true => keyspace.databases(),

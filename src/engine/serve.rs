@@ -242,7 +242,7 @@ fn admit(
     }
     // A client can only have blocked on an importing slot after ASKING.
     cx.client.flags.insert(ClientFlags::ASKING);
-    // The other awaited keys are not used, so a migration may have taken them.
+    // Route only by the ready key and the destination. The other keys may have been migrated.
     let has_destination = inner.keys.len() == 2 && waiter.names.len() == 1;
     let is_used = |key: &&Key<'_>| has_destination || *name.key == *key.bytes;
     let used: SmallVec<[Key<'_>; 2]> = match cx.view {

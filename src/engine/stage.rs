@@ -23,7 +23,8 @@ use crate::state::conditions::Condition;
 use crate::state::scripting::scripts::SUSPENDED_MAX;
 use crate::state::{Client, ClientFlags, Mail, Server, WorkerStats};
 
-/// With `busy-reply-threshold 0`: the age from which a reservation counts as endless for fairness.
+/// With `busy-reply-threshold 0`: once a reservation is this old, the requests that wait for it no
+/// longer hold back new scripts.
 const ENDLESS_AFTER: Millis = Millis(5_000);
 
 /// The cluster as a worker last saw it.
@@ -67,7 +68,7 @@ impl<'a> Stack<'a> {
 pub(super) struct Caller<'a> {
     pub client: &'a mut Client,
     pub out: &'a mut Encoder,
-    /// Its source of tickets.
+    /// The counter that numbers the connection's waits, so that a reply can be matched to its wait.
     pub tickets: &'a mut u64,
     /// The transaction that EXEC runs.
     pub execution: Option<&'a Execution>,
@@ -83,7 +84,8 @@ pub(super) struct Needs {
     pub token: bool,
     /// The batch has a script or MIGRATE, so it may be suspended.
     pub suspends: bool,
-    /// A nested command may count keys, as DBSIZE does. It cannot wait, so the batch must.
+    /// A nested command may count keys, as DBSIZE does. It cannot wait for a reservation of the
+    /// whole keyspace, so the batch waits before it starts.
     pub counts_keys: bool,
     /// Slots in other databases.
     pub places: Vec<Place>,
@@ -303,7 +305,7 @@ fn close(cx: &mut Ctx<'_>) {
     for served in effects.served.drain(..) {
         served.send(effects.logged_to);
     }
-    // Invalidations that follow no reply, such as those of a command that is retried.
+    // Post the invalidations that were not written after a reply, as when a command is retried.
     if !effects.pushes.is_empty() {
         effects.pushes.drain(..).for_each(|push| client.shared.post(Mail::Push(push)));
     }

@@ -329,7 +329,7 @@ pub fn show(value: &Value) -> String {
 }
 
 impl Default for Local {
-    /// Has no save points, because no control plane runs to save after FLUSHALL.
+    /// A server without save points, because no control plane runs to save after FLUSHALL.
     fn default() -> Local {
         Local::with_settings(Settings { save: Vec::new(), ..Settings::default() })
     }

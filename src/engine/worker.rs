@@ -113,7 +113,8 @@ impl Worker {
         is_exempt: bool,
     ) {
         let grown = self.server.clients.update_memory(client);
-        // Eviction notices are exempt. The next sample accounts for the rest of such output.
+        // Output with invalidations for evicted keys is exempt from `maxmemory` too. The next
+        // allocator sample accounts for any other replies in that output.
         if !self.server.clients.eviction_notices.settle(client, retained as u64) && !is_exempt {
             self.server.keyspace.accounting().add_external(grown);
         }

@@ -17,11 +17,11 @@ pub struct BatchLock<'k> {
     lane: usize,
     /// `None` while the batch is suspended.
     guard: Option<KeyspaceGuard<'k>>,
-    /// The token's mutex, until the token is reserved.
+    /// The guard of the script token. A suspension replaces it with a reservation.
     token: Option<MutexGuard<'k, ()>>,
     has_token: bool,
     is_whole: bool,
-    /// The batch's reservation, and how many of its slots that covers.
+    /// The batch's reservation, and the number of slots that it covers.
     reserved: Option<(Reservation, usize)>,
 }
 
@@ -29,7 +29,7 @@ impl<'k> BatchLock<'k> {
     /// Locks `lane` of the keyspace lock or, with `exclusive`, all lanes.
     ///
     /// # Errors
-    /// With `exclusive`: a reservation, if there is one.
+    /// If `exclusive` is set and a reservation exists, returns that reservation.
     #[inline(always)]
     pub fn enter(
         lock: &'k KeyspaceLock,
@@ -43,7 +43,8 @@ impl<'k> BatchLock<'k> {
     }
 
     /// Locks the node's script token, before any slot. Its holder may lock further slots late and
-    /// never loses a deadlock. As with a slot, the caller must then check for a reservation.
+    /// is never chosen as the victim of a deadlock. As with a slot, the caller must then check for
+    /// a reservation.
     pub fn take_token(&mut self) {
         if !self.has_token {
             (self.token, self.has_token) = (Some(self.lock.token()), true);
@@ -103,7 +104,7 @@ impl<'k> BatchLock<'k> {
     /// Takes the exclusive lock after [`BatchLock::suspend`] has returned `own`.
     ///
     /// # Errors
-    /// Another reservation, if there is one. The batch then stays suspended.
+    /// If another reservation exists, returns it. The batch then stays suspended.
     pub fn resume_exclusively(&mut self, own: &Reservation) -> Result<(), Reservation> {
         let reservations = self.lock.reservations();
         reservations.first_except(own).map_or(Ok(()), Err)?;

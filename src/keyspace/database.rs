@@ -8,8 +8,8 @@ use super::occupancy::Occupancy;
 use super::schedule::ExpirySchedule;
 use crate::base::{Rng, Slot};
 
-/// The number of random cells that are tried before the occupied slots are counted. It is enough if
-/// one cell in four has keys.
+/// The number of random cells that are tried before a slot is drawn from the occupancy bitmap
+/// instead. It is enough if one cell in four has keys.
 const DRAWS: usize = 8;
 
 /// The number of slots that have keys, and the number that have keys with an expiry. The counters

@@ -168,8 +168,8 @@ impl Keyspace {
         self.allocated_databases().map(Database::spare_bytes).sum::<usize>() as u64
     }
 
-    /// Whether a slot is reserved by a script or MIGRATE. Only a negative answer under the slot's
-    /// lock permits a change.
+    /// Whether a slot is reserved by a script or MIGRATE. Before changing a slot, check this under
+    /// the slot's lock.
     #[inline]
     #[must_use]
     pub fn is_reserved(&self, place: Place) -> bool {
@@ -371,8 +371,8 @@ impl Keyspace {
 
     /// Swaps two databases; see [`super::LockedSlots::swap`].
     pub(super) fn swap(&self, one: u8, other: u8) {
-        // A sweeper in the middle of a block would continue in the other database and skip the rest
-        // of this one's block.
+        // Mark all slots as due, because active expiry abandons its unfinished blocks of slots when
+        // their database is swapped.
         for database in [one, other].into_iter().filter_map(|db| self.cell(db).get()) {
             database.schedule.fill();
         }
@@ -401,7 +401,7 @@ impl Keyspace {
         }
     }
 
-    /// A node that becomes a replica hides expired keys, one that becomes a primary deletes them.
+    /// Sets how lookups treat expired keys: a replica hides them, and a primary deletes them.
     pub fn set_expiry(&self, expiry: Expiry) {
         self.expiry.store(expiry as u8, Ordering::Relaxed);
     }

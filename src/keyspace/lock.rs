@@ -100,7 +100,7 @@ impl KeyspaceLock {
     /// Like [`KeyspaceLock::exclusive`], for callers that cannot wait for reservations to end.
     ///
     /// # Errors
-    /// A reservation, if there is one.
+    /// If any reservation exists, returns the oldest.
     #[cold]
     pub fn exclusive_unless_reserved(&self) -> Result<KeyspaceGuard<'_>, Reservation> {
         self.reservations.first().map_or(Ok(()), Err)?;

@@ -25,7 +25,7 @@ pub(super) struct ReadAhead<'k> {
 }
 
 impl<'k> ReadAhead<'k> {
-    /// For an iteration that stops after about `count` keys.
+    /// Creates the state for an iteration that stops after about `count` keys.
     pub(super) fn new(keyspace: &'k Keyspace, db: u8, count: usize) -> ReadAhead<'k> {
         let keys = keyspace.allocated(db).map_or(0, |database| database.counts().0);
         let window = WINDOW.min(count / (keys / Slot::COUNT + 1));
@@ -33,7 +33,8 @@ impl<'k> ReadAhead<'k> {
         ReadAhead { keyspace, db, window, end }
     }
 
-    /// Call it before each slot, in ascending order. It never waits for a lock.
+    /// Prefetches the next slots when needed. Call it before each slot, in ascending order. It
+    /// never waits for a lock.
     #[inline]
     pub(super) fn before(&mut self, slot: Slot) {
         if slot.index() >= self.end {
@@ -54,8 +55,9 @@ impl<'k> ReadAhead<'k> {
     }
 }
 
-/// Calls `each` for the table of every visible slot with keys. It prefetches and reads a slot under
-/// one lock, so the thread must hold the exclusive keyspace lock and no slot.
+/// Calls `each` for the table of every visible slot with keys. It keeps several slots locked at
+/// once, from prefetching to reading, so the thread must hold the exclusive keyspace lock and no
+/// slot.
 pub(super) fn each_table(keyspace: &Keyspace, db: u8, mut each: impl FnMut(&Table)) {
     let Some(database) = keyspace.allocated(db) else { return };
     let mut slots = database.occupancy(false).iter().filter(|slot| !keyspace.is_hidden(*slot));

@@ -386,7 +386,7 @@ impl SlotStore {
         due: &mut Vec<Box<[u8]>>,
     ) -> bool {
         if walk.is_new() {
-            self.known_expiry = self.next_expiry(); // the pass may never finish
+            self.known_expiry = self.next_expiry(); // stays valid if the pass is abandoned
             self.tally.added_expiry = Millis::MAX;
         }
         let SlotStore { table, tally, .. } = self;

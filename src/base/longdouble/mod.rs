@@ -218,7 +218,7 @@ impl Decimal {
         Some(Decimal { digits, power })
     }
 
-    /// At least 66 bits of the number, their exponent, and whether more bits follow.
+    /// The number's leading bits (all, or at least 66), their exponent, and whether more follow.
     fn to_binary(&self) -> (u128, i32, bool) {
         let magnitude = self.power.saturating_add(self.digits.len() as i32);
         match magnitude {

@@ -2,9 +2,9 @@
 //!
 //! The replication thread cuts the stream into [rounds](round) of about a millisecond. For a round,
 //! it takes every lane of the keyspace lock except those of the [apply threads](pool). They apply
-//! the partitions while it reads and splits the next round, and then it joins them. It appends the
-//! round to the log before it releases the lanes. Every other thread therefore sees only states
-//! that match the log's end, and never a partial transaction.
+//! the partitions while it reads and splits the next round, and then it helps with the remaining
+//! partitions. It appends the round to the log before it releases the lanes. Every other thread
+//! therefore sees only states that match the log's end, and never a partial transaction.
 //!
 //! The link's session runs whatever a round cannot hold. It also runs the whole stream while the
 //! replica keeps up.
@@ -57,7 +57,7 @@ pub struct ParallelApply {
     /// Whether a round has run since the latest [`ParallelApply::tick`].
     was_used: bool,
     requests_max: usize,
-    /// If other threads waited for the latest round: the time until which they keep the keyspace.
+    /// If other threads waited for the latest round: the earliest start of the next round.
     yields_until: Option<Instant>,
     backoff: u32,
     calls_to_decline: u32,

@@ -49,7 +49,7 @@ pub(super) struct Round {
     pub len: usize,
     pub partitions: [Vec<Item>; PARTITIONS],
     pub tail: Vec<Item>,
-    /// MULTI, EXEC and SELECT. Splitting has done their work.
+    /// MULTI, EXEC and SELECT. They are interpreted during the split, and are not executed.
     pub framing: Vec<Item>,
     /// The selected database at the end.
     pub db: u8,
@@ -229,7 +229,7 @@ fn is_plain_write(command: &Registered) -> bool {
 fn changes_only_named_keys(command: &Registered, request: RawRequest<'_>) -> bool {
     match (command.spec.plan, command.spec.databases) {
         (Plan::BySize, _) => command.flags.contains(Flags::READONLY.union(Flags::MAY_REPLICATE)),
-        // The option takes two arguments.
+        // The request is too short to contain `DB <index>`.
         (Plan::TwoDatabases, DatabaseUse::DbOptionFrom(first)) => request.len() < first + 2,
         (Plan::Patterns, _) => {
             command.flags.contains(Flags::WRITE) && !command.has_patterns(request)

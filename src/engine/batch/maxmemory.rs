@@ -9,7 +9,8 @@ use crate::spec::Flags;
 use crate::state::Client;
 use crate::state::conditions::Condition;
 
-/// A longer argument already counts toward `maxmemory`, as its connection's input buffer.
+/// The growth estimate omits longer arguments, which already count toward `maxmemory` as input
+/// buffers.
 const COUNTED_ARG: usize = 64 * 1024;
 
 impl Batch<'_> {

@@ -160,7 +160,7 @@ fn attempt(
     });
     let outcome = entered.and_then(|ran| effects.retry.map_or(Ok(ran), Err));
     if let (Err(Retry::After(_)), true) = (&outcome, one_by_one) {
-        // A handler that waits for a reservation needs more than its keys.
+        // If the handler asked for the retry, it needs more than its keys: queue for all slots.
         let locks = effects.retry.is_none().then_some(Locks { keys, needs, ticket: None });
         enqueue(queued, server, locks.map_or(Scope::WHOLE, |it| it.scope(client.db)), clock);
     }

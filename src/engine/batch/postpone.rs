@@ -32,7 +32,7 @@ pub(super) fn wait(
         && threshold > Millis::ZERO
         && !session.client.is_trusted();
     let waits_on = command.flags.contains(Flags::ALLOW_BUSY) && !command.has_keys;
-    // The holder may wait for another script, so any busy one counts.
+    // Any busy script causes BUSY, because the reservation's holder may be waiting for it.
     if is_told && now >= until && !waits_on && worker.server.scripts.is_any_busy(threshold) {
         return Some(busy_error(reservation.work));
     }

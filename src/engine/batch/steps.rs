@@ -42,7 +42,7 @@ pub(super) struct BatchOutcome {
     pub replies: Replies,
     /// The byte after the log's end, if a reply needs confirmation. It is read under the locks.
     pub barrier: Option<WritePosition>,
-    /// The tenure in which the batch ran. Set only together with `need`.
+    /// The node's tenure as primary when the batch ran. Set only together with `need`.
     pub tenure: Tenure,
     pub now: Millis,
     /// The time `now` on the monotonic clock.
@@ -101,7 +101,7 @@ pub(super) fn run(
     cx.out.set_limit(reply_limit::bytes_max(cx.server, cx.settings, cx.client.flags));
     let len = steps.len();
     for step in steps {
-        // Planning has assumed that MULTI succeeds.
+        // Planning assumed that MULTI succeeds. If it failed, the rest is planned again.
         let is_misplanned = step.queued && !cx.client.flags.contains(ClientFlags::MULTI);
         if is_misplanned || value_size::must_leave(cx, step, keys, (ran.taken, len)) {
             break;
@@ -130,7 +130,7 @@ pub(super) fn run(
             cx.client.set(ClientFlags::TIMED, wanted.deadline.is_some());
             ran.blocked = Some(KeyWait::begin(cx, wanted, command, step.request));
         }
-        // Serving a replica's own clients is not part of the stream, so it follows the batch.
+        // A replica serves its blocked clients after the batch, outside the primary's stream.
         let is_trusted = cx.client.is_trusted();
         if (is_trusted && cx.effects.unsupported)
             || (!cx.effects.ready.is_empty() && (is_trusted || !serve::under_locks(cx, clock)))
@@ -164,7 +164,7 @@ fn reason_to_defer(cx: &mut Ctx<'_>, step: &Step<'_>, changes: u64) -> Option<Re
         let asked = AdmissionRequest { command, request: &step.request, flags: step.flags };
         step.called && ReplyKind::of(cx, asked) == ReplyKind::Write
     };
-    // A read such as PFCOUNT counts as a change if it caches its result.
+    // Check for a read first, because PFCOUNT also counts as a change if it caches its result.
     if is_linearizable && is_confirmed {
         Some(Reason::LinearizableRead)
     } else if is_changed {
@@ -197,8 +197,8 @@ fn runs_no_further_script(cx: &Ctx<'_>) -> bool {
             || cx.client.flags.contains(ClientFlags::CLOSE_AFTER_REPLY))
 }
 
-/// Ends the batch before a request that must be retried. Unless it is the first, it just starts the
-/// next batch.
+/// Ends the batch before a request that must be retried. If other requests have run, the retry is
+/// cancelled, and the request just starts the next batch.
 #[cold]
 fn withdraw(cx: &mut Ctx<'_>, taken: usize) {
     cx.end_unit();
@@ -226,7 +226,7 @@ fn execute(cx: &mut Ctx<'_>, step: &mut Step<'_>, keys: &[Key<'_>]) -> bool {
                 discard_iteration(cx, mark);
             }
             if cx.effects.retry.is_some() {
-                return true; // as if it had not run: flags for one command are still there
+                return true; // keep one-shot flags such as ASKING for the retry
             }
             // Report the call only now, so that EXEC appears after the commands that it ran.
             cx.after_call(command, step.request, own);
@@ -235,7 +235,7 @@ fn execute(cx: &mut Ctx<'_>, step: &mut Step<'_>, keys: &[Key<'_>]) -> bool {
         Err(refusal) => reject(cx, step, &refusal),
     }
     if cx.client.is_trusted() {
-        mute(cx, mark); // no other of those flags is ever set
+        mute(cx, mark); // of `POST_COMMAND_FLAGS`, this client has only `REPLY_OFF`
     } else if cx.client.flags.intersects(POST_COMMAND_FLAGS) {
         settle_flags(cx, mark, step);
     }
@@ -374,7 +374,7 @@ fn settle_flags(cx: &mut Ctx<'_>, mark: Mark, step: &Step<'_>) {
     let kept = flags.contains(ClientFlags::ASKING | ClientFlags::MULTI);
     cx.client.set(ClientFlags::ASKING, kept || flags.contains(ClientFlags::ASKING_NEXT));
     cx.client.set(ClientFlags::ASKING_NEXT.union(ClientFlags::POSTPONED), false);
-    // So does CLIENT CACHING. CLIENT subcommands also leave that flag set for the next command.
+    // CLIENT CACHING also lasts for a whole transaction, and across CLIENT subcommands.
     let is_kept = flags.contains(ClientFlags::MULTI)
         || command.is_some_and(|it| it.is_subcommand && it.spec.group == Family::Connection);
     cx.client.set(ClientFlags::CACHING, is_kept && flags.contains(ClientFlags::CACHING));

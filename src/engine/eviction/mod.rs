@@ -40,8 +40,8 @@ const NEAR: u64 = 32;
 const EVICTED_AHEAD_MAX: u64 = 128 * 1024;
 /// Usage may exceed the limit by `1 / SLACK` of it before writers ignore a round's time limit.
 const SLACK: u64 = 64;
-/// A round continues past its time limit only up to this many keys. Even small ones take about 16
-/// MB.
+/// A round continues past its time limit only up to this many keys. That frees about 16 MB even if
+/// the keys are small.
 const OVERTIME_KEYS_MAX: usize = 256 * 1024;
 /// The number of keys evicted between two clock readings.
 const STRIDE: usize = 16;
@@ -95,7 +95,7 @@ pub struct EvictionContext<'a> {
 }
 
 impl EvictionDriver {
-    /// Evicts keys until a batch fits. Costs three atomic loads if it already fits. `needed` gets
+    /// Evicts keys until a batch fits. Costs a few atomic loads if it already fits. `needed` gets
     /// the size above which the batch should be cut down to one request. It returns the bytes that
     /// the batch needs, or `None` if the batch does not write.
     #[inline]
@@ -297,7 +297,7 @@ fn criteria(settings: &Settings) -> Option<Criteria> {
         Policy::AllkeysS3fifo => Order::Queued,
         Policy::AllkeysAdaptive | Policy::VolatileAdaptive => Order::LowestDensity,
     };
-    // Sampling for one key is not interrupted. Newer versions of Redis have the same limit.
+    // Cap the sample size, as newer Redis versions do, because sampling cannot be interrupted.
     let samples = settings.maxmemory_samples.min(64) as usize;
     Some(Criteria { order, volatile_only: policy.is_volatile(), samples })
 }

@@ -73,7 +73,7 @@ fn without_eviction_writes_are_refused_until_there_is_room() {
     let mut local = local(MaxmemoryPolicy::NoEviction);
     assert!(overfill(&mut local, &[]) > 0);
     assert_eq!(evicted(&local), 0);
-    // Within one batch, the memory freed by a deletion is available to the next write.
+    // Within one pipeline, the memory freed by a deletion is available to the next write.
     let replies = local.feed(b"SET a 1\r\nDEL k0 k1 k2\r\nSET a 1\r\n");
     let replies: Vec<String> = replies.iter().map(show).collect();
     assert_eq!(replies, [OOM, ":3", "+OK"]);

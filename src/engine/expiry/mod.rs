@@ -63,9 +63,9 @@ pub fn expire_step(server: &Server, lane: usize, clock: &Clock) -> Option<Swept>
     Some(swept)
 }
 
-/// The time up to which keys are expired. A suspended open script may yet lock any key, and checks
-/// expiry against its own start time. So active expiry stays at that time until the script has run
-/// for `busy-reply-threshold`.
+/// The time up to which keys are expired. A suspended script that holds the script token may still
+/// lock any key, and checks expiry against its own start time. So active expiry stays at that time
+/// until the script has run for `busy-reply-threshold`.
 fn sweep_time(server: &Server, now: Millis) -> Millis {
     let Some(script) = server.keyspace.keyspace_lock().reservations().on_token() else {
         return now;

@@ -18,14 +18,14 @@ use crate::state::{Client, ClientFlags};
 
 /// The maximum number of requests from a replica that are parsed at a time.
 const TAKEN_MAX: usize = 64;
-/// The most bytes that are parsed again for the sake of parallel apply.
+/// The most bytes that `take_back` returns to parallel apply, which must parse them again.
 const TAKEN_BACK_MAX: usize = 64 * 1024;
 
 /// Received bytes of the replication stream that are not in the replication log yet.
 #[derive(Debug, Default)]
 pub(in crate::engine) struct PendingStream {
     raw: BytesMut,
-    /// How many of them have run, or are queued in an open transaction.
+    /// How many bytes of `raw` have run, or are queued in an open transaction.
     run: usize,
 }
 
@@ -34,7 +34,7 @@ impl PendingStream {
     /// so that later changes to those keys also come later in the AOF.
     pub(in crate::engine) fn record(&mut self, requests: &Requests, taken: usize, cx: &Ctx<'_>) {
         let applied = taken.saturating_sub(usize::from(cx.effects.unsupported));
-        // EXEC is the first request of its batch, so a failed transaction ends here too.
+        // EXEC is the first request of its batch, so a failed transaction returns here too.
         if applied == 0 || cx.effects.retry.is_some() {
             return;
         }
@@ -83,7 +83,7 @@ impl Session {
         true
     }
 
-    /// Bytes of the stream that were received and have not run.
+    /// Bytes of the stream that were received and are not in the replication log yet.
     #[must_use]
     pub fn fed(&self) -> usize {
         self.pending_stream.as_ref().map_or(0, |feed| feed.raw.len())

@@ -41,7 +41,7 @@ impl Session {
             | Mail::Unblock { ticket, .. } => {
                 tracing::debug!(ticket, "dropping a reply that the client no longer waits for");
             }
-            // The connection may be closing because it has lost access to the channel.
+            // A closing connection gets no pushes: it may have lost access to the channel.
             Mail::Push(_) if self.client.flags.contains(ClientFlags::CLOSE_AFTER_REPLY) => {}
             Mail::Push(value) => self.placeholders.end(&mut self.out).value(&value),
             Mail::ReservationEnded => {

@@ -32,7 +32,7 @@ pub struct Session {
     pub(super) out: Encoder,
     pub(super) tickets: u64,
     pub(super) wait: Option<Wait>,
-    /// Deferred replies that are still missing from the output.
+    /// The placeholders for control plane replies that are still missing from the output.
     pub(super) placeholders: DeferredSlots,
     /// Replies that may have to wait until their writes are durable.
     pub(super) deferred_replies: Option<DeferredReplies>,
@@ -44,7 +44,8 @@ pub struct Session {
     pub(super) killed: bool,
     /// The connection's place among the writers that flow control delays.
     pub(super) write_turn: Option<Arc<WriteTurn>>,
-    /// The [`crate::state::replication::writer_queue::Estimate::excess`] of its next turn.
+    /// The [`crate::state::replication::writer_queue::Estimate::excess`] for the connection's next
+    /// write under flow control.
     pub(super) log_excess: Option<u32>,
     /// The next request's place among those that wait for reservations.
     pub(super) queued: Option<Ticket>,
@@ -75,7 +76,7 @@ impl Session {
         }
     }
 
-    /// Where the socket's bytes go.
+    /// The request parser, to which the caller feeds the socket's bytes.
     #[inline]
     pub fn parser(&mut self) -> &mut Parser {
         &mut self.requests.parser
@@ -101,7 +102,7 @@ impl Session {
         self.out.give_back(buffers);
     }
 
-    /// The next request has to wait from now on.
+    /// Blocks the connection's next request until `wait` ends.
     pub(super) fn wait_for(&mut self, wait: Wait) {
         wait.show(&mut self.client);
         self.wait = Some(wait);

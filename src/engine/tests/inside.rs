@@ -11,7 +11,7 @@ use crate::resp::{OwnedRequest, Proto};
 use crate::spec::{Arity, CmdError, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan};
 use crate::state::conditions::Condition;
 
-/// `RUN key command ; command ...`: runs commands as a script does that has declared one key.
+/// `RUN key command ; command ...`: runs commands like a script with one declared key.
 const RUN: Command = Command::new(
     CommandSpec {
         name: "run",
@@ -43,7 +43,7 @@ fn run(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Written)
 }
 
-/// Writes the reply, as it is written in RESP3, as a string.
+/// Runs one nested command, and writes its RESP3 reply as a bulk string.
 fn run_one(cx: &mut Ctx<'_>, call: &[&[u8]], checks: &mut AdmissionChecks) -> CmdResult<()> {
     let request = OwnedRequest::from_args(call);
     let command = cx.table.find_named_in(request.as_raw()).expect("a command");

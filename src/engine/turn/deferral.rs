@@ -94,7 +94,8 @@ impl Session {
         if (needs_barrier && need.replicas == 0) || server.durability.is_met(&need) {
             return;
         }
-        // The worker appends one barrier when all its readable connections have run.
+        // A read is confirmed by a later log entry (a barrier). The worker appends one for all its
+        // connections, after those that are ready have run.
         let is_shared = needs_barrier
             && server.durability.share_barrier(self.client.shared.worker(), position.offset);
         if need.replicas > 0 && !is_shared {

@@ -82,7 +82,7 @@ impl Session {
             }
             // The source of a slot migration always has more input and is not latency-sensitive.
             let imports = self.client.flags.contains(ClientFlags::IMPORTS);
-            // After a suspension, the mail that has arrived comes first.
+            // After a suspension, yield so that new mailbox messages are handled first.
             let was_suspended = stack.suspender().is_some_and(|it| it.has_suspended());
             let ends_early = turn > 0 && (imports || self.out.len() >= TURN_OUTPUT_MAX);
             if turn >= TURN_MAX || ends_early || was_suspended {
@@ -93,7 +93,7 @@ impl Session {
                 return Some(Progress::Waiting);
             }
             turn += batch::run(self, worker, stack)?;
-            // A request that waits for a reservation keeps its turn, and with it its ticket.
+            // A request that waits for a reservation keeps the write turn from flow control.
             self.write_turn.take_if(|_| !matches!(self.wait, Some(Wait::Reservation(_))));
         }
     }

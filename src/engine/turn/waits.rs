@@ -119,7 +119,7 @@ impl Session {
         let mark = self.out.mark();
         let reports = !wait.holds_output();
         if reports && wakeup == Some(Wakeup::Demoted) && self.out.serves_gateway() {
-            // The gateway pipelines nothing after WAIT, so this refusal needs no fence.
+            // The gateway pipelines nothing after WAIT, so no later request needs refusing.
             return self.out.refusal(b"TRYAGAIN The node has become a replica", b"", None);
         }
         wait.finish(end, durability, &mut self.out);

@@ -26,7 +26,7 @@ pub(super) const DEMOTED: CmdError = CmdError::text(
 pub(super) enum Wait {
     /// The deferred reply with this ticket.
     Reply(u64),
-    /// The end of CLIENT PAUSE.
+    /// The end of a pause, such as CLIENT PAUSE, a manual failover or an expired lease.
     Pause,
     /// The end of a slot reservation, with an optional deadline.
     Reservation(Option<Millis>),
@@ -37,7 +37,7 @@ pub(super) enum Wait {
 }
 
 impl Wait {
-    /// Sets the client flags that show that it is blocked, and whether CLIENT UNBLOCK applies.
+    /// Sets the flags that show that the client is blocked, and whether CLIENT UNBLOCK applies.
     pub fn show(&self, client: &mut Client) {
         let can_end = match self {
             Wait::Keys(_) => true,

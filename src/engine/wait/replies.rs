@@ -11,7 +11,7 @@ use crate::state::replication::durability::Tenure;
 pub(in crate::engine) struct DeferredReplies {
     /// `None` stands for the first byte beyond the log's end, at the start of the wait.
     pub position: Option<WritePosition>,
-    /// The tenure in which the commands ran.
+    /// The node's tenure as primary when the commands ran.
     pub tenure: Tenure,
     /// The commands ran on a cluster node without slots and peers, and wait for no replica.
     pub is_local: bool,
@@ -129,7 +129,8 @@ impl Replies {
         }
         for (part, reason) in parts.into_iter().rev() {
             match reason.filter(|_| !part.is_empty()) {
-                // No later request has run: the session is fenced, or the request was alone.
+                // The gateway may retry, because no later request has run: the session has refused
+                // them, or there were none.
                 Some(reason @ (Reason::Redirect | Reason::Timeout)) if out.serves_gateway() => {
                     out.refusal(reason.error().as_bytes(), b"", None)
                 }

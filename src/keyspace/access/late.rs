@@ -12,7 +12,8 @@ use crate::keyspace::slot_store::SlotStore;
 
 /// Up to this many late slots are searched linearly. With more, the batch builds an index.
 const UNINDEXED_MAX: u32 = 24;
-/// The number of attempts to take a late lock. Most holders need less than a microsecond.
+/// The number of attempts to take a late lock. A slot is usually locked for less than a
+/// microsecond.
 const TRIES: usize = 64;
 
 /// The slots of a suspended batch, with their counts from when they were first locked.
@@ -26,7 +27,7 @@ impl<'k> LockedSlots<'k> {
         self.guards.len()
     }
 
-    /// The locked slots, without the `from` that were locked first.
+    /// The locked slots in the order of locking, skipping the first `from`.
     pub(in crate::keyspace) fn places_from(&self, from: usize) -> impl Iterator<Item = Place> {
         self.guards.iter().skip(from).map(|guard| guard.place)
     }

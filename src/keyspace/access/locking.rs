@@ -368,7 +368,7 @@ impl<'k> LockedSlots<'k> {
         &self.guards[key.lock as usize].store
     }
 
-    /// Mutable access to a key's slot, with the means to record the key's use. Call
+    /// Mutable access to a key's slot, with the `Usage` and `KeyId` for recording the access. Call
     /// [`LockedSlots::change`] first, unless only the LRU/LFU metadata changes.
     #[inline(always)]
     pub(super) fn parts(&mut self, key: &Key<'_>) -> (&mut SlotStore, &mut Usage, KeyId) {

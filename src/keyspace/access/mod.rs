@@ -1,9 +1,9 @@
 //! Key access for commands: [`LockedSlots`], the locked slots of a batch.
 //!
-//! This is the only module that locks more than one slot at a time, and it does so in ascending
-//! order of [`Place`]. Each key of a batch carries the index of its slot's guard. In *exclusive
-//! mode*, where the thread holds the exclusive keyspace lock, a slot is locked on first use and
-//! stays locked. A script may also lock further slots late, without blocking (`late.rs`).
+//! A batch locks its slots in ascending order of [`Place`]. Each key of a batch carries the index
+//! of its slot's guard. In *exclusive mode*, where the thread holds the exclusive keyspace lock, a
+//! slot is locked on first use and stays locked. A script may also lock further slots late, without
+//! blocking (`late.rs`).
 //!
 //! A lookup never returns an expired key. On a primary it also deletes the key, and records it in
 //! [`LockedSlots::side_effects`] so that the caller can propagate the deletion. Values that are too
@@ -37,7 +37,8 @@ use crate::base::{Millis, same_bytes};
 use crate::spec::CmdError;
 use crate::types::{Collection, Kind};
 
-/// Up to this many values removed by one script or transaction are always freed in the background.
+/// Up to this many large values removed by one script or transaction are always freed in the
+/// background.
 const NESTED_GARBAGE_MAX: usize = 16;
 
 /// The key holds another kind of value.

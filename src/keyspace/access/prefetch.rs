@@ -19,8 +19,8 @@ impl LockedSlots<'_> {
         for key in runs() {
             self.store(key).table().prefetch_bucket(key.hash);
         }
-        // One key in ten is in a bucket's tail. Without this pass, its cache miss would cost as
-        // much as the other nine together.
+        // One key in ten is in an overflow node of its bucket, and gets a further prefetch pass.
+        // Its cache miss would otherwise cost as much as the other nine keys together.
         let mut below: SmallVec<[&Key<'_>; GUARDS_INLINE]> = SmallVec::new();
         for key in runs() {
             if self.store(key).table().prefetch_entry(key.hash) {

@@ -72,7 +72,7 @@ impl LockedSlots<'_> {
 
     /// Deletes a key. Returns whether it existed.
     pub fn remove(&mut self, key: &Key<'_>) -> bool {
-        self.note_change(key); // a larger cache may still have the key
+        self.note_change(key); // even if absent: a simulated larger cache may have the key
         let Some(spot) = self.live(key) else { return false };
         self.discard(key, spot);
         true

@@ -46,8 +46,9 @@ impl Usage {
         }
     }
 
-    /// Loads the policy's shared state. This must happen under the slot locks, so that the batch
-    /// knows of every slot that the S3-FIFO queues adopted before it was locked.
+    /// Loads the policy's shared state. This must happen under the slot locks, because the batch
+    /// could otherwise miss new S3-FIFO queues that have already taken in the keys of one of its
+    /// slots.
     #[inline]
     pub(super) fn load_policy(&mut self, keyspace: &Keyspace, now: Millis) {
         match keyspace.lru_mode() {
@@ -83,7 +84,7 @@ impl Usage {
         }
     }
 
-    /// Reports the batch's changes, before its slots are unlocked.
+    /// Reports the batch's changes to the hit ratio estimator, before its slots are unlocked.
     #[inline]
     pub(super) fn unlocking(&mut self, guards: &[SlotGuard<'_>], keyspace: &Keyspace) {
         if let Some(recorder) = &mut self.recorder {

@@ -1,4 +1,4 @@
-//! Ghost entries: the stamps of evicted keys, which show the reuse that eviction would hide.
+//! Ghost entries: the stamps of evicted keys, kept so that a later miss still counts as a reuse.
 //!
 //! The table is direct-mapped, and a word holds a tag and a stamp. A race or a tag collision only
 //! loses or misattributes one observation.
@@ -11,8 +11,8 @@ use super::stamp::{AGE_MAX, Stamp};
 use crate::types::compact::prefetch;
 
 const CHUNK_WORDS: usize = 1024;
-/// One in this many evictions allocates its missing chunk, which is 32 bytes per eviction. The
-/// whole table at once would exceed `maxmemory` and stall the writer.
+/// An eviction whose chunk is missing allocates it one time in this many: 32 bytes per eviction on
+/// average. Allocating the whole table at once would exceed `maxmemory` and stall the writer.
 const ALLOCATION_ODDS: u64 = 128;
 const WORDS_PER_KEY: u64 = 2;
 /// A new table takes at most this percentage of `maxmemory`. An existing table may take one
@@ -26,7 +26,7 @@ type Chunk = [AtomicU32; CHUNK_WORDS];
 pub(super) struct Ghosts {
     chunks: Box<[OnceLock<Box<Chunk>>]>,
     allocated: AtomicUsize,
-    /// The next word of the census.
+    /// The index of the word at which the next call of `census` starts.
     cursor: AtomicUsize,
 }
 
@@ -37,7 +37,7 @@ fn tag(id: u64) -> u32 {
 }
 
 impl Ghosts {
-    /// An empty table to replace this one, if this one's size no longer suits.
+    /// An empty table to replace this one, if its size no longer suits the key count and the limit.
     pub(super) fn refitted(&self, keys: u64, limit: u64) -> Option<Ghosts> {
         let share = |percent| limit / 100 * percent / size_of::<Chunk>() as u64;
         let wanted = (keys * WORDS_PER_KEY).div_ceil(CHUNK_WORDS as u64).min(share(PERCENT_MAX));

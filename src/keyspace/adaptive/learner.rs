@@ -1,4 +1,5 @@
-//! The work at the end of a tick: a census of some keys and ghosts, and new densities when due.
+//! The work at the end of a tick: sampling the ages of keys and ghosts (a *census*), and
+//! periodically recomputing the hit densities.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -40,7 +41,8 @@ impl Learner {
     pub(super) fn end_tick(&mut self, state: &Adaptive, keyspace: &Keyspace, rng: &mut Rng) {
         let keys = keyspace.database_numbers().map(|db| keyspace.counts(db).0 as u64).sum();
         let accesses = state.ticker.restart(keys);
-        // A cache that starts over half full has keys from another policy, with unknown reuses.
+        // Only a cache that is less than half full counts as new. A fuller one has keys from
+        // another policy, whose reuses are unknown.
         let is_filling = keyspace.accounting().used() < state.ticker.limit.load(Relaxed) / 2;
         if self.censuses == 0.0 && is_filling {
             self.model = Model::for_new_cache();

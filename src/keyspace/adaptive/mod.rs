@@ -3,8 +3,8 @@
 //!
 //! An entry's `stamp` gives its class and age. A batch's `recorder` counts reuses by class and age,
 //! including those of the `ghosts` of evicted keys. When the `ticker` ends a tick, the `learner`
-//! adds a census to the `model`, and publishes the `ranking` that eviction reads. `estimate`
-//! applies the same ranking to simulated caches of other sizes.
+//! adds a sample of the keys' ages to the `model`, and publishes the `ranking` that eviction reads.
+//! `estimate` applies the same ranking to simulated caches of other sizes.
 //!
 //! Lock order: the learner, slots, the estimator.
 
@@ -98,11 +98,11 @@ impl Adaptive {
     }
 
     /// Sets the clock at the first use. It continues the LRU clock, so the idle seconds of existing
-    /// keys become their ages, and none of them is protected.
+    /// keys become their ages, and none of them is protected from eviction as a new key.
     #[inline]
     pub(super) fn start(&self, now: Millis) {
         let first = || (now.as_secs() as u16).wrapping_add(2);
-        // A batch has no time until it holds its locks.
+        // A batch's time is zero until it holds its locks, and must not set the clock.
         if now != Millis::ZERO {
             self.started.call_once(|| self.ranking.tick.store(first(), Relaxed));
         }
@@ -159,7 +159,8 @@ impl Adaptive {
     #[inline(never)]
     fn observe(&self, key: KeyId, event: Event, now: Millis) {
         let refilled = self.with_estimator(|it| it.observe(key, event, &self.ranking, now));
-        // The smallest simulated cache needs time to pass even if the real one takes no new keys.
+        // Insertions into the smallest simulated cache advance the tick too, so that its keys age
+        // even if the real cache takes no new keys.
         if refilled > 0 {
             self.ticker.add(0, refilled);
         }
@@ -203,7 +204,7 @@ impl AdaptivePolicy {
     }
 
     /// Records that two databases were swapped. The sample identifies a key by its database's
-    /// number, so it has to find their keys again.
+    /// number, so the sampled keys of both are dropped.
     pub(super) fn swapped(&self, one: u8, other: u8) {
         if one != other {
             self.flushed(one);

@@ -1,7 +1,8 @@
 //! The model of reuse: hits and exposure by class and age, and the hit densities that follow.
 //!
-//! *Exposure* is the number of ticks that keys have spent in a cell, so hits per exposure is the
-//! cell's rate of reuse (its hazard rate). A deleted or expired key just stops adding exposure.
+//! *Exposure* is the number of ticks that keys have spent in a cell (one class and age band), so
+//! hits per exposure is the cell's rate of reuse (its hazard rate). A deleted or expired key just
+//! stops adding exposure.
 
 use super::stamp::{BANDS, CLASSES, Cells, LEVELS, Stamp, band, band_start, cells};
 

@@ -15,12 +15,13 @@ const HOT_SIZE_MAX: usize = 4;
 
 /// The inputs of a score. One thread updates them in place, and any mix of old and new is valid.
 pub(super) struct Ranking {
-    /// Read it under the lock that protects a stamp, or the stamp may be from a later tick.
+    /// The current tick. To compute a stamp's age, read it under the lock that protects the stamp.
+    /// Otherwise the stamp may be from a later tick.
     pub tick: AtomicU16,
     /// The number of ticks since the policy started, up to `u16::MAX`.
     elapsed: AtomicU16,
     pub mean_bytes: AtomicUsize,
-    /// The bits of positive floats.
+    /// The hit density of each class and age band, as the bits of a positive `f32`.
     densities: Cells<AtomicU32>,
 }
 
@@ -66,7 +67,7 @@ impl Ranking {
         });
     }
 
-    /// A number that grows with the bytes and time that one hit of this key costs.
+    /// A key's eviction score: its size divided by its hit density. The highest is evicted first.
     #[inline]
     pub(super) fn score(&self, stamp: Stamp, bytes: usize) -> u32 {
         let age = stamp.age(self.tick());

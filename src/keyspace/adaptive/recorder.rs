@@ -55,7 +55,8 @@ pub(in crate::keyspace) enum Use {
     Read,
     /// A change that depends on the old value, such as INCR or HSET.
     Update,
-    /// A change that would be the same without the key. It renews the key, but is not a reuse.
+    /// A change that ignores the old value, such as SET. It resets the key's age, but is not a
+    /// reuse.
     Overwrite,
 }
 

@@ -1,14 +1,16 @@
 //! An entry's metadata under the adaptive policies, and the cells in which reuse is counted.
 
 pub(super) const LEVELS: usize = 8;
-/// A class is a level and one of eight size classes.
+/// The number of classes. A class combines a reuse level with one of eight size classes.
 pub(super) const CLASSES: usize = LEVELS * 8;
 /// Ages from 1 to [`AGE_MAX`] fall into two bands per power of two.
 pub(super) const BANDS: usize = 28;
-/// Ticks are counted modulo 2^16. The upper half of that range is for keys that await eviction.
+/// The highest age that the model covers. Older keys are evicted first, because ages wrap around at
+/// 2^16 ticks.
 pub(super) const AGE_MAX: u16 = (1 << 15) - 2;
 
-/// The probability that a reuse raises each level, in 256ths. The last takes about 26 reuses.
+/// For each level, the probability in 256ths that a reuse raises it. Reaching the top level takes
+/// about 26 reuses.
 const RAISE: [u16; LEVELS] = [256, 256, 256, 128, 85, 43, 21, 0];
 
 /// A value for each class and age band.

@@ -12,7 +12,7 @@ use crate::base::CachePadded;
 const KEYS_PER_ACCESS: u64 = 64;
 pub(super) const LIMIT_PARTS: u64 = 4096;
 /// Insertions of `1 / LIMIT_PARTS_ALONE` of the limit end a tick by themselves. Otherwise a few
-/// large keys would all be protected.
+/// large keys could fill the cache while they are all still protected from eviction as new keys.
 const LIMIT_PARTS_ALONE: u64 = 16;
 /// Accesses alone end a tick once there is one per key and at least this many in all, so that the
 /// estimator sees reads.

@@ -1,4 +1,4 @@
-//! Finds the small databases that are so busy that the array is worth its memory.
+//! Detection of small databases that are busy enough to justify the 1 MB array of cells.
 //!
 //! A pool with thousands of cells adds two cache misses to a request, and its cells cannot be
 //! prefetched. Each thread therefore samples its slot locks, and the background thread moves a few
@@ -18,8 +18,8 @@ pub(super) const LOCKS_PER_SAMPLE: u32 = if cfg!(test) { 61 } else { 4093 };
 pub(super) const BUSY_SAMPLES: u32 = 48;
 /// Each tick discards `1 / DECAY` of the samples, rounded up.
 const DECAY: u32 = 16;
-/// A pool with fewer occupied slots stays in the CPU cache. A busy database returns to the pool at
-/// half as many, for example after a flush.
+/// With fewer occupied slots, a database keeps its pool, which fits in the CPU cache. A busy
+/// database returns to the pool at half as many, for example after a flush.
 pub(super) const OCCUPIED_MIN: usize = if cfg!(test) { 16 } else { 1024 };
 /// The number of small databases that may have an array. Under `maxmemory` it is one, because the
 /// array is exempt from the limit.

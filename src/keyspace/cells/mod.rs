@@ -32,7 +32,7 @@ const OCCUPIED_MIN: usize = sparse::CELLS_MAX / 6 * 5;
 /// A small database keeps this many spare cells, and one more for every four slots that have keys.
 const SPARE_CELLS: usize = if cfg!(test) { 8 } else { 128 };
 
-/// The memory that the cells of `occupied` slots take in the smaller of the two forms.
+/// The memory that the cells of `occupied` slots take as a pool or as the array, whichever is less.
 pub(super) fn needed_bytes(occupied: usize) -> usize {
     sparse::pool_bytes(occupied).min(size_of::<Array>())
 }
@@ -133,7 +133,7 @@ impl Cells {
         }
     }
 
-    /// Prefetches a slot's cell in either form.
+    /// Prefetches a slot's cell, whether it is in the pool or in the array.
     pub(super) fn prefetch_any(&self, slot: Slot) {
         match self.dense() {
             Some(array) => prefetch(&raw const array[slot.index()]),

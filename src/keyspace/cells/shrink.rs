@@ -59,7 +59,8 @@ impl Shrinker {
     }
 }
 
-/// The databases that have far more cells than they need. The caller protects the cells.
+/// The databases that have far more cells than they need. The caller holds the keyspace lock or has
+/// pinned the cells.
 fn oversized(keyspace: &Keyspace) -> impl Iterator<Item = &Database> {
     keyspace.allocated_databases().filter(|database| database.is_oversized())
 }

@@ -167,7 +167,7 @@ impl Sparse {
         self.cell(index as u16)?.header.slot()
     }
 
-    /// `None` for [`END`].
+    /// The cell with this index, or `None` for [`END`].
     #[inline]
     fn cell(&self, index: u16) -> Option<Pooled<'_>> {
         let (chunk, at) = (usize::from(index) / CHUNK_CELLS, usize::from(index) % CHUNK_CELLS);
@@ -228,7 +228,8 @@ impl Sparse {
                 drop(listed);
                 let Some(mut store) = cell.lock(slot) else { continue };
                 let Some(array) = self.array.get() else { return store };
-                // A slot that is always locked would never move otherwise.
+                // Move the slot to the array now: `move_some` would never get one that is always
+                // locked.
                 let _directory = self.directory.lock();
                 return move_cell(cell, &mut store, &array[slot.index()]);
             }

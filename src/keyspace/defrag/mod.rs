@@ -17,7 +17,7 @@ use super::table::Table;
 use crate::base::KeyHasher;
 use crate::types::{Defrag, Kind};
 
-/// The number of buckets by which one turn advances a resize, and the work that this takes.
+/// The number of buckets by which one call of `resize` advances, and its cost in budget units.
 const RESIZE_BUCKETS: usize = 16;
 const RESIZE_UNITS: usize = 8 * RESIZE_BUCKETS;
 
@@ -166,7 +166,7 @@ impl SlotProgress {
     }
 }
 
-/// Shrinks a sparse table, or advances its resize. Returns whether the resize needs more turns.
+/// Shrinks a sparse table, or advances its resize. Returns whether the resize is unfinished.
 fn resize(keyspace: &Keyspace, place: Place, store: &mut SlotStore, defrag: &mut Defrag) -> bool {
     // During a snapshot, a resize would have to capture the buckets that it moves.
     if keyspace.snapshot_epoch() == 0 {

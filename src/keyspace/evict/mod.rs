@@ -24,8 +24,8 @@ use crate::base::{Millis, Rng};
 
 /// The number of samples without a victim after which a search gives up for now.
 const TRIES_MAX: usize = 16;
-/// Cache misses overlap only in a large sample, so victims are chosen in advance: one key in this
-/// many. Choosing further ahead would overlook too many newer keys.
+/// One sample chooses a victim for every this many keys in the dataset, ahead of need, because
+/// cache misses overlap only in a large sample. Choosing more would overlook too many newer keys.
 const KEYS_PER_VICTIM: usize = 512;
 /// The adaptive policies multiply the sample size by this, because their scores vary more.
 const ADAPTIVE_SAMPLES: usize = 3;
@@ -93,8 +93,8 @@ impl Evictor {
         }
     }
 
-    /// Evicts keys to free up to `wanted` bytes, at least one if it finds any. All large values go
-    /// to the sink. The caller must hold the keyspace lock.
+    /// Evicts one batch of keys, at least one if it finds any, and stops once `wanted` bytes are
+    /// freed. All large values go to the sink. The caller must hold the keyspace lock.
     pub fn evict_batch(
         &mut self,
         keyspace: &Keyspace,
@@ -208,7 +208,7 @@ impl Search<'_> {
     /// Whether a candidate's entry is still eligible, and was not used since it was sampled.
     fn confirms(&self, candidate: &Candidate, entry: EntryRef<'_>) -> bool {
         let is_unused = match self.criteria.order {
-            // A density can also rise without a use.
+            // Compare the metadata, because the score can also fall without a use.
             Order::LowestDensity => entry.lru() == candidate.lru,
             _ => self.score(entry) >= candidate.score,
         };

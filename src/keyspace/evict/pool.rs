@@ -5,7 +5,8 @@ use crate::keyspace::keyspace::Place;
 /// The number of candidates that remain after the victims were taken.
 const KEPT_MAX: usize = 15;
 
-/// A sampled key. Its hash identifies it: a key with the same hash must pass the same checks.
+/// A sampled key, identified by its hash. A collision is harmless, because the entry is checked
+/// again before it is evicted.
 #[derive(Clone, Copy)]
 pub(super) struct Candidate {
     pub score: u64,
@@ -21,7 +22,7 @@ pub(super) struct Candidate {
 pub(super) struct Pool {
     /// After [`Pool::close`]: distinct, with the best last.
     candidates: Vec<Candidate>,
-    /// The number of victims that the latest sample is still good for.
+    /// The number of victims that may still be taken before a new sample is needed.
     victims: usize,
     /// The score that a new candidate must exceed, once the pool has enough candidates.
     floor: Option<u64>,

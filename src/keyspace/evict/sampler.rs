@@ -48,7 +48,7 @@ impl Draw<'_> {
     }
 }
 
-/// One thread's knowledge of where the keys are.
+/// One thread's sampling state, with its estimates of how keys are spread over databases and slots.
 #[derive(Default)]
 pub(in crate::keyspace) struct Sampler {
     /// The next database in turn.
@@ -173,7 +173,7 @@ impl Sampler {
         Some((Place { db, slot }, draw.rng.next_u64()))
     }
 
-    /// Returns the number of keys seen.
+    /// Calls `each` for the eligible keys of `buckets`. Returns the number of keys seen.
     fn read_all(
         &mut self,
         draw: &Draw<'_>,

@@ -89,7 +89,7 @@ impl Model {
         }
         let oldest = self.ghost.len().saturating_sub(self.remembered);
         if let Some(at) = self.ghost.iter().skip(oldest).position(|&known| known == key) {
-            self.ghost[oldest + at] = u64::MAX; // others still are as old as they were
+            self.ghost[oldest + at] = u64::MAX; // overwritten, so the others keep their age
             self.main.push_back(key);
         } else {
             self.small.push_back(key);

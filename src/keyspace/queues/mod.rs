@@ -114,7 +114,7 @@ impl Queues {
             };
             let place = Place { db, slot };
             if keyspace.is_reserved(place) {
-                return false; // later
+                return false; // a later call retries this slot
             }
             *next = usize::from(db) * Slot::COUNT + slot.index() + 1;
             let is_new = !self.adopted[usize::from(db)].contains(slot);

@@ -42,7 +42,8 @@ impl Scope {
         self.whole || self.places.contains(&place)
     }
 
-    /// The whole keyspace overlaps even an empty scope: the exclusive lock waits for every script.
+    /// Whether two scopes conflict. The whole keyspace overlaps even an empty scope: the exclusive
+    /// lock waits for every script.
     fn overlaps(&self, other: &Scope) -> bool {
         self.whole
             || other.whole

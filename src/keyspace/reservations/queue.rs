@@ -17,10 +17,12 @@ use crate::base::Millis;
 /// How long a request waits before it holds scripts back. Most reservations are shorter, and strict
 /// ordering among their waiters would only cost throughput.
 pub(super) const GRACE: Millis = Millis(10);
-/// How long a request holds scripts back once nothing is in its way. Its thread may be busy.
+/// How long a request holds scripts back once nothing is in its way. The time is limited because
+/// the request's thread may be too busy to run it.
 pub(super) const TIME_TO_RUN: Millis = Millis(200);
-/// The maximum number of waiters for single slots. Each script that starts compares itself with all
-/// waiters. A request that finds the queue full tries again when its blocker ends.
+/// The maximum number of waiters, except for those that need the whole keyspace. Each script that
+/// starts compares itself with all waiters. A request that finds the queue full tries again when
+/// its blocker ends.
 pub(super) const WAITERS_MAX: usize = 128;
 
 struct Waiter {
@@ -128,7 +130,7 @@ impl Reservations {
         let mut waiters = self.queue.waiters.lock();
         let inner = self.inner.lock();
         let is_older = |waiter: &Waiter| ticket.is_none_or(|ticket| waiter.id < ticket.id);
-        // The newest waiter first: a chain of waiters wakes one script at a time.
+        // Wait behind the newest waiter, so that scripts form a chain and wake one at a time.
         waiters.list.iter_mut().rev().find_map(|waiter| {
             if !is_older(waiter) || now.since(waiter.since) < GRACE || !waiter.scope.overlaps(scope)
             {

@@ -315,7 +315,7 @@ impl AllSlots<'_, '_> {
         // slots.
         let database = self.keyspace.allocated(self.db())?;
         let (cells, keys) = (database.cells.count(), database.counts().0);
-        // The occupancy bitmap lacks the new keys of a transaction or script.
+        // Exclusive mode avoids the occupancy bitmap, which lacks the batch's own new keys.
         let occupied = Some(database.slot_count(false)).filter(|_| !self.is_exclusive());
         let bound = match occupied {
             Some(occupied) => 2 * keys / occupied.max(1) + 2,

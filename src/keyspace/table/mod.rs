@@ -406,7 +406,7 @@ impl Table {
             }
             Repr::Big(big) => {
                 if is_sparse(keys, big.target()) {
-                    // At this size the table becomes one array again, which then shrinks at once.
+                    // Shrink no further incrementally: by this size the table is one array again.
                     big.begin(fitting(keys).max(COARSE_MAX + 1));
                 }
                 self.step(STEP_BUCKETS, hasher);

@@ -23,9 +23,10 @@ const CACHES: usize = FACTORS.len();
 /// The index of the cache with the node's own limit.
 const ACTUAL: usize = 1;
 
-/// The ranks that are sampled at first, which is a quarter of the keys.
+/// Initially, a key is sampled if its `rank` is below this. That is a quarter of the keys.
 const RANKS_MAX: u8 = 240;
-/// The table takes at most `1 / LIMIT_PART` of `maxmemory`, in steps of 4 KB, up to 256 KB.
+/// The table of sampled keys takes at most `1 / LIMIT_PART` of `maxmemory`, in steps of 4 KB, up to
+/// 256 KB.
 const LIMIT_PART: u64 = 128;
 const POSITIONS_STEP: usize = 256;
 const POSITIONS_MAX: usize = 16_384;
@@ -154,16 +155,18 @@ impl Estimator {
         self.window_for = (self.limit, self.window_for.1 || self.is_full(ACTUAL));
     }
 
-    /// `totals` is the node's hits and misses so far.
+    /// Updates the sample and the read counts after a tick. `totals` is the node's hits and misses.
     pub(super) fn end_tick(&mut self, totals: [u64; 2], keys: u64, overhead: f64) {
         self.overhead = overhead;
-        // Start over if far fewer keys remain: a higher rate samples keys that have no history.
+        // If far fewer keys remain, return to the initial sampling rate. The simulation restarts,
+        // because the additional sampled keys have no history.
         let expected = (keys as f64 * self.rate()) as usize;
         if self.dropped > 0 && self.records.len().max(expected) < self.positions_max() / 16 {
             (self.dropped, self.records) = (0, Records::default());
             self.reset(totals);
         }
-        // The misses that first filled the cache say nothing about its size.
+        // Restart the counts when the cache first becomes full: the misses until then say nothing
+        // about its size.
         if self.is_outdated() || (!self.window_for.1 && self.is_full(ACTUAL)) {
             self.reset(totals);
         }
@@ -226,7 +229,7 @@ impl Estimator {
         0
     }
 
-    /// Makes room in a full table: it grows, loses its expired keys, or lowers the rate.
+    /// Makes room in a full table: grows it, drops expired keys, or lowers the sampling rate.
     fn make_room(&mut self, now: Millis) {
         if self.records.is_full() && self.ranks() > 0 {
             let size = self.records.positions().len() * 2;

@@ -12,7 +12,7 @@ pub(super) struct Record {
     /// 24 bits of the key's hash, above its rank.
     pub tag: u32,
     pub bytes: u32,
-    /// A wrapping time, or zero for a key that does not expire.
+    /// The expiry time as a `short_time`, or zero for a key that does not expire.
     pub expiry: u32,
     packed: u32,
 }
@@ -32,7 +32,7 @@ impl Record {
         Record { packed: self.packed ^ self.stamp().bits() | stamp.bits(), ..self }
     }
 
-    /// Database numbers are compared modulo 64.
+    /// Whether the key is in database `db`. Database numbers are compared modulo 64.
     pub(super) fn is_of(self, db: u8) -> bool {
         (self.packed ^ u32::from(db) << DB_SHIFT) >> DB_SHIFT == 0
     }
@@ -50,7 +50,8 @@ impl Record {
     }
 }
 
-/// The table, with the bytes in each cache. A table that has any positions has a free one.
+/// The table, with the bytes in each cache. Once allocated, it always has a free position, so
+/// probing terminates.
 #[derive(Default)]
 pub(super) struct Records {
     positions: Box<[Record]>,

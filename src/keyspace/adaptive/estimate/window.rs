@@ -7,7 +7,8 @@ const READS_MAX: f64 = 2e6;
 const READS_PER_KEY: f64 = 32.0;
 /// An estimate needs this many reads of sampled keys.
 const SAMPLES_MIN: u64 = 1000;
-/// The simulations are still warming up while this share of the reads finds a key that they lack.
+/// The simulations are still warming up while more than this share of the reads hit a key that no
+/// simulated cache has.
 const UNSEEN_MAX: f64 = 0.02;
 
 /// Shares of recent reads that hit, from 0 to 1. `None` means that there is not enough data.
@@ -29,7 +30,7 @@ pub(super) struct Window {
 }
 
 impl Window {
-    /// `totals` is, here and below, the node's hits and misses so far.
+    /// Starts a period. In all methods, `totals` is the node's hits and misses so far.
     pub(super) fn new(totals: [u64; 2]) -> Window {
         Window { before: totals, ..Window::default() }
     }
@@ -62,8 +63,8 @@ impl Window {
         }
     }
 
-    /// The simulation of the actual size calibrates the others, so most of the sampling error
-    /// cancels out.
+    /// The measured and estimated hit ratios. The simulation of the actual size calibrates the
+    /// others, so most of the sampling error cancels out.
     pub(super) fn hit_ratios(&self, totals: [u64; 2]) -> HitRatios {
         let [hits, misses] = self.counts(totals).map(|count| count as f64);
         let (reads, simulated) = (hits + misses, self.misses[ACTUAL]);
