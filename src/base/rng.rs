@@ -10,12 +10,12 @@ impl Rng {
         Rng(fastrand::Rng::with_seed(seed))
     }
 
-    /// A generator whose seed differs between runs: `fastrand` derives it from the clock and the
-    /// thread ID. Use this in drivers, never in a state machine under simulation.
+    /// A generator that the operating system seeds, or the clock if that fails.
+    /// Use this in drivers, never in a state machine under simulation.
     #[must_use]
     #[expect(clippy::disallowed_methods, reason = "the one place that asks the system")]
     pub fn from_entropy() -> Rng {
-        Rng(fastrand::Rng::new())
+        getrandom::u64().map_or_else(|_| Rng(fastrand::Rng::new()), Rng::from_seed)
     }
 
     pub fn next_u64(&mut self) -> u64 {

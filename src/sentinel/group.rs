@@ -48,7 +48,11 @@ impl Group {
         Group {
             name: name.to_owned(),
             quorum,
-            options: Options::default(),
+            options: Options {
+                down_after: cx.timing.default_down_after,
+                failover_timeout: cx.timing.default_failover_timeout,
+                ..Options::default()
+            },
             primary: primary.id,
             members: BTreeMap::from([(primary.id, primary)]),
             config_epoch: Epoch(0),

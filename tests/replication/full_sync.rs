@@ -2,7 +2,7 @@
 //! functions.
 
 use support::Kind::{Redis, Redpoll};
-use support::{Kind, TestServer, eventually};
+use support::{Client, Kind, TestServer, eventually};
 
 use crate::replication::nodes::{
     expect_equal, expect_ok, fill, info, number, replicate_from, start, wait_until_in_sync,
@@ -276,6 +276,42 @@ fn rdb_filter_only_omits_the_keys() {
         for bad in ["keys", "\"functions", "'functions", "functions x"] {
             assert!(refused(bad).is_error(), "{bad}");
         }
+    }
+}
+
+/// Requests only a snapshot, with further `options` of REPLCONF.
+fn request_snapshot(primary: &TestServer, options: &str) -> Client {
+    let mut client = primary.client();
+    client.check(&format!("REPLCONF rdb-only 1 {options} => +OK"));
+    client.send(b"SYNC\r\n").expect("the server reads");
+    client
+}
+
+#[test]
+fn filtered_sync_through_a_file_keeps_the_snapshot_file() {
+    let primary = start(Redpoll, &[]);
+    fill(&primary, "a:");
+    expect_ok(&primary, "SAVE");
+    let snapshot = || std::fs::read(primary.directory().join("dump.rdb")).expect("a snapshot");
+    let before = snapshot();
+    let copy = request_snapshot(&primary, "rdb-filter-only functions").read_to_close();
+    assert!(String::from_utf8_lossy(&copy.expect("a snapshot")).contains("REDIS00"));
+    assert!(snapshot() == before, "dump.rdb was overwritten");
+}
+
+#[test]
+fn replicas_that_share_a_file_each_receive_all_of_it() {
+    let primary = start(Redpoll, &["--repl-diskless-sync-delay", "600", "--rdbcompression", "no"]);
+    // The file is larger than a socket's buffers, so the two transfers overlap.
+    primary.client().check("SETRANGE k 31999999 x => 32000000");
+    let first = request_snapshot(&primary, "capa eof");
+    eventually("the first replica waits", || number(&primary, "sync_full") == 1);
+    // This replica needs a file, which ends the delay for both.
+    let second = request_snapshot(&primary, "capa psync2");
+    for mut client in [first, second] {
+        let copy = client.read_to_close().expect("the connection closes after the snapshot");
+        let file = std::fs::read(primary.directory().join("dump.rdb")).expect("a snapshot");
+        assert!(copy.ends_with(&file), "{} of {} bytes", copy.len(), file.len());
     }
 }
 

@@ -98,7 +98,7 @@ fn a_scan_removes_the_expired_keys_it_meets() {
 }
 
 #[test]
-fn scan_in_exclusive_mode_records_expired_keys_as_incidents() {
+fn scan_in_exclusive_mode_records_expired_keys() {
     let keyspace = with_expired(1000);
     let guard = keyspace.keyspace_lock().exclusive();
     let mut locked = LockedSlots::exclusive(&keyspace, 0, &mut [], NOW + Millis(2));

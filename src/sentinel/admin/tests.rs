@@ -152,3 +152,13 @@ fn vote_is_not_sent_until_it_is_saved() {
     assert_eq!(ask(&mut sentinel, "1", true), answer("*", 0), "it is not saved yet");
     assert_eq!(ask(&mut sentinel, "2", true), answer("foo", 2));
 }
+
+#[test]
+fn new_group_takes_the_defaults_of_sentinel_debug() {
+    let mut sentinel = Sentinel::new("");
+    sentinel.ask("debug default-down-after 123 default-failover-timeout 456");
+    sentinel.ask("monitor n 127.0.0.1 6380 2");
+    let group = sentinel.text("master n");
+    assert!(group.contains("down-after-milliseconds 123 "), "{group}");
+    assert!(group.contains("failover-timeout 456 "), "{group}");
+}

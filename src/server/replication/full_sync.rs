@@ -79,7 +79,9 @@ struct SyncPoint {
 impl Waiting {
     pub(super) fn new(announced: &Announced, now: Millis) -> (Waiting, Receiver<Event>) {
         let (events, receiver) = channel(CHUNKS_MAX);
-        let dialect = if announced.is_valkey() { Dialect::Valkey } else { Dialect::Redis };
+        // Only a diskless sync has Valkey's format. Valkey always accepts one.
+        let is_valkey = announced.is_valkey() && announced.eof;
+        let dialect = if is_valkey { Dialect::Valkey } else { Dialect::Redis };
         let form = Form { filter: announced.filter, dialect };
         (Waiting { since: now, eof: announced.eof, form, events }, receiver)
     }
@@ -121,7 +123,7 @@ impl FullSyncs {
         // Prefer diskless for a filtered or Valkey-format RDB, which must not become the snapshot
         // file.
         let diskless = (settings.repl_diskless_sync || form != Form::default())
-            && state.waiting.iter().all(|one| one.eof);
+            && state.waiting.iter().filter(|one| one.form == form).all(|one| one.eof);
         let delay = Millis::from_secs(u64::from(settings.repl_diskless_sync_delay));
         let waited = state.waiting.iter().map(|one| now.since(one.since)).max();
         let many = settings.repl_diskless_sync_max_replicas as usize;
@@ -165,7 +167,7 @@ impl FullSyncs {
         );
         let result = match mark {
             Some(mark) => self.stream(dataset, point, form, (&events, mark)),
-            None => self.write_file(dataset, point, flushes).map(|file| {
+            None => self.write_file(dataset, point, form, flushes).map(|file| {
                 let file = Arc::new(file);
                 let give = |one: &Sender<Event>| one.blocking_send(Event::File(Arc::clone(&file)));
                 // A replica that has disconnected needs no file.
@@ -237,9 +239,15 @@ impl FullSyncs {
         file.finish()?.finish(mark)
     }
 
-    /// Writes the snapshot to a file. The file becomes the node's RDB file, unless FLUSHALL has run
-    /// meanwhile. `flushes` is the FLUSHALL count at the start.
-    fn write_file(&self, mut dataset: Dataset, point: SyncPoint, flushes: u64) -> io::Result<File> {
+    /// Writes the snapshot to a file. The file becomes the node's RDB file, unless it is filtered
+    /// or FLUSHALL has run meanwhile. `flushes` is the FLUSHALL count at the start.
+    fn write_file(
+        &self,
+        mut dataset: Dataset,
+        point: SyncPoint,
+        form: Form,
+        flushes: u64,
+    ) -> io::Result<File> {
         let settings = self.server.settings();
         let name = Path::new(OsStr::from_bytes(&settings.dbfilename));
         let replacement = Replacement::of(name)?;
@@ -248,7 +256,8 @@ impl FullSyncs {
         let mut file = snapshot::start(paced, settings.rdbchecksum, &header)?;
         write_dataset(&mut dataset, &mut file)?;
         let file = snapshot::finish(file, dataset.needs())?;
-        if self.server.persistence.flushes.load(Ordering::Relaxed) != flushes {
+        let is_outdated = self.server.persistence.flushes.load(Ordering::Relaxed) != flushes;
+        if is_outdated || form != Form::default() {
             return Ok(file);
         }
         replacement.place(name)?;

@@ -72,7 +72,7 @@ fn reply(
 }
 
 #[test]
-fn rows_1_to_3_keys_owners_and_slots() {
+fn keys_owners_and_slots() {
     let (view, none) = (primary(), KeyPresence::default());
     assert_eq!(reply(&view, &[], WRITE, PLAIN, none), "serve");
     assert_eq!(reply(&down(view.clone()), &[], WRITE, PLAIN, none), "serve");
@@ -85,7 +85,7 @@ fn rows_1_to_3_keys_owners_and_slots() {
 }
 
 #[test]
-fn rows_4_to_6_a_cluster_that_is_down() {
+fn a_cluster_that_is_down() {
     let none = KeyPresence::default();
     let (mut strict, mut lenient) = (down(primary()), down(primary()));
     strict.allow_pubsubshard_when_down = false;
@@ -103,7 +103,7 @@ fn rows_4_to_6_a_cluster_that_is_down() {
 }
 
 #[test]
-fn rows_7_to_9_a_migrating_slot() {
+fn a_migrating_slot() {
     let view = primary();
     let again = "TRYAGAIN Multiple keys request during rehashing of slot";
     assert_eq!(reply(&view, &[5], MIGRATE, PLAIN, keys(0, 1)), "serve");
@@ -117,7 +117,7 @@ fn rows_7_to_9_a_migrating_slot() {
 }
 
 #[test]
-fn rows_10_and_11_an_importing_slot() {
+fn an_importing_slot() {
     let view = primary();
     let again = "TRYAGAIN Multiple keys request during rehashing of slot";
     let moved = "MOVED 105 10.0.0.2:6380";
@@ -135,7 +135,7 @@ fn rows_10_and_11_an_importing_slot() {
 }
 
 #[test]
-fn rows_12_to_14_slots_of_this_node_its_primary_and_other_nodes() {
+fn slots_of_this_node_its_primary_and_other_nodes() {
     let none = KeyPresence::default();
     let view = replica();
     let moved = "MOVED 100 10.0.0.2:6380";

@@ -1,7 +1,7 @@
 //! The replica sender's part in a full sync, when a partial resync is not possible.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::os::unix::fs::FileExt;
 use std::sync::atomic::Ordering;
 
 use tokio::io::{AsyncWriteExt, WriteHalf};
@@ -103,18 +103,16 @@ impl ReplicaSender<'_> {
         }
     }
 
+    /// Reads at explicit offsets, because the senders of one full sync share the file's cursor.
     async fn send_file(&self, write: &mut WriteHalf<Stream>, file: &File) -> Result<(), End> {
-        let mut file = file.try_clone()?;
-        io::Seek::rewind(&mut file)?;
         let length = file.metadata()?.len();
         self.write(write, &Framing::Length(length).header()).await?;
         let mut buffer = vec![0; CHUNK_BYTES];
-        let mut file = file.take(length);
-        loop {
-            match file.read(&mut buffer)? {
-                0 => return Ok(()),
-                count => self.write(write, &buffer[..count]).await?,
-            }
+        for offset in (0..length).step_by(CHUNK_BYTES) {
+            let chunk = &mut buffer[..CHUNK_BYTES.min((length - offset) as usize)];
+            file.read_exact_at(chunk, offset)?;
+            self.write(write, chunk).await?;
         }
+        Ok(())
     }
 }
