@@ -151,14 +151,15 @@ impl Batch {
         self.requests[index].wire
     }
 
-    /// Request number `index` as the client has encoded it, if it is an array and in one piece.
+    /// Request number `index` as the client encoded it. `None` if there is no such request, or if
+    /// any request of the batch took the parser's slow path.
     #[inline]
     #[must_use]
     pub fn encoded<'a>(&self, input: &'a [u8], index: usize) -> Option<&'a [u8]> {
         let Entry { first, count, .. } =
             *self.requests.get(index).filter(|_| !self.has_assembled)?;
         let (name, last) = (self.spans[first as usize], self.spans[(first + count - 1) as usize]);
-        // The fast path accepts no leading zeros.
+        // The fast path accepts no leading zeros, so a header's length follows from its number.
         let header = |number: u32| number.max(1).ilog10() + 4;
         let start = name.start - header(name.len) - header(count);
         input.get(start as usize..(last.start + last.len + 2) as usize)
@@ -188,8 +189,8 @@ impl Batch {
         self.requests.push(Entry { first: first as u32, count, wire: wire as u64 });
     }
 
-    /// Adds a request that was assembled over several reads and starts at offset `begin` of the
-    /// input.
+    /// Adds a request that the parser's slow path has assembled, and that starts at offset `begin`
+    /// of the input.
     pub(super) fn adopt(&mut self, parts: &mut Parts, begin: usize, wire: usize) {
         let (first, bigs) = (self.spans.len(), self.bigs.len());
         self.spans.extend(parts.spans.drain(..).map(|span| span.shifted(begin, bigs)));

@@ -6,7 +6,7 @@
 
 use super::batch::Batch;
 
-/// Larger buffers are freed instead of pooled.
+/// The capacity above which a buffer is freed instead of pooled.
 pub(super) const BUFFER_KEPT_MAX: usize = 64 * 1024;
 /// The maximum number of pooled input buffers. More than one is needed only while other connections
 /// have partial requests.

@@ -49,7 +49,7 @@ impl ProtocolError {
     }
 }
 
-/// A line break would end the reply early.
+/// Replaces CR or LF with a space, because a line break would end the error reply early.
 fn printable(byte: u8) -> u8 {
     if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }
 }

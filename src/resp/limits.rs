@@ -4,7 +4,7 @@ use super::error::ProtocolError;
 
 /// From this length on an argument gets a block of its own.
 pub const BIG_ARG: usize = 32 * 1024;
-/// A line with a length, or an inline request, longer than this is refused.
+/// The maximum length of a `*<count>` or `$<length>` line, and of an inline request.
 pub(super) const LINE_MAX: usize = 64 * 1024;
 
 /// The request limits of a connection. AUTH and CONFIG SET may change them between two parser

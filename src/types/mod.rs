@@ -1,8 +1,8 @@
 //! L2: the collection types, and the packed encodings that they share.
 //!
 //! A collection knows only its elements, not keys, key expiry, clients or clocks. A small one is a
-//! single packed blob in Redis' byte format, which dumps and migrations can copy. Big ones are
-//! tables and trees. Every type has a `check()` that asserts its invariants, for tests.
+//! single packed blob in Redis' byte format or a close variant, so it is cheap to dump. Big ones
+//! are tables and trees. Every type has a `check()` that asserts its invariants, for tests.
 
 pub mod blocks;
 pub mod compact;
@@ -110,7 +110,8 @@ pub trait Collection: Clone + Send + 'static {
     /// must come from the big collections' hasher; otherwise the prefetch is harmless but useless.
     fn prefetch(&self, step: usize, hashes: &[u64]) -> bool;
 
-    /// Removes up to `max` elements that have expired by `now`, and reports each to the callback.
+    /// Removes up to `max` elements that have expired by `now`, and reports each to the callback. A
+    /// packed hash ignores `max` and removes all of them.
     fn expire(&mut self, _now: Millis, _max: usize, _gone: &mut dyn FnMut(&[u8])) {}
 
     /// Offers the collection's allocations to `defrag`, and compacts those that are mostly unused.

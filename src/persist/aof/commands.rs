@@ -1,4 +1,4 @@
-//! The dataset as commands: a base without an RDB.
+//! The encoding of the dataset as commands, for an AOF base file without an RDB preamble.
 //!
 //! Collections come in commands of at most [`ITEMS_MAX`] elements each; an expiry comes last. A
 //! deleted stream entry that is still pending or has an idempotency record is added as a
@@ -73,7 +73,8 @@ impl CommandEncoder {
         self.flush_if_long(pause);
     }
 
-    /// Ends the command with an argument that goes to the output directly.
+    /// Ends the command with the argument `last`, which goes straight to `out` instead of through
+    /// the `args` buffer.
     fn end_with(&mut self, last: &[u8], pause: &mut dyn FnMut(&mut Vec<u8>)) {
         self.count += 1;
         self.put_args(pause);
@@ -155,7 +156,7 @@ impl CommandEncoder {
         }
         let mut placeholders = deleted.iter().copied().peekable();
         for entry in stream.range(StreamId::MIN, StreamId::MAX) {
-            // RESTORE can create entries that XADD refuses.
+            // RESTORE can create entries that XADD refuses, so such a stream needs RESTORE again.
             if entry.id == StreamId::MIN || entry.fields.len() == 0 {
                 return self.restore(key, stream, pause);
             }
@@ -184,7 +185,8 @@ impl CommandEncoder {
         if let Some(state) = stream.idempotency() {
             self.idempotency(key, state, pause);
         }
-        // XDEL raises the highest deleted id, and XTRIM does not.
+        // Remove the placeholders. XDEL raises the highest deleted id, so those above that id are
+        // removed with XTRIM, which does not.
         self.chunked([b"XDEL", key], deleted.range(..=ids.max_deleted), pause, |out, id| {
             out.id(*id);
         });
@@ -199,7 +201,8 @@ impl CommandEncoder {
         self.args(&[b"RESTORE", key, b"0", &payload, b"REPLACE"]).end(pause);
     }
 
-    /// No command sets the counters: as in Redis, they restart from the records that are written.
+    /// Writes a stream's idempotency limits and records. No command sets its counters: as in Redis,
+    /// they restart from the records that are written.
     fn idempotency(
         &mut self,
         key: &[u8],
@@ -304,7 +307,7 @@ impl Encode for CommandEncoder {
     }
 }
 
-/// `SELECT`, as it precedes the commands of a database.
+/// The encoded `SELECT` command for database `db`.
 #[must_use]
 pub fn select(db: u8) -> Vec<u8> {
     let number = db.to_string();

@@ -16,7 +16,7 @@ use super::Item;
 use crate::persist::rdb::is_rdb;
 
 const PREFIX: &str = "#SUM:";
-/// The maximum length of the annotation, for each of its fingerprints.
+/// An upper bound on the annotation's length per fingerprint that it lists.
 pub const TEXT_MAX: u64 = PREFIX.len() as u64 + 18;
 /// The bytes that are read at each end of a file, to recognize an RDB with a checksum.
 const END_BYTES: u64 = 16;
@@ -53,8 +53,9 @@ impl Checksum {
         self.0.get_amount()
     }
 
-    /// Appends the annotation for a file with this checksum, which follows any one of the `earlier`
-    /// sequences of files. Appends nothing if there are none.
+    /// Appends the `#SUM` annotation for the file with this checksum. Each item of `earlier` stands
+    /// for one possible sequence of preceding files, and yields one fingerprint. Appends nothing if
+    /// `earlier` is empty.
     pub fn annotate(&self, earlier: &[Fingerprint], out: &mut Vec<u8>) {
         let texts: Vec<String> =
             earlier.iter().map(|files| format!("{:016x}", files.and(self).0)).collect();
@@ -101,7 +102,7 @@ impl Fingerprint {
         Fingerprint(xxhash_rust::xxh3::xxh3_64(words.as_flattened()))
     }
 
-    /// The fingerprints that an item names, if it is the annotation.
+    /// The fingerprints that `item` lists, or `None` if it is not a `#SUM` annotation.
     #[must_use]
     pub fn parse(item: &Item<'_>) -> Option<Vec<Fingerprint>> {
         let Item::Annotation(line) = item else { return None };

@@ -7,7 +7,7 @@ const LINE_MAX: usize = 1024;
 /// The fewest tokens in a line: `file NAME seq NUMBER type LETTER`.
 const TOKENS_MIN: usize = 6;
 
-/// A marker line of redpoll, which other servers read as a comment.
+/// The marker line for `Manifest::is_outdated`. Redis and Valkey read it as a comment.
 const OUTDATED: &[u8] = b"#OUTDATED: a snapshot was saved after these files were last written\n";
 
 /// The role of a file.
@@ -31,7 +31,7 @@ impl Kind {
     }
 }
 
-/// One file.
+/// A file that the manifest lists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Part {
     /// Its name in the AOF directory.

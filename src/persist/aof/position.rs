@@ -8,16 +8,16 @@
 //! #AT:<offset>                             the same, if only the offset has changed
 //! ```
 //!
-//! States and entries are commands because an annotation is limited to 1,024 bytes. They are not
-//! PINGs, as in the replication stream, because release 52ac145 would apply those when it loads the
-//! file.
+//! Checkpoints and entries are commands because an annotation is limited to 1,024 bytes. The
+//! replication stream carries entries in PING, but the file uses ECHO: a server that speaks version
+//! 1 of the shard protocol would apply the entries in PINGs when it loads the file.
 
 use super::Item;
 use crate::base::number::parse_i64;
 use crate::resp::encode_command;
 use crate::shard::{LogState, Stamp, StoredLog};
 
-/// The start of a PING's argument that is an entry of the shard's log.
+/// The prefix that marks the argument of a PING or ECHO as an entry of the shard's log.
 pub(super) const ENTRY_PREFIX: &[u8] = b"redpoll-";
 /// The command that carries a checkpoint or an entry.
 pub(super) const CARRIER: &[u8] = b"ECHO";
@@ -25,7 +25,7 @@ const CHECKPOINT: &str = "redpoll-state/";
 const STAMP: &str = "#LOG:";
 const OFFSET: &str = "#AT:";
 
-/// A checkpoint. `db` is the database that the log has selected.
+/// Encodes a checkpoint of `stored`. A SELECT precedes it if the log has selected a database, `db`.
 #[must_use]
 pub fn checkpoint(stored: &StoredLog, db: Option<u8>) -> Vec<u8> {
     let mut bytes = db.map(super::select).unwrap_or_default();
@@ -34,7 +34,8 @@ pub fn checkpoint(stored: &StoredLog, db: Option<u8>) -> Vec<u8> {
     bytes
 }
 
-/// Whether two stamps differ in more than their offsets.
+/// Whether `stamp` must be written in full: there is no previous stamp, or the two differ in more
+/// than their offsets.
 #[must_use]
 pub fn is_new(stamp: Stamp, previous: Option<Stamp>) -> bool {
     previous.is_none_or(|previous| Stamp { offset: stamp.offset, ..previous } != stamp)

@@ -112,7 +112,8 @@ impl<R: Read> Scanner<R> {
         self.open.unwrap_or(self.offset)
     }
 
-    /// The offset after the latest valid checksum record; 0 if there is none.
+    /// The offset after the latest valid checksum record; 0 if there is none, or if that record
+    /// ends the checksummed region.
     #[must_use]
     pub fn sealed(&self) -> u64 {
         self.seals.sealed()
@@ -166,9 +167,9 @@ impl<R: Read> Scanner<R> {
         Ok(Some(self.take(piece)))
     }
 
-    /// The truncation error for a file that would be merely truncated without its trailing zeros. A
-    /// crash leaves such a file if the file system has recorded the new length but not yet written
-    /// the data.
+    /// Returns a truncation error if the rest of the file is only zeros, possibly after an
+    /// incomplete item. A crash leaves such a file if the file system has recorded the new length
+    /// but not yet written the data.
     fn unwritten_end(&mut self) -> Result<Option<ScanError>, ScanError> {
         let rest = &self.buffer[self.at..];
         let written = rest.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);

@@ -9,7 +9,7 @@ use super::grammar::{self, Piece};
 use super::position::{CARRIER, ENTRY_PREFIX};
 use crate::resp::encode_command;
 
-/// Commands that only replicas are sent.
+/// The commands that are sent to replicas but not written to the AOF.
 const NOT_DATA: [&[u8]; 5] = [b"REPLCONF", b"PING", b"PUBLISH", b"SPUBLISH", b"CLUSTER"];
 
 /// The filter's state. A command may arrive in any number of pieces.

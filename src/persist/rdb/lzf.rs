@@ -7,9 +7,9 @@
 //!                  copy n + 2 bytes from that distance back, byte by byte
 //! ```
 //!
-//! Any valid stream will do for a reader, so the search for matches is our own: its table is as
-//! large as the input needs, where a fixed one would cost more to clear than a short string takes
-//! to compress.
+//! A reader accepts any valid stream, so the compressor need not find the same matches as Redis.
+//! Its hash table is sized to the input, because clearing a large fixed table would take longer
+//! than compressing a short string.
 
 use crate::base::copy_bytes;
 
@@ -79,7 +79,8 @@ fn copy_match(out: &mut [u8], from: usize, mut at: usize, count: usize) -> Optio
 /// Compresses one string after the other with the same table.
 #[derive(Debug, Default)]
 pub struct Compressor {
-    /// Where a triple of bytes of this hash was last seen, plus one; 0: nowhere.
+    /// For each hash of three bytes, the position where it last occurred plus one, or 0 if it has
+    /// not occurred.
     table: Vec<u32>,
 }
 

@@ -44,7 +44,7 @@ pub const VERSION_TIMED: u16 = 12;
 /// The version of an [extended](crate::types::Stream::is_extended) stream, which Redis 8.8 reads.
 pub const VERSION_EXTENDED_STREAM: u16 = 14;
 
-/// The newest version of Redis that is read: 8.8 writes it.
+/// The newest RDB version of Redis that can be read. Redis 8.8 writes it.
 pub const VERSION_MAX: u16 = 14;
 
 /// The version of Valkey's own dialect, which Valkey 9 writes.

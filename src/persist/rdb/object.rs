@@ -1,4 +1,4 @@
-//! A value of any type: its type byte and what follows, one file per type.
+//! RDB type bytes, and the dispatch of a value to the module that writes and reads its type.
 
 use std::io::Read;
 
@@ -168,7 +168,7 @@ impl Loaded {
         }
     }
 
-    /// An empty stream is valid, so it does not count.
+    /// Whether this is a collection without elements. False for a stream, which may be empty.
     fn is_empty_collection(&self) -> bool {
         match self {
             Loaded::String(_) | Loaded::Stream(_) => false,

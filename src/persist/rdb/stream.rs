@@ -155,9 +155,10 @@ pub(super) fn read<R: Read>(
     }
     if layout >= Layout::Four {
         let state = read_idempotency(reader)?;
-        // Redis writes its settings into every stream. Dropping them where they equal this node's
-        // keeps the stream readable by older servers. A stream with released entries is written
-        // with the built-in limits if it has no limits of its own.
+        // Redis writes its configured limits into every stream. Unused state whose limits equal
+        // this node's settings is dropped, so that older servers can still read the stream. The
+        // exception is a stream with released entries and non-default limits: without the state, it
+        // would be saved with the default limits.
         let is_implied = state.limits() == limits.stream_idmp
             && (state.limits() == IdmpLimits::DEFAULT || !stream.is_extended());
         if !state.is_unused() || !is_implied {

@@ -70,7 +70,7 @@ impl Writer {
     /// A string in its shortest form: an integer, compressed, or as it is.
     #[inline]
     pub fn string(&mut self, text: &[u8]) {
-        // No integer of 32 bits has more characters.
+        // The text of a 32-bit integer has at most 11 characters, so skip parsing a longer one.
         let number = if text.len() <= 11 { parse_i64(text) } else { None };
         if !number.is_some_and(|number| self.short_int(number))
             && (text.len() <= COMPRESS_ABOVE_BYTES || !self.compressed(text))
@@ -118,7 +118,7 @@ impl Writer {
     /// As [`Writer::compressed`]. The compressed length precedes the data, so a first pass measures
     /// it. The blocks that this pass cannot keep are compressed a second time.
     fn compressed_in_pieces(&mut self, text: &[u8], pause: &mut Pause<'_>) -> bool {
-        // The LZF of older servers counts in 32 bits.
+        // Older servers use 32-bit lengths for LZF, so a longer string stays uncompressed.
         let fits = u32::try_from(text.len()).is_ok();
         let Some(mut compressor) = self.compressor.take_if(|_| fits) else { return false };
         let mut pack = |block: &[u8]| {

@@ -85,7 +85,7 @@ mod tests {
         let expected: [&[u8]; 5] = [b"a", b"5", b"bc", b"1000", b"-70000"];
         assert_eq!(texts(SAMPLE), Some(expected.map(<[u8]>::to_vec).to_vec()));
         for at in 0..SAMPLE.len() {
-            // No corrupted byte causes a panic, and every framing byte is validated.
+            // No corrupted byte causes a panic, and a corrupted header is always rejected.
             let mut corrupt = SAMPLE.to_vec();
             corrupt[at] ^= 0x81;
             assert!(at >= HEADER || entries(&corrupt).is_none(), "byte {at}");

@@ -36,7 +36,8 @@ impl Encoder {
     fn drop_write(&mut self) {
         if self.dropped_at.is_none() {
             self.dropped_at = Some(self.buf.len());
-            // Add a byte, so that only a rewind to a mark from before the drop undoes it.
+            // Add a filler byte, so that every later mark lies past `dropped_at`. Only a rewind to
+            // an earlier mark then clears the over-limit state.
             self.buf.push(0);
         }
     }

@@ -46,7 +46,7 @@ pub struct Encoder {
     shared_bytes: usize,
     proto: Proto,
     serves_gateway: bool,
-    /// The most bytes that `buf` may have.
+    /// The limit on the length of `buf`. Framing, errors and appended encoders may exceed it.
     limit: usize,
     /// The offset in `buf` of the first write that was dropped.
     dropped_at: Option<usize>,

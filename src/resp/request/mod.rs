@@ -23,14 +23,14 @@ use super::whole::whole_request;
 use crate::base::number::parse_i64;
 use crate::base::tokens;
 
-/// The input buffer of a connection that sends small requests.
+/// The initial capacity of an input buffer, and the least spare capacity after it grows.
 const INPUT_START: usize = 16 * 1024;
 /// The minimum free space for a read. Less is not worth a system call.
 const READ_MIN: usize = 4 * 1024;
 /// The bytes to reserve for a big argument per byte received. An announced length alone reserves 1
 /// MB, and 512 MB are reserved once 16 MB have arrived, so growth copies at most a few percent.
 const RESERVE_FACTOR: usize = 32;
-/// Spans are 32 bits wide, so a request's small arguments must fit in this.
+/// The most unconsumed bytes in the input buffer, so that offsets fit in a span's 32 bits.
 const INPUT_MAX: usize = u32::MAX as usize / 2;
 
 /// The parser's state: the position of the next byte in the grammar.
@@ -70,7 +70,8 @@ pub struct Parser {
     /// The arguments of the request in progress, if it did not take the fast path.
     parts: Option<Box<Parts>>,
     big: Vec<u8>,
-    /// Bytes of the request in progress that did not pass through `input`.
+    /// Wire bytes to add to the request in progress: big arguments that are not in `input`, and the
+    /// empty requests before it.
     outside: usize,
     failed: Option<ProtocolError>,
 }
@@ -167,7 +168,7 @@ impl Parser {
         if !batch.is_empty() {
             return Ok(());
         }
-        self.forget(); // Empty requests, which no caller will consume.
+        self.forget(); // Discard skipped empty requests: callers do not consume an empty batch.
         self.failed.map_or(Ok(()), Err)
     }
 
@@ -344,7 +345,7 @@ impl Parser {
         let Some(line) = self.length_of_line(ProtocolError::TooBigBulkCount)? else {
             return Ok(Step::NeedsInput);
         };
-        // An empty line's first byte is its own line break.
+        // The index is valid even for an empty line, whose first byte is its `\r`.
         let sigil = self.rest()[0];
         if sigil != b'$' {
             return Err(ProtocolError::ExpectedBulk(sigil));
@@ -447,7 +448,7 @@ impl Parser {
         found.map(|_| self.searched)
     }
 
-    /// An unfinished request must fit the query buffer limit.
+    /// Marks the parser as failed if the buffered input exceeds the query buffer limit.
     fn check_size(&mut self, limits: &Limits) {
         let input = self.input.len() - self.start;
         let buffered = input + self.big.len() + self.parts_bytes();
@@ -472,7 +473,7 @@ impl Parser {
 
 /// Reserves memory for a big argument of `len` bytes, in proportion to the bytes received.
 ///
-/// If that reservation fails, the allocation is left to fail when the bytes actually arrive.
+/// If that much cannot be allocated, it reserves only `BIG_ARG` more bytes.
 fn reserve_big(big: &mut Vec<u8>, len: usize) {
     if big.len() < big.capacity() {
         return;

@@ -88,7 +88,7 @@ fn well_formed_streams_parse_as_a_redis_server_parses_them() {
         (b"set 'a' \"\\x62\"\r\n*1\r\n$1\r\nx\r\n", &["set a b", "x"]),
         (b"$4\r\nPING\r\n", &["$4", "PING"]),
         (b"+PING\r\n", &["+PING"]),
-        (b"*1\r\nabc", &[]), // no verdict on a line before its end
+        (b"*1\r\nabc", &[]), // A line is not rejected until it is complete.
         (b"*2147483647\r\n", &[]),
         (b"*1\r\n$536870912\r\n", &[]),
     ];
@@ -162,7 +162,7 @@ fn an_unauthenticated_client_has_lower_limits() {
         error(&encode(&vec![vec![]; 11])).as_deref(),
         Some("unauthenticated multibulk length")
     );
-    assert_eq!(error(b"a b c d e f g h i j k l\r\n"), None); // inline requests are not
+    assert_eq!(error(b"a b c d e f g h i j k l\r\n"), None); // The limit exempts inline requests.
 }
 
 #[test]

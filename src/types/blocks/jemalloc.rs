@@ -15,8 +15,8 @@ use tikv_jemalloc_sys::{
     mallocx,
 };
 
-/// jemalloc's largest small size class with pages of 4 KiB. A larger allocation has its own pages
-/// there. With larger pages it may not, but it is not moved either.
+/// jemalloc's largest small size class with 4 KiB pages. Larger allocations are never moved,
+/// although a larger page size may put some of them in slabs.
 pub(super) const SLAB_CLASS_MAX: usize = 14 << 10;
 
 /// The result of `experimental.utilization.query`.
@@ -38,7 +38,8 @@ impl Utilization {
     fn is_sparse(&self, address: usize) -> bool {
         let is_current = address.wrapping_sub(self.current_slab) < self.slab_bytes;
         let can_free_a_slab = self.class_free >= self.regions.max(self.class_regions / 64);
-        // The margin lets a class whose slabs are all equally full make progress.
+        // Accept 7/8 of the average free share, so that defragmentation makes progress even if all
+        // slabs of the class are equally full.
         let is_below_average =
             self.free * self.class_regions * 8 >= self.class_free * self.regions * 7;
         self.free > 0 && !is_current && can_free_a_slab && is_below_average

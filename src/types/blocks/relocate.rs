@@ -10,7 +10,7 @@ use super::{HEAP, IS_CHECKED, SMALL_MAX, class_of, jemalloc, layout, rounded};
 use crate::types::defrag::Defrag;
 
 impl Defrag {
-    /// Offers a block from [`super::take`]. Returns its address afterwards.
+    /// Moves a block from [`super::take`] if its slab is sparse. Returns its address afterwards.
     ///
     /// # Safety
     /// As for [`super::give`]: the caller owns the block, and uses only the returned address.
@@ -27,7 +27,8 @@ impl Defrag {
         self.record(moved, size).unwrap_or(block)
     }
 
-    /// Offers memory from the global allocator. Returns its address afterwards.
+    /// Moves memory from the global allocator if its slab is sparse. Returns its address
+    /// afterwards.
     ///
     /// # Safety
     /// The caller owns the memory, which has this layout, and uses only the returned address. If
@@ -57,7 +58,7 @@ impl Defrag {
         moved
     }
 
-    /// Offers a box's allocation.
+    /// Moves a box's allocation if its slab is sparse.
     pub fn boxed<T>(&mut self, value: &mut Box<T>) {
         // SAFETY: a box owns an allocation with its value's layout. The box is read out and written
         // back with no panic in between, so it is dropped once.
@@ -68,14 +69,14 @@ impl Defrag {
         }
     }
 
-    /// Offers a boxed slice's allocation.
+    /// Moves a boxed slice's allocation if its slab is sparse.
     pub fn boxed_slice<T>(&mut self, slice: &mut Box<[T]>) {
         let mut vec = take(slice).into_vec();
         self.vec(&mut vec);
         *slice = vec.into_boxed_slice();
     }
 
-    /// Offers a vector's buffer. Its capacity stays the same.
+    /// Moves a vector's buffer if its slab is sparse. The capacity stays the same.
     pub fn vec<T>(&mut self, vec: &mut Vec<T>) {
         let layout = Layout::array::<T>(vec.capacity()).expect("the buffer has this layout");
         let mut old = ManuallyDrop::new(take(vec));
@@ -86,9 +87,10 @@ impl Defrag {
         };
     }
 
-    /// Offers a queue's buffer. Its capacity stays the same.
+    /// Moves a deque's buffer if its slab is sparse. The capacity stays the same.
     pub fn deque<T>(&mut self, deque: &mut VecDeque<T>) {
-        // The conversion rotates the elements, which is wasted on a buffer that is in no slab.
+        // Skip a buffer that is too large for a slab. It would not move, and the conversion to a
+        // `Vec` would rotate its elements for nothing.
         if deque.capacity().saturating_mul(size_of::<T>()) > jemalloc::SLAB_CLASS_MAX {
             return self.record_miss();
         }
@@ -97,8 +99,9 @@ impl Defrag {
         *deque = vec.into();
     }
 
-    /// Offers an `Arc`'s allocation, and returns the value so that the caller can offer the
-    /// allocations inside it. Returns `None`, and moves nothing, if the value has other holders.
+    /// Moves an `Arc`'s allocation if its slab is sparse, and returns the value so that the caller
+    /// can defragment the allocations inside it. Returns `None`, and moves nothing, if the value
+    /// has other holders.
     pub fn arc<'a, T>(&mut self, arc: &'a mut Arc<T>) -> Option<&'a mut T> {
         if Arc::get_mut(arc).is_none() {
             self.record_miss();

@@ -25,7 +25,7 @@ use crate::types::compact::prefetch;
 /// allocator's metadata would cost another 1% of all memory.
 const SLAB: usize = 64 << 10;
 const WORD: usize = size_of::<u64>();
-/// The number of slabs that planning handles under one acquisition of the lock.
+/// The number of slabs handled per acquisition of the lock when draining starts or stops.
 const PLAN_BATCH: usize = 256;
 
 /// The layout of the slabs of one size class.
@@ -299,7 +299,8 @@ impl Slabs {
         for batch in candidates.chunks(PLAN_BATCH) {
             let mut slabs = self.0.lock();
             for &(_, slab) in batch {
-                // A slab that is no longer open may have been freed.
+                // Touch the slab only if it is still open: it may have been freed since it was
+                // listed.
                 if slabs.open.remove(&slab) {
                     slab.set_draining(true);
                     slabs.draining.insert(slab);

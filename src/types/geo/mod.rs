@@ -119,7 +119,8 @@ impl Shape {
     pub fn distance_inside(&self, centre: Point, point: Point) -> Option<f64> {
         match *self {
             Shape::Polygon(ref area) => area.holds(point).then(|| centre.distance(point)),
-            // No path is shorter than the difference in latitude. The margin covers rounding.
+            // Reject cheaply by the north-south distance, a lower bound on the real distance. The
+            // margin covers rounding.
             Shape::Circle { radius } if latitude_distance(centre, point) > radius * 1.001 + 1.0 => {
                 None
             }
@@ -215,14 +216,14 @@ fn squares_for(radius: f64, centre: Point, bounds: &cell::Area) -> (u32, [Cell; 
 fn smallest_squares(centre: Point, bounds: &cell::Area) -> (u32, [Cell; 9]) {
     let covers = |cells: &[Cell; 9]| {
         let [own, north, south, east, west, ..] = cells.map(Cell::area);
-        // A square at the edge of the map has its neighbour on the other side.
+        // At the map's edge the neighbour wraps around, so test the centre's own cell too.
         let reaches = |own: f64, next: f64, bound: f64| own >= bound || next >= bound;
         reaches(own.latitude.end, north.latitude.end, bounds.latitude.end)
             && reaches(own.longitude.end, east.longitude.end, bounds.longitude.end)
             && reaches(-own.latitude.start, -south.latitude.start, -bounds.latitude.start)
             && reaches(-own.longitude.start, -west.longitude.start, -bounds.longitude.start)
     };
-    // The centre of an area around a pole lies outside the map.
+    // The centre of a polygon around a pole can lie outside the map, so clamp its latitude.
     let latitude = centre.latitude.clamp(-85.0, 85.0);
     let centre = Point { latitude, ..centre };
     let squares = |step| (step, Cell::around(centre, step, LATITUDE_MAX).with_neighbours());
@@ -244,8 +245,8 @@ fn steps_for(radius: f64, latitude: f64) -> u32 {
         reach *= 2.0;
         step += 1;
     }
-    step -= 2; // twice the size: the centre may be anywhere in its square
-    // Towards the poles squares get narrower.
+    step -= 2; // Use larger cells, because the centre may be anywhere in its cell.
+    // Cells get narrower towards the poles, so lower the precision further there.
     step -= i32::from(latitude.abs() > 66.0) + i32::from(latitude.abs() > 80.0);
     step.clamp(1, STEP_MAX as i32) as u32
 }

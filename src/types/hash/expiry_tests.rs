@@ -226,7 +226,7 @@ proptest! {
     #[test]
     fn fields_expire_as_in_a_map_of_times(
         ops in vec(op(), 0..200),
-        // The hash stays narrow, becomes wide, becomes a table late, or becomes one early.
+        // The longest value decides if and when the hash outgrows a listpack and becomes a table.
         longest in prop::sample::select(vec![8, 100, 700, 9000]),
     ) {
         let limits = limits();

@@ -43,8 +43,8 @@ pub type Field<'a> = (ValueRef<'a>, ValueRef<'a>, Option<Millis>);
 #[derive(Clone)]
 pub struct Hash(PackOr<Big>);
 
-/// The number of random picks to try before falling back to counting the fields that are not
-/// hidden.
+/// The number of random picks that may hit hidden (expired) fields before `Hash::random` falls back
+/// to a linear walk.
 const LIVE_TRIES: usize = 100;
 
 /// The boxed form, for a hash that is too large for a pack.
@@ -235,7 +235,8 @@ impl Hash {
         removed
     }
 
-    /// Converts a big hash that has shrunk to a few fields to a wide pack.
+    /// Converts a big hash that has shrunk to a few fields back to a listpack, which is still
+    /// reported as "hashtable".
     #[inline]
     fn repack_if_tiny(&mut self) {
         match self.0.shape() {

@@ -21,7 +21,7 @@ use crate::types::{Needle, ValueRef};
 const TIME_BYTES: usize = 6;
 const HEADER: usize = TIME_BYTES + 1;
 
-/// An encoded entry of times.
+/// The bytes of the listpack entry that holds the expiry times.
 type Encoded = SmallVec<[u8; 256]>;
 
 /// A view of the entry that holds a packed hash's expiry times.
@@ -120,7 +120,7 @@ fn encode(times: impl Iterator<Item = Option<Millis>>) -> Option<Encoded> {
     Some(bytes)
 }
 
-/// Adds, replaces or removes the entry of times.
+/// Adds, replaces or removes the listpack entry that holds the expiry times.
 fn store(pack: &mut Pack, times: Option<Encoded>) {
     let list = Listpack::of(pack);
     let at = list.start();

@@ -135,7 +135,7 @@ proptest! {
     ) {
         let limits = limits(entries, value_bytes);
         let (mut hash, mut model) = (Hash::default(), BTreeMap::new());
-        // Redis' rule, applied to the operations so far.
+        // Whether Redis would still use a listpack after the operations so far.
         let mut packed = true;
         for op in ops {
             match op {

@@ -2,7 +2,8 @@
 //! index by time.
 //!
 //! An expiring field costs 6 bytes in front of its value and 12 in the index, which refers to the
-//! field by its hash and not by its name. The first expiry in a big hash moves only its own field.
+//! field by its hash and not by its name. Setting the first expiry in a big hash moves only that
+//! field; the existing table keeps the others.
 //!
 //! Removing a field takes a few cache misses. Fields that expire together are therefore first
 //! hidden, which only requires counting them, and then removed a few at a time.
@@ -104,7 +105,7 @@ impl Timed {
         self.lasting.heap_bytes() + self.expiring.heap_bytes() + self.index.len() * INDEX_KEY_BYTES
     }
 
-    /// Whether the hash has shrunk so far that a wide pack should replace it.
+    /// Whether the hash has shrunk so far that a listpack should replace it.
     pub fn is_tiny(&self) -> bool {
         self.hidden == 0
             && self.lasting.is_tiny()

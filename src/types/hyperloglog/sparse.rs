@@ -104,7 +104,7 @@ fn find(bytes: &[u8], index: usize) -> Result<(Run, usize), HllError> {
     Err(HllError::Corrupt)
 }
 
-/// Makes a register of the whole string `hll` at least `value`.
+/// Raises register `index` to at least `value`. `hll` includes the header.
 pub(super) fn raise(
     hll: &mut Vec<u8>,
     index: usize,
@@ -141,7 +141,7 @@ pub(super) fn raise(
 }
 
 fn encode(len: usize, value: u8) -> ([u8; 2], usize) {
-    let short = (len - 1) as u8; // truncated where the long form follows
+    let short = (len - 1) as u8; // The low byte; the two-byte form stores the high bits too.
     match value {
         0 if len <= SHORT_ZEROS => ([short, 0], 1),
         0 => ([0x40 | ((len - 1) >> 8) as u8, short], 2),

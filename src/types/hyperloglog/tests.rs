@@ -120,7 +120,7 @@ proptest! {
         to_dense(&mut dense).expect("valid");
         let mut model = Box::new([0; REGISTERS]);
         for (index, value) in raises {
-            // Both ends of the registers, where runs begin and end.
+            // Use the first and last 150 registers, to test the first and last runs.
             let index = if index < 150 { index } else { REGISTERS - 1 - (index - 150) };
             let raised = model[index] < value;
             model[index] = model[index].max(value);

@@ -17,8 +17,8 @@ use super::packed::{Form, Malformed, Pack};
 use super::{Collection, Defrag, Kind, Limits, Needle, ValueRef};
 use nodes::{Nodes, fits};
 
-/// The most elements and bytes of a forward listpack. The bytes are far below any node limit, so
-/// the missing back lengths do not change where a node ends.
+/// The most elements and bytes of a list that is kept as a forward listpack. The byte limit is far
+/// below any node size limit, so omitting back lengths does not change when a node is full.
 const FORWARD_ELEMENTS: usize = 16;
 const FORWARD_BYTES: usize = 1024;
 
@@ -285,7 +285,7 @@ impl List {
             let Some(left) = len.checked_sub(passed).filter(|&left| left > 0) else { return };
             let node = if end == End::Front { step } else { count - 1 - step };
             let list = Listpack::of(self.pack(node));
-            // A search from the end of a list mostly stops in the first node.
+            // Skip the prefilter for the first node searched, where most searches find a match.
             if step == 0 || list.may_contain(list.start(), needle) {
                 let goes_on = match end {
                     End::Front => each_equal(list.iter().take(left), needle, |distance| {

@@ -114,7 +114,7 @@ impl Nodes {
         self.len -= node.len as usize;
         self.pack_bytes -= node.heap_bytes();
         let result = change(Arc::make_mut(&mut node.pack));
-        node.len = Listpack::of(&node.pack).len() as u32; // bounded by a node's bytes
+        node.len = Listpack::of(&node.pack).len() as u32; // A node's size limit keeps this small.
         self.pack_bytes += node.heap_bytes();
         self.len += node.len as usize;
         result
@@ -362,7 +362,7 @@ impl Nodes {
 
 impl Node {
     fn new(pack: Pack) -> Node {
-        let len = Listpack::of(&pack).len() as u32; // bounded by a node's bytes
+        let len = Listpack::of(&pack).len() as u32; // A node's size limit keeps this small.
         Node { pack: Arc::new(pack), len }
     }
 

@@ -50,7 +50,7 @@ fn a_list_is_one_listpack_until_a_node_is_full() {
     assert!(list.heap_bytes() <= 2560);
 }
 
-/// An element of any size takes a node of its own.
+/// An element that exceeds the node size limit gets a node of its own.
 #[test]
 fn long_elements_stand_alone() {
     let limits = limits(-1);

@@ -13,7 +13,7 @@ use crate::base::simd::vectorized;
 const HEADER: usize = 8;
 /// A search ends by comparing this many integers at once.
 const LANES: usize = 32;
-/// Redis refuses to let an intset grow further.
+/// The maximum number of integers in an intset, as in Redis.
 pub const MAX_COUNT: usize = 1 << 30;
 
 /// A read-only view of an intset.

@@ -44,7 +44,7 @@ const GROWING_MAX: usize = 8192;
 /// further apart where a move copies more. A growing pack doubles once it is no longer tiny.
 #[inline]
 fn block_bytes(form: Form, total: usize) -> usize {
-    // The steps are powers of two.
+    // Rounding up with a mask works because every step is a power of two.
     let round = |step: usize| (total + step - 1) & !(step - 1);
     match total {
         0..=256 if form == Form::Growing => round(32),
@@ -92,7 +92,7 @@ impl Pack {
         Pack(NonNull::from(&EMPTY.0[1]).cast()).tagged(Form::Listpack)
     }
 
-    /// As `empty_listpack`, growing.
+    /// As `empty_listpack`, in the form `Form::Growing`.
     #[must_use]
     pub fn growing_listpack() -> Pack {
         Pack::empty_listpack().tagged(Form::Growing)

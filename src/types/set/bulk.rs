@@ -12,7 +12,7 @@ impl Set {
     /// would give.
     #[must_use]
     pub fn from_distinct(members: &[ValueRef<'_>], limits: &Limits) -> Set {
-        // The leading integers would be in an intset, which sorts them.
+        // Sort the leading integers: inserted one by one, they would start out in a sorted intset.
         let intset_max = limits.set_intset_entries.min(intset::MAX_COUNT);
         let leading = members.iter().take(intset_max + 1).map_while(ValueRef::as_i64);
         let mut integers: Vec<i64> = leading.take_while(|_| intset_max > 0).collect();

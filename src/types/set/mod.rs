@@ -339,7 +339,7 @@ impl Set {
     }
 }
 
-/// The members of a tiny table as a wide pack.
+/// Copies a table's members into a listpack that is still reported as "hashtable".
 #[cold]
 fn repack(table: &Table) -> Pack {
     let members: Vec<_> = table.iter().map(|(member, _)| ValueRef::of(member)).collect();

@@ -6,7 +6,7 @@
 //!
 //! # Invariants (asserted by [`SortedMap::check`])
 //! - No chunk is empty or has more than [`CHUNK_MAX`] entries; keys ascend over all of them.
-//! - A chunk's bound is no greater than its keys, and greater than those of the chunk before.
+//! - Except for the first chunk, a bound is at most its chunk's keys and above all earlier keys.
 //! - `len` counts the entries.
 
 use std::borrow::Borrow;
@@ -150,7 +150,7 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
                     (chunk, at) = (chunk + 1, at - CHUNK_MAX / 2);
                 }
             }
-            // Many maps never have a second entry.
+            // Allocate little for the first entry, because many maps never get a second one.
             None => {
                 self.chunks.reserve_exact(1);
                 self.chunks
@@ -330,7 +330,7 @@ const fn first_capacity<T>() -> usize {
     if size_of::<T>() <= 64 { 4 } else { 1 }
 }
 
-/// Halves the capacity of a vector that is at most a quarter full.
+/// Shrinks a vector that is at most a quarter full to a capacity of twice its length.
 #[inline]
 fn shrink<T>(vec: &mut Vec<T>) {
     /// Less capacity than this is not worth a reallocation.
@@ -340,8 +340,7 @@ fn shrink<T>(vec: &mut Vec<T>) {
     }
 }
 
-/// Lowers a chunk's bound to its first key. The first chunk may hold keys below its bound until
-/// another chunk follows it.
+/// Lowers a chunk's bound to its first key. Only the first chunk can hold keys below its bound.
 fn lower<K: Ord + Clone, V>(bound: &mut K, entries: &[(K, V)]) {
     if entries[0].0 < *bound {
         *bound = entries[0].0.clone();

@@ -18,7 +18,7 @@ pub(super) struct ClaimOrder {
     sequence: u64,
     /// Released entries by sequence number.
     released: SortedMap<u64, StreamId>,
-    /// Present while there are released entries.
+    /// Makes `any_extended` true while there are released entries.
     token: Option<Token>,
     /// Owned entries by delivery time and tie-breaker. Built by the first CLAIM.
     delivered: Option<SortedMap<(u64, u32, StreamId), ()>>,

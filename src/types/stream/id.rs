@@ -102,9 +102,9 @@ impl fmt::Display for StreamId {
 pub struct Ids {
     /// The greatest id ever; new ones are greater.
     pub last: StreamId,
-    /// The first live entry's; 0-0 if there is none.
+    /// The ID of the first live entry; 0-0 if there is none.
     pub first: StreamId,
-    /// The greatest that was deleted on its own (not trimmed).
+    /// The greatest ID that was deleted individually, as by XDEL, rather than trimmed.
     pub max_deleted: StreamId,
     /// How many entries were ever added.
     pub entries_added: u64,

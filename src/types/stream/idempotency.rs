@@ -20,8 +20,8 @@ use crate::types::sorted::SortedMap;
 
 /// The approximate size of a producer in the two maps that index it, without its name.
 const PRODUCER_BYTES: usize = 64;
-/// Active expiry leaves expired records to XADD for this long, so that it seldom visits a busy
-/// stream's slot.
+/// How long active expiry waits after a record has expired. On a busy stream XADD frees the record
+/// first, so active expiry seldom has to visit the stream.
 const CLEANUP_DELAY_MS: u64 = 1000;
 
 /// How many records a stream keeps, and for how long.
@@ -236,7 +236,8 @@ pub fn content_id(fields: Added<'_>) -> [u8; 16] {
     (u128::from(high) << 64 | u128::from(low)).to_le_bytes()
 }
 
-/// XXH3-128 of the concatenated parts. The streaming state is slow to set up for short input.
+/// XXH3-128 of the concatenated parts. Short input is hashed in one call, because the streaming
+/// hasher is slow to set up.
 fn hash_parts(parts: [&[u8]; 3]) -> u128 {
     if parts.iter().map(|part| part.len()).sum::<usize>() <= 256 {
         return xxh3_128(&parts.concat());

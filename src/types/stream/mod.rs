@@ -43,9 +43,9 @@ const GROUP_BYTES: usize = 200;
 /// A stream, one word wide.
 ///
 /// # Invariants (asserted by [`Stream::check`])
-/// - Every node has a live entry; live entries ascend over all nodes, none is past `last_id`.
-///   A deleted entry may be past later ones, because XSETID can lower the last id.
-/// - `len` counts the live entries and `first_id` is the first one's, 0-0 if there is none.
+/// - Every node has a live entry; live entries ascend over all nodes, none is past `ids.last`.
+///   A deleted entry may have a higher id than later ones, because XSETID can lower the last id.
+/// - `len` counts the live entries and `ids.first` is the first one's id, 0-0 if there is none.
 /// - `bytes` is the size of the nodes, the groups and the idempotency state.
 #[derive(Clone, Default)]
 pub struct Stream(Box<Inner>);
@@ -77,7 +77,7 @@ impl Collection for Stream {
         self.0.len
     }
 
-    /// The size of the tree nodes is estimated.
+    /// The sizes of the maps that index the nodes, groups and producers are estimates.
     fn heap_bytes(&self) -> usize {
         allocated(size_of::<Inner>())
             + self.0.bytes
@@ -185,7 +185,7 @@ impl Stream {
             return false;
         };
         inner.delete(node_id, &[at]);
-        // The last node's deleted entries count toward its limits, as in Redis.
+        // Do not purge the last node: as in Redis, its deleted entries count toward its limits.
         if inner.nodes.last().is_some_and(|(&last, _)| last > node_id) {
             inner.purge(node_id);
         }
@@ -333,7 +333,7 @@ impl Stream {
     /// Frees the expired idempotency records of a few producers. Returns how many records it freed.
     #[inline]
     pub fn expire_records(&mut self, now: Millis) -> usize {
-        /// More than one, because an XADD may add a producer.
+        /// The most producers per call. Each XADD may add one, so this must exceed one to catch up.
         const PRODUCERS: usize = 8;
         let mut freed = 0;
         if let Some(limits) = self.idempotency().map(Idempotency::limits) {
@@ -420,7 +420,7 @@ impl Inner {
         let before = last.heap_bytes();
         match room {
             Some(node) => node::append(Arc::make_mut(last), node, id, fields),
-            // A shared node is not copied just to shrink it, which wastes a little space.
+            // Shrink the full node, unless a clone shares it: the space is not worth a copy.
             None => Arc::get_mut(last).into_iter().for_each(Pack::seal),
         }
         self.bytes = self.bytes - before + last.heap_bytes();

@@ -17,7 +17,7 @@ use crate::types::{Limits, ValueRef};
 
 const DELETED: i64 = 1;
 const SAME_FIELDS: i64 = 2;
-/// Elements of an entry besides its fields and values.
+/// The listpack elements of an entry besides its fields, its values and its trailing count.
 const OVERHEAD_SAME: usize = 3;
 const OVERHEAD_OTHER: usize = 4;
 /// Fewer bytes of deleted entries than this are not worth rewriting a node.
@@ -245,7 +245,7 @@ fn int(list: Listpack<'_>, at: &mut usize) -> Option<i64> {
     value.as_i64()
 }
 
-/// A master entry before anything is added.
+/// The master entry of a new, empty node.
 struct Master<'a>(Added<'a>);
 
 /// Fields and values as a command has them.
@@ -273,7 +273,7 @@ impl Values for Live<'_> {
     }
 }
 
-/// An entry before it is added.
+/// A new entry to encode, with its id as a difference from the node's id.
 struct Line<'a> {
     ms: i64,
     seq: i64,
@@ -356,7 +356,7 @@ fn validate(id: StreamId, bytes: &[u8]) -> Result<(usize, Option<StreamId>), Mal
             return Err(Malformed);
         }
         at = place.next;
-        // A deleted entry may be past later ones: XSETID can lower the last id.
+        // Only live entries must ascend: XSETID can lower the last id below a deleted entry's id.
         last = Some(place.id).filter(|_| !place.deleted).or(last);
         live += usize::from(!place.deleted);
         deleted += usize::from(place.deleted);

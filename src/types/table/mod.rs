@@ -133,8 +133,8 @@ impl Table {
         self.segment_bytes + self.directory_bytes
     }
 
-    /// Whether the table has shrunk so far that a wide pack should replace it. The limits are well
-    /// below those of a wide pack, so that a collection does not alternate between the two.
+    /// Whether the table has shrunk so far that a listpack should replace it. The limits are well
+    /// below those of `Form::Wide`, so that a collection does not alternate between the two.
     #[inline]
     #[must_use]
     pub fn is_tiny(&self) -> bool {
@@ -272,7 +272,8 @@ impl Table {
         self.segment_bytes = self.segment_bytes - before + after;
         if removed {
             self.len -= 1;
-            // A merge may enable the next one, and no later removal reaches an empty segment.
+            // Merge repeatedly: the next buddy may be empty, and then no removal from it would ever
+            // trigger the merge.
             while sparse && self.merge(self.home(hash)) {}
         }
         removed

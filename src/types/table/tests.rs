@@ -217,7 +217,8 @@ fn defragmentation_moves_every_unshared_allocation_in_short_steps() {
 
 #[test]
 fn a_table_shrinks_with_its_elements() {
-    // Value length, and the heap bytes allowed per element (16 and 309 of them are in the arena).
+    // Each case is a value length and the heap bytes allowed per element. The element itself takes
+    // 16 or 309 bytes in the arena.
     for (value, most) in [(8, 50), (300, 520)] {
         let mut table = filled(20_000, &vec![7; value]);
         for number in 0..19_900_u32 {
@@ -229,7 +230,8 @@ fn a_table_shrinks_with_its_elements() {
     }
 }
 
-/// No removal follows in a segment that has become empty, so one removal must merge them all.
+/// An empty segment sees no further removal that could trigger a merge, so a removal from the last
+/// occupied segment must merge all of them.
 #[test]
 fn segments_merge_after_removals_in_scan_order() {
     let mut table = filled(20_000, b"");

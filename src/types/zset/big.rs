@@ -8,8 +8,8 @@ use crate::types::resume::each_part;
 use crate::types::table::Table;
 use crate::types::{Defrag, ValueRef};
 
-/// Longer members are shared, and shorter ones are stored twice. A shared string with its two
-/// pointers has about 30 bytes of overhead, which is less than a second copy from this length on.
+/// The longest member that is stored twice, in the table and in the tree. They share a longer one,
+/// for which a second copy would cost more than the roughly 30 bytes of overhead of sharing.
 pub(super) const SHORT_MAX: usize = 48;
 
 #[derive(Clone)]
@@ -49,7 +49,7 @@ impl Big {
         Some(score)
     }
 
-    /// The members of a tiny set as a wide pack, which keeps the sign of a zero score.
+    /// Copies the set into a listpack of `Form::Wide`. A score of -0 keeps its sign.
     #[cold]
     pub fn repack(&self) -> Pack {
         let mut pack = Pack::empty_listpack();

@@ -87,7 +87,8 @@ impl Elements {
         self.entries().map(|(score, member)| (member, score))
     }
 
-    /// Sorts the members. The stable sort merges the ordered runs that the sources leave.
+    /// Sorts by score, then member. The stable sort is fast on input that consists of sorted runs,
+    /// such as the members of several sorted sets.
     fn sort(&mut self) {
         let bytes = &self.bytes;
         self.elements.sort_by(|one, other| match one.score.partial_cmp(&other.score) {
@@ -114,7 +115,8 @@ impl Elements {
     /// The sorted set that inserting these distinct members one by one would give.
     #[must_use]
     pub fn into_zset(mut self, limits: &Limits) -> Zset {
-        // The members that would be inserted into a listpack lose the sign of a zero score.
+        // Inserted one by one, the first members would go into a listpack, which stores -0 as 0.
+        // Adding 0.0 has the same effect.
         let packed = self.elements.iter_mut().take(limits.zset.entries);
         for element in packed.take_while(|it| it.end - it.start <= limits.zset.value_bytes) {
             element.score += 0.0;

@@ -144,7 +144,7 @@ impl<const INLINE: usize> Inner<INLINE> {
         inner
     }
 
-    /// The same children as a root, or as a node below it.
+    /// Moves the children to a node with another inline capacity, to make or demote a root.
     pub fn convert<const OTHER: usize>(self) -> Inner<OTHER> {
         Inner {
             scores: self.scores.into_iter().collect(),
@@ -204,8 +204,8 @@ impl<const INLINE: usize> Inner<INLINE> {
         (self.scores[index], &self.below[index].0)
     }
 
-    /// The child that contains the first entry for which `before` is false, if there is such an
-    /// entry.
+    /// The last child whose separator satisfies `before`, or else the first child. The first entry
+    /// for which `before` is false is in that child or directly after it.
     #[inline]
     pub fn child_where(&self, mut before: impl FnMut(Entry<'_>) -> bool) -> usize {
         let (mut low, mut high) = (1, self.len());

@@ -122,7 +122,7 @@ impl Leaf {
 
     /// Changes the long-member index of the entry at `at`.
     fn rename(&mut self, at: usize, index: u8) {
-        // The body is what follows the pack's own four bytes.
+        // Subtract 4, because `body_mut` starts after the pack's length field.
         self.pack.body_mut()[at + size_of::<f64>() + 1 - 4] = index;
     }
 

@@ -38,8 +38,8 @@ impl LexBound<'_> {
     }
 }
 
-/// The ranks between two bounds in a packed sorted set. The range starts at the first member within
-/// the nearer bound, and stops at the first member beyond the other.
+/// The ranks between two bounds in a packed sorted set. A forward search starts at the first member
+/// that satisfies `min`, and stops at the first one beyond `max`. A backward search mirrors that.
 pub(super) fn ranks(
     pack: &Pack,
     min: LexBound<'_>,

@@ -124,7 +124,7 @@ impl<'a> Back<'a> {
 
     fn enter(&mut self, leaf: &'a Leaf) {
         self.leaf = leaf;
-        self.offsets.extend(leaf::offsets(leaf).map(|at| at as u32)); // a pack's length fits
+        self.offsets.extend(leaf::offsets(leaf).map(|at| at as u32)); // A pack is below 2 GiB.
     }
 
     /// The previous entry; the caller knows that there is one.

@@ -31,7 +31,8 @@ pub const LINE_BYTES: u64 = 64;
 /// The maximum length of a seal.
 pub const SEAL_MAX: u64 = 64;
 const MARK: &[u8] = b"#SEAL:";
-/// How far back to search for the latest seal: just over twice the largest preallocation.
+/// The most bytes after the latest valid seal that can be padding or a torn write: just over twice
+/// the largest preallocation.
 const LOOK_BYTES: u64 = 129 * 1024 * 1024;
 
 /// A checksum record: the length and CRC-64 of the bytes since the previous one.
@@ -198,7 +199,7 @@ pub fn ending<F: Read + Seek>(file: &mut F, size: u64) -> Result<Option<Ending>,
     }
 }
 
-/// Reads a file from `start` to its end.
+/// Reads a file from `start` to its end, but at most `LOOK_BYTES`.
 fn read_from<F: Read + Seek>(file: &mut F, start: u64) -> io::Result<Vec<u8>> {
     file.seek(SeekFrom::Start(start))?;
     let mut bytes = Vec::new();

@@ -348,11 +348,11 @@ enum Damage {
     Set(u8),
     Flip(u8),
     Insert(u8),
-    /// A length of 32 or 64 bits.
+    /// Replaces a byte with an encoded length of 32 or 64 bits.
     Claim(u64),
     Remove,
     Cut,
-    /// Another type.
+    /// Replaces the type byte.
     Retype(u8),
 }
 
@@ -530,7 +530,7 @@ fn expiring_fields_are_read_as_valkey_writes_them() {
 #[test]
 fn a_score_of_minus_zero_keeps_its_sign_in_a_large_set() {
     let limits = limits(512);
-    // Both sides of the limits of a bulk build, by count and by bytes.
+    // The sizes lie on both sides of the bulk build's limits on member count and bytes.
     for (count, width) in [(200, 1), (300, 1), (301, 1), (200, 150), (201, 150)] {
         let mut elements = crate::types::zset::Elements::default();
         (0..count).for_each(|n| elements.push(format!("{n:0width$}").as_bytes(), -0.0));

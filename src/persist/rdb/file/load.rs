@@ -89,7 +89,7 @@ pub trait Sink {
     /// The keys that follow belong to this database.
     fn database(&mut self, _db: u8) {}
 
-    /// The key that is read next, and the byte of its value's type.
+    /// Receives a key's name and type byte before its value is read.
     fn reading(&mut self, _key: &[u8], _value_type: u8) {}
 
     /// Called periodically with the number of bytes read.
@@ -372,7 +372,8 @@ impl<R: Read> FileReader<'_, R> {
     }
 }
 
-/// A time before 1970 becomes 1970: both are in the past.
+/// Converts a signed Unix time in milliseconds. A negative time becomes 0, which is also in the
+/// past.
 fn millis(at: i64) -> Millis {
     Millis(u64::try_from(at).unwrap_or(0))
 }

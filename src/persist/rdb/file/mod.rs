@@ -44,7 +44,7 @@ mod opcode {
     pub const KEY_META: u8 = 243;
     /// In files of Valkey, a slot import in progress: its name and its slot ranges.
     pub const SLOT_IMPORT: u8 = 243;
-    /// Three lengths: a hint.
+    /// A sizing hint: a slot, its number of keys, and its number of keys that expire.
     pub const SLOT_INFO: u8 = 244;
     /// A library's source.
     pub const FUNCTION: u8 = 245;

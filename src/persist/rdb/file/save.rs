@@ -180,7 +180,7 @@ impl<W: Write> FileWriter<W> {
         &mut self.out
     }
 
-    /// Writes end and checksum.
+    /// Writes the end marker and the checksum, and returns the underlying writer.
     pub fn finish(self) -> io::Result<W> {
         self.finish_for(&RequiredVersion::default())
     }

@@ -10,7 +10,7 @@ use crate::persist::rdb::object::ValueType;
 use crate::persist::rdb::stream::Layout;
 use crate::persist::rdb::{Dialect, Fault, RdbError, Reader, special};
 
-/// Bytes of an entry's id, and of a time.
+/// The sizes of a stream entry ID and of a timestamp.
 const ID_BYTES: u64 = 16;
 const TIME_BYTES: u64 = 8;
 
@@ -43,7 +43,7 @@ pub(super) fn pass<R: Read>(value_type: u8, reader: &mut Reader<R>) -> Result<()
     Err(error.unwrap_or_else(|| reader.error(Fault::Malformed("value"))))
 }
 
-/// The input to skim. `None` means that it has ended.
+/// The input to skim. Its methods return `None` if the bytes cannot be read.
 trait Source {
     fn skip(&mut self, count: u64) -> Option<()>;
     fn array<const N: usize>(&mut self) -> Option<[u8; N]>;

@@ -149,7 +149,7 @@ fn hex(text: &str) -> Vec<u8> {
     digits.chunks(2).map(byte).collect()
 }
 
-/// What redis-server 7.0.15 saved: two databases, an expiry.
+/// A file that redis-server 7.0.15 saved, with two databases and one expiring key.
 const FROM_REDIS: &str = "524544495330303130
     fa0972656469732d76657206372e302e3135 fa0a72656469732d62697473c040
     fa056374696d65c287bd006b fa08757365642d6d656dc238bc1400 fa08616f662d62617365c000

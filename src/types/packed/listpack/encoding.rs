@@ -80,7 +80,7 @@ impl Head {
             0..0x80 => old[0] < 0x80,
             0xc0..0xe0 => (0xc0..0xe0).contains(&old[0]),
             width @ 0xf1.. => old[0] == width,
-            _ => old.starts_with(self.bytes()), // the length of a string
+            _ => old.starts_with(self.bytes()), // A string's header encodes its length.
         }
     }
 }
@@ -108,7 +108,8 @@ impl BackLength {
     }
 }
 
-/// The format's limits are one short of what 7-bit groups could hold.
+/// The bytes that the back length of an entry of `size` bytes takes. As in Redis, each limit after
+/// the first is one less than its 7-bit groups could hold.
 #[inline]
 pub(super) fn back_length_size(size: usize) -> usize {
     match size {

@@ -109,7 +109,7 @@ pub(super) fn write(writer: &mut Writer<'_>, value: ValueRef<'_>) {
     writer.put(body(value));
 }
 
-/// As [`super::append`], without the count. Returns the number of new entries.
+/// As [`super::append`], but does not update the header's count. Returns the number of new entries.
 pub(super) fn append(pack: &mut Pack, values: &(impl Values + ?Sized)) -> usize {
     let mut measure = Forward(Measure::default());
     values.visit(&mut measure);

@@ -35,7 +35,7 @@ const HEADER: usize = 6;
 const END: u8 = 0xff;
 /// The count field's value for an unknown count.
 const UNCOUNTED: usize = 0xffff;
-/// Redis refuses to let a listpack grow further.
+/// The maximum size of a listpack, as in Redis.
 pub const MAX_BYTES: usize = 1 << 30;
 
 /// A read-only view of a listpack's bytes.
@@ -246,7 +246,7 @@ pub struct Iter<'a> {
 }
 
 impl Iter<'_> {
-    /// Where the entry that comes next from the front is.
+    /// The offset of the entry that `next` returns.
     #[must_use]
     pub fn at(&self) -> usize {
         self.front

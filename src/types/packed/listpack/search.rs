@@ -7,7 +7,7 @@ use super::Listpack;
 use crate::base::simd::vectorized;
 use crate::types::{Needle, ValueRef};
 
-/// Fewer bytes than this are walked faster than they are filtered.
+/// Below this many bytes the filter is skipped, because walking the entries is faster.
 const FILTERED_MIN: usize = 256;
 /// The number of offsets that one step tests.
 const LANES: usize = 64;
@@ -27,7 +27,8 @@ impl Listpack<'_> {
     }
 }
 
-/// The offsets in a needle that are compared. Names mostly differ at their ends.
+/// The offsets of the needle's bytes that the filter compares. Four are at the end, where field and
+/// member names usually differ.
 fn probes(len: usize) -> [usize; 6] {
     let from_end = |distance| len.saturating_sub(distance);
     [0, len / 2, from_end(4), from_end(3), from_end(2), from_end(1)]

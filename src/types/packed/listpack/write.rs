@@ -134,7 +134,7 @@ pub fn remove(pack: &mut Pack, at: usize, count: usize) -> usize {
 fn splice(pack: &mut Pack, at: usize, removed: (usize, usize), values: &[ValueRef<'_>]) {
     let list = Listpack::of(pack);
     let (counted, is_forward) = (list.count_field(), list.is_forward());
-    // An entry has at most 10 bytes besides those of a short string.
+    // Besides its string bytes, an entry takes at most 10 bytes for header and back length.
     let bytes_max = values.iter().map(|&value| body(value).len() + 10).sum::<usize>();
     if bytes_max <= STACK_BYTES {
         let mut writer = Writer { bytes: &mut [0; STACK_BYTES], at: 0 };

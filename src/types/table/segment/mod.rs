@@ -19,11 +19,12 @@ pub(super) use chain::{Chain, Elements};
 
 /// A segment splits beyond this count, which bounds the cost of one insertion.
 const COUNT_MAX: usize = 1024;
-/// The bits of an out-of-line slot number: each element may have two, and a replacement adds none.
+/// The bits of an out-of-line slot number. An element uses at most two slots, for key and value,
+/// and freed slots are reused.
 pub(super) const SLOT_BITS: u32 = (2 * COUNT_MAX).ilog2();
 /// Below this count, a removal checks whether the segment can merge with its buddy.
 pub(super) const MERGE_COUNT: usize = COUNT_MAX / 8;
-/// Links are 16 bits wide, and one value is reserved for the end of a chain.
+/// The maximum size of an arena. Links are 16 bits wide, and one value marks the end of a chain.
 const ARENA_MAX: usize = u16::MAX as usize - 1;
 /// Longer keys and values are stored out of line, so an arena holds at least 80 elements. From
 /// about this size, a separate block wastes less memory than an arena, which is never full.
@@ -67,7 +68,7 @@ pub(super) struct Segment {
 /// A key's position. It is valid until the segment changes.
 #[derive(Clone, Copy)]
 pub(super) struct Found {
-    /// The link that leads to it; 0 = the bucket's head.
+    /// The link to the previous element of the chain, or 0 if the key is the first.
     before: u16,
     at: usize,
 }
@@ -149,7 +150,7 @@ impl Segment {
     #[inline]
     fn prefetch_element(&self, at: usize) {
         let first = &raw const self.arena[at];
-        // The arena is smaller than 64 KiB.
+        // The cast is lossless: the arena is smaller than 64 KiB.
         let usual = self.arena.len() as u32 / self.count.max(1);
         let last = first.wrapping_add(usual.min(PREFETCHED_BYTES) as usize);
         prefetch(first);
@@ -183,7 +184,8 @@ impl Segment {
             self.rebuild(self.heads.len() * 3 / 2, size, hasher);
         }
         self.append(hash, key, value);
-        // `make_room` compacts only a full arena, which shorter replacement values fill slowly.
+        // Compact here too: `make_room` does so only when the arena is full, which takes long if
+        // values are replaced by shorter ones.
         if self.garbage >= GARBAGE_MIN && self.garbage * 2 >= self.arena.len() {
             self.compact(hasher);
         }
@@ -355,7 +357,7 @@ impl Segment {
     /// Moves every element to one of `targets`, which `choose` picks by its hash.
     fn pour(self, hasher: &KeyHasher, targets: &mut [Segment], choose: impl Fn(u64) -> usize) {
         let Segment { heads, arena, mut larges, .. } = self;
-        // The chains visit the arena in no order, so each element would be a cache miss.
+        // Prefetch the whole arena: the chains jump around in it, and would miss the cache.
         arena.iter().step_by(64).for_each(|byte| prefetch(byte));
         for head in heads {
             let mut link = head;
