@@ -112,8 +112,9 @@ fn main() -> ExitCode {
     };
     let is_server = matches!(command, Command::Server { .. } | Command::Sentinel { .. });
     if !is_server && !matches!(command, Command::Cluster(_) | Command::Top(_)) {
-        // A tool ends quietly when its reader, such as `head`, has gone. The cluster tool must not
-        // be killed in the middle of a change, nor `top` by a dead node, so they handle EPIPE.
+        // Restore the default SIGPIPE action, so that a tool exits quietly when its reader, such as
+        // `head`, has gone. `cluster` and `top` handle EPIPE instead: the signal could kill
+        // `cluster` in the middle of a change, and `top` when it writes to a dead node.
         sigpipe::reset();
     }
     server::set_console_collector(redpoll::tools::cluster::overview::collect_for_console);

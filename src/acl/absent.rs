@@ -1,7 +1,8 @@
 //! Commands and categories of Redis, Valkey and their modules that redpoll lacks. Users files and
 //! `rename-command` lines of those servers name them; a misspelled name is still an error.
 
-/// The command table is searched first. The names from `eval` on are absent only in a sentinel.
+/// Command names that are accepted even if the command table lacks them. The table is searched
+/// first, so the names that redpoll implements, such as `eval`, matter only in a sentinel.
 const COMMANDS: &str = "\
     client|import-source trimslots xcfgset xidmprecord xnack \
     arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget \

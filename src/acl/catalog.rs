@@ -69,7 +69,8 @@ impl Catalog {
         self.by_name.get(std::str::from_utf8(&name).ok()?).copied()
     }
 
-    /// Whether `name` is a command that another server has and redpoll lacks.
+    /// Whether `name` is on the list of other servers' commands. The caller must search the command
+    /// table first, because redpoll implements some of them.
     #[must_use]
     pub fn is_absent(name: &[u8]) -> bool {
         absent::is_command(name)

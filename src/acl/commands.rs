@@ -127,8 +127,8 @@ impl Commands {
     }
 
     /// Rules that allow exactly these commands: the summary that Redis 7.0 would list. The rules
-    /// are listed as given if the summary would lose one about an absent command, or would name a
-    /// newer command, which Redis 7.0 could not read.
+    /// are listed as given instead if one names a command or category that this server lacks, or if
+    /// the summary would name a command that Redis 7.0 does not know.
     pub(super) fn describe(&self, catalog: &Catalog) -> Vec<u8> {
         let has_absent = self.rules.iter().any(|rule| rule.is_absent);
         if !has_absent && let Some(summary) = self.summarize(catalog) {

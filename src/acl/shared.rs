@@ -4,7 +4,8 @@ use super::{Catalog, DEFAULT_USER, NewUsers, User, Users};
 use crate::config::Settings;
 use crate::config::shared::UserEntries;
 
-/// The user as whom this node replicates and migrates slots. It cannot be shared.
+/// The user as which this node replicates and migrates slots. The shared configuration cannot
+/// contain this user.
 #[must_use]
 pub fn replication_user(settings: &Settings) -> &[u8] {
     let logs_in = settings.masterauth.as_ref().is_some_and(|it| !it.is_empty());
@@ -12,8 +13,9 @@ pub fn replication_user(settings: &Settings) -> &[u8] {
 }
 
 impl Users {
-    /// Returns the table with the entries applied, and the names of those that this node cannot
-    /// parse. Such a user is disabled and has no permissions, because its entry may revoke some.
+    /// Returns the table with the entries applied, and the names of the entries that this node
+    /// cannot parse. Such a user is disabled and loses all permissions, because the unreadable
+    /// entry may have revoked some of them.
     #[must_use]
     pub fn with_entries(&self, entries: &UserEntries, catalog: &Catalog) -> (Users, Vec<String>) {
         let (mut users, mut invalid) = (self.clone(), Vec::new());

@@ -141,7 +141,7 @@ impl User {
     }
 
     /// # Errors
-    /// The greatest reason for a denial, if no selector allows the request.
+    /// If no selector allows the request: the greatest of their denials, in the order of `Denied`.
     pub fn check(&self, required: &RequiredPermissions<'_>) -> Result<(), Denied> {
         let mut denied = Denied::Database(None);
         for selector in self.all_selectors() {

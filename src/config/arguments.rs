@@ -72,7 +72,8 @@ impl Arguments {
             }
             if let Some(arg) = value {
                 sorted.overrides.push(b' ');
-                // The sentinel recognizes a password line by its unquoted directive.
+                // Quote a sentinel's arguments only if needed: it recognizes a password line only
+                // if the directive, such as `auth-pass`, is unquoted.
                 let quote = if is_sentinel { tokens::quote_if_needed } else { tokens::quote };
                 sorted.overrides.extend(quote(arg));
                 if is_secret {

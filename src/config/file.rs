@@ -219,7 +219,8 @@ impl Reader<'_, '_> {
         }
         let path = || String::from_utf8_lossy(pattern).into_owned();
         let mut parts = (self.open)(pattern);
-        // Redis changes its directory as soon as it reads `dir`, so its files may rely on that.
+        // If a relative path is not found, try it under `dir`. Redis changes its working directory
+        // as soon as it reads `dir`, and files written for Redis may rely on that.
         let dir = &self.loaded.settings.dir;
         let is_missing = parts.as_ref().map_or(true, Vec::is_empty);
         if is_missing && !pattern.starts_with(b"/") && dir != b"." {

@@ -6,7 +6,7 @@ use super::merge::decode;
 use crate::commands::server::info::human_bytes;
 use crate::resp::Encoder;
 
-/// The fields that would reveal the cluster.
+/// The fields that would reveal the cluster, with the values that the gateway reports instead.
 const FIXED: &[(&str, &str)] = &[
     ("redis_mode", "standalone"),
     ("server_mode", "standalone"),

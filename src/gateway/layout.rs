@@ -9,7 +9,7 @@ use crate::cluster::view::ViewNode;
 #[derive(Debug)]
 pub(crate) struct Layout {
     pub view: Arc<ClusterView>,
-    /// The primaries with slots, in the order of their lowest slots, and those slots.
+    /// Each primary that has slots, with its lowest slot. Sorted by that slot.
     pub(super) primaries: Vec<(NodeId, Slot)>,
     /// Increases whenever a slot changes its owner.
     pub(super) slots_version: u64,
@@ -39,7 +39,7 @@ impl Layout {
         self.view.owner(slot).map(|index| self.view.node(index))
     }
 
-    /// The first primary.
+    /// The first primary: the owner of the lowest assigned slot.
     #[inline]
     pub(super) fn first(&self) -> Option<&ViewNode> {
         self.owner(self.primaries.first()?.1)

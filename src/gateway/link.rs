@@ -45,12 +45,12 @@ pub(super) enum Event<'a> {
     Refused(usize, &'a [u8]),
 }
 
-/// A reply that the node owes.
+/// A reply that is expected from the node.
 #[derive(Debug)]
 enum Awaited {
-    /// That of a PEER command.
+    /// The reply to a PEER command.
     Peer,
-    /// That of MULTI or of a queued command.
+    /// The reply to MULTI or to a queued command.
     Queued,
     Part(u32),
 }
@@ -147,8 +147,9 @@ impl<T: Default> Link<T> {
         ]);
     }
 
-    /// Lifts the fence, unless the node has rejected the client's state: requests could then run in
-    /// the wrong database.
+    /// Sends PEER RESUME if the session is fenced, that is, refuses all requests since an earlier
+    /// refusal. A session that has rejected the client's state stays fenced, because requests could
+    /// otherwise run in the wrong database.
     #[inline]
     fn resume(&mut self) {
         if self.is_fenced && !self.is_rejected() {
@@ -231,7 +232,8 @@ impl<T: Default> Link<T> {
         Ok(None)
     }
 
-    /// Replaces the last frame of a part that has not run with the original cause.
+    /// The frame to report for a part that has not run. `last` is the part's final reply; if an
+    /// earlier error or refusal caused it, that cause is reported instead.
     #[cold]
     fn explain(&mut self, last: &[u8]) -> Vec<u8> {
         let failure = std::mem::take(&mut self.failure);
@@ -250,7 +252,7 @@ fn digit(is_set: bool) -> &'static [u8] {
     if is_set { b"1" } else { b"0" }
 }
 
-/// The start of a frame whose rest has not arrived.
+/// Splits a node's byte stream into frames, and buffers an incomplete frame until its rest arrives.
 #[derive(Debug, Default)]
 pub(super) struct Framer {
     partial: Vec<u8>,

@@ -15,7 +15,8 @@ pub(super) fn first_error(frames: &[Vec<u8>]) -> Option<&Vec<u8>> {
 pub(super) fn merge(how: Merge, frames: &[Vec<u8>], out: &mut Encoder) {
     let is_nil = |frame: &&Vec<u8>| matches!(&frame[..], b"_\r\n" | b"$-1\r\n");
     let chosen = match (how, first_error(frames)) {
-        // The error of a node that has a script to kill says more than those of the others.
+        // Prefer a success, then any error other than NOTBUSY. For SCRIPT KILL, such an error comes
+        // from the node that is running a script.
         (Merge::OneSucceeded, _) => {
             frames.iter().min_by_key(|it| (it[0] == b'-', it.starts_with(b"-NOTBUSY")))
         }
@@ -24,7 +25,7 @@ pub(super) fn merge(how: Merge, frames: &[Vec<u8>], out: &mut Encoder) {
         (Merge::Sum, None) => return fold(frames.iter(), i64::saturating_add, out),
         (Merge::Min, None) => return fold(frames.iter(), i64::min, out),
         (Merge::Elements, None) => {
-            // Two nodes have the keys of a slot that has just moved.
+            // Remove duplicates: two nodes may both report the keys of a slot that has just moved.
             let mut all: Vec<_> = frames.iter().flat_map(|it| scanner::elements(it)).collect();
             all.sort_unstable();
             all.dedup();

@@ -32,7 +32,7 @@ use crate::config::Settings;
 use crate::resp::BufferPool;
 use crate::state::{Client, Server};
 
-/// What the driver lends to a [`Router`] for one step.
+/// The server state that the I/O driver passes to a [`Router`] for one step.
 pub(crate) struct Context<'a> {
     pub server: &'a Server,
     pub settings: &'a Settings,

@@ -29,7 +29,8 @@ pub(super) enum Push {
     Message,
     /// A keyspace event from a node other than the first primary.
     Event,
-    /// The confirmation for a shard channel. The frame's last bytes count one node's channels.
+    /// The confirmation of SSUBSCRIBE or, if `is_end`, SUNSUBSCRIBE. The frame's last `count_len`
+    /// bytes are the number of shard channels on that node only.
     ShardChange {
         count_len: usize,
         is_end: bool,

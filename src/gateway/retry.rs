@@ -18,7 +18,8 @@ const BLOCKED_MIN: Millis = Millis(500);
 pub(super) struct Refusal {
     reason: String,
     redirect: Option<Redirect>,
-    /// The node may have served the request for a while, until it lost the slot.
+    /// The node may have been serving a blocking request until it refused it, for example because
+    /// it lost the slot. False for TRYAGAIN, and for a part that reached no node.
     ends_service: bool,
 }
 

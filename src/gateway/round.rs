@@ -17,7 +17,8 @@ pub(super) enum Target {
     Home,
     First,
     Slot(Slot),
-    /// This primary, or after a failover the new owner of this slot, which was one of its slots.
+    /// This primary. If it no longer has slots, as after a failover, the current owner of the given
+    /// slot, which used to be one of them.
     Shard(NodeId, Slot),
     /// Only this node. If it refuses, the round's kind decides what happens: see `Router::refuse`.
     Node(NodeId),
@@ -27,7 +28,7 @@ pub(super) enum Target {
 pub(super) enum Payload {
     /// The client's request with this index in the parsed batch.
     Request(usize),
-    /// This many encoded requests. The last one's reply is the part's.
+    /// Encoded requests, and their number. The reply to the last one is the part's reply.
     Encoded(Vec<u8>, usize),
 }
 
@@ -37,7 +38,7 @@ pub(super) enum State {
     Sent,
     Answered(Vec<u8>),
     Skipped,
-    /// It may have run, and its reply will not arrive.
+    /// The part may have run, but its reply will never arrive.
     Lost,
 }
 
@@ -66,10 +67,11 @@ pub(super) enum Reply {
     /// The reply of the only part, or a nil array if it was skipped.
     Relayed,
     Merged(Merge),
-    /// An array: for each key, the next element from the part with this index.
+    /// An array with one element per key. The vector has, for each key, the index of the part whose
+    /// reply supplies that element.
     ByKey(Vec<usize>),
     Info,
-    /// The minimum, or zero if a write may be lost.
+    /// For WAIT and WAITAOF: the minimum of the nodes' counts, or zero if a write may be lost.
     Wait {
         is_lost: bool,
     },
@@ -79,7 +81,7 @@ pub(super) enum Reply {
 /// and so runs after all of these.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// They have keys, and may run on different shards in any order.
+    /// Requests with keys. Those for different shards may run in any order.
     Slots,
     First,
     Home,
@@ -209,7 +211,7 @@ impl Round {
         part.state = state;
     }
 
-    /// Takes the reply of a part that was sent.
+    /// Records the reply to a part that was sent, and writes the replies that are now complete.
     #[inline(always)]
     pub fn answer(&mut self, index: usize, frame: &[u8], out: &mut Encoder) {
         let request = self.parts[index].request;
@@ -278,7 +280,8 @@ impl Round {
             Reply::Relayed if frames.is_empty() => out.null_array(),
             Reply::Relayed => out.raw(&frames[0]),
             Reply::Merged(how) => match merge::first_error(&frames) {
-                // The error alone, such as OOM, would say that nothing has changed.
+                // Some parts of the write have succeeded, so reply NOACK. The plain error, such as
+                // OOM, would imply that nothing has changed.
                 Some(error)
                     if parts[0].traits.may_write && frames.iter().any(|it| it[0] != b'-') =>
                 {

@@ -11,7 +11,7 @@ pub fn truncated(number: f64) -> i64 {
     if (-TWO_TO_63..TWO_TO_63).contains(&number) { number as i64 } else { i64::MIN }
 }
 
-/// The most bytes of a script's string that an error repeats.
+/// The maximum number of bytes of a script's string that an error message quotes.
 const EXCERPT_MAX: usize = 4096;
 
 /// The beginning of a script's string, for an error text.
@@ -21,7 +21,7 @@ pub fn excerpt(text: &[u8]) -> Cow<'_, str> {
 }
 
 impl Frame<'_> {
-    /// The error for an argument of another type.
+    /// The error for an argument that is not of the `expected` type.
     #[must_use]
     pub fn wrong_type(&self, index: usize, expected: &str) -> Raise {
         Raise::argument(index, format!("{expected} expected, got {}", self.type_name(index)))

@@ -38,13 +38,14 @@ impl ScriptProfile {
         self.contained_runs.load(Ordering::Relaxed) >= CONTAINED_RUNS && !self.has_left_slots()
     }
 
-    /// Whether further runs must show if the script stays within its declared slots.
+    /// Whether the script has stayed within its declared slots so far, but has run fewer than
+    /// `CONTAINED_RUNS` times.
     #[must_use]
     pub fn is_on_probation(&self) -> bool {
         self.contained_runs.load(Ordering::Relaxed) < CONTAINED_RUNS && !self.has_left_slots()
     }
 
-    /// Records a run on probation.
+    /// Counts one run towards `CONTAINED_RUNS`.
     pub fn record_probation_run(&self) {
         self.contained_runs.fetch_add(1, Ordering::Relaxed);
     }

@@ -126,7 +126,7 @@ fn close(frame: &mut Frame<'_>, new: usize) -> Pushed {
     frame.set_globals();
     frame.truncate(new);
     frame.push_function(|frame| {
-        // A script that has failed at the memory limit is reported like any other.
+        // The handler allocates, and must also work for a script that has hit the memory limit.
         frame.lift_memory_limit();
         handle_error(frame)
     })?;
@@ -163,7 +163,7 @@ fn patch(
     Ok(())
 }
 
-/// Scripts see a copy of the metatable that strings share.
+/// Makes `getmetatable` return a read-only copy of the metatable that all strings share.
 fn show_string_metatable(frame: &mut Frame<'_>, globals: usize) -> Pushed {
     frame.push_string_metatable()?;
     let metatable = frame.top();

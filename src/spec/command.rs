@@ -18,7 +18,8 @@ pub struct CommandSpec {
     pub group: Group,
     pub arity: Arity,
     pub flags: Flags,
-    /// Categories that follow neither from the group nor from the flags; `None`: the group's own.
+    /// The ACL categories in addition to those that the flags imply. They replace the group's
+    /// category, which applies if this is `None`.
     pub categories: Option<Categories>,
     pub keys: &'static [KeySpec],
     pub channels: Channels,

@@ -30,7 +30,8 @@ bitflags! {
         const OURS = 1 << 5;
         /// Redis 7.0 has no such setting, but later versions or Valkey do.
         const NEWER = 1 << 6;
-        /// The shared configuration may have it. No hook may refuse a change of such a setting.
+        /// The cluster's shared configuration may contain this setting. The code that applies a
+        /// change of such a setting must never reject it.
         const SHARED = 1 << 7;
         /// Excluded from the shared configuration, although its section is included.
         const LOCAL = 1 << 8;

@@ -42,7 +42,7 @@ bitflags! {
         const HEALTH_CHECK = 1 << 27;
         /// It moves keys to another node, and runs locally even in a migrating or importing slot.
         const MIGRATES = 1 << 24;
-        /// Internal: documented as such, not meant for applications.
+        /// An internal command, not meant for applications. COMMAND DOCS marks it as `syscmd`.
         const SYSTEM = 1 << 25;
         /// On the gateway it changes the shared configuration, instead of being refused.
         const SHARES = 1 << 28;

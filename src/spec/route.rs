@@ -2,8 +2,8 @@
 
 use super::{CommandSpec, Flags};
 
-/// How the gateway runs a command. The *first primary* is the owner of slot 0, and the *home
-/// session* is the client's session on the gateway's own node.
+/// How the gateway runs a command. The *first primary* is the owner of the lowest assigned slot,
+/// and the *home session* is the client's session on the gateway's own node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Route {
     /// On the owner of its keys' slot.
@@ -20,9 +20,10 @@ pub enum Route {
     Session,
     /// It has no effect, and the reply is OK.
     Ignored,
-    /// It concerns one node, and needs that node's own port.
+    /// The gateway rejects it, because it concerns one node and must be sent to that node's port.
     Refused,
-    /// In the home session, or behind the messages of a subscription.
+    /// In the home session. If the client has subscriptions, on a node that holds them, so that the
+    /// reply follows that node's earlier messages.
     Ping,
     Reset,
     Info,

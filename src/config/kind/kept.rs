@@ -37,7 +37,7 @@ impl FromIterator<Vec<Vec<u8>>> for Lines {
     }
 }
 
-/// One entry per line.
+/// The kind of a directive whose lines are stored unparsed, each as one entry of `Lines`.
 #[derive(Clone, Debug)]
 pub struct KeptLines {
     /// The allowed number of arguments per line.

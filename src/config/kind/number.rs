@@ -238,7 +238,7 @@ impl ClientsMemory {
     }
 }
 
-/// A memory size or a percentage of `maxmemory`.
+/// A memory size or a percentage. The setting determines what the percentage refers to.
 #[derive(Clone, Copy, Debug)]
 pub struct MemoryOrPercent;
 

@@ -25,7 +25,7 @@ impl ShutdownOn {
     pub const DEFAULT: ShutdownOn = ShutdownOn::empty();
 }
 
-/// The keywords of Redis 7.0, which its error lists, and then two of Valkey.
+/// The five keywords of Redis 7.0, then two of Valkey. The error text lists only the first five.
 const KEYWORDS: [(&str, ShutdownOn); 7] = [
     ("default", ShutdownOn::DEFAULT),
     ("save", ShutdownOn::SAVE),

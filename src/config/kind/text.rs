@@ -162,7 +162,7 @@ pub struct TitleTemplate;
 const TITLE_VARIABLES: [&[u8]; 7] =
     [b"title", b"listen-addr", b"server-mode", b"port", b"tls-port", b"unixsocket", b"config-file"];
 
-/// Whether every brace belongs to a known variable.
+/// Whether every opening brace starts a known variable, such as `{port}`.
 fn is_title(mut text: &[u8]) -> bool {
     while let Some(open) = text.iter().position(|byte| *byte == b'{') {
         let after = &text[open + 1..];

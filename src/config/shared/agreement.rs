@@ -1,7 +1,8 @@
-//! The two rounds of a change, as in Paxos, without I/O.
+//! The protocol that changes the shared configuration: two rounds, as in Paxos, without I/O.
 //!
-//! The newest document contains every acknowledged change, because a later proposal reads a node
-//! that has stored it, and an earlier one meets a node that has promised to refuse it.
+//! The newest document contains every acknowledged change, because any two majorities overlap. A
+//! proposal with a higher version reads from a node that has stored the change. A proposal with a
+//! lower version is refused by a node that has promised the change's version.
 
 use serde::{Deserialize, Serialize};
 
@@ -59,7 +60,7 @@ impl Record {
     }
 }
 
-/// A known node's part in one round.
+/// One node's answer in a round, or the reason why it gave none.
 #[derive(Clone, Debug)]
 pub struct Voter {
     /// The node is marked FAIL, so the round may succeed without it.

@@ -17,7 +17,8 @@ use super::{Caller, SetError, Setting, Settings};
 use crate::base::{NodeId, tokens};
 use crate::spec::config::{ConfigFlags, When};
 
-/// A counter, and the node that chose it.
+/// A version of the shared configuration, like a Paxos ballot: a counter, and the ID of the
+/// proposing node, which breaks ties.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Version(pub u64, pub NodeId);
 

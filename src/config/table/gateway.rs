@@ -30,7 +30,8 @@ impl Settings {
         self.gateway_port != 0 || self.gateway_tls_port != 0
     }
 
-    /// The secret that this node proves in PEER LOGIN. The alternate alone leaves the bus open.
+    /// The secret that this node proves in PEER LOGIN. If only `cluster-secret-alternate` is set,
+    /// that one is used, although the cluster bus then requires no proof.
     #[must_use]
     pub fn peer_secret(&self) -> Option<&[u8]> {
         self.cluster_secret.as_deref().or(self.cluster_secret_alternate.as_deref())

@@ -65,7 +65,8 @@ impl Settings {
         self.client_port(self.port == 0)
     }
 
-    /// The port that a replica or a sentinel announces: the one of the kind that it dials itself.
+    /// The port that a replica or a sentinel announces: `tls-port` with `tls-replication`,
+    /// otherwise `port`. If that port is zero, the other one is used.
     #[must_use]
     pub fn replication_port(&self) -> u16 {
         match self.client_port(self.tls_replication) {

@@ -3,7 +3,7 @@ use proptest::prelude::{any, proptest};
 use super::super::arguments::Arguments;
 use super::*;
 
-/// What CONFIG GET of `names` answers after the file was read, or the last lines of the error.
+/// Reads `file`, and compares `expect` with CONFIG GET of `name`, or with the error's last lines.
 fn check(file: &str, name: &str, expect: &str) {
     let shown = match read(file) {
         Ok(loaded) => get(&loaded.settings, name),

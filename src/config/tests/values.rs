@@ -1,4 +1,5 @@
-//! What each kind of value accepts and how it is shown: each line was checked against Redis 7.0.15.
+//! What each kind of value accepts and how it is shown. The expected texts are based on those of
+//! Redis 7.0.15.
 
 use super::*;
 

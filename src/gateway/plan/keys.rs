@@ -11,7 +11,8 @@ use crate::resp::encode_command;
 use crate::spec::{CmdError, CmdResult, Merge};
 
 impl Planner<'_, '_> {
-    /// The slot of all keys or shard channels. `None` if there are none, or only one shard.
+    /// The common slot of a request's keys or shard channels. `None` if it has none, or if
+    /// `cluster-single-shard` is set.
     ///
     /// # Errors
     /// CROSSSLOT.

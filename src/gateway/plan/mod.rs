@@ -24,7 +24,8 @@ const NO_REDIRECT: CmdError = CmdError::text(
      one node. Use RESP3 (HELLO 3) without REDIRECT",
 );
 
-/// The state of a connection that the gateway keeps itself, instead of a node. RESET clears it.
+/// The state of a connection that the gateway keeps itself, instead of a node. RESET clears all of
+/// it except `has_lost_writes`.
 #[derive(Debug, Default)]
 pub(super) struct Modes {
     transaction: Option<Box<Transaction>>,
@@ -43,7 +44,7 @@ pub(super) struct Modes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Planned {
     Added,
-    /// It must start the next round. Nothing has changed.
+    /// The request cannot join this round, and must start the next one. Nothing has changed.
     Later,
     /// The connection must close.
     Fatal,
@@ -82,7 +83,8 @@ impl<'p> Planner<'p, '_> {
             Ok(planned) => planned,
             Err(error) => self.reject(Some(call), error),
         };
-        // As on a node, CLIENT CACHING outlasts CLIENT subcommands and a whole transaction.
+        // As on a node, CLIENT CACHING stays in effect across CLIENT subcommands and until the end
+        // of a transaction.
         if self.modes.is_caching && planned == Planned::Added && self.modes.transaction.is_none() {
             self.modes.is_caching =
                 command.is_subcommand && command.spec.group == Group::Connection;
@@ -109,7 +111,7 @@ impl<'p> Planner<'p, '_> {
         };
         let kind = match slot {
             _ if call.command.flags.contains(Flags::BLOCKING) => Kind::Blocking,
-            // A message must follow the writes that it announces.
+            // A publish gets its own round, so that it cannot overtake the client's earlier writes.
             Some(_) if call.command.flags.contains(Flags::PUBSUB) => Kind::Barrier,
             Some(_) => Kind::Slots,
             None => Kind::First,
@@ -125,7 +127,7 @@ impl<'p> Planner<'p, '_> {
             }
             Route::Refused => return Err(not_offered(call.command)),
             Route::AllShards(merge) if self.is_sharded() => {
-                // RANDOMKEY takes the first key, so the order is random.
+                // Start at a random shard, because RANDOMKEY returns the first non-nil reply.
                 let mut shards = self.shards();
                 let start = self.cx.rng.index(shards.len());
                 shards.rotate_left(start);
@@ -225,7 +227,8 @@ impl<'p> Planner<'p, '_> {
         self.fail(&error)
     }
 
-    /// A target for each shard. Without any, the request waits for a first primary.
+    /// A target for each shard. If no primary has slots, the only target is `Target::First`, so the
+    /// request waits until there is such a primary.
     fn shards(&self) -> Vec<Target> {
         or_first(self.layout.primaries.iter().map(|&(id, slot)| Target::Shard(id, slot)).collect())
     }
@@ -284,7 +287,7 @@ impl<'p> Planner<'p, '_> {
                 self.modes.is_caching = true;
                 self.reply(OK)
             }
-            // The node replies with the error.
+            // The request is invalid. Forward it, so that a node produces the error reply.
             _ => self.relay(call, Kind::First, Target::First),
         }
     }

@@ -24,7 +24,7 @@ pub(super) struct Transaction {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::gateway) struct Watch {
     slot: Option<Slot>,
-    /// The node that has all of them. Without one, EXEC replies nil.
+    /// The node that watches all of these keys. If there is none, EXEC replies nil.
     node: Option<NodeId>,
 }
 
@@ -122,7 +122,7 @@ impl Planner<'_, '_> {
         Ok(self.relay(call, Kind::Watch, owner_of(slot)))
     }
 
-    /// Forgets the watched keys. Their node is told with the next request that it gets.
+    /// Forgets the watched keys. Their node gets the UNWATCH together with its next request.
     pub(super) fn unwatch(&mut self) -> Planned {
         self.modes.watch = None;
         self.reply(OK)

@@ -1,7 +1,7 @@
 //! One attempt: the choice of a node for each unsent part.
 //!
-//! All parts of an attempt use one layout. So the parts of a slot share a link, whose fence keeps
-//! them in order.
+//! All parts of an attempt use one layout, so the parts of a slot share a link. They stay in order
+//! because a node that refuses one part also refuses all later ones, until PEER RESUME.
 
 use super::{Closure, HOME, Router};
 use crate::base::{Millis, NodeId};
@@ -55,7 +55,8 @@ impl<T: Default> Router<T> {
         }
     }
 
-    /// Whether a shard has given its slots to a node that has its own part of the request.
+    /// Whether a shard's part can be skipped, because its target now resolves to another primary,
+    /// which already has its own part of the same request.
     #[inline]
     fn is_covered(&self, target: Target, node: NodeId) -> bool {
         let has_part = |target| matches!(target, Target::Shard(id, _) if id == node);
@@ -101,12 +102,13 @@ impl<T: Default> Router<T> {
             (Target::Node(_), Some(Kind::Info | Kind::WatchedExec)) => {
                 return self.round.set(index, State::Skipped);
             }
-            // Another node gives the reply its shape, and waits for the timeout if it must.
+            // The writes on this node cannot be confirmed, so WAIT reports zero. It still runs on
+            // the first primary, which provides the reply's format and blocks as WAIT would.
             (Target::Node(_), Some(Kind::Wait)) => {
                 self.round.lose_writes();
                 self.round.parts[index].target = Target::First;
             }
-            // The node has subscriptions of the client.
+            // This node holds the client's subscriptions, so no other node can run the request.
             (Target::Node(_), _) => self.close(Closure::PrimaryChanged),
             _ => {}
         }

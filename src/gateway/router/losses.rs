@@ -51,7 +51,8 @@ impl<T: Default> Router<T> {
         self.drop_link(at, Closure::LostLink);
     }
 
-    /// Gives up the state that a node keeps for the client. The home session itself stays.
+    /// Removes a link, except the home session's, and forgets the client's state on its node.
+    /// Closes the connection if that state included subscriptions or tracking.
     pub(super) fn drop_link(&mut self, at: usize, closure: Closure) {
         let remote = std::mem::take(&mut self.links[at].remote);
         self.modes.lose_watch(self.links[at].node);
@@ -64,8 +65,8 @@ impl<T: Default> Router<T> {
         }
     }
 
-    /// Drops the links to replicas, so that a former primary can shut down without losing a
-    /// request, and those whose node has rejected the client's state.
+    /// Drops each idle link whose node is a replica, is unknown, or has rejected the client's
+    /// state. A former primary can then shut down without losing a request.
     pub(super) fn drop_unusable_links(&mut self) {
         for at in (0..self.links.len()).rev() {
             let link = &self.links[at];
@@ -82,7 +83,7 @@ impl<T: Default> Router<T> {
     pub fn adopt(&mut self, layout: Rc<Layout>) {
         let old = std::mem::replace(&mut self.layout, layout);
         self.links[HOME].node = self.layout.view.my_id();
-        // A request that no node has received can still go to the new primary.
+        // Ignore a round whose only part is not in flight: it can still go to the new primary.
         let has_begun = self.round.in_flight() > 0 || self.round.parts.len() > 1;
         let kind = self.round.kind.filter(|_| has_begun);
         let has_channels = self.links.iter().any(|link| link.remote.channels > 0)
@@ -95,7 +96,8 @@ impl<T: Default> Router<T> {
         {
             self.close(Closure::PrimaryChanged);
         }
-        // The new owner of a slot does not know which of its keys the client has cached.
+        // If a slot has moved, invalidate the client's whole cache: the new owner does not know
+        // which of its keys the client has cached.
         let caches = !matches!(self.modes.tracking, Tracking::Off | Tracking::Broadcast);
         let has_moved = old.slots_version != self.layout.slots_version;
         if caches && has_moved && self.out.proto() == Proto::Resp3 {

@@ -22,7 +22,7 @@ use crate::commands::admission;
 use crate::resp::{Batch, Encoder, Parser};
 use crate::state::{Client, ClientFlags};
 
-/// The index of the link to the home session.
+/// The index of the link to the home session: the client's session on the gateway's own node.
 pub(crate) const HOME: usize = 0;
 /// A round ends with this many requests, or once they have this many bytes.
 const ROUND_REQUESTS_MAX: usize = 1024;
@@ -55,7 +55,7 @@ pub(crate) struct Router<T> {
     modes: Modes,
     /// The pushes that wait for the end of the round; those of the first buffer come first.
     deferred: [Vec<u8>; 2],
-    /// The number of parts of this round that have succeeded, if it changes the nodes' sessions.
+    /// The number of successful parts, in a round that changes subscriptions or tracking.
     successes: usize,
     /// The ID of the user as which the links have logged in.
     user: Option<u64>,
@@ -108,7 +108,8 @@ impl<T: Default> Router<T> {
         matches!(self.round.kind, Some(Kind::Blocking | Kind::Wait))
     }
 
-    /// Whether more replies are about to follow, so that one write can take them all.
+    /// Whether more replies are about to follow. The driver then delays its write to the client, to
+    /// send them together.
     pub fn expects_replies(&self) -> bool {
         self.round.kind == Some(Kind::Slots) && self.round.is_half_written() && self.retry.is_none()
     }
@@ -191,7 +192,8 @@ impl<T: Default> Router<T> {
         self.planned = 0;
         if self.parser.buffered() > 0 || self.parser.has_failed() {
             let limits = admission::request_limits(cx.settings, cx.client);
-            // A login changes the limits for the next request.
+            // Before authentication, parse one request at a time: a login changes the limits for
+            // the next request.
             let max = if limits.authenticated { ROUND_REQUESTS_MAX } else { 1 };
             self.batch.borrow(cx.buffers);
             if let Err(error) = self.parser.parse(&limits, max, &mut self.batch) {
@@ -236,7 +238,8 @@ impl<T: Default> Router<T> {
 
     /// Applies what a finished request has changed in the connection's state.
     fn apply_effects(&mut self, round: &Round, client: &mut Client) {
-        // Some shards would send their messages or invalidations, and others would not.
+        // A change of subscriptions or tracking has succeeded on only some shards. Close the
+        // connection, because the client would get pushes from only a part of the cluster.
         if (1..round.parts.len()).contains(&std::mem::take(&mut self.successes)) {
             return self.close(Closure::LostLink);
         }
@@ -261,7 +264,8 @@ impl<T: Default> Router<T> {
         self.modes.wants_events &= is_subscribed;
     }
 
-    /// Passes the state of the home session on to the links. A link cannot change its user.
+    /// Passes the state of the home session on to the links. If the user has changed, the links to
+    /// other nodes are dropped instead, because a link cannot change its user.
     fn follow_session(&mut self, client: &Client) {
         if std::mem::replace(&mut self.user, user_of(client)) != self.user {
             while self.links.len() > 1 {

@@ -51,7 +51,8 @@ impl<T: Default> Router<T> {
 
     #[cold]
     fn on_refusal(&mut self, index: usize, frame: &[u8]) {
-        // A blocked XREAD must continue from the ID that its `$` stood for.
+        // A refusal may carry a request to send instead of the original. A blocked XREAD uses this
+        // to continue from the ID that its `$` stood for.
         if let Some(request) = scanner::elements(frame).nth(2) {
             self.round.parts[index].payload = Payload::Encoded(request.to_vec(), 1);
         }
@@ -67,7 +68,8 @@ impl<T: Default> Router<T> {
         match push {
             Push::Duplicate => return,
             Push::Tracking if is_resp2 => return,
-            // The channel's slot has moved. A client of a standalone server would not resubscribe.
+            // The node has unsubscribed the client because the channel's slot has moved. Close the
+            // connection, because a client of a standalone server would not resubscribe otherwise.
             Push::ShardChange { is_end: true, .. } if kind != Some(Kind::Unsubscribe) => {
                 return self.close(Closure::PrimaryChanged);
             }

@@ -88,8 +88,8 @@ impl<'a> Reader<'a> {
 
     fn push_array(&mut self, frame: &mut Frame<'_>, len: usize) -> Result<(), Raise> {
         frame.ensure_stack(4, "in a reply")?;
-        // If the array may contain nils, the length that a script sees depends on how the table
-        // grew.
+        // A RESP3 array may contain nils, so its table is not presized: the length that Lua reports
+        // for a table with nils depends on how the table grew.
         frame.push_table(if frame.proto() == Proto::Resp2 { len } else { 0 }, 0)?;
         let table = frame.top();
         for index in 1..=len {

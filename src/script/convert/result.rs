@@ -65,7 +65,8 @@ fn one_line(text: &[u8]) -> Vec<u8> {
 impl Writer<'_, '_> {
     /// Pops the top value and writes it.
     fn value(&mut self) -> Written {
-        // No single value is larger than the script's memory, so this bounds the whole.
+        // Checking before each value is enough to bound the reply's size, because no single value
+        // is larger than the script's memory.
         if self.out.len() > self.len_max {
             return Err(Raise::NO_MEMORY.into());
         }
@@ -95,7 +96,7 @@ impl Writer<'_, '_> {
         Ok(())
     }
 
-    /// Whether a field of the table at `table` is of that kind. The field is then above the table.
+    /// Pushes the field `name` directly above the table at `table`. Returns whether it has `kind`.
     fn has(&mut self, table: usize, name: &[u8], kind: Kind) -> Result<bool, Raise> {
         self.frame.truncate(table);
         self.frame.push_field(table, name)?;

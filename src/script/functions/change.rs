@@ -86,7 +86,7 @@ impl Change<'_> {
         if self.policy == Policy::Flush {
             self.libraries.flush();
         }
-        // A function may move from one replaced library to another.
+        // All removals come first, because a function may move from one library to another.
         for name in self.staged.keys() {
             self.libraries.remove(name);
         }

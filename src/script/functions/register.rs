@@ -140,8 +140,8 @@ fn register_function(frame: &mut Frame<'_>) -> Outcome {
     add(frame, entry)
 }
 
-/// Counts the description of an entry towards the memory limit. Each function gets a copy of it,
-/// and thousands may share one string here.
+/// Counts a function's description towards the memory limit. Thousands of functions may share one
+/// Lua string as their description, but each `Function` gets its own copy.
 fn charge_description(frame: &mut Frame<'_>, entry: usize) -> Pushed {
     frame.push_field(entry, b"description")?;
     let [before, ..] = frame.settings().get();
@@ -162,7 +162,8 @@ fn add(frame: &mut Frame<'_>, entry: usize) -> Outcome {
     }
     frame.push_bound_value(2)?;
     let list = frame.top();
-    // The list is also the set of the names. The colon keeps them apart from its other fields.
+    // The list also has a field for each registered name, to detect duplicates. The colon prefix
+    // keeps these fields from colliding with `is_closed`.
     let key = format!(":{}", name.escape_ascii());
     frame.push_field(list, key.as_bytes())?;
     if frame.truth(list + 1) {

@@ -30,7 +30,7 @@ pub fn push(frame: &mut Frame<'_>) -> Pushed {
 
 /// Tables that are nested deeper become nil, which also ends the recursion for cyclic tables.
 const DEPTH_MAX: usize = 16;
-/// The most bytes of a marker with its number or length.
+/// The maximum size of a MessagePack type byte together with the number or length that follows it.
 const HEADER_MAX: usize = 9;
 
 fn pack(frame: &mut Frame<'_>) -> Outcome {

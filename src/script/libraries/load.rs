@@ -56,8 +56,8 @@ fn load(frame: &mut Frame<'_>) -> Outcome {
     }
     let (mut text, piece) = (frame.buffer(), 3);
     loop {
-        // A reader that is a library function runs no Lua instruction, so the hook could not kill
-        // it.
+        // Check here whether the script was killed. If the reader is a native function, it runs no
+        // Lua instruction, so the instruction hook is never called.
         frame.spend(STEPS_PER_PIECE)?;
         frame.push_copy(1)?;
         match frame.call(0, 1, 0) {

@@ -11,7 +11,8 @@ use crate::script::{PropagationTargets, ScriptLogLevel, hex_digest};
 /// The version of Valkey whose scripting interface redpoll has.
 const VALKEY_VERSION: &str = "9.1.0";
 
-/// Pushes the table as functions see it while their library is loaded: without commands.
+/// Pushes the reduced `redis` table that a function library sees while it is loaded. It has no
+/// functions that run commands.
 pub fn push_basic(frame: &mut Frame<'_>) -> Pushed {
     frame.push_table(0, 24)?;
     let table = frame.top();
@@ -79,7 +80,7 @@ pub fn push_error(frame: &mut Frame<'_>, text: &[u8]) -> Pushed {
     frame.set_field(table, "err")
 }
 
-/// Raises an error of the library's own.
+/// Pushes an error table with the message `ERR <text>`, and returns the `Raise` that raises it.
 pub fn raise(frame: &mut Frame<'_>, text: &str) -> Raise {
     push_error(frame, format!("ERR {text}").as_bytes()).err().unwrap_or(Raise::Top)
 }

@@ -5,7 +5,8 @@ use mlua_sys as ffi;
 use super::frame::{Frame, Kind};
 use super::native::Raise;
 
-/// The end of the compiler's error for the byte that stands in for bytecode.
+/// Bytecode is replaced by the single byte 1 before it reaches the compiler. The resulting syntax
+/// error ends with this text.
 const STAND_IN: &[u8] = b"char(1)'";
 /// The room on the stack that the compiler's result and its error texts take.
 const COMPILER_VALUES: usize = 8;
@@ -30,8 +31,8 @@ impl Frame<'_> {
         let source = if is_bytecode { b"\x01" } else { self.text(text) };
         let name = self.text(name + 1).as_ptr().cast();
         self.shared.bounded.set(true);
-        // SAFETY: both strings are on the stack, and Lua ends a string with a zero. Errors end in
-        // this call, which adds one value.
+        // SAFETY: both strings are on the stack, and Lua's strings are NUL-terminated. The call
+        // catches all errors, and pushes one value.
         let status =
             unsafe { ffi::luaL_loadbuffer(self.state, source.as_ptr().cast(), source.len(), name) };
         self.shared.bounded.set(false);

@@ -18,7 +18,7 @@ pub enum Kind {
     None,
     Nil,
     Boolean,
-    /// A light userdata. JSON's null is the only one.
+    /// A light userdata. The only one that scripts can see is JSON's null.
     Address,
     Number,
     String,
@@ -83,14 +83,14 @@ impl<'lua> Frame<'lua> {
     #[inline]
     #[must_use]
     pub fn top(&self) -> usize {
-        // SAFETY: reads two pointers.
+        // SAFETY: the state is valid, and the call only reads it.
         unsafe { ffi::lua_gettop(self.state) as usize }
     }
 
     #[inline]
     #[must_use]
     pub fn kind(&self, index: usize) -> Kind {
-        // SAFETY: any positive index may be asked about.
+        // SAFETY: Lua accepts any positive index here, even one without a value.
         match unsafe { ffi::lua_type(self.state, index as c_int) } {
             ffi::LUA_TNIL => Kind::Nil,
             ffi::LUA_TBOOLEAN => Kind::Boolean,
@@ -125,7 +125,7 @@ impl<'lua> Frame<'lua> {
     #[inline]
     #[must_use]
     pub fn truth(&self, index: usize) -> bool {
-        // SAFETY: any positive index may be asked about.
+        // SAFETY: Lua accepts any positive index here, even one without a value.
         unsafe { ffi::lua_toboolean(self.state, index as c_int) != 0 }
     }
 
@@ -212,7 +212,7 @@ impl<'lua> Frame<'lua> {
     #[inline]
     pub fn push_nil(&self) -> Pushed {
         self.room()?;
-        // SAFETY: there is room.
+        // SAFETY: `room` has reserved a stack slot.
         unsafe { ffi::lua_pushnil(self.state) };
         Ok(())
     }
@@ -220,7 +220,7 @@ impl<'lua> Frame<'lua> {
     #[inline]
     pub fn push_bool(&self, value: bool) -> Pushed {
         self.room()?;
-        // SAFETY: there is room.
+        // SAFETY: `room` has reserved a stack slot.
         unsafe { ffi::lua_pushboolean(self.state, c_int::from(value)) };
         Ok(())
     }
@@ -228,7 +228,7 @@ impl<'lua> Frame<'lua> {
     #[inline]
     pub fn push_number(&self, value: f64) -> Pushed {
         self.room()?;
-        // SAFETY: there is room.
+        // SAFETY: `room` has reserved a stack slot.
         unsafe { ffi::lua_pushnumber(self.state, value) };
         Ok(())
     }
@@ -245,7 +245,7 @@ impl<'lua> Frame<'lua> {
     /// Pushes a null light userdata, which is JSON's null.
     pub fn push_null(&self) -> Pushed {
         self.room()?;
-        // SAFETY: there is room.
+        // SAFETY: `room` has reserved a stack slot.
         unsafe { ffi::lua_pushlightuserdata(self.state, ptr::null_mut()) };
         Ok(())
     }
@@ -256,7 +256,7 @@ impl<'lua> Frame<'lua> {
         let (elements, fields) = (elements.min(PRESIZED_MAX), fields.min(PRESIZED_MAX));
         self.afford(elements * ELEMENT_BYTES + fields * FIELD_BYTES)?;
         self.room()?;
-        // SAFETY: there is room.
+        // SAFETY: `room` has reserved a stack slot.
         unsafe { ffi::lua_createtable(self.state, elements as c_int, fields as c_int) };
         Ok(())
     }
@@ -266,7 +266,7 @@ impl<'lua> Frame<'lua> {
     pub fn push_copy(&self, index: usize) -> Pushed {
         assert!(self.kind(index) != Kind::None, "there is a value to copy");
         self.room()?;
-        // SAFETY: there is room, and a value.
+        // SAFETY: a stack slot is reserved, and there is a value at `index`.
         unsafe { ffi::lua_pushvalue(self.state, index as c_int) };
         Ok(())
     }
@@ -278,7 +278,7 @@ impl<'lua> Frame<'lua> {
     {
         let _ = function;
         self.room()?;
-        // SAFETY: there is room, and a value of `F`.
+        // SAFETY: a stack slot is reserved, and a value of `F` exists, as `native::call` requires.
         unsafe { ffi::lua_pushcclosure(self.state, native::call::<F>, 0) };
         Ok(())
     }
@@ -338,7 +338,7 @@ impl<'lua> Frame<'lua> {
     /// The settings that the running function was bound to.
     ///
     /// # Panics
-    /// If it was not.
+    /// If the running function is not bound to settings.
     #[must_use]
     pub fn settings(&self) -> &Settings {
         // SAFETY: the first upvalue is always the settings, which live as long as the running
@@ -378,14 +378,14 @@ impl<'lua> Frame<'lua> {
     /// Pops the top value and stores it at `index`.
     pub fn replace(&mut self, index: usize) {
         assert!(index > 0 && index < self.top(), "there is a value to replace");
-        // SAFETY: both are there.
+        // SAFETY: the assertion has checked that `index` is within the stack.
         unsafe { ffi::lua_replace(self.state, index as c_int) }
     }
 
     /// Moves the value on top below that at `index`.
     pub fn insert(&mut self, index: usize) {
         assert!(index > 0 && index <= self.top(), "there is a place to insert at");
-        // SAFETY: both are there.
+        // SAFETY: the assertion has checked that `index` is within the stack.
         unsafe { ffi::lua_insert(self.state, index as c_int) }
     }
 
@@ -480,10 +480,10 @@ impl<'lua> Frame<'lua> {
         self.state
     }
 
-    /// Pushes a light userdata for use as a key that no script can construct.
+    /// Pushes an address as a light userdata, which no script can construct.
     pub(super) fn push_mark(&self, mark: *const c_void) -> Pushed {
         self.room()?;
-        // SAFETY: there is room.
+        // SAFETY: `room` has reserved a stack slot.
         unsafe { ffi::lua_pushlightuserdata(self.state, mark.cast_mut()) };
         Ok(())
     }

@@ -36,9 +36,9 @@ pub enum Guard {
     Writes,
     /// The function reads the table in its first argument.
     Reads,
-    /// It makes a function that resumes a coroutine.
+    /// `coroutine.wrap`, which creates a function that resumes a coroutine.
     Wraps,
-    /// It resumes a coroutine.
+    /// `coroutine.resume`.
     Resumes,
     /// `table.insert`.
     Insert,
@@ -88,12 +88,12 @@ impl Frame<'_> {
         Ok(())
     }
 
-    /// Replaces the top three values (the original `next`, the guarded `next` and `pairs`) by the
-    /// guarded `pairs`.
+    /// Replaces the top three values (the original `next`, the guarded `next` and an unused
+    /// placeholder) by the guarded `pairs`.
     pub fn guard_pairs(&mut self) {
         assert!(self.top() >= 3, "there are the functions to choose from");
         self.truncate(self.top() - 1);
-        // SAFETY: both are on top.
+        // SAFETY: the two `next` functions, which become the upvalues, are on top of the stack.
         unsafe { ffi::lua_pushcclosure(self.state(), Guard::Pairs.function(), 2) }
     }
 
@@ -128,7 +128,7 @@ impl Frame<'_> {
     /// Makes the table on top what scripts see as their globals.
     pub fn set_globals(&mut self) {
         assert!(self.top() > 0, "there is a table");
-        // SAFETY: it is on top.
+        // SAFETY: the table is on top of the stack.
         unsafe { ffi::lua_replace(self.state(), ffi::LUA_GLOBALSINDEX) }
     }
 
@@ -152,7 +152,7 @@ impl Frame<'_> {
     /// Pushes the table of globals.
     pub fn push_globals(&self) -> Pushed {
         self.room()?;
-        // SAFETY: there is room.
+        // SAFETY: `room` has reserved a stack slot.
         unsafe { ffi::lua_pushvalue(self.state(), ffi::LUA_GLOBALSINDEX) };
         Ok(())
     }
@@ -180,7 +180,7 @@ impl Frame<'_> {
     pub fn set_metatable(&mut self, index: usize) {
         assert!(index < self.top(), "the metatable is above its value");
         assert_eq!(self.kind(index), Kind::Table, "values of other kinds would share it");
-        // SAFETY: both are there.
+        // SAFETY: there is a table at `index`, and the metatable is on top of the stack.
         unsafe { ffi::lua_setmetatable(self.state(), index as c_int) };
     }
 
@@ -222,7 +222,7 @@ impl Frame<'_> {
 /// Pushes the contents of the value at `index`, if it is a read-only table.
 #[inline]
 unsafe fn push_contents(state: *mut lua_State, index: c_int) -> bool {
-    // SAFETY: the caller is called by the interpreter, which leaves room for some values.
+    // SAFETY: this runs inside a guard, for which the interpreter has reserved some stack slots.
     unsafe {
         if ffi::lua_type(state, index) != ffi::LUA_TTABLE
             || ffi::lua_getmetatable(state, index) == 0
@@ -253,9 +253,9 @@ pub(super) unsafe fn original(state: *mut lua_State, upvalue: c_int) -> c_int {
     }
 }
 
-/// Raises the error for a write to a read-only table. For an assignment it includes the location.
+/// The `__newindex` metamethod of a read-only table. It raises an error with the script's location.
 unsafe extern "C-unwind" fn refuse(state: *mut lua_State) -> c_int {
-    // SAFETY: the interpreter calls it.
+    // SAFETY: the interpreter calls this function with a valid state.
     unsafe { ffi::luaL_error(state, READONLY.as_ptr()) }
 }
 
@@ -266,7 +266,7 @@ unsafe extern "C-unwind" fn index(state: *mut lua_State) -> c_int {
 }
 
 unsafe extern "C-unwind" fn writes(state: *mut lua_State) -> c_int {
-    // SAFETY: the interpreter calls it.
+    // SAFETY: the interpreter calls this function with a valid state.
     unsafe {
         if push_contents(state, 1) {
             ffi::lua_pushstring_(state, READONLY.as_ptr());
@@ -277,7 +277,7 @@ unsafe extern "C-unwind" fn writes(state: *mut lua_State) -> c_int {
 }
 
 unsafe extern "C-unwind" fn insert(state: *mut lua_State) -> c_int {
-    // SAFETY: the interpreter calls it.
+    // SAFETY: the interpreter calls this function with a valid state.
     unsafe {
         if ffi::lua_gettop(state) == 3 && (ffi::lua_tointeger_(state, 2) as c_int) < POSITION_MIN {
             return ffi::luaL_argerror(state, 2, c"position out of bounds".as_ptr());
@@ -287,7 +287,7 @@ unsafe extern "C-unwind" fn insert(state: *mut lua_State) -> c_int {
 }
 
 unsafe extern "C-unwind" fn reads(state: *mut lua_State) -> c_int {
-    // SAFETY: the interpreter calls it.
+    // SAFETY: the interpreter calls this function with a valid state.
     unsafe {
         if push_contents(state, 1) {
             ffi::lua_replace(state, 1);
@@ -309,9 +309,9 @@ unsafe extern "C-unwind" fn get_metatable(state: *mut lua_State) -> c_int {
     }
 }
 
-/// The guarded `next` costs an extra call, so only read-only tables get it.
+/// `pairs`. It returns the guarded `next` only for read-only tables, because the guard is slower.
 unsafe extern "C-unwind" fn pairs(state: *mut lua_State) -> c_int {
-    // SAFETY: the interpreter calls it.
+    // SAFETY: the interpreter calls this function with a valid state.
     unsafe {
         ffi::luaL_checktype(state, 1, ffi::LUA_TTABLE);
         let next = if push_contents(state, 1) { 2 } else { 1 };
@@ -349,8 +349,8 @@ unsafe extern "C-unwind" fn unpack(state: *mut lua_State) -> c_int {
 /// running thread. Raises an error if calls are nested too deep for the stack: Lua does not count
 /// coroutines that resume each other.
 unsafe fn resume(state: *mut lua_State, index: c_int, upvalue: c_int) -> c_int {
-    // SAFETY: the interpreter calls the caller. If the original raises an error, this call keeps
-    // the coroutine alive until the error is caught, and each catch resets the running thread.
+    // SAFETY: this runs inside a guard. If the original raises an error, this call keeps the
+    // coroutine alive until the error is caught, and each catch resets the running thread.
     unsafe {
         let shared = Shared::of(state);
         if shared.is_deep() {
@@ -368,14 +368,14 @@ unsafe fn resume(state: *mut lua_State, index: c_int, upvalue: c_int) -> c_int {
 }
 
 unsafe extern "C-unwind" fn resumes(state: *mut lua_State) -> c_int {
-    // SAFETY: the interpreter calls it.
+    // SAFETY: the interpreter calls this function with a valid state.
     unsafe { resume(state, 1, 1) }
 }
 
 /// The function that `coroutine.wrap` returns. Its upvalues are the coroutine and the address of
 /// Lua's original function.
 unsafe extern "C-unwind" fn resumes_wrapped(state: *mut lua_State) -> c_int {
-    // SAFETY: the interpreter calls it.
+    // SAFETY: the interpreter calls this function with a valid state.
     unsafe { resume(state, ffi::lua_upvalueindex(1), 2) }
 }
 
@@ -392,10 +392,10 @@ unsafe extern "C-unwind" fn wraps(state: *mut lua_State) -> c_int {
     }
 }
 
-/// Sets the first result of a protected call that has failed. The error may have come out of a
-/// coroutine, which is no longer the running thread.
+/// Sets the first result of a failed protected call to false. Also makes `state` the running thread
+/// again, because the error may have come out of a coroutine.
 unsafe fn note_error(state: *mut lua_State) {
-    // SAFETY: the interpreter calls the caller, whose first result is at index 1.
+    // SAFETY: this runs inside `pcall` or `xpcall`, whose first result is at index 1.
     unsafe {
         Shared::of(state).running.set(state);
         ffi::lua_pushboolean(state, 0);

@@ -34,8 +34,9 @@ impl<'lua> Frame<'lua> {
         unsafe { collect_for(self.state, self.shared, bytes) }
     }
 
-    /// The largest size of a command or a reply. These exist only briefly, so they are limited
-    /// separately: a script can pass on any argument that it was given.
+    /// The maximum size of a command that a script calls, or of a reply. These exist only briefly,
+    /// so they do not count as the interpreter's memory. The maximum is at least the memory in use,
+    /// so that a script can pass on any argument that it was given.
     #[inline]
     #[must_use]
     pub fn transfer_bytes_max(&self) -> usize {
@@ -92,7 +93,8 @@ pub(super) unsafe fn collect_for(state: *mut lua_State, shared: &Shared, bytes: 
             shared.threshold.set(limit.max(needed.saturating_add(step)));
             return Ok(());
         }
-        // A collection only halves Lua's buffer for concatenation, its stacks and its string table.
+        // Another collection may free more, because each one only halves Lua's concatenation
+        // buffer, stacks and string table. Repeat while a collection frees a significant amount.
         may_help = before.saturating_sub(shared.used.get()) > step / 2;
     }
     shared.threshold.set(limit);

@@ -93,7 +93,8 @@ where
     }
 }
 
-/// Replaces all values by an error's text.
+/// Prepares the stack for raising an error: replaces all values by the error's text, unless the
+/// error is already the top value.
 #[cold]
 fn leave(frame: &mut Frame<'_>, raise: Raise) -> Left {
     let (text, left) = match raise {

@@ -92,7 +92,8 @@ impl Frame<'_> {
 
     #[cold]
     fn poll(&self) -> Result<(), Raise> {
-        // SAFETY: as in `host`, whose result borrows the frame as a whole.
+        // SAFETY: the pointer is valid, as in `host`. No reference from `host` is alive, because
+        // that would borrow this frame mutably.
         let should_continue = self
             .shared
             .host
@@ -114,7 +115,7 @@ impl Frame<'_> {
         self.shared.is_deep()
     }
 
-    /// The protocol whose replies the script wants.
+    /// The RESP version of the replies that the script receives (`redis.setresp`).
     #[must_use]
     pub fn proto(&self) -> Proto {
         self.shared.proto.get()

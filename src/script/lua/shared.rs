@@ -45,7 +45,7 @@ pub(super) struct Shared {
     pub steps_left: Cell<usize>,
     /// The host of the running script.
     pub host: Cell<Option<NonNull<dyn Host>>>,
-    /// The protocol whose replies the script wants.
+    /// The RESP version of the replies that the script receives (`redis.setresp`).
     pub proto: Cell<Proto>,
     pub random: Generator,
     /// The settings of the global `cjson` library.
@@ -85,8 +85,8 @@ impl Shared {
         self.used.get().saturating_add(bytes) <= self.threshold.get()
     }
 
-    /// Whether to refuse Lua's own code a block that takes the interpreter beyond the threshold, to
-    /// `used` bytes.
+    /// Whether to refuse an allocation by Lua's own code that raises the memory in use to `used`
+    /// bytes, which is above the threshold.
     ///
     /// Much of that may be garbage, and Lua 5.1 cannot collect it during an allocation. So the
     /// block is granted, up to twice the limit, and the hook checks before the next instruction.
@@ -129,8 +129,8 @@ pub(super) unsafe extern "C" fn allocate(
     old: usize,
     new: usize,
 ) -> *mut c_void {
-    // SAFETY: see above. Sizes are below `isize::MAX`: they are those of blocks that exist, or are
-    // refused by `from_size_align`.
+    // SAFETY: the caller guarantees that `shared` and `block` are valid. `old` is a valid size
+    // because the block exists, and `from_size_align` checks `new`.
     unsafe {
         let shared = &*shared.cast::<Shared>();
         let old = if block.is_null() { 0 } else { old };

@@ -32,15 +32,14 @@ const GROWTH_IF_SMALL: c_int = 280;
 const UNPROTECTED_ERRORS: [&str; 3] =
     ["error in error handling", "C stack overflow", "cannot resume non-suspended coroutine"];
 
-/// Why adding a few values to the frame below all scripts cannot fail.
+/// The `expect` message for pushing a few values outside any script, which cannot fail.
 pub const BOTTOM_HAS_ROOM: &str = "the bottom frame is nearly empty and has no memory limit";
 
 /// A reference to a value in the Lua registry, such as a compiled script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Chunk(pub(super) c_int);
 
-/// An interpreter of its own, with the functions of Lua's base, string, table, math and coroutine
-/// libraries as globals.
+/// An owned Lua interpreter, with the base, string, table, math and coroutine libraries loaded.
 pub struct Lua {
     state: *mut lua_State,
     shared: Box<Shared>,
@@ -122,7 +121,7 @@ impl Lua {
         unsafe { Frame::new(self.state, &self.shared) }
     }
 
-    /// Compiles a script and leaves it on top of the stack; `name` is what errors call it.
+    /// Compiles a script and leaves it on top of the stack. `name` identifies it in error messages.
     ///
     /// # Errors
     /// The compiler's text.
@@ -156,8 +155,8 @@ impl Lua {
     pub fn forget(&mut self, chunk: Chunk, others: usize) {
         // SAFETY: the reference came from `keep`.
         unsafe { ffi::luaL_unref(self.state, ffi::LUA_REGISTRYINDEX, chunk.0) };
-        // The value may have held more than its share of the live memory. To assume that it held
-        // all would cause a full collection for each value that is released.
+        // The value's size is unknown, so the estimate of the live memory drops by twice the
+        // average share. Dropping it to zero would cause a full collection after each release.
         self.settled = self.settled.saturating_sub(self.settled / (others + 1) * 2);
     }
 
@@ -245,7 +244,7 @@ unsafe fn set_growth(state: *mut lua_State, shared: &Shared) {
 /// count continues, so that it also covers a series of short scripts.
 ///
 /// # Safety
-/// `state` belongs to an interpreter made here.
+/// `state` belongs to an interpreter created by `Lua::new`.
 unsafe fn set_pace(state: *mut lua_State, instructions: c_int) {
     // SAFETY: these read and set some fields.
     unsafe {
@@ -258,9 +257,9 @@ unsafe fn set_pace(state: *mut lua_State, instructions: c_int) {
 /// Makes the interpreter call the instruction hook before the next instruction of `state`.
 ///
 /// # Safety
-/// `state` belongs to an interpreter made here.
+/// `state` belongs to an interpreter created by `Lua::new`.
 pub(super) unsafe fn call_hook_soon(state: *mut lua_State) {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller upholds the safety requirements of this function.
     unsafe { set_pace(state, 1) };
 }
 
@@ -270,7 +269,7 @@ pub(super) unsafe fn call_hook_soon(state: *mut lua_State) {
 /// # Safety
 /// As [`collect_for`].
 unsafe fn check_memory(state: *mut lua_State, shared: &Shared) -> bool {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller upholds the safety requirements of this function.
     !shared.is_check_due.take()
         || shared.fits(0)
         || unsafe { collect_for(state, shared, 0) }.is_ok()
@@ -303,7 +302,7 @@ unsafe extern "C-unwind" fn pace(state: *mut lua_State, _: *mut lua_Debug) {
 /// Whether the value on top is an error that the instruction hook raises.
 ///
 /// # Safety
-/// The interpreter has called the caller, with at least one value.
+/// It must be called from a C function that the interpreter is running, with a non-empty stack.
 pub(super) unsafe fn is_error_of_hook(state: *mut lua_State) -> bool {
     // SAFETY: the frame only reads.
     let frame = unsafe { Frame::of_call(state, Shared::of(state)) };

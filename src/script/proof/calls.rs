@@ -12,7 +12,7 @@ impl<'a> Analysis<'a> {
             (function.kind, args)
             && let Kind::Input(input) = table.kind
         {
-            // If the variable were reassigned, the new function could change the table.
+            // The called variable must never be reassigned: a new function could change the table.
             self.conditions.require(function.condition);
             self.escape_all(others);
             let kind = match (function.kind, input) {
@@ -43,7 +43,8 @@ impl<'a> Analysis<'a> {
             Kind::Literal(name) => self.require_keys(name, args),
             Kind::Argument(index) => {
                 self.command_args.push(index);
-                // `rename-command` can give these names to other commands.
+                // Check the keys even of PUBLISH and SPUBLISH, because `rename-command` can give
+                // their names to other commands.
                 PUBLISHING.iter().try_for_each(|name| self.require_keys(name, args))
             }
             _ => None,

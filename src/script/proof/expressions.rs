@@ -235,7 +235,7 @@ impl<'a> Analysis<'a> {
             }
             (Kind::Input(Input::Argv), _) => Kind::Unknown,
             (Kind::Redis, Kind::Literal(name)) => {
-                // If the variable that holds the name could change, any field could be `call`.
+                // A variable that holds the field's name must not change, or it could name `call`.
                 self.conditions.require(index.condition);
                 if matches!(name, b"call" | b"pcall") { Kind::Call } else { Kind::Unknown }
             }

@@ -20,7 +20,7 @@ const KEYWORDS: [&str; 21] = [
     "and", "break", "do", "else", "elseif", "end", "false", "for", "function", "if", "in", "local",
     "nil", "not", "or", "repeat", "return", "then", "true", "until", "while",
 ];
-/// No symbol is listed after one of its prefixes.
+/// Operators and punctuation. The first match wins, so each symbol is listed before its prefixes.
 const SYMBOLS: [&str; 26] = [
     "(", ")", ",", "[", "]", "==", "=", "...", "..", ".", "{", "}", "~=", "<=", ">=", "<", ">",
     "+", "-", "*", "/", "%", "^", "#", ";", ":",

@@ -27,8 +27,8 @@ use crate::resp::RawRequest;
 /// The commands that a script may name through ARGV and still be closed.
 const PUBLISHING: [&[u8]; 2] = [b"publish", b"spublish"];
 
-/// The worst is assumed of a larger script. This bounds the time and memory of the analysis, which
-/// `script-memory-max` does not cover.
+/// A larger script is not analyzed, and is assumed to need the whole keyspace. This bounds the time
+/// and memory of the analysis, which `script-memory-max` does not cover.
 const SOURCE_BYTES_MAX: usize = 1 << 20;
 
 /// A command as it appears in a script's source.

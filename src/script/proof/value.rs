@@ -12,7 +12,8 @@ pub enum Input {
 /// A class of Lua values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind<'a> {
-    /// Any value. It can be a tracked table or function (see below) only if that has escaped.
+    /// Any value. It can be one of the tables or functions of the other variants only if that one
+    /// has escaped, which means that the analysis has lost track of it.
     Unknown,
     /// A declared key, nil or false. `redis.call` rejects the last two.
     Key,

@@ -479,7 +479,7 @@ fn scripts_talk_to_the_host() {
     ]);
 }
 
-/// The next script gets the same tables.
+/// The KEYS and ARGV tables are reused, so they must be cleared between scripts.
 #[test]
 fn changes_to_keys_and_argv_do_not_reach_the_next_script() {
     const SEEN: &str = "local all = {} for k, v in pairs(KEYS) do all[#all+1] = k..v end \

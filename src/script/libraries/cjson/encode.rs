@@ -45,7 +45,7 @@ impl Writer<'_> {
         let out = self.out.room(text.len() + 2)?;
         out.reserve(text.len() + 2);
         out.push(b'"');
-        // Without an early exit, this loop is vectorized.
+        // `fold` is used instead of `any`, because a loop without an early exit can be vectorized.
         if !text.iter().fold(false, |any, &byte| any | is_escaped(byte)) {
             out.extend_from_slice(text);
             out.push(b'"');
@@ -181,7 +181,8 @@ impl Writer<'_> {
     }
 }
 
-/// Like `number.floor() == number`, which calls the C library on baseline x86-64.
+/// Whether `number` is an integer. The cast is tried first, because `floor` is a call to the C
+/// library on baseline x86-64.
 fn is_whole(number: f64) -> bool {
     number as i64 as f64 == number || number.floor() == number
 }

@@ -7,7 +7,7 @@ use crate::script::lua::{Frame, Raise};
 
 /// The most captures in a pattern.
 const CAPTURES_MAX: usize = 32;
-/// Bytes that a repetition scans before it counts its work.
+/// The number of bytes that a greedy repetition scans between calls of `Frame::spend`.
 const SCANNED_AT_ONCE: usize = 256;
 
 /// The text matched by a parenthesized part of a pattern.
