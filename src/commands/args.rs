@@ -67,7 +67,7 @@ impl<'a> Args<'a> {
     ///
     /// # Panics
     /// If it is not one of the command's keys: the declaration and the handler disagree.
-    // Inlined: a key returned through memory would stall on store forwarding.
+    // Always inlined: returning the key through memory would cause a store-forwarding stall.
     #[inline(always)]
     pub fn key(&mut self) -> CmdResult<Key<'a>> {
         let bytes = self.bytes()?;
@@ -215,8 +215,7 @@ impl<T> Default for Once<T> {
 }
 
 impl<T> Once<T> {
-    /// # Errors
-    /// A syntax error if it has a value already.
+    /// # Errors A syntax error if the option was already set.
     #[inline]
     pub fn set(&mut self, value: T) -> CmdResult<()> {
         match self.0.replace(value) {

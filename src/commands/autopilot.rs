@@ -135,10 +135,12 @@ fn post_shared(cx: &mut Ctx<'_>, request: SharedRequest) -> CmdResult<Reply> {
     cx.post_control_request(Request::Shared(Box::new(request)))
 }
 
-/// Whether this starting node may have missed the revocation of a client's user.
+/// Whether the client's user may have been revoked by a change that this starting node has not
+/// received yet. Always false for the replication user.
 #[must_use]
 pub fn may_be_revoked(server: &Server, client: &Client) -> bool {
-    // A client whose user has changed is killed before USERS_UNCONFIRMED is cleared.
+    // Check `is_killed` too: a client whose user has changed is killed just before
+    // `USERS_UNCONFIRMED` is cleared, and may still be running a command.
     (server.conditions.load().contains(Condition::USERS_UNCONFIRMED) || client.shared.is_killed())
         && client.user.as_ref().is_some_and(|it| *it.name != *replication_user(&server.settings()))
 }

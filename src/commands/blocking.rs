@@ -3,7 +3,7 @@
 //! A blocking command calls [`Ctx::block`] where its non-blocking form would reply with nil. When
 //! one of its keys becomes ready, the same handler runs again for the blocked client. It runs on
 //! the thread of the client that made the key ready, before that client's next command.
-//! [`Ctx::skips`] then tells the handler to ignore the other keys.
+//! `Ctx::woken_by` then names the ready key.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -28,7 +28,7 @@ pub struct Blocking<'a> {
     /// The reply on timeout. It is sent at once where blocking is not allowed.
     pub timeout_reply: Reply,
     /// The request to run on wake-up instead of the original one, if the original's meaning depends
-    /// on when it was received (`$`).
+    /// on when it was received, as with the ID `$` of XREAD.
     pub request: Option<OwnedRequest>,
     /// The consumer group whose members share new stream entries. Its readers also run again when
     /// one of the keys is deleted or changes its type.

@@ -16,8 +16,8 @@
 //!    (`Plan::Exclusive`) can run anything.
 //! 2. [`NestedCommand::admit`] runs the admission checks. EXEC passes only
 //!    [`AdmissionChecks::PERMISSION`], because the other checks ran for the whole queue before EXEC
-//!    started. A script passes all of them, but omits [`AdmissionChecks::STATE`] after its first
-//!    write, so that it is not stopped halfway.
+//!    started. A script runs all checks, mostly without `admit`. It skips those of the node's state
+//!    after its first write, so that it is not stopped halfway.
 //! 3. [`NestedCommand::call`] runs the command and records its statistics. It returns an error as a
 //!    value. The handler either sends it with [`Ctx::write_error`], or consumes it and counts it
 //!    with [`Ctx::count_error`].

@@ -103,7 +103,7 @@ pub struct Effects {
     /// The reply is an ASK redirect for keys that were migrated. Their deletion must be durable
     /// before it is sent, or a promoted replica could still serve them.
     pub redirected: bool,
-    /// The keys that the running transaction has sent away with a fenced MIGRATE.
+    /// The keys that a fenced MIGRATE in the running transaction has moved, or may have moved.
     pub migrated: BTreeSet<Vec<u8>>,
     /// The running command is a read whose reply the replicas must confirm.
     pub is_linearizable: bool,
@@ -125,7 +125,7 @@ pub enum Retry {
     OnCoroutine,
     /// Retry when this slot reservation has ended.
     After(Reservation),
-    /// Retry when an older request has had its turn.
+    /// Retry after an older waiting request has run.
     Behind(Precedence),
     /// Retry with the user's current permissions.
     UserChanged,
@@ -155,7 +155,8 @@ pub struct Ctx<'a> {
     pub read_unix_clock: fn() -> Duration,
     /// The locked slots of the batch's keys.
     pub db: LockedSlots<'a>,
-    /// The batch's other locks, and its reservation. It follows `db`, so it is dropped later.
+    /// The batch's other locks, and its reservation. Declared after `db`, so that the slots are
+    /// unlocked first.
     pub lock: BatchLock<'a>,
     /// The coroutine that the batch runs on. Without one, a suspended batch blocks its thread.
     pub suspender: Option<&'a dyn Suspender>,
@@ -215,8 +216,9 @@ impl Ctx<'_> {
         self.conditions |= self.server.conditions.due(self.now);
     }
 
-    /// Whether the command must run again under the exclusive lock, because its reply describes
-    /// several slots at one moment. Call this before the command has any effect.
+    /// Schedules a retry under the exclusive lock and returns true, unless the batch already holds
+    /// that lock. This is for a reply that must be consistent across slots. Call this before the
+    /// command has any effect.
     pub fn retries_exclusively(&mut self) -> bool {
         let is_shared = !self.db.is_exclusive();
         if is_shared {
@@ -225,8 +227,9 @@ impl Ctx<'_> {
         is_shared
     }
 
-    /// Whether the command must wait for a slot reservation that covers data other than its keys.
-    /// `find` looks for that reservation. Call this before the command has any effect.
+    /// Schedules a retry and returns true if `find` finds a slot reservation to wait for. This is
+    /// for commands that access data other than their declared keys. Call this before the command
+    /// has any effect.
     pub fn waits_for_reservation(
         &mut self,
         find: impl FnOnce(&Reservations) -> Option<Reservation>,

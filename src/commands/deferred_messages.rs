@@ -3,7 +3,8 @@
 //! A subscriber could react to a message by reading a key that the script has yet to lock and
 //! write. It would then see only a part of the script's effects. Pub/sub messages, keyspace events
 //! and MONITOR lines are therefore deferred until the script, or the transaction around it, ends.
-//! They are then sent together, with no other client's message in between.
+//! They are then sent together, with no other client's message in between. They are sent earlier
+//! only if they reach the limits below.
 
 use bytes::Bytes;
 

@@ -54,7 +54,7 @@ fn find_leniently(
     let (number, first) = counted.ok_or(INVALID)?;
     let number = request.get(usize::from(number)).map_or(0, leading_number);
     if number == 0 || number > request.len().saturating_sub(first) {
-        // Redis extracts no keys from a request that the handler will reject anyway.
+        // As in Redis, a command whose keys are optional, such as EVAL, gets no keys and no error.
         let may_lack = command.flags.contains(Flags::NO_MANDATORY_KEYS);
         return if may_lack { Ok(()) } else { Err(INVALID) };
     }

@@ -31,8 +31,8 @@ const UNSUPPORTED_DATA_ERRORS: &[&str] =
 /// Whether a command failed because this node does not know it or one of its options, or does not
 /// support its database or its value's type.
 ///
-/// Such a failure stops an AOF load. The list must therefore never include an error that depends on
-/// the dataset or on the range of a number: a node's own AOF could cause those.
+/// Such a failure stops an AOF load. This function must therefore never match an error that depends
+/// on the dataset or on the range of a number: a node's own AOF could cause those.
 fn is_unsupported(command: &str, error: &CmdError) -> bool {
     let text = error.to_string();
     match error {

@@ -9,8 +9,8 @@ use std::sync::atomic::Ordering;
 use crate::config::Settings;
 use crate::state::{ClientFlags, ClientShared, Server};
 
-/// More than a socket takes in one write. With this margin the encoder's limit closes only clients
-/// that the connection would close, too.
+/// A margin for the encoder's limit, larger than what a socket accepts in one write. With this
+/// margin the encoder's limit closes only clients that the connection would close, too.
 const SOCKET_BYTES: u64 = 8 << 20;
 
 /// The most bytes that the replies of a connection may take before any of them is sent.

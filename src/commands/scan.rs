@@ -90,7 +90,7 @@ pub enum Extra {
     None,
     /// SCAN: `TYPE name`
     Type,
-    /// CLUSTERSCAN: `SLOT number`, too
+    /// CLUSTERSCAN: `TYPE name` and `SLOT number`
     TypeAndSlot,
     /// HSCAN: `NOVALUES`
     NoValues,

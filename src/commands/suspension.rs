@@ -1,4 +1,4 @@
-//! Suspension of a running script or MIGRATE, and the late locks of scripts.
+//! Suspension of a running script or MIGRATE, and late locks, which a script takes while it runs.
 //!
 //! A suspended batch holds no lock, only a reservation ([`crate::keyspace::reservations`]). On a
 //! worker it runs on a coroutine, so the worker serves other connections meanwhile. Other threads
@@ -67,7 +67,8 @@ pub fn busy_error(work: Work) -> CmdError {
 }
 
 impl Ctx<'_> {
-    /// Checks that the node serves keys at all. Sentinels and load balancers judge that by PING.
+    /// Checks that no long script blocks the whole keyspace. PING calls this, because sentinels and
+    /// load balancers use PING as their health check.
     ///
     /// # Errors
     /// BUSY, if a script has held the whole keyspace for `busy-reply-threshold`.
@@ -127,8 +128,8 @@ impl Ctx<'_> {
     /// Locks what a nested command needs and the batch does not hold. A wait for another script
     /// lasts while `may_wait` returns true.
     ///
-    /// # Errors
-    /// If the wait was ended. The batch then holds what it held before.
+    /// # Errors If the wait would deadlock, or `may_wait` has returned false. The batch then holds
+    /// what it held before.
     pub fn lock_late(
         &mut self,
         needed: &Requirements,
@@ -207,7 +208,8 @@ impl Ctx<'_> {
         let has_more = self.db.relock(unlocked, more);
         if self.slice.0.is_none() {
             let now = (self.read_clock)();
-            // The time of a wait for a lock must not count as the cost of locking.
+            // Cap the measured cost, because it may include time spent waiting for a contended
+            // lock.
             let cost = (now - before).min(RELOCK_TIME_MAX * self.db.slot_count() as u32);
             self.slice = (Some(now), self.slice.1.max(cost * SLICE_PER_RELOCK));
         }

@@ -60,8 +60,8 @@ pub struct Registered {
     /// Its route on the gateway.
     pub route: Route,
     pub is_subcommand: bool,
-    /// First key, last key (negative counts from the end) and step, if these fully describe the
-    /// keys.
+    /// The first key's index, the last key's offset from it (or from the end, if negative) and the
+    /// step, if these fully describe the keys.
     pub key_range: Option<(u16, i16, u16)>,
     /// Whether it can have keys at all.
     pub has_keys: bool,

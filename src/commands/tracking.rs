@@ -157,7 +157,7 @@ mod tests {
         assert_eq!(local.server.tracking.totals(), (2, 2, 0));
     }
 
-    /// This includes NOLOOP clients, because they did not cause the change.
+    /// NOLOOP clients get the invalidation too, because they did not cause the change.
     #[test]
     fn invalidation_without_a_writer_reaches_all_clients() {
         let settings = Settings { tracking_table_max_keys: 1, ..Settings::default() };

@@ -112,7 +112,8 @@ fn selector_fields(selector: &Selector) -> usize {
     3 + usize::from(selector.describe_databases().is_some())
 }
 
-/// A selector as pairs of a map. Valkey's field `databases` appears only if they are restricted.
+/// Writes a selector as map entries. Valkey's field `databases` appears only if the selector
+/// restricts the databases.
 fn write_selector(cx: &mut Ctx<'_>, selector: &Selector) {
     let pairs = [
         ("commands", selector.describe_commands(cx.server.acl.catalog)),

@@ -43,7 +43,8 @@ impl ReplyKind {
     /// The kind for an admitted request.
     #[must_use]
     pub fn of(cx: &Ctx<'_>, asked: AdmissionRequest<'_>) -> ReplyKind {
-        // EXEC reveals whether a watched key changed. If one did, its commands may not be queued.
+        // An EXEC with watched keys always counts as a write: its reply reveals whether one has
+        // changed, and in that case its commands and their flags may not have been queued.
         let execution = cx.execution.filter(|_| asked.command.spec.plan == Plan::Transaction);
         if execution.is_some_and(|execution| !execution.watching.keys.is_empty()) {
             return ReplyKind::Write;
@@ -54,7 +55,7 @@ impl ReplyKind {
 }
 
 /// The last admission check under `linearizable-reads`. It marks a read for confirmation, and
-/// deletes its expired keys, so that a successor with a slower clock cannot revive them.
+/// deletes its expired keys, so that a promoted replica with a slower clock cannot revive them.
 #[cold]
 pub fn admit_read(
     cx: &mut Ctx<'_>,
@@ -66,16 +67,19 @@ pub fn admit_read(
     }
     match (ReplyKind::of(cx, asked), cx.conditions.contains(Condition::REPLICA)) {
         (ReplyKind::Other, _) | (ReplyKind::Write, false) => return Ok(()),
-        // A replica cannot confirm. Check writes too: a script or EXEC may turn out only to read.
+        // A replica cannot make a read linearizable. Possible writes are checked too, because a
+        // script or EXEC may turn out only to read.
         (ReplyKind::Read | ReplyKind::Write, true) => return admit_on_replica(cx, keys),
         (ReplyKind::Read, false) => {}
     }
-    // Cluster tools count the keys of a new node, which has no guarantee yet.
+    // Allow keyless reads on a node without slots: cluster tools count the keys of a new node
+    // before its durability guarantee is active.
     if keys.is_empty() && cx.view.is_some_and(|view| !Slot::all().any(|slot| view.is_mine(slot))) {
         return Ok(());
     }
     let is_expired = |cx: &Ctx<'_>, key| cx.db.expiry_of(key).is_some_and(|at| at.is_over(cx.now));
-    // No barrier may be appended during a manual failover, and no key is deleted during any pause.
+    // The read waits if the log entry that confirms it cannot be appended (manual failover or
+    // shutdown), or if it may have to delete an expired key during a pause.
     let is_script = asked.flags.contains(Flags::NO_MANDATORY_KEYS);
     if cx.conditions.intersects(Condition::WRITES_WAIT)
         || (cx.conditions.intersects(Condition::FROZEN)
@@ -100,14 +104,15 @@ pub fn admit_read(
 /// Refuses the requests of a client that mistakes this replica for the primary.
 fn admit_on_replica(cx: &mut Ctx<'_>, keys: &[Key<'_>]) -> Result<(), Refusal> {
     let expects_primary = match cx.view {
-        // Without READONLY, keys get here only while the view shows this replica as a primary.
+        // Routing redirects a request with keys and without READONLY, unless the view still shows
+        // this replica as a primary.
         Some(_) => !keys.is_empty() && !cx.client.flags.contains(ClientFlags::READONLY),
         None => cx.server.durability.expects_primary(cx.client.shared.id),
     };
     if !expects_primary {
         return Ok(());
     }
-    // A Sentinel client looks the primary up again only when it reconnects.
+    // Close the connection: a Sentinel client looks the primary up again only when it reconnects.
     if cx.view.is_none() {
         cx.client.set(ClientFlags::CLOSE_AFTER_REPLY, true);
     }

@@ -175,7 +175,8 @@ pub fn under_locks(
 fn examine(cx: &mut Ctx<'_>, asked: AdmissionRequest<'_>, keys: &[Key<'_>]) -> Result<(), Refusal> {
     let runs_scripts = asked.flags.contains(Flags::NO_MANDATORY_KEYS);
     let mut flags = if runs_scripts { flags_with_scripts(cx, asked) } else { asked.flags };
-    // A queued MIGRATE must not exempt the rest of its transaction from the checks of an open slot.
+    // A queued MIGRATE must not exempt the rest of its transaction from the routing checks for a
+    // migrating or importing slot.
     if cx.settings.min_replicas_to_ack > 0 && asked.command.spec.plan == Plan::Transaction {
         flags.remove(Flags::MIGRATES);
     }
@@ -186,8 +187,8 @@ fn examine(cx: &mut Ctx<'_>, asked: AdmissionRequest<'_>, keys: &[Key<'_>]) -> R
         if is_paused(cx, flags, keys) {
             return Err(Refusal::Paused);
         }
-        // The pause may have ended since this batch loaded its view. The view that names the new
-        // owner was published before that.
+        // Route again with the latest view: the slot's pause may have ended since this batch loaded
+        // its view. The new owner is published before the pause ends.
         routing::check_latest(cx, flags, keys).map_err(Refusal::Redirect)?;
     }
     Ok(())

@@ -10,7 +10,8 @@ struct Check {
     /// The check is skipped unless one of these conditions is set.
     on: Condition,
     run: fn(&Ctx<'_>, Flags) -> CmdResult<()>,
-    /// What monitoring reports. `None` if the check's refusals are normal for the node's role.
+    /// The reason that INFO lists in `refusal_reasons`. `None` if the check's refusals are normal
+    /// for the node's role.
     obstacle: Option<Obstacle>,
 }
 
@@ -66,7 +67,7 @@ const CHECKED_CONDITIONS: Condition = {
     any
 };
 
-/// The obstacles of the checks that these conditions activate.
+/// The refusal reasons of the checks that these conditions activate.
 pub(in crate::commands) fn obstacles(conditions: Condition) -> impl Iterator<Item = Obstacle> {
     let active = CHECKS.iter().filter(move |check| conditions.intersects(check.on));
     active.filter_map(|check| check.obstacle)
@@ -166,7 +167,8 @@ fn refuse(flags: Flags, any_of: Flags, error: CmdError) -> CmdResult<()> {
 }
 
 fn check_memory(cx: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
-    // Eviction is suspended while writes are paused. It may free enough memory afterwards.
+    // Do not refuse while writes are paused: eviction is suspended too, and may free enough memory
+    // after the pause.
     if cx.conditions.intersects(Condition::FROZEN) {
         return Ok(());
     }
@@ -209,7 +211,8 @@ fn check_stale(_: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
     if flags.contains(Flags::STALE) { Ok(()) } else { Err(CmdError::PrimaryDown) }
 }
 
-/// Clients treat LOADING as a temporary error and retry.
+/// Refuses reads and writes until the shard has a leader. The error code is LOADING, because
+/// clients treat that as temporary and retry.
 fn check_shard_quorum(_: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
     let message = "LOADING Waiting for the other shard members, which may have newer data";
     refuse(flags, Flags::READONLY.union(Flags::WRITE), CmdError::text(message))
@@ -223,7 +226,8 @@ fn check_async_loading(_: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
     refuse(flags, Flags::NO_ASYNC_LOADING, CmdError::Loading)
 }
 
-/// A possibly revoked user can only log in and read the node's state. PEER needs no user.
+/// Limits a user that may have been revoked to logging in and reading the node's state. PEER
+/// commands are exempt, because they do not depend on an ACL user.
 fn check_users(cx: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
     let uses_data = Flags::READONLY | Flags::WRITE | Flags::NO_MANDATORY_KEYS | Flags::PUBSUB;
     let is_harmless = !flags.intersects(uses_data | Flags::ADMIN)

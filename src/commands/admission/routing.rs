@@ -89,8 +89,9 @@ fn check_in(view: &ClusterView, cx: &mut Ctx<'_>, flags: Flags, keys: &[Key<'_>]
     Err(CmdError::owned(refusal.to_string()))
 }
 
-/// Deletes expired keys before an ASK redirect, so that the redirect's confirmation covers the
-/// deletion. A promoted replica that still stored such a key would revoke the target's value.
+/// Deletes expired keys before an ASK redirect, so that the replicas have the deletion before the
+/// redirect is sent. A promoted replica that still stored such a key would treat the target's newer
+/// value as a leftover copy and delete it.
 fn delete_expired(cx: &mut Ctx<'_>, keys: &[Key<'_>]) -> CmdResult<()> {
     for key in keys {
         cx.db.exists(key);
@@ -100,7 +101,8 @@ fn delete_expired(cx: &mut Ctx<'_>, keys: &[Key<'_>]) -> CmdResult<()> {
     if is_stored { Err(EXPIRY_PAUSED) } else { Ok(()) }
 }
 
-/// Refuses unresolved keys, for a MIGRATE that removes keys without resolving their slot.
+/// Refuses keys that an interrupted MIGRATE may have copied to its target. An unfenced MIGRATE
+/// needs this check, because it would delete the keys here and leave those copies behind.
 ///
 /// # Errors
 /// TRYAGAIN.

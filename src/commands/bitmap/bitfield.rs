@@ -229,8 +229,8 @@ fn write(cx: &mut Ctx<'_>, key: &Key<'_>, steps: &[Step]) -> CmdResult<Reply> {
     if changed > 0 {
         cx.changed_by(key, Event::string("setbit"), changed);
     } else if needed > len {
-        // The string grew, but the write failed with an overflow. Redis does not propagate this
-        // case, so its replicas diverge.
+        // The string grew, but the write failed with an overflow. Propagate it anyway, so that the
+        // replicas' strings grow too. Redis does not, and its replicas diverge.
         cx.propagate_always();
     }
     Ok(Reply::Written)

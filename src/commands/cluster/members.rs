@@ -70,7 +70,7 @@ fn failover_from_primary(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Rep
         return Err(CmdError::Syntax);
     }
     let command = Admin::failover(options).map_err(refused)?;
-    // In the AOF, the request is obsolete.
+    // Ignore the request while loading the AOF: that failover is in the past.
     let is_file = cx.server.conditions.load().contains(Condition::LOADING);
     let view = cx.server.cluster.as_ref().filter(|_| !is_file);
     if view.is_some_and(|view| view.load().my_id().to_text()[..] == **id) {

@@ -214,7 +214,7 @@ fn cluster_syncslots(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> 
         b"establish" => return establish(cx, args.plan(), more),
         b"capa" => match capability(more) {
             Some(message) if cx.client.flags.contains(ClientFlags::IMPORTS) => message,
-            _ => return Ok(Reply::Written), // No capability affects the import.
+            _ => return Ok(Reply::Written), // Other capabilities are ignored.
         },
         b"ack" => SourceMessage::Ack,
         b"snapshot-eof" => SourceMessage::SnapshotEof,
@@ -250,8 +250,9 @@ fn establish(cx: &mut Ctx<'_>, plan: Plan, args: &[&[u8]]) -> CmdResult<Reply> {
     let source = source.filter(|_| !ranges.is_empty()).ok_or(CmdError::Syntax)?;
     may_move_slots(cx)?;
     let slots = all_of(&ranges);
-    // Refuse here: these slots are not emptied, and the log may have given them up by the time the
-    // cluster machine gets the request.
+    // Refuse slots that this shard's log still holds, because their old keys are not deleted below.
+    // The cluster state machine's own check is not enough: the log may release the slots before
+    // that check runs.
     let is_kept = |slot: &Slot| {
         cx.view.is_some_and(|view| {
             let is_foreign = view.my_primary.is_none() && !view.is_mine(*slot);
@@ -263,7 +264,7 @@ fn establish(cx: &mut Ctx<'_>, plan: Plan, args: &[&[u8]]) -> CmdResult<Reply> {
     }
     empty_foreign(cx, plan, slots.iter())?;
     cx.client.set(ClientFlags::IMPORTS, true);
-    // A source's buffers hold whole values: they do not count for `maxmemory-clients`.
+    // Exempt the source from `maxmemory-clients`, because its buffers must hold whole values.
     cx.server.clients.stop_counting(&cx.client.shared);
     let client = cx.client.shared.id;
     cx.post_control_request(request(Wanted::Establish { client, job, source, slots, ranges }))
@@ -320,7 +321,7 @@ fn forward_control_message(cx: &mut Ctx<'_>, message: SourceMessage) -> CmdResul
                 need.replicas = kin;
             }
         }
-        // These must take the same queue as the grant, which could otherwise overtake them.
+        // These go through `wait_durable` like `Granted`, which could otherwise overtake them.
         SourceMessage::Epoch(_) | SourceMessage::Transfer(_) => {}
         SourceMessage::Ack | SourceMessage::Broken(_) => {
             let request = request(Wanted::FromSource { client, message });
@@ -333,7 +334,8 @@ fn forward_control_message(cx: &mut Ctx<'_>, message: SourceMessage) -> CmdResul
 }
 
 /// Propagates the grant to the replicas before the new slot claim is announced, so that a promoted
-/// replica knows that it owns these slots. A shard that keeps its slots in the log has no need to.
+/// replica knows that it owns these slots. This is unnecessary if the shard's log records slot
+/// ownership.
 fn propagate_grant(cx: &Ctx<'_>, job: JobId) -> WritePosition {
     let (args, mut command) = (ImportEvent::Granted { job }.to_args(""), Vec::new());
     encode(&mut command, args.iter().map(String::as_bytes));
@@ -349,7 +351,7 @@ fn on_primary_notice(cx: &mut Ctx<'_>, arg: &[u8], more: &[&[u8]]) -> CmdResult<
     }
     let is_establish = arg.eq_ignore_ascii_case(b"establish");
     if !is_establish && !arg.eq_ignore_ascii_case(b"finish") {
-        return Ok(Reply::Ok); // Valkey's control messages for the migration's other end.
+        return Ok(Reply::Ok); // Valkey's other control messages do not concern a replica.
     }
     let Ok(fields) = Fields::read(more) else { return Err(CmdError::Syntax) };
     let Fields { job, source, ranges, state } = fields;

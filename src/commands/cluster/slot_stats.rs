@@ -87,7 +87,7 @@ fn cluster_slot_stats(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply>
             };
             let mut found: Vec<SlotMetrics> =
                 order.first(of_shard(view, Slot::all()), value).map(metrics).collect();
-            // The values may have changed since they were compared.
+            // Sort again: the metrics may have changed since the slots were selected.
             found.sort_by_key(|(_, metrics)| order.rank(metrics[order.metric]));
             found
         }

@@ -185,7 +185,8 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         cx.server.key_transfers.lock().begin(slot);
     }
     let notice = propagation(&view, slot, change);
-    // Replicas learn of a new owner from the slot entry, if the log records slots.
+    // If the shard's log records slot ownership, replicas learn of a new owner from that record, so
+    // SETSLOT NODE is not propagated.
     let is_logged = view.has_slot_log && matches!(action, SetSlot::Node(_));
     let is_silent = is_logged || notice == SetSlotPropagation::None;
     let listeners = if is_silent { 0 } else { setslot_replicas(cx.server, &view) };
@@ -194,7 +195,8 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let command = Admin::SetSlot(slot, action);
     let key_stats = local_key_stats(cx, keys);
     let request = Request::Cluster { command, key_stats };
-    // A promoted replica must have the keys and must know that it owns the slot.
+    // If the replicas must learn of the change first, wait for them before applying it: a promoted
+    // replica must have the keys and know that it owns the slot.
     let required = cx.settings.min_replicas_to_ack as usize;
     let replicas = listeners.max(required);
     if notice != SetSlotPropagation::First || replicas == 0 {
@@ -208,7 +210,7 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 }
 
 /// Empties a slot whose deletion is still queued, and returns whether it did. The background thread
-/// skips a slot that is coming back, so its old keys would return.
+/// skips a slot that this node imports or owns again, so the stale keys would otherwise reappear.
 fn empty_if_lost(cx: &mut Ctx<'_>, plan: Plan, slot: Slot) -> CmdResult<bool> {
     let (server, observers) = (cx.server, Observers::of(cx.server, cx.settings));
     let mut all = cx.db.all_slots(plan)?;

@@ -35,7 +35,7 @@ impl Class {
 
     fn of(client: &ClientShared) -> Class {
         let flags = client.flags();
-        // As in Redis, a MONITOR client counts as a replica elsewhere, but not here.
+        // As in Redis, a MONITOR client does not match `TYPE replica`.
         if flags.contains(ClientFlags::PRIMARY) {
             Class::Primary
         } else if flags.contains(ClientFlags::REPLICA) {
@@ -209,7 +209,7 @@ fn read_ids<'a>(first: &[u8], args: &mut Args<'_>, purpose: Purpose) -> CmdResul
     };
     let mut ids = vec![id(first)?];
     while let Some(next) = args.peek() {
-        // The last argument cannot be the name of a filter.
+        // A filter's name needs a value after it, so CLIENT LIST parses a last argument as an ID.
         let is_last_of_list = purpose == Purpose::List && args.left() == 1;
         if parse_i64(next.raw()).is_none() && !is_last_of_list {
             break;

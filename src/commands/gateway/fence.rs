@@ -1,9 +1,9 @@
-//! Refusals and the fence.
+//! Refusal frames, and the fence that keeps a gateway's retried requests in order.
 //!
 //! A gateway may retry a request only if it has not run. An error text cannot show that, because a
 //! script can return any text after it has written. So the session sends a *refusal* frame instead.
-//! It then refuses every request until PEER RESUME: otherwise a later write could run before the
-//! retry of an earlier one.
+//! The session is then *fenced*: it refuses every request until PEER RESUME. Otherwise a later
+//! write could run before the retry of an earlier one.
 
 use crate::base::{NodeId, Slot};
 use crate::cluster::ClusterView;
@@ -38,7 +38,8 @@ pub fn admit(cx: &Ctx<'_>, asked: AdmissionRequest<'_>, has_keys: bool) -> Resul
 
 fn obstacle(cx: &Ctx<'_>, asked: AdmissionRequest<'_>, has_keys: bool) -> Option<CmdError> {
     let view = cx.view?;
-    // Routing ignores watched keys, but a missing one could be created on a migration's target.
+    // Refuse EXEC if a watched key's slot is moving or has moved. Routing ignores watched keys, and
+    // this node would not notice that one is created on the migration's target.
     let mut watched = cx.execution.iter().flat_map(|it| it.watching.keys.keys());
     let uses_data = Flags::READONLY | Flags::WRITE | Flags::NO_MANDATORY_KEYS;
     let is_first_write = asked.flags.contains(Flags::WRITE) && cx.client.peer.is_none();
@@ -54,8 +55,9 @@ fn obstacle(cx: &Ctx<'_>, asked: AdmissionRequest<'_>, has_keys: bool) -> Option
         _ if cx.conditions.contains(Condition::REPLICA) => Some(NOT_PRIMARY),
         Route::Wait => None,
         _ if !view.has_slots() => Some(NOT_PRIMARY),
-        // A migration's source must flush first, or it would send keys to a flushed target. The
-        // gateway retries after all shards have replied.
+        // A migration's target refuses the first attempt of a write such as FLUSHALL. The source
+        // must flush first, or it would send old keys to the flushed target. The gateway retries
+        // after all shards have replied.
         Route::AllShards(_) if is_first_write && view.is_importing_keys() => Some(MIGRATING),
         _ => (view.state != State::Ok && asked.flags.intersects(uses_data)).then_some(DOWN),
     }
@@ -72,7 +74,7 @@ pub fn applies(cx: &Ctx<'_>, command: Option<&Registered>, error: &CmdError) -> 
 /// Refuses the current request, which has had no effect, and sets the fence.
 pub fn refuse(cx: &mut Ctx<'_>, error: &CmdError) {
     cx.client.set(ClientFlags::FENCED, true);
-    // The address in a redirect's text is the one for clients, so the refusal has the node's ID.
+    // Add the target node's ID for the gateway: the address in a redirect is meant for clients.
     let error = error.wire();
     let node = cx.server.cluster.as_ref().and_then(|view| redirected_to(&view.load(), &error));
     cx.out.refusal(&error, node.map(NodeId::to_text).as_ref().map_or(&[], |id| id), None);

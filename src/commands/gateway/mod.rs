@@ -55,8 +55,7 @@ pub fn not_offered(command: &Registered) -> CmdError {
 
 /// Checks that a gateway client's transaction or script may contain a command.
 ///
-/// # Errors
-/// The cause and the remedy.
+/// # Errors If the command is not allowed there. The error text says why, and what to do instead.
 pub fn check_nested(command: &Registered, is_sharded: bool) -> CmdResult<()> {
     let reason = match command.route {
         _ if command.flags.contains(Flags::SHARES) => "it changes all nodes. Send it by itself",
@@ -87,7 +86,7 @@ pub(super) fn check_script_call(
     request: RawRequest<'_>,
     declared: Option<Slot>,
 ) -> CmdResult<()> {
-    // A script's SELECT ends with the script.
+    // SELECT is allowed, because its effect ends with the script.
     if !command.flags.contains(Flags::SELECTS) {
         check_nested(command, cx.is_sharded())?;
     }

@@ -151,7 +151,7 @@ pub const STATE: Command = Command::new(
     },
     |cx, args| {
         check_session(cx)?;
-        // The requests that follow must not run in another database.
+        // On failure, refuse the following requests: they could run in the wrong database.
         state(cx, args).inspect_err(|_| cx.client.set(ClientFlags::FENCED, true))
     },
 );
@@ -216,7 +216,8 @@ pub const RESUME: Command = Command::new(
     },
 );
 
-/// Checks that the connection has proved `cluster-secret`, and has not become a link.
+/// Checks that the connection has proved `cluster-secret`, and does not act for a gateway's client
+/// yet.
 pub fn check_proof(cx: &Ctx<'_>) -> CmdResult<()> {
     cx.client.has_proved_secret().then_some(()).ok_or(NOT_PROVED)
 }

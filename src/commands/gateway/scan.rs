@@ -15,8 +15,8 @@ const HASH_BITS: u32 = 27;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cursor {
     pub slot: Slot,
-    /// Some bits of a run ID. Each process hashes differently, so any other process scans the slot
-    /// from its start.
+    /// A short hash of the run ID of the process that issued the cursor. Each process hashes
+    /// differently, so any other process scans the slot from its start.
     process: u64,
     /// The high bits of the lowest hash that is still to be returned.
     hash: u64,
@@ -68,7 +68,8 @@ fn write_page(
     let process =
         u64::from(Slot::of(&server.identity.run_id.to_text()).number()) % (1 << PROCESS_BITS);
     let hash = if cursor.process == process { cursor.hash } else { 0 };
-    // The cursor's hash was rounded down, so its bucket may have been returned already.
+    // Skip keys below the cursor's hash: the scan may resume in a bucket that an earlier page has
+    // already returned.
     let mut show = |entry: EntryRef<'_>| {
         let key = entry.key();
         let is_old = server.keyspace.hash(key) >> (64 - HASH_BITS) < hash && Slot::of(key) == first;

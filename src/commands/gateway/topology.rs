@@ -6,7 +6,8 @@ use crate::commands::Ctx;
 use crate::config::table::split_endpoint;
 use crate::resp::Value;
 
-/// The same on all gateways, because a load balancer makes them look like one node.
+/// The node ID that clients see. It is the same on all gateways, because a load balancer makes them
+/// look like one node.
 const ID: &str = "0000000000000000000000000000000000000001";
 const LAST_SLOT: i64 = Slot::COUNT as i64 - 1;
 const INFO: &str = "cluster_state:ok\r\ncluster_slots_assigned:16384\r\ncluster_slots_ok:16384\r\n\

@@ -15,7 +15,8 @@ use crate::spec::{
 use crate::state::conditions::Condition;
 
 const BAD_FOOTER: CmdError = CmdError::text("ERR DUMP payload version or checksum are wrong");
-/// The error for a payload from the primary or the AOF. It stops the node from reading further.
+/// The error for a payload with a newer RDB version from the primary or the AOF. It stops the node
+/// from reading further.
 const NEWER_VERSION: CmdError =
     CmdError::text("ERR DUMP payload has a newer RDB version, which redpoll does not support");
 const BAD_VALUE: CmdError = CmdError::text("ERR Bad data format");
@@ -193,8 +194,8 @@ fn restore(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     put(cx, key, ttl, payload, &options)
 }
 
-/// If the source got no reply to a RESTORE, it keeps the key and sends it again. An existing key
-/// with an identical value therefore does not cause BUSYKEY.
+/// RESTORE-ASKING. If a migration's source got no reply, it keeps the key and sends it again. An
+/// existing key with an identical value therefore does not cause BUSYKEY.
 fn restore_again(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let (key, ttl, payload) = (args.key()?, args.bytes()?, args.bytes()?);
     let options = Options::read(args)?;
@@ -227,7 +228,8 @@ fn put(
 ) -> CmdResult<Reply> {
     let ttl = parse_i64(ttl).ok_or(CmdError::NotInteger)?;
     let ttl = u64::try_from(ttl).map_err(|_| BAD_TTL)?;
-    // As in Redis 7.0, clients must send a checksum. A replayed payload gets one, for any replica.
+    // As in Redis 7.0, clients must send a checksum. If a payload from another node or the AOF has
+    // none, add it, so that every replica accepts the propagated command.
     let completed = cx.client.carries_dataset().then(|| dump::with_missing_checksum(payload));
     let completed = completed.flatten();
     let payload = completed.as_deref().unwrap_or(payload);

@@ -186,7 +186,8 @@ fn move_key(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 
 /// Validates a database number.
 pub fn database(cx: &Ctx<'_>, number: i32) -> CmdResult<u8> {
-    // Callers have a different error for the databases that a cluster lacks.
+    // In a sharded cluster, accept any configured database: the caller rejects those other than 0
+    // with its own error.
     let count = if cx.is_sharded() { cx.settings.databases as usize } else { cx.databases() };
     let known = |number: &usize| *number < count;
     let number = usize::try_from(number).ok().filter(known);

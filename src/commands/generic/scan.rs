@@ -134,7 +134,8 @@ fn randomkey(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let server = cx.server;
     let expired = |place, key: &[u8]| observers::removed(server, place, key, Event::EXPIRED);
     let Some(key) = cx.db.all_slots(args.plan())?.random_key(cx.rng, expired) else {
-        // The only key may have been renamed into a slot that the search had passed.
+        // Confirm under the exclusive lock that the database is empty: the only key may have been
+        // renamed into a slot that the search had already passed.
         return Ok(if cx.retries_exclusively() { Reply::Written } else { Reply::Nil });
     };
     cx.out.bulk(&key);

@@ -165,7 +165,7 @@ fn find_keys(request: RawRequest<'_>, found: &mut Found) -> CmdResult<()> {
     Ok(())
 }
 
-/// The options.
+/// The parsed options of SORT.
 struct Query<'a> {
     /// Whether the request has GET, or a BY pattern that names keys.
     has_pattern: bool,

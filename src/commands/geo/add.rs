@@ -68,7 +68,7 @@ fn geoadd(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let mut elements = SmallVec::<[(f64, &[u8]); 8]>::new();
     while ahead.left() > 0 {
         let score = read_point(&mut ahead)?.score();
-        elements.push((score as f64, ahead.bytes()?)); // 52 bits fit
+        elements.push((score as f64, ahead.bytes()?)); // A 52-bit geohash is exact in an `f64`.
     }
     let all = elements.iter().copied().map(Ok);
     let Changes { added, changed } = add(cx, &key, condition, all)?;

@@ -140,7 +140,7 @@ fn georadius_ro(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 
 fn around_point(cx: &mut Ctx<'_>, args: &mut Args<'_>, form: Form) -> CmdResult<Reply> {
     let key = args.key()?;
-    cx.db.get::<Zset>(&key)?; // another kind of value is refused before anything is read
+    cx.db.get::<Zset>(&key)?; // WRONGTYPE takes precedence over argument errors.
     let (centre, circle) = (read_point(args)?, read_circle(args)?);
     finish(cx, args, &key, Request::around(Some(centre), Some(circle)), form)
 }

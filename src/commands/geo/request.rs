@@ -43,7 +43,7 @@ pub struct Request<'a> {
     /// The shape, and the metres per unit that it was given in.
     shape: Option<(Shape, f64)>,
     descending: Option<bool>,
-    /// 0: all.
+    /// COUNT: the maximum number of results, or 0 for no limit.
     count: usize,
     any: bool,
     coordinates: bool,

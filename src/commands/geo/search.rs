@@ -90,7 +90,7 @@ pub const GEOSEARCH: Command = Command::new(
 fn geosearch(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
     let mut request = Request::default();
-    cx.db.get::<Zset>(&key)?; // another kind of value is refused before the options are read
+    cx.db.get::<Zset>(&key)?; // WRONGTYPE takes precedence over option errors.
     request.read_options(cx, args, &key, Form::Search)?;
     request.answer(cx, &key)
 }

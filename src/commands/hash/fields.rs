@@ -43,7 +43,7 @@ pub fn read_fields<'a>(args: &mut Args<'a>, bad_number: CmdError) -> CmdResult<F
 }
 
 /// As [`read_fields`], and then calls `trailing` if arguments are left. Redis 8.8 accepts an option
-/// after the fields, and propagates it there.
+/// after the fields, and keeps that order when it propagates the command.
 ///
 /// # Errors
 /// As [`read_fields`], or the error of `trailing`.

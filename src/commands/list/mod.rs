@@ -77,7 +77,7 @@ const fn popped(end: End) -> &'static str {
     }
 }
 
-/// The command that pops from that end.
+/// The command that pops from `end`.
 const fn pop_name(end: End) -> &'static [u8] {
     match end {
         End::Front => b"LPOP",

@@ -61,7 +61,7 @@ fn pop(cx: &mut Ctx<'_>, args: &mut Args<'_>, end: End) -> CmdResult<Reply> {
     Ok(if pop_one(cx, &key, end)? { Reply::Written } else { Reply::Nil })
 }
 
-/// Writes the element at that end and removes it; false if there is no such key.
+/// Pops the element at `end` and writes it to the reply. Returns false if the key does not exist.
 #[inline]
 pub(super) fn pop_one(cx: &mut Ctx<'_>, key: &Key<'_>, end: End) -> CmdResult<bool> {
     let limits = cx.limits();
@@ -169,8 +169,8 @@ impl<'a> Wanted<'a> {
         Ok(Wanted { keys, end, count: count.unwrap_or(1) })
     }
 
-    /// Pops from the first key that holds a list, or from the ready key after a wake-up. Writes the
-    /// key and the elements. Returns false if there is no such key.
+    /// Pops from the first key that holds a list. Writes the key and the elements. Returns false if
+    /// there is no such key.
     pub fn pop(&self, cx: &mut Ctx<'_>) -> CmdResult<bool> {
         let limits = cx.limits();
         for key in &self.keys {

@@ -65,7 +65,7 @@ struct Search<'a> {
     backwards: bool,
     /// The number of matches to skip.
     skipped: usize,
-    /// Zero: all.
+    /// COUNT: the maximum number of matches to return; 0 means all.
     count: Option<usize>,
     /// The maximum number of elements to compare; 0 means all.
     looked_at: usize,

@@ -86,7 +86,7 @@ impl<'a> Shift<'a> {
         Ok(Shift { source, destination, from: End::Back, to: End::Front })
     }
 
-    /// Moves an element and writes it; false if there is no source.
+    /// Moves an element and writes it to the reply. Returns false if the source does not exist.
     pub fn run(&self, cx: &mut Ctx<'_>) -> CmdResult<bool> {
         let Shift { source, destination, from, to } = self;
         let limits = cx.limits();

@@ -302,7 +302,7 @@ fn report_slot_key_deleted(server: &Server, observers: Observers, place: Place, 
 }
 
 /// Reports the deletion of all keys in a slot. Returns their number, or 0 if no observer needed
-/// them. Call this with the exclusive lock.
+/// them. No other command may change the slot's keys meanwhile.
 pub fn report_slot_deleted(
     server: &Server,
     observers: Observers,

@@ -84,7 +84,7 @@ pub(in crate::commands) fn deliver(
     let (me, is_top_level, own) = (cx.client.shared.id, cx.may_block, &mut cx.effects.pushes);
     let deliver = |client: &Arc<ClientShared>, message: Arc<Value>| {
         if is_top_level && client.id == me {
-            // Earlier messages may still be in its mailbox.
+            // To keep the order, first take the earlier messages from the client's mailbox.
             own.extend(client.take_pushes().into_iter().chain([message]));
         } else {
             pubsub::post(client, message);

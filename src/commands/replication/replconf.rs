@@ -79,7 +79,7 @@ fn replconf(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
                 announced.group = Some(GroupOption::parse(&text).map_err(|_| CmdError::Syntax)?);
             }
             b"shard-member" => return greet(cx, value),
-            // A replica's sender reads the ACKs. A client that gets here is not a replica.
+            // Ignored: a real replica's ACKs are read on its replication link, not here.
             b"ack" => return Ok(Reply::Written),
             b"getack" => {
                 if cx.client.flags.contains(ClientFlags::PRIMARY) {
@@ -116,7 +116,8 @@ fn greet(cx: &mut Ctx<'_>, value: &[u8]) -> CmdResult<Reply> {
     let identity = Identity::parse(&String::from_utf8_lossy(value), cx.client.announced.group);
     let identity = identity.map_err(|_| CmdError::Syntax)?;
     let now = cx.now;
-    // Sentinels know a new replica only after it has connected: they cannot confirm its vote.
+    // Outside a cluster, trust the reported vote if the user may change this node's role anyway.
+    // Sentinels cannot confirm it, because they discover a replica only after it has connected.
     let is_trusted = cx.view.is_none() && permission::may_run_one_of(ROLE_COMMANDS, cx.client);
     let reply = match cx.server.member() {
         Some(member) => member.on_handshake(now, identity, is_trusted),

@@ -44,7 +44,8 @@ fn replicaof(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Err(CmdError::text("ERR REPLICAOF not allowed in cluster mode."));
     }
     let (host, port) = (args.bytes()?, args.bytes()?);
-    // A role change kills scripts that only read, but would wait for an uninterruptible one.
+    // Reply BUSY if a long script cannot be interrupted, because the role change would have to wait
+    // for it. Scripts that only read are killed instead.
     if let Some(form) = cx.server.scripts.busy_and_uninterruptible(cx.settings.busy_reply_threshold)
     {
         return Err(busy_error(form.into()));
@@ -63,7 +64,7 @@ fn replicaof(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let port = parse_i64(port).and_then(|port| u16::try_from(port).ok());
     let port = port.ok_or(CmdError::text("ERR Invalid master port"))?;
     if host.iter().any(u8::is_ascii_control) {
-        return Err(CmdError::text("ERR Invalid master host")); // INFO and files show it.
+        return Err(CmdError::text("ERR Invalid master host")); // It would corrupt INFO and files.
     }
     let host = String::from_utf8_lossy(host).into_owned();
     let same =
@@ -72,7 +73,9 @@ fn replicaof(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Ok(Reply::Simple("OK Already connected to specified master"));
     }
     drop(role);
-    // Only an operator may take a member out of its group: a sentinel's primary may lose its disk.
+    // `PrimaryNamed` makes the member accept a primary without the durability guarantee. While the
+    // member is in an active group, only an operator may cause that: a sentinel could name a
+    // primary that has lost its disk.
     let is_in_group = cx.server.member().and_then(|member| member.report()?.group).is_some();
     if !(is_in_group && cx.client.announced.is_sentinel) {
         cx.server.notify_member(MemberEvent::PrimaryNamed);

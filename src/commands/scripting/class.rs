@@ -6,8 +6,9 @@
 //! | optimistic | have so far stayed within their declared slots; see [`may_be_optimistic`] | no |
 //! | open | all others, and all functions | yes |
 //!
-//! Only one open script runs at a time. Closed scripts never wait for a lock. So a deadlock needs
-//! an optimistic script that leaves its slots, and that script gets the error.
+//! The token is a node-wide lock, so only one open script runs at a time. Closed scripts never wait
+//! for a lock. So a deadlock needs an optimistic script that leaves its slots, and that script gets
+//! the error.
 
 use std::sync::Arc;
 
@@ -79,7 +80,8 @@ impl<'a> Classifier<'a> {
                 _ => None,
             };
             let script = sha.and_then(|sha| server.scripts.find(&sha, Millis::ZERO));
-            // The first EVAL of a closed script must not keep all open scripts waiting.
+            // Analyze an uncached script now. Otherwise the first EVAL of a closed script would
+            // take the token and make all open scripts wait.
             let script = script.or_else(|| {
                 let (flags, start) = header::read(name).ok().filter(|_| arg.name == "script")?;
                 let mut script = CachedScript::new(sha?, &[], flags, 0);

@@ -120,7 +120,7 @@ pub(super) fn digest(text: &[u8]) -> Sha {
     Sha1::digest(text).into()
 }
 
-/// A digest that is given in hexadecimal.
+/// Parses a SHA-1 digest from 40 hexadecimal digits.
 pub(super) fn parse_sha(text: &[u8]) -> Option<Sha> {
     let mut sha = Sha::default();
     if text.len() != SHA_DIGITS {

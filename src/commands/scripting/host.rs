@@ -30,16 +30,18 @@ pub struct Run<'r, 'a> {
     running: &'r Running,
     flags: ScriptFlags,
     profile: &'r ScriptProfile,
-    /// While the script is on probation: its database and declared slots.
+    /// The script's database and declared slots. Set only during probation: the first runs, which
+    /// show whether the script stays within those slots.
     declared: Option<Box<(u8, SlotSet)>>,
-    /// The script has called a write command, so admission checks may no longer reject it.
+    /// The script has called a write command, so the node's state (such as OOM) is no longer
+    /// checked.
     wrote: bool,
     /// In a cluster, the slot that all its keys must hash to.
     slot: Option<Slot>,
     /// In a cluster, the slot of its declared keys.
     declared_slot: Option<Slot>,
     propagation: PropagationTargets,
-    /// When timing started. A quick script is mostly timed from its first command, or not at all.
+    /// When timing started. Unless `is_timed`, that is at the first command, lock wait or poll.
     began: Option<Instant>,
     is_timed: bool,
     /// When the latest command ended, or the host was last polled.
@@ -127,8 +129,8 @@ impl<'r, 'a> Run<'r, 'a> {
 
     /// Ends the run, and updates the script's profile.
     pub fn finish(&mut self) {
-        // The time since the last reading is less than one poll interval, and a quick script needs
-        // to be timed only occasionally.
+        // Record the duration only for timed or suspended runs. This saves a clock reading in most
+        // runs of a quick script.
         if self.is_timed || self.cx.lock.has_reserved() {
             self.read_clock();
             self.profile.record_duration(self.took());
@@ -136,7 +138,8 @@ impl<'r, 'a> Run<'r, 'a> {
         if self.declared.is_some() {
             self.profile.record_probation_run();
         }
-        // The next script on these keys must see a later time.
+        // If the script has called TIME, spin until the clock advances, so that the next script on
+        // these keys sees a later time.
         if let Some(micros) = self.cx.effects.script_time.take() {
             while (self.cx.read_unix_clock)().as_micros() as u64 == micros {
                 std::hint::spin_loop();
@@ -220,8 +223,8 @@ impl<'r, 'a> Run<'r, 'a> {
         })
     }
 
-    /// Sends the deferred messages, because there are too many. An open script first takes the
-    /// whole keyspace, so that no subscriber can see a part of its effects.
+    /// Sends the deferred messages, because there are too many. A script that holds the script
+    /// token first locks the whole keyspace, so that no subscriber can see a part of its effects.
     #[cold]
     fn flush_messages(&mut self) -> CmdResult<()> {
         if self.cx.lock.has_token() && !self.cx.db.is_exclusive() {
@@ -270,7 +273,8 @@ impl<'r, 'a> Run<'r, 'a> {
         })
     }
 
-    /// In a cluster a script with a shebang keeps to one slot.
+    /// In a sharded cluster, checks that a command's keys share one slot. A script with a shebang
+    /// must use the same slot throughout, unless it has `allow-cross-slot-keys`.
     fn check_slots(
         &mut self,
         command: &'static Registered,
@@ -321,8 +325,9 @@ impl<'r, 'a> Run<'r, 'a> {
         })
     }
 
-    /// Ends the probation of a script that leaves its declared slots. A late lock does not show
-    /// that, because the batch may hold the slot for another request.
+    /// During probation, records in the profile if a command leaves the script's declared slots.
+    /// Such a command does not always need a new lock, because the batch may already hold the slot
+    /// for another request.
     fn check_probation(&self, inner: &NestedCommand<'_>) {
         let Some((db, slots)) = self.declared.as_deref() else { return };
         let is_declared = |key: &Key<'_>| *db == self.cx.client.db && slots.contains(key.slot);
@@ -353,7 +358,8 @@ impl<'r, 'a> Run<'r, 'a> {
             }
             self.profile.record_undeclared_slot();
             self.lock_late(&Requirements::missing(self.cx, command, request))?;
-            // The slot may have data that was written after the user lost its permission.
+            // Check the permission again if the users have changed: the newly locked slot may have
+            // data that was written after a revocation.
             let is_outdated = self.cx.client.user_version != self.cx.server.acl.version();
             if is_outdated && self.running.is_interruptible() {
                 self.cx.reload_user();

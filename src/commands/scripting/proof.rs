@@ -5,7 +5,7 @@ use crate::commands::{Registered, Table};
 use crate::script::{CallSite, CommandKeys, Proof};
 use crate::spec::{Begin, DatabaseUse, Find, Flags, KeyFlags, KeySpec};
 
-/// Analyzes the body of a script. Source that does not compile is not proved.
+/// Tries to prove that a script uses only its declared keys. This fails for invalid Lua.
 #[must_use]
 pub fn prove(table: &Table, body: &[u8]) -> Proof {
     Proof::of(body, table)
@@ -18,7 +18,7 @@ impl CommandKeys for Table {
             command = self.find_subcommand(container, (*call.args.get(1)?)?);
         }
         let mut positions = Vec::new();
-        // `redis.call` rejects any other command before it looks at keys.
+        // An unknown or forbidden command accesses no keys, because `redis.call` rejects it.
         let Some(command) = command.filter(|command| is_callable(command)) else {
             return Some(positions);
         };

@@ -135,8 +135,8 @@ pub(super) fn run(
 }
 
 /// Hides the partial writes of a script that was killed because the process exits. No change of its
-/// batch is propagated, not even one that the rest of a transaction makes. All clients are killed
-/// before its slots are released, so none can read them.
+/// batch is propagated, not even one that the rest of a transaction makes. All clients except
+/// replicas are killed before its slots are released, so none can read them.
 #[cold]
 fn abandon_batch(cx: &mut Ctx<'_>) {
     cx.effects.journal = Journal::default();

@@ -116,7 +116,7 @@ pub const SCRIPT_FLUSH: Command = Command::new(
     flush,
 );
 
-/// With both SYNC and ASYNC, other clients wait only until the scripts are removed from the cache.
+/// Empties the script cache. SYNC and ASYNC behave alike.
 fn flush(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let is_known = match args.token() {
         None => true,
@@ -145,7 +145,7 @@ pub const SCRIPT_KILL: Command = Command::new(
 pub(super) fn kill_form(cx: &mut Ctx<'_>, form: Form) -> CmdResult<Reply> {
     let threshold = cx.settings.busy_reply_threshold;
     let outcome = cx.server.scripts.kill(cx.now, threshold, form);
-    // A running script may yet become killable, so wait for it.
+    // A running script may not have reached `busy-reply-threshold` yet, so wait and retry.
     if outcome == Err(Unkillable::NotBusy) && cx.waits_for_reservation(Reservations::first) {
         return Ok(Reply::Written);
     }

@@ -97,7 +97,7 @@ fn positive(args: &mut Args<'_>, max: i64, error: &'static str) -> CmdResult<u64
     number.map(i64::unsigned_abs).ok_or(CmdError::text(error))
 }
 
-/// Reads the METRICS option, and returns the defaults of the others.
+/// Reads the METRICS option, and returns it with the other options at their defaults.
 fn read_metrics(args: &mut Args<'_>) -> CmdResult<Options> {
     if args.left() < 2 || !args.take_word("METRICS") {
         return Err(CmdError::text("ERR METRICS parameter is required"));

@@ -32,7 +32,7 @@ pub const DBSIZE: Command = Command::new(
 );
 
 fn dbsize(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
-    // A script that holds the whole keyspace updates some key counts before it ends.
+    // Wait for a script that holds the whole keyspace: the key count may show its partial writes.
     if cx.waits_for_reservation(Reservations::on_keyspace) {
         return Ok(Reply::Written);
     }

@@ -173,7 +173,8 @@ fn answer_duplicate(
     let Some(id) = message.original(&stream, wanted, is_replayed, now) else { return Ok(false) };
     stream
         .change_idempotency(limits, |state| state.duplicates = state.duplicates.saturating_add(1));
-    // After XSETID has lowered the last ID, a replica could mistake the original ID for a new one.
+    // Do not propagate the duplicate if XSETID has lowered the last ID below the original's: a
+    // replica would add it as a new entry.
     let is_past = id <= stream.ids().last && id != StreamId::MIN;
     drop(stream);
     cx.metadata_changed(key, None);

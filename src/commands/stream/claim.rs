@@ -137,7 +137,7 @@ impl<'a> Claim<'a> {
     fn take(&mut self, stream: &mut Stream, id: StreamId, out: &mut Encoder) {
         let group = stream.group(self.group).expect("the group was looked up");
         let pending = group.pending_entry(id);
-        // A released entry can be claimed at once.
+        // An entry that XNACK has released has no consumer, and can be claimed at once.
         let is_busy = pending.is_some_and(|pending| {
             pending.consumer.is_some() && pending.delivery.idle(self.now) < self.min_idle
         });
@@ -189,7 +189,8 @@ impl<'a> Claim<'a> {
             cx.metadata_changed_by(key, None, touched.max(1));
         }
         if !self.claimed.is_empty() && (self.force || self.delivered < self.now) {
-            // A blocked XREADGROUP CLAIM may get these entries before its scheduled wake-up.
+            // Wake blocked XREADGROUP CLAIM clients: these entries may become claimable before
+            // their next scheduled retry.
             cx.wake(key);
         }
         if !is_logged(cx) {
@@ -229,7 +230,8 @@ fn xclaim(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     let mut claim = Claim::new(name, consumer, min_idle, cx.now);
     claim.read_options(args)?;
-    // Redis 7.0 propagates the removal of a deleted entry as an XCLAIM that creates no consumer.
+    // A replayed XCLAIM creates its consumer only if it claims an entry, because Redis 7.0 also
+    // propagates the removal of a deleted entry as an XCLAIM.
     let is_from_client = !is_replayed(cx);
     let mut stream = cx.db.get_mut::<Stream>(&key)?.expect("it was looked up");
     if is_from_client {
@@ -285,7 +287,7 @@ pub const XAUTOCLAIM: Command = Command::new(
 
 fn xautoclaim(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let (key, name, consumer) = (args.key()?, args.bytes()?, args.bytes()?);
-    cx.db.read(&key); // counts as a read, whatever follows
+    cx.db.read(&key); // Record the access even if an argument is invalid.
     let min_idle = read_min_idle(args)?;
     let mut next = Some(ids::read_start(args.bytes()?)?);
     let mut claim = Claim::new(name, consumer, min_idle, cx.now);

@@ -107,7 +107,8 @@ fn begin(stream: &Stream, more: usize, defaults: IdmpLimits, now: Millis, out: &
     number(out, "entries-added", ids.entries_added as i64);
     name(out, "recorded-first-entry-id");
     write_id(out, ids.first);
-    // Clients written for Redis 7 may reject unknown fields, so only extended streams get the rest.
+    // Clients written for Redis 7 may reject unknown fields, so the rest appears only for streams
+    // with idempotency state or entries released by XNACK.
     if !is_extended {
         return;
     }

@@ -119,7 +119,8 @@ fn xnack(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if released == 0 {
         return Ok(Reply::Int(0));
     }
-    // A stream with released entries is saved with IDMP limits: its own, or else the built-in ones.
+    // A snapshot stores IDMP limits for a stream with released entries, and uses the built-in
+    // defaults if the stream has none. So copy the configured limits to the stream if they differ.
     let adopts_limits = limits != IdmpLimits::DEFAULT && stream.idempotency().is_none();
     if adopts_limits {
         stream.change_idempotency(limits, |_| {});

@@ -159,7 +159,7 @@ fn summarize(group: &stream::Group, out: &mut Encoder) {
 
 fn list(group: &stream::Group, filter: &Filter<'_>, now: Millis, out: &mut Encoder) {
     let ids = filter.start..=filter.end;
-    // A released entry has no idle time, and passes every IDLE filter.
+    // An entry released by XNACK has no idle time, and passes every IDLE filter.
     let idle = |pending: &Pending<'_>| pending.consumer.map(|_| pending.delivery.idle(now));
     let mark = out.begin_deferred();
     let mut count = 0;

@@ -16,7 +16,7 @@ pub fn write_entry(out: &mut Encoder, entry: &Entry<'_>) {
     write_id_and_fields(out, entry);
 }
 
-/// An entry in the reply of XREADGROUP CLAIM: with its idle time and its earlier deliveries.
+/// Writes an entry for XREADGROUP CLAIM, with its idle time and its previous delivery count.
 pub fn write_claimed(out: &mut Encoder, entry: &Entry<'_>, idle: u64, deliveries: u64) {
     out.array(4);
     write_id_and_fields(out, entry);

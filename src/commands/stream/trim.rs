@@ -23,11 +23,11 @@ const LIMIT_EXACT: CmdError =
 const NEGATIVE_LENGTH: CmdError = CmdError::text("ERR The MAXLEN argument must be >= 0.");
 const NEGATIVE_LIMIT: CmdError = CmdError::text("ERR The LIMIT argument must be >= 0.");
 
-/// Without LIMIT an approximate trim removes at most this many full nodes …
+/// The default LIMIT of an approximate trim, as a number of full nodes.
 const NODES_MAX: usize = 100;
-/// … or this many entries, if nodes have no size limit, …
+/// The default LIMIT, in entries, if `stream-node-max-entries` is 0.
 const ENTRIES_UNBOUNDED: usize = 10_000;
-/// … and never more than this many entries.
+/// The cap on the default LIMIT, in entries.
 const ENTRIES_MAX: usize = 1_000_000;
 
 pub const TRIM_ARGS: &[Arg] = &[
@@ -49,7 +49,7 @@ pub const TRIM_ARGS: &[Arg] = &[
 pub struct Trim {
     /// The threshold. An approximate trim removes only whole nodes.
     pub how: stream::Trim,
-    /// `None` if no such option was given, so that older versions can parse the command.
+    /// KEEPREF, DELREF or ACKED, if given. Older versions cannot parse a command that has one.
     references: Option<References>,
     /// Whether another node has already run the command.
     is_replayed: bool,

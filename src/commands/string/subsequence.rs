@@ -89,8 +89,8 @@ pub struct Match {
     pub len: usize,
 }
 
-/// The longest common subsequence as runs of bytes, the last one first. O(|a| |b| / 64) time and
-/// bits.
+/// The longest common subsequence as runs of bytes, the last one first. Takes O(|a| |b| / 64) time
+/// and |a| |b| bits of memory.
 #[must_use]
 pub fn matches(a: &[u8], b: &[u8]) -> Vec<Match> {
     if b.is_empty() {

@@ -59,11 +59,13 @@ fn exec(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
                     }
                 }
                 Ok(_) => {}
-                // The primary's later commands depend on this one, such as a SELECT.
+                // Stop at an unsupported command from the primary or the AOF, such as a SELECT of a
+                // missing database: later commands may depend on it.
                 Err(_) if cx.effects.unsupported => break,
                 Err(error) => cx.write_error(&error),
             }
-            // The transaction must run to its end, but its client will be closed without a reply.
+            // Over the output limit, discard further replies. The transaction still runs to its
+            // end, and the client is then disconnected.
             if was_over_limit {
                 cx.out.rewind(mark);
             }
@@ -78,8 +80,9 @@ fn exec(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Written)
 }
 
-/// Whether the transaction's messages wait for its end. A script may lock more slots after an
-/// earlier command has published, and no other client's message may come between the transaction's.
+/// Whether to defer the transaction's messages until it ends. With a script, a subscriber could
+/// otherwise read a slot that the script has yet to lock. With several published messages, another
+/// client's message could otherwise come between them.
 fn must_defer_messages(cx: &Ctx<'_>, execution: &Execution) -> bool {
     let (mut published, mut subscribes) = (0, false);
     for command in
@@ -93,7 +96,8 @@ fn must_defer_messages(cx: &Ctx<'_>, execution: &Execution) -> bool {
             subscribes |= command.flags.contains(Flags::WHILE_SUBSCRIBED);
         }
     }
-    // A deferred message would go by the subscriptions at the end of the transaction.
+    // Do not defer if the transaction changes subscriptions: its messages would be delivered
+    // according to the subscriptions at its end.
     published > 1 && !subscribes
 }
 
@@ -117,7 +121,7 @@ fn run(
     let command = cx.table.by_index(queued.command).expect("a queued command has a valid index");
     // An earlier SELECT in the transaction may have changed the database.
     let inner = NestedCommand::bind(cx, cx.client.db, command, queued.request.as_raw());
-    // Planning cannot foresee that a concurrent ACL change makes a SELECT fail.
+    // The keys' slots are not locked if a concurrent ACL change has made that SELECT fail.
     let inner = inner.ok_or(SELECT_FAILED)?;
     if !cx.effects.migrated.is_empty() && uses_migrated_key(cx, &inner) {
         return Err(KEY_MIGRATED);
@@ -130,8 +134,8 @@ fn run(
 }
 
 /// Whether a command names a key that an earlier MIGRATE of this transaction may have moved. The
-/// transaction was routed before the move, and a write would leave two different copies. A repeated
-/// MIGRATE resolves the key itself.
+/// transaction was routed before the move, and a write would leave two different copies. Another
+/// MIGRATE is allowed, because it deals with the target's copy itself.
 #[cold]
 fn uses_migrated_key(cx: &Ctx<'_>, inner: &NestedCommand<'_>) -> bool {
     !inner.command.flags.contains(Flags::MIGRATES)

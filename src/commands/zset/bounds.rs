@@ -38,7 +38,7 @@ pub fn lex_bounds<'a>(min: &'a [u8], max: &'a [u8]) -> CmdResult<(LexBound<'a>, 
 
 /// The ranks from `start` to `stop`, both included; negative ones count from the end.
 pub fn ranks(start: i64, stop: i64, len: usize) -> Range<usize> {
-    let len_signed = len as i64; // a collection's length fits
+    let len_signed = len as i64; // A collection's length fits in an `i64`.
     let absolute = |rank: i64| if rank < 0 { rank.saturating_add(len_signed) } else { rank };
     let (start, stop) = (absolute(start).max(0), absolute(stop).min(len_signed - 1));
     if start > stop { 0..0 } else { start as usize..stop as usize + 1 }

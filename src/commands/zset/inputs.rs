@@ -33,7 +33,7 @@ impl Aggregate {
         if self == Aggregate::Count { weight } else { weight * score }
     }
 
-    /// Infinities that cancel out are 0.
+    /// Combines two scores. The sum of opposite infinities is 0.
     fn join(self, one: f64, other: f64) -> f64 {
         match self {
             Aggregate::Sum | Aggregate::Count => number(one + other),
@@ -68,7 +68,7 @@ pub fn count_keys(mut ahead: Args<'_>) -> CmdResult<usize> {
     if keys > ahead.left() { Err(CmdError::Syntax) } else { Ok(keys) }
 }
 
-/// Reads the number of keys again and then the keys, each of which must be a set or a sorted set.
+/// Skips `numkeys` and reads `count` keys, each of which must be a set or a sorted set.
 ///
 /// # Errors
 /// If a key holds another type.

@@ -47,7 +47,7 @@ pub struct Query<'a> {
     wanted: Wanted<'a>,
     reverse: bool,
     offset: i64,
-    /// Negative: all.
+    /// The count of LIMIT. A negative count means no limit.
     count: i64,
     scores: bool,
 }

@@ -46,7 +46,7 @@ fn store(
     let combination = Combination::read(cx, args, count, operation, true)?;
     let limits = cx.limits();
     let elements = combination.compute(&cx.db, &limits)?;
-    // A listpack would write a score of -0 as 0.
+    // Build a large result directly: `into_zset` would turn a score of -0 into 0, like a listpack.
     let zset = match elements.fit_listpack(&limits) {
         true => elements.into_zset(&limits),
         false => elements.into_big(&limits).expect("the members are distinct"),

@@ -174,7 +174,7 @@ fn migrate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     } else {
         keys.push(only.key()?);
     }
-    // Redirected clients find a key on the target only if it is moved, and to the same database.
+    // Fence only a move to the same database: only then do redirected clients use the target's key.
     let is_fenced = cx.settings.min_replicas_to_ack > 0
         && !options.copy
         && db == i64::from(cx.client.db)
@@ -183,7 +183,7 @@ fn migrate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             .zip(keys.first())
             .is_some_and(|(view, key)| view.migrating_to(key.slot).is_some());
     if is_fenced {
-        // A key sent twice could be both deleted here and revoked on the target.
+        // Remove duplicates: a key sent twice could be deleted both here and on the target.
         let mut seen = BTreeSet::new();
         keys.retain(|key| seen.insert(key.bytes));
     } else if !options.copy {

@@ -50,7 +50,7 @@ pub const FUNCTION: Command = Command::new(
 /// A library that takes longer to load is refused.
 const LOAD_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// The host of a library while it is loaded.
+/// The `Host` that a library's code runs against while it loads. It allows no commands.
 pub struct Loader {
     /// The deadline, and the clock to check it against.
     until: Option<(Instant, fn() -> Instant)>,
@@ -105,7 +105,7 @@ impl Host for Loader {
 
     fn set_propagation(&mut self, _: PropagationTargets) {}
 
-    /// A library cannot reach `os` while it is loaded.
+    /// Unused: a library's code has no access to Lua's `os` table while it loads.
     fn clock(&mut self) -> Duration {
         Duration::ZERO
     }

@@ -70,7 +70,7 @@ pub fn quicklist(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Written)
 }
 
-/// A key shares one allocation with its expiry and, unless it is long, its value.
+/// DEBUG SDSLEN. A key shares one allocation with its expiry and, unless it is long, its value.
 pub fn text_len(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let name = args.bytes()?;
     let key = cx.db.key(name);

@@ -100,7 +100,7 @@ fn sleep(_: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 /// The cap on DEBUG SLEEP. No test needs more than an hour.
 const SLEEP_MAX: Duration = Duration::from_secs(3600);
 
-/// Options come in any order.
+/// DEBUG RELOAD, with its options in any order.
 fn reload(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let mut how = Reload { save: true, flush: true, merge: false };
     while let Some(token) = args.token() {

@@ -40,8 +40,8 @@ pub(super) const KEYSPACE: &[Field] = &[each(
     keyspace,
 )];
 
-/// The statistics of the threads that have run or rejected a command. A thread counts its commands
-/// after each batch, so the calling thread is always among them.
+/// The statistics of the threads that have run or rejected a command. The calling thread is always
+/// included, because its command count is updated only after the current batch.
 fn active_threads<'a>(reading: &Reading<'a>) -> Vec<&'a WorkerStats> {
     let all = reading.server.stats.workers().iter().enumerate();
     all.filter(|(lane, it)| *lane == reading.lane || it.commands.get() > 0 || it.errors.get() > 0)

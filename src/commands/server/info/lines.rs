@@ -5,7 +5,7 @@ use std::fmt::{Display, Write};
 
 use super::field::Value;
 
-/// Enough for the default sections.
+/// The initial capacity, enough for the default sections.
 const USUAL_BYTES: usize = 8 * 1024;
 
 /// INFO's output so far, as `name:value` lines.
@@ -111,7 +111,8 @@ impl Lines {
         self.0.push(letter);
     }
 
-    /// A path or an address may contain control characters, which must not break the line.
+    /// Replaces control characters from `start` on with `_`, so that a path or an address cannot
+    /// break the line.
     fn replace_controls(&mut self, start: usize) {
         let unusual = self.0[start..].bytes().filter(|byte| !matches!(byte, b' '..=b'~'));
         if unusual.count() > 0 {

@@ -186,7 +186,8 @@ pub(super) struct Rewriting {
 impl Rewriting {
     pub(super) fn read(reading: &Reading<'_>) -> Rewriting {
         let aof = &reading.server.aof;
-        // The AOF thread may not have noticed yet that `appendonly` is on.
+        // The first rewrite counts as scheduled as soon as `appendonly` is on, even if the AOF
+        // thread has not noticed that yet.
         let is_loading = reading.server.conditions.load().contains(Condition::LOADING);
         let is_to_begin = reading.settings.appendonly && aof.phase() == Phase::Off && !is_loading;
         let is_scheduled = aof.is_scheduled() || is_to_begin;

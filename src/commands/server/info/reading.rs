@@ -22,7 +22,7 @@ pub(super) struct Reading<'a> {
     pub table: &'static Table,
     /// `None` when cluster mode is off.
     pub view: Option<&'a ClusterView>,
-    /// The lane of the thread that runs the command.
+    /// The index of the thread that runs the command.
     pub lane: usize,
     pub now: Millis,
     pub unix_micros: u64,
@@ -41,7 +41,8 @@ impl<'a> Reading<'a> {
         Reading { table: cx.table, lane: cx.lane, now: cx.now, ..reading }
     }
 
-    /// A reading for a thread that runs no command. It holds no lane, so no field may lock a slot.
+    /// A reading for a thread that runs no command. That thread does not hold the keyspace lock, so
+    /// no field may lock a slot.
     pub(super) fn without_client(
         server: &'a Server,
         settings: &'a Settings,

@@ -24,7 +24,7 @@ pub(super) fn current(reading: &Reading<'_>) -> Vec<Obstacle> {
         return found;
     }
     let mut conditions = server.conditions.load();
-    // Each batch derives this condition for itself.
+    // The shared conditions lack `OUT_OF_MEMORY`, which each batch computes, so compute it here.
     conditions.set(Condition::OUT_OF_MEMORY, is_out_of_memory(reading, conditions));
     found.extend(node_state::obstacles(conditions));
     let has = |condition| conditions.contains(condition);

@@ -72,7 +72,7 @@ const RESET_BY_REDIS: &[&str] = &[
     "lazyfreed_objects",
 ];
 
-/// Increments every counter.
+/// Makes every counter non-zero.
 fn raise(local: &mut Local) {
     for field in SECTIONS.iter().flat_map(|section| section.fields) {
         match field.source {
@@ -109,7 +109,7 @@ fn resetstat_resets_the_same_fields_as_redis() {
             .flat_map(|section| section.fields)
             .any(|field| field.name == *name && matches!(field.source, Source::Always(_)));
         assert!(is_fixed || !is_zero(&before, name), "{name} was not raised");
-        // The INFO call itself is counted.
+        // CONFIG RESETSTAT itself is counted after the reset.
         let is_asking = *name == "total_commands_processed";
         assert!(is_zero(&after, name) || is_asking, "{name}:{}", field(&after, name));
     }

@@ -27,7 +27,8 @@ impl ExactTrim {
         match keep {
             Keep::From(_) if stream.is_empty() => ExactTrim::of(Keep::From(StreamId::MAX)),
             Keep::From(_) if others == 0 => ExactTrim::of(Keep::From(stream.ids().first)),
-            // The current first entry may not be the first after removing only the oldest entries.
+            // Use MAXLEN: a MINID at the current first entry could also remove some of the
+            // `others`, which are propagated separately as XDEL.
             Keep::From(_) | Keep::Newest(_) => ExactTrim::of(Keep::Newest(stream.len() + others)),
         }
     }
@@ -41,7 +42,7 @@ impl ExactTrim {
     }
 }
 
-/// XADD with the id that was chosen.
+/// Propagates an XADD with the ID that was chosen.
 pub fn add(
     cx: &mut Ctx<'_>,
     key: &Key<'_>,
@@ -59,7 +60,7 @@ pub fn add(
     cx.propagate(&args);
 }
 
-/// XTRIM that removes exactly what was removed.
+/// Propagates an XTRIM that removes the same entries as on this node.
 pub fn trim(cx: &mut Ctx<'_>, key: &Key<'_>, exact: &ExactTrim) {
     let mut args: Vec<&[u8]> = vec![b"XTRIM", key.bytes];
     exact.push(&mut args);

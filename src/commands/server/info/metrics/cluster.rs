@@ -28,7 +28,7 @@ pub(super) fn write(out: &mut Exposition, view: &ClusterView, migrations: Option
             .into_owned()
     };
     for (field, value) in text(Topic::Info).lines().filter_map(|line| line.split_once(':')) {
-        // The shard's fields repeat those of INFO.
+        // Skip the shard's fields, which are already exported from INFO.
         let is_repeated = field.starts_with("cluster_shard_");
         let Some(value) = parse(value).filter(|_| !is_repeated) else { continue };
         let (name, kind) = match field {

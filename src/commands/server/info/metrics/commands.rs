@@ -8,7 +8,7 @@ use crate::commands::server::info::reading::Reading;
 use crate::commands::server::latency::counts_of;
 use crate::state::metrics::histogram::{BUCKETS, bucket_limit, percentile};
 
-/// The bounds of the histogram are the first powers of four, in microseconds: up to 4 seconds.
+/// The number of histogram bounds. They are powers of four, from 1 microsecond to about 4 seconds.
 const POWERS: u32 = 12;
 
 static BOUNDS: LazyLock<Vec<String>> =

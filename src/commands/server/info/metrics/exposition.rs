@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 /// The start of every metric's name.
 const PREFIX: &str = "redis_";
-/// Enough for a node that has run a few dozen different commands.
+/// The initial capacity, enough for a node that has run a few dozen different commands.
 const USUAL_BYTES: usize = 96 * 1024;
 
 /// The type of a metric.
@@ -47,7 +47,7 @@ numbers! {
 /// The names and values of a sample's labels.
 pub(super) type Labels<'a> = &'a [(&'a str, &'a str)];
 
-/// The text so far.
+/// A `/metrics` response under construction.
 pub(super) struct Exposition(String);
 
 /// A metric that takes samples. Its header is written with the first one.
@@ -82,8 +82,8 @@ impl Family<'_> {
         self.write("", labels, None, value.into());
     }
 
-    /// Writes one histogram. `counts` are not cumulative, and the one after the last of `bounds`
-    /// counts the greater values.
+    /// Writes one histogram. `counts` are not cumulative, and have one more element than `bounds`,
+    /// for the `+Inf` bucket.
     pub(super) fn histogram(
         &mut self,
         labels: Labels<'_>,
