@@ -14,7 +14,8 @@ enum Fault {
     Freeze,
 }
 
-/// Makes a change, and stops the coordinator after each of these steps until it has a successor.
+/// Makes a change. After each of `steps`, kills or freezes the coordinator until another node has
+/// replaced it.
 fn interrupt(fleet: &mut Fleet, fault: Fault, steps: &[&str], change: impl FnOnce(&mut Fleet)) {
     let before: Vec<_> = fleet.nodes.iter().map(|node| node.log()).collect();
     change(fleet);

@@ -19,7 +19,7 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// The nodes of a shape, none of which runs yet.
+    /// Creates the nodes for `shards` shards with `replicas` replicas each, without starting them.
     pub fn new(shards: usize, replicas: usize, more: &str) -> Fleet {
         let directives = format!(
             "--cluster-enabled yes --cluster-secret {} --cluster-node-timeout 3000 \

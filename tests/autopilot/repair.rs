@@ -70,7 +70,8 @@ fn keys_from_a_snapshot_older_than_a_migration_wait_for_an_operator() {
 fn shard_that_restarts_without_data_gets_the_functions_again() {
     let mut fleet = Fleet::formed(3, 0, "");
     fleet.load_function();
-    // The coordinator gets them from the third shard, and the second from the coordinator.
+    // Restart two shards empty. The coordinator copies the functions from the third shard, and the
+    // second shard copies them from the coordinator.
     for shard in &fleet.shards()[..2] {
         fleet.nodes[shard[0]].kill();
         fleet.start([shard[0]]);

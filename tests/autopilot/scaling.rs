@@ -58,7 +58,8 @@ fn slots_stay_while_the_autopilot_is_paused_or_memory_is_short() {
 #[test]
 fn one_large_slot_causes_no_eviction_at_its_target() {
     let mut fleet = Fleet::formed(4, 0, "--maxmemory-policy volatile-lru");
-    // Each node gets one value. That of the last node fits only if it is thought to be spread out.
+    // Each node gets one large value. The last node's value fits on no other node, but would seem
+    // to fit if its size were assumed to be spread evenly over its slots.
     for (node, megabytes) in fleet.nodes.iter().zip([20, 20, 20, 24]) {
         let mut client = node.client();
         let key = (0..).find(|key| client.run(&format!("SET {key} v EX 9999")).is_ok());

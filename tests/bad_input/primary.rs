@@ -160,7 +160,8 @@ fn info_reports_a_full_sync_of_any_announced_size() {
                 let (replica, _) =
                     start_replica_of_mock(lie.as_bytes(), &["--repl-diskless-load", mode]);
                 let mut client = replica.client();
-                // The estimate of the remaining time multiplies the size by the seconds so far.
+                // Wait for a few seconds: INFO estimates the remaining time by multiplying the size
+                // by the elapsed seconds, which must not overflow.
                 eventually("the transfer stalls", || {
                     let info = client.run("INFO").text();
                     let idle = info.lines().find_map(|line| {
@@ -193,7 +194,7 @@ fn client_only_commands_in_the_stream_do_not_drop_the_link() {
     eventually("the last command is applied", || value() == "\"value\"");
 }
 
-/// Otherwise the replica would silently diverge from its primary.
+/// A replica that skipped such a write would silently diverge from its primary.
 #[test]
 fn replica_does_not_skip_a_write_that_it_cannot_apply() {
     let answer = format!("+FULLRESYNC {ID} 7\r\n").into_bytes();
@@ -211,7 +212,7 @@ fn replica_does_not_skip_a_write_that_it_cannot_apply() {
             replica.log().contains(&format!("differ from the primary's: {name} cannot be run"))
         });
         assert!(!replica.log().contains("secret"));
-        // The next full sync will probably fail in the same way.
+        // The replica backs off, because the next full sync will probably fail in the same way.
         eventually("the replica backs off", || replica.log().contains("after a pause seconds=1"));
         let stats = replica.client().run("INFO stats").text();
         assert!(!stats.contains("unexpected_error_replies:0"), "{stats}");

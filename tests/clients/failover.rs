@@ -26,7 +26,7 @@ pub fn with_replicas() -> (TestCluster, TestCluster) {
         node.client().run("INFO replication").text().contains("master_link_status:up")
     };
     eventually("replicas are linked", || replicas.nodes.iter().all(is_linked));
-    // First and last slot, the primary, its replica.
+    // A complete range has four elements: the first slot, the last slot, the primary, the replica.
     let is_notified = |node: &TestServer| {
         let ranges = node.client().run("CLUSTER SLOTS").items();
         ranges.len() == 3 && ranges.iter().all(|range| range.items().len() == 4)

@@ -15,7 +15,7 @@ use crate::clients::failover::{ClientScript, with_replicas};
 use crate::clients::{cluster_client, script};
 
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
-/// Slots that are moved at a time: `REDPOLL_MOVED_SLOTS`.
+/// The number of slots that are moved at a time, unless `REDPOLL_MOVED_SLOTS` is set.
 const SLOTS: usize = 100;
 const COUNT: &str =
     "redis.call('HSET', KEYS[2], 'count', ARGV[1]) return redis.call('INCR', KEYS[1])";

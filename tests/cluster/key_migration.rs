@@ -7,7 +7,7 @@ use support::{
 
 use crate::cluster::SHORT_NODE_TIMEOUT;
 
-/// In slot 3300.
+/// A key in slot 3300.
 const KEY: &str = "{b}key";
 
 #[track_caller]

@@ -54,7 +54,7 @@ fn a_manual_failover_lasts_as_long_as_its_timeout_allows() {
     primary.pause();
     expect_ok(replica, "CLUSTER FAILOVER");
     let has_ended = || replica.log().contains("manual failover timed out");
-    // The default is five seconds.
+    // Wait beyond the default timeout of a manual failover, which is five seconds.
     assert!(!support::until(std::time::Duration::from_millis(5500), has_ended));
     primary.resume();
     eventually("the replica is promoted", || shows(replica, "role:master"));

@@ -12,7 +12,8 @@ fn own_claims(node: &TestServer) -> String {
     line.splitn(7, ' ').last().expect("eight fields").to_owned()
 }
 
-/// The first release wrote no lines for in-place updates.
+/// Stops a node, and reduces its `nodes.conf` to the format of the first release, which had no
+/// lines for in-place updates.
 fn stop_with_the_first_release_s_file(node: &mut TestServer) {
     node.stop();
     let path = node.directory().join("nodes.conf");

@@ -71,7 +71,7 @@ fn replica_takes_over_from_a_valkey_primary_that_shuts_down() {
         return;
     }
     let (mut primaries, replicas) = cluster(&[Valkey91, Redpoll, Redpoll], &[Redpoll]);
-    // Without the request, no failover would start during this test.
+    // With this node timeout, only SHUTDOWN FAILOVER can start a failover during the test.
     support::set_node_timeout(600_000, primaries.iter().chain(&replicas));
     shut_down(&mut primaries[0], &["FAILOVER"]);
     eventually("the replica serves the key", || replicas[0].client().run("GET b").text() == "1");

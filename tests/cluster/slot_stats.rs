@@ -24,7 +24,7 @@ fn slot_metrics(node: &TestServer, slot: usize) -> BTreeMap<String, i64> {
 fn slot_stats_report_the_usage_of_a_slot() {
     let cluster = TestCluster::start(3);
     let (first, second) = (&cluster.nodes[0], &cluster.nodes[1]);
-    let slot = 12182; // of `foo`
+    let slot = 12182; // the slot of `foo`
     let third = cluster.first_owner(slot);
     expect_ok(third, "SET foo bar");
     let mut client = third.client();

@@ -48,7 +48,7 @@ fn a_server_in_use_is_imported_through_replication() {
     }
 }
 
-/// Returns the source.
+/// Tests a live import from a new server of this kind, and returns that server.
 fn import_live(kind: Kind, options: &[&str]) -> TestServer {
     let source = TestServer::start_kind(kind, &[]);
     source.client().run("CONFIG SET repl-diskless-sync-delay 0");

@@ -45,7 +45,7 @@ fn nodes_come_and_go() {
         new.nodes[1].client().run("DBSIZE") == Value::Int(100)
     });
 
-    // Only some slots, so that it is quick: they are moved back when the node leaves.
+    // Move only a few slots, to keep the test quick. They move back when the node leaves.
     done(&["reshard", &nodes[0], "--to", &new_nodes[0], "--range", "3290-3310", "--yes"]);
     assert_eq!(new.nodes[0].client().run("DBSIZE"), Value::Int(100));
     let slots = done(&["slots", &nodes[1]]);

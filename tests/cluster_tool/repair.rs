@@ -6,7 +6,7 @@ use support::{TestCluster, Value, eventually, set_node_timeout};
 use crate::cluster_tool::members::{id, ok};
 use crate::cluster_tool::{done, run};
 
-/// In slot 3300, which the first of three nodes owns.
+/// A hash tag of slot 3300, which the first of three nodes owns.
 const TAG: &str = "b";
 
 #[test]

@@ -32,7 +32,7 @@ impl ClusterClient {
         }
     }
 
-    /// Runs a command whose second argument is its key.
+    /// Runs a command whose key directly follows the command name.
     #[track_caller]
     pub fn call<A: AsRef<[u8]>>(&mut self, command: &[A]) -> Value {
         let (slot, mut reply) = (Slot::of(command[1].as_ref()), None);
@@ -257,7 +257,7 @@ impl Shards {
         &self.cluster.nodes[self.primaries[shard]]
     }
 
-    /// The keys of all primaries.
+    /// The total number of keys on the primaries.
     pub fn keys(&self) -> i64 {
         (0..3).map(|shard| self.primary(shard).client().run("DBSIZE").int()).sum()
     }

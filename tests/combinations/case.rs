@@ -33,7 +33,8 @@ const SIZES: usize = 3 * THRESHOLDS.len() + 3;
 
 /// In this many rounds, each command runs in each context with every size and key state.
 pub const ROUNDS: u64 = (SIZES * KeyState::ALL.len()) as u64;
-/// Coprime with [`ROUNDS`]: a few rounds already spread over sizes and states.
+/// The step through the pairs of size and key state from one round to the next. It is coprime with
+/// [`ROUNDS`], so every pair occurs, and large enough that a few rounds vary both.
 const STRIDE: u64 = 67;
 
 /// Arguments that carry the application's data, and so take the case's size.

@@ -121,7 +121,8 @@ impl Nodes {
         });
     }
 
-    /// Keys with a short lifetime may expire between two readings, so a difference is read again.
+    /// Waits until the replica has the primary's data. A comparison that fails is repeated, because
+    /// a short-lived key may expire between the two reads.
     fn wait_for_equal_data(&mut self, replica: &mut Client, what: &str) {
         let databases = if self.mode == Mode::Cluster { 0..1 } else { 0..4 };
         if self.mode == Mode::Cluster {

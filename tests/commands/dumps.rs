@@ -6,7 +6,7 @@ use support::start_oracle;
 use crate::commands::runner::{Runner, show};
 
 const BAD_FOOTER: &str = "-ERR DUMP payload version or checksum are wrong";
-/// Far enough away never to pass while a test runs.
+/// An expiry time in the year 2100, in Unix milliseconds.
 const FUTURE: &str = "4102444800000";
 
 fn dump(server: &mut Runner, key: &str) -> Vec<u8> {
@@ -162,7 +162,7 @@ fn elements(value: &Value) -> Vec<String> {
     pairs
 }
 
-/// The raw client has a type of its own for replies.
+/// Converts a reply of the test client to the server's `Value` type.
 fn convert(value: support::Value) -> Value {
     match value {
         support::Value::Simple(text) => Value::Simple(text.into()),

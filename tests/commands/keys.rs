@@ -6,7 +6,7 @@ use redpoll::resp::Value;
 
 use crate::commands::runner::{Runner, show};
 
-/// Far enough away never to pass while a test runs.
+/// An expiry time in the year 2100, in Unix milliseconds.
 const FUTURE: u64 = 4_102_444_800_000;
 
 #[test]

@@ -20,8 +20,8 @@ pub fn ok(client: &mut Client, command: &str) {
     assert!(reply.is_ok(), "{command}: {reply}");
 }
 
-/// A setting, the commands whose last reply depends on it, and what that reply contains only with
-/// the setting.
+/// A setting, the commands whose last reply depends on it, and a text that this reply contains only
+/// with the setting. An empty text means that the reply shrinks from two elements to one.
 const CASES: &[(&str, &str, &str)] = &[
     ("hash-max-listpack-value 2", "HSET k f abc; OBJECT ENCODING k", "hashtable"),
     ("zset-max-listpack-entries 1", "ZADD k 1 a 2 b; OBJECT ENCODING k", "skiplist"),

@@ -126,7 +126,7 @@ impl Node {
         value.clone()
     }
 
-    /// The node may refuse a value that it cannot apply.
+    /// Runs CONFIG SET and ignores the reply, because the node may refuse to apply the value.
     fn set(&mut self, setting: &Setting, value: &[u8]) {
         self.call(&[b"CONFIG", b"SET", setting.spec.name.as_bytes(), value]);
     }
@@ -181,7 +181,7 @@ fn a_node_serves_with_each_setting_at_each_extreme() {
     let ([mut primary, _replica], mut tried) = (pair(false), 0);
     for case @ (setting, values) in &cases() {
         if setting.spec.flags.contains(ConfigFlags::NO_EFFECT) {
-            continue; // the combinations below have these
+            continue; // `survive_combinations` covers these settings
         }
         let before = primary.get(setting);
         for value in values {

@@ -103,7 +103,7 @@ fn repeating_a_large_value_inside_one_command_takes_no_memory_for_each_repetitio
     let server = TestServer::start(&["--client-output-buffer-limit", "normal 16mb 0 0"]);
     let (mut client, mut tracker, large) =
         (server.client(), server.client(), "{v}".repeat(1 << 18));
-    // 200 repetitions of the value alone would take this much.
+    // The bound is the size of 200 copies of the value.
     let is_bounded = || peak_bytes(&server) < 150 << 20;
     tracker.run("HELLO 3");
     assert!(tracker.run("CLIENT TRACKING ON BCAST").is_ok());

@@ -31,7 +31,8 @@ fn status_bytes(server: &TestServer, field: &str) -> u64 {
     kib.and_then(|kib| kib.parse::<u64>().ok()).expect("a size") * 1024
 }
 
-/// Asserts the bound. An unoptimized executable maps more code than the 6 MiB of a release.
+/// Asserts that the peak resident memory is at most 115% of the limit plus 20 MiB. Mapped code
+/// beyond the 6 MiB of a release build does not count.
 #[track_caller]
 fn assert_bounded(server: &TestServer) {
     let extra_code = status_bytes(server, "RssFile:").saturating_sub(6 * MIB);

@@ -79,7 +79,8 @@ pub fn rule(step: &Step, passed: Duration) -> Rule {
     }
 }
 
-/// `packed`: the key's elements are in a packed encoding on both servers.
+/// Whether two replies are equal under `rule`. `packed` tells whether the key has a packed encoding
+/// on both servers.
 pub fn equal(rule: Rule, a: &Value, b: &Value, packed: impl FnOnce() -> bool) -> bool {
     if a == b {
         return true;

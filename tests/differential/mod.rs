@@ -211,7 +211,7 @@ fn explore(pair: &mut Pair, first: u64, limits: Limits) -> (u64, Vec<Finding>) {
     let continues = |seed| seed - first < limits.scripts && Instant::now() < deadline;
     while (continues(seed) || seed == first) && findings.len() < limits.findings {
         let mut mode = Mode::of(seed);
-        // DEBUG is enabled only on the standalone reference.
+        // Comparing DUMP payloads needs DEBUG, which only the standalone reference enables.
         mode.crosses &= !limits.in_cluster;
         let steps = pair.script(&mut generator, seed);
         if let Err(mismatch) = pair.run(&steps, mode) {

@@ -70,7 +70,7 @@ impl Mode {
 }
 
 impl Pair {
-    /// `None` if tests are to run without the reference.
+    /// Starts redpoll and the newest oracle. Returns `None` if tests run without an oracle.
     #[must_use]
     pub fn start() -> Option<Pair> {
         Pair::start_with(Oracle::newest())
@@ -140,7 +140,8 @@ impl Pair {
         self.cluster.as_ref()?.tag
     }
 
-    /// The script of a seed. Several shards take turns, independently of [`Mode::of`].
+    /// Generates the script of a seed. With several shards, the seed also selects the hash tag, and
+    /// so the shard, independently of [`Mode::of`].
     pub fn script(&mut self, generator: &mut Generator, seed: u64) -> Vec<Step> {
         if let Some(Cluster { tag: Some(tag), .. }) = &mut self.cluster {
             *tag = TAGS[(seed + seed / 3) as usize % TAGS.len()];

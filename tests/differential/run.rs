@@ -81,7 +81,7 @@ impl Both {
         if self.shards.is_empty() {
             return self.run("PUBLISH __key__:end x").map(|_| 1);
         }
-        // A miss has a keyspace event and a keyevent event.
+        // The markers are key misses. Each causes two messages: keyspace and keyevent.
         for tag in TAGS {
             self.run(&format!("GET {tag}__key__:end"))?;
         }

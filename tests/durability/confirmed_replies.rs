@@ -81,7 +81,7 @@ fn shortest_request(command: &Registered) -> String {
     args.join(" ")
 }
 
-/// The ACL categories are the oracle, since the server decides by the flags.
+/// The expectations come from the ACL categories, not from the command flags that the server uses.
 #[test]
 fn command_table_decides_which_replies_are_confirmed() {
     let mut counts = [0; 3];

@@ -102,7 +102,7 @@ fn aborted_manual_failover_confirms_the_replies_that_waited() {
     let directives =
         "--min-replicas-to-ack 1 --min-replicas-ack-timeout 0 --repl-ping-replica-period 3600";
     let Pair { primary, replica } = Pair::start(&directives.split(' ').collect::<Vec<_>>());
-    // A PING would serve as a barrier.
+    // Wait for the first replication PING. If it came later, its commit would confirm the reply.
     eventually("the first PING is sent", || info(&primary, "master_repl_offset") != "0");
     let (mut admin, mut client) = (primary.client(), primary.client());
     assert!(client.run("SET k v").is_ok() && client.run("WATCH k").is_ok());

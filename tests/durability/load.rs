@@ -30,7 +30,7 @@ const READERS: usize = 2;
 const PAUSE: Duration = Duration::from_millis(10);
 /// A client gives up on a reply after this time while faults are injected.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(700);
-/// The same without faults, and the time for which a command is then retried.
+/// The reply timeout without faults. `Router::ask` also retries a command for this long.
 const QUIET_TIMEOUT: Duration = support::DEFAULT_TIMEOUT;
 const REDIRECTS_MAX: usize = 4;
 
@@ -192,7 +192,7 @@ impl Verifier {
         })
     }
 
-    /// Makes the write with this number. Only an increment is never retried.
+    /// Sends the write that `number` selects, up to `attempts` times. INCR is sent only once.
     fn write(&self, router: &mut Router, tag: usize, number: u64, attempts: usize) {
         let mut run = |args: &[&str], attempts| {
             let reply = (0..attempts).find_map(|_| router.attempt(tag, args));

@@ -30,7 +30,8 @@ use support::{Client, StopOnDrop, TestServer, encode, eventually, until};
 
 /// Connections that write at the same time.
 const WRITERS: usize = 4;
-/// The primary is killed after a random number of replies below this, while writes are in flight.
+/// The primary is killed, with writes in flight, after a random number of pipelines and
+/// transactions below this limit.
 const ANSWERS_MAX: usize = 400;
 /// The maximum number of keys that a writer sets at once.
 const TOGETHER_MAX: usize = 8;

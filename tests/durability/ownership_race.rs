@@ -112,7 +112,8 @@ impl LocalKeys for OneKeyPerSlot {
     }
 }
 
-/// The deletion skips held slots, and may run before the member has handled the reset.
+/// `DropAllKeys` skips the slots in the view's `held` set. It may run before the shard member has
+/// handled the reset, so the reset itself must clear that set.
 #[test]
 fn reset_replica_holds_no_slot_when_its_keys_are_dropped() {
     let (mut machine, mut actions) = (machine(&format!("slave {PEER}"), "", "0-16383"), Vec::new());

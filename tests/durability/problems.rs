@@ -25,7 +25,8 @@ fn replica_reports_a_primary_without_the_guarantee() {
     wait_for(new, "shard_problem", "unprotected-primary");
     wait_for_check(old, 0, "primary has not started the guarantee");
 
-    // The remedy for a Redis or Valkey primary, which then becomes a non-member.
+    // Apply the remedy for a Redis or Valkey primary: fail over. The old primary then becomes a
+    // non-member replica.
     assert!(info(new, "shard_remedy").contains("CLUSTER FAILOVER"));
     eventually("the replica is promoted", || {
         new.client().run("CLUSTER FAILOVER FORCE");

@@ -83,7 +83,7 @@ impl Deployment<'_> {
     /// Restarts a node with another binary, and waits until it has rejoined and clients write.
     fn switch(&mut self, at: usize, program: &str, verifier: &Verifier) {
         let node = &mut self.nodes[at];
-        // An operator's configuration file follows the role; the directives of a test do not.
+        // A test server's directives do not record its role, so repeat REPLICAOF after the restart.
         let primary = format!("REPLICAOF 127.0.0.1 {}", info(node, "master_port"));
         let is_standalone_replica = self.shards == 1 && !is_primary(node);
         node.stop();
@@ -144,7 +144,7 @@ impl Deployment<'_> {
         for node in &self.nodes {
             assert!(node.client().run("CONFIG SET min-replicas-to-ack 1").is_ok());
         }
-        // In that release, a replica becomes a member only when it connects.
+        // In the old release, a replica becomes a member only when it connects.
         for node in &self.nodes {
             assert!(!node.client().run("CLIENT KILL TYPE replica").is_error());
         }

@@ -15,8 +15,8 @@ use std::time::Duration;
 use support::{Client, Kind, StopOnDrop, TestServer, encode, eventually, start_oracle};
 
 const MIB: u64 = 1 << 20;
-/// One percent of this exceeds the pending input of four connections, which also counts as used
-/// memory.
+/// `maxmemory`. The test tolerates 1% more, which must cover the pending input of four connections
+/// because that also counts as used memory.
 const LIMIT: u64 = 192 * MIB;
 const OOM: &str = "-OOM command not allowed when used memory > \\'maxmemory\\'.";
 const WRITERS: u64 = 4;

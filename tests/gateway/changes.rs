@@ -28,7 +28,8 @@ fn push_until(stop: &AtomicBool, mut client: Client, name: usize, pushed: &Atomi
     }
 }
 
-/// Runs `changes` while the clients push. Its argument waits until each client has made progress.
+/// Runs `changes` while the clients push. `changes` receives a function that waits until each
+/// client has made progress.
 fn under_writes(clients: [Client; 2], changes: impl FnOnce(&dyn Fn())) {
     let (stop, counts) = (&AtomicBool::new(false), &[(); 2].map(|()| AtomicI64::new(0)));
     std::thread::scope(|scope| {
@@ -87,7 +88,8 @@ fn fence_keeps_the_order_in_a_half_moved_slot() {
     nodes[0].client().check(&format!("CLUSTER SETSLOT {SLOT_A} IMPORTING {source} => +OK"));
     let mut own = nodes[2].client();
     own.check(&format!("SET a 1 => +OK\nCLUSTER SETSLOT {SLOT_A} MIGRATING {target} => +OK"));
-    // The source refuses the MGET. Without the fence it would run the SET behind it.
+    // The source refuses the MGET, and then fences the session: it refuses the following SET too,
+    // which would otherwise run before the MGET is retried.
     let mut waiting = client(&nodes[1]);
     send(&mut waiting, "SET {a}new 2\nMGET a {a}new\nSET a 3");
     waiting.check("=> +OK");

@@ -7,9 +7,9 @@ use crate::monitoring::http::get;
 /// The samples and the types of one scrape.
 #[derive(Debug, Default)]
 pub struct Metrics {
-    /// By series: the name, with the labels sorted by their names.
+    /// The value of each series. A key is the metric's name with its labels in sorted order.
     pub samples: BTreeMap<String, f64>,
-    /// By the name of the metric.
+    /// The type of each metric, by its name.
     pub types: BTreeMap<String, String>,
 }
 

@@ -346,13 +346,13 @@ fn error_replies_and_evictions_are_shown() {
     let overview = top.sees("errors, evictions and the refusal", |overview| {
         let finds = |text| overview.findings.items.iter().any(|it| it.what.contains(text));
         let node = node(overview, server.port()).expect("the node");
-        // All of this happens between two rounds.
+        // Cause an eviction and an OOM error between two of the tool's polls.
         let mut client = server.client();
         client.run("SET key value");
         client.run("CONFIG SET maxmemory 1");
         client.run("SET key value");
         client.run("CONFIG SET maxmemory 0");
-        // A round in which the node is slow adds no point.
+        // This may need several polls, because one that finds the node slow adds no history point.
         overview.history.last().is_some_and(|point| point.errors > 0 && point.evictions > 0)
             && node.errors > Some(0)
             && node.evictions > Some(0)

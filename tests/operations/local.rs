@@ -19,7 +19,7 @@ fn two_ports() -> u16 {
     }
 }
 
-/// A primary and its replica from `dir`.
+/// A `redpoll local` cluster in `dir`: by default, a primary and its replica.
 struct Local<'a> {
     dir: &'a Path,
     port: u16,
@@ -36,7 +36,7 @@ impl Local<'_> {
         self.run(&["up", "--masters", "1", "--replicas", "1", "--port", &port])
     }
 
-    /// Starts two primaries instead, and returns the output.
+    /// Starts two primaries without replicas, and returns the tool's output.
     #[track_caller]
     fn up_two_shards(&self, options: &[&str]) -> String {
         let port = self.port.to_string();

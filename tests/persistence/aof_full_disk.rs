@@ -184,7 +184,7 @@ fn rewrite_on_a_full_disk_keeps_the_old_files() {
     assert_eq!(digest(&mut server.client()), before);
 }
 
-/// A file system of two megabytes; gone when dropped.
+/// A file system of 4 MiB, which is unmounted on drop.
 struct SmallDisk(TempDir);
 
 impl SmallDisk {

@@ -56,7 +56,7 @@ fn wait_until_slowed(primary: &TestServer) {
     });
 }
 
-/// The primary checks its limits once a second.
+/// Asserts that no replica is disconnected for 1.5 s. The primary checks its limits once a second.
 fn expect_no_disconnection(primary: &TestServer) {
     let count = || number(primary, "client_output_buffer_limit_disconnections");
     assert!(!until(Duration::from_millis(1_500), || count() > 0));

@@ -199,7 +199,7 @@ fn aof_has_local_and_replicated_writes_in_execution_order() {
                 assert!(!client.run("BGREWRITEAOF").is_error());
             }
             rewritten(before);
-            // Earlier writes are in the base, which does not test their order.
+            // Wait for more writes: only those after the AOF base test the order of commands.
             let size = || number(&replica, "aof_current_size");
             let base = size();
             eventually("much is written after that", || size() > base + MUCH);

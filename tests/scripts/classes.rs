@@ -1,4 +1,5 @@
-//! The script token, the three classes, and deadlocks between scripts.
+//! The script classes (closed, optimistic and open; see `docs/coding/scripts.md`), the script
+//! token, and deadlocks between scripts.
 
 use support::{Client, TestCluster, TestServer};
 
@@ -74,7 +75,8 @@ fn optimistic_script_fails_once_in_a_deadlock_and_is_open_afterwards() {
     }
 }
 
-/// The open script closes the cycle, because the optimistic one already waits for its slot.
+/// The optimistic script waits first, for the open script's slot. The open script then completes
+/// the deadlock, but must not be the one that is aborted.
 #[test]
 fn open_script_is_never_the_victim_of_a_deadlock() {
     let optimistic = "redis.call('incr', KEYS[1]) if ARGV[1] then

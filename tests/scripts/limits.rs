@@ -62,7 +62,7 @@ const CALLS: &[&str] = &[
         pages[index] = redis.call('GETRANGE', 'page', index, -1) end end)()",
 ];
 
-/// Far less than any case would take, and enough for the process itself.
+/// The limit on peak resident memory: far less than any case would take without the limits.
 const PEAK_MAX: u64 = 200 << 20;
 
 /// The requests that evaluate a Lua expression as a script and as a function.

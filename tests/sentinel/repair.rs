@@ -109,7 +109,8 @@ fn former_primary_is_demoted_although_a_sentinel_announces_it_under_another_name
             listener.read().expect("a hello").to_string().contains(",other,")
         });
     }
-    // The former primary's return is then noticed only after the other sentinel has announced it.
+    // With a longer period, this sentinel notices the former primary's return only after the other
+    // sentinel has announced that server.
     assert!(sentinel.client().run("SENTINEL DEBUG publish-period 1000").is_ok());
     return_with_own_data(&mut primary, &replica, &sentinel);
     eventually("the old primary points to the new one", || {

@@ -99,7 +99,7 @@ fn move_amounts(run: &Run, actor: u64) -> u64 {
         let (from, to, amount) = (rng.usize(..ACCOUNTS), rng.usize(..ACCOUNTS), rng.i64(0..50));
         let mut lines = vec!["MULTI".to_owned(), format!("DECRBY account:{from} {amount}")];
         if rng.u8(..20) == 0 {
-            lines.push("SELECT 0".to_owned()); // has the keyspace to itself
+            lines.push("SELECT 0".to_owned()); // covers lock planning for a queued SELECT
         }
         lines.push(format!("INCRBY account:{to} {amount}"));
         lines.push("EXEC".to_owned());

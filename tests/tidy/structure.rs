@@ -40,7 +40,7 @@ const STANDING: &[(&str, &str)] = &[
     ("member", "src/cluster/shard_bridge/"),
 ];
 
-/// A type that needs more files has more than one responsibility.
+/// The most files that may implement one type. A type that needs more has several responsibilities.
 const IMPL_FILES_MAX: usize = 8;
 
 /// Types in more files than that, as `(top-level module, type, files)`. A number may only fall.

@@ -4,7 +4,8 @@
 use crate::source::Source;
 use crate::{Breach, contains_word};
 
-/// tokio's files, standard streams and name lookups use its blocking pool.
+/// The banned calls. They include tokio's files, standard streams and name lookups, which start
+/// threads in its blocking pool.
 const PANICKING: &[&str] = &[
     "thread::spawn",
     "scope.spawn",

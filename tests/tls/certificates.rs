@@ -11,7 +11,8 @@ use support::{Kind, eventually, is_usual_reference};
 
 use crate::tls::pki::{CA, EXPIRED, FUTURE, LEAF, Pki, cli, connect, provider, tool};
 
-/// Each row is tried with an ordinary leaf, and with a leaf that is a CA or has version 1.
+/// The extension of a leaf that is itself a CA. Each of `ROWS` is tried with an ordinary leaf, and
+/// with an unusual one: a CA, or an X.509 version 1 certificate.
 const CA_LEAF: &str = "basicConstraints=CA:TRUE";
 const V3: &str = "basicConstraints=CA:FALSE";
 const POLICY: &str = "certificatePolicies=critical,1.2.3.4";

@@ -48,7 +48,8 @@ fn resumed_session_ends_when_its_certificate_expires() {
     let pki = Pki::new();
     pki.issue("node", "ca", LEAF, "");
     let (_server, port) = pki.serve(Kind::Redpoll, "node", "");
-    // A loaded machine may need a longer lifetime to resume once.
+    // On a loaded machine the certificate may expire before any resumption, so try a longer one
+    // too.
     for seconds in [3, 30] {
         let now = std::time::UNIX_EPOCH.elapsed().expect("a clock").as_secs();
         let end = x509_parser::time::ASN1Time::from_timestamp((now + seconds).cast_signed());

@@ -30,7 +30,8 @@ pub fn process(args: &[String]) -> Part {
     })
 }
 
-/// Calls `submit` with one job number after another. It returns the lines to print.
+/// Starts a thread that calls `submit` with successive job numbers. The lines that `submit` returns
+/// are the thread's output.
 pub fn thread(pause_millis: u64, mut submit: impl FnMut(usize) -> String + Send + 'static) -> Part {
     let output = Arc::new(Mutex::new(String::new()));
     let (written, (running, stop)) = (Arc::clone(&output), mpsc::channel::<()>());
@@ -51,7 +52,8 @@ pub fn thread(pause_millis: u64, mut submit: impl FnMut(usize) -> String + Send 
 /// The evidence that a job ran.
 #[derive(Clone, Copy)]
 pub enum Jobs {
-    /// A `ran` line. Whenever its connections close, the worker may lose its `pops` in flight.
+    /// A `ran` line. Each time its connections close, the worker may lose up to `pops` jobs that it
+    /// was popping.
     Printed { pops: usize },
     /// Its number in one of the lists `{a}NAME:jobs`, `{b}NAME:jobs` and `{c}NAME:jobs`.
     Stored,

@@ -9,8 +9,8 @@ use super::application::Application;
 use super::haproxy::Haproxy;
 use crate::clients::script;
 
-/// Failovers and the kill happen in the last shard. Its last node is no application's gateway until
-/// the planned changes have ended.
+/// A cluster, its load balancer and the applications. Failovers and the kill happen in the last
+/// shard. No application uses the last node's gateway until the planned changes have ended.
 pub struct Deployment {
     pub applications: Vec<Application>,
     pub proxy: Haproxy,
@@ -65,7 +65,7 @@ impl Deployment {
         self.wait_for_progress();
         self.applications.iter_mut().for_each(|it| it.end_phase(name, disruptions));
         if disruptions == 0 {
-            // A library that reconnects silently would hide this.
+            // Check the gateways' counters, because a library may reconnect without any error.
             for node in &self.nodes {
                 assert_eq!(number(node, "gateway_closed_lost_link"), 0, "{name}");
             }
@@ -126,7 +126,7 @@ impl Deployment {
 impl Drop for Deployment {
     fn drop(&mut self) {
         self.applications.clear();
-        // After SIGTERM, each primary would wait for a failover.
+        // Use SIGKILL: after SIGTERM, each primary would wait for a failover.
         self.nodes.iter_mut().for_each(TestServer::kill);
     }
 }

@@ -89,7 +89,7 @@ fn a_backup_keeps_the_keys_that_an_aborted_migration_left_on_its_target() {
     }
 }
 
-/// Redis starts no snapshot while it rewrites its append-only file.
+/// A slow AOF rewrite delays the source's snapshot, because Redis starts none during a rewrite.
 #[test]
 fn a_backup_has_a_slot_that_moves_between_the_snapshots_of_its_two_owners() {
     for kind in installed([Redis]) {

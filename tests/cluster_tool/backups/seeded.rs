@@ -13,7 +13,7 @@ use crate::cluster_tool::workload::Disturbance::{self, AtomicMove, Crash, Failov
 use crate::cluster_tool::workload::{Shards, Writers, ok};
 use crate::cluster_tool::{address, done, run};
 
-/// `None` kills the tool.
+/// The possible events: a disturbance of the cluster, or `None` to kill the tool.
 const EVENTS: [Option<Disturbance>; 5] =
     [Some(AtomicMove), Some(KeyByKeyMove), Some(Failover), Some(Crash), None];
 

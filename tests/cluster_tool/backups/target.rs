@@ -9,7 +9,7 @@ use super::{Background, backup_of, fill, installed, keys, text};
 use crate::cluster_tool::workload::{ClusterClient, Shards, ok};
 use crate::cluster_tool::{Run, address, done, run};
 
-/// More than one batch of the key writer.
+/// The number of keys in the backup: more than one batch of the tool's key writer.
 const KEYS: usize = 5000;
 
 fn backup(value: &str) -> TempDir {

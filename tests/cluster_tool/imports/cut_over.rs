@@ -141,7 +141,8 @@ fn a_conflict_before_or_during_the_pause_leaves_the_source_open() {
         let import = Import::start(&cluster.nodes[0], &source, &options);
         arrives(&cluster, "a", Some("1"));
         ask(&cluster, "SET a target");
-        // Ctrl-C during the first copy would abort the import. That copy ends before five polls.
+        // Ctrl-C during the initial copy would abort the import. That copy has ended once the
+        // import has sent FUNCTION LIST to the source five times.
         let stats = || source.client().run("INFO commandstats").text();
         let polls = |text: String| {
             let (_, rest) = text.split_once("function|list:calls=")?;

@@ -232,7 +232,7 @@ fn read(client: &mut Client) -> Option<String> {
         return Some("what HELLO says".into());
     }
     let text = value.to_string();
-    // MONITOR: the time and the address.
+    // Remove the time and the client's address from a MONITOR line.
     let seen = text.split_once(" [").filter(|(time, _)| time.starts_with("+1"));
     Some(match seen.and_then(|(_, rest)| rest.split_once("] ")) {
         Some((place, command)) => {

@@ -20,9 +20,10 @@ pub enum Outcome {
 #[derive(Clone, Copy, Debug)]
 pub struct Request {
     pub connection: u64,
-    /// A tick of the clients' common counter before the request was sent. A write appends it.
+    /// The request's ID: the clients' shared logical clock just before the request was sent. A
+    /// write appends this ID to the list.
     pub id: u64,
-    /// A tick after the outcome was known.
+    /// The logical clock just after the client learned the outcome.
     pub ended: u64,
     pub outcome: Outcome,
 }
@@ -69,7 +70,8 @@ pub fn check(requests: &[Request], list: &[u64]) -> Vec<String> {
 #[test]
 fn checker_reports_each_kind_of_violation() {
     use Outcome::{Appended, NotRun, Saw, Unknown};
-    // The connection and the end of request 1. Request 3 is on connection 0.
+    // Each pair is the `connection` and `ended` of the first request (ID 1). The second request (ID
+    // 3) is always on connection 0.
     let (pipelined, earlier, concurrent) = ((0, 4), (1, 2), (1, 4));
     for ((connection, ended), outcomes, list, expected) in [
         (pipelined, [Appended(1), Saw(Some(1))], &[1][..], ""),

@@ -17,7 +17,7 @@ const SLOTS: [&str; 3] = ["0 5460", "5461 10922", "10923 16383"];
 const NODES: usize = 8;
 /// The gateway port on every host.
 const GATEWAY_PORT: u16 = 6380;
-/// Some failovers take longer than this many milliseconds, and others do not.
+/// `gateway-timeout` in milliseconds, chosen so that only some failovers exceed it.
 const GATEWAY_TIMEOUT: u64 = 3 * NODE_TIMEOUT / 2;
 /// The admin tool is interrupted after this many seconds.
 const TOOL_SECONDS: &str = "60";
@@ -30,7 +30,7 @@ pub struct Node {
 
 pub struct Site {
     pub nodes: Vec<Node>,
-    /// One more than there are nodes. The spare one takes the next new node.
+    /// One host for each node, and a spare one for the next new node.
     pub hosts: Vec<Machine>,
     persistence: Persistence,
 }

@@ -82,7 +82,8 @@ fn stream_counters_stop_at_their_maximum() {
     check_both_aofs(&mut primary, |server| assert_eq!(counters(server), [max; 2]));
 }
 
-/// Release 52ac145 logged the unsigned form, and rewrote it as the negative one.
+/// Release 52ac145 appended an overflowed counter to the AOF as an unsigned number, but wrote it as
+/// a negative one in a rewrite.
 #[test]
 fn aof_with_overflowed_stream_counters_loads() {
     for count in ["-9223372036854775808", "9223372036854775808"] {

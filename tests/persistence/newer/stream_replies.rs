@@ -5,8 +5,8 @@ use support::{Client, Kind, TestServer, Value};
 
 use super::{LOCAL_FIELDS, await_sync, describe_stream, redpoll, replicate, start, without};
 
-/// Entries 1 to 12, and generated IDs that do not depend on the clock. The consumers exist, because
-/// redpoll, like Redis 7.0, creates a consumer only when it gets an entry.
+/// The commands that create the stream `s` with the entries 1 to 12, a group and two consumers. The
+/// last ID is set far in the future, so that generated IDs do not depend on the clock.
 fn setup() -> Vec<String> {
     let mut lines = vec!["FLUSHALL".to_owned(), "SET text 1".to_owned()];
     lines.extend((1..=12).map(|id| format!("XADD s {id} f {id}")));
@@ -22,7 +22,7 @@ fn setup() -> Vec<String> {
     lines
 }
 
-/// `_` stands for an empty argument.
+/// Commands that test edge cases. `_` stands for an empty argument.
 const EDGE_CASES: &str = "
     XNACK missing g BAD IDS 1 1; XNACK s missing FAIL IDS 1 1; XNACK text g FAIL IDS 1 1
     XNACK s g BAD IDS 1 1; XNACK s g FAIL IDS 0 1; XNACK s g FAIL IDS x 1; XNACK s g FAIL IDS 2 1
@@ -108,7 +108,7 @@ fn without_times(value: &Value) -> Value {
     }
 }
 
-/// Redis 8 and 7.0 estimate `entries-read` and `lag` differently after deletions.
+/// A reply without exact times, `LOCAL_FIELDS`, and the estimates `entries-read` and `lag`.
 fn comparable(reply: &Value) -> String {
     without_times(&without(&["entries-read", "lag"], &without(&LOCAL_FIELDS, reply))).to_string()
 }

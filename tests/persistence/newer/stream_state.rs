@@ -37,7 +37,7 @@ fn assert_behavior(client: &mut Client) {
     assert_eq!(ids_of(&claimed), ["4-0", "1-0", "4102444800000-2"]);
 }
 
-/// Versions estimate `lag` differently after deletions.
+/// Describes the stream `s` without `lag`, which versions estimate differently after deletions.
 fn describe(client: &mut Client) -> String {
     without(&["lag"], &describe_stream(client, "s")).to_string()
 }

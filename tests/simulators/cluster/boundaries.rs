@@ -44,7 +44,7 @@ const TASKS: &[Task] = &[
     Task::Drain,
     Task::CancelMigrations,
     Task::MoveKeys,
-    // Moves have the most steps.
+    // Slot moves are listed twice, because they have the most protocol steps.
     Task::MoveSlot,
     Task::Drain,
     Task::MoveKeys,

@@ -90,7 +90,8 @@ impl Faults {
         }
     }
 
-    /// The background for aimed faults: a lossy network, pauses and failing disks, but few crashes.
+    /// The random faults that accompany those aimed at protocol steps: a lossy network, pauses and
+    /// failing disks, but few crashes.
     pub fn around_shards(rng: &mut Rng) -> Faults {
         let swarm = if rng.chance(0.6) { Faults::swarm(rng.next_u64()) } else { Faults::none() };
         let loses_quorums = rng.chance(0.15);

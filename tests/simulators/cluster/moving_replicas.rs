@@ -93,8 +93,9 @@ fn replica_joins_a_group_only_with_the_shard_id_of_its_primary() {
     }
 }
 
-/// The successor does not claim the slot that the log has released, so the lost primary keeps one.
-/// The successor needs the new replica to close that transfer.
+/// The primary dies after its log has released a slot. The promoted replica does not claim that
+/// slot, so the dead primary still appears as an owner. The new replica must switch to the promoted
+/// one anyway, which needs it to close the transfer.
 #[test]
 fn new_replica_follows_a_successor_that_has_left_a_slot_to_its_predecessor() {
     let mut world = busy_shards(1, &[2, 2, 2]);

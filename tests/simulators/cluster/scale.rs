@@ -18,7 +18,7 @@ const DELAY: Millis = Millis(1);
 const SAVE_DELAY: Millis = Millis(10);
 /// The time after which a connection attempt to a dead host fails.
 const UNREACHABLE_AFTER: Millis = Millis(3000);
-/// Nodes start one after the other.
+/// The interval between the starts of two nodes.
 const START_EVERY: Millis = Millis(5);
 /// The warm-up time. Every node hears from or about every other within half the node timeout.
 const SETTLES: Millis = Millis(10_000);

@@ -18,7 +18,7 @@ const ONE: Layout = (1, &[3], 1);
 const TWO: Layout = (1, &[3, 3], 2);
 const THREE: Layout = (1, &[3, 3, 3], 3);
 const LAYOUTS: [Layout; 6] = [ONE, ONE, (1, &[4], 1), (2, &[5], 1), TWO, THREE];
-/// Some have a shard without slots, into which the cluster grows.
+/// The layouts for runs that change the cluster. Some have a shard without slots to grow into.
 const CHANGING_LAYOUTS: [Layout; 5] = [ONE, (1, &[3, 3], 1), TWO, (1, &[3, 3, 3], 2), THREE];
 const TASKS: &[Task] = &[
     Task::AddNode,

@@ -62,7 +62,8 @@ impl Faults {
         }
     }
 
-    /// The background for aimed faults: a lossy network and pauses, but few crashes.
+    /// The random faults that accompany those aimed at protocol steps: a lossy network and pauses,
+    /// but few crashes.
     pub fn around_shards(rng: &mut Rng) -> Faults {
         let (swarm, loses_quorums) = (Faults::swarm(rng), rng.chance(0.15));
         Faults {

@@ -189,7 +189,8 @@ fn complete_shard(world: &mut World) -> Shard {
     settle(world);
     let shard = Shard::of(world, 0, (0..KEYS).collect());
     world.run_until("every server is a member", TROUBLE, |it| shard.is_complete(it));
-    // Until the final list is on the disks, a crash brings back the joint one and its two quorums.
+    // Wait until the final member list is fsynced. Before that, a crash would restore the joint
+    // membership, which needs two quorums.
     world.run(world.timing.fsync + world.timing.fsync + Millis(100));
     shard
 }

@@ -77,7 +77,8 @@ fn replica_that_returns_first_after_a_power_cut_has_every_acknowledged_write() {
     }
 }
 
-/// Replies no longer wait for an fsync, but the mark on the disk still makes a restart intact.
+/// After the change to `everysec`, replies no longer wait for an fsync. But while the fsync mark is
+/// in the saved hard state, the primary would still count as intact after a crash.
 #[test]
 fn primary_commits_only_fsynced_writes_until_it_has_removed_its_fsync_mark() {
     for seed in 1..=3 {
@@ -112,7 +113,7 @@ fn forgotten_member_that_is_promoted_cannot_lead_the_next_generation() {
     world.run_until("server 1 is promoted", LIMIT, |it| it.agreed_primary(0) == Some(1));
     world.heal_partition();
     world.run_until("server 1 gives way", LIMIT, |it| it.stored(1).member.leader_term().is_none());
-    // No failover replaces it before it campaigns again.
+    // Isolate the servers, so that no failover replaces server 1 before it campaigns again.
     isolate(&mut world, &[0, 1, 2]);
     world.run(Millis::from_secs(3));
     recover(&mut world);
@@ -135,7 +136,8 @@ fn deposed_primary_is_not_promoted_again_without_new_votes() {
     recover(&mut world);
 }
 
-/// The primary would return recovering, because its shutdown began before it had a log position.
+/// If the primary started the guarantee, it would not be intact after the restart, because its
+/// shutdown began before it had a log position.
 #[test]
 fn primary_does_not_start_the_guarantee_while_it_shuts_down() {
     let mut world = group(1, &[Persistence::Snapshots; 2]);

@@ -20,7 +20,7 @@ use self::store::Store;
 /// The interval at which simulated servers replicate and reply to clients.
 pub const POLL: Millis = Millis(10);
 
-/// The longest duration of each slow operation. Every occurrence takes a random part of it.
+/// The longest duration of each slow operation. Each occurrence takes a random time up to that.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
     pub full_sync: Millis,

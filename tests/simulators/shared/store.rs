@@ -44,7 +44,7 @@ pub struct Store {
     pub arriving: Vec<Acknowledgement>,
     /// The offset that each replica has acknowledged in this session.
     pub acknowledged: BTreeMap<usize, u64>,
-    /// It belongs to one process, so a reply that holds it cannot outlive a restart.
+    /// The read index of this process. A restart replaces it, which invalidates deferred replies.
     pub read_index: Rc<ReadIndex>,
     /// The offset up to which appended entries have been reported as protocol steps.
     pub reported: u64,
@@ -233,14 +233,15 @@ pub fn has_lost_quorum(shard: &[&Store]) -> bool {
     let is_start = |it: &MembershipEntry| {
         it.lists.starting().is_some() || it.group.is_some_and(|it| !it.is_active)
     };
-    // An exception: a GIVE-UP-DATA that promoted no node has left a replica's vote for itself.
+    // First exception: a replica has voted for itself in a GIVE-UP-DATA that promoted no node.
     let has_given_up = |store: &&Store| {
         let vote = store.member.final_hard_state().voted_term;
         let is_later = vote > entry.map(|it| it.term);
         let is_off = store.data.membership().is_some_and(|it| it.lists.is_off());
         is_off && is_later && vote.is_some_and(|it| it.leader == store.me)
     };
-    // A member that elected another intact one and then lost its data may have acknowledged more.
+    // Second exception: a member has voted for another intact node and then lost its data. It may
+    // have acknowledged writes of that node.
     let has_elected_other = |store: &&Store| {
         let vote = store.member.final_hard_state().voted_term;
         !store.must_be_intact

@@ -17,7 +17,8 @@ use crate::stress::{ACCOUNTS, BALANCE, Run, messages, number, variable};
 /// The hash tags of slots 0 and 1. Slow scripts run only on the second.
 const TAGS: [&str; 2] = ["{06S}", "{Qi}"];
 const TOKENS: i64 = 2;
-/// Computes for `ARGV[2]` rounds before it writes. It has no spaces, which separate arguments.
+/// A script that loops `ARGV[2]` times and then credits an account. It uses tabs, because the test
+/// splits command lines at spaces.
 const CREDIT: &str = "for\ti=1,ARGV[2]\tdo\tend\treturn(redis.call('INCRBY',KEYS[1],ARGV[1]))";
 const TRANSFER: &str = "redis.call('DECRBY',KEYS[1],ARGV[1]);redis.call('INCRBY',KEYS[2],ARGV[1])";
 const LIBRARY: &str = "#!lua name=bank

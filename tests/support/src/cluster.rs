@@ -3,8 +3,8 @@
 use crate::{Client, Kind, TestServer, Value, eventually};
 
 const SLOTS: usize = 16384;
-/// Long enough that a slow machine causes no PFAIL. A failover test lowers it with
-/// [`set_node_timeout`].
+/// The node timeout: long enough that a slow machine causes no PFAIL. A failover test lowers it
+/// with [`set_node_timeout`].
 const NODE_TIMEOUT: &str = "30000";
 
 /// Primaries that own all slots between them in equal, ascending parts.
@@ -13,7 +13,7 @@ pub struct TestCluster {
 }
 
 impl TestCluster {
-    /// `primaries` redpoll nodes.
+    /// Starts a cluster of `primaries` redpoll nodes.
     ///
     /// # Panics
     /// If they do not agree that the cluster is up within two minutes.
@@ -23,7 +23,7 @@ impl TestCluster {
         TestCluster::of(&vec![Kind::Redpoll; primaries])
     }
 
-    /// One node of each kind, in this order.
+    /// Starts a cluster with one primary for each element of `kinds`, in that order.
     ///
     /// # Panics
     /// As [`TestCluster::start`].
@@ -142,7 +142,7 @@ pub fn forbid_elections<'a>(replicas: impl IntoIterator<Item = &'a TestServer>) 
 pub struct NodeView {
     pub id: String,
     pub port: u16,
-    /// Without `myself`, so that two nodes' views can be compared.
+    /// The flags without `myself`, so that two nodes' views can be compared.
     pub flags: Vec<String>,
     pub config_epoch: u64,
     pub connected: bool,

@@ -78,8 +78,9 @@ impl Oracle {
     #[must_use]
     pub fn comparable(self, reply: String) -> String {
         if self == Oracle::Redis88 {
-            // Redis 7.4 has the first text for a command without arguments, and a user's flag is
-            // listed only if a rule has set it.
+            // Ignore two optional texts: the end of the error for an unknown command, which
+            // versions print differently if there are no arguments, and the user flag
+            // `sanitize-payload`, which redpoll lists only if a rule has set it.
             let optional = [", with args beginning with: ", ", \"sanitize-payload\""];
             let reply = optional.iter().fold(reply, |reply, text| reply.replace(text, ""));
             let other_database = "Copying to another database is not allowed in cluster mode";

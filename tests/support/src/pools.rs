@@ -45,7 +45,7 @@ const ODD: &[&[u8]] = &[
     b"-9223372036854775808",
     b"-9223372036854775809",
     b"18446744073709551616",
-    b"\xff\xfe\r\n", // no zero byte: C ends its texts there
+    b"\xff\xfe\r\n", // no zero byte, which would end a C string in Redis
     b"NX",
     b"XX",
     b"WITHSCORES",
@@ -56,8 +56,8 @@ const MEMBERS: &[&[u8]] = &[b"a", b"b", b"c", b"d", b"e", b"1", b"2", b"3"];
 
 const INTEGERS: &[&[u8]] = &[b"0", b"1", b"-1", b"2", b"-2", b"3", b"5", b"10", b"100", b"-100"];
 
-/// There are no mid-size values: an offset of 2^31 is valid and allocates 256 MB, and any negative
-/// count but the minimum requests that many random members.
+/// Integers at or beyond the limits. Mid-size values are left out: an offset of 2^31 is valid and
+/// allocates 256 MB, and any negative count but the minimum requests that many random members.
 const HUGE_INTEGERS: &[&[u8]] = &[
     b"9223372036854775807",
     b"-9223372036854775808",
@@ -85,7 +85,7 @@ const DOUBLES: &[&[u8]] = &[
     b"1e308",
 ];
 
-/// Far enough away that nothing expires while a script runs, or already past.
+/// Lifetimes of keys. None ends while a script runs: each is long, already over, or invalid.
 const LIFETIMES: &[&[u8]] = &[
     b"100000",
     b"200000",

@@ -62,9 +62,9 @@ const LEFT_OUT: &[&str] = &[
     "xcfgset", // makes replies depend on the clock
     "migrate",
     "waitaof",
-    "wait", // need other servers
+    "wait", // this and the two above need other servers
     "dump",
-    "restore", // see data.rs and restore.rs
+    "restore", // DUMP and RESTORE have their own differential tests
     "object|help",
     "pfdebug",
     "pfselftest", // not for clients
@@ -94,14 +94,14 @@ const EXTRAS: &[&str] =
 pub struct Generator {
     /// Whether keys should be in one slot.
     pub in_cluster: bool,
-    /// The hash tag that most keys then have.
+    /// The hash tag that most keys get if `in_cluster` is set.
     pub tag: &'static str,
-    /// By group, in the order of `GROUPS`; the last is `EXTRAS`.
+    /// The grammars and the weight of each group in `GROUPS`, and then those of `EXTRAS`.
     groups: Vec<(Vec<Grammar>, u32)>,
 }
 
 impl Generator {
-    /// `is_known`: does the server under test have this command?
+    /// Creates a generator. `is_known` tells whether the server under test has a command.
     pub fn new(grammars: &[Grammar], is_known: impl Fn(&str) -> bool) -> Generator {
         let usable = |grammar: &&Grammar| {
             is_known(&grammar.name) && !LEFT_OUT.contains(&grammar.name.as_str())
@@ -127,7 +127,8 @@ impl Generator {
         all.map(|grammar| grammar.name.clone()).collect()
     }
 
-    /// The script of a seed: always the same for the same commands.
+    /// Generates the script of a seed. It is reproducible, except for arguments that are derived
+    /// from the current time.
     pub fn script(&self, seed: u64) -> Vec<Step> {
         let mut rng = Rng::with_seed(seed);
         let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs();
@@ -253,10 +254,10 @@ impl Generator {
         }
         if grammar.name == "sort" && has_arg(&command, b"STORE") && has_unspecified_order(&command)
         {
-            return; // A list in an order that is up to the server.
+            return; // The order of the stored list would be unspecified.
         }
         if self.in_cluster && has_arg(&command, b"STORE") && has_arg(&command, b"STOREDIST") {
-            return; // Which of the two is a key: see differences.md.
+            return; // Unlike Redis, redpoll checks the slots of both destinations.
         }
         let scans = grammar.name.ends_with("scan") && is_whole_scan(&command);
         let how = if scans { How::WholeScan } else { How::Once };

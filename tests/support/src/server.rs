@@ -270,7 +270,7 @@ impl TestServer {
     pub fn stop(&mut self) {
         let Some(mut child) = self.child.take() else { return };
         if matches!(child.try_wait(), Ok(Some(_))) {
-            return; // its number may be another's by now
+            return; // the PID may belong to another process by now
         }
         signal("TERM", child.id());
         // The process may be paused.

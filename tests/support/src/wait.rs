@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 /// The default timeout. It is long so that a stalled machine does not fail a test.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(10);
-/// A long wait polls less often. Every 10 ms, a poll with INFO would take a quarter of a core.
+/// The longest poll interval. Polling INFO every 10 ms would take a quarter of a core.
 const POLL_MAX: Duration = Duration::from_millis(50);
 
 /// Polls `condition` until it holds.

@@ -17,7 +17,7 @@ fn switch(cluster: &TestCluster, to_tls: bool, primary_port: u16) {
     let others = cluster.nodes.len() as u64 - 1;
     for (index, node) in (0..).zip(&cluster.nodes) {
         ok(node, &format!("CONFIG SET tls-cluster {value} tls-replication {value}"));
-        // The node's own links, and those from the nodes before it.
+        // Switched so far: this node's outgoing links, and its incoming links from earlier nodes.
         let name = if to_tls { "cluster_links_tls" } else { "cluster_links_plain" };
         eventually("the node's links are replaced", || count(node, name) == others + index);
     }
@@ -92,7 +92,7 @@ fn restarts_into_tls_keep_the_bus_ports() {
             });
         }
     }
-    // All at once: no node could announce a new bus port to the others.
+    // Stop all nodes at once, so that none can announce a new bus port to the others.
     cluster.nodes.iter_mut().for_each(support::TestServer::stop);
     for (node, port) in cluster.nodes.iter_mut().zip(tls_ports) {
         restart(node, &format!("--tls-port {port} --tls-cluster yes"));

@@ -43,7 +43,8 @@ pub struct DataPlane {
     pub is_lossless: bool,
     /// Whether an operator finishes or closes open slots.
     pub(super) has_operator: bool,
-    /// Whether the history is checked again when the guarantee is active again.
+    /// Whether the clients' history is checked while the guarantee is active. It is cleared for the
+    /// rest of the run once an operator's action can also lose later writes.
     pub(super) is_checked: bool,
     /// The highest term that a node has led, for each lineage of logs.
     latest_terms: BTreeMap<Option<u64>, Term>,

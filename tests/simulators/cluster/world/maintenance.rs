@@ -122,7 +122,8 @@ impl World {
         let is_done = match task {
             Task::AddNode => self.nodes.len() < NODES_MAX && self.join(primary),
             Task::MoveReplica => {
-                // Only an intact member refuses to take the last copy of a shard away.
+                // Do not move what may be the last copy of a lost primary's data, unless the node
+                // is an intact member, which refuses such a move by itself.
                 let store = self.stored(node);
                 let is_needed = !(store.member.requires_quorum() && store.must_be_intact)
                     && store.upstream.is_some_and(|primary| self.nodes[primary].is_retired);

@@ -257,7 +257,7 @@ impl World {
         let table = self.machine(other).table();
         let theirs = table.primary_of(table.me());
         let [mine, other] = [primary, other].map(|node| self.stored(node).member.active_group());
-        // The replica of a lost primary stands for its shard.
+        // `primary` may be the replica of a lost primary. It then represents that shard.
         let is_orphan = self.stored(primary).member.final_hard_state().group.active() != other
             && self.stored(primary).upstream.is_some_and(|it| self.nodes[it].is_retired);
         self.tally.losses_accepted > 0

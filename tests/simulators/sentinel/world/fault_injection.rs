@@ -72,7 +72,7 @@ impl World {
     }
 
     pub fn pause(&mut self, place: usize, span: Millis) {
-        // Delayed events wait for the end of the pause, so a shorter one would reorder them.
+        // Never shorten a pause: new events would overtake those that wait for its original end.
         self.nodes[place].paused_until = self.nodes[place].paused_until.max(self.now + span);
     }
 

@@ -34,7 +34,7 @@ fn latest_lists<'a>(stores: &[&'a Store]) -> Option<&'a JointMembership> {
     Some(&entry.lists).filter(|lists| !lists.is_off())
 }
 
-/// Safety.
+/// The safety checks, which must hold under any faults.
 impl Fleet {
     fn fail(&self, what: &str) -> ! {
         let mut report = what.to_owned();
@@ -142,7 +142,7 @@ impl Fleet {
     }
 }
 
-/// Progress.
+/// The progress checks, which apply after the faults have ended.
 impl Fleet {
     /// Ends the faults. Returns true once the fleet has its shape, and false if it has lost a shard
     /// and says so.
