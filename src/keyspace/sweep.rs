@@ -89,7 +89,8 @@ struct BlockSweep {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Swept {
     pub removed: usize,
-    /// The number of buckets and slots visited.
+    /// The work done: one visit per slot, per bucket, and per `ELEMENTS_PER_VISIT` removed
+    /// elements.
     pub visited: usize,
     pub progress: Progress,
     /// The round has ended; the next call starts another.

@@ -189,7 +189,8 @@ impl Group {
         self.failover.as_ref().is_some_and(|it| it.state == State::WaitStart && !it.is_forced)
     }
 
-    /// Gives way to the candidate of a later epoch, unless a replica has been chosen already.
+    /// Aborts this sentinel's failover in favor of the candidate of a later epoch, unless an
+    /// operator ordered the failover or a replica has been chosen already.
     pub fn step_down(&mut self, cx: &mut Context) {
         if self.failover.as_ref().is_some_and(|it| it.chosen.is_none() && !it.is_forced) {
             self.abort(cx, "-failover-abort-not-elected");

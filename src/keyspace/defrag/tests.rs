@@ -1,4 +1,5 @@
-//! `snapshot/tests.rs` also runs passes, between writes and concurrently with snapshots.
+//! Defragmentation passes. `snapshot/tests.rs` also runs passes, between writes and concurrently
+//! with snapshots.
 
 use std::collections::BTreeMap;
 

@@ -157,7 +157,7 @@ impl AofDir {
         Manifest::parse(&fs::read(self.temporary("manifest")).ok()?).ok()
     }
 
-    /// The names of all files that look like parts of a dataset.
+    /// The names of all files that look like AOF base or incremental files.
     pub(super) fn files(&self) -> Result<Vec<Vec<u8>>, AofDirError> {
         let entries = match fs::read_dir(&self.path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),

@@ -24,7 +24,7 @@ pub(super) struct Opened {
     _descriptor: Descriptor,
 }
 
-/// A link's share of the file descriptors that clients may use.
+/// Counts a link's socket against the file descriptors that clients may use, until it is dropped.
 struct Descriptor(Arc<Server>);
 
 impl Descriptor {
