@@ -164,8 +164,8 @@ impl Problem {
         match self {
             Problem::NoElectionQuorum(_) => restore_quorum,
             Problem::NoWriteQuorum(_) | Problem::Replacing(_) => format!(
-                "start these nodes, or run {forget} on the primary for each that will not return \
-                 and add a new replica"
+                "start these nodes or repair the network to them, or run {forget} on the primary \
+                 for each that is stopped and will not return and add a new replica"
             ),
             Problem::TooFewReplicas { .. } => format!(
                 "add a replica with {}, or lower min-replicas-to-ack",

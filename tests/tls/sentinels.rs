@@ -73,7 +73,8 @@ fn monitored_group_moves_to_tls_while_the_old_sentinel_serves_plain_clients() {
     wait_until_linked(replica.port(), plain);
     let old = start_sentinels(&[Kind::Redpoll], "plain", plain).remove(0);
 
-    expect_ok(old.port(), "SENTINEL SET plain quorum 99 failover-timeout 2000000000");
+    let renames = "rename-command SLAVEOF NOSUCH rename-command REPLICAOF NOSUCH";
+    expect_ok(old.port(), &format!("SENTINEL SET plain quorum 99 {renames}"));
     for port in [plain, replica.port()] {
         expect_ok(port, "CONFIG SET tls-replication yes");
     }

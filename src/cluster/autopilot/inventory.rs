@@ -88,14 +88,19 @@ pub(super) struct Inventory<'a> {
 impl<'a> Inventory<'a> {
     /// `is_overdue` tells whether a node has been dead for `autopilot-replace-after`.
     pub fn new(me: &'a Status, poll: &'a Poll, is_overdue: impl Fn(NodeId) -> bool) -> Self {
+        let shape = me.local.shape.unwrap_or_default();
+        let is_dead = |entry: &Entry| entry.is_failing && poll.get(entry.id).is_none();
+        let has_namesake = |old: &Entry| poll.all().any(|new| has_name_of(&new.me, old));
+        // Nodes can swap addresses when they restart. So a node at another's address is a
+        // replacement only if the cluster has enough nodes without the displaced ones.
+        let remaining = me.entries().filter(|it| !(is_dead(it) && has_namesake(it))).count();
         let member = |entry: &'a Entry| {
             let live = poll.get(entry.id).filter(|_| !entry.is_failing);
-            let is_dead = entry.is_failing && poll.get(entry.id).is_none();
-            let is_replaced = || poll.all().any(|new| has_name_of(&new.me, entry));
-            let is_lost = is_dead && (is_overdue(entry.id) || is_replaced());
+            let is_certain = !entry.hostname.is_empty() || remaining >= shape.nodes();
+            let is_replaced = || is_certain && has_namesake(entry);
+            let is_lost = is_dead(entry) && (is_overdue(entry.id) || is_replaced());
             Member { entry: live.map_or(entry, |it| &it.me), live, is_lost, is_kept: false }
         };
-        let shape = me.local.shape.unwrap_or_default();
         let mut members: Vec<_> = me.entries().map(member).collect();
         members.sort_by_cached_key(|it| (sort_key(&it.entry.name()), it.entry.id));
         let present = members.iter_mut().filter(|member| !member.is_lost);

@@ -156,8 +156,9 @@ impl Pilot {
         }
         if found != wanted || !poll.silent.is_empty() {
             let needs = format!("a new cluster needs exactly {wanted} seeds, and all must answer");
+            let counts = format!("{found} do and {} do not", poll.silent.len());
             return State::Waiting
-                .because(format!("{needs}, but {found} do{}", silence(poll)))
+                .because(format!("{needs}, but {counts}{}", silence(poll)))
                 .into();
         }
         let doing = "founding the cluster";

@@ -59,9 +59,13 @@ fn add_replica(inventory: &Inventory<'_>) -> Option<Plan> {
     let free = free_nodes(inventory);
     // Nodes arrive one by one, so each goes to a shard that lacks its zone.
     let overlap = |shard: &Shard<'_>| free.iter().map(|it| shard.kept_in(&it.me.zone)).min();
+    // Later nodes are likely to come from the smallest zones, so a shard that has those goes first.
+    let zone_size = |zone| inventory.shards().map(|it| it.kept_in(zone)).sum::<usize>();
     let shard = shards.min_by_key(|it| match it.slots > 0 {
-        true => (it.kept().count(), overlap(it)),
-        false => (usize::MAX, None),
+        true => {
+            (it.kept().count(), overlap(it), it.kept().map(|it| zone_size(&it.entry.zone)).sum())
+        }
+        false => (usize::MAX, None, 0),
     })?;
     // On a tie, draw from the largest zone, or the last shard would get two nodes from that zone.
     let node = free.iter().min_by_key(|node| {
@@ -170,8 +174,9 @@ pub(super) fn damage(inventory: &Inventory<'_>) -> Option<Verdict> {
                 refused?.me.name()
             )),
             None if shard.slots > 0 && shard.primary.entry.is_failing => Some(format!(
-                "the primary {name} is down, and no replica has taken over: start its shard's \
-                 nodes, or run `redpoll cluster check` for the ways to go on without them"
+                "the primary {name} is down or unreachable, and no replica has taken over: start \
+                 its shard's nodes, or run `redpoll cluster check` for the ways to go on without \
+                 them"
             )),
             Some(it) if it.lacks_quorum() && (is_target || !shard.is_unused()) => Some(format!(
                 "in the shard of {name}, {}",
@@ -192,7 +197,7 @@ pub(super) fn damage(inventory: &Inventory<'_>) -> Option<Verdict> {
     };
     let unowned = Slot::COUNT.saturating_sub(inventory.me.entries().map(Entry::slot_count).sum());
     let reason = inventory.shards().find_map(of_shard).or_else(|| {
-        let remedy = "start the nodes that had them, or run `redpoll cluster fix`";
+        let remedy = "start the nodes that had them, or run `redpoll cluster check`";
         (unowned > 0 && !inventory.is_forming())
             .then(|| format!("{unowned} slots have no owner: {remedy}"))
     });
@@ -275,7 +280,17 @@ fn unready(inventory: &Inventory<'_>) -> Option<Verdict> {
         return Some(no_free_node());
     }
     let used = inventory.targets.iter().chain(inventory.others.iter().filter(|it| it.slots > 0));
-    used.filter_map(Shard::weakness).next().map(|reason| State::Working.because(reason))
+    let (shard, reason) = used.filter_map(|it| Some((it, it.weakness()?))).next()?;
+    let needs_replica = shard.primary.live.is_some_and(|it| it.membership.is_some());
+    // Its slots cannot move without a replica, and only a move could free a node.
+    Some(match needs_replica && shard.members.len() == 1 {
+        true => State::Blocked.because(format!(
+            "{} has slots but no replica, and no node is free; set min-replicas-to-ack 0 on it \
+             until the cluster has its shape",
+            shard.name()
+        )),
+        false => State::Working.because(reason),
+    })
 }
 
 fn no_free_node() -> Verdict {

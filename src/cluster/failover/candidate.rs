@@ -188,7 +188,7 @@ impl Candidacy {
         }
         for header in probes {
             for link in send::links_to(cx, Node::is_voter) {
-                bus.send_heartbeat_with(cx, link, HeartbeatKind::Pong, header.clone());
+                bus.send_heartbeat_with(cx, link, HeartbeatKind::Pong, header.clone(), None);
             }
         }
     }

@@ -5,9 +5,10 @@
 //! such a node's pings, but adds a gossip entry that flags the receiver as FAIL. The receiver does
 //! not count that PONG as a grant.
 
+use super::send::gossip_entry;
 use crate::base::NodeId;
 use crate::cluster::context::Context;
-use crate::cluster::frame::{GossipEntry, NodeFlags};
+use crate::cluster::frame::{GossipEntry, Header, NodeFlags};
 use crate::cluster::topology::{LeaseGrant, Node};
 
 /// Whether a node other than `claimant` holds an unexpired grant for the slots of `owner`.
@@ -23,6 +24,19 @@ pub(super) fn grants_lease_to(cx: &Context, node: &Node) -> bool {
     }
     let is_eligible = node.is_voter() && !is_leased_to_other(cx, node, node.id);
     !node.claims_slots || (is_eligible && !cx.is_unconfirmed())
+}
+
+/// The gossip entry that denies a lease to an unknown sender whose slots have a newer owner. That
+/// sender is a primary that the cluster has replaced and then forgotten.
+pub(super) fn denial_for_unknown_node(cx: &Context, header: &Header) -> Option<GossipEntry> {
+    let is_successor = |node: &Node| {
+        node.config_epoch > header.config_epoch
+            && !node.slots.intersection(&header.slots).is_empty()
+    };
+    let is_unknown_primary = header.primary.is_none() && cx.table.get(header.sender).is_none();
+    let flags = NodeFlags::FAIL | NodeFlags::NOADDR;
+    (is_unknown_primary && cx.table.iter().any(is_successor))
+        .then(|| gossip_entry(&Node::new(header.sender, flags, cx.now)))
 }
 
 /// Records the lease grant, if any, implied by the PONG just sent to `sender`.

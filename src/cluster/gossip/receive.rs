@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use tracing::{debug, info, warn};
 
-use super::{Bus, NODES_MAX, failure, lease_grant};
+use super::{Bus, NODES_MAX, failure, lease_grant, send};
 use crate::base::{Millis, NodeId};
 use crate::cluster::context::Context;
 use crate::cluster::frame::{
@@ -66,7 +66,8 @@ impl Bus {
         if heartbeat.kind == HeartbeatKind::Meet && sender.is_none() {
             self.met(cx, link, header);
         }
-        self.send_heartbeat(cx, link, HeartbeatKind::Pong);
+        let denial = lease_grant::denial_for_unknown_node(cx, header);
+        self.send_heartbeat_with(cx, link, HeartbeatKind::Pong, send::header(cx), denial);
         lease_grant::record_pong_sent(cx, sender);
     }
 

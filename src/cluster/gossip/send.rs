@@ -24,7 +24,7 @@ fn is_about_votes(body: &Body) -> bool {
     matches!(body, Body::AuthRequest | Body::AuthAck)
 }
 
-fn gossip_entry(node: &Node) -> GossipEntry {
+pub(super) fn gossip_entry(node: &Node) -> GossipEntry {
     let seconds = |time: Millis| u32::try_from(time.as_secs()).unwrap_or(u32::MAX);
     let (port, other_port) = node.address.wire_ports(false);
     GossipEntry {
@@ -124,15 +124,17 @@ impl Bus {
     }
 
     pub fn send_heartbeat(&mut self, cx: &mut Context, link: LinkId, kind: HeartbeatKind) {
-        self.send_heartbeat_with(cx, link, kind, header(cx));
+        self.send_heartbeat_with(cx, link, kind, header(cx), None);
     }
 
+    /// Sends a heartbeat with the given header, and adds `extra` to its gossip.
     pub fn send_heartbeat_with(
         &mut self,
         cx: &mut Context,
         link: LinkId,
         kind: HeartbeatKind,
         mut header: Header,
+        extra: Option<GossipEntry>,
     ) {
         let Some(known) = self.links.get(&link).filter(|_| !self.is_silent) else { return };
         let (direction, peer) = (known.direction, known.node);
@@ -147,7 +149,8 @@ impl Bus {
                 node.unanswered.push(if header.primary.is_none() { cx.now } else { Millis::ZERO });
             }
         }
-        let gossip = self.gossip_for(cx, peer);
+        let mut gossip = self.gossip_for(cx, peer);
+        gossip.extend(extra);
         let mut extensions = self.extensions_for(cx, peer);
         announcement::add_announcement(cx, peer, &mut header, &mut extensions);
         header.message_flags |= MessageFlags::EXT_DATA; // also advertises extension support

@@ -70,3 +70,20 @@ fn a_primary_with_an_expired_lease_does_not_vote() {
     fixture.advance_clock(Millis(1200), "cde");
     assert!(fixture.votes_for_replica(7));
 }
+
+#[test]
+fn an_unknown_primary_gets_no_lease_for_slots_with_a_newer_owner() {
+    for (epoch, claimed, is_denied) in [(1, 150..160, true), (5, 150..160, false), (1, 0..0, false)]
+    {
+        let mut fixture = Fixture::new();
+        let (config_epoch, slots) = (ConfigEpoch(epoch), slots(claimed));
+        let header = Header { config_epoch, slots, ..fixture.header_of('f') };
+        let link = fixture.accept("10.0.0.9");
+        fixture.receive_on(link, header, heartbeat(HeartbeatKind::Ping, vec![]));
+        let Body::Heartbeat(pong) = fixture.sent_on(&[link]).remove(0).body else {
+            panic!("a pong")
+        };
+        let denies = |it: &GossipEntry| it.node == id('f') && it.flags.contains(NodeFlags::FAIL);
+        assert_eq!(pong.gossip.iter().any(denies), is_denied, "epoch {epoch}");
+    }
+}

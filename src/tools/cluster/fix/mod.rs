@@ -272,6 +272,8 @@ fn finish(
         let done = if lines.is_empty() { "nothing was changed" } else { "the repairs were made" };
         return Err(ToolError::Unhealthy(format!("{done}, and this is left: {}", left.join("; "))));
     }
+    // The autopilot reports the state from before the repairs until its next round.
+    errors.retain(|one| lines.is_empty() || !one.what.starts_with(health::AUTOPILOT_STATE));
     let warnings: Vec<_> =
         errors.into_iter().map(|one| health::Finding { is_error: false, ..one }).collect();
     check::report(session, &warnings);

@@ -102,6 +102,12 @@ fn give_away(
 ) {
     let mut counts: BTreeMap<NodeId, usize> =
         topology.primaries().map(|primary| (primary.id, primary.slots.len())).collect();
+    // In a cluster with replicas, a node without slots or replicas is a spare. As an owner it would
+    // have the only copy, or with `min-replicas-to-ack` accept no writes.
+    let has_replica = |id: NodeId| topology.replicas(id).next().is_some();
+    let has_replicas = counts.keys().any(|id| has_replica(*id));
+    let is_spare = |id: &NodeId| has_replicas && counts[id] == 0 && !has_replica(*id);
+    let spares: Vec<NodeId> = counts.keys().copied().filter(is_spare).collect();
     let mut latest = None;
     for slot in topology.uncovered().iter() {
         let keys =
@@ -109,7 +115,8 @@ fn give_away(
         let most = counts.keys().copied().max_by_key(|id| (keys(id), std::cmp::Reverse(*id)));
         let owner = most.filter(|id| keys(id) > 0).or_else(|| {
             // Ranges stay contiguous unless another node has far fewer slots.
-            let (fewest, least) = counts.iter().min_by_key(|(_, count)| **count)?;
+            let shards = counts.iter().filter(|(id, _)| !spares.contains(id));
+            let (fewest, least) = shards.min_by_key(|(_, count)| **count)?;
             let near = latest.filter(|id| counts.get(id).is_some_and(|own| *own < least + 1024));
             Some(near.unwrap_or(*fewest))
         });

@@ -63,6 +63,17 @@ fn slots_without_an_owner_go_to_their_keys() {
 }
 
 #[test]
+fn slots_without_an_owner_go_to_no_spare_in_a_cluster_with_replicas() {
+    for (primary, owner) in [(None, 'b'), (Some('a'), 'a'), (Some('b'), 'b')] {
+        let mut holes = topology(&[('a', 1, "0-16000"), ('b', 2, ""), ('c', 3, "")]);
+        let last = &mut holes.nodes[2].me;
+        (last.is_replica, last.primary) = (primary.is_some(), primary.map(id));
+        let claim = (Kind::Claim, id(owner), "16001-16383".to_owned());
+        assert_eq!(shown(&holes, &Strays::new())[0], claim);
+    }
+}
+
+#[test]
 fn of_two_owners_the_newer_counts_and_gets_all_keys() {
     let both = topology(&[('a', 1, "0-8001"), ('b', 2, "8001-16383")]);
     let strays = Strays::from([stray('a', 8001, 5)]);

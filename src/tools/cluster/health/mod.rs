@@ -13,6 +13,7 @@ mod zones;
 
 use serde::Serialize;
 
+pub(super) use self::autopilot::AUTOPILOT_STATE;
 pub(super) use self::replication::CONFLICT_REMEDY;
 use super::status::{Status, Statuses};
 use crate::tools::client::{Member, Topology};

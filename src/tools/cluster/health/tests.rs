@@ -65,6 +65,18 @@ fn each_problem_is_reported() {
     assert_eq!(problems(&late), ["h:99 sees other owners of the slots 5000"]);
 }
 
+#[test]
+fn silent_replica_is_not_said_to_lack_the_keys() {
+    for is_replica in [false, true] {
+        let mut cluster = all_see("0-5000", "5001-16383", "");
+        let primary = is_replica.then_some(cluster.nodes[1].me.id);
+        (cluster.nodes[2].me.is_replica, cluster.nodes[2].me.primary) = (is_replica, primary);
+        let silence = |it: Node| Silent { seen: it.me, why: String::new(), refused: false };
+        cluster.silent = cluster.nodes.drain(1..).map(silence).collect();
+        assert_eq!(examine(&cluster)[0].remedy.contains("no replica has its keys"), !is_replica);
+    }
+}
+
 /// The findings for primaries `h:97` and `h:98` and the first one's replica `h:99`, without those
 /// of the topology. `change` edits their statuses, which are healthy and equal.
 fn findings(change: impl FnOnce(&mut [Status; 3])) -> Vec<String> {

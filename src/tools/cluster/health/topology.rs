@@ -9,6 +9,9 @@ use crate::tools::cluster::few_shards::{self, SINGLE_SHARD};
 use crate::tools::cluster::promotion;
 use crate::tools::cluster::status::{Named, Statuses};
 
+const UNLINKED_REMEDY: &str =
+    "if this lasts, open its bus port, compare cluster-secret and the TLS settings, or run `fix`";
+
 /// Runs this module's checks. `statuses` supplies settings and refines remedies; it may be empty.
 pub(super) fn examine(topology: &Topology, statuses: &Statuses) -> Vec<Finding> {
     let mut found = Vec::new();
@@ -61,6 +64,10 @@ fn silent(topology: &Topology, statuses: &Statuses, found: &mut Vec<Finding>) {
             _ if seen.slots.is_empty() => "start it, or use `replace-node` or `del-node`",
             _ if no_quorum.is_some() => promotion::NO_QUORUM_REMEDY,
             Some(_) => "start it, or promote its replica with `failover --force` or `replace-node`",
+            None if topology.silent.iter().any(|it| it.seen.primary == Some(seen.id)) => {
+                "start it with its data, or its replicas that do not answer. Only if their data is \
+                 lost too, use `fix --give-up-lost`"
+            }
             None if topology.replicas(seen.id).any(has_loaded_keys) => {
                 "start it with its data, or use `fix --give-up-lost` to promote its replica, which \
                  has only the keys of its own files"
@@ -172,7 +179,7 @@ fn bus_links(topology: &Topology, found: &mut Vec<Finding>) {
         let (linked, unlinked): (Vec<_>, Vec<_>) =
             peers.partition(|peer| peer.view_of(me.id).is_some_and(|seen| seen.connected));
         for (peers, state, remedy) in [
-            (unlinked, "is not reached by", "if this lasts, open its bus port, or run `fix`"),
+            (unlinked, "is not reached by", UNLINKED_REMEDY),
             (linked, "is flagged as failing by", "if this lasts, its log gives the reason"),
         ] {
             if !peers.is_empty() {

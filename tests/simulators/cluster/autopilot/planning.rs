@@ -26,7 +26,7 @@ fn decide(nodes: &[Status]) -> (State, Option<Order>) {
 
 fn round(pilot: &mut Pilot, now: u64, nodes: &[Status]) -> (State, Option<Order>) {
     let mut poll = Poll::default();
-    for node in nodes {
+    for node in nodes.iter().filter(|it| !it.me.is_failing) {
         let others = nodes.iter().filter(|it| it.me.id != node.me.id).map(|it| it.me.clone());
         poll.add("10.0.0.1", Status { others: others.collect(), ..node.clone() });
     }
@@ -217,5 +217,33 @@ fn a_forgotten_node_meets_nobody_until_the_last_ban_has_ended() {
             let meets = decision.repairs.iter().filter(|it| matches!(it.step, Step::Meet { .. }));
             assert_eq!(meets.count(), if bans == 0 { 2 } else { 0 }, "{is_empty} {bans}");
         }
+    }
+}
+
+#[test]
+fn first_replicas_leave_no_shard_in_one_zone_in_any_order_of_arrival() {
+    for arrivals in ["abc", "acb", "bac", "bca", "cab", "cba"] {
+        let mut nodes = owners(3, &[5461, 5461, 5462, 0, 0, 0]);
+        for (node, zone) in nodes.iter_mut().zip("abc".chars().chain(arrivals.chars())) {
+            (node.me.zone, node.local.shape) =
+                (zone.into(), Some(Shape { shards: 3, replicas: 1 }));
+        }
+        for new in 3..6 {
+            let step = decide(&nodes[..=new]).1.expect("a step").step;
+            let primary = nodes.iter().find(|it| step == Step::Replicate(it.me.id)).expect("one");
+            assert_ne!(primary.me.zone, nodes[new].me.zone, "{arrivals}");
+            (nodes[new].me.primary, nodes[new].me.is_replica) = (Some(primary.me.id), true);
+        }
+    }
+}
+
+#[test]
+fn a_node_whose_address_is_reused_is_forgotten_early_only_if_the_cluster_can_spare_it() {
+    for (shards, is_forgotten) in [(3, true), (4, false)] {
+        let mut nodes = owners(shards, &[5461, 5461, 5462, 0]);
+        nodes.iter_mut().for_each(|it| it.me.hostname.clear());
+        nodes[3].me.is_failing = true;
+        let step = decide(&nodes).1.map(|order| order.step);
+        assert_eq!(step, is_forgotten.then_some(Step::Forget(nodes[3].me.id)));
     }
 }
