@@ -288,15 +288,15 @@ fn request_snapshot(primary: &TestServer, options: &str) -> Client {
 }
 
 #[test]
-fn filtered_sync_through_a_file_keeps_the_snapshot_file() {
-    let primary = start(Redpoll, &[]);
-    fill(&primary, "a:");
-    expect_ok(&primary, "SAVE");
-    let snapshot = || std::fs::read(primary.directory().join("dump.rdb")).expect("a snapshot");
-    let before = snapshot();
-    let copy = request_snapshot(&primary, "rdb-filter-only functions").read_to_close();
-    assert!(String::from_utf8_lossy(&copy.expect("a snapshot")).contains("REDIS00"));
-    assert!(snapshot() == before, "dump.rdb was overwritten");
+fn filtered_sync_stays_diskless_beside_a_replica_that_needs_a_file() {
+    let primary = start(Redpoll, &["--repl-diskless-sync-delay", "600"]);
+    let mut filtered = request_snapshot(&primary, "capa eof rdb-filter-only functions");
+    eventually("the first replica waits", || number(&primary, "sync_full") == 1);
+    let _needs_file = request_snapshot(&primary, "capa psync2");
+    eventually("the second replica waits", || number(&primary, "sync_full") == 2);
+    expect_ok(&primary, "CONFIG SET repl-diskless-sync-delay 0");
+    let copy = filtered.read_to_close().expect("the connection closes after the snapshot");
+    assert!(String::from_utf8_lossy(&copy).contains("$EOF:"), "dump.rdb was overwritten");
 }
 
 #[test]

@@ -51,7 +51,11 @@ const RULES: &[Rule] = &[
         |s| s.gateway_announce.as_ref().is_some_and(|it| split_endpoint(it).is_none()),
         "the value must be host:port",
     ),
-    ("autopilot-seeds", |s| s.seeds().any(|it| it.is_none()), "a seed must be host or host:port"),
+    (
+        "autopilot-seeds",
+        |s| s.seeds().any(|it| it.is_none()),
+        "a seed must be host or host:port; with tls-cluster, a host alone needs tls-port",
+    ),
     (
         "autopilot-seeds",
         |s| s.has_autopilot() && (!s.cluster_enabled || s.cluster_secret.is_none()),

@@ -120,8 +120,8 @@ impl FullSyncs {
         }
         let settings = self.server.settings.load();
         let form = state.waiting[0].form;
-        // Prefer diskless for a filtered or Valkey-format RDB, which must not become the snapshot
-        // file.
+        // A filtered or Valkey-format RDB must not become the snapshot file. Its replicas always
+        // accept a diskless sync.
         let diskless = (settings.repl_diskless_sync || form != Form::default())
             && state.waiting.iter().filter(|one| one.form == form).all(|one| one.eof);
         let delay = Millis::from_secs(u64::from(settings.repl_diskless_sync_delay));
@@ -167,7 +167,7 @@ impl FullSyncs {
         );
         let result = match mark {
             Some(mark) => self.stream(dataset, point, form, (&events, mark)),
-            None => self.write_file(dataset, point, form, flushes).map(|file| {
+            None => self.write_file(dataset, point, flushes).map(|file| {
                 let file = Arc::new(file);
                 let give = |one: &Sender<Event>| one.blocking_send(Event::File(Arc::clone(&file)));
                 // A replica that has disconnected needs no file.
@@ -239,15 +239,9 @@ impl FullSyncs {
         file.finish()?.finish(mark)
     }
 
-    /// Writes the snapshot to a file. The file becomes the node's RDB file, unless it is filtered
-    /// or FLUSHALL has run meanwhile. `flushes` is the FLUSHALL count at the start.
-    fn write_file(
-        &self,
-        mut dataset: Dataset,
-        point: SyncPoint,
-        form: Form,
-        flushes: u64,
-    ) -> io::Result<File> {
+    /// Writes the snapshot to a file. The file becomes the node's RDB file, unless FLUSHALL has run
+    /// meanwhile. `flushes` is the FLUSHALL count at the start.
+    fn write_file(&self, mut dataset: Dataset, point: SyncPoint, flushes: u64) -> io::Result<File> {
         let settings = self.server.settings();
         let name = Path::new(OsStr::from_bytes(&settings.dbfilename));
         let replacement = Replacement::of(name)?;
@@ -256,8 +250,7 @@ impl FullSyncs {
         let mut file = snapshot::start(paced, settings.rdbchecksum, &header)?;
         write_dataset(&mut dataset, &mut file)?;
         let file = snapshot::finish(file, dataset.needs())?;
-        let is_outdated = self.server.persistence.flushes.load(Ordering::Relaxed) != flushes;
-        if is_outdated || form != Form::default() {
+        if self.server.persistence.flushes.load(Ordering::Relaxed) != flushes {
             return Ok(file);
         }
         replacement.place(name)?;
