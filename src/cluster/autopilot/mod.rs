@@ -20,5 +20,5 @@ mod step;
 
 pub use pilot::{Pilot, Timeouts};
 pub use poll::Poll;
-pub use status::{Local, Membership, Shape, Status, Token};
+pub use status::{Local, Shape, Status, Token};
 pub use step::{Order, State, Step, Verdict};

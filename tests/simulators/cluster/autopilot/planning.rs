@@ -3,9 +3,7 @@
 use std::collections::BTreeSet;
 
 use protocols::base::{Millis, NodeId, Rng};
-use protocols::cluster::autopilot::{
-    Membership, Order, Pilot, Poll, Shape, State, Status, Step, Timeouts,
-};
+use protocols::cluster::autopilot::{Order, Pilot, Poll, Shape, State, Status, Step, Timeouts};
 
 const TIMEOUTS: Timeouts = Timeouts { replace_after: Millis(1000), node_timeout: Millis::ZERO };
 
@@ -255,13 +253,7 @@ fn owners_that_need_each_other_as_replicas_are_blocked() {
     let mut nodes = owners(1, &[8192, 8192]);
     for node in &mut nodes {
         node.local.shape = Some(Shape { shards: 1, replicas: 1 });
-        node.membership = Some(Membership {
-            members: [node.me.id].into(),
-            listed: [node.me.id].into(),
-            problem: Some("too few replicas".to_owned()),
-            lacks_quorum: false,
-            has_foreign_primary: false,
-        });
+        node.membership.get_or_insert_default().problem = Some("too few replicas".to_owned());
     }
     assert_eq!(decide(&nodes), (State::Blocked, None));
 }
