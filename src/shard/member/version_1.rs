@@ -39,8 +39,8 @@ impl Member {
         if self.hard_state.group.current.is_some() { 2 } else { 0 }
     }
 
-    /// On the leader of an active group: the term to send in the handshake to a replica of version
-    /// 1. That replica gets the data, but its acknowledgements never count. Given a term, it needs
+    /// On the leader of an active group: the term to send in the handshake to a version 1
+    /// replica. It gets the data, but its acknowledgements never count. Given a term, it needs
     /// shard votes to be promoted, and no member grants them.
     pub(super) fn admit_version_1(
         &mut self,
