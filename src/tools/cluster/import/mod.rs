@@ -142,7 +142,7 @@ fn open_source(options: &Options) -> Result<Endpoint, ToolError> {
     if database.is_none() && used.keys().any(|database| *database != 0) {
         let used: Vec<String> = used.keys().map(u32::to_string).collect();
         return Err(ToolError::Usage(format!(
-            "the source has keys in the databases {}, and an import copies only one: choose it with \
+            "the source has keys in the databases {}, and import copies only one: choose it with \
              --database",
             used.join(", ")
         )));
