@@ -144,7 +144,7 @@ impl ControlLoop {
                 work = poll_fn(|cx| {
                     let control = &self.server.control;
                     self.turns.poll_next(cx, &mut self.bus, &mut self.watch, control)
-                }) => self.work(work),
+                }) => self.work(work).await,
             };
             if !proceed {
                 self.supervisor.notify_stopping();
@@ -159,7 +159,13 @@ impl ControlLoop {
         }
     }
 
-    fn work(&mut self, work: Work) -> bool {
+    /// Performs one work item. Returns false if the process must exit.
+    async fn work(&mut self, work: Work) -> bool {
+        // Clients can keep these queues from ever being empty. Without a yield, the bus links and
+        // the timers, which share this thread, would then never run.
+        if matches!(work, Work::Request(_) | Work::Messages(_)) {
+            tokio::task::yield_now().await;
+        }
         match (work, &mut self.bus) {
             (Work::Request(ask), _) => return self.serve(ask),
             (Work::Sentinel(input), _) => {
