@@ -19,8 +19,8 @@ use crate::tools::cluster::status::{GRACE, Named, Probed, Status, Statuses};
 
 const INSPECTION_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval between searches for stranded keys, which cost one command per slot. A search is
-/// repeated sooner only while it finds keys. This is also the inspection interval for a user who is
-/// denied the commands, because each denial adds an entry to the ACL log.
+/// repeated sooner only while it finds keys. This is also the inspection interval for a user that
+/// is denied the commands, because each denial adds an entry to the ACL log.
 const LONG_INTERVAL: Duration = Duration::from_secs(600);
 const FINDINGS_MAX: usize = 100;
 const NOT_INSPECTED: &str = "not inspected yet";
