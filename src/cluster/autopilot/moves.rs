@@ -1,6 +1,8 @@
 //! The slot-moving step of reconciliation: one migration that drains a shard or evens out the
 //! slots.
 
+use std::cmp::Reverse;
+
 use super::inventory::{Inventory, Shard};
 use super::status::Status;
 use super::step::{Plan, State, Step};
@@ -51,7 +53,8 @@ pub(super) fn plan(inventory: &Inventory<'_>) -> Option<Plan> {
 }
 
 /// The source, target and slots of the next migration: of those that would balance the cluster, the
-/// one whose target has the fewest slots.
+/// largest one to the shard with the fewest slots. A smaller one may be only the remainder of a
+/// division, which each round's plan has again, so the slots would move one at a time.
 fn next_pair<'a>(inventory: &Inventory<'a>) -> Option<(&'a Status, &'a Status, SlotSet)> {
     let (mut owned, mut shares) = (Vec::new(), Vec::new());
     for (shards, weight) in [(&inventory.targets, 1.0), (&inventory.others, 0.0)] {
@@ -66,5 +69,5 @@ fn next_pair<'a>(inventory: &Inventory<'a>) -> Option<(&'a Status, &'a Status, S
     let status = |id| inventory.poll.get(id);
     let pairs = balance::by_pair(&moves).into_iter();
     let pairs = pairs.filter_map(|(from, to, slots)| Some((status(from)?, status(to)?, slots)));
-    pairs.min_by_key(|(_, to, _)| to.me.slot_count())
+    pairs.min_by_key(|(_, to, slots)| (to.me.slot_count(), Reverse(slots.len())))
 }

@@ -123,6 +123,39 @@ fn slots_move_only_beyond_two_percent_or_to_drain_a_shard() {
     assert_eq!(moved(&owners(2, &[8193, 8191, 0])), Err(State::Ok));
 }
 
+/// Takes the steps to a new number of shards, and fails if they are more than `limit`.
+fn resize(nodes: &mut [Status], shards: u16, limit: u16) {
+    nodes.iter_mut().for_each(|it| it.local.shape = Some(Shape { shards, replicas: 0 }));
+    for _ in 0..=limit {
+        let (state, order) = decide(nodes);
+        let Some(Order { to: from, step: Step::Migrate { to, slots, .. }, .. }) = order else {
+            return assert_eq!(state, State::Ok);
+        };
+        let expand = |ranges: &[(u16, u16)]| -> BTreeSet<u16> {
+            ranges.iter().flat_map(|it| it.0..=it.1).collect()
+        };
+        for node in nodes.iter_mut().filter(|it| [from, to].contains(&it.me.id)) {
+            let owned = Vec::from_iter(&expand(&node.me.slots) ^ &expand(&slots));
+            let ranges = owned.chunk_by(|a, b| a + 1 == *b);
+            node.me.slots = ranges.map(|it| (it[0], it[it.len() - 1])).collect();
+        }
+    }
+    panic!("{limit} migrations do not reach {shards} shards of {}", nodes.len());
+}
+
+#[test]
+fn empty_shards_grow_and_shrink_in_few_migrations_for_any_order_of_ids() {
+    let mut rng = Rng::from_seed(1);
+    for (small, large) in [(2, 3), (3, 5), (3, 7), (5, 9), (7, 10)].repeat(8) {
+        let mut nodes = nodes(large, 0);
+        nodes.iter_mut().for_each(|it| it.me.id = NodeId::random(&mut rng));
+        nodes[0].me.slots = vec![(0, 16383)];
+        for shards in [small, large, small] {
+            resize(&mut nodes, shards, 5 * large);
+        }
+    }
+}
+
 #[test]
 fn a_migration_has_256_slots_or_32_megabytes() {
     let fits_257 = (32 << 20) / 257;
