@@ -42,6 +42,12 @@ class Result:
         return self.status != 0 or not (self.counted("passed") or self.counted("ignored"))
 
     @property
+    def first_panic(self) -> str | None:
+        """The place and the start of the message. Later panics often only follow from the first."""
+        panic = re.search(r"panicked at (\S+)\n(.{0,300})", self.output)
+        return f"{panic[1]} {panic[2]}" if panic else None
+
+    @property
     def skips(self) -> list[str]:
         if not self.counted("ignored"):
             return self.reported("SKIPPED")

@@ -21,7 +21,11 @@ def suite_times(results: list[Result]) -> list[str]:
 
 
 def failures(results: list[Result], allows_skips: bool) -> list[str]:
-    failed = [result.case.name for result in results if result.has_failed]
+    failed = [
+        f"{it.case.name}: {it.first_panic}" if it.first_panic else it.case.name
+        for it in results
+        if it.has_failed
+    ]
     if not allows_skips:
         failed += [
             f"{result.case.name}: unexpected skip (--allow-skips accepts it): {reason}"

@@ -48,6 +48,10 @@ class Runner(unittest.TestCase):
         outcome = run({"a::flaky": flaky, "a::good": PASS})
         self.expect(outcome, 1, "lost write", "failed:\n  a::flaky\n", "1 passed, 1 failed, 0 skipped")
 
+    def test_summary_has_the_first_panic_of_a_failure(self):
+        lines = "thread a panicked at a.rs:1:2:\nlost write\nthread b panicked at b.rs:3:4:\njoined"
+        self.expect(run({"a::b": f"echo '{lines}'; exit 101"}), 1, "  a::b: a.rs:1:2: lost write\n")
+
     def test_exit_without_a_result_and_signal_are_failures(self):
         tests = {"a::exits": "true", "a::dies": f"{PASS}; kill -KILL $$"}
         self.expect(run(tests), 1, "0 passed, 2 failed")
