@@ -12,6 +12,11 @@ const REWORDED: &[(&str, &str)] = &[
     ("ERR Unbalanced XREAD", "ERR Unbalanced \\'xread"),
     ("HELLO AUTH <user>", "HELLO <proto> AUTH <user>"),
     ("ERR timeout is negative", "ERR timeout is out of range"),
+    ("BY option of SORT denied in Cluster mode.", "BY option of SORT denied in Cluster mode when"),
+    (
+        "GET option of SORT denied in Cluster mode.",
+        "GET option of SORT denied in Cluster mode when",
+    ),
 ];
 
 /// The server that the differential tests and the stories compare redpoll with.
