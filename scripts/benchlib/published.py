@@ -50,7 +50,7 @@ NOT_MEASURED = "Not measured yet; `scripts/bench --publish` measures it."
 REPRODUCING = """## Running the benchmarks
 
 `scripts/bench --publish` builds a release binary, measures, and writes this page, its charts and the README's summary.
-Do not edit those. It takes about 25 minutes, and needs two idle cores, 5 GB of memory, and `redis-benchmark`. It uses
+Do not edit those. It takes 25 to 50 minutes, and needs two idle cores, 5 GB of memory, and `redis-benchmark`. It uses
 the peers that `scripts/test` has installed (`REDPOLL_TEST_TOOLS`), or downloads them.
 
 The raw results of each section are stored in `target/bench`. A repeated run measures only the sections that are missing
@@ -63,7 +63,8 @@ or from another binary, and refuses to combine results of different machines or 
 | `--fresh` | discards the stored results first |
 | `--render` | writes the page from the stored results, without measuring |
 
-The section `traces` needs `--traces DIRECTORY`, and includes memcached if that is installed. Without the stored results,
+The section `traces` needs `--traces DIRECTORY`, and includes memcached if that is installed. `gateway` needs
+twemproxy (`nutcracker`) and HAProxy. Without the stored results,
 `scripts/bench --suite NAME --update` replaces one section of this page, which then names its own commit and machine.
 
 `scripts/bench --suite NAME` runs one of those sections or of the following suites without changing this page. The
@@ -122,7 +123,7 @@ def method(records: dict[str, Any]) -> list[str]:
         ahead. Timed figures are medians of {rounds} rounds in which the servers take turns, and
         their ratio is the median of the rounds' ratios. The speed of a virtual machine varies, so
         rely on ratios rather than on times: a ratio of CPU time can move by 0.1 between runs, and
-        a latency of a few milliseconds can be a stall of the machine. GET latency is measured at
+        a latency of tens of milliseconds can be a stall of the machine. GET latency is measured at
         {probe.RATE:,} requests a second, from the moment at which a request was due. The memory
         sections run once, concurrently. An MB is 2^20 bytes.""")
     if origin["scale"] != 1 or rounds < MIN_ROUNDS:
