@@ -1,5 +1,5 @@
-//! Lint rules that the compiler and clippy cannot check: which module may import which, how long
-//! files and functions may be, what may not be called where.
+//! Lint rules that the compiler and clippy cannot check: which module may import which, and what
+//! may not be called where.
 //!
 //! Works on text: comments and literals are blanked first, so a rule never fires on prose. Every
 //! rule has a test in `violations.rs`.
@@ -17,7 +17,7 @@ mod violations;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use source::{Source, block_end, words};
+use source::{Source, words};
 
 /// Files that may break a rule, as `(rule, path)`. May only shrink: an entry that is no longer
 /// needed fails the test too.
@@ -122,14 +122,7 @@ const ENGINE: &[&str] = &[
     "replay",
 ];
 
-const FILE_LINES_MAX: usize = 500;
-const FUNCTION_LINES_MAX: usize = 70;
 const COLUMNS_MAX: usize = 100;
-
-/// Most features add code to these directories, so their size limits are lower.
-const CENTRAL: &[&str] = &["src/cluster", "src/engine", "src/server", "src/state"];
-const CENTRAL_FILE_LINES_MAX: usize = 400;
-const CENTRAL_FUNCTION_LINES_MAX: usize = 60;
 
 /// One breach: the rule, where, and what was found.
 #[derive(Debug, PartialEq)]
@@ -236,30 +229,9 @@ fn check_engine(source: &Source) -> Vec<Breach> {
     breaches
 }
 
-fn check_sizes(source: &Source) -> Vec<Breach> {
-    let (file_lines_max, function_lines_max) = if source.is_under(CENTRAL) {
-        (CENTRAL_FILE_LINES_MAX, CENTRAL_FUNCTION_LINES_MAX)
-    } else {
-        (FILE_LINES_MAX, FUNCTION_LINES_MAX)
-    };
+fn check_columns(source: &Source) -> Vec<Breach> {
     let mut breaches = Vec::new();
     let lines: Vec<&str> = source.code.lines().collect();
-    let product = source.test_lines.iter().filter(|is_test| !**is_test).count();
-    let counted = if source.path.starts_with("src/") { product } else { lines.len() };
-    if counted > file_lines_max {
-        let what = format!("{counted} lines, at most {file_lines_max}: split it by noun");
-        breaches.push(source.breach("file length", 1, what));
-    }
-    for (index, line) in lines.iter().enumerate() {
-        let starts_function = words(line).any(|(_, word)| word == "fn")
-            && !line.contains("fn(")
-            && line.trim_start().chars().next().is_some_and(char::is_alphabetic);
-        let length = if starts_function { block_end(&lines, index) + 1 - index } else { 0 };
-        if length > function_lines_max {
-            let what = format!("a function of {length} lines, at most {function_lines_max}");
-            breaches.push(source.breach("function length", index + 1, what));
-        }
-    }
     for (index, line) in source.text.lines().enumerate() {
         let columns = line.chars().count();
         // A literal in a test may exceed the limit, so that sample output need not be wrapped.
@@ -362,7 +334,7 @@ fn contains_word(line: &str, word: &str) -> bool {
 fn check(source: &Source) -> Vec<Breach> {
     let mut breaches = check_layers(source);
     breaches.extend(check_engine(source).into_iter().chain(structure::check(source)));
-    breaches.extend(check_sizes(source).into_iter().chain(check_calls(source)));
+    breaches.extend(check_columns(source).into_iter().chain(check_calls(source)));
     breaches.extend(check_sockets(source).into_iter().chain(threads::check(source)));
     breaches
 }

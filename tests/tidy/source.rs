@@ -118,7 +118,7 @@ fn test_lines(path: &str, code: &str) -> Vec<bool> {
 }
 
 /// The last line of the item that starts at `from`: its closing brace, or its semicolon.
-pub fn block_end(lines: &[&str], from: usize) -> usize {
+fn block_end(lines: &[&str], from: usize) -> usize {
     let (mut depth, mut opened) = (0i32, false);
     for (index, line) in lines.iter().enumerate().skip(from) {
         for c in line.chars() {

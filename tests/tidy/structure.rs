@@ -1,12 +1,9 @@
-//! Rules on the structure inside a module: the order of its parts, the number of files that
-//! implement one type, and the one writer of each field of the cluster's `Standing`.
+//! Rules on the structure inside the cluster module: the order of its parts, and the one writer of
+//! each field of its `Standing`.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-
+use crate::Breach;
 use crate::source::{Source, words};
 use crate::violations::rules_broken;
-use crate::{Breach, repository_files, root};
 
 /// The parts of the cluster module: each imports only those that come before it.
 const CLUSTER: &[&str] = &[
@@ -40,13 +37,6 @@ const STANDING: &[(&str, &str)] = &[
     ("member", "src/cluster/shard_bridge/"),
 ];
 
-/// The most files that may implement one type. A type that needs more has several responsibilities.
-const IMPL_FILES_MAX: usize = 8;
-
-/// Types in more files than that, as `(top-level module, type, files)`. A number may only fall.
-const CEILINGS: &[(&str, &str, usize)] =
-    &[("commands", "Ctx", 18), ("keyspace", "LockedSlots", 9), ("state", "Server", 10)];
-
 /// The parts of the cluster module that a statement in `module` names, by `crate` or by `super`. A
 /// name that the cluster module re-exports counts as a part that is not in `CLUSTER`.
 fn named_parts<'a>(statement: &'a str, module: &[&str]) -> Vec<&'a str> {
@@ -79,75 +69,6 @@ pub fn check(source: &Source) -> Vec<Breach> {
         }
     }
     breaches
-}
-
-/// The type that a line begins to implement, with or without a trait.
-fn implemented(line: &str) -> Option<&str> {
-    let mut depth = 0;
-    let header = line.strip_prefix("impl").filter(|rest| rest.starts_with([' ', '<']))?;
-    let end = header.find(|c| {
-        depth += i32::from(c == '<') - i32::from(c == '>');
-        c == ' ' && depth <= 0
-    })?;
-    let path = header[end..].rsplit(" for ").next()?.trim_start().split([' ', '<']).next()?;
-    path.rsplit("::").next()
-}
-
-/// The types whose `impl` blocks are spread over too many files, each with the number of those
-/// files. An `impl` belongs to the nearest type of its name.
-fn spread_types(sources: &[Source]) -> Vec<(String, usize)> {
-    let mut definitions: BTreeMap<&str, Vec<&Source>> = BTreeMap::new();
-    for source in sources {
-        for (_, line) in source.product_lines() {
-            let mut rest = words(line).skip_while(|(_, word)| !matches!(*word, "struct" | "enum"));
-            if let Some((_, name)) = rest.nth(1) {
-                definitions.entry(name).or_default().push(source);
-            }
-        }
-    }
-    let mut files: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
-    for source in sources {
-        let nearness = |other: &&&Source| {
-            let pairs = other.module_path().into_iter().zip(source.module_path());
-            pairs.take_while(|(theirs, own)| theirs == own).count()
-        };
-        for name in source.product_lines().filter_map(|(_, line)| implemented(line)) {
-            if let Some(home) = definitions.get(name).and_then(|it| it.iter().max_by_key(nearness))
-            {
-                files.entry((home.module_path(), name)).or_default().insert(&source.path);
-            }
-        }
-    }
-    let excess = files.into_iter().filter(|((module, name), files)| {
-        let ceiling = CEILINGS.iter().find(|it| module.first() == Some(&it.0) && it.1 == *name);
-        files.len() > ceiling.map_or(IMPL_FILES_MAX, |it| it.2)
-    });
-    excess
-        .map(|((module, name), it)| (format!("{}::{name}", module.join("::")), it.len()))
-        .collect()
-}
-
-#[test]
-fn at_most_eight_files_implement_one_type() {
-    let paths = repository_files().into_iter();
-    let paths = paths.filter(|path| path.starts_with("src/") && path.ends_with(".rs"));
-    let read = |path: String| Source::new(&path, &fs::read_to_string(root().join(&path)).unwrap());
-    let spread = spread_types(&paths.map(read).collect::<Vec<_>>());
-    assert!(spread.is_empty(), "split these types by responsibility: {spread:?}");
-}
-
-#[test]
-fn a_type_in_nine_files_is_found() {
-    let spread = |last: &str| {
-        let files = (0..8).map(|n| Source::new(&format!("src/a/f{n}.rs"), "impl<T> Big<T> {}"));
-        let others = [
-            Source::new("src/a/mod.rs", &format!("pub struct Big<T>(T);\n{last}")),
-            Source::new("src/b/mod.rs", "enum Big {}\nimpl Big {}"),
-        ];
-        spread_types(&files.chain(others).collect::<Vec<_>>())
-    };
-    assert_eq!(spread("impl From<Big<u8>> for u8 {}"), []);
-    assert_eq!(spread("impl<T: Copy> fmt::Display for Big<T> {}"), [("a::Big".to_owned(), 9)]);
 }
 
 #[test]

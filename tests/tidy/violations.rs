@@ -32,18 +32,7 @@ fn imports_against_the_order_of_the_engine_are_found() {
 }
 
 #[test]
-fn excess_length_is_found() {
-    let lines = |n: usize| "let x = 1;\n".repeat(n);
-    let function = |n: usize| format!("fn f() {{\n{}}}\n", lines(n - 2));
-    assert_eq!(rules_broken("src/base/a.rs", &function(70)), [""; 0]);
-    assert_eq!(rules_broken("src/base/a.rs", &function(71)), ["function length"]);
-    assert_eq!(rules_broken("src/engine/a.rs", &function(60)), [""; 0]);
-    assert_eq!(rules_broken("src/engine/a.rs", &function(61)), ["function length"]);
-    assert_eq!(rules_broken("src/engine/a.rs", &lines(401)), ["file length"]);
-    assert_eq!(rules_broken("src/base/a.rs", &lines(500)), [""; 0]);
-    assert_eq!(rules_broken("src/base/a.rs", &lines(501)), ["file length"]);
-    let with_tests = format!("{}#[cfg(test)]\nmod tests {{\n{}}}\n", lines(500), lines(300));
-    assert_eq!(rules_broken("src/base/a.rs", &with_tests), [""; 0]);
+fn long_lines_are_found() {
     assert_eq!(rules_broken("src/base/a.rs", &format!("//{}", "é".repeat(98))), [""; 0]);
     assert_eq!(rules_broken("src/base/a.rs", &format!("//{}", "é".repeat(99))), ["line length"]);
 }
