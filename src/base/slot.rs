@@ -244,6 +244,23 @@ impl Default for SlotSet {
     }
 }
 
+/// The ranges, as in `0-5460,5463-5463`. An empty set has no text.
+impl fmt::Display for SlotSet {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut slots = self.iter().map(Slot::number).peekable();
+        let mut separator = "";
+        while let Some(first) = slots.next() {
+            let mut last = first;
+            while let Some(next) = slots.next_if_eq(&(last + 1)) {
+                last = next;
+            }
+            write!(f, "{separator}{first}-{last}")?;
+            separator = ",";
+        }
+        Ok(())
+    }
+}
+
 impl fmt::Debug for SlotSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "SlotSet({} slots)", self.len())

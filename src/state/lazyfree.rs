@@ -103,6 +103,12 @@ impl LazyFree {
         self.arrived.notify_one();
     }
 
+    /// The queued slots that are still to be emptied.
+    #[must_use]
+    pub fn lost_slots(&self, view: &ClusterView) -> SlotSet {
+        self.undeleted.lock().iter().filter(|slot| is_lost(view, *slot)).collect()
+    }
+
     /// Takes over the deletion of a queued slot. Returns true if the caller must empty the slot,
     /// and false if the slot is not queued or has come back.
     #[must_use]

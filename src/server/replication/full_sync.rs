@@ -74,6 +74,7 @@ struct Form {
 struct SyncPoint {
     position: ReplPosition,
     log: Option<StoredLog>,
+    copied_slots: SlotSet,
 }
 
 impl Waiting {
@@ -215,7 +216,8 @@ impl FullSyncs {
                 // The channel is empty, so this fails only if the sender has ended.
                 drop(one.try_send(begin));
             }
-            SyncPoint { position: ReplPosition { id, offset, db }, log }
+            let position = ReplPosition { id, offset, db };
+            SyncPoint { position, log, copied_slots: copied_slots(server) }
         })
     }
 
@@ -262,11 +264,19 @@ impl FullSyncs {
     }
 }
 
+/// The slots that an atomic migration is copying to this node, and those that have moved away and
+/// are not emptied yet. The caller holds the exclusive lock, so no slot is partly emptied.
+fn copied_slots(server: &Server) -> SlotSet {
+    let Some(published) = &server.cluster else { return SlotSet::empty() };
+    let view = published.load();
+    view.arriving.union(&server.garbage.lost_slots(&view))
+}
+
 /// The RDB header of a full sync, with its replication position.
-fn header(server: &Server, SyncPoint { position, log }: SyncPoint) -> Header {
+fn header(server: &Server, SyncPoint { position, log, copied_slots }: SyncPoint) -> Header {
     let ReplPosition { id, offset, db } = position;
     let point = ReplicationPoint { db: i32::from(db), id, offset: offset as i64 };
-    Header { replication: Some(point), log, ..snapshot::header(server) }
+    Header { replication: Some(point), log, copied_slots, ..snapshot::header(server) }
 }
 
 /// Writes the snapshot's functions, key counts and keys.

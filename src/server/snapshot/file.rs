@@ -10,6 +10,7 @@ use std::sync::mpsc::sync_channel;
 
 use super::iter::{self, Dataset, Form, SnapshotOptions, Urgency, yield_core};
 use crate::REDIS_VERSION;
+use crate::base::SlotSet;
 use crate::engine::unix_millis;
 use crate::keyspace::snapshot::Count;
 use crate::keyspace::{Chunk, KeyspaceGuard};
@@ -181,6 +182,7 @@ pub(in crate::server) fn header(server: &Server) -> Header {
         used_memory: server.read_memory(unix_millis()).allocated,
         replication: None,
         log: None,
+        copied_slots: SlotSet::empty(),
         is_aof_base: false,
         version: VERSION,
         dialect: Dialect::Redis,

@@ -17,17 +17,7 @@ struct Ranges<'a>(&'a SlotSet);
 
 impl Display for Ranges<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut slots = self.0.iter().map(Slot::number).peekable();
-        let mut separator = "";
-        while let Some(first) = slots.next() {
-            let mut last = first;
-            while let Some(next) = slots.next_if_eq(&(last + 1)) {
-                last = next;
-            }
-            write!(f, "{separator}{first}-{last}")?;
-            separator = ",";
-        }
-        if separator.is_empty() { f.write_str("-") } else { Ok(()) }
+        if self.0.is_empty() { f.write_str("-") } else { Display::fmt(self.0, f) }
     }
 }
 

@@ -1,11 +1,14 @@
 //! Backups while slots are in a given state of a migration.
 
 use support::Kind::{Redis, Redis88, Redpoll, Valkey91};
-use support::{TestCluster, eventually};
+use support::{TestCluster, encode, eventually};
+use tempfile::TempDir;
 
-use super::{Background, backup_of, fill, installed, restored, text};
-use crate::cluster_tool::workload::{ClusterClient, close_slot, id, migrate_keys, ok, open_slot};
-use crate::cluster_tool::{address, run};
+use super::{Background, backup_of, fill, installed, on_all, restored, text};
+use crate::cluster_tool::workload::{
+    ClusterClient, close_slot, id, migrate_keys, ok, open_slot, owns,
+};
+use crate::cluster_tool::{address, done, run};
 
 /// The slot of the tag `{b}`, which the first of two nodes owns.
 const SLOT: u16 = 3300;
@@ -26,11 +29,41 @@ fn a_backup_leaves_out_the_outdated_copy_of_an_atomic_migration() {
     ok(source, &format!("DEL {}", names.join(" ")));
     fill(source, "{b}", 1000, "new");
 
-    let node = restored(backup_of(source).path());
-    let mut client = node.client();
-    assert_eq!(client.run("DBSIZE").int(), 1000);
-    let values = client.run(&format!("MGET {}", names[..1000].join(" "))).items();
-    assert!(values.iter().all(|value| value.text() == "new"));
+    for backup in [backup_of(source), backup_by_minimal_user(&cluster)] {
+        let node = restored(backup.path());
+        let mut client = node.client();
+        assert_eq!(client.run("DBSIZE").int(), 1000);
+        let values = client.run(&format!("MGET {}", names[..1000].join(" "))).items();
+        assert!(values.iter().all(|value| value.text() == "new"));
+    }
+}
+
+/// A running script delays both the emptying of a lost slot and the snapshot. When the script ends,
+/// the snapshot usually comes first.
+#[test]
+fn a_backup_leaves_out_the_keys_of_a_lost_slot_that_is_not_emptied_yet() {
+    let cluster = TestCluster::start(2);
+    let [source, target] = &cluster.nodes[..] else { unreachable!() };
+    fill(source, "{b}", 10, "outdated");
+    fill(source, "{c}", 1, "value");
+    let mut script = source.client();
+    script.send(&encode(&["EVAL", "#!lua\nwhile true do end", "1", "{c}0"])).expect("a server");
+    ok(source, "CONFIG SET busy-reply-threshold 50");
+    eventually("the script runs", || source.client().run("GET {c}0").is_error_of("BUSY"));
+    ok(source, "CONFIG SET busy-reply-threshold 3600000");
+    ok(target, &format!("CLUSTER SETSLOT {SLOT} IMPORTING {}", id(source)));
+    ok(target, &format!("CLUSTER SETSLOT {SLOT} NODE {}", id(target)));
+    eventually("the source has lost the slot", || !owns(source, SLOT));
+
+    let directory = tempfile::tempdir().expect("a directory");
+    let backup = Background::start(&["backup", &address(source), text(directory.path())]);
+    eventually("the snapshot is requested", || source.log().contains("Full resync requested"));
+    ok(source, "CONFIG SET busy-reply-threshold 50");
+    ok(source, "SCRIPT KILL");
+    backup.succeeds();
+    assert_eq!(restored(directory.path()).client().run("DBSIZE").int(), 1);
+    let stats = source.client().run("INFO stats").text();
+    assert!(stats.contains("sync_full:1\r"), "the first snapshot marks the copies");
 }
 
 #[test]
@@ -71,6 +104,7 @@ fn a_backup_fails_while_a_broken_migration_hides_keys() {
     let directory = tempfile::tempdir().expect("a directory");
     let failed = run(&["backup", &address(source), text(directory.path())]);
     assert!(failed.code == 3 && failed.err.contains("4 keys that clients cannot"), "{failed:?}");
+    assert!(failed.err.contains("--delete-stray-keys"), "{failed:?}");
 }
 
 #[test]
@@ -86,7 +120,23 @@ fn a_backup_keeps_the_keys_that_an_aborted_migration_left_on_its_target() {
         let saved = run(&["backup", &address(source), text(directory.path())]);
         assert!(saved.out.contains("10 keys") && saved.err.contains("4 stray keys"), "{saved:?}");
         assert_eq!(restored(directory.path()).client().run("DBSIZE").int(), 10);
+
+        // An application writes a key again that it misses, so that key is on both nodes.
+        let missed = target.client().run("RANDOMKEY").text();
+        assert!(source.client().call(&["SET", &missed, "again"]).is_ok());
+        let node = restored(backup_by_minimal_user(&cluster).path());
+        assert_eq!(node.client().run("DBSIZE").int(), 10, "{kind:?}");
+        assert_eq!(node.client().call(&["GET", &missed]).text(), "again");
     }
+}
+
+/// Backs up a cluster as a user who may neither list migrations nor read keys.
+fn backup_by_minimal_user(cluster: &TestCluster) -> TempDir {
+    on_all(cluster, &["ACL", "SETUSER", "saver", "on", ">pw", "+sync", "+cluster|nodes"]);
+    let directory = tempfile::tempdir().expect("a directory");
+    let node = address(&cluster.nodes[0]);
+    done(&["backup", &node, text(directory.path()), "--user", "saver", "-a", "pw"]);
+    directory
 }
 
 /// A slow AOF rewrite delays the source's snapshot, because Redis starts none during a rewrite.

@@ -31,8 +31,8 @@ mod summed;
 pub use load::{LoadOptions, Outcome, Record, Sink, load};
 pub use raw::{RawBatch, RawRecord, RecordMeta, Undecoded};
 pub use save::{
-    AUX_LOG, FileWriter, Header, Hints, RecordEncoder, ReplicationPoint, RequiredVersion,
-    put_version, write_record,
+    AUX_COPIED_SLOTS, AUX_LOG, FileWriter, Header, Hints, RecordEncoder, ReplicationPoint,
+    RequiredVersion, put_version, write_record,
 };
 
 /// The first file version that ends with a checksum.

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use crc_fast::{CrcAlgorithm, Digest, checksum, checksum_combine};
 
 use super::opcode;
-use crate::base::{Millis, ReplId};
+use crate::base::{Millis, ReplId, SlotSet};
 use crate::keyspace::{Clock, Encode, EntryRef, LruMode};
 use crate::persist::rdb::{
     Dialect, Object, VERSION, VERSION_EXTENDED_STREAM, VERSION_TIMED, Writer, write_object,
@@ -19,6 +19,8 @@ use crate::types::Stream;
 
 /// The name of the auxiliary field with the state of the shard's log.
 pub const AUX_LOG: &str = "redpoll-log";
+/// The name of the auxiliary field with [`Header::copied_slots`].
+pub const AUX_COPIED_SLOTS: &str = "redpoll-copied-slots";
 
 /// The metadata written before the first key.
 #[derive(Clone, Debug)]
@@ -32,6 +34,9 @@ pub struct Header {
     pub replication: Option<ReplicationPoint>,
     /// The state of the shard's log, if the durability guarantee is on.
     pub log: Option<StoredLog>,
+    /// The slots whose keys in this file are only copies of another node's keys, and may be
+    /// outdated. A backup must not restore those keys.
+    pub copied_slots: SlotSet,
     /// The file is the base of an append-only file: expired keys are kept when it is loaded.
     pub is_aof_base: bool,
     /// The RDB version that the records need, as far as that is known before they are written.
@@ -119,6 +124,9 @@ impl<W: Write> FileWriter<W> {
         }
         if let Some(log) = &header.log {
             aux(AUX_LOG, log.to_string().as_bytes());
+        }
+        if !header.copied_slots.is_empty() {
+            aux(AUX_COPIED_SLOTS, header.copied_slots.to_string().as_bytes());
         }
         aux("aof-base", &number(i64::from(header.is_aof_base)));
         file.put(&text.out)?;

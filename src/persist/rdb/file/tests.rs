@@ -248,6 +248,7 @@ fn header() -> Header {
         used_memory: 1 << 40,
         replication: Some(ReplicationPoint { db: 3, id, offset: 12_345_678_901 }),
         log: None,
+        copied_slots: crate::base::SlotSet::empty(),
         is_aof_base: true,
         version: crate::persist::rdb::VERSION,
         dialect: Dialect::Redis,
@@ -324,6 +325,9 @@ fn entry(key: &[u8], kind: u8, size: usize, expiry: Option<Millis>, lru: u32) ->
 }
 
 proptest! {
+    // A case has about ten keys, and each key hundreds of elements.
+    #![proptest_config(ProptestConfig::with_cases(ProptestConfig::default().cases / 8))]
+
     #[test]
     fn keys_come_back_as_they_were(
         keys in vec((0..3_u8, any::<u8>(), 0..600_usize, any::<bool>(), 0..1000_u64), 0..20),
@@ -361,7 +365,9 @@ proptest! {
         prop_assert_eq!(&seen.keys, &expected.keys);
         prop_assert_eq!(read_later(&bytes).unwrap().keys, expected.keys);
     }
+}
 
+proptest! {
     #[test]
     fn arbitrary_bytes_never_panic(
         flips in vec((any::<prop::sample::Index>(), any::<u8>()), 0..8),

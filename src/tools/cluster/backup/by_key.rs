@@ -27,6 +27,10 @@ use crate::tools::cluster::{Session, databases};
 
 /// The number of keys per pipeline. It is small because the node buffers all their values.
 const KEYS_TOGETHER: usize = 32;
+/// A source that restarts from a file with moved keys marks their slots as IMPORTING. Plain `fix`
+/// would make those outdated keys visible again.
+const OUTDATED_KEYS_ADVICE: &str =
+    ", with --delete-stray-keys if a restart has brought back keys that had moved";
 
 /// Saves `slots` into one file for the owner and one for the target, with the given `names`.
 ///
@@ -142,7 +146,9 @@ impl Reading {
                 if count > 0 {
                     let node = link.address();
                     let detail = format!("{node} has {count} keys that clients cannot reach");
-                    self.obstacle = Some(Obstacle::broken_migration(slot, &detail));
+                    let mut obstacle = Obstacle::broken_migration(slot, &detail);
+                    obstacle.reason += OUTDATED_KEYS_ADVICE;
+                    self.obstacle = Some(obstacle);
                     self.slots.remove(slot);
                 }
             }

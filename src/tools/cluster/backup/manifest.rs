@@ -24,6 +24,10 @@ pub(super) struct Manifest {
     version: u32,
     /// The number of keys in all snapshots, counting only those in each snapshot's listed slots.
     pub keys: Option<u64>,
+    /// `true` if the backup has stray keys, and has checked that none of them is the copy of an
+    /// atomic migration.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub strays_checked: Option<bool>,
     pub snapshots: Vec<Snapshot>,
 }
 
@@ -51,7 +55,8 @@ impl Manifest {
         let left_out: u64 = snapshots.iter().filter_map(|snapshot| snapshot.left_out).sum();
         let keys = snapshots.iter().map(|snapshot| snapshot.keys).sum::<u64>() - left_out;
         let version = if left_out == 0 { VERSION_UNFILTERED } else { VERSION_FILTERED };
-        Manifest { version, keys: Some(keys), snapshots }
+        let strays_checked = snapshots.iter().any(|it| it.stray_slots.is_some()).then_some(true);
+        Manifest { version, keys: Some(keys), strays_checked, snapshots }
     }
 }
 
@@ -72,6 +77,8 @@ pub(super) struct Listing {
     /// The manifest's total number of keys. `None` for a single file, and for a backup made by
     /// redis-cli or an earlier release.
     pub keys: Option<u64>,
+    /// See [`Manifest::strays_checked`].
+    pub are_strays_checked: bool,
 }
 
 pub(super) struct ListedFile {
@@ -92,7 +99,7 @@ pub(super) fn list(path: &Path) -> Result<Listing, ToolError> {
     let listing = if path.is_file() {
         let (slots, stray_slots) = (Slot::all().collect(), SlotSet::empty());
         let file = ListedFile { path: path.to_owned(), slots, stray_slots, entry: None };
-        Listing { files: vec![file], keys: None }
+        Listing { files: vec![file], keys: None, are_strays_checked: false }
     } else if ours.exists() || !path.is_dir() {
         list_ours(path, &ours)?
     } else if theirs.exists() {
@@ -111,7 +118,7 @@ pub(super) fn list(path: &Path) -> Result<Listing, ToolError> {
 }
 
 fn list_ours(directory: &Path, path: &Path) -> Result<Listing, ToolError> {
-    let Manifest { version, keys, snapshots } = read_json(path)?;
+    let Manifest { version, keys, strays_checked, snapshots } = read_json(path)?;
     if ![VERSION_UNFILTERED, VERSION_FILTERED].contains(&version) {
         let path = path.display();
         return Err(ToolError::Usage(format!("{path}: version {version} is not supported")));
@@ -127,7 +134,8 @@ fn list_ours(directory: &Path, path: &Path) -> Result<Listing, ToolError> {
         let (path, slots) = (directory.join(&entry.file), parse(&entry.slots)?);
         Ok(ListedFile { path, slots, stray_slots, entry: Some(entry) })
     };
-    Ok(Listing { files: snapshots.into_iter().map(file).collect::<Result<_, ToolError>>()?, keys })
+    let files = snapshots.into_iter().map(file).collect::<Result<_, ToolError>>()?;
+    Ok(Listing { files, keys, are_strays_checked: strays_checked == Some(true) })
 }
 
 fn list_redis_cli(directory: &Path, nodes: Vec<RedisCliNode>) -> Listing {
@@ -141,7 +149,7 @@ fn list_redis_cli(directory: &Path, nodes: Vec<RedisCliNode>) -> Listing {
         }
     };
     let primaries = nodes.into_iter().filter(|node| node.replicate.is_none());
-    Listing { files: primaries.map(file).collect(), keys: None }
+    Listing { files: primaries.map(file).collect(), keys: None, are_strays_checked: false }
 }
 
 fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, ToolError> {

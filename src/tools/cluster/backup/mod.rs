@@ -13,6 +13,7 @@ mod plan;
 pub(super) mod restore;
 mod save;
 mod scan;
+mod strays;
 pub(super) mod verify;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -78,7 +79,7 @@ pub(super) fn backup(session: &Session, options: &BackupOptions) -> Result<(), T
         let slots = ranges::show_short(&unassigned);
         warnings.push(format!("slots {slots} have no owner, so the backup does not cover them"));
     }
-    if manifest.snapshots.iter().any(|it| it.stray_slots.is_some()) {
+    if manifest.strays_checked.is_some() {
         let verified = verify::verify(Path::new(&path))?;
         keys += verified.strays.keys.len() as u64;
         warnings.extend(verified.strays_warning());

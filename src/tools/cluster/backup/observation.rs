@@ -60,6 +60,11 @@ impl Observation {
         }
     }
 
+    /// Whether both observations are of one process, which was a primary at both times.
+    pub(super) fn is_same_primary(&self, other: &Observation) -> bool {
+        self.run_id == other.run_id && self.me.is_primary() && other.me.is_primary()
+    }
+
     fn direction(&self, slot: Slot) -> Option<Direction> {
         self.me.open.iter().find(|open| open.slot == slot).map(|open| open.direction)
     }
@@ -91,10 +96,9 @@ impl Interval {
         direction: Option<Direction>,
     ) -> SlotSet {
         let Interval { before, after } = self;
-        let is_same_primary = before.run_id == after.run_id
-            && before.me.config_epoch == after.me.config_epoch
-            && [before, after].iter().all(|it| it.me.is_primary());
-        if !is_same_primary || self.may_have_sent_to(self) {
+        let is_unchanged =
+            before.is_same_primary(after) && before.me.config_epoch == after.me.config_epoch;
+        if !is_unchanged || self.may_have_sent_to(self) {
             return SlotSet::empty();
         }
         let holds = |it: &Observation, slot| {
@@ -119,14 +123,14 @@ impl Interval {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use crate::tools::client::{member, ranges};
 
-    const ID: &str = "07c37dfeb235213a872192d90877d0cd55635b91";
+    pub const ID: &str = "07c37dfeb235213a872192d90877d0cd55635b91";
 
     /// An observation of a node with this config epoch and these slots.
-    fn observe(epoch_and_slots: &str, (sent, received): (u64, u64)) -> Observation {
+    pub fn observe(epoch_and_slots: &str, (sent, received): (u64, u64)) -> Observation {
         let (epoch, slots) = epoch_and_slots.split_once(' ').unwrap();
         let line = format!("{ID} :1@2 myself,master - 0 0 {epoch} connected {slots}");
         let info = format!(

@@ -8,8 +8,8 @@ use sha2::{Digest, Sha256};
 use super::{failed, open};
 use crate::base::{Slot, SlotSet};
 use crate::persist::rdb::Fault;
-use crate::persist::rdb::file::{Record, Sink};
-use crate::tools::client::ToolError;
+use crate::persist::rdb::file::{AUX_COPIED_SLOTS, Record, Sink};
+use crate::tools::client::{ToolError, ranges};
 use crate::tools::cluster::snapshot;
 
 /// The summary of a valid RDB file.
@@ -30,7 +30,7 @@ pub(super) struct Scan {
 #[derive(Clone, Copy)]
 pub(super) struct KeyInfo<'a> {
     pub is_in_slots: bool,
-    /// Whether Valkey has recorded it as part of an unfinished atomic migration.
+    /// Whether the file marks it as a copy that an atomic migration has made or left behind.
     pub is_copy: bool,
     /// The name of its type, if redpoll cannot hold it.
     pub unsupported: Option<&'a str>,
@@ -47,8 +47,7 @@ impl Scan {
         visit: impl FnMut(u8, &[u8], KeyInfo<'_>),
     ) -> Result<Scan, ToolError> {
         let mut file = Hashing { file: open(path)?, hash: Sha256::new(), bytes: 0 };
-        let mut scanner =
-            Scanner { scan: Scan::default(), slots, importing: SlotSet::empty(), visit };
+        let mut scanner = Scanner { scan: Scan::default(), slots, copied: SlotSet::empty(), visit };
         snapshot::read(&mut file, path.display(), &mut scanner)?;
         io::copy(&mut file, &mut io::sink()).map_err(|cause| failed("read", path, cause))?;
         Ok(Scan {
@@ -77,14 +76,14 @@ impl Read for Hashing {
 struct Scanner<'a, F> {
     scan: Scan,
     slots: &'a SlotSet,
-    importing: SlotSet,
+    copied: SlotSet,
     visit: F,
 }
 
 impl<F: FnMut(u8, &[u8], KeyInfo<'_>)> Scanner<'_, F> {
     fn count(&mut self, database: u8, key: &[u8], unsupported: Option<&str>) {
         let slot = Slot::of(key);
-        let (is_in_slots, is_copy) = (self.slots.contains(slot), self.importing.contains(slot));
+        let (is_in_slots, is_copy) = (self.slots.contains(slot), self.copied.contains(slot));
         self.scan.keys += 1;
         self.scan.outside += u64::from(!is_in_slots);
         (self.visit)(database, key, KeyInfo { is_in_slots, is_copy, unsupported });
@@ -103,7 +102,7 @@ impl<F: FnMut(u8, &[u8], KeyInfo<'_>)> Sink for Scanner<'_, F> {
     }
 
     fn slot_import(&mut self, _job: &[u8], slots: SlotSet) {
-        self.importing = self.importing.union(&slots);
+        self.copied = self.copied.union(&slots);
     }
 
     fn function(&mut self, source: Vec<u8>) -> Result<(), Fault> {
@@ -112,8 +111,11 @@ impl<F: FnMut(u8, &[u8], KeyInfo<'_>)> Sink for Scanner<'_, F> {
     }
 
     fn aux(&mut self, name: &[u8], value: &[u8]) {
+        let Ok(text) = str::from_utf8(value) else { return };
         if name == b"repl-offset" {
-            self.scan.offset = str::from_utf8(value).ok().and_then(|text| text.parse().ok());
+            self.scan.offset = text.parse().ok();
+        } else if name == AUX_COPIED_SLOTS.as_bytes() {
+            self.copied = self.copied.union(&ranges::parse(text).unwrap_or_default());
         }
     }
 }

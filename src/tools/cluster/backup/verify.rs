@@ -50,8 +50,9 @@ pub(super) struct Unsupported {
 pub(super) struct Strays {
     /// Their [fingerprints](fingerprint).
     pub keys: BTreeSet<u128>,
-    /// Whether the stray keys may have been deleted by clients. True if some other key is in both
-    /// its owner's snapshot and another one, because such duplicates indicate an atomic migration.
+    /// Whether the stray keys may have been deleted by clients. True if the backup has not checked
+    /// them, and some other key is in both its owner's snapshot and another one. Such duplicates
+    /// indicate an atomic migration.
     pub are_doubtful: bool,
 }
 
@@ -120,6 +121,7 @@ pub(super) fn verify(path: &Path) -> Result<Verified, ToolError> {
     verified.missing_slots = listing.files.iter().fold(all, |rest, it| rest.without(&it.slots));
     verified.files = listing.files;
     verified.find_strays(foreign)?;
+    verified.strays.are_doubtful &= !listing.are_strays_checked;
     Ok(verified)
 }
 
