@@ -73,3 +73,18 @@ fn one_large_slot_causes_no_eviction_at_its_target() {
     fleet.wait_for_shape(3, 0);
     fleet.client().check("DBSIZE => 4");
 }
+
+/// A node that has just joined sees the cluster as down for some seconds, and refuses slots.
+#[test]
+fn no_migration_to_a_new_process_fails() {
+    let mut fleet = Fleet::formed(3, 0, "--cluster-node-timeout 30000");
+    fleet.set("autopilot-shards", 4);
+    fleet.add(1);
+    fleet.start([3]);
+    fleet.wait_for_shape(4, 0);
+    for node in fleet.running() {
+        for job in node.client().run("CLUSTER GETSLOTMIGRATIONS").items() {
+            assert_ne!(job.field("state").expect("a state").text(), "failed", "{job}");
+        }
+    }
+}

@@ -25,6 +25,15 @@ pub(super) fn plan(inventory: &Inventory<'_>) -> Option<Plan> {
     }
     let (from, to, slots) = next_pair(inventory)?;
     let (source, target, has) = (from.me.name(), to.me.name(), from.me.slot_count());
+    // A target refuses slots while it sees the cluster as down, as a new node does for some seconds
+    // after it has joined.
+    if to.is_down {
+        let reason = format!(
+            "waiting until {target} sees the cluster as up; if this lasts, run `redpoll cluster \
+             check`"
+        );
+        return Some(State::Working.because(reason).into());
+    }
     // Gateways load functions only on shards with slots. So a new shard first gets one slot, and
     // its functions are compared before and after that.
     if to.me.slot_count() <= 1 && to.local.functions != inventory.me.local.functions {

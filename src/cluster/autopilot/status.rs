@@ -161,6 +161,8 @@ pub struct Status {
     pub banned: BTreeSet<NodeId>,
     pub token: Token,
     pub has_lease: bool,
+    /// The node's `cluster_state` is `fail`.
+    pub is_down: bool,
     pub membership: Option<Membership>,
     /// An atomic migration from or to this node is unfinished.
     pub is_migrating: bool,
@@ -183,6 +185,7 @@ impl Status {
             banned: machine.banned().collect(),
             token: Token::default(),
             has_lease: now < machine.lease(),
+            is_down: !machine.is_ok(),
             membership: machine.shard_report().map(Membership::of),
             is_migrating: jobs.iter().any(|job| !job.stage.is_over()),
             migration_failure: failed.map(|job| job.message.clone()),

@@ -114,6 +114,14 @@ fn moved(nodes: &[Status]) -> Result<u16, State> {
 }
 
 #[test]
+fn slots_wait_until_their_target_sees_the_cluster_as_up() {
+    let mut nodes = owners(3, &[8192, 8192, 0]);
+    assert_eq!(moved(&nodes), Ok(1));
+    nodes[2].is_down = true;
+    assert_eq!(moved(&nodes), Err(State::Working));
+}
+
+#[test]
 fn slots_move_only_beyond_two_percent_or_to_drain_a_shard() {
     // Two percent of 4096 is 81.9.
     assert_eq!(moved(&owners(4, &[4177, 4015, 4096, 4096])), Err(State::Ok));
