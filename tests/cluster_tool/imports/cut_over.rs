@@ -1,11 +1,17 @@
 //! `--cut-over`: the source acknowledges no write that the target lacks.
 
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use support::{Kind, StopOnDrop, TestCluster, TestServer, Value, encode, eventually};
+use redpoll::base::Slot;
+use support::{
+    Client, Kind, StopOnDrop, TestCluster, TestServer, Value, encode, eventually, free_port, tls,
+};
 
 use super::{Import, arrives, ask, run_all, setup, source_kind};
+use crate::cluster_tool::{address, command};
 
 const LOGIN: [&str; 4] = ["--from-user", "mover", "--from-pass", "pw"];
 
@@ -88,17 +94,49 @@ fn a_source_that_cannot_be_paused_is_followed_until_it_is_quiet() {
     });
 }
 
+/// Starts a proxy to `source` that increments a counter there before it forwards a request. The
+/// source is therefore busy whenever a client looks, however long any process stalls.
+fn ever_busy(source: &TestServer) -> String {
+    let listener = TcpListener::bind(("127.0.0.1", free_port())).expect("a free port");
+    let (proxy, source) = (listener.local_addr().expect("an address"), source.address());
+    let forward = move |mut client: TcpStream| -> io::Result<()> {
+        let mut writer = Client::try_connect_to(source)?;
+        let mut server = TcpStream::connect(source)?;
+        let (mut replies, mut to_client) = (server.try_clone()?, client.try_clone()?);
+        std::thread::spawn(move || io::copy(&mut replies, &mut to_client));
+        let mut request = [0; 4096];
+        while let count @ 1.. = client.read(&mut request)? {
+            writer.try_call(&["INCR", "counter"])?;
+            server.write_all(&request[..count])?;
+        }
+        server.shutdown(Shutdown::Both)
+    };
+    std::thread::spawn(move || {
+        for client in listener.incoming().map_while(Result::ok) {
+            std::thread::spawn(move || forward(client));
+        }
+    });
+    proxy.to_string()
+}
+
 #[test]
 fn without_a_cut_over_a_busy_source_gets_a_warning_and_no_ok() {
-    support::run_alone(); // if the writer stalls for a second, the source counts as quiet
-    let ((source, cluster), stop) = (setup(&[]), AtomicBool::new(false));
-    std::thread::scope(|scope| {
-        let _end = StopOnDrop(&stop);
-        scope.spawn(|| count(&source, &stop));
-        wait_for_first_write(&source);
-        let output = Import::live(&cluster.nodes[0], &source, &[]).interrupt(0);
+    let _plain = tls::disable();
+    for has_lagging_replica in [false, true] {
+        let (source, cluster) = setup(&[]);
+        // The import waits five seconds for this replica, and does not watch the source meanwhile.
+        let owner = cluster.first_owner(Slot::of(b"counter").index());
+        let replica = has_lagging_replica.then(|| super::add_replica(owner));
+        if let Some(replica) = &replica {
+            run_all(replica, &["CONFIG SET masterauth wrong", "CLIENT KILL TYPE master"]);
+        }
+        let (target, proxy) = (address(&cluster.nodes[0]), ever_busy(&source));
+        let mut import =
+            Import::spawn(&mut command(&["import", &target, "--from", &proxy, "--live"]));
+        import.wait_for("in step", 1);
+        let output = import.interrupt(0);
         assert!(output.contains("still being written to") && !output.contains("[OK]"), "{output}");
-    });
+    }
 }
 
 #[test]

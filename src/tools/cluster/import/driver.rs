@@ -85,6 +85,8 @@ pub(super) struct ImportDriver<'a> {
     /// When a write to the source was last detected. Cleared after the initial copy, and set at a
     /// cut-over to restart the quiet period.
     pub last_write: Option<Instant>,
+    /// The import has detected all writes that the source acknowledged before this time.
+    pub caught_up_to: Instant,
     counted_writes: u64,
     next_check: Schedule,
     next_poll: Schedule,
@@ -106,6 +108,7 @@ impl<'a> ImportDriver<'a> {
             abort: None,
             has_claimed_sync: false,
             last_write: None,
+            caught_up_to: Instant::now(),
             counted_writes: 0,
             next_check: Schedule::after(Instant::now()),
             next_poll: Schedule::after(Instant::now()),
@@ -409,6 +412,7 @@ impl<'a> ImportDriver<'a> {
     /// As [`ImportDriver::retry`], or if the target has lost keys.
     pub(super) fn catch_up(&mut self) -> Result<(), ToolError> {
         loop {
+            let started = Instant::now();
             if !self.stale.is_empty() {
                 self.compare_stale()?;
             }
@@ -417,6 +421,7 @@ impl<'a> ImportDriver<'a> {
             self.poll()?;
             self.retry(Self::check)?;
             if self.stale.is_empty() {
+                self.caught_up_to = started;
                 self.copier.merge_state.target_repaired();
                 return self.check_loss();
             }

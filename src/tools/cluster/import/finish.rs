@@ -50,8 +50,10 @@ fn catch_up(driver: &mut ImportDriver<'_>) -> Result<bool, ToolError> {
     Ok(driver.source_writes() != before)
 }
 
+/// Whether the source had no write for `length`. The time since the last catch-up does not count,
+/// because the import may have stalled or waited for the target while the source was written to.
 fn is_quiet(driver: &ImportDriver<'_>, length: Duration) -> bool {
-    driver.last_write.is_none_or(|at| at.elapsed() >= length)
+    driver.last_write.is_none_or(|at| driver.caught_up_to >= at + length)
 }
 
 /// Ends an import without changing the source.
@@ -73,7 +75,7 @@ pub(super) fn without_cut_over(driver: &mut ImportDriver<'_>) -> Result<Ending, 
     let (started, before) = (Instant::now(), driver.source_writes());
     let must_wait =
         |it: &ImportDriver<'_>| it.change_source != ChangeSource::None && !is_quiet(it, QUIET);
-    while must_wait(driver) && started.elapsed() < QUIET_LIMIT {
+    while must_wait(driver) && driver.caught_up_to < started + QUIET_LIMIT {
         std::thread::sleep(POLL_PAUSE);
         driver.catch_up()?;
     }
