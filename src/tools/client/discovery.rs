@@ -38,8 +38,9 @@ pub fn fetch_topology(entry: &Address, login: &Login) -> Result<Topology, ToolEr
     let mut tried: BTreeSet<(NodeId, Address)> = BTreeSet::new();
     loop {
         // Nodes can know a peer by different addresses, of which only one may be current.
-        let mut untried =
-            unanswered(&topology.nodes, |seen| !tried.contains(&(seen.id, seen.address.clone())));
+        let is_untried = |seen: &Member| !tried.contains(&(seen.id, seen.address.clone()));
+        let by_address = |it: &Member| (it.health != Health::Unknown, it.config_epoch, it.health);
+        let mut untried = unanswered(&topology.nodes, is_untried, by_address);
         untried.retain(|seen| tried.insert((seen.id, seen.address.clone())));
         if untried.is_empty() {
             break;
@@ -95,11 +96,14 @@ pub fn refresh(known: &Topology, login: &Login) -> Topology {
     completed(topology)
 }
 
-/// For each node that `nodes` list but that has not answered, the most informative CLUSTER NODES
-/// line that passes `filter`.
-fn unanswered(nodes: &[Node], filter: impl Fn(&Member) -> bool) -> Vec<Member> {
+/// For each node that `nodes` list but that has not answered, the CLUSTER NODES line that passes
+/// `filter` and has the highest `rank`.
+fn unanswered<R: Ord>(
+    nodes: &[Node],
+    filter: impl Fn(&Member) -> bool,
+    rank: impl Fn(&Member) -> R,
+) -> Vec<Member> {
     let answered: BTreeSet<NodeId> = nodes.iter().map(|node| node.me.id).collect();
-    let rank = |seen: &Member| (seen.health != Health::Unknown, seen.config_epoch, seen.health);
     let mut best: BTreeMap<NodeId, &Member> = BTreeMap::new();
     for seen in nodes.iter().flat_map(|node| &node.others) {
         if seen.health != Health::Handshake && !answered.contains(&seen.id) && filter(seen) {
@@ -118,8 +122,11 @@ fn completed(mut topology: Topology) -> Topology {
         let failure = topology.silent.iter().find(|silent| silent.seen.id == seen.id)?;
         Some(Silent { seen, ..failure.clone() })
     };
-    topology.silent =
-        unanswered(&topology.nodes, |_| true).into_iter().filter_map(current).collect();
+    // The epoch comes first: a node that has joined since the failure may know the silent node's
+    // address from gossip, but not its slots.
+    let by_epoch = |it: &Member| (it.config_epoch, it.health != Health::Unknown, it.health);
+    let lines = unanswered(&topology.nodes, |_| true, by_epoch);
+    topology.silent = lines.into_iter().filter_map(current).collect();
     topology.nodes.sort_by(|a, b| a.me.address.cmp(&b.me.address));
     topology
 }
@@ -202,4 +209,29 @@ pub fn settled(
 ) -> Result<Topology, ToolError> {
     const TIMEOUT: Duration = Duration::from_secs(5);
     retry(TIMEOUT, || fetch_topology(entry, login), |it| it.as_ref().is_ok_and(|it| !holds(it)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tools::client::ranges;
+
+    #[test]
+    fn a_silent_node_keeps_its_slots_although_a_new_node_does_not_know_them() {
+        let [old, new, silent] = ["a", "b", "c"].map(|digit| digit.repeat(40));
+        let view = |me: &str, line: &str| {
+            let text = format!("{me} h:1@2 myself,master - 0 0 0 connected\n{silent} {line}");
+            let lines = member::parse(&text).unwrap();
+            let address = lines[0].address.clone();
+            Node::new(lines, &address).unwrap()
+        };
+        let nodes = vec![
+            view(&new, "h:3@4 master,fail - 0 0 0 disconnected"),
+            view(&old, ":0@0 master,fail,noaddr - 0 0 7 disconnected 0-5460"),
+        ];
+        let seen = nodes[0].others[0].clone();
+        let silent = vec![Silent { seen, why: ADDRESS_REUSED.to_owned(), refused: false }];
+        let topology = completed(Topology { nodes, silent });
+        assert_eq!(ranges::show(&topology.silent[0].seen.slots), "0-5460");
+    }
 }
