@@ -7,12 +7,14 @@ from dataclasses import dataclass
 from testlib.cases import INTEGRATION, SIMULATORS, UNIT, Case
 
 # Most tests wait for timers, so several of them fit on a core.
-JOBS_PER_CORE = 6
+JOBS_PER_CORE = 10
 JOBS_MAX = 32
 # Short names of suites.
 ALIASES = {"sim": f"{SIMULATORS}::cluster", "sentinel_sim": f"{SIMULATORS}::sentinel"}
 # Cargo's options with a value. Those without one are passed on without being listed.
 CARGO_OPTIONS = ["--features", "--profile", "--target"]
+# A long run gains more from an optimized server than its build loses. A few tests do not.
+OPTIMIZE = "--config=profile.dev.package.redpoll.opt-level=1"
 
 
 @dataclass(frozen=True)
@@ -78,6 +80,7 @@ def parse(arguments: list[str]) -> Options:
     add("--exact", action="store_true", help="NAME is a whole name")
     add("--list", action="store_true", help="only print the names of the tests")
     add("--setup", action="store_true", help="only install")
+    add("--optimize", action="store_true", help="optimize the server, as a run of all tests does")
     add("--allow-skips", action="store_true", help="do not fail if a test cannot run here")
     add("--nocapture", "--show-output", action="store_true", help="print every test's output")
     add("--test-threads", type=positive, default=jobs, metavar="N", help=f"at most N at a time ({jobs})")
@@ -88,6 +91,8 @@ def parse(arguments: list[str]) -> Options:
     values = {option: getattr(known, option[2:]) for option in CARGO_OPTIONS}
     for_cargo += [f"{option}={value}" for option, value in values.items() if value]
     suites = [ALIASES.get(suite, suite) for suite in known.test]
+    if known.optimize or not (suites or known.names or known.list):
+        for_cargo.append(OPTIMIZE)
     return Options(
         names=known.names,
         excluded=known.skip,

@@ -9,6 +9,7 @@ from testlib.cases import Case
 EXPECTED_SKIPS = {
     "needs an earlier release: scripts/check --deep upgrade",
     "REDPOLL_CLIENTS is none",
+    "REDPOLL_NEWER_SERVERS is none",
     "REDPOLL_ORACLE is none",
     "REDPOLL_REFERENCE is set",
     "the reference is not Redis 7.0",

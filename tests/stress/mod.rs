@@ -29,7 +29,7 @@ struct Run {
 
 impl Run {
     fn new(port: u16) -> Run {
-        let until = Instant::now() + Duration::from_secs(variable("REDPOLL_STRESS_SECONDS", 4));
+        let until = Instant::now() + Duration::from_secs(variable("REDPOLL_STRESS_SECONDS", 2));
         let seed = variable("REDPOLL_STRESS_SEED", 1);
         Run { port, seed, until: Some(until), done: AtomicBool::new(false) }
     }

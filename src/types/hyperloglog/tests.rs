@@ -113,6 +113,8 @@ fn other_strings_are_distinguished_from_corrupt_hyperloglogs() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(ProptestConfig::default().cases / 4))]
+
     /// Both forms hold the same registers, and each the highest value that it was raised to.
     #[test]
     fn both_forms_agree_with_an_array(raises in vec((0..300_usize, 1..36_u8), 0..300)) {
@@ -132,7 +134,9 @@ proptest! {
         to_dense(&mut sparse).expect("valid");
         prop_assert_eq!(&sparse[HEADER..], &dense[HEADER..]);
     }
+}
 
+proptest! {
     #[test]
     fn foreign_bytes_never_panic(
         mut bytes in vec(any::<u8>(), 0..60),

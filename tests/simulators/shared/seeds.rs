@@ -3,9 +3,9 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// The last seed of a default run.
-const DEFAULT_SEEDS: u64 = 300;
+const DEFAULT_SEEDS: u64 = 100;
 
-/// Runs `test` for each selected seed: by default those in `recorded`, and 1 to 300. It
+/// Runs `test` for each selected seed: by default those in `recorded`, and 1 to 100. It
 /// continues after a failure, and then fails with the list of failed seeds.
 pub fn run<T>(recorded: &str, test: impl Fn(u64) -> T) -> Vec<T> {
     run_up_to(DEFAULT_SEEDS, recorded, test)

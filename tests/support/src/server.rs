@@ -41,6 +41,7 @@ impl Kind {
             Kind::Redpoll => return true,
             _ if tools::is_turned_off("REDPOLL_ORACLE") => return false,
             Kind::Redis => return true,
+            _ if tools::is_turned_off("REDPOLL_NEWER_SERVERS") => return false,
             Kind::Redis88 => "Redis 8.8",
             Kind::Valkey91 => "Valkey 9.1",
         };
