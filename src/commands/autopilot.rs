@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::gateway::peer::{INTERNAL, check_proof};
+use super::gateway::peer::PROVED;
 use super::scripting::function::restore_libraries;
 use super::{Args, Command, Ctx, Reply, cluster};
 use crate::acl::replication_user;
@@ -26,12 +26,9 @@ pub const STATUS: Command = Command::new(
         summary: "Report the node's table and state to an autopilot",
         complexity: "O(N) where N is the number of nodes",
         arity: Arity::Exact(2),
-        ..INTERNAL
+        ..PROVED
     },
-    |cx, _| {
-        check_proof(cx)?;
-        post(cx, None)
-    },
+    |cx, _| post(cx, None),
 );
 
 pub const IF: Command = Command::new(
@@ -42,13 +39,12 @@ pub const IF: Command = Command::new(
         arity: Arity::Exact(4),
         args: &[Arg::string("token"), Arg::string("step")],
         plan: Plan::AllSlots,
-        ..INTERNAL
+        ..PROVED
     },
     take_step,
 );
 
 fn take_step(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    check_proof(cx)?;
     let token = serde_json::from_slice(args.bytes()?).map_err(|_| CmdError::Syntax)?;
     let step: Step = serde_json::from_slice(args.bytes()?).map_err(|_| CmdError::Syntax)?;
     let command = step.command().map_err(|_| CmdError::Syntax)?;
@@ -76,16 +72,15 @@ pub const FUNCTIONS: Command = Command::new(
         summary: "Give function libraries to a shard that is new or has none",
         complexity: "O(N) where N is the number of functions on the payload",
         arity: Arity::Exact(3),
-        flags: INTERNAL
+        flags: PROVED
             .flags
             .difference(Flags::LOADING.union(Flags::STALE).union(Flags::ALLOW_BUSY))
             .union(Flags::WRITE),
         args: &[Arg::string("serialized-value")],
         plan: Plan::Exclusive,
-        ..INTERNAL
+        ..PROVED
     },
     |cx, args| {
-        check_proof(cx)?;
         let view = cx.view.ok_or(CmdError::ClusterDisabled)?;
         let is_new = Slot::all().filter(|slot| view.is_mine(*slot)).count() <= 1;
         if !is_new && !cx.server.functions.sources().is_empty() {
@@ -105,10 +100,9 @@ pub const SHARED: Command = Command::new(
         complexity: "O(N) where N is the size of the shared configuration",
         arity: Arity::Exact(4),
         args: &[Arg::string("node-id"), Arg::string("message")],
-        ..INTERNAL
+        ..PROVED
     },
     |cx, args| {
-        check_proof(cx)?;
         if args.bytes()? != cx.view.ok_or(CmdError::ClusterDisabled)?.my_id().to_text() {
             return Err(CmdError::text("ERR Another node has this address"));
         }

@@ -105,6 +105,8 @@ pub struct Effects {
     pub redirected: bool,
     /// The keys that a fenced MIGRATE in the running transaction has moved, or may have moved.
     pub migrated: BTreeSet<Vec<u8>>,
+    /// The running command moves keys between nodes; see [`Ctx::as_migration`].
+    pub is_migration: bool,
     /// The running command is a read whose reply the replicas must confirm.
     pub is_linearizable: bool,
     /// The last command came from the primary or the AOF, and this node does not support it. It

@@ -9,7 +9,7 @@
 use bytes::Bytes;
 
 use super::Ctx;
-use super::observers::notify;
+use super::observers::{Recipients, notify};
 use super::pubsub::publish::deliver;
 use crate::resp::{OwnedRequest, RawRequest};
 use crate::spec::Event;
@@ -20,7 +20,7 @@ const MESSAGES_MAX: usize = 10_000;
 const BYTES_MAX: usize = 1 << 20;
 
 enum Message {
-    Event(Name, Event),
+    Event(Name, Event, Recipients),
     /// A line for MONITOR clients.
     Line(Vec<u8>),
     Published {
@@ -56,12 +56,13 @@ impl Ctx<'_> {
     /// Publishes a keyspace event, or defers it while a script runs.
     #[cold]
     pub(super) fn notify(&mut self, name: Name, event: Event) {
+        let recipients = self.recipients(event);
         match &mut self.effects.deferred_messages {
             Some(kept) => {
                 let bytes = name.key.len();
-                kept.keep(Message::Event(name, event), bytes);
+                kept.keep(Message::Event(name, event, recipients), bytes);
             }
-            None => notify(self.server, self.settings, &name, event),
+            None => notify(self.server, self.settings, &name, event, recipients),
         }
     }
 
@@ -112,7 +113,9 @@ impl Ctx<'_> {
         let _order = (kept.messages.len() > 1 && !pubsub.is_unused()).then(|| pubsub.hold_order());
         for message in kept.messages {
             match message {
-                Message::Event(name, event) => notify(self.server, self.settings, &name, event),
+                Message::Event(name, event, recipients) => {
+                    notify(self.server, self.settings, &name, event, recipients)
+                }
                 Message::Line(line) => self.server.monitors.show(line),
                 Message::Published { channel, message, shard, request } => {
                     if let Some(request) = request {

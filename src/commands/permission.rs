@@ -243,7 +243,7 @@ impl Ctx<'_> {
     #[cold]
     pub fn log_failed_auth(&self, command: &'static Registered, user: &[u8]) {
         self.client.shared.last_command.store(command.index as u32, Ordering::Relaxed);
-        self.denial_log().record(Reason::Auth, command.spec.name.to_uppercase().as_bytes(), user);
+        self.denial_log().add_failed_auth(command.spec.name, user);
     }
 
     fn denial_log(&self) -> DenialLog<'_> {
@@ -280,6 +280,11 @@ impl DenialLog<'_> {
             Denied::Database(_) => Reason::Database,
         };
         self.record(reason, &demand.object(denied), &user.name);
+    }
+
+    /// Records that the command with this name has failed to log in as `user`.
+    pub fn add_failed_auth(&self, command: &str, user: &[u8]) {
+        self.record(Reason::Auth, command.to_uppercase().as_bytes(), user);
     }
 
     fn record(&self, reason: Reason, object: &[u8], user: &[u8]) {

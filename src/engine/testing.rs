@@ -117,9 +117,7 @@ impl Local {
             local: "127.0.0.1:2".to_owned(),
             fd: 0,
             worker: index,
-            unix_socket: false,
-            tls: false,
-            loopback: true,
+            ..Origin::here()
         };
         let shared = Arc::new(ClientShared::new(server.clients.next_id(), origin, Millis(1)));
         server.clients.insert(Arc::clone(&shared));

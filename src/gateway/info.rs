@@ -27,10 +27,13 @@ pub(super) fn merge(frames: &[Vec<u8>], out: &mut Encoder) {
     if texts.is_empty() {
         texts.push(String::clone(&home_text));
     }
+    // Describe a primary that is not loading: clients wait for `loading:0` before their first
+    // request, although it may be for another shard.
+    texts.sort_by_key(|text| field(text, "loading") == Some("1"));
     let (mut merged, mut is_keyspace) = (String::new(), false);
     for line in texts[0].lines() {
         match line.split_once(':') {
-            Some(_) if is_keyspace => {}
+            Some((name, _)) if is_keyspace || has_address(name) => {}
             Some((name, value)) => {
                 let own = replacement(name, &texts, &home_text);
                 merged.extend([name, ":", own.as_deref().unwrap_or(value), "\r\n"]);
@@ -43,6 +46,13 @@ pub(super) fn merge(frames: &[Vec<u8>], out: &mut Encoder) {
         }
     }
     out.verbatim(*b"txt", merged.as_bytes());
+}
+
+/// Whether a field has the address of a replica or a primary. Libraries that discover such nodes
+/// would send them requests, and get MOVED.
+fn has_address(name: &str) -> bool {
+    let is_replica = name.strip_prefix("slave").is_some_and(|it| it.parse::<u32>().is_ok());
+    is_replica || matches!(name, "master_host" | "master_port")
 }
 
 fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {

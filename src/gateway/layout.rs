@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::base::{NodeId, Slot};
+use crate::base::{NodeId, Slot, SlotSet};
 use crate::cluster::ClusterView;
 use crate::cluster::view::ViewNode;
 
@@ -11,27 +11,45 @@ pub(crate) struct Layout {
     pub view: Arc<ClusterView>,
     /// Each primary that has slots, with its lowest slot. Sorted by that slot.
     pub(super) primaries: Vec<(NodeId, Slot)>,
+    /// The primaries that are not marked FAIL, or all if each is. Gateways agree on FAIL, so they
+    /// agree on this list.
+    pub(super) live: Vec<(NodeId, Slot)>,
+    /// The first slot and the owner of each run of slots that have the same owner.
+    runs: Vec<(Slot, Option<NodeId>)>,
     /// Increases whenever a slot changes its owner.
     pub(super) slots_version: u64,
+    pub(super) unowned: SlotSet,
 }
 
 impl Layout {
     pub fn new(view: Arc<ClusterView>, previous: Option<&Layout>) -> Layout {
-        let mut layout = Layout { view, primaries: Vec::new(), slots_version: 0 };
-        let (mut last, mut has_moved) = (None, false);
-        for slot in Slot::all() {
-            let owner = layout.owner(slot).map(|node| node.id);
-            has_moved |= previous.is_some_and(|it| it.owner(slot).map(|node| node.id) != owner);
-            let new = owner.filter(|&id| last != owner && !layout.is_primary(id));
-            layout.primaries.extend(new.map(|id| (id, slot)));
-            last = owner;
+        let (mut runs, mut unowned) = (Vec::new(), SlotSet::empty());
+        let (mut primaries, mut live) = (Vec::<(NodeId, Slot)>::new(), Vec::new());
+        for (first, len, owner) in view.runs() {
+            runs.push((first, owner.map(|node| node.id)));
+            match owner {
+                None => Slot::all().skip(first.index()).take(len).for_each(|it| unowned.insert(it)),
+                Some(node) if primaries.iter().any(|known| known.0 == node.id) => {}
+                Some(node) => {
+                    primaries.push((node.id, first));
+                    live.extend((!node.failed).then_some((node.id, first)));
+                }
+            }
         }
-        layout.slots_version = previous.map_or(0, |it| it.slots_version + u64::from(has_moved));
-        layout
+        if live.is_empty() {
+            live.clone_from(&primaries);
+        }
+        let slots_version = previous.map_or(0, |it| it.slots_version + u64::from(it.runs != runs));
+        Layout { view, primaries, live, runs, slots_version, unowned }
     }
 
     pub fn node(&self, id: NodeId) -> Option<&ViewNode> {
         self.view.nodes.iter().find(|node| node.id == id)
+    }
+
+    /// The node, unless it is unknown, or this node marks it as PFAIL or FAIL.
+    pub fn reachable(&self, id: NodeId) -> Option<&ViewNode> {
+        self.node(id).filter(|node| !node.is_suspected)
     }
 
     #[inline]
@@ -39,27 +57,33 @@ impl Layout {
         self.view.owner(slot).map(|index| self.view.node(index))
     }
 
-    /// The first primary: the owner of the lowest assigned slot.
+    /// The first primary: of the live primaries, the one with the lowest slot.
     #[inline]
     pub(super) fn first(&self) -> Option<&ViewNode> {
-        self.owner(self.primaries.first()?.1)
+        self.owner(self.live.first()?.1)
     }
 
     pub(super) fn is_first(&self, id: NodeId) -> bool {
-        self.primaries.first().is_some_and(|first| first.0 == id)
+        self.live.first().is_some_and(|first| first.0 == id)
     }
 
     /// Whether the node is a primary with slots.
-    pub(super) fn is_primary(&self, id: NodeId) -> bool {
+    pub fn is_primary(&self, id: NodeId) -> bool {
         self.primaries.iter().any(|primary| primary.0 == id)
+    }
+
+    /// The primaries that this node suspects, although the cluster has not marked them FAIL.
+    pub fn cut_off_primaries(&self) -> impl Iterator<Item = NodeId> {
+        let nodes = self.primaries.iter().filter_map(|primary| self.owner(primary.1));
+        nodes.filter(|node| node.is_suspected && !node.failed).map(|node| node.id)
     }
 
     pub(super) fn has_first_of(&self, other: &Layout) -> bool {
         other.first().is_some_and(|node| self.is_first(node.id))
     }
 
-    pub(super) fn has_primaries_of(&self, other: &Layout) -> bool {
-        self.primaries.len() == other.primaries.len()
-            && other.primaries.iter().all(|primary| self.is_primary(primary.0))
+    pub(super) fn has_live_primaries_of(&self, other: &Layout) -> bool {
+        let is_live = |id| self.live.iter().any(|primary| primary.0 == id);
+        self.live.len() == other.live.len() && other.live.iter().all(|primary| is_live(primary.0))
     }
 }

@@ -2,10 +2,12 @@
 
 use std::collections::VecDeque;
 
-use super::round::Payload;
+use super::reply::ABORTED;
+use super::round::{Payload, least};
 use crate::base::{Millis, NodeId};
-use crate::resp::scanner::{KILLED, Malformed, REFUSAL, Scanner};
+use crate::resp::scanner::{self, KILLED, Malformed, REFUSAL, Scanner};
 use crate::resp::{Batch, Encoder, Proto, encode_command};
+use crate::state::scripting::scripts::CachedScript;
 use crate::state::{Client, ClientFlags};
 
 /// The capacity that an idle link's queue keeps.
@@ -19,11 +21,19 @@ pub(super) struct Remote {
     pub shard_channels: u32,
     pub tracks: bool,
     pub has_written: bool,
+    /// The number of replicas that had each of the link's writes when the node answered it. `None`
+    /// before the first write is sent.
+    pub acks: Option<u32>,
 }
 
 impl Remote {
     pub fn is_subscribed(self) -> bool {
         self.channels > 0 || self.shard_channels > 0
+    }
+
+    /// The most replicas that WAIT may report once the link has closed, if it has written.
+    pub fn acks_after_close(self) -> Option<u32> {
+        self.has_written.then(|| self.acks.unwrap_or(0))
     }
 }
 
@@ -48,8 +58,14 @@ pub(super) enum Event<'a> {
 /// A reply that is expected from the node.
 #[derive(Debug)]
 enum Awaited {
-    /// The reply to a PEER command.
+    /// The reply to a PEER command that must succeed.
     Peer,
+    /// The reply to PEER SCRIPT, which older nodes reject.
+    Script,
+    /// The reply to PEER ACKS, which older nodes reject.
+    Acks,
+    /// The reply to an optional part that was skipped.
+    Late,
     /// The reply to MULTI or to a queued command.
     Queued,
     Part(u32),
@@ -58,6 +74,7 @@ enum Awaited {
 #[derive(Debug)]
 pub(crate) struct Link<T> {
     pub node: NodeId,
+    pub(super) created: Millis,
     /// The driver's connection to the node.
     pub transport: T,
     /// The requests that the driver must send.
@@ -81,9 +98,10 @@ pub(crate) struct Link<T> {
 }
 
 impl<T: Default> Link<T> {
-    pub(super) fn new(node: NodeId) -> Link<T> {
+    pub(super) fn new(node: NodeId, created: Millis) -> Link<T> {
         Link {
             node,
+            created,
             transport: T::default(),
             out: Encoder::default(),
             framer: Framer::default(),
@@ -103,8 +121,28 @@ impl<T: Default> Link<T> {
     pub(super) fn parts(&self) -> impl Iterator<Item = usize> {
         self.awaited.iter().filter_map(|awaited| match awaited {
             Awaited::Part(index) => Some(*index as usize),
-            Awaited::Peer | Awaited::Queued => None,
+            _ => None,
         })
+    }
+
+    pub fn has_parts(&self) -> bool {
+        self.parts().next().is_some()
+    }
+
+    /// Stops waiting for the parts that `is_optional` selects, and returns their indexes.
+    pub(super) fn skip_parts(&mut self, is_optional: impl Fn(usize) -> bool) -> Vec<usize> {
+        let skipped: Vec<_> = self.parts().filter(|&index| is_optional(index)).collect();
+        for awaited in &mut self.awaited {
+            if matches!(awaited, Awaited::Part(index) if is_optional(*index as usize)) {
+                *awaited = Awaited::Late;
+            }
+        }
+        skipped
+    }
+
+    /// Whether the node has yet to answer a part that was skipped.
+    pub(super) fn is_late(&self) -> bool {
+        self.awaited.iter().any(|awaited| matches!(awaited, Awaited::Late))
     }
 
     /// Gives up on the parts in flight, and returns their indexes.
@@ -116,6 +154,11 @@ impl<T: Default> Link<T> {
 
     pub(super) fn is_idle(&self) -> bool {
         self.awaited.is_empty()
+    }
+
+    /// Whether the node has neither requests nor subscriptions of the client.
+    pub fn is_quiet(&self) -> bool {
+        self.is_idle() && !self.remote.is_subscribed() && !self.remote.tracks
     }
 
     pub(super) fn is_rejected(&self) -> bool {
@@ -153,10 +196,29 @@ impl<T: Default> Link<T> {
     #[inline]
     fn resume(&mut self) {
         if self.is_fenced && !self.is_rejected() {
-            debug_assert!(self.parts().next().is_none(), "a retry waits for all replies");
             self.is_fenced = false;
             self.command(&[b"RESUME"]);
         }
+    }
+
+    /// Sends a script, which the node caches unless it has it already.
+    #[cold]
+    pub(super) fn supply(&mut self, script: &CachedScript) {
+        let digest = crate::script::hex_digest(&script.sha);
+        self.out.request([b"PEER", &b"SCRIPT"[..], &digest, &script.text].into_iter());
+        self.awaited.push_back(Awaited::Script);
+    }
+
+    /// Prepares for a write, while the gateway's own `min-replicas-to-ack` is `own`. Before the
+    /// first write, the link asks another node for its value. That value may fall later, so the
+    /// gateway's own value, which normally changes with it, is a limit too.
+    #[inline]
+    pub(super) fn before_write(&mut self, own: u32, is_home: bool) {
+        if self.remote.acks.is_none() && own > 0 && !is_home {
+            self.out.request([b"PEER", &b"ACKS"[..]].into_iter());
+            self.awaited.push_back(Awaited::Acks);
+        }
+        self.remote.acks = least(self.remote.acks, Some(own));
     }
 
     #[inline]
@@ -181,13 +243,16 @@ impl<T: Default> Link<T> {
             self.watches &= !hints.unwatches;
         }
         match payload {
-            Payload::Request(request) => match batch.encoded(input, *request) {
-                Some(encoded) => self.out.raw(encoded),
-                None => self.out.request(batch.request(input, *request).args()),
-            },
-            Payload::Encoded(bytes, count) => {
-                self.out.raw(bytes);
-                self.awaited.extend((1..*count).map(|_| Awaited::Queued));
+            Payload::Request(request) | Payload::Call { request, .. } => {
+                match batch.encoded(input, *request) {
+                    Some(encoded) => self.out.raw(encoded),
+                    None => self.out.request(batch.request(input, *request).args()),
+                }
+            }
+            Payload::Encoded(bytes) => self.out.raw(bytes),
+            Payload::Transaction(block) => {
+                self.out.raw(block.encoded.whole().expect("a block copies its requests"));
+                self.awaited.extend((1..block.count).map(|_| Awaited::Queued));
             }
         }
         self.awaited.push_back(Awaited::Part(index as u32));
@@ -227,7 +292,11 @@ impl<T: Default> Link<T> {
             (Awaited::Queued, b'-' | REFUSAL) if self.failure.is_empty() => {
                 self.failure = frame.to_vec();
             }
-            (Awaited::Peer | Awaited::Queued, _) => {}
+            (Awaited::Acks, _) => {
+                let acks = scanner::integer(frame).and_then(|it| u32::try_from(it).ok());
+                self.remote.acks = least(self.remote.acks, Some(acks.unwrap_or(0)));
+            }
+            (Awaited::Peer | Awaited::Queued | Awaited::Script | Awaited::Late, _) => {}
         }
         Ok(None)
     }
@@ -240,9 +309,7 @@ impl<T: Default> Link<T> {
         match (&failure[..], last[0]) {
             (_, REFUSAL) if self.is_rejected() => self.rejection.clone(),
             ([REFUSAL, ..], REFUSAL) => failure,
-            ([b'-', cause @ ..], b'-') => {
-                [b"-EXECABORT Transaction discarded because of: ", cause].concat()
-            }
+            ([b'-', cause @ ..], b'-') => [ABORTED, cause].concat(),
             _ => last.to_vec(),
         }
     }

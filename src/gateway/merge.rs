@@ -6,15 +6,19 @@ use crate::resp::scanner::{self, END_OF_PUSHES};
 use crate::resp::{Encoder, ReplyDecoder, Value};
 use crate::spec::Merge;
 
-const UNEXPECTED: &str = "ERR The shards changed during the request, or their replies differ";
+pub(super) const UNEXPECTED: &[u8] =
+    b"-ERR The shards changed during the request, or their replies differ\r\n";
 
-pub(super) fn first_error(frames: &[Vec<u8>]) -> Option<&Vec<u8>> {
-    frames.iter().find(|frame| frame[0] == b'-')
+/// The error to report, if there is one: the first NOACK, because any other error implies that
+/// nothing has changed, or else the first error.
+pub(super) fn error(frames: &[Vec<u8>]) -> Option<&Vec<u8>> {
+    let errors = frames.iter().filter(|frame| frame[0] == b'-');
+    errors.min_by_key(|error| !error.starts_with(b"-NOACK"))
 }
 
 pub(super) fn merge(how: Merge, frames: &[Vec<u8>], out: &mut Encoder) {
     let is_nil = |frame: &&Vec<u8>| matches!(&frame[..], b"_\r\n" | b"$-1\r\n");
-    let chosen = match (how, first_error(frames)) {
+    let chosen = match (how, error(frames)) {
         // Prefer a success, then any error other than NOTBUSY. For SCRIPT KILL, such an error comes
         // from the node that is running a script.
         (Merge::OneSucceeded, _) => {
@@ -36,13 +40,13 @@ pub(super) fn merge(how: Merge, frames: &[Vec<u8>], out: &mut Encoder) {
     match chosen {
         Some(frame) if frame == END_OF_PUSHES => {}
         Some(frame) => out.raw(frame),
-        None => out.error(UNEXPECTED),
+        None => out.raw(UNEXPECTED),
     }
 }
 
 /// Writes an array that takes each element from the frame with the index in `order`.
 pub(super) fn by_key(order: &[usize], frames: &[Vec<u8>], out: &mut Encoder) {
-    if let Some(error) = first_error(frames) {
+    if let Some(error) = error(frames) {
         return out.raw(error);
     }
     let mut parts: Vec<_> = frames.iter().map(|frame| scanner::elements(frame)).collect();
@@ -50,16 +54,21 @@ pub(super) fn by_key(order: &[usize], frames: &[Vec<u8>], out: &mut Encoder) {
     for &part in order {
         match parts.get_mut(part).and_then(Iterator::next) {
             Some(element) => out.raw(element),
-            None => out.error(UNEXPECTED),
+            None => out.raw(UNEXPECTED),
         }
     }
 }
 
-/// Writes a reply of the same shape, in which all integers are zero.
-pub(super) fn zero(frames: &[Vec<u8>], out: &mut Encoder) {
-    match first_error(frames) {
-        Some(error) => out.raw(error),
-        None => fold(frames.iter().cycle().take(2), |_, _| 0, out),
+/// Writes the reply of WAIT or WAITAOF, if only `acks` replicas are known to have some writes.
+/// WAITAOF reports zero, because an acknowledgement is no fsync.
+pub(super) fn at_most(acks: u32, frames: &[Vec<u8>], out: &mut Encoder) {
+    let limit = format!(":{acks}\r\n").into_bytes();
+    match (error(frames), frames.first()) {
+        (Some(error), _) => out.raw(error),
+        (None, Some(frame)) if frame[0] == b':' => {
+            fold(frames.iter().chain([&limit]), i64::min, out);
+        }
+        (None, _) => fold(frames.iter().cycle().take(2), |_, _| 0, out),
     }
 }
 
@@ -75,7 +84,7 @@ fn fold<'a>(
     let values = frames.map(|frame| decode(frame));
     match values.reduce(|all, next| Some(combine(all?, next?, with))).flatten() {
         Some(value) => out.value(&value),
-        None => out.error(UNEXPECTED),
+        None => out.raw(UNEXPECTED),
     }
 }
 

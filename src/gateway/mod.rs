@@ -6,25 +6,32 @@
 //! | `layout` | the primaries of a cluster view |
 //! | `plan` | turns the client's requests into a round, by their routes |
 //! | `round` | the requests in progress, and the order of their replies |
-//! | `merge`, `info` | combine the replies of several nodes |
+//! | `reply`, `merge`, `info` | combine the replies of several nodes |
 //! | `retry` | decides when and where to send a refused request again |
+//! | `outages` | since when each primary has been unavailable |
 //! | `link` | the protocol with one node's session |
 //! | `pushes` | subscriptions and invalidations from several nodes |
 //! | `router` | one connection: it joins the above |
+//! | `trunk` | many links on one socket |
 
 mod info;
 mod layout;
 mod link;
 mod merge;
+mod outages;
 mod plan;
 mod pushes;
+mod reply;
 mod retry;
 mod round;
 mod router;
+#[cfg(test)]
+mod simulator;
+pub(crate) mod trunk;
 
 pub(crate) use layout::Layout;
-pub(crate) use link::Link;
-pub(crate) use router::{Closure, HOME, LinkFailure, Router};
+pub(crate) use outages::Outages;
+pub(crate) use router::{Closure, HOME, LinkFailure, Next, Router};
 
 use crate::base::Millis;
 use crate::commands::Table;

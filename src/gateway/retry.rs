@@ -1,8 +1,8 @@
 //! The retry policy of a round.
 //!
-//! An attempt starts only when nothing is in flight. After a refusal it has one part: the first
-//! that was refused. Each attempt without a refusal then doubles the number, so a pipeline into a
-//! migrating slot is not sent again in full for each of its requests.
+//! An attempt starts when the oldest unanswered request has nothing in flight. After a refusal it
+//! has one part: the first that was refused. Each attempt without a refusal then doubles the
+//! number, so a pipeline into a migrating slot is not sent again in full for each of its requests.
 
 use crate::base::{Millis, NodeId};
 use crate::resp::scanner;
@@ -14,33 +14,51 @@ const PAUSE_MAX: Millis = Millis(100);
 const BLOCKED_MIN: Millis = Millis(500);
 
 /// The reason why a part has not run.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct Refusal {
-    reason: String,
-    redirect: Option<Redirect>,
+    pub reason: String,
+    pub cause: Cause,
     /// The node may have been serving a blocking request until it refused it, for example because
     /// it lost the slot. False for TRYAGAIN, and for a part that reached no node.
     ends_service: bool,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    Redirect(Redirect),
+    /// The cluster is changing, as during a migration or a planned failover.
+    Change,
+    /// This node is unavailable. `None` stands for slots without an owner.
+    Outage(Option<NodeId>),
+    /// The node lacks the script, which the next attempt supplies.
+    MissingScript,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Redirect {
     pub node: NodeId,
     pub is_ask: bool,
 }
 
 impl Refusal {
-    /// The refusal of a part that has not reached a node.
-    pub fn local(reason: String) -> Refusal {
-        Refusal { reason, ..Refusal::default() }
+    /// The refusal of a part that has not reached a node, or that can be retried at once.
+    pub fn new(reason: String, cause: Cause) -> Refusal {
+        Refusal { reason, cause, ends_service: false }
     }
 
-    pub fn of_frame(frame: &[u8]) -> Refusal {
+    /// Reads the refusal frame of the node `from`.
+    pub fn of_frame(frame: &[u8], from: NodeId) -> Refusal {
         let mut fields = scanner::elements(frame).map(scanner::text);
         let reason = String::from_utf8_lossy(fields.next().unwrap_or_default()).into_owned();
-        let node = fields.next().and_then(|id| NodeId::from_text(id).ok());
-        let redirect = node.map(|node| Redirect { node, is_ask: reason.starts_with("ASK ") });
-        Refusal { ends_service: !reason.starts_with("TRYAGAIN "), reason, redirect }
+        let code = reason.split(' ').next().unwrap_or_default();
+        let cause = match fields.next().and_then(|id| NodeId::from_text(id).ok()) {
+            Some(node) => Cause::Redirect(Redirect { node, is_ask: code == "ASK" }),
+            None if matches!(code, "LOADING" | "CLUSTERDOWN" | "MASTERDOWN") => {
+                Cause::Outage(Some(from))
+            }
+            None => Cause::Change,
+        };
+        Refusal { ends_service: code != "TRYAGAIN", reason, cause }
     }
 }
 
@@ -48,12 +66,22 @@ pub(super) enum Decision {
     /// Send this many parts. The redirect applies to the first.
     Send(usize, Option<Redirect>),
     Pause,
-    TimeOut(String),
+    /// The first unsent part has waited for too long.
+    TimeOut(Refusal),
 }
 
-#[derive(Debug, Default)]
+/// The facts about a round that a decision needs.
+pub(super) struct Situation {
+    pub now: Millis,
+    pub first_unsent: usize,
+    /// `gateway-timeout`.
+    pub timeout: Millis,
+    pub is_blocking: bool,
+}
+
+#[derive(Debug)]
 pub(super) struct Retry {
-    /// The first part that the latest attempt left refused.
+    /// The first part that has been refused since the latest attempt began.
     refused: Option<(usize, Refusal)>,
     /// The part that waits for its shard, since when, and its number of refusals.
     waiting: Option<(usize, Millis, u32)>,
@@ -63,6 +91,10 @@ pub(super) struct Retry {
 }
 
 impl Retry {
+    pub fn new(began: Millis) -> Retry {
+        Retry { refused: None, waiting: None, pause_end: None, sent_at: began, window: 0 }
+    }
+
     pub fn record(&mut self, part: usize, refusal: impl FnOnce() -> Refusal) {
         if self.refused.as_ref().is_none_or(|(first, _)| part < *first) {
             self.refused = Some((part, refusal()));
@@ -73,35 +105,51 @@ impl Retry {
         self.pause_end
     }
 
-    /// Whether a part was refused more often than the redirects of a moved slot can explain.
-    pub fn is_waiting(&self) -> bool {
-        self.waiting.is_some_and(|(_, _, refusals)| refusals > IMMEDIATE_MAX)
+    /// The part that was refused more often than the redirects of a moved slot can explain.
+    pub fn waiting_part(&self) -> Option<usize> {
+        self.waiting.filter(|&(_, _, refusals)| refusals > IMMEDIATE_MAX).map(|(part, ..)| part)
     }
 
-    /// Decides on the next attempt, when nothing is in flight.
-    pub fn decide(&mut self, now: Millis, timeout: Millis, is_blocking: bool) -> Decision {
-        let Some((part, refusal)) = &self.refused else {
-            (self.waiting, self.window) = (None, self.window.saturating_mul(2).max(1));
+    /// Decides on the next attempt. `is_too_old` tells whether requests have stopped waiting for
+    /// the outage of a node.
+    pub fn decide(
+        &mut self,
+        situation: &Situation,
+        is_too_old: impl FnOnce(Option<NodeId>) -> bool,
+    ) -> Decision {
+        let &Situation { now, first_unsent: part, timeout, is_blocking } = situation;
+        let Some((_, refusal)) = self.refused.take().filter(|refused| refused.0 == part) else {
+            self.waiting = None;
+            self.window = self.window.saturating_mul(2).max(1);
             return Decision::Send(self.window, None);
         };
         if self.pause_end.is_none() {
             let was_served =
                 is_blocking && refusal.ends_service && now.since(self.sent_at) >= BLOCKED_MIN;
-            self.waiting.take_if(|waiting| waiting.0 != *part || was_served);
-            let (_, since, refusals) = self.waiting.get_or_insert((*part, now, 0));
+            self.waiting.take_if(|waiting| waiting.0 != part || was_served);
+            let (_, since, refusals) = self.waiting.get_or_insert((part, now, 0));
             *refusals = refusals.saturating_add(1);
-            if refusal.redirect.is_none() || *refusals > IMMEDIATE_MAX {
-                if now.since(*since) >= timeout {
-                    return Decision::TimeOut(refusal.reason.clone());
+            let has_remedy = matches!(refusal.cause, Cause::Redirect(_) | Cause::MissingScript);
+            if !has_remedy || *refusals > IMMEDIATE_MAX {
+                let is_hopeless = matches!(refusal.cause, Cause::Outage(node) if is_too_old(node));
+                if is_hopeless || now.since(*since) >= timeout {
+                    self.waiting = None;
+                    return Decision::TimeOut(refusal);
                 }
                 self.pause_end = Some(now + Millis(1 << (*refusals).min(8)).min(PAUSE_MAX));
             }
         }
         // A remaining pause above the maximum means that the clock was set back.
         if self.pause_end.is_some_and(|end| now < end && end.since(now) <= PAUSE_MAX) {
+            self.refused = Some((part, refusal));
             return Decision::Pause;
         }
-        (self.pause_end, self.sent_at, self.window) = (None, now, 1);
-        Decision::Send(1, self.refused.take().and_then(|(_, refusal)| refusal.redirect))
+        self.pause_end = None;
+        self.sent_at = now;
+        self.window = 1;
+        match refusal.cause {
+            Cause::Redirect(redirect) => Decision::Send(1, Some(redirect)),
+            _ => Decision::Send(1, None),
+        }
     }
 }

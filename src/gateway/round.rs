@@ -3,13 +3,13 @@
 //! Each request has any number of *parts*, each of which runs on one node. The next round begins
 //! when all requests of this one have their replies.
 
-use std::borrow::Cow;
 use std::ops::Range;
+use std::sync::Arc;
 
-use super::{info, merge};
+use super::reply::Reply;
 use crate::base::{Millis, NodeId, Slot};
 use crate::resp::Encoder;
-use crate::spec::Merge;
+use crate::state::scripting::scripts::CachedScript;
 
 /// The node that runs a part. Each attempt resolves it with the latest layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,14 +22,54 @@ pub(super) enum Target {
     Shard(NodeId, Slot),
     /// Only this node. If it refuses, the round's kind decides what happens: see `Router::refuse`.
     Node(NodeId),
+    /// This node, if it answers soon. Otherwise the part is skipped.
+    Optional(NodeId),
 }
 
 #[derive(Debug)]
 pub(super) enum Payload {
     /// The client's request with this index in the parsed batch.
     Request(usize),
-    /// Encoded requests, and their number. The reply to the last one is the part's reply.
-    Encoded(Vec<u8>, usize),
+    /// The same for an EVALSHA whose script this node has.
+    Call {
+        request: usize,
+        script: Arc<CachedScript>,
+        /// A node has lacked the script, so each further attempt sends it.
+        was_missing: bool,
+    },
+    /// An encoded request.
+    Encoded(Vec<u8>),
+    Transaction(Box<Block>),
+}
+
+/// Encoded requests from MULTI to EXEC. The reply to the last one is the part's reply.
+#[derive(Debug, Default)]
+pub(super) struct Block {
+    pub encoded: Encoder,
+    pub count: usize,
+    /// The scripts that it calls by their digests, as far as this node has them.
+    pub scripts: Vec<Arc<CachedScript>>,
+}
+
+impl Payload {
+    /// The scripts that must be sent ahead of the payload.
+    #[inline]
+    pub fn scripts(&self) -> &[Arc<CachedScript>] {
+        match self {
+            Payload::Call { script, was_missing: true, .. } => std::slice::from_ref(script),
+            Payload::Transaction(block) => &block.scripts,
+            _ => &[],
+        }
+    }
+
+    #[inline]
+    fn heap_bytes(&self) -> usize {
+        match self {
+            Payload::Request(_) | Payload::Call { .. } => 0,
+            Payload::Encoded(bytes) => bytes.capacity(),
+            Payload::Transaction(block) => block.encoded.heap_bytes(),
+        }
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -38,7 +78,7 @@ pub(super) enum State {
     Sent,
     Answered(Vec<u8>),
     Skipped,
-    /// The part may have run, but its reply will never arrive.
+    /// The part may have run, but the client will never get its reply.
     Lost,
 }
 
@@ -55,26 +95,10 @@ pub(super) struct Part {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Traits {
     pub may_write: bool,
+    /// The request reads or writes keys, so its reply shows that the node serves its slots.
+    pub uses_data: bool,
     /// CLIENT CACHING precedes the request.
     pub is_caching: bool,
-}
-
-/// How a request's reply follows from those of its parts.
-#[derive(Debug)]
-pub(super) enum Reply {
-    /// The encoded reply, which is already known.
-    Ready(Cow<'static, [u8]>),
-    /// The reply of the only part, or a nil array if it was skipped.
-    Relayed,
-    Merged(Merge),
-    /// An array with one element per key. The vector has, for each key, the index of the part whose
-    /// reply supplies that element.
-    ByKey(Vec<usize>),
-    Info,
-    /// For WAIT and WAITAOF: the minimum of the nodes' counts, or zero if a write may be lost.
-    Wait {
-        is_lost: bool,
-    },
 }
 
 /// What the requests of a round have in common. A request of another kind starts the next round,
@@ -91,6 +115,8 @@ pub(super) enum Kind {
     Info,
     Wait,
     Session,
+    /// A SELECT that must fail, because a sharded cluster has only database 0.
+    RefusedSelect,
     Reset,
     Watch,
     WatchedExec,
@@ -116,6 +142,10 @@ struct Request {
     parts: Range<usize>,
     /// The number of its parts that are neither answered nor skipped.
     missing: usize,
+    /// The number of its parts in [`State::Sent`].
+    in_flight: usize,
+    /// The bytes of its parts' replies.
+    held: usize,
     /// The pushes that follow its reply.
     pushes: Vec<u8>,
 }
@@ -125,6 +155,10 @@ pub(super) struct Round {
     /// `None` while no request needs a node.
     pub kind: Option<Kind>,
     pub began: Millis,
+    /// The bytes of the round's requests, including the copies in its parts.
+    pub request_bytes: usize,
+    /// Whether a part has a [`Target::Optional`] and may still be in flight.
+    pub has_optional: bool,
     requests: Vec<Request>,
     pub parts: Vec<Part>,
     /// The number of requests whose replies are written.
@@ -161,10 +195,15 @@ impl Round {
     ) {
         let (request, first) = (self.requests.len(), self.parts.len());
         for (target, payload) in parts {
+            let is_optional = matches!(target, Target::Optional(_));
+            let traits = if is_optional { Traits::default() } else { traits };
+            self.has_optional |= is_optional;
+            self.request_bytes += payload.heap_bytes();
             self.parts.push(Part { request, target, payload, traits, state: State::Unsent });
         }
         let parts = first..self.parts.len();
-        self.requests.push(Request { reply, missing: parts.len(), parts, pushes: Vec::new() });
+        let (missing, pushes) = (parts.len(), Vec::new());
+        self.requests.push(Request { reply, parts, missing, in_flight: 0, held: 0, pushes });
     }
 
     pub fn is_done(&self) -> bool {
@@ -188,9 +227,30 @@ impl Round {
         self.held
     }
 
+    /// The part of [`Round::held`] that is not the oldest unanswered request's own reply.
+    pub fn held_behind_oldest(&self) -> usize {
+        self.held - self.requests.get(self.written).map_or(0, |oldest| oldest.held)
+    }
+
+    /// The parts of the oldest unanswered request.
+    pub fn oldest_parts(&self) -> Range<usize> {
+        self.requests.get(self.written).map_or(0..0, |oldest| oldest.parts.clone())
+    }
+
+    /// Whether the oldest unanswered request has no part in flight, so that no reply will help it.
     #[inline]
-    pub fn next_unsent(&self, from: usize) -> Option<usize> {
-        (from..self.parts.len()).find(|&index| self.parts[index].state == State::Unsent)
+    pub fn is_stalled(&self) -> bool {
+        self.requests.get(self.written).is_some_and(|oldest| oldest.in_flight == 0)
+    }
+
+    pub fn is_finished(&self, index: usize) -> bool {
+        !matches!(self.parts[index].state, State::Unsent | State::Sent)
+    }
+
+    /// The first unsent part in a range.
+    #[inline]
+    pub fn next_unsent(&self, mut range: Range<usize>) -> Option<usize> {
+        range.find(|&index| self.parts[index].state == State::Unsent)
     }
 
     /// Changes the state of an unfinished part.
@@ -198,24 +258,35 @@ impl Round {
     pub fn set(&mut self, index: usize, state: State) {
         let part = &mut self.parts[index];
         debug_assert!(matches!(part.state, State::Unsent | State::Sent), "it finishes once");
-        self.in_flight -= usize::from(part.state == State::Sent);
+        let request = &mut self.requests[part.request];
+        if part.state == State::Sent {
+            self.in_flight -= 1;
+            request.in_flight -= 1;
+        }
         match &state {
-            State::Sent => self.in_flight += 1,
+            State::Sent => {
+                self.in_flight += 1;
+                request.in_flight += 1;
+            }
             State::Answered(reply) => {
                 self.held += reply.len();
-                self.requests[part.request].missing -= 1;
+                request.held += reply.len();
+                request.missing -= 1;
             }
-            State::Skipped => self.requests[part.request].missing -= 1,
+            State::Skipped => request.missing -= 1,
             State::Unsent | State::Lost => {}
         }
         part.state = state;
     }
 
-    /// Records the reply to a part that was sent, and writes the replies that are now complete.
+    /// Records the reply to a part, and writes the replies that are now complete.
     #[inline(always)]
     pub fn answer(&mut self, index: usize, frame: &[u8], out: &mut Encoder) {
-        let request = self.parts[index].request;
-        if request == self.written && matches!(self.requests[request].reply, Reply::Relayed) {
+        let Part { request, target, .. } = self.parts[index];
+        let Request { reply, parts, .. } = &self.requests[request];
+        if matches!(target, Target::Optional(_)) && !matches!(reply, Reply::Info) {
+            self.set(index, State::Skipped);
+        } else if request == self.written && parts.len() == 1 && matches!(reply, Reply::Relayed) {
             out.raw(frame);
             self.set(index, State::Skipped);
             self.written += 1;
@@ -238,25 +309,6 @@ impl Round {
         }
     }
 
-    /// Fails the requests that have unsent parts, because their shard has not served them in time.
-    pub fn time_out(&mut self, reason: &str) {
-        for request in self.requests.iter_mut().filter(|request| request.missing > 0) {
-            let has_written = |part: &Part| {
-                part.traits.may_write && matches!(&part.state, State::Answered(it) if it[0] != b'-')
-            };
-            let mut error = Encoder::default();
-            let text = match self.parts[request.parts.clone()].iter().any(has_written) {
-                true => "NOACK Only a part of the request has run",
-                false => "LOADING The request has not run",
-            };
-            error.error(format!(
-                "{text}, because a shard was unavailable for gateway-timeout ({reason}). Try \
-                 again, or run redpoll cluster check"
-            ));
-            (request.reply, request.missing) = (Reply::Ready(error.into_bytes().into()), 0);
-        }
-    }
-
     /// Writes the replies that are complete, up to the first that is not.
     #[inline]
     pub fn write_replies(&mut self, out: &mut Encoder) {
@@ -275,35 +327,22 @@ impl Round {
                 frames.push(frame);
             }
         }
-        match &request.reply {
-            Reply::Ready(reply) => out.raw(reply),
-            Reply::Relayed if frames.is_empty() => out.null_array(),
-            Reply::Relayed => out.raw(&frames[0]),
-            Reply::Merged(how) => match merge::first_error(&frames) {
-                // Some parts of the write have succeeded, so reply NOACK. The plain error, such as
-                // OOM, would imply that nothing has changed.
-                Some(error)
-                    if parts[0].traits.may_write && frames.iter().any(|it| it[0] != b'-') =>
-                {
-                    out.raw(b"-NOACK Only a part of the request has run. The rest got: ");
-                    out.raw(&error[1..]);
-                }
-                _ => merge::merge(*how, &frames, out),
-            },
-            Reply::ByKey(order) => merge::by_key(order, &frames, out),
-            Reply::Info => info::merge(&frames, out),
-            Reply::Wait { is_lost: false } => merge::merge(Merge::Min, &frames, out),
-            Reply::Wait { is_lost: true } => merge::zero(&frames, out),
-        }
+        let may_write = parts.first().is_some_and(|part| part.traits.may_write);
+        request.reply.write(&frames, may_write, out);
         self.held -= request.pushes.len();
         out.raw(&std::mem::take(&mut request.pushes));
         self.written += 1;
     }
 
-    /// Makes this round's WAIT report zero.
-    pub fn lose_writes(&mut self) {
-        if let Some(Request { reply: Reply::Wait { is_lost }, .. }) = self.requests.last_mut() {
-            *is_lost = true;
+    /// Makes this round's WAIT report at most `acks` replicas.
+    pub fn limit_wait(&mut self, acks: u32) {
+        if let Some(Request { reply: Reply::Wait { closed_acks }, .. }) = self.requests.last_mut() {
+            *closed_acks = least(*closed_acks, Some(acks));
         }
     }
+}
+
+/// The lesser of two counts, of which either may be absent.
+pub(super) fn least(one: Option<u32>, other: Option<u32>) -> Option<u32> {
+    one.into_iter().chain(other).min()
 }

@@ -21,10 +21,13 @@ const NO_WRITE_QUORUM: &str = "no-write-quorum: too few members of the shard are
 /// The reason why the node is not ready, or `None` if it is ready.
 pub(super) fn obstacle(server: &Server) -> Option<&'static str> {
     let is_unconfirmed = server.conditions.load().contains(Condition::USERS_UNCONFIRMED);
-    data_obstacle(server).or(is_unconfirmed.then_some("waiting for the shared configuration"))
+    let is_cut_off = server.stats.gateway.is_cut_off.load(Ordering::Relaxed);
+    data_obstacle(server)
+        .or(is_unconfirmed.then_some("waiting for the shared configuration"))
+        .or(is_cut_off.then_some("the gateway cannot reach a primary that other nodes reach"))
 }
 
-/// Like [`obstacle`], but ignores whether the shared configuration's users are confirmed.
+/// Like [`obstacle`], but ignores the shared configuration's users and the gateway.
 pub(super) fn data_obstacle(server: &Server) -> Option<&'static str> {
     if server.shutdown_at.load(Ordering::Relaxed) > 0 {
         return Some(SHUTTING_DOWN);

@@ -46,6 +46,8 @@ bitflags! {
         const SYSTEM = 1 << 25;
         /// On the gateway it changes the shared configuration, instead of being refused.
         const SHARES = 1 << 28;
+        /// Only a connection that has proved `cluster-secret` may send it.
+        const NEEDS_PROOF = 1 << 29;
     }
 }
 

@@ -12,7 +12,7 @@ use super::{SLOT_A, fail_over, move_slots, number, send, wait_for};
 
 /// Pushes a counter to two lists of one slot. Each reply is a list's length, so it shows any gap,
 /// repeat or reordering.
-fn push_until(stop: &AtomicBool, mut client: Client, name: usize, pushed: &AtomicI64) {
+pub fn push_until(stop: &AtomicBool, mut client: Client, name: usize, pushed: &AtomicI64) {
     while !stop.load(Ordering::Relaxed) {
         let (from, mut lines) = (pushed.load(Ordering::Relaxed) + 1, String::new());
         for n in from..from + 20 {
@@ -132,7 +132,7 @@ fn no_client_is_left_in_silence_by_a_failover() {
     drop(leaving);
     wait_for(&nodes[0], "blocked_clients", 6);
     fail_over(&nodes[1]);
-    writer.check("XADD stream 5-1 f v => 5-1\nLPUSH queue job job job => 3\nWAIT 1 0 => 0");
+    writer.check("XADD stream 5-1 f v => 5-1\nLPUSH queue job job job => 3\nWAIT 2 0 => 1");
     writer.check("LPUSH abandoned x => 1\nLLEN abandoned => 1\nWAIT 2 0 => 2");
     for (clients, script) in [(poppers, "=> job"), (readers, "=> 5-1"), (watchers, "EXEC => null")]
     {
@@ -159,7 +159,7 @@ fn blocking_timeout_that_is_not_confirmed_is_retried() {
 }
 
 #[test]
-fn wait_that_a_failover_interrupts_reports_zero() {
+fn wait_that_a_failover_interrupts_reports_the_replicas_that_each_write_needed() {
     let nodes = gateway::shards(1, SINGLE).nodes;
     let mut clients = [client(&nodes[0]), client(&nodes[1])];
     nodes[2].pause();
@@ -171,7 +171,7 @@ fn wait_that_a_failover_interrupts_reports_zero() {
     nodes[1].client().check("CLUSTER FAILOVER => +OK");
     eventually("it is demoted", || support::shards::field(&nodes[0], "role") == "slave");
     nodes[2].resume();
-    clients.iter_mut().for_each(|client| client.check("=> (integer) 0\nGET k => v"));
+    clients.iter_mut().for_each(|client| client.check("=> (integer) 1\nGET k => v"));
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Nodes that are killed, frozen or cut off.
 
 use support::gateway::{self, client};
-use support::set_node_timeout;
 use support::shards::SINGLE;
+use support::{eventually, set_node_timeout};
 
 use super::{number, send, wait_for};
 
@@ -43,7 +43,8 @@ fn dead_shard_delays_only_its_own_requests_and_only_until_the_timeout() {
     wait_for(&nodes[0], "gateway_waiting_clients", 3);
     drop(leaving);
     wait_for(&nodes[0], "gateway_waiting_clients", 2);
-    other.check("INCR c => 2\nINFO keyspace => keys=3");
+    other.check("INCR c => 2");
+    eventually("INFO has both shards", || other.run("INFO keyspace").text().contains("keys=3"));
     nodes[0].client().check("CONFIG SET gateway-timeout 1 => +OK");
     waiting.check("=> -LOADING The request has not run\n=> 1");
     split.check("=> -NOACK");

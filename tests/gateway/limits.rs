@@ -42,23 +42,24 @@ fn client_that_never_reads_reaches_its_output_limit() {
         (0..20).any(|_| other.call(&["PUBLISH", "news", &value]).int() == 0)
     });
     assert_eq!(number(&nodes[1], closed), 3);
-    // Replies that wait for an earlier one count too.
+    // Replies that wait for an earlier one count too: on their node, where they wait.
+    assert!(nodes[2].client().call(&limits).is_ok());
     nodes[0].client().check("CLIENT PAUSE 3600000 WRITE => +OK");
     let mut stuck = client(&nodes[1]);
-    send(&mut stuck, &format!("DEL b\n{}", "GET a\n".repeat(100)));
+    send(&mut stuck, &format!("DEL {{b}}x\n{}", "GET a\n".repeat(100)));
+    wait_for(&nodes[2], closed, 1);
+    nodes[0].client().check("CLIENT UNPAUSE => +OK");
     assert!(stuck.is_closed_after_draining());
     other.check("GET b => small");
-    wait_for(&nodes[1], "gateway_links_out", 2);
+    wait_for(&nodes[2], "gateway_sessions_in", 1);
 }
 
 #[test]
-fn links_count_as_clients_and_only_the_gateway_applies_the_timeout() {
+fn only_the_gateway_applies_the_timeout() {
     let nodes = gateway::primaries(&["--gateway-timeout", "3600000"]).nodes;
     let (mut own, mut blocked) = (nodes[2].client(), client(&nodes[0]));
-    own.check("CONFIG SET maxclients 1 => +OK");
     send(&mut blocked, "BRPOP a 0");
-    wait_for(&nodes[0], "gateway_waiting_clients", 1);
-    own.check("CONFIG SET maxclients 100 => +OK");
+    wait_for(&nodes[2], "blocked_clients", 1);
     let (mut idle, mut watcher) = (client(&nodes[0]), client(&nodes[1]));
     idle.check("GET a => null");
     watcher.check("WATCH d => +OK");

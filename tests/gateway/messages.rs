@@ -50,3 +50,19 @@ fn tracking_covers_all_shards_and_moved_slots() {
     reader.check(r#"=> ["invalidate", (null)]"#);
     assert!(subscriber.is_closed_after_draining());
 }
+
+#[test]
+fn migration_raises_keyspace_events_only_on_the_nodes_own_ports() {
+    let nodes = gateway::primaries(&["--notify-keyspace-events", "EAn"]).nodes;
+    let (mut writer, mut listener) = (client(&nodes[1]), client(&nodes[1]));
+    writer.check("SET a 1 EX 3600 => +OK\nRPUSH {a}list x => 1");
+    listener.check("PSUBSCRIBE __keyevent@0__:* => 1");
+    for (to, protocol) in [(0, "classic"), (2, "atomic")] {
+        let mut own = nodes[to].client();
+        own.check("PSUBSCRIBE __keyevent@0__:* => 1");
+        move_slots(SLOT_A, &nodes[to], protocol);
+        own.check("=> pmessage");
+        writer.check("APPEND a x => (integer)");
+        listener.check("=> :append");
+    }
+}

@@ -4,7 +4,13 @@ mod changes;
 mod failures;
 mod limits;
 mod messages;
+mod outages;
+mod relay;
 mod routing;
+mod state;
+mod transactions;
+mod trunks;
+mod upgrade;
 mod users;
 
 use support::shards::{field, tool};

@@ -1,7 +1,7 @@
 //! Routing, splitting and merging in a cluster that does not change.
 
 use support::gateway::{self, client};
-use support::{encode, tls};
+use support::{encode, eventually, tls};
 
 use super::{number, send};
 
@@ -15,7 +15,6 @@ fn several_shards_look_like_one_server() {
             EXISTS a a b none => 3
             TOUCH a b c => 3
             DBSIZE => 4
-            INFO keyspace => db0:keys=4,
             INFO => redis_mode:standalone
             INFO cluster => cluster_enabled:0
             ROLE => master
@@ -38,6 +37,9 @@ fn several_shards_look_like_one_server() {
         );
     }
     let mut client = client(&cluster.nodes[0]);
+    client.check("MSET a 1 b 2 c 3 {a}x 4 => +OK");
+    // INFO leaves out a shard that is slow to answer.
+    eventually("INFO sums the keys", || client.run("INFO keyspace").text().contains("db0:keys=4,"));
     let sha = client.run("SCRIPT LOAD return(7)").text();
     let library = "#!lua name=lib\nredis.register_function('f', function() return 8 end)";
     assert_eq!(client.call(&["FUNCTION", "LOAD", library]).text(), "lib");
@@ -68,6 +70,9 @@ fn what_is_allowed_does_not_depend_on_the_layout() {
             EVAL return(redis.call('DEL','d')) 1 a => CROSSSLOT
             EVAL return(redis.call('DEL','b')) 0 => CROSSSLOT
             EVAL return(redis.call('FLUSHALL')) 1 a => only one shard
+            EVAL return(redis.call('KEYS','*')) 1 a => only one shard
+            EVAL return(redis.call('KEYS','{d}*')) 1 a => only one shard
+            EVAL return(redis.call('KEYS','{a}*')) 1 a => []
             EVAL return(redis.call('GET','a')) 1 {a}x => "1""#,
         );
         let script = "#!lua flags=allow-cross-slot-keys\nreturn redis.call('DEL', 'd')";
@@ -132,6 +137,28 @@ fn watch_sees_writes_from_other_gateways() {
             one.check(&format!("WATCH {key} => +OK"));
             other.check(&format!("SET {key} 1 => +OK"));
             one.check(&format!("{then} => +\nMULTI => +\nINCR {key} => +\nEXEC => {result}"));
+        }
+    }
+}
+
+#[test]
+fn gateway_names_no_replica_and_can_hide_the_cluster() {
+    let nodes = gateway::shards(1, support::shards::SINGLE).nodes;
+    for node in &nodes {
+        let mut client = client(node);
+        let describes_primary = |text: &String| text.contains("connected_slaves:2");
+        let mut info = String::new();
+        eventually("the primary answers", || {
+            info = client.run("INFO replication").text();
+            assert!(!info.contains("port=") && !info.contains("master_port"), "{info}");
+            describes_primary(&info)
+        });
+        assert_eq!(client.run("ROLE").items()[2].items(), []);
+        client.check("CLUSTER SLOTS => 16383");
+        node.client()
+            .check("CONFIG SET gateway-cluster-commands no => +OK\nCLUSTER SLOTS => 16383");
+        for request in ["SLOTS", "SHARDS", "NODES", "INFO", "MYID", "KEYSLOT a"] {
+            client.check(&format!("CLUSTER {request} => cluster support disabled"));
         }
     }
 }

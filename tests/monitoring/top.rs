@@ -389,7 +389,10 @@ fn a_gateway_client_counts_once_and_gateway_ports_may_differ() {
     assert!(shown.contains("8 clients · 5 via gateway") && shown.contains("6 (5 gw)"), "{shown}");
     for (node, expected) in cluster.nodes.iter().zip([[5.0, 0.0], [0.0, 5.0], [0.0, 5.0]]) {
         let metrics = Metrics::scrape(enable(node));
-        assert_eq!(["gateway_clients", "gateway_links_in"].map(|it| metrics.value(it)), expected);
+        assert_eq!(
+            ["gateway_clients", "gateway_sessions_in"].map(|it| metrics.value(it)),
+            expected
+        );
     }
 }
 

@@ -204,9 +204,29 @@ fn up_prints_first_a_gateway_that_serves_all_shards() {
         let run = |line| redis_cli(&Vec::from_iter(format!("-p {connect} {line}").split(' '))).1;
         assert_eq!(run("MSET a 1 b 2"), "OK\n");
         assert_eq!(run("MGET a b"), "1\n2\n");
+        assert!(output.contains("splits a transaction"), "{output}");
+        assert!(run("CONFIG GET gateway-split-transactions").ends_with("\nyes\n"));
         let secret = std::fs::metadata(local.dir.join("local-secret.conf")).expect("a file");
         assert_eq!(secret.permissions().mode() & 0o777, 0o600);
     }
+}
+
+#[test]
+fn local_cluster_of_an_earlier_release_does_not_start_to_split_transactions() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let local = Local { dir: directory.path(), port: two_ports() };
+    let setting = || {
+        local.up_two_shards(&[]);
+        let reply = Client::connect(local.port).run("CONFIG GET gateway-split-transactions");
+        assert!(local.run(&["down"]).0);
+        reply.items()[1].text()
+    };
+    assert_eq!([setting(), setting()], ["yes", "yes"]);
+    for port in [local.port, local.port + 1] {
+        let marker = local.dir.join(format!("{port}/split-transactions"));
+        std::fs::remove_file(marker).expect("the marker");
+    }
+    assert_eq!(setting(), "no");
 }
 
 #[test]

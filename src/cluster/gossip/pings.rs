@@ -125,6 +125,7 @@ impl Bus {
             let addr = cx.table.addr(id);
             info!(node = %id, %addr, "marking node as possibly failing (PFAIL): ping timed out");
             cx.refresh_state();
+            cx.refresh_view();
             // The node's replicas count failure reports, so send them this one now instead of with
             // the next ping.
             if cx.table.me().is_voter() {

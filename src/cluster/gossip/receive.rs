@@ -300,6 +300,7 @@ pub fn answered(cx: &mut Context, sender: NodeId, gossip: &[GossipEntry]) {
         let addr = cx.table.addr(sender);
         info!(node = %sender, %addr, "clearing PFAIL state: node is reachable again");
         cx.refresh_state();
+        cx.refresh_view();
     } else if node.has(NodeFlags::FAIL) {
         failure::clear_failure(cx, sender);
     }

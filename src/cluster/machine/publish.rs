@@ -192,3 +192,23 @@ impl Machine {
         claims::slots_without_target(&self.cx)
     }
 }
+
+#[cfg(test)]
+impl ClusterView {
+    /// The view of a new node that knows no other.
+    pub(crate) fn of_new_node() -> ClusterView {
+        let text = format!("{} 10.0.0.1:1@2 myself,master - 0 0 1 connected\n", "a".repeat(40));
+        let saved = nodes_conf::parse(&text, Millis(1), false).expect("a valid file");
+        let rng = crate::base::Rng::from_seed(1);
+        Machine::new(crate::cluster::Settings::default(), saved, rng, Millis(1)).view()
+    }
+
+    /// A copy with other nodes and owners. Each run has its first slot and its owner's index.
+    pub(crate) fn with(&self, me: usize, nodes: Vec<ViewNode>, runs: &[(Slot, usize)]) -> Self {
+        let mut view = ClusterView { me: NodeIndex(me as u16), nodes, ..self.clone() };
+        for &(first, owner) in runs {
+            view.owners[first.index()..].fill(NodeIndex(owner as u16));
+        }
+        view
+    }
+}

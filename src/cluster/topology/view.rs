@@ -31,6 +31,8 @@ pub struct ViewNode {
     pub tls_port: u16,
     pub announcement: Announcement,
     pub failed: bool,
+    /// This node marks it as PFAIL or FAIL.
+    pub is_suspected: bool,
     pub is_replica: bool,
 }
 
@@ -44,6 +46,7 @@ impl ViewNode {
             tls_port: node.address.tls_port,
             announcement: node.announcement.clone(),
             failed: node.has(NodeFlags::FAIL),
+            is_suspected: node.flags.intersects(NodeFlags::FAILING),
             is_replica: node.is_replica(),
         }
     }
@@ -104,6 +107,16 @@ impl ClusterView {
     #[must_use]
     pub fn owner(&self, slot: Slot) -> Option<NodeIndex> {
         Some(self.owners[slot.index()]).filter(|owner| *owner != NodeIndex::NONE)
+    }
+
+    /// The runs of slots that have the same owner: each one's first slot, length and owner.
+    pub fn runs(&self) -> impl Iterator<Item = (Slot, usize, Option<&ViewNode>)> {
+        let mut next = 0;
+        self.owners.chunk_by(|one, other| one == other).filter_map(move |run| {
+            let first = Slot::new(next)?;
+            next += run.len() as u16;
+            Some((first, run.len(), self.owner(first).map(|index| self.node(index))))
+        })
     }
 
     /// Whether this node owns the slot and the slot is neither MIGRATING nor IMPORTING. This is the

@@ -14,6 +14,7 @@ pub mod routing;
 use smallvec::SmallVec;
 
 pub use self::protocol::{report_protocol_error, request_limits};
+use super::gateway::peer::NOT_PROVED;
 use super::{Ctx, Registered, Table, keys, permission, scripting};
 use crate::base::{Slot, same_bytes};
 use crate::keyspace::{Key, Keyspace};
@@ -90,7 +91,8 @@ fn echo(bytes: &[u8], max: usize) -> &[u8] {
     bytes.split(|&byte| byte == 0).next().unwrap_or_default()
 }
 
-/// Runs the checks that need no locks: arity, authentication and ACL permissions.
+/// Runs the checks that need no locks: arity, authentication, ACL permissions and the proof of
+/// `cluster-secret`.
 #[inline]
 pub fn before_keys(
     command: &'static Registered,
@@ -104,7 +106,13 @@ pub fn before_keys(
     if !client.authenticated && !command.flags.contains(Flags::NO_AUTH) && !client.is_authorized() {
         return Err(CmdError::NoAuth);
     }
-    if client.flags.intersects(RESTRICTED) { is_allowed(command, request, client) } else { Ok(()) }
+    if client.flags.intersects(RESTRICTED) {
+        is_allowed(command, request, client)?;
+    }
+    match command.flags.contains(Flags::NEEDS_PROOF) && !client.has_proved_secret() {
+        true => Err(NOT_PROVED),
+        false => Ok(()),
+    }
 }
 
 /// The flags of connections that may not run every command.

@@ -19,6 +19,9 @@ const NOT_PRIMARY: CmdError = CmdError::text("TRYAGAIN The node is not a primary
 const DOWN: CmdError = CmdError::text("CLUSTERDOWN The cluster is down");
 pub(super) const MIGRATING: CmdError = CmdError::text("TRYAGAIN The slot is being migrated");
 
+/// The flags of the commands that read or write keys.
+pub const USES_DATA: Flags = Flags::READONLY.union(Flags::WRITE).union(Flags::NO_MANDATORY_KEYS);
+
 /// Whether an admission error may go away on another node or at a later time.
 #[must_use]
 pub fn is_retryable(error: &[u8]) -> bool {
@@ -41,7 +44,6 @@ fn obstacle(cx: &Ctx<'_>, asked: AdmissionRequest<'_>, has_keys: bool) -> Option
     // Refuse EXEC if a watched key's slot is moving or has moved. Routing ignores watched keys, and
     // this node would not notice that one is created on the migration's target.
     let mut watched = cx.execution.iter().flat_map(|it| it.watching.keys.keys());
-    let uses_data = Flags::READONLY | Flags::WRITE | Flags::NO_MANDATORY_KEYS;
     let is_first_write = asked.flags.contains(Flags::WRITE) && cx.client.peer.is_none();
     match asked.command.route {
         Route::Refused => None, // a PEER command, or a change of the shared configuration
@@ -52,6 +54,8 @@ fn obstacle(cx: &Ctx<'_>, asked: AdmissionRequest<'_>, has_keys: bool) -> Option
         Route::Home | Route::Session | Route::Reset | Route::Ping | Route::Info | Route::Multi => {
             None
         }
+        // Every node keeps the scripts of its gateway's clients.
+        _ if super::is_script_flush(asked.command) => None,
         _ if cx.conditions.contains(Condition::REPLICA) => Some(NOT_PRIMARY),
         Route::Wait => None,
         _ if !view.has_slots() => Some(NOT_PRIMARY),
@@ -59,7 +63,7 @@ fn obstacle(cx: &Ctx<'_>, asked: AdmissionRequest<'_>, has_keys: bool) -> Option
         // must flush first, or it would send old keys to the flushed target. The gateway retries
         // after all shards have replied.
         Route::AllShards(_) if is_first_write && view.is_importing_keys() => Some(MIGRATING),
-        _ => (view.state != State::Ok && asked.flags.intersects(uses_data)).then_some(DOWN),
+        _ => (view.state != State::Ok && asked.flags.intersects(USES_DATA)).then_some(DOWN),
     }
 }
 

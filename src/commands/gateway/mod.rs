@@ -2,7 +2,7 @@
 //! requests. [`crate::gateway`] has the other end.
 
 pub mod fence;
-pub(super) mod peer;
+pub mod peer;
 pub mod scan;
 pub(super) mod topology;
 
@@ -20,6 +20,9 @@ pub const COMMANDS: &[&Command] = &[
     &peer::STATE,
     &peer::NEXT,
     &peer::RESUME,
+    &peer::SCRIPT,
+    &peer::ACKS,
+    &peer::TRUNK,
     &autopilot::STATUS,
     &autopilot::IF,
     &autopilot::SHARED,
@@ -42,6 +45,11 @@ pub(super) fn only_database_0(cx: &Ctx<'_>, text: &'static str) -> CmdError {
         true => "ERR This cluster has only database 0. The others need cluster-single-shard yes",
         false => text,
     })
+}
+
+#[must_use]
+pub fn is_script_flush(command: &Registered) -> bool {
+    command.spec.name == "script|flush"
 }
 
 /// The error for a command with [`Route::Refused`].
@@ -86,8 +94,12 @@ pub(super) fn check_script_call(
     request: RawRequest<'_>,
     declared: Option<Slot>,
 ) -> CmdResult<()> {
-    // SELECT is allowed, because its effect ends with the script.
-    if !command.flags.contains(Flags::SELECTS) {
+    // SELECT is allowed, because its effect ends with the script. So is a KEYS whose pattern can
+    // match only in the declared slot.
+    let lists_own_slot = command.spec.name == "keys"
+        && declared.is_some()
+        && request.get(1).and_then(Slot::of_pattern) == declared;
+    if !(command.flags.contains(Flags::SELECTS) || lists_own_slot) {
         check_nested(command, cx.is_sharded())?;
     }
     let mut is_declared = true;

@@ -9,13 +9,15 @@ use crate::base::Millis;
 use crate::cluster::security::Secret;
 use crate::cluster::security::proof::{self, Exchange, Progress, Purpose};
 use crate::commands::connection::is_printable_token;
-use crate::commands::{Args, Command, Ctx, Reply, parse_database, permission};
+use crate::commands::permission::DenialLog;
+use crate::commands::scripting::cache::{ScriptCache, parse_sha};
+use crate::commands::{Args, Command, Ctx, Reply, parse_database};
 use crate::resp::Proto;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
-use crate::state::ClientFlags;
 use crate::state::clients::client::Peer;
+use crate::state::{Client, ClientFlags, Server};
 
-const NOT_PROVED: CmdError = CmdError::text(
+pub(in crate::commands) const NOT_PROVED: CmdError = CmdError::text(
     "NOPERM PEER is for the cluster's own nodes, and needs proof of cluster-secret: PEER LOGIN",
 );
 /// Longer than any IP address with its port.
@@ -39,6 +41,11 @@ pub const INTERNAL: CommandSpec = CommandSpec {
     plan: Plan::Alone,
     ..CommandSpec::BASE
 };
+
+/// The base of the subcommands for a connection that has proved `cluster-secret`, and does not act
+/// for a gateway's client. Admission checks the proof, before the request takes any lock.
+pub const PROVED: CommandSpec =
+    CommandSpec { flags: INTERNAL.flags.union(Flags::NEEDS_PROOF), ..INTERNAL };
 
 pub const PEER: Command = Command::new(
     CommandSpec {
@@ -101,37 +108,94 @@ pub const AS: Command = Command::new(
         summary: "Make the connection a link for one gateway client",
         arity: Arity::Exact(5),
         args: &[Arg::string("username"), Arg::string("address"), Arg::int("has-password")],
-        ..INTERNAL
+        ..PROVED
     },
     act_as,
 );
 
 fn act_as(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let is_link = cx.client.flags.contains(ClientFlags::GATEWAY);
-    if is_link || !matches!(cx.client.peer.take().as_deref(), Some(Peer::Proved)) {
+    cx.client.peer = None;
+    if cx.client.flags.contains(ClientFlags::GATEWAY) {
         return Err(NOT_PROVED);
     }
-    let (name, address, has_password) = (args.bytes()?, printable(args)?, args.int()? != 0);
-    if address.len() > ADDRESS_LEN_MAX {
-        return Err(CmdError::Syntax);
-    }
-    // A login without a password on the gateway must not give access to a node that requires one.
-    let users = cx.users();
-    let Some(user) = users.get(name).filter(|it| it.enabled && (has_password || it.no_password))
-    else {
-        cx.log_failed_auth(args.command(), name);
-        return Err(CmdError::text(
-            "NOPERM The user is missing or disabled on the node that serves this request, or \
-             needs a password only there. Define the same users on all nodes",
-        ));
-    };
-    cx.client.authenticated = true;
-    cx.client.become_user(Arc::clone(user));
-    cx.client.shared.forward_for(&String::from_utf8_lossy(address));
-    cx.client.set(ClientFlags::GATEWAY, true);
+    let login =
+        Login { user: args.bytes()?, address: args.bytes()?, has_password: args.int()? != 0 };
+    cx.client.shared.record_command(args.command().index);
+    login.apply(cx.server, cx.client, cx.now)?;
     cx.out.serve_gateway();
     Ok(Reply::Ok)
 }
+
+/// The client for which a link acts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Login<'a> {
+    pub user: &'a [u8],
+    pub address: &'a [u8],
+    /// The user needs a password on the gateway's node.
+    pub has_password: bool,
+}
+
+impl<'a> Login<'a> {
+    /// The payload of a trunk's OPEN frame: `1` or `0` for the password, the address, a space and
+    /// the user.
+    #[must_use]
+    pub fn encode(self) -> Vec<u8> {
+        [if self.has_password { b"1" } else { b"0" }, self.address, b" ", self.user].concat()
+    }
+
+    #[must_use]
+    pub fn decode(bytes: &'a [u8]) -> Option<Login<'a>> {
+        let (&flag, rest) = bytes.split_first()?;
+        let mut fields = rest.splitn(2, |&byte| byte == b' ');
+        Some(Login { address: fields.next()?, user: fields.next()?, has_password: flag == b'1' })
+    }
+
+    /// Makes a connection that has proved `cluster-secret` a link for this client.
+    ///
+    /// # Errors
+    /// If the address is invalid, or this node does not accept the user.
+    pub fn apply(self, server: &Server, client: &mut Client, now: Millis) -> CmdResult<()> {
+        if self.address.len() > ADDRESS_LEN_MAX || !is_printable_token(self.address) {
+            return Err(CmdError::Syntax);
+        }
+        // A login without a password on the gateway must not give access to a node that requires
+        // one.
+        let users = server.acl.users();
+        let user = users.get(self.user);
+        let Some(user) = user.filter(|it| it.enabled && (self.has_password || it.no_password))
+        else {
+            let log = DenialLog { server, client, context: "toplevel", now };
+            log.add_failed_auth(AS.spec.name, self.user);
+            return Err(CmdError::text(
+                "NOPERM The user is missing or disabled on the node that serves this request, or \
+                 needs a password only there. Define the same users on all nodes",
+            ));
+        };
+        client.authenticated = true;
+        client.become_user(Arc::clone(user));
+        client.shared.forward_for(&String::from_utf8_lossy(self.address));
+        client.set(ClientFlags::GATEWAY, true);
+        Ok(())
+    }
+}
+
+pub const TRUNK: Command = Command::new(
+    CommandSpec {
+        name: "peer|trunk",
+        summary: "Make the connection a trunk, which carries the links of many gateway clients",
+        arity: Arity::Exact(2),
+        ..PROVED
+    },
+    |cx, _| {
+        if cx.client.flags.contains(ClientFlags::GATEWAY) {
+            return Err(NOT_PROVED);
+        }
+        // The session ends, and its driver keeps the socket.
+        cx.client.peer = Some(Box::new(Peer::Trunk));
+        cx.client.set(ClientFlags::CLOSE_AFTER_REPLY, true);
+        Ok(Reply::Ok)
+    },
+);
 
 pub const STATE: Command = Command::new(
     CommandSpec {
@@ -157,16 +221,14 @@ pub const STATE: Command = Command::new(
 );
 
 fn state(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let may_run = |name| permission::may_run_one_of(&[name], cx.client);
-    let db = parse_database(args.bytes()?, cx.databases());
-    let db = db.filter(|&db| db == 0 || db == cx.client.db || may_run("select"));
-    let db = db.ok_or(CmdError::text(
+    // The home session has checked the permissions, perhaps those of an earlier user.
+    let db = parse_database(args.bytes()?, cx.databases()).ok_or(CmdError::text(
         "ERR The node that serves this request does not allow the selected database. Give all \
-         nodes the same users, and the same values of databases and cluster-single-shard",
+         nodes the same values of databases and cluster-single-shard",
     ))?;
     let proto = if args.int()? == 3 { Proto::Resp3 } else { Proto::Resp2 };
-    let no_evict = args.int()? != 0 && may_run("client|no-evict");
-    let no_touch = args.int()? != 0 && may_run("client|no-touch");
+    let no_evict = args.int()? != 0;
+    let no_touch = args.int()? != 0;
     let names = [printable(args)?, printable(args)?, printable(args)?].map(<[u8]>::to_vec);
     cx.client.select(db);
     cx.client.set_proto(proto);
@@ -216,11 +278,38 @@ pub const RESUME: Command = Command::new(
     },
 );
 
-/// Checks that the connection has proved `cluster-secret`, and does not act for a gateway's client
-/// yet.
-pub fn check_proof(cx: &Ctx<'_>) -> CmdResult<()> {
-    cx.client.has_proved_secret().then_some(()).ok_or(NOT_PROVED)
-}
+pub const SCRIPT: Command = Command::new(
+    CommandSpec {
+        name: "peer|script",
+        summary: "Cache a gateway client's script as EVAL would, without running it",
+        complexity: "O(N) where N is the length of the script",
+        arity: Arity::Exact(4),
+        args: &[Arg::string("sha1"), Arg::string("script")],
+        ..INTERNAL
+    },
+    |cx, args| {
+        check_session(cx)?;
+        let known = parse_sha(args.bytes()?).and_then(|sha| cx.server.scripts.find(&sha, cx.now));
+        if known.is_none() {
+            ScriptCache::of(cx).add(args.bytes()?, false, cx.lane, cx.settings)?;
+        }
+        Ok(Reply::Ok)
+    },
+);
+
+pub const ACKS: Command = Command::new(
+    CommandSpec {
+        name: "peer|acks",
+        summary: "Tell a gateway how many replicas have a write when this node answers it",
+        arity: Arity::Exact(2),
+        ..INTERNAL
+    },
+    |cx, _| {
+        check_session(cx)?;
+        cx.out.int(cx.settings.min_replicas_to_ack.into());
+        Ok(Reply::Written)
+    },
+);
 
 fn check_session(cx: &Ctx<'_>) -> CmdResult<()> {
     cx.client.flags.contains(ClientFlags::GATEWAY).then_some(()).ok_or(NOT_PROVED)

@@ -179,7 +179,7 @@ pub const RESTORE_ASKING: Command = Command::new(
         gateway: Some(Route::Refused),
         ..CommandSpec::BASE
     },
-    restore_again,
+    |cx, args| cx.as_migration(|cx| restore_again(cx, args)),
 );
 
 fn restore(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {

@@ -22,7 +22,7 @@ use crate::spec::{Event, Flags};
 use crate::state::clients::pubsub;
 use crate::state::clients::tracking::NO_CLIENT;
 use crate::state::clients::watches::Name;
-use crate::state::{ClientShared, Mail, Server};
+use crate::state::{ClientFlags, ClientShared, Mail, Server};
 
 bitflags! {
     /// The kinds of observers that must be notified of changes.
@@ -80,7 +80,7 @@ impl Observers {
             server.watches.touch(name.db, &name.key);
         }
         if self.contains(Observers::NOTIFIED) {
-            notify(server, settings, name, event);
+            notify(server, settings, name, event, Recipients::All);
         }
         self.contains(Observers::AWAITED) && server.waiters.awaits(name)
     }
@@ -175,6 +175,23 @@ impl Ctx<'_> {
         }
     }
 
+    /// Runs a command that moves keys between nodes.
+    pub fn as_migration<R>(&mut self, run: impl FnOnce(&mut Self) -> R) -> R {
+        self.effects.is_migration = true;
+        let result = run(self);
+        self.report_side_effects();
+        self.effects.is_migration = false;
+        result
+    }
+
+    /// The subscribers that get an event of the running command.
+    pub(super) fn recipients(&self, event: Event) -> Recipients {
+        let is_expiry = event == Event::EXPIRED || event == Event::HASH_EXPIRED;
+        let is_migration = (self.effects.is_migration && !is_expiry)
+            || self.client.flags.contains(ClientFlags::IMPORTS);
+        if is_migration { Recipients::NotGateways } else { Recipients::All }
+    }
+
     /// A key with its database.
     pub(super) fn name_of(&self, key: &Key<'_>) -> Name {
         Name::new(self.db.place(key).db, key.bytes)
@@ -199,12 +216,12 @@ impl Ctx<'_> {
         if self.observers.contains(Observers::TRACKED) {
             self.invalidate(&name.key, by);
         }
-        let mut others = self.observers;
-        if others.contains(Observers::NOTIFIED) && self.effects.deferred_messages.is_some() {
-            others.remove(Observers::NOTIFIED);
+        let others = self.observers.difference(Observers::NOTIFIED);
+        let is_awaited = others.notify(self.server, self.settings, &name, event);
+        if self.observers.contains(Observers::NOTIFIED) {
             self.notify(name.clone(), event);
         }
-        if others.notify(self.server, self.settings, &name, event) {
+        if is_awaited {
             self.effects.ready.add(name);
         }
     }
@@ -376,9 +393,23 @@ fn delivery(
     }
 }
 
+/// The subscribers that get a keyspace event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Recipients {
+    All,
+    /// The key only moves between nodes. For a gateway's clients, it does not change.
+    NotGateways,
+}
+
 /// Publishes an event on its keyspace and keyevent channels.
 #[cold]
-pub(super) fn notify(server: &Server, settings: &Settings, name: &Name, event: Event) {
+pub(super) fn notify(
+    server: &Server,
+    settings: &Settings,
+    name: &Name,
+    event: Event,
+    recipients: Recipients,
+) {
     let classes = settings.notify_keyspace_events;
     if !classes.intersects(event.class) || server.pubsub.is_quiet() {
         return;
@@ -387,7 +418,12 @@ pub(super) fn notify(server: &Server, settings: &Settings, name: &Name, event: E
     let channel = |space: &str, name: &[u8]| {
         Bytes::from([format!("__{space}@{db}__:").as_bytes(), name].concat())
     };
-    let deliver = delivery(server, key, event);
+    let post = delivery(server, key, event);
+    let deliver = move |client: &Arc<ClientShared>, message| {
+        if recipients == Recipients::All || !client.flags().contains(ClientFlags::GATEWAY) {
+            post(client, message);
+        }
+    };
     let (name, key) = (Bytes::from_static(event.name.as_bytes()), Bytes::copy_from_slice(key));
     if classes.contains(EventClass::KEYSPACE) {
         server.pubsub.publish(&channel("keyspace", &key), &name, deliver);

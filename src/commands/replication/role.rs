@@ -134,7 +134,9 @@ fn role(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
     cx.out.array(3);
     cx.out.bulk(b"master");
     cx.out.int(end);
-    let online = || role.replicas.values().filter(|replica| replica.phase == Phase::Online);
+    // A gateway's client must not discover replicas: they would answer its reads with MOVED.
+    let is_shown = !cx.client.flags.contains(ClientFlags::GATEWAY);
+    let online = || role.replicas.values().filter(|it| is_shown && it.phase == Phase::Online);
     cx.out.array(online().count());
     for replica in online() {
         cx.out.array(3);

@@ -12,7 +12,7 @@
 
 use std::sync::Arc;
 
-use super::eval::{digest, parse_sha};
+use super::cache::{digest, parse_sha};
 use super::proof::prove;
 use crate::base::number::parse_i64;
 use crate::base::{Millis, same_bytes};

@@ -1,19 +1,16 @@
 //! EVAL, EVALSHA and their read-only variants.
 
-use std::sync::Arc;
-
-use sha1::{Digest, Sha1};
-
-use super::proof::prove;
+use super::cache::{SHA_DIGITS, ScriptCache, digest, parse_sha};
 use super::run::{Program, ScriptArgs, run};
 use crate::base::same_bytes;
-use crate::commands::{Args, Command, Ctx, Reply};
-use crate::script::header;
-use crate::script::{Interpreter, Script, Sha};
+use crate::commands::gateway::fence;
+use crate::commands::{Args, CallContext, Command, Ctx, Reply};
+use crate::script::{Interpreter, Script};
 use crate::spec::{
     Arg, Arity, Begin, CmdError, CmdResult, CommandSpec, Find, Flags, Group, KeyFlags, KeySpec,
     Plan,
 };
+use crate::state::clients::client::Admission;
 use crate::state::scripting::scripts::{CachedScript, Form};
 
 pub(super) const FLAGS: Flags =
@@ -99,40 +96,6 @@ pub const EVALSHA_RO: Command = Command::new(
 );
 
 const UNKNOWN: CmdError = CmdError::text("NOSCRIPT No matching script. Please use EVAL.");
-const SHA_DIGITS: usize = 40;
-/// A marker for a character that is not a hexadecimal digit.
-const NO_DIGIT: u8 = 16;
-/// The value of each character as a hexadecimal digit.
-const DIGITS: [u8; 256] = {
-    let mut values = [NO_DIGIT; 256];
-    let mut value = 0;
-    while value < 16 {
-        let digit = b"0123456789abcdef"[value];
-        values[digit as usize] = value as u8;
-        values[digit.to_ascii_uppercase() as usize] = value as u8;
-        value += 1;
-    }
-    values
-};
-
-/// The digest of a script's text.
-pub(super) fn digest(text: &[u8]) -> Sha {
-    Sha1::digest(text).into()
-}
-
-/// Parses a SHA-1 digest from 40 hexadecimal digits.
-pub(super) fn parse_sha(text: &[u8]) -> Option<Sha> {
-    let mut sha = Sha::default();
-    if text.len() != SHA_DIGITS {
-        return None;
-    }
-    let mut wrong = 0;
-    for (byte, digits) in sha.iter_mut().zip(text.chunks_exact(2)) {
-        let [high, low] = [digits[0], digits[1]].map(|digit| DIGITS[usize::from(digit)]);
-        (*byte, wrong) = (high << 4 | low & 15, wrong | high | low);
-    }
-    (wrong & NO_DIGIT == 0).then_some(sha)
-}
 
 fn run_text(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResult<Reply> {
     let text = args.bytes()?;
@@ -142,7 +105,7 @@ fn run_text(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResul
     let mut lease = server.scripts.lend(lane, cx.settings.script_memory_max);
     let known = match server.scripts.find(&sha, cx.now) {
         Some(known) => Ok(known),
-        None => compile_and_cache(cx, &mut lease.interpreter, sha, text, false),
+        None => ScriptCache::of(cx).compile(&mut lease.interpreter, sha, text, false),
     };
     let result = known.and_then(|known| {
         run_script(cx, args, &mut lease.interpreter, &known, &script_args, only_reads)
@@ -165,28 +128,17 @@ fn run_known(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResu
         Some((_, known)) => {
             run_script(cx, args, &mut lease.interpreter, known, &script_args, only_reads)
         }
+        // The gateway may have the script. Only gateways that open trunks expect this refusal.
+        None if cx.client.shared.admission == Admission::OnTrunk
+            && cx.within == CallContext::TopLevel =>
+        {
+            fence::refuse(cx, &UNKNOWN);
+            Ok(Reply::Written)
+        }
         None => Err(UNKNOWN),
     };
     server.scripts.take_back(lane, lease);
     result
-}
-
-/// Compiles a new script, and adds it to the script cache if that succeeds.
-pub(super) fn compile_and_cache(
-    cx: &Ctx<'_>,
-    interpreter: &mut Interpreter,
-    sha: Sha,
-    text: &[u8],
-    is_loaded: bool,
-) -> CmdResult<Arc<CachedScript>> {
-    let (flags, start) = header::read(text)?;
-    interpreter.compile(sha, &text[start..])?;
-    let mut script = CachedScript::new(sha, text, flags, start);
-    script.proof = match cx.server.scripts.find(&sha, cx.now) {
-        Some(known) => known.proof.clone(),
-        None => prove(cx.table, script.body()),
-    };
-    Ok(cx.server.scripts.keep(script, is_loaded, cx.now))
 }
 
 /// Runs a cached script.

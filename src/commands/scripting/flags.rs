@@ -4,7 +4,7 @@
 //! shebang, and every function, declares whether it writes. Pauses, redirects and admission checks
 //! use that declaration.
 
-use super::eval::parse_sha;
+use super::cache::parse_sha;
 use crate::commands::Registered;
 use crate::resp::RawRequest;
 use crate::script::header::{self, ScriptFlags};

@@ -3,6 +3,7 @@
 //! A script runs once. It starts with the locks of its declared keys, and locks other slots when it
 //! needs them ([`super::suspension`]). Its [`class`] decides which scripts may run in parallel.
 
+pub mod cache;
 mod class;
 mod eval;
 mod fcall;

@@ -1,6 +1,6 @@
 //! SCRIPT: the script cache, and killing a script that runs too long.
 
-use super::eval::{compile_and_cache, digest, parse_sha};
+use super::cache::{ScriptCache, parse_sha};
 use crate::commands::{Args, Command, Ctx, Reply, help};
 use crate::keyspace::Reservations;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Route};
@@ -42,12 +42,7 @@ pub const SCRIPT_LOAD: Command = Command::new(
 );
 
 fn load(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let text = args.bytes()?;
-    let sha = digest(text);
-    let mut lease = cx.server.scripts.lend(cx.lane, cx.settings.script_memory_max);
-    let known = compile_and_cache(cx, &mut lease.interpreter, sha, text, true);
-    cx.server.scripts.take_back(cx.lane, lease);
-    known?;
+    let sha = ScriptCache::of(cx).add(args.bytes()?, true, cx.lane, cx.settings)?;
     cx.out.bulk(&crate::script::hex_digest(&sha));
     Ok(Reply::Written)
 }

@@ -1,5 +1,6 @@
 //! Settings of the gateway.
 
+use crate::base::Millis;
 use crate::config::Settings;
 
 macro_rules! gateway {
@@ -16,6 +17,20 @@ macro_rules! gateway {
             /// `cluster-node-timeout`, so that it outlasts a failover.
             gateway_timeout: Millis = Millis(30_000), Int(1..=i64::MAX), AtRuntime + OURS + SHARED;
 
+            /// Milliseconds from the start of a shard's outage after which its gateway requests
+            /// fail at once, so that they no longer delay other requests on their connections.
+            /// Zero, or a value above `gateway-timeout`, means `gateway-timeout`.
+            gateway_outage_timeout: Millis = Millis::ZERO, Int(0..=i64::MAX),
+                AtRuntime + OURS + SHARED;
+
+            /// Lets a gateway client's transaction without WATCH have keys of several slots. Each
+            /// slot's commands are atomic, but the whole transaction is not.
+            gateway_split_transactions: bool = false, YesNo, AtRuntime + OURS + SHARED;
+
+            /// Whether the gateway answers CLUSTER as one primary with all slots. With `no` it
+            /// replies as a standalone server does, so that no library takes it for a cluster.
+            gateway_cluster_commands: bool = true, YesNo, AtRuntime + OURS + SHARED;
+
             /// The `host:port` that the gateway gives to cluster clients, such as a load
             /// balancer's. By default it is the local address of the client's connection.
             gateway_announce: Option<Vec<u8>> = None, OptionalText, AtRuntime + OURS;
@@ -28,6 +43,22 @@ impl Settings {
     #[must_use]
     pub fn has_gateway(&self) -> bool {
         self.gateway_port != 0 || self.gateway_tls_port != 0
+    }
+
+    /// The effective value of `gateway-outage-timeout`.
+    #[must_use]
+    pub fn outage_timeout(&self) -> Millis {
+        match self.gateway_outage_timeout {
+            Millis::ZERO => self.gateway_timeout,
+            timeout => timeout.min(self.gateway_timeout),
+        }
+    }
+
+    /// Whether both settings have the same values of `cluster-secret` and its alternate.
+    #[must_use]
+    pub fn has_secrets_of(&self, other: &Settings) -> bool {
+        self.cluster_secret == other.cluster_secret
+            && self.cluster_secret_alternate == other.cluster_secret_alternate
     }
 
     /// The secret that this node proves in PEER LOGIN. If only `cluster-secret-alternate` is set,

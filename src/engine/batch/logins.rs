@@ -6,6 +6,8 @@ use crate::config::Settings;
 use crate::engine::session::Session;
 use crate::engine::worker::Worker;
 use crate::resp::{ProtocolError, RawRequest};
+use crate::state::clients::client::Admission;
+use crate::state::clients::registry::FULL;
 use crate::state::{ClientFlags, Mail};
 
 /// Whether the next request of an unauthenticated connection may run. If not, the connection is
@@ -14,6 +16,11 @@ use crate::state::{ClientFlags, Mail};
 #[cold]
 pub(super) fn may_continue(session: &mut Session, worker: &mut Worker) -> bool {
     let Session { client, requests, out, .. } = session;
+    if client.shared.admission == Admission::Reserved && !is_from_node(requests.first()) {
+        out.raw(FULL);
+        client.set(ClientFlags::CLOSE_AFTER_REPLY, true);
+        return false;
+    }
     if client.has_proved_secret() {
         return true;
     }
@@ -35,6 +42,12 @@ pub(super) fn may_continue(session: &mut Session, worker: &mut Worker) -> bool {
     }
     client.set(ClientFlags::CLOSE_AFTER_REPLY, true);
     false
+}
+
+/// Whether a request is one that nodes send for themselves, not for a client.
+fn is_from_node(request: RawRequest<'_>) -> bool {
+    let is = |at, name: &[u8]| request.get(at).is_some_and(|arg| arg.eq_ignore_ascii_case(name));
+    is(0, b"peer") && !is(1, b"as")
 }
 
 /// Checks a request against the size limits for unauthenticated clients.

@@ -58,3 +58,35 @@ fn unauthenticated_client_that_reads_no_replies_is_closed() {
     let stats = &local.server.stats;
     assert_eq!(stats.client_output_buffer_limit_disconnections.load(Ordering::Relaxed), 1);
 }
+
+#[test]
+fn no_request_without_a_login_takes_the_exclusive_lock() {
+    let mut local = local();
+    let server = std::sync::Arc::clone(&local.server);
+    // A request that needs the exclusive lock would wait for this lane forever.
+    let lane = server.keyspace.keyspace_lock().enter(1, false);
+    let (done, finished) = std::sync::mpsc::channel();
+    let commands = crate::commands::Table::get().all();
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            for command in commands.iter().filter(|it| it.subcommands.is_empty()) {
+                let mut args: Vec<&str> = command.spec.name.split('|').collect();
+                while !command.spec.arity.accepts(args.len()) {
+                    args.push("0");
+                }
+                local.another(0).feed(&encode_command(&args));
+                done.send(command.spec.name).expect("the test waits");
+            }
+            assert_eq!(sent(&mut local, &["GET k"]), ["-NOAUTH Authentication required."]);
+        });
+        let mut last = "none";
+        let stall = loop {
+            match finished.recv_timeout(std::time::Duration::from_secs(60)) {
+                Ok(name) => last = name,
+                Err(error) => break error,
+            }
+        };
+        drop(lane);
+        assert_eq!(stall, std::sync::mpsc::RecvTimeoutError::Disconnected, "the one after {last}");
+    });
+}

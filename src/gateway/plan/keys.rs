@@ -6,7 +6,8 @@ use super::{Call, Planned, Planner};
 use crate::base::Slot;
 use crate::commands::admission;
 use crate::commands::gateway::CROSS_SLOT;
-use crate::gateway::round::{Kind, Payload, Reply, Target};
+use crate::gateway::reply::Reply;
+use crate::gateway::round::{Kind, Payload, Target};
 use crate::resp::encode_command;
 use crate::spec::{CmdError, CmdResult, Merge};
 
@@ -30,37 +31,40 @@ impl Planner<'_, '_> {
 
     /// Plans one part for each slot of a request whose arguments are keys, or keys with values.
     pub(super) fn split(&mut self, call: &Call<'_>, merge: Merge) -> CmdResult<Planned> {
+        let Pieces { by_slot, reply } = Pieces::of(call, merge)?;
+        let parts = by_slot
+            .iter()
+            .map(|(slot, args)| (Target::Slot(*slot), Payload::Encoded(encode_command(args))));
+        Ok(self.add((Kind::Slots, call.command.flags), reply, parts))
+    }
+}
+
+/// A request that is split into one request for each slot.
+pub(super) struct Pieces<'r> {
+    /// The slots in the order of their first keys, each with the arguments of its request.
+    pub by_slot: Vec<(Slot, Vec<&'r [u8]>)>,
+    pub reply: Reply,
+}
+
+impl<'r> Pieces<'r> {
+    pub fn of(call: &Call<'r>, merge: Merge) -> CmdResult<Pieces<'r>> {
         let Call { command, request, .. } = *call;
         let step = usize::from(command.key_range.ok_or(CROSS_SLOT)?.2);
         if !(request.len() - 1).is_multiple_of(step) {
             return Err(CmdError::WrongArity { command: command.spec.name });
         }
-        let (mut indexes, mut parts, mut order) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let (mut indexes, mut by_slot, mut order) = (BTreeMap::new(), Vec::new(), Vec::new());
         for at in (1..request.len()).step_by(step) {
             let slot = Slot::of(request.arg(at));
             let index = *indexes.entry(slot).or_insert_with(|| {
-                parts.push((slot, vec![request.arg(0)]));
-                parts.len() - 1
+                by_slot.push((slot, vec![request.arg(0)]));
+                by_slot.len() - 1
             });
-            parts[index].1.extend(request.part(at..at + step).args());
+            by_slot[index].1.extend(request.part(at..at + step).args());
             order.push(index);
         }
         let reply =
             if merge == Merge::Elements { Reply::ByKey(order) } else { Reply::Merged(merge) };
-        let parts = parts
-            .iter()
-            .map(|(slot, args)| (Target::Slot(*slot), Payload::Encoded(encode_command(args), 1)));
-        Ok(self.add((Kind::Slots, command.flags), reply, parts))
-    }
-}
-
-/// Combines a transaction's slot so far with the slot of its next request.
-///
-/// # Errors
-/// CROSSSLOT.
-pub(super) fn join(known: Option<Slot>, next: Option<Slot>) -> CmdResult<Option<Slot>> {
-    match (known, next) {
-        (Some(known), Some(next)) if known != next => Err(CROSS_SLOT),
-        _ => Ok(known.or(next)),
+        Ok(Pieces { by_slot, reply })
     }
 }

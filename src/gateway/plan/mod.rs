@@ -3,15 +3,21 @@
 //! Whether a request is allowed depends on `cluster-single-shard`, and never on the layout.
 
 mod keys;
+mod scripts;
 mod transaction;
+mod watch;
 
-use self::transaction::{Transaction, Watch};
+use self::transaction::Transaction;
+use self::watch::Watch;
 use super::link::Remote;
 use super::pushes::may_match_events;
-use super::round::{Kind, Payload, Reply, Round, Target, Tracking, Traits};
+use super::reply::Reply;
+use super::round::{Kind, Payload, Round, Target, Tracking, Traits};
 use super::{Context, Layout};
+use crate::base::number::parse_i64;
 use crate::base::{NodeId, Slot};
 use crate::commands::admission::{self, Latest};
+use crate::commands::gateway::fence::USES_DATA;
 use crate::commands::gateway::{not_offered, scan::Cursor};
 use crate::commands::scan::read_cursor;
 use crate::commands::{Registered, permission};
@@ -25,7 +31,7 @@ const NO_REDIRECT: CmdError = CmdError::text(
 );
 
 /// The state of a connection that the gateway keeps itself, instead of a node. RESET clears all of
-/// it except `has_lost_writes`.
+/// it except `closed_acks`.
 #[derive(Debug, Default)]
 pub(super) struct Modes {
     transaction: Option<Box<Transaction>>,
@@ -36,8 +42,9 @@ pub(super) struct Modes {
     /// The client has made a subscription that can match keyspace events. Cleared when it has no
     /// subscriptions left.
     pub wants_events: bool,
-    /// A link that has carried a write has closed since the last WAIT.
-    pub has_lost_writes: bool,
+    /// If links with writes have closed since the last WAIT, the number of replicas that are known
+    /// to have those writes.
+    pub closed_acks: Option<u32>,
 }
 
 /// The result of planning a request.
@@ -116,19 +123,29 @@ impl<'p> Planner<'p, '_> {
             Some(_) => Kind::Slots,
             None => Kind::First,
         };
+        if call.command.spec.group == Group::Scripting {
+            return Ok(self.call_script(call, kind, owner_of(slot)));
+        }
         Ok(self.relay(call, kind, owner_of(slot)))
     }
 
     #[inline(never)]
     fn route_without_keys(&mut self, call: &Call<'_>) -> CmdResult<Planned> {
+        let spec = call.command.spec;
+        if spec.group == Group::Cluster && !self.cx.settings.gateway_cluster_commands {
+            return Err(CmdError::ClusterDisabled);
+        }
         Ok(match call.command.route {
             Route::Refused if call.command.flags.contains(Flags::SHARES) => {
                 self.relay(call, Kind::Barrier, Target::Home)
             }
             Route::Refused => return Err(not_offered(call.command)),
+            Route::AllShards(merge) if spec.container() == "script" => {
+                self.manage_scripts(call, merge)
+            }
             Route::AllShards(merge) if self.is_sharded() => {
                 // Start at a random shard, because RANDOMKEY returns the first non-nil reply.
-                let mut shards = self.shards();
+                let mut shards = shards(&self.layout.primaries);
                 let start = self.cx.rng.index(shards.len());
                 shards.rotate_left(start);
                 self.fan_out(call, Kind::Barrier, Reply::Merged(merge), shards)
@@ -141,11 +158,14 @@ impl<'p> Planner<'p, '_> {
                 None => self.relay(call, Kind::Home, Target::Home),
             },
             Route::Home => self.relay(call, Kind::Home, Target::Home),
+            Route::Session if self.selects_missing_database(call) => {
+                self.relay(call, Kind::RefusedSelect, Target::Home)
+            }
             Route::Session => self.relay(call, Kind::Session, Target::Home),
             Route::Reset => self.relay(call, Kind::Reset, Target::Home),
             Route::Ignored => self.reply(OK),
             Route::Info => {
-                let primaries = self.layout.primaries.iter().map(|it| Target::Node(it.0));
+                let primaries = self.layout.primaries.iter().map(|it| Target::Optional(it.0));
                 self.fan_out(call, Kind::Info, Reply::Info, primaries.chain([Target::Home]))
             }
             Route::Scan => {
@@ -153,8 +173,8 @@ impl<'p> Planner<'p, '_> {
                 self.relay(call, Kind::Barrier, Target::Slot(cursor.slot))
             }
             Route::Wait => self.wait(call),
-            Route::Multi => self.multi(call),
-            Route::Exec => self.exec(call),
+            Route::Multi => self.multi(),
+            Route::Exec => self.exec(),
             Route::Discard => self.discard(),
             Route::Watch => self.watch(call)?,
             Route::Unwatch => self.unwatch(),
@@ -163,6 +183,12 @@ impl<'p> Planner<'p, '_> {
             Route::Tracking => self.tracking(call)?,
             Route::Caching => self.caching(call),
         })
+    }
+
+    fn selects_missing_database(&self, call: &Call<'_>) -> bool {
+        call.command.flags.contains(Flags::SELECTS)
+            && self.is_sharded()
+            && call.request.get(1).and_then(parse_i64).is_some_and(|db| db != 0)
     }
 
     #[inline(always)]
@@ -175,9 +201,12 @@ impl<'p> Planner<'p, '_> {
         if !self.round.admits(kind) {
             return Planned::Later;
         }
-        let may_write = flags.contains(Flags::WRITE)
-            || flags.contains(Flags::MAY_REPLICATE | Flags::NO_MANDATORY_KEYS);
-        self.round.add(reply, Traits { may_write, is_caching: self.modes.is_caching }, parts);
+        let traits = Traits {
+            may_write: may_write(flags),
+            uses_data: flags.intersects(USES_DATA),
+            is_caching: self.modes.is_caching,
+        };
+        self.round.add(reply, traits, parts);
         Planned::Added
     }
 
@@ -227,15 +256,9 @@ impl<'p> Planner<'p, '_> {
         self.fail(&error)
     }
 
-    /// A target for each shard. If no primary has slots, the only target is `Target::First`, so the
-    /// request waits until there is such a primary.
-    fn shards(&self) -> Vec<Target> {
-        or_first(self.layout.primaries.iter().map(|&(id, slot)| Target::Shard(id, slot)).collect())
-    }
-
     fn wait(&mut self, call: &Call<'_>) -> Planned {
         let nodes = or_first((self.nodes_with)(|it| it.has_written));
-        self.fan_out(call, Kind::Wait, Reply::Wait { is_lost: self.modes.has_lost_writes }, nodes)
+        self.fan_out(call, Kind::Wait, Reply::Wait { closed_acks: self.modes.closed_acks }, nodes)
     }
 
     fn subscribe(&mut self, call: &Call<'_>) -> CmdResult<Planned> {
@@ -246,8 +269,8 @@ impl<'p> Planner<'p, '_> {
         events.extend(request.args().skip(1).filter(|name| may_match_events(name, is_pattern)));
         let wants_events = events.len() > 1 && self.is_sharded() && !command.has_keys;
         if wants_events {
-            let others = self.shards().into_iter().skip(1);
-            parts.extend(others.map(|it| (it, Payload::Encoded(encode_command(&events), 1))));
+            let others = shards(&self.layout.live).into_iter().skip(1);
+            parts.extend(others.map(|it| (it, Payload::Encoded(encode_command(&events)))));
         }
         let planned = self.add((Kind::Subscribe, command.flags), Reply::Merged(Merge::Any), parts);
         self.modes.wants_events |= wants_events && planned == Planned::Added;
@@ -278,7 +301,7 @@ impl<'p> Planner<'p, '_> {
         }
         let is_on = call.request.arg(2).eq_ignore_ascii_case(b"on");
         let kind = Kind::Tracking(if is_on { mode } else { Tracking::Off });
-        Ok(self.fan_out(call, kind, Reply::Merged(Merge::Any), self.shards()))
+        Ok(self.fan_out(call, kind, Reply::Merged(Merge::Any), shards(&self.layout.live)))
     }
 
     fn caching(&mut self, call: &Call<'_>) -> Planned {
@@ -295,13 +318,19 @@ impl<'p> Planner<'p, '_> {
 
 impl Modes {
     pub fn reset(&mut self) {
-        *self = Modes { has_lost_writes: self.has_lost_writes, ..Modes::default() };
+        *self = Modes { closed_acks: self.closed_acks, ..Modes::default() };
     }
+}
 
-    /// Whether this node has the client's watched keys.
-    pub fn watches_on(&self, node: NodeId) -> bool {
-        self.watch.is_some_and(|watch| watch.is_on(node))
-    }
+#[inline]
+fn may_write(flags: Flags) -> bool {
+    flags.contains(Flags::WRITE) || flags.contains(Flags::MAY_REPLICATE | Flags::NO_MANDATORY_KEYS)
+}
+
+/// A target for each of these primaries. If there is none, the only target is `Target::First`, so
+/// the request waits until a primary has slots.
+fn shards(primaries: &[(NodeId, Slot)]) -> Vec<Target> {
+    or_first(primaries.iter().map(|&(id, slot)| Target::Shard(id, slot)).collect())
 }
 
 #[inline]

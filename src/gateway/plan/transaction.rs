@@ -1,110 +1,212 @@
 //! Transactions. The gateway queues the commands itself and sends them all at EXEC, so that it can
 //! retry the whole transaction on another node.
+//!
+//! With `gateway-split-transactions`, each slot's commands form a *block* of their own. Blocks are
+//! never grouped by node, or what is atomic would change with the next rebalancing.
 
-use super::keys::join;
-use super::{Call, Modes, OK, Planned, Planner, owner_of};
-use crate::base::{NodeId, Slot};
-use crate::commands::gateway::check_nested;
-use crate::gateway::round::{Kind, Payload, Reply, Target};
-use crate::resp::Encoder;
-use crate::spec::{CmdError, CmdResult, Flags, Route};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::keys::Pieces;
+use super::{Call, Modes, OK, Planned, Planner, may_write, owner_of};
+use crate::base::Slot;
+use crate::commands::gateway::{CROSS_SLOT, check_nested, is_script_flush};
+use crate::gateway::reply::{Element, Reply, SplitElement};
+use crate::gateway::round::{Block, Kind, Payload, Target};
+use crate::spec::{CmdError, CmdResult, Flags, Group, Route};
+
+const NOT_SPLIT: CmdError = CmdError::text(
+    "CROSSSLOT Keys in request don't hash to the same slot. Give them the same {hash tag}, or use \
+     a cluster with cluster-single-shard yes. If the transaction need not be atomic across slots, \
+     set gateway-split-transactions yes",
+);
+const INDIVISIBLE: CmdError = CmdError::text(
+    "CROSSSLOT Keys in request don't hash to the same slot. A transaction is not split if it \
+     follows WATCH, publishes, or has a command without keys. Give the keys the same {hash tag}",
+);
 
 /// The requests since MULTI.
 #[derive(Debug)]
 pub(super) struct Transaction {
-    encoded: Encoder,
-    count: usize,
-    slot: Option<Slot>,
+    /// At least one block. Commands without keys are in the first.
+    blocks: Vec<Block>,
+    /// The index of each slot's block.
+    by_slot: BTreeMap<Slot, usize>,
+    /// The source of each command's element in the reply.
+    elements: Vec<Element>,
+    /// The approximate memory of all of the above.
+    bytes: usize,
     /// The flags of all commands together.
     flags: Flags,
+    /// The transaction must have one block. A message, for example, could otherwise overtake the
+    /// writes that it announces.
+    is_indivisible: bool,
+    flushes_scripts: bool,
     has_failed: bool,
 }
 
-/// The client's watched keys.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::gateway) struct Watch {
-    slot: Option<Slot>,
-    /// The node that watches all of these keys. If there is none, EXEC replies nil.
-    node: Option<NodeId>,
-}
+impl Transaction {
+    fn new() -> Transaction {
+        let mut transaction = Transaction {
+            blocks: Vec::with_capacity(1),
+            by_slot: BTreeMap::new(),
+            elements: Vec::new(),
+            bytes: 0,
+            flags: Flags::empty(),
+            is_indivisible: false,
+            flushes_scripts: false,
+            has_failed: false,
+        };
+        transaction.begin_block();
+        transaction
+    }
 
-impl Watch {
-    pub(super) fn is_on(self, node: NodeId) -> bool {
-        self.node == Some(node)
+    fn begin_block(&mut self) {
+        self.blocks.push(Block::default());
+        self.bytes += size_of::<Block>();
+        self.append(self.blocks.len() - 1, [&b"MULTI"[..]].into_iter());
+    }
+
+    /// The index of the block for a slot. The first slot shares the block of commands without keys.
+    fn block_of(&mut self, slot: Option<Slot>) -> usize {
+        let Some(slot) = slot else { return 0 };
+        let next = self.by_slot.len();
+        let index = *self.by_slot.entry(slot).or_insert(next);
+        if index == self.blocks.len() {
+            self.begin_block();
+        }
+        index
+    }
+
+    fn append<'a>(&mut self, index: usize, args: impl ExactSizeIterator<Item = &'a [u8]>) {
+        let block = &mut self.blocks[index];
+        let before = block.encoded.len();
+        block.encoded.request(args);
+        block.count += 1;
+        self.bytes += block.encoded.len() - before + size_of::<Element>();
+    }
+
+    fn add_whole(&mut self, call: &Call<'_>, slot: Option<Slot>) -> &mut Block {
+        let index = self.block_of(slot);
+        self.append(index, call.request.args());
+        self.elements.push(Element::Whole(index));
+        self.is_indivisible |= slot.is_none() || call.command.flags.contains(Flags::PUBSUB);
+        &mut self.blocks[index]
+    }
+
+    fn add_pieces(&mut self, pieces: Pieces<'_>, flags: Flags) {
+        let mut parts = Vec::with_capacity(pieces.by_slot.len());
+        for (slot, args) in pieces.by_slot {
+            let index = self.block_of(Some(slot));
+            self.append(index, args.into_iter());
+            parts.push(index);
+        }
+        let split = SplitElement { parts, reply: pieces.reply, may_write: may_write(flags) };
+        self.elements.push(Element::Split(Box::new(split)));
+    }
+
+    fn is_split(&self) -> bool {
+        self.blocks.len() > 1
+    }
+
+    /// The rule for the reply, and each block with its slot.
+    fn finish(mut self) -> (Reply, impl Iterator<Item = (Option<Slot>, Payload)>) {
+        let mut slots = vec![None; self.blocks.len()];
+        for (&slot, &index) in &self.by_slot {
+            slots[index] = Some(slot);
+        }
+        (0..self.blocks.len()).for_each(|index| self.append(index, [&b"EXEC"[..]].into_iter()));
+        let reply =
+            if self.is_split() { Reply::Transaction(self.elements) } else { Reply::Relayed };
+        let payloads = self.blocks.into_iter().map(|block| Payload::Transaction(Box::new(block)));
+        (reply, slots.into_iter().zip(payloads))
     }
 }
 
 impl Modes {
-    /// Records that a node has run WATCH for this target.
-    pub fn add_watch(&mut self, target: Target, node: NodeId) {
-        let slot = if let Target::Slot(slot) = target { Some(slot) } else { None };
-        let watch = self.watch.get_or_insert(Watch { slot, node: Some(node) });
-        watch.node.take_if(|known| *known != node);
-    }
-
-    /// Records that a node no longer watches keys for the client.
-    pub fn lose_watch(&mut self, node: NodeId) {
-        if let Some(watch) = &mut self.watch {
-            watch.node.take_if(|known| *known == node);
-        }
-    }
-
     pub fn queued_bytes(&self) -> usize {
-        self.transaction.as_ref().map_or(0, |it| it.encoded.heap_bytes())
+        self.transaction.as_ref().map_or(0, |it| it.bytes)
     }
 }
 
 impl Planner<'_, '_> {
-    pub(super) fn multi(&mut self, call: &Call<'_>) -> Planned {
+    pub(super) fn multi(&mut self) -> Planned {
         if self.modes.transaction.is_some() {
             return self.fail(&CmdError::text("ERR MULTI calls can not be nested"));
         }
-        let (mut encoded, slot) = (Encoder::default(), self.modes.watch.and_then(|it| it.slot));
-        encoded.request(call.request.args());
-        let transaction =
-            Transaction { encoded, count: 1, slot, flags: Flags::empty(), has_failed: false };
-        self.modes.transaction = Some(Box::new(transaction));
+        let mut transaction = Box::new(Transaction::new());
+        if let Some(watch) = self.modes.watch {
+            transaction.block_of(watch.slot);
+            transaction.is_indivisible = true;
+        }
+        self.modes.transaction = Some(transaction);
         self.reply(OK)
     }
 
     #[inline(never)]
     pub(super) fn queue(&mut self, call: &Call<'_>) -> CmdResult<Planned> {
-        check_nested(call.command, self.is_sharded())?;
-        let slot = self.slot_of(call)?;
+        let (command, may_split) = (call.command, self.cx.settings.gateway_split_transactions);
+        check_nested(command, self.is_sharded())?;
+        let (slot, pieces) = match (self.slot_of(call), command.route) {
+            (Err(_), Route::Split(merge)) if may_split => (None, Some(Pieces::of(call, merge)?)),
+            (Err(_), Route::Split(_)) if !self.is_indivisible() => return Err(NOT_SPLIT),
+            (slot, _) => (slot?, None),
+        };
+        let is_scripting = command.spec.group == Group::Scripting;
+        let script = is_scripting.then(|| self.note_script(call)).flatten();
         if let Some(transaction) = self.modes.transaction.as_mut().filter(|it| !it.has_failed) {
-            transaction.slot = join(transaction.slot, slot)?;
-            transaction.encoded.request(call.request.args());
-            transaction.count += 1;
-            transaction.flags |= call.command.flags;
-            if transaction.encoded.len() as u64 > self.cx.settings.client_query_buffer_limit {
+            if let Some(pieces) = pieces {
+                transaction.add_pieces(pieces, command.flags);
+            } else {
+                let scripts = &mut transaction.add_whole(call, slot).scripts;
+                let script = script.filter(|it| !scripts.iter().any(|old| Arc::ptr_eq(old, it)));
+                scripts.extend(script);
+            }
+            transaction.flags |= command.flags;
+            transaction.flushes_scripts |= is_script_flush(command);
+            match (transaction.is_split(), transaction.is_indivisible, may_split) {
+                (true, true, true) => return Err(INDIVISIBLE),
+                (true, true, false) => return Err(CROSS_SLOT),
+                (true, false, false) => return Err(NOT_SPLIT),
+                (true, false, true) | (false, ..) => {}
+            }
+            if transaction.bytes as u64 > self.cx.settings.client_query_buffer_limit {
                 return Ok(Planned::Fatal);
             }
         }
         Ok(self.reply(b"+QUEUED\r\n"))
     }
 
-    pub(super) fn exec(&mut self, call: &Call<'_>) -> Planned {
-        let Some(mut transaction) = self.modes.transaction.take() else {
+    fn is_indivisible(&self) -> bool {
+        self.modes.transaction.as_ref().is_some_and(|it| it.is_indivisible)
+    }
+
+    pub(super) fn exec(&mut self) -> Planned {
+        let Some(transaction) = self.modes.transaction.take() else {
             return self.fail(&CmdError::text("ERR EXEC without MULTI"));
         };
         if transaction.has_failed {
             self.modes.watch = None;
             return self.fail(&CmdError::ExecAbort);
         }
-        let owner = Some(owner_of(transaction.slot));
-        let (kind, target) = match (self.modes.watch, transaction.slot) {
-            (Some(watch), _) => (Kind::WatchedExec, watch.node.map(Target::Node)),
-            (None, None) => (Kind::First, owner),
-            _ if transaction.flags.contains(Flags::PUBSUB) => (Kind::Barrier, owner),
-            _ => (Kind::Slots, owner),
+        let (watch, flags) = (self.modes.watch, transaction.flags);
+        let kind = match watch {
+            Some(_) => Kind::WatchedExec,
+            None if transaction.flushes_scripts => Kind::Barrier,
+            None if transaction.by_slot.is_empty() => Kind::First,
+            None if flags.contains(Flags::PUBSUB) => Kind::Barrier,
+            None => Kind::Slots,
         };
         if !self.round.admits(kind) {
             self.modes.transaction = Some(transaction);
             return Planned::Later;
         }
-        transaction.encoded.request(call.request.args());
-        let payload = Payload::Encoded(transaction.encoded.into_bytes(), transaction.count + 1);
-        self.add((kind, transaction.flags), Reply::Relayed, target.map(|target| (target, payload)))
+        let flushes =
+            if transaction.flushes_scripts { self.flushes_of_other_nodes() } else { Vec::new() };
+        let target = |slot| watch.map_or(Some(owner_of(slot)), |it| it.node.map(Target::Node));
+        let (reply, blocks) = transaction.finish();
+        let parts = blocks.filter_map(|(slot, payload)| Some((target(slot)?, payload)));
+        self.add((kind, flags), reply, parts.chain(flushes))
     }
 
     pub(super) fn discard(&mut self) -> Planned {
@@ -112,20 +214,6 @@ impl Planner<'_, '_> {
             Some(_) => self.unwatch(),
             None => self.fail(&CmdError::text("ERR DISCARD without MULTI")),
         }
-    }
-
-    pub(super) fn watch(&mut self, call: &Call<'_>) -> CmdResult<Planned> {
-        if self.modes.transaction.is_some() {
-            return Ok(self.fail(&CmdError::text("ERR WATCH inside MULTI is not allowed")));
-        }
-        let slot = join(self.modes.watch.and_then(|it| it.slot), self.slot_of(call)?)?;
-        Ok(self.relay(call, Kind::Watch, owner_of(slot)))
-    }
-
-    /// Forgets the watched keys. Their node gets the UNWATCH together with its next request.
-    pub(super) fn unwatch(&mut self) -> Planned {
-        self.modes.watch = None;
-        self.reply(OK)
     }
 
     /// Fails the open transaction because a request was rejected. Returns that request's error.

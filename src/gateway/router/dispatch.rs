@@ -1,35 +1,58 @@
-//! One attempt: the choice of a node for each unsent part.
+//! Attempts: the choice of a node for each unsent part, and the end of waiting for a node.
 //!
 //! All parts of an attempt use one layout, so the parts of a slot share a link. They stay in order
 //! because a node that refuses one part also refuses all later ones, until PEER RESUME.
 
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+
 use super::{Closure, HOME, Router};
 use crate::base::{Millis, NodeId};
+use crate::cluster::view::ViewNode;
 use crate::gateway::Context;
 use crate::gateway::link::{Hints, Link};
-use crate::gateway::retry::{Redirect, Refusal};
-use crate::gateway::round::{Kind, State, Target, Tracking};
+use crate::gateway::retry::{Cause, Decision, Redirect, Refusal, Retry, Situation};
+use crate::gateway::round::{Kind, State, Target, Tracking, least};
+use crate::resp::Encoder;
+use crate::script::Sha;
+
+/// The longest wait for an optional part.
+const OPTIONAL_WAIT: Millis = Millis(500);
+
+/// The scripts that an attempt has sent, each with the index of its link.
+type Supplied = BTreeSet<(usize, Sha)>;
 
 impl<T: Default> Router<T> {
-    /// Sends up to `count` parts. The redirect applies to the first.
+    /// Sends up to `count` unsent parts from a range. The redirect applies to the first.
     pub(super) fn dispatch(
         &mut self,
         cx: &mut Context<'_>,
+        mut range: Range<usize>,
         count: usize,
         mut redirect: Option<Redirect>,
     ) {
-        debug_assert_eq!(self.round.in_flight(), 0, "an attempt waits for the previous one");
-        let mut from = 0;
+        self.attempt_version = self.layout.slots_version;
+        let mut supplied = Supplied::new();
         for _ in 0..count {
-            let Some(index) = self.round.next_unsent(from) else { return };
-            from = index + 1;
+            let Some(index) = self.round.next_unsent(range.clone()) else { return };
+            range.start = index + 1;
             let target = self.round.parts[index].target;
             let redirect =
                 redirect.take().filter(|_| matches!(target, Target::Slot(_) | Target::First));
-            match self.resolve(redirect.map_or(target, |it| Target::Node(it.node))) {
-                Ok(node) if self.is_covered(target, node) => self.round.set(index, State::Skipped),
-                Ok(node) => self.send(cx, index, node, redirect.is_some_and(|it| it.is_ask)),
-                Err(reason) => self.refuse(index, || Refusal::local(reason)),
+            let node = self.node_of(redirect.map_or(target, |it| Target::Node(it.node)));
+            match node.filter(|node| !node.is_suspected).map(|node| node.id) {
+                Some(node) if self.is_skipped(target, node) => {
+                    self.round.set(index, State::Skipped);
+                }
+                Some(node) => {
+                    let is_asking = redirect.is_some_and(|it| it.is_ask);
+                    self.send(cx, (index, node), is_asking, &mut supplied);
+                }
+                None => {
+                    let refusal = unavailable(node, redirect.is_some());
+                    self.refuse(index, || refusal);
+                }
             }
             if self.closure.is_some() {
                 return;
@@ -37,48 +60,62 @@ impl<T: Default> Router<T> {
         }
     }
 
-    /// The node of a target, or the reason why none is available.
+    /// The node that a target means now.
     #[inline]
-    fn resolve(&self, target: Target) -> Result<NodeId, String> {
+    fn node_of(&self, target: Target) -> Option<&ViewNode> {
         let layout = &self.layout;
-        let node = match target {
-            Target::Home => return Ok(self.links[HOME].node),
+        match target {
+            Target::Home => Some(layout.view.node(layout.view.me)),
             Target::First => layout.first(),
             Target::Shard(id, _) if layout.is_primary(id) => layout.node(id),
             Target::Slot(slot) | Target::Shard(_, slot) => layout.owner(slot),
-            Target::Node(id) => layout.node(id),
-        };
-        match node {
-            Some(node) if !node.failed => Ok(node.id),
-            Some(node) => Err(format!("{}:{} is marked FAIL", node.ip, node.client_port(false))),
-            None => Err("no known node serves the slot".to_owned()),
+            Target::Node(id) | Target::Optional(id) => layout.node(id),
         }
     }
 
-    /// Whether a shard's part can be skipped, because its target now resolves to another primary,
-    /// which already has its own part of the same request.
     #[inline]
-    fn is_covered(&self, target: Target, node: NodeId) -> bool {
-        let has_part = |target| matches!(target, Target::Shard(id, _) if id == node);
-        matches!(target, Target::Shard(id, _) if id != node)
-            && self.round.parts.iter().any(|part| has_part(part.target))
+    fn is_skipped(&self, target: Target, node: NodeId) -> bool {
+        let is_for_node = |target| matches!(target, Target::Shard(id, _) if id == node);
+        match target {
+            // The target now means another primary, which has its own part of the same request.
+            Target::Shard(id, _) if id != node => {
+                self.round.parts.iter().any(|part| is_for_node(part.target))
+            }
+            Target::Optional(_) => self.links.iter().any(|it| it.node == node && it.is_late()),
+            _ => false,
+        }
     }
 
     #[inline]
-    fn send(&mut self, cx: &mut Context<'_>, index: usize, node: NodeId, is_asking: bool) {
+    fn send(
+        &mut self,
+        cx: &mut Context<'_>,
+        (index, node): (usize, NodeId),
+        is_asking: bool,
+        supplied: &mut Supplied,
+    ) {
         let at = self.links.iter().position(|link| link.node == node).unwrap_or_else(|| {
             self.links.reserve_exact(1);
-            self.links.push(Link::new(node));
+            self.links.push(Link::new(node, cx.now));
             self.links.len() - 1
         });
         let (link, part) = (&mut self.links[at], &self.round.parts[index]);
-        let needs_tracking = self.modes.tracking != Tracking::Off && part.target != Target::Home;
-        if needs_tracking && !link.remote.tracks && !matches!(part.target, Target::Shard(..)) {
+        let needs_tracking = self.modes.tracking != Tracking::Off
+            && !matches!(part.target, Target::Home | Target::Shard(..) | Target::Optional(_));
+        if needs_tracking && !link.remote.tracks {
             return self.close(Closure::PrimaryChanged);
         }
         link.out.borrow(cx.buffers);
         if at != HOME {
             link.update_state(cx.client, self.state_version);
+            for script in part.payload.scripts() {
+                if supplied.insert((at, script.sha)) {
+                    link.supply(script);
+                }
+            }
+        }
+        if part.traits.may_write {
+            link.before_write(cx.settings.min_replicas_to_ack, at == HOME);
         }
         let reports_wait = self.retry.is_some() && self.round.is_full();
         let hints = Hints {
@@ -99,13 +136,15 @@ impl<T: Default> Router<T> {
     #[cold]
     pub(super) fn refuse(&mut self, index: usize, refusal: impl FnOnce() -> Refusal) {
         match (self.round.parts[index].target, self.round.kind) {
-            (Target::Node(_), Some(Kind::Info | Kind::WatchedExec)) => {
+            (Target::Optional(_), _) | (Target::Node(_), Some(Kind::WatchedExec)) => {
                 return self.round.set(index, State::Skipped);
             }
-            // The writes on this node cannot be confirmed, so WAIT reports zero. It still runs on
-            // the first primary, which provides the reply's format and blocks as WAIT would.
-            (Target::Node(_), Some(Kind::Wait)) => {
-                self.round.lose_writes();
+            // This node can no longer count the replicas of its writes. WAIT still runs on the
+            // first primary, which provides the reply's format and blocks as WAIT would.
+            (Target::Node(node), Some(Kind::Wait)) => {
+                let link = self.links.iter().find(|link| link.node == node);
+                let acks = link.and_then(|link| link.remote.acks_after_close());
+                self.round.limit_wait(least(acks, self.modes.closed_acks).unwrap_or(0));
                 self.round.parts[index].target = Target::First;
             }
             // This node holds the client's subscriptions, so no other node can run the request.
@@ -113,6 +152,101 @@ impl<T: Default> Router<T> {
             _ => {}
         }
         self.round.set(index, State::Unsent);
-        self.retry.get_or_insert_default().record(index, refusal);
+        let began = self.round.began;
+        self.retry.get_or_insert_with(|| Box::new(Retry::new(began))).record(index, refusal);
     }
+
+    /// Makes the next attempt for a stalled round, unless it must pause. Returns whether it acted.
+    ///
+    /// While later requests are in flight, only the oldest one is retried. It cannot wait for them,
+    /// because their links may not be read before it is answered. It does not overtake them either,
+    /// and those of its slot are behind the fence.
+    #[cold]
+    pub(super) fn retry(&mut self, cx: &mut Context<'_>) -> bool {
+        let (mut range, began) = (self.round.oldest_parts(), self.round.began);
+        let first_unsent = self.round.next_unsent(range.clone()).expect("the round is stalled");
+        if self.round.in_flight() == 0 {
+            range.end = self.round.parts.len();
+        }
+        let (now, timeout, is_blocking) = (cx.now, cx.settings.gateway_timeout, self.is_blocked());
+        // After slots have moved, the part may have another node than the one that is out.
+        let is_current = self.attempt_version == self.layout.slots_version;
+        let is_too_old = |node| {
+            is_current && self.outages.borrow().time_left(node, cx.settings, now) == Millis::ZERO
+        };
+        let retry = self.retry.get_or_insert_with(|| Box::new(Retry::new(began)));
+        let stats = &cx.server.stats.gateway;
+        match retry.decide(&Situation { now, first_unsent, timeout, is_blocking }, is_too_old) {
+            Decision::Pause => return false,
+            Decision::Send(count, redirect) => {
+                stats.retries.fetch_add(1, Ordering::Relaxed);
+                self.dispatch(cx, range, count, redirect);
+            }
+            Decision::TimeOut(refusal) => {
+                stats.timeouts.fetch_add(1, Ordering::Relaxed);
+                self.time_out(cx, first_unsent, &refusal);
+            }
+        }
+        true
+    }
+
+    /// Fails a part, and the other unsent parts that wait for the same node.
+    fn time_out(&mut self, cx: &Context<'_>, first: usize, refusal: &Refusal) {
+        let node_of = |index: usize| self.node_of(self.round.parts[index].target).map(|it| it.id);
+        let (node, setting) = match refusal.cause {
+            Cause::Outage(node) if cx.settings.outage_timeout() < cx.settings.gateway_timeout => {
+                (node, "gateway-outage-timeout")
+            }
+            Cause::Outage(node) => (node, "gateway-timeout"),
+            _ => (node_of(first), "gateway-timeout"),
+        };
+        let next = |index: &usize| self.round.next_unsent(index + 1..self.round.parts.len());
+        let unsent = std::iter::successors(Some(first), next);
+        let failed: Vec<_> = unsent.filter(|&it| it == first || node_of(it) == node).collect();
+        let mut error = Encoder::default();
+        error.error(format!(
+            "LOADING The request has not run, because a shard was unavailable for {setting} ({}). \
+             Try again, or run redpoll cluster check",
+            refusal.reason
+        ));
+        let error = error.into_bytes();
+        failed.into_iter().for_each(|index| self.round.answer(index, &error, &mut self.out));
+    }
+
+    /// When the round's optional parts are skipped, if it has any.
+    pub(super) fn optional_deadline(&self) -> Option<Millis> {
+        self.round.has_optional.then(|| self.round.began + OPTIONAL_WAIT)
+    }
+
+    /// Skips the optional parts that other nodes have not answered in time. Returns whether that
+    /// time has just ended.
+    #[cold]
+    pub(super) fn skip_late_parts(&mut self, now: Millis) -> bool {
+        // A time before the round's beginning means that the clock was set back.
+        if (self.round.began..self.round.began + OPTIONAL_WAIT).contains(&now) {
+            return false;
+        }
+        self.round.has_optional = false;
+        for link in &mut self.links[HOME + 1..] {
+            let parts = &self.round.parts;
+            for index in link.skip_parts(|it| matches!(parts[it].target, Target::Optional(_))) {
+                self.round.set(index, State::Skipped);
+            }
+        }
+        self.round.write_replies(&mut self.out);
+        true
+    }
+}
+
+/// The refusal of a part whose node is suspected or unknown.
+#[cold]
+fn unavailable(node: Option<&ViewNode>, is_redirected: bool) -> Refusal {
+    let Some(node) = node else {
+        // A redirect can name a node that has just joined.
+        let cause = if is_redirected { Cause::Change } else { Cause::Outage(None) };
+        return Refusal::new("no known node serves the slot".to_owned(), cause);
+    };
+    let mark = if node.failed { "FAIL" } else { "PFAIL" };
+    let reason = format!("{}:{} is marked {mark}", node.ip, node.client_port(false));
+    Refusal::new(reason, Cause::Outage(Some(node.id)))
 }

@@ -6,20 +6,21 @@
 use std::rc::Rc;
 
 use super::{Closure, HOME, Router};
+use crate::base::Millis;
 use crate::gateway::Layout;
 use crate::gateway::pushes::INVALIDATE_ALL;
-use crate::gateway::retry::Refusal;
-use crate::gateway::round::{Kind, State, Tracking};
+use crate::gateway::retry::{Cause, Refusal};
+use crate::gateway::round::{Kind, State, Target, Tracking, least};
 use crate::resp::Proto;
 
 /// The way in which a link has failed.
 #[derive(Debug)]
 pub(crate) enum LinkFailure {
-    /// It could not be opened, for this reason. No request was sent.
+    /// It could not be opened, for this reason. No request has run.
     Unreachable(String),
-    /// The node has rejected the user, with this encoded error. No request was sent.
+    /// The node has rejected the user, with this encoded error. No request has run.
     Denied(Vec<u8>),
-    /// It has closed, or its node is marked FAIL.
+    /// It has closed, or this node marks its node as PFAIL or FAIL.
     Lost,
     /// The node has ended the client's session, for example because of CLIENT KILL.
     Ended,
@@ -28,19 +29,23 @@ pub(crate) enum LinkFailure {
 impl<T: Default> Router<T> {
     /// Removes the link at this index, and decides what happens to its parts.
     #[cold]
-    pub fn fail(&mut self, at: usize, failure: &LinkFailure) {
-        if matches!(failure, LinkFailure::Ended) {
-            self.close(Closure::Ordinary);
+    pub fn fail(&mut self, at: usize, failure: &LinkFailure, now: Millis) {
+        let (node, created) = (self.links[at].node, self.links[at].created);
+        match failure {
+            LinkFailure::Ended => self.close(Closure::Ordinary),
+            LinkFailure::Unreachable(_) => {
+                self.outages.borrow_mut().confirm(Some(node), created, now);
+            }
+            LinkFailure::Denied(_) | LinkFailure::Lost => {}
         }
         for index in self.links[at].take_parts() {
+            let is_optional = matches!(self.round.parts[index].target, Target::Optional(_));
             match failure {
                 LinkFailure::Unreachable(reason) => {
-                    self.refuse(index, || Refusal::local(reason.clone()));
+                    self.refuse(index, || Refusal::new(reason.clone(), Cause::Outage(Some(node))));
                 }
                 LinkFailure::Denied(error) => self.round.answer(index, error, &mut self.out),
-                LinkFailure::Lost if self.round.kind == Some(Kind::Info) => {
-                    self.round.set(index, State::Skipped);
-                }
+                LinkFailure::Lost if is_optional => self.round.set(index, State::Skipped),
                 LinkFailure::Lost | LinkFailure::Ended => {
                     self.round.set(index, State::Lost);
                     self.close(Closure::LostLink);
@@ -56,12 +61,12 @@ impl<T: Default> Router<T> {
     pub(super) fn drop_link(&mut self, at: usize, closure: Closure) {
         let remote = std::mem::take(&mut self.links[at].remote);
         self.modes.lose_watch(self.links[at].node);
-        self.modes.has_lost_writes |= remote.has_written;
+        self.modes.closed_acks = least(self.modes.closed_acks, remote.acks_after_close());
         if remote.is_subscribed() || remote.tracks {
             self.close(closure);
         }
         if at != HOME {
-            self.links.remove(at);
+            self.partial_bytes -= self.links.remove(at).framer.buffered();
         }
     }
 
@@ -72,15 +77,25 @@ impl<T: Default> Router<T> {
             let link = &self.links[at];
             let is_replica = !self.layout.is_primary(link.node)
                 && self.layout.node(link.node).is_none_or(|node| node.is_replica);
-            if (is_replica || link.is_rejected()) && link.parts().next().is_none() {
+            if (is_replica || link.is_rejected()) && !link.has_parts() {
                 self.drop_link(at, Closure::PrimaryChanged);
             }
         }
     }
 
-    /// Adopts a newer layout for the following attempts.
+    /// Adopts a newer layout for the following attempts, and gives up the links to the nodes that
+    /// it suspects. `is_open` tells whether a link's requests may have reached its node.
     #[cold]
-    pub fn adopt(&mut self, layout: Rc<Layout>) {
+    pub fn adopt(&mut self, layout: Rc<Layout>, now: Millis, is_open: impl Fn(&T) -> bool) {
+        for at in (HOME + 1..self.links.len()).rev() {
+            if layout.reachable(self.links[at].node).is_none() {
+                let failure = match is_open(&self.links[at].transport) {
+                    true => LinkFailure::Lost,
+                    false => LinkFailure::Unreachable("the node is marked as failing".to_owned()),
+                };
+                self.fail(at, &failure, now);
+            }
+        }
         let old = std::mem::replace(&mut self.layout, layout);
         self.links[HOME].node = self.layout.view.my_id();
         // Ignore a round whose only part is not in flight: it can still go to the new primary.
@@ -92,7 +107,7 @@ impl<T: Default> Router<T> {
             || self.modes.tracking != Tracking::Off
             || matches!(kind, Some(Kind::Tracking(_)));
         if (has_channels && !self.layout.has_first_of(&old))
-            || (needs_all && !self.layout.has_primaries_of(&old))
+            || (needs_all && !self.layout.has_live_primaries_of(&old))
         {
             self.close(Closure::PrimaryChanged);
         }

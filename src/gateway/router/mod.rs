@@ -7,16 +7,16 @@ mod dispatch;
 mod losses;
 mod receive;
 
+use std::cell::RefCell;
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
 
 pub(crate) use self::losses::LinkFailure;
 use super::link::{Link, Remote};
 use super::plan::{Modes, Planned, Planner};
 use super::pushes::INVALIDATE_ALL;
-use super::retry::{Decision, Retry};
+use super::retry::Retry;
 use super::round::{Kind, Round, Target};
-use super::{Context, Layout};
+use super::{Context, Layout, Outages};
 use crate::base::Millis;
 use crate::commands::admission;
 use crate::resp::{Batch, Encoder, Parser};
@@ -27,6 +27,9 @@ pub(crate) const HOME: usize = 0;
 /// A round ends with this many requests, or once they have this many bytes.
 const ROUND_REQUESTS_MAX: usize = 1024;
 const ROUND_BYTES_MAX: u64 = 1 << 20;
+/// Once a round holds this many bytes that it cannot send yet, it takes only the replies that its
+/// oldest request needs. The others wait on their nodes.
+pub(super) const HELD_MAX: usize = 64 * 1024;
 
 /// The reason why the router closes its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +42,21 @@ pub(crate) enum Closure {
     PrimaryChanged,
 }
 
+/// What the driver must do with the connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Next {
+    Continue,
+    /// No request is in progress, so the connection is over if its client has sent its last one.
+    Idle,
+    /// Close it once its output is sent.
+    Finish,
+    /// Close it now.
+    Close,
+    /// Close it as soon as its request blocks. Its client has left, so a late pop would lose an
+    /// element.
+    CloseIfBlocked,
+}
+
 /// The state of one gateway connection. `T` is the driver's state for a link.
 pub(crate) struct Router<T> {
     pub parser: Parser,
@@ -46,11 +64,17 @@ pub(crate) struct Router<T> {
     pub out: Encoder,
     pub links: Vec<Link<T>>,
     layout: Rc<Layout>,
+    /// The `slots_version` of the layout that the latest attempt has used.
+    attempt_version: u64,
+    /// The outages, which all connections of a worker share.
+    outages: Rc<RefCell<Outages>>,
     /// The parsed requests. They stay until their round ends, for retries.
     batch: Batch,
     /// The number of requests in `batch` that have been planned.
     planned: usize,
     round: Round,
+    /// The bytes of incomplete frames, on all links.
+    partial_bytes: usize,
     retry: Option<Box<Retry>>,
     modes: Modes,
     /// The pushes that wait for the end of the round; those of the first buffer come first.
@@ -68,15 +92,18 @@ pub(crate) struct Router<T> {
 }
 
 impl<T: Default> Router<T> {
-    pub fn new(layout: Rc<Layout>, client: &Client) -> Router<T> {
+    pub fn new(layout: Rc<Layout>, outages: Rc<RefCell<Outages>>, client: &Client) -> Router<T> {
         Router {
             parser: Parser::new(),
             out: Encoder::default(),
-            links: vec![Link::new(layout.view.my_id())],
+            links: vec![Link::new(layout.view.my_id(), Millis::ZERO)],
+            attempt_version: layout.slots_version,
             layout,
+            outages,
             batch: Batch::new(),
             planned: 0,
             round: Round::default(),
+            partial_bytes: 0,
             retry: None,
             modes: Modes::default(),
             deferred: Default::default(),
@@ -99,12 +126,13 @@ impl<T: Default> Router<T> {
 
     /// Whether a request waits for its shard to become available.
     pub fn is_waiting(&self) -> bool {
-        self.retry.as_ref().is_some_and(|it| it.is_waiting())
+        let waiting = self.retry.as_ref().and_then(|retry| retry.waiting_part());
+        waiting.is_some_and(|part| !self.round.is_finished(part))
             && !(self.is_blocked() && self.round.in_flight() > 0)
     }
 
     /// Whether a blocking request is in progress, which may wait until the client's own timeout.
-    pub fn is_blocked(&self) -> bool {
+    fn is_blocked(&self) -> bool {
         matches!(self.round.kind, Some(Kind::Blocking | Kind::Wait))
     }
 
@@ -116,29 +144,69 @@ impl<T: Default> Router<T> {
 
     /// When [`Router::advance`] must be called even if nothing arrives.
     pub fn deadline(&self) -> Option<Millis> {
-        self.retry.as_ref().and_then(|retry| retry.pause_end()).filter(|_| self.closure.is_none())
+        let pause = self.retry.as_ref().and_then(|retry| retry.pause_end());
+        pause.filter(|_| self.closure.is_none()).into_iter().chain(self.optional_deadline()).min()
     }
 
-    /// The reason to close the connection, once no more replies will be written.
+    /// The reason to close the connection, once nothing is in flight. A request in flight could
+    /// otherwise replace a newer value that the client writes after it has reconnected.
     pub fn closure(&self) -> Option<Closure> {
         self.closure.filter(|_| self.round.in_flight() == 0 || self.is_blocked())
     }
 
+    /// What the driver must do. `has_left` means that the client has closed at least its sending
+    /// side. Its requests still run, unless they block or wait for a shard.
+    pub fn next(&self, has_left: bool) -> Next {
+        match self.closure() {
+            Some(_) if self.is_blocked() => Next::Close,
+            Some(_) => Next::Finish,
+            None if !self.is_busy() => Next::Idle,
+            None if has_left && self.is_waiting() => Next::Close,
+            None if has_left && self.is_blocked() => Next::CloseIfBlocked,
+            None => Next::Continue,
+        }
+    }
+
+    /// Whether the connection will close before the oldest request is answered.
+    #[inline]
+    fn discards_replies(&self) -> bool {
+        self.closure.is_some() && self.round.is_stalled()
+    }
+
+    /// Whether the driver should read the link at this index now.
+    #[inline]
+    pub fn wants(&self, at: usize) -> bool {
+        let oldest = self.round.oldest_parts();
+        self.round.kind != Some(Kind::Slots)
+            || self.round.held() + self.partial_bytes < HELD_MAX
+            || self.round.is_done()
+            || self.discards_replies()
+            || self.links[at].parts().any(|part| oldest.contains(&part))
+    }
+
     /// The bytes of requests that the router keeps.
     pub fn input_bytes(&self) -> usize {
-        self.parser.capacity() + self.modes.queued_bytes()
+        let unsent: usize = self.links.iter().map(|link| link.out.heap_bytes()).sum();
+        self.parser.capacity() + self.modes.queued_bytes() + self.round.request_bytes + unsent
     }
 
     /// The bytes of replies and pushes that cannot be sent to the client yet.
     pub fn held_bytes(&self) -> usize {
-        let partial: usize = self.links.iter().map(|link| link.framer.buffered()).sum();
-        partial + self.round.held() + self.deferred[0].len() + self.deferred[1].len()
+        self.partial_bytes + self.round.held() + self.deferred[0].len() + self.deferred[1].len()
+    }
+
+    /// The part of [`Router::held_bytes`] that waits for the reply of an earlier request.
+    pub fn bytes_behind_oldest(&self) -> usize {
+        self.round.held_behind_oldest()
     }
 
     /// Ends the round, retries it or starts the next one, as far as possible. Returns whether
     /// another call may get further without new input.
     pub fn advance(&mut self, cx: &mut Context<'_>) -> bool {
-        if self.round.in_flight() > 0 {
+        if self.round.has_optional && self.skip_late_parts(cx.now) {
+            return true;
+        }
+        if self.round.in_flight() > 0 && !self.round.is_stalled() {
             return false;
         }
         if self.is_busy() && self.round.is_done() {
@@ -147,7 +215,7 @@ impl<T: Default> Router<T> {
         let has_acted = self.closure.is_none()
             && if self.is_busy() { self.retry(cx) } else { self.begin_round(cx) };
         self.round.write_replies(&mut self.out);
-        has_acted && self.round.in_flight() == 0
+        has_acted && (self.round.in_flight() == 0 || self.retry.is_some())
     }
 
     fn close(&mut self, closure: Closure) {
@@ -177,7 +245,8 @@ impl<T: Default> Router<T> {
             bytes += batch.wire_len(self.planned);
             self.planned += 1;
         }
-        self.dispatch(cx, usize::MAX, None);
+        self.round.request_bytes += bytes as usize;
+        self.dispatch(cx, 0..self.round.parts.len(), usize::MAX, None);
         if last == Planned::Fatal {
             let client = cx.client.shared.id;
             tracing::warn!(client, "client closed: an HTTP request, or too large a transaction");
@@ -205,24 +274,6 @@ impl<T: Default> Router<T> {
         !self.batch.is_empty()
     }
 
-    #[cold]
-    fn retry(&mut self, cx: &mut Context<'_>) -> bool {
-        let (stats, is_blocking) = (&cx.server.stats.gateway, self.is_blocked());
-        let retry = self.retry.get_or_insert_default();
-        match retry.decide(cx.now, cx.settings.gateway_timeout, is_blocking) {
-            Decision::Pause => return false,
-            Decision::Send(count, redirect) => {
-                stats.retries.fetch_add(1, Ordering::Relaxed);
-                self.dispatch(cx, count, redirect);
-            }
-            Decision::TimeOut(reason) => {
-                stats.timeouts.fetch_add(1, Ordering::Relaxed);
-                self.round.time_out(&reason);
-            }
-        }
-        true
-    }
-
     fn end_round(&mut self, client: &mut Client) {
         let round = std::mem::take(&mut self.round);
         self.links.iter_mut().for_each(Link::end_round);
@@ -245,14 +296,21 @@ impl<T: Default> Router<T> {
         }
         std::mem::take(&mut self.deferred).iter().for_each(|pushes| self.out.raw(pushes));
         match round.kind {
-            Some(Kind::Wait) => self.modes.has_lost_writes = false,
+            Some(Kind::Wait) => self.modes.closed_acks = None,
+            // The client has sent requests for another database without waiting for the error. None
+            // of them may run in database 0.
+            Some(Kind::RefusedSelect) => {
+                if self.planned < self.batch.len() || self.parser.has_unparsed() {
+                    self.close(Closure::Ordinary);
+                }
+            }
             Some(Kind::WatchedExec) => self.modes.watch = None,
             Some(Kind::Session) => self.follow_session(client),
             Some(Kind::Reset) => {
                 self.modes.reset();
                 for link in &mut self.links {
-                    link.remote =
-                        Remote { has_written: link.remote.has_written, ..Remote::default() };
+                    let Remote { has_written, acks, .. } = link.remote;
+                    link.remote = Remote { has_written, acks, ..Remote::default() };
                 }
                 self.user = None;
                 self.follow_session(client);

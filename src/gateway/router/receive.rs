@@ -1,10 +1,13 @@
 //! The router's handling of the frames that nodes send.
 
 use super::{Closure, Router};
+use crate::base::Millis;
+use crate::commands::gateway::fence::is_retryable;
 use crate::gateway::link::Event;
 use crate::gateway::pushes::{self, Push};
-use crate::gateway::retry::Refusal;
-use crate::gateway::round::{Kind, Payload, Tracking};
+use crate::gateway::reply::ABORTED;
+use crate::gateway::retry::{Cause, Refusal};
+use crate::gateway::round::{Kind, Payload, State, Tracking};
 use crate::resp::Proto;
 use crate::resp::scanner::{self, Malformed};
 
@@ -13,17 +16,19 @@ impl<T: Default> Router<T> {
     ///
     /// # Errors
     /// If the link is unusable. The driver must then report [`super::LinkFailure::Ended`].
-    pub fn receive(&mut self, at: usize, bytes: &[u8]) -> Result<(), Malformed> {
+    pub fn receive(&mut self, at: usize, bytes: &[u8], now: Millis) -> Result<(), Malformed> {
         let (mut framer, mut scratch) = (std::mem::take(&mut self.links[at].framer), Vec::new());
+        self.partial_bytes -= framer.buffered();
         framer.feed(bytes, |frame| {
             match self.links[at].interpret(frame, &mut scratch)? {
                 Some(Event::Reply(part, reply)) => self.on_reply(at, part, reply),
-                Some(Event::Refused(part, refusal)) => self.on_refusal(part, refusal),
+                Some(Event::Refused(part, refusal)) => self.on_refusal(at, part, refusal, now),
                 Some(Event::Push(push)) => self.on_push(at, push),
                 None => {}
             }
             Ok(())
         })?;
+        self.partial_bytes += framer.buffered();
         self.links[at].framer = framer;
         Ok(())
     }
@@ -33,6 +38,12 @@ impl<T: Default> Router<T> {
         let (link, part) = (&mut self.links[at], &self.round.parts[index]);
         link.answered = link.answered.max(Some(part.request));
         link.remote.has_written |= part.traits.may_write;
+        if reply.starts_with(b"-NOACK") {
+            link.remote.acks = Some(0);
+        }
+        if part.traits.uses_data {
+            self.outages.borrow_mut().end(link.node);
+        }
         match self.round.kind.filter(|_| reply[0] != b'-') {
             Some(Kind::Watch) => {
                 link.watches = true;
@@ -46,21 +57,48 @@ impl<T: Default> Router<T> {
             }
             _ => {}
         }
-        self.round.answer(index, reply, &mut self.out);
+        match self.discards_replies() {
+            true => self.round.set(index, State::Lost),
+            false => self.round.answer(index, reply, &mut self.out),
+        }
     }
 
     #[cold]
-    fn on_refusal(&mut self, index: usize, frame: &[u8]) {
-        // A refusal may carry a request to send instead of the original. A blocked XREAD uses this
-        // to continue from the ID that its `$` stood for.
-        if let Some(request) = scanner::elements(frame).nth(2) {
-            self.round.parts[index].payload = Payload::Encoded(request.to_vec(), 1);
+    fn on_refusal(&mut self, at: usize, index: usize, frame: &[u8], now: Millis) {
+        let node = self.links[at].node;
+        let mut refusal = Refusal::of_frame(frame, node);
+        match &mut self.round.parts[index].payload {
+            // A refusal may carry a request to send instead of the original. A blocked XREAD uses
+            // this to continue from the ID that its `$` stood for.
+            payload if is_retryable(refusal.reason.as_bytes()) => {
+                if let Some(request) = scanner::elements(frame).nth(2) {
+                    *payload = Payload::Encoded(request.to_vec());
+                }
+            }
+            Payload::Call { was_missing: was_missing @ false, .. } => {
+                *was_missing = true;
+                refusal.cause = Cause::MissingScript;
+            }
+            // No retry would succeed, as when MULTI is denied or no node has the script.
+            payload => {
+                let start = if matches!(payload, Payload::Transaction(_)) { ABORTED } else { b"-" };
+                let error = [start, refusal.reason.as_bytes(), b"\r\n"].concat();
+                return self.round.answer(index, &error, &mut self.out);
+            }
         }
-        self.refuse(index, || Refusal::of_frame(frame));
+        match refusal.cause {
+            Cause::Outage(node) => self.outages.borrow_mut().confirm(node, now, now),
+            Cause::Redirect(_) => self.outages.borrow_mut().end(node),
+            Cause::Change | Cause::MissingScript => {}
+        }
+        self.refuse(index, || refusal);
         self.round.write_replies(&mut self.out);
     }
 
     fn on_push(&mut self, at: usize, frame: &[u8]) {
+        if self.discards_replies() {
+            return;
+        }
         let (link, is_resp2) = (&mut self.links[at], self.out.proto() == Proto::Resp2);
         let push = pushes::read(frame, &mut link.remote, self.layout.is_first(link.node));
         let (after, kind) = (link.answered, self.round.kind);

@@ -211,6 +211,12 @@ impl Parser {
         }
     }
 
+    /// Whether bytes have arrived behind the requests that `parse` has delivered.
+    #[must_use]
+    pub fn has_unparsed(&self) -> bool {
+        self.start + self.begin < self.input.len() || self.failed.is_some()
+    }
+
     /// Bytes received and not yet consumed.
     #[must_use]
     pub fn buffered(&self) -> usize {

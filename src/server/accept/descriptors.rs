@@ -10,6 +10,8 @@ use rlimit::Resource;
 
 use crate::config::Settings;
 use crate::config::kind::ValueError;
+use crate::server::connection::reserved::RESERVED_MAX;
+use crate::state::clients::client::Admission;
 use crate::state::{ClientFlags, Mail, Server};
 
 /// Descriptors reserved for files that the node opens later, not counting its links to peers.
@@ -39,13 +41,18 @@ pub(in crate::server) struct Descriptors {
     own: u64,
     /// The links to other nodes of the cluster, or a sentinel's connections.
     links: u64,
+    workers: u64,
 }
 
 impl Descriptors {
     /// Counts the descriptors that are open now.
     pub(in crate::server) fn count(server: &Server) -> Descriptors {
         let own = fs::read_dir("/proc/self/fd").map_or(0, Iterator::count) as u64;
-        Descriptors { own, links: bus_links(server) }
+        Descriptors {
+            own,
+            links: bus_links(server),
+            workers: server.identity.worker_threads as u64,
+        }
     }
 
     /// The descriptors that clients must leave to the node.
@@ -56,14 +63,18 @@ impl Descriptors {
             || settings.tls_cluster
             || settings.tls_replication;
         let tls = if uses_tls { KEPT_FOR_TLS } else { 0 };
-        self.own + self.links + KEPT + http + tls
+        // As with the bus, each peer has trunks to this node, and this node has trunks to it.
+        let trunks = if settings.has_gateway() { self.links * self.workers } else { 0 };
+        let has_peers = settings.cluster_enabled && settings.peer_secret().is_some();
+        let unproved = if has_peers { RESERVED_MAX as u64 } else { 0 };
+        self.own + self.links + KEPT + http + tls + trunks + unproved
     }
 
     /// The number of clients that fit, up to `maxclients`. Raises the process's limit if the system
     /// allows it.
     pub(in crate::server) fn clients_max(self, settings: &Settings) -> u32 {
         let (wanted, others) = (settings.maxclients, self.reserved(settings));
-        // Each gateway client may need a link to every peer.
+        // Each gateway client needs a socket to every peer whose release has no trunks.
         let links = u64::from(settings.has_gateway()) * self.links / LINKS_PER_PEER;
         let limit = raise_limit(u64::from(wanted) + others, SPARE + u64::from(wanted) * links);
         u32::try_from(limit.saturating_sub(others)).unwrap_or(u32::MAX).min(wanted)
@@ -114,7 +125,9 @@ fn bus_links(server: &Server) -> u64 {
 /// Disconnects the newest clients until `capacity` are left. Replication links and clients with
 /// `CLIENT NO-EVICT` stay.
 fn close_newest(server: &Server, capacity: usize) {
-    let clients = server.clients.filter(|client| !client.flags().contains(ClientFlags::PRIMARY));
+    let clients = server.clients.filter(|client| {
+        client.admission == Admission::Regular && !client.flags().contains(ClientFlags::PRIMARY)
+    });
     let exempt = ClientFlags::REPLICA.union(ClientFlags::IMPORTS).union(ClientFlags::NO_EVICT);
     let newest = clients.iter().rev().filter(|client| !client.flags().intersects(exempt));
     for client in newest.take(clients.len().saturating_sub(capacity)) {
@@ -162,7 +175,7 @@ mod tests {
 
     #[test]
     fn clients_get_the_descriptors_that_the_node_does_not_need() {
-        let descriptors = Descriptors { own: 12, links: 8 };
+        let descriptors = Descriptors { own: 12, links: 8, workers: 2 };
         let settings = |maxclients| Settings { maxclients, ..Settings::default() };
         let (soft, hard) = Resource::NOFILE.get().expect("there is a limit");
         assert_eq!(descriptors.clients_max(&settings(10)), 10);

@@ -11,11 +11,13 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::connection::reserved::Permit;
 use super::net::listen::Service;
 use super::net::{AcceptPolicy, Handshakes, Listener, Port, Socket, tls};
 use super::workers::{Order, WorkerHandle};
 use crate::state::Server;
-use crate::state::clients::client::Origin;
+use crate::state::clients::client::{Admission, Origin};
+use crate::state::clients::registry::FULL;
 
 /// Pause after running out of file descriptors or memory, instead of spinning on the same error.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(50);
@@ -23,7 +25,6 @@ const EXHAUSTED_PAUSE: Duration = Duration::from_millis(50);
 /// The minimum interval between log lines about failed accepts.
 const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-const FULL: &[u8] = b"-ERR max number of clients reached\r\n";
 const PROTECTED: &[u8] =
     b"-DENIED Redis is running in protected mode because protected mode is enabled and no \
     password is set for the default user. In this mode connections are only accepted from the \
@@ -77,18 +78,16 @@ impl Admitter {
         let (dialled, accepted, fd) = Socket::pair()?;
         let (peer, local) = ("console:0".to_owned(), "console:0".to_owned());
         let origin = Origin { peer, local, fd, unix_socket: true, tls, ..Origin::here() };
-        let admitted = self.admit(&origin, u32::MAX);
+        let admitted = self.admit(&origin, self.capacity()).inspect_err(|_| self.count_rejection());
         admitted.map_err(|reply| io::Error::other(String::from_utf8_lossy(&reply[1..]).trim()))?;
+        self.server.stats.connections_received.fetch_add(1, Ordering::Relaxed);
         self.assign(accepted, origin, Order::Serve);
         Ok(dialled)
     }
 
     async fn accept_all(&self, listener: Listener) -> io::Result<()> {
         let is_tls = matches!(listener.service(), Some(Service::Tls | Service::GatewayTls));
-        let serve = match listener.service() {
-            Some(Service::Gateway | Service::GatewayTls) => Order::ServeGateway,
-            _ => Order::Serve,
-        };
+        let is_gateway = matches!(listener.service(), Some(Service::Gateway | Service::GatewayTls));
         let mut handshakes = Handshakes::new(listener.attach()?, Port::Clients);
         let policy = || {
             let context = is_tls.then(tls::current).and_then(Result::ok);
@@ -97,12 +96,11 @@ impl Admitter {
         };
         let mut errors = AcceptErrors::default();
         loop {
-            let accepted = handshakes.accept(policy).await.and_then(|(stream, peer)| {
-                let origin = stream.origin(&peer);
-                Ok((stream.detach()?, origin))
-            });
-            match accepted {
-                Ok((socket, origin)) => self.place(socket, origin, serve),
+            match handshakes.accept_detached(policy).await {
+                Ok((socket, peer)) => {
+                    let origin = socket.origin(&peer);
+                    self.place(socket, origin, is_gateway);
+                }
                 Err(error) => errors.pause_after(&error).await,
             }
         }
@@ -110,34 +108,58 @@ impl Admitter {
 
     /// Admits a connection and hands it to a worker, or sends an error and closes it. A TLS
     /// connection has completed its handshake, so the client can read the error.
-    fn place(&self, mut socket: Socket, origin: Origin, serve: fn(Socket, Origin) -> Order) {
-        match self.admit(&origin, self.server.settings.load().maxclients) {
-            Ok(()) => self.assign(socket, origin, serve),
-            // The peer may be gone already.
-            Err(reply) => drop(socket.write_all(reply)),
-        }
-    }
-
-    /// Counts a connection as a client, or returns the error reply for it.
-    fn admit(&self, origin: &Origin, max: u32) -> Result<(), &'static [u8]> {
-        let Server { settings, acl, clients, stats, .. } = &*self.server;
-        let links = stats.gateway.links.load(Ordering::Relaxed);
-        let max = (max as usize).min(descriptors::capacity().saturating_sub(links));
-        let open = settings.load().protected_mode && acl.users().default_user().no_password;
-        let reply = if !descriptors::may_keep(origin.fd) || !clients.admit(max) {
-            FULL
-        } else if open && !origin.loopback {
-            clients.dismiss();
-            PROTECTED
-        } else {
-            stats.connections_received.fetch_add(1, Ordering::Relaxed);
-            return Ok(());
+    fn place(&self, mut socket: Socket, mut origin: Origin, is_gateway: bool) {
+        let settings = self.server.settings.load();
+        let Err(reply) = self.admit(&origin, self.capacity().min(settings.maxclients as usize))
+        else {
+            self.server.stats.connections_received.fetch_add(1, Ordering::Relaxed);
+            let serve = if is_gateway { Order::ServeGateway } else { Order::Serve };
+            return self.assign(socket, origin, serve);
         };
-        stats.connections_rejected.fetch_add(1, Ordering::Relaxed);
-        Err(reply)
+        let has_peers = settings.cluster_enabled && settings.peer_secret().is_some();
+        let may_be_node = reply == FULL && has_peers && !is_gateway && !origin.unix_socket;
+        if let Some(permit) = may_be_node.then(Permit::take).flatten()
+            && self.admit(&origin, usize::MAX).is_ok()
+        {
+            origin.admission = Admission::Reserved;
+            return self
+                .assign(socket, origin, |it, origin| Order::ServeReserved(it, origin, permit));
+        }
+        self.count_rejection();
+        // The peer may be gone already.
+        drop(socket.write_all(reply));
     }
 
-    fn assign(&self, socket: Socket, mut origin: Origin, serve: fn(Socket, Origin) -> Order) {
+    fn count_rejection(&self) {
+        self.server.stats.connections_rejected.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The number of connections for which there are file descriptors.
+    fn capacity(&self) -> usize {
+        let links = self.server.stats.gateway.links.load(Ordering::Relaxed);
+        descriptors::capacity().saturating_sub(links)
+    }
+
+    /// Counts a connection as a client unless there are `max`, or returns the error reply for it.
+    fn admit(&self, origin: &Origin, max: usize) -> Result<(), &'static [u8]> {
+        let Server { settings, acl, clients, .. } = &*self.server;
+        let open = settings.load().protected_mode && acl.users().default_user().no_password;
+        if !descriptors::may_keep(origin.fd) || !clients.admit(max) {
+            return Err(FULL);
+        }
+        if open && !origin.loopback {
+            clients.dismiss();
+            return Err(PROTECTED);
+        }
+        Ok(())
+    }
+
+    fn assign(
+        &self,
+        socket: Socket,
+        mut origin: Origin,
+        serve: impl FnOnce(Socket, Origin) -> Order,
+    ) {
         let keepalive = Duration::from_secs(u64::from(self.server.settings.load().tcp_keepalive));
         if !keepalive.is_zero()
             && let Err(error) = socket.keep_alive(keepalive)
@@ -187,7 +209,7 @@ mod tests {
         admitter.place(
             Socket::Unix(ours),
             Origin { fd: 0, loopback: false, ..Origin::here() },
-            Order::Serve,
+            false,
         );
         let mut reply = String::new();
         theirs.read_to_string(&mut reply).expect("the end");

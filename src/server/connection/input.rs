@@ -1,12 +1,7 @@
 //! A connection's input: reading from its socket into the parser.
 
-use std::future::Future;
 use std::io;
-use std::pin::pin;
 use std::task::{Context, Poll};
-
-use bytes::BufMut;
-use tokio::io::AsyncReadExt;
 
 use super::{Connection, LARGE_OUTPUT};
 use crate::engine::Progress;
@@ -23,7 +18,7 @@ impl Connection {
                 self.rest();
                 Some(Poll::Pending)
             }
-            Poll::Ready(Ok(0)) if self.session.expects_reply() => {
+            Poll::Ready(Ok(0) | Err(_)) if self.session.expects_reply() => {
                 self.ended = true;
                 Some(Poll::Pending)
             }
@@ -48,9 +43,8 @@ impl Connection {
         }
         match self.read(cx) {
             Poll::Pending => return Some(Poll::Pending),
-            Poll::Ready(Err(_)) => return Some(Poll::Ready(())),
             // The requests that have arrived still run.
-            Poll::Ready(Ok(0)) => self.ended = true,
+            Poll::Ready(Ok(0) | Err(_)) => self.ended = true,
             Poll::Ready(Ok(read)) => self.note_input(read),
         }
         None
@@ -110,8 +104,6 @@ impl Connection {
     fn read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let parser = self.session.parser();
         parser.borrow(&mut self.context.buffers.borrow_mut());
-        let mut spare = parser.spare();
-        debug_assert!(spare.has_remaining_mut(), "the parser always has room");
-        pin!(self.stream.read_buf(&mut spare)).poll(cx)
+        self.endpoint.poll_read(cx, parser)
     }
 }

@@ -2,14 +2,17 @@
 
 pub(super) mod clients_cron;
 mod context;
+mod endpoint;
 pub(super) mod gateway;
 mod input;
 mod limit;
 pub(super) mod moving;
 mod output;
+pub(super) mod reserved;
 mod slow_reader;
 mod suspension;
 mod timing;
+pub(super) mod trunk;
 
 use std::future::Future;
 use std::pin::{Pin, pin};
@@ -22,10 +25,12 @@ use std::time::Duration;
 use tokio::time::Sleep;
 
 pub(super) use self::context::WorkerContext;
+use self::endpoint::Endpoint;
 use self::input::LARGE_READS_MAX;
 use self::limit::SoftLimitTimer;
 use self::slow_reader::Unsent;
 use self::timing::Timing;
+use self::trunk::incoming::IncomingTrunk;
 use super::net::Stream;
 use super::replication;
 use super::workers::balance::Usage;
@@ -52,12 +57,14 @@ struct Relayed {
     input_capacity: usize,
     /// Replies that are incomplete, or wait for an earlier one.
     output: usize,
+    /// The part of `output` that waits for an earlier reply.
+    behind: usize,
 }
 
 /// The state of a connection's task. Most connections are idle, so they borrow buffers only while
 /// they are active: see [`crate::resp::BufferPool`].
 pub(super) struct Connection {
-    stream: Stream,
+    endpoint: Endpoint,
     session: Session,
     /// The turn that is suspended in a script. It holds the session until it ends, and cannot move
     /// to another thread.
@@ -85,6 +92,8 @@ pub(super) struct Connection {
     held_up: bool,
     /// The peer has closed its sending side, but still expects a reply.
     ended: bool,
+    /// A write has failed. The requests that have arrived still run, without replies.
+    is_gone: bool,
     overdue: SoftLimitTimer,
     /// The timer of the current wait, with its deadline.
     alarm: Option<(Millis, Pin<Box<Sleep>>)>,
@@ -103,8 +112,12 @@ fn yield_to_others(cx: &mut Context<'_>) -> Poll<()> {
 
 impl Connection {
     pub(super) fn new(stream: Stream, session: Session, context: Rc<WorkerContext>) -> Connection {
+        Connection::on(Endpoint::Socket(stream), session, context)
+    }
+
+    fn on(endpoint: Endpoint, session: Session, context: Rc<WorkerContext>) -> Connection {
         Connection {
-            stream,
+            endpoint,
             session,
             suspended: None,
             context,
@@ -119,6 +132,7 @@ impl Connection {
             publishes: false,
             held_up: false,
             ended: false,
+            is_gone: false,
             overdue: SoftLimitTimer::default(),
             alarm: None,
             relayed: Relayed::default(),
@@ -133,8 +147,10 @@ impl Connection {
         let server = Arc::clone(&self.context.worker.borrow().server);
         self.session.end(&server);
         let client = Arc::clone(&self.session.client.shared);
-        if self.progress == Progress::BecomesReplica && !self.session.is_killed() {
-            let Connection { stream, session, context, .. } = self;
+        let keeps_socket = self.endpoint.socket().is_some() && !self.session.is_killed();
+        if self.progress == Progress::BecomesReplica && keeps_socket {
+            let Connection { endpoint, session, context, .. } = self;
+            let stream = endpoint.into_socket()?;
             return Some(Box::pin(async move {
                 replication::serve_replica(stream, session, &server, &context.replicator).await;
                 server.clients.remove(&client);
@@ -144,14 +160,22 @@ impl Connection {
         // and its client would not notice CLIENT KILL.
         let is_ended = client.is_killed() || self.progress == Progress::Closing;
         if client.is_gateway_link() && is_ended && self.backlog.is_none() {
-            drop(self.stream.try_write(scanner::KILLED));
+            self.endpoint.write_last(scanner::KILLED);
         }
         client.close_mailbox();
+        let mut socket = self.endpoint.into_socket();
+        if let Some(stream) =
+            socket.take_if(|_| self.session.client.becomes_trunk() && keeps_socket)
+        {
+            IncomingTrunk::hand_over(stream, &self.context);
+        }
         // Unregister before closing, so that a client that reconnects at once fits under
         // `maxclients`.
         server.clients.remove(&client);
-        if self.progress == Progress::Closing {
-            self.stream.close();
+        // Once all input is read, closing a plain socket discards no output.
+        let is_drained = self.ended && !client.tls;
+        if let Some(stream) = socket.filter(|_| self.progress == Progress::Closing && !is_drained) {
+            stream.close();
         }
         None
     }
@@ -222,6 +246,7 @@ impl Connection {
                 self.runnable = true;
                 Some(yield_to_others(cx))
             }
+            Progress::Waiting if self.waits_for_nobody() => Some(Poll::Ready(())),
             Progress::Waiting => {
                 let has_enough = self.session.parser().buffered() > READ_AHEAD_MAX;
                 let is_last = self.ended && self.session.expects_reply();
@@ -229,6 +254,14 @@ impl Connection {
             }
             Progress::NeedsInput => None,
         }
+    }
+
+    /// Whether the session is blocked although its client has left. The request is then dropped
+    /// with all behind it: a late pop would lose an element.
+    fn waits_for_nobody(&self) -> bool {
+        let is_blocked = self.session.client.flags.contains(ClientFlags::UNBLOCKABLE);
+        (self.is_gone && !self.session.expects_reply())
+            || (is_blocked && self.endpoint.is_abandoned())
     }
 
     /// Whether the outbox's backpressure blocks this connection. A connection that waits for
@@ -269,8 +302,8 @@ impl Connection {
         self.session.give_buffers_back(&mut buffers);
         self.context.caches.borrow_mut().after_turn(&mut buffers);
         drop(buffers);
-        if self.progress == Progress::Closing {
-            self.stream.cork();
+        if self.progress == Progress::Closing && !self.session.client.becomes_trunk() {
+            self.endpoint.socket().into_iter().for_each(Stream::cork);
         }
         self.is_held_up();
     }
@@ -329,10 +362,11 @@ impl Connection {
 
     /// Whether to postpone writing new replies until all readable connections have run. The writes
     /// then happen back to back, and a client with several connections is woken once instead of for
-    /// each.
+    /// each. A trunk postpones the writes of its links itself.
     fn postpones_write(&mut self, cx: &Context<'_>) -> bool {
         let has_output = !self.session.out().is_empty() && self.backlog.is_none();
-        let waits = self.released || self.session.holds_output();
+        let waits =
+            self.released || self.session.holds_output() || self.endpoint.socket().is_none();
         self.is_write_postponed =
             has_output && !waits && self.progress != Progress::Closing && !self.is_write_postponed;
         if self.session.out().len() >= LARGE_OUTPUT {
@@ -366,7 +400,8 @@ impl Connection {
     /// Publishes the connection's memory usage and enforces `maxmemory-clients`.
     fn publish_sizes(&mut self) {
         let chunks = self.backlog.as_ref().map_or(0, |backlog| backlog.chunks());
-        let Relayed { input, input_capacity, output } = self.relayed;
+        let Relayed { input, input_capacity, output, .. } = self.relayed;
+        let input_capacity = input_capacity + self.endpoint.unread();
         self.session.publish_sizes((input, input_capacity), self.pending() + output, chunks);
         let is_exempt = self.exempt_output();
         let mut worker = self.context.worker.borrow_mut();

@@ -62,8 +62,9 @@ impl Connection {
     fn destination(&mut self, began: Instant, work_done: u64) -> Option<usize> {
         let is_running = self.suspended.is_none()
             && matches!(self.progress, Progress::NeedsInput | Progress::Yielded);
+        let has_left = self.ended || self.is_gone;
         // A connection that moved after an empty turn might never stay long enough to read.
-        let can_move = is_running && !self.held_up && !self.ended && self.work_done() != work_done;
+        let can_move = is_running && !self.held_up && !has_left && self.work_done() != work_done;
         self.context.balancer.after_turn(&mut self.usage, began.elapsed(), can_move)
     }
 
@@ -72,7 +73,7 @@ impl Connection {
     pub(in crate::server) fn move_to(self, worker: usize) {
         // The pattern names every field, so that a new one cannot be forgotten here.
         let Connection {
-            stream,
+            endpoint,
             session,
             context,
             backlog,
@@ -88,11 +89,13 @@ impl Connection {
             released: _,
             held_up: _,
             ended: _,
+            is_gone: _,
             alarm: _,
             suspended: _,
             relayed: _,
             usage: _,
         } = self;
+        let stream = endpoint.into_socket().expect("a link on a trunk stays on its worker");
         let socket = match stream.detach() {
             Ok(socket) => socket,
             Err(error) => return abandon(session, &context, &error),

@@ -1,14 +1,12 @@
 //! A connection's output: writing replies, and buffering them for a slow client.
 
 use std::io::{self, IoSlice};
-use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
-use tokio::io::AsyncWrite;
-
 use super::Connection;
 use crate::resp::Encoder;
+use crate::server::net::Stream;
 use crate::state::ClientFlags;
 
 /// Chunks handed to one gathered write.
@@ -23,10 +21,13 @@ impl Connection {
 
     /// Writes as much of the pending output as the socket takes. A gateway passes its output as
     /// `relayed`, which is sent instead of the session's.
+    ///
+    /// # Errors
+    /// If the write fails, and the connection must end without running its remaining requests.
     pub(super) fn flush(
         &mut self,
         cx: &mut Context<'_>,
-        relayed: Option<&mut Encoder>,
+        mut relayed: Option<&mut Encoder>,
     ) -> io::Result<()> {
         self.is_write_postponed = false;
         let mut sent = Sent::default();
@@ -34,11 +35,15 @@ impl Connection {
             Some(out) => !out.is_empty(),
             None => !self.session.out().is_empty() && !self.session.holds_output(),
         };
-        if has_replies {
-            self.send_replies(cx, relayed, &mut sent)?;
+        if has_replies && let Err(error) = self.send_replies(cx, relayed.as_deref_mut(), &mut sent)
+        {
+            relayed.unwrap_or(self.session.out()).clear();
+            self.continue_without_client(error)?;
         }
-        if self.backlog.is_some() {
-            self.send_backlog(cx, &mut sent)?;
+        if self.backlog.is_some()
+            && let Err(error) = self.send_backlog(cx, &mut sent)
+        {
+            self.continue_without_client(error)?;
         }
         if sent.bytes > 0 {
             let worker = self.context.worker.borrow();
@@ -53,6 +58,21 @@ impl Connection {
         Ok(())
     }
 
+    /// Drops the unsent output after a failed write, so that the requests that have arrived still
+    /// run. That does not apply to another node's requests: it has given them up, and may have sent
+    /// newer writes since.
+    #[cold]
+    fn continue_without_client(&mut self, error: io::Error) -> io::Result<()> {
+        let client = &self.session.client;
+        if client.shared.is_gateway_link() || client.carries_dataset() {
+            return Err(error);
+        }
+        self.backlog = None;
+        self.is_gone = true;
+        self.endpoint.socket().into_iter().for_each(Stream::shut_down);
+        Ok(())
+    }
+
     /// Writes the session's output. What the socket does not accept, or what is in several chunks,
     /// goes to the backlog.
     fn send_replies(
@@ -64,7 +84,7 @@ impl Connection {
         let out = relayed.unwrap_or(self.session.out());
         let mut count = 0;
         if let Some(whole) = out.whole().filter(|_| self.backlog.is_none()) {
-            count = sent.record(Pin::new(&mut self.stream).poll_write(cx, whole))?;
+            count = sent.record(self.endpoint.poll_write(cx, whole))?;
         }
         if count == out.len() {
             out.clear();
@@ -83,8 +103,7 @@ impl Connection {
         while !backlog.is_empty() {
             let mut slices = [IoSlice::new(&[]); SLICES_MAX];
             let used = backlog.slices(&mut slices);
-            let stream = Pin::new(&mut self.stream);
-            match sent.record(stream.poll_write_vectored(cx, &slices[..used]))? {
+            match sent.record(self.endpoint.poll_write_vectored(cx, &slices[..used]))? {
                 0 => break,
                 count => backlog.advance(count),
             }

@@ -9,10 +9,13 @@
 //! - A connection whose output keeps growing nevertheless, as a monitor's does, is closed.
 //!
 //! One large reply therefore never closes a connection.
+//!
+//! Large requests that a gateway forwards are exempt in the same way, so that they evict no keys on
+//! the gateway's node.
 
 use std::sync::atomic::Ordering;
 
-use super::{Connection, LARGE_OUTPUT};
+use super::{Connection, LARGE_OUTPUT, USUAL_INPUT};
 use crate::base::Millis;
 use crate::engine::Progress;
 use crate::state::ClientFlags;
@@ -24,6 +27,10 @@ const ALLOWANCE_MIN: u64 = 16 << 20;
 /// as much as the allowance during [`BURST`].
 const GROWTH_MAX: u64 = 1 << 20;
 const BURST: Millis = Millis(1000);
+
+fn allowance(maxmemory: u64) -> u64 {
+    (maxmemory / 10).max(ALLOWANCE_MIN)
+}
 
 /// The state of a connection that has unsent output.
 #[derive(Debug)]
@@ -45,7 +52,11 @@ impl Connection {
         let built = self.session.out().len() + self.relayed.output;
         let built = Some(built).filter(|&bytes| bytes >= LARGE_OUTPUT);
         let output = self.retained() + built.unwrap_or(0);
-        if output == 0 {
+        let forwarded = match self.relayed.input_capacity {
+            bytes if bytes > 2 * USUAL_INPUT => bytes + self.session.parser().capacity(),
+            _ => 0,
+        };
+        if output + forwarded == 0 {
             return self.unsent.take().is_some();
         }
         let unsent = self.unsent.get_or_insert_with(|| {
@@ -53,7 +64,7 @@ impl Connection {
             Box::new(Unsent { share, exceeded: None })
         });
         let input = self.session.parser().buffered() + self.relayed.input;
-        unsent.share.set((output + input.min(output)) as u64);
+        unsent.share.set((output + input.min(output).max(forwarded)) as u64);
         true
     }
 
@@ -61,7 +72,7 @@ impl Connection {
     fn exceeded_allowance(&self) -> Option<u64> {
         let mut worker = self.context.worker.borrow_mut();
         let limit = worker.settings().maxmemory;
-        let allowance = (limit / 10).max(ALLOWANCE_MIN);
+        let allowance = allowance(limit);
         let free = limit.saturating_sub(worker.server.keyspace.accounting().used());
         let excess = worker.server.memory.unsent_output().saturating_sub(free);
         (limit > 0 && excess > allowance).then_some(allowance)
@@ -78,13 +89,24 @@ impl Connection {
             && !(self.ended || self.session.expects_reply())
             && !self.session.client.flags.intersects(listens)
             && self.session.parser().buffered() + self.relayed.input <= self.retained()
-            && self.exceeded_allowance().is_some()
+            && (self.exceeded_allowance().is_some() || self.relays_too_much())
+    }
+
+    /// Whether a gateway connection alone has the allowance's worth of output. That output consists
+    /// of copies, whereas replies that wait on their nodes share large values with the dataset.
+    fn relays_too_much(&self) -> bool {
+        let limit = self.context.worker.borrow_mut().settings().maxmemory;
+        let client = &self.session.client;
+        let relays =
+            client.flags.contains(ClientFlags::GATEWAY) && !client.shared.is_gateway_link();
+        relays && limit > 0 && self.pending() as u64 > allowance(limit)
     }
 
     /// Whether the connection must be closed, because its output grows beyond the allowance.
     #[cold]
     pub(super) fn outgrows_allowance(&mut self) -> bool {
-        let (allowance, bytes) = (self.exceeded_allowance(), self.pending() as u64);
+        let (allowance, bytes) =
+            (self.exceeded_allowance(), (self.pending() + self.relayed.behind) as u64);
         let Some(unsent) = &mut self.unsent else { return false };
         let is_protected = self.session.client.flags.contains(ClientFlags::NO_EVICT);
         // A client that has nearly caught up may get another large reply.

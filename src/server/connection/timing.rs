@@ -74,7 +74,7 @@ impl Connection {
         // Time only an idle connection. On a busy one, the next write answers an earlier request.
         let is_idle = self.progress == Progress::NeedsInput && self.backlog.is_none();
         if is_wanted && is_idle && self.timing.is_none() {
-            let queued = self.stream.time_since_input().filter(|&it| it > KERNEL_TICK_MAX);
+            let queued = self.endpoint.time_since_input().filter(|&it| it > KERNEL_TICK_MAX);
             let queued = queued.unwrap_or_default();
             self.timing = Some(Box::new(Timing { read_at: Instant::now(), queued, weight }));
         }

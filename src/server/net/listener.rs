@@ -1,18 +1,20 @@
 //! Listening sockets.
 
 use std::io;
-use std::net::Shutdown;
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::os::fd::OwnedFd;
 
 use socket2::SockRef;
-use tokio::net::{TcpListener, UnixListener};
+use tokio::io::Interest;
+use tokio::net::UnixListener;
 
 use super::listen::Service;
-use super::{Address, Stream};
+use super::{Address, Socket};
 
 /// A listening socket that is not attached to a runtime yet.
 #[derive(Debug)]
 pub(in crate::server) enum Listener {
-    Tcp(std::net::TcpListener, Service),
+    Tcp(TcpListener, Service),
     Unix(std::os::unix::net::UnixListener),
 }
 
@@ -50,7 +52,9 @@ impl Listener {
     /// If the registration fails.
     pub(in crate::server) fn attach(self) -> io::Result<Listening> {
         Ok(match self {
-            Listener::Tcp(listener, _) => Listening::Tcp(TcpListener::from_std(listener)?),
+            Listener::Tcp(listener, _) => {
+                Listening::Tcp(tokio::net::TcpStream::from_std(OwnedFd::from(listener).into())?)
+            }
             Listener::Unix(listener) => Listening::Unix(UnixListener::from_std(listener)?),
         })
     }
@@ -58,7 +62,7 @@ impl Listener {
 
 /// A duplicate of a listening socket's descriptor, for closing it from another thread.
 #[derive(Debug)]
-pub(in crate::server) struct Closer(std::net::TcpListener);
+pub(in crate::server) struct Closer(TcpListener);
 
 impl Closer {
     /// Stops listening at once, even if the accepting thread is busy.
@@ -72,30 +76,44 @@ impl Closer {
 /// A listening socket that the runtime of a thread accepts from.
 #[derive(Debug)]
 pub(in crate::server) enum Listening {
-    Tcp(TcpListener),
+    /// Only the socket's readiness is used. Tokio's listener would attach each connection to this
+    /// thread's runtime, which costs two system calls.
+    Tcp(tokio::net::TcpStream),
     Unix(UnixListener),
 }
 
 impl Listening {
-    /// Waits for a connection and returns it with the peer's address.
+    /// Waits for a connection and returns it with the peer's address. The connection is not
+    /// attached to a runtime, because another thread may serve it.
     ///
     /// # Errors
     /// If the peer has already aborted, or descriptors or memory have run out.
-    pub(in crate::server) async fn accept(&self) -> io::Result<(Stream, Address)> {
+    pub(in crate::server) async fn accept(&self) -> io::Result<(Socket, Address)> {
         match self {
             Listening::Tcp(listener) => {
-                let (stream, peer) = listener.accept().await?;
+                let (stream, peer) =
+                    listener.async_io(Interest::READABLE, || accept_tcp(&listener.into())).await?;
                 if let Err(error) = stream.set_nodelay(true) {
                     tracing::debug!(%error, "could not set TCP_NODELAY");
                 }
-                Ok((Stream::Tcp(stream), Address::Ip(peer)))
+                Ok((Socket::Tcp(stream), Address::Ip(peer)))
             }
             // A Unix socket's client has no address, so both ends show the server's path.
             Listening::Unix(listener) => {
-                let stream = Stream::Unix(listener.accept().await?.0);
-                let peer = stream.local()?;
-                Ok((stream, peer))
+                let stream = listener.accept().await?.0.into_std()?;
+                let peer = Address::of_path(stream.local_addr()?.as_pathname());
+                Ok((Socket::Unix(stream), peer))
             }
         }
     }
+}
+
+/// Accepts a non-blocking connection, with one system call on Linux.
+fn accept_tcp(listener: &SockRef<'_>) -> io::Result<(TcpStream, SocketAddr)> {
+    #[cfg(target_os = "linux")]
+    let (socket, peer) = listener.accept4(libc::SOCK_NONBLOCK | libc::SOCK_CLOEXEC)?;
+    #[cfg(not(target_os = "linux"))]
+    let (socket, peer) =
+        listener.accept().and_then(|it| it.0.set_nonblocking(true).map(|()| it))?;
+    Ok((socket.into(), peer.as_socket().ok_or(io::ErrorKind::ConnectionAborted)?))
 }

@@ -11,9 +11,10 @@ use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, ServerName};
 use socket2::{SockRef, TcpKeepalive};
 
-use super::Stream;
 use super::encrypted::Encrypted;
 use super::tls::server_name;
+use super::{Address, Stream};
+use crate::state::clients::client::{Admission, Origin};
 
 /// A TCP, TLS or Unix connection without a runtime. An accepted one is non-blocking, a dialled one
 /// blocks.
@@ -85,6 +86,11 @@ impl Socket {
         if let Socket::Tls(stream) = self { stream.peer_certificate() } else { None }
     }
 
+    /// The connection's details for the client registry. The caller fills in the worker.
+    pub(in crate::server) fn origin(&self, peer: &Address) -> Origin {
+        origin(&self.options(), matches!(self, Socket::Tls(_)), peer)
+    }
+
     /// Sets the timeout of each read and write. `None` disables it.
     ///
     /// # Errors
@@ -127,6 +133,23 @@ impl Socket {
             Socket::Tls(stream) => SockRef::from(stream.socket()),
             Socket::Unix(stream) => SockRef::from(stream),
         }
+    }
+}
+
+pub(super) fn origin(socket: &SockRef<'_>, tls: bool, peer: &Address) -> Origin {
+    let local = socket.local_addr().map(|local| match local.as_socket() {
+        Some(address) => Address::Ip(address),
+        None => Address::of_path(local.as_pathname()),
+    });
+    Origin {
+        peer: peer.to_string(),
+        local: local.map(|local| local.to_string()).unwrap_or_default(),
+        fd: socket.as_raw_fd(),
+        worker: 0,
+        unix_socket: !matches!(peer, Address::Ip(_)),
+        tls,
+        loopback: peer.is_local(),
+        admission: Admission::Regular,
     }
 }
 

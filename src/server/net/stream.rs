@@ -2,16 +2,17 @@
 
 use std::io::{self, IoSlice};
 use std::net::Shutdown;
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use socket2::SockRef;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
 use super::encrypted::Encrypted;
+use super::socket::origin;
 use super::{Address, Socket};
 use crate::server::process;
 use crate::state::clients::client::Origin;
@@ -86,19 +87,14 @@ impl Stream {
 
     /// The connection's details for the client registry. The caller fills in the worker.
     pub(in crate::server) fn origin(&self, peer: &Address) -> Origin {
-        let fd = match self {
-            Stream::Tcp(stream) => stream.as_raw_fd(),
-            Stream::Tls(stream) => stream.socket().as_raw_fd(),
-            Stream::Unix(stream) => stream.as_raw_fd(),
-        };
-        Origin {
-            peer: peer.to_string(),
-            local: self.local().map(|local| local.to_string()).unwrap_or_default(),
-            fd,
-            worker: 0,
-            unix_socket: matches!(self, Stream::Unix(_)),
-            tls: self.is_tls(),
-            loopback: peer.is_local(),
+        origin(&self.options(), self.is_tls(), peer)
+    }
+
+    fn options(&self) -> SockRef<'_> {
+        match self {
+            Stream::Tcp(stream) => SockRef::from(stream),
+            Stream::Tls(stream) => SockRef::from(stream.socket()),
+            Stream::Unix(stream) => SockRef::from(stream),
         }
     }
 
@@ -108,6 +104,46 @@ impl Stream {
     /// If the connection is gone.
     pub(in crate::server) fn set_nodelay(&self, nodelay: bool) -> io::Result<()> {
         self.tcp().map_or(Ok(()), |stream| stream.set_nodelay(nodelay))
+    }
+
+    /// Makes an idle connection fail within about `limit` after its peer has become unreachable.
+    ///
+    /// # Errors
+    /// If the system rejects the option.
+    pub(in crate::server) fn keep_alive_within(&self, limit: Duration) -> io::Result<()> {
+        // Linux accepts at most 32,767 seconds.
+        let every = Duration::from_secs((limit.as_secs() / 4).clamp(1, 32_767));
+        let probes = TcpKeepalive::new().with_time(every).with_interval(every).with_retries(3);
+        self.tcp().map_or(Ok(()), |stream| SockRef::from(stream).set_tcp_keepalive(&probes))
+    }
+
+    /// Makes the connection fail once its peer has not taken pending output for `limit`, where the
+    /// system supports that.
+    ///
+    /// # Errors
+    /// If the system rejects the option.
+    pub(in crate::server) fn limit_retransmission(&self, limit: Duration) -> io::Result<()> {
+        let limit = limit.min(Duration::from_millis(i32::MAX as u64));
+        #[cfg(target_os = "linux")]
+        if let Some(stream) = self.tcp() {
+            SockRef::from(stream).set_tcp_user_timeout(Some(limit))?;
+        }
+        #[cfg(not(target_os = "linux"))]
+        let _ = limit;
+        Ok(())
+    }
+
+    /// Makes closing the connection drop the output that the kernel has not sent.
+    pub(in crate::server) fn discard_unsent(&self) {
+        if let Some(stream) = self.tcp() {
+            drop(SockRef::from(stream).set_linger(Some(Duration::ZERO)));
+        }
+    }
+
+    /// Ends both directions. Reads still return the input that has arrived.
+    pub(in crate::server) fn shut_down(&self) {
+        // It fails if the peer has reset the connection, which has the same effect.
+        drop(self.options().shutdown(Shutdown::Both));
     }
 
     /// Holds the last, partial segment of the output back until [`Stream::close`], so that the peer

@@ -16,13 +16,15 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use self::balance::Balancer;
 use super::accept::Acceptor;
 use super::connection::moving::Moving;
+use super::connection::reserved::{self, Permit};
+use super::connection::trunk::incoming::IncomingTrunk;
 use super::connection::{Connection, WorkerContext, gateway};
 use super::memory::resources::{ThreadCache, thread_cpu_micros};
 use super::net::{Socket, tls};
 use super::replication::Replicator;
 use crate::base::{Millis, Rng};
 use crate::engine::{Session, Worker, unix_millis};
-use crate::state::clients::client::Origin;
+use crate::state::clients::client::{Admission, Origin};
 use crate::state::{Client, ClientShared, Server};
 
 /// How often a worker resynchronizes its clock, trims its caches and reports its load.
@@ -34,6 +36,9 @@ pub(super) enum Order {
     Serve(Socket, Origin),
     /// Serve this connection to a gateway port.
     ServeGateway(Socket, Origin),
+    /// Serve this connection beyond `maxclients`, if it is another node's.
+    ServeReserved(Socket, Origin, Permit),
+    ServeTrunk(Box<IncomingTrunk>),
     /// Serve this connection, which another worker has served so far.
     Adopt(Box<Moving>),
     /// Accept connections here, for all workers.
@@ -74,8 +79,8 @@ pub(super) fn spawn(
             Ok(runtime) => runtime,
             Err(error) => return drop(report.send(error)),
         };
-        drop(report);
         let balancer = Balancer::new(index, Arc::clone(&server), own);
+        drop(report);
         let worker = Worker::new(index, server, Rng::from_entropy());
         runtime.block_on(run(Rc::new(WorkerContext::new(worker, replicator, balancer)), receiver));
     })?;
@@ -92,6 +97,13 @@ async fn run(context: Rc<WorkerContext>, mut orders: UnboundedReceiver<Order>) {
         match order {
             Order::Serve(socket, origin) => serve(socket, origin, &context, converse),
             Order::ServeGateway(socket, origin) => serve(socket, origin, &context, gateway::spawn),
+            Order::ServeReserved(socket, origin, permit) => {
+                let spawn = |it| drop(tokio::task::spawn_local(reserved::serve(it, permit)));
+                serve(socket, origin, &context, spawn);
+            }
+            Order::ServeTrunk(trunk) => {
+                tokio::task::spawn_local(trunk.serve(Rc::clone(&context)));
+            }
             Order::Adopt(moving) => {
                 if let Some(connection) = moving.arrive(&context) {
                     converse(connection);
@@ -116,7 +128,7 @@ async fn tick(context: Rc<WorkerContext>) {
         let busy = runtime.worker_total_busy_duration(0);
         context.balancer.tick(busy);
         context.sampler.tick();
-        context.gateways.tick(&mut context.worker.borrow_mut());
+        context.gateways.tick(&context);
         let (stats, (user, system)) = (context.balancer.stats(), thread_cpu_micros());
         stats.busy_micros.store(busy.as_micros() as u64, Ordering::Relaxed);
         stats.ticked_at.store(unix_millis().0, Ordering::Relaxed);
@@ -144,14 +156,24 @@ async fn notify_durable(context: Rc<WorkerContext>) {
 }
 
 /// Registers a connection, which was admitted when it was accepted, and begins to serve it.
-fn serve(socket: Socket, origin: Origin, context: &Rc<WorkerContext>, spawn: fn(Connection)) {
+fn serve(
+    socket: Socket,
+    origin: Origin,
+    context: &Rc<WorkerContext>,
+    spawn: impl FnOnce(Connection),
+) {
     let server = Arc::clone(&context.worker.borrow().server);
     let now = unix_millis();
     let shared = Arc::new(ClientShared::new(server.clients.next_id(), origin, now));
     server.clients.insert(Arc::clone(&shared));
     let mut client = Client::new(Arc::clone(&shared), false);
-    client.log_out(server.acl.users().default_user());
-    match tls::log_in(&server, &mut client, &socket, now).and_then(|()| socket.attach()) {
+    // A connection beyond `maxclients` gets no user, so each of its requests is checked.
+    let mut login = Ok(());
+    if shared.admission != Admission::Reserved {
+        client.log_out(server.acl.users().default_user());
+        login = tls::log_in(&server, &mut client, &socket, now);
+    }
+    match login.and_then(|()| socket.attach()) {
         Ok(stream) => spawn(Connection::new(stream, Session::new(client), Rc::clone(context))),
         Err(error) => {
             tracing::warn!(%error, client = shared.id, "client closed");

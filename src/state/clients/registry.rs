@@ -7,13 +7,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use dashmap::DashMap;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::client::EvictionNotices;
+use super::client::{Admission, EvictionNotices};
 use super::kill::DeferredReply;
 use crate::state::{ClientFlags, ClientShared};
 
 /// The stripes of the table of connections. INFO locks each, so their number does not depend on the
 /// number of processors.
 const STRIPES: usize = 8;
+
+/// The reply to a connection beyond `maxclients`.
+pub const FULL: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// A killed connection, and the reply that waits until it is closed.
 type Killed = (Arc<ClientShared>, Option<Arc<DeferredReply>>);
@@ -28,6 +31,8 @@ pub struct Registry {
     next_id: AtomicU64,
     count: AtomicUsize,
     per_worker: Box<[AtomicUsize]>,
+    /// The number of incoming trunks on each worker. They are counted, but not listed.
+    trunks: Mutex<Box<[usize]>>,
     /// The total memory usage of all connections, in bytes.
     memory: AtomicU64,
     pub eviction_notices: EvictionNotices,
@@ -46,6 +51,7 @@ impl Registry {
             next_id: AtomicU64::default(),
             count: AtomicUsize::default(),
             per_worker: (0..workers).map(|_| AtomicUsize::default()).collect(),
+            trunks: Mutex::new(vec![0; workers].into()),
             memory: AtomicU64::default(),
             eviction_notices: EvictionNotices::default(),
             evictions: Mutex::default(),
@@ -68,7 +74,9 @@ impl Registry {
     #[must_use]
     pub fn count_alive(&self) -> usize {
         let closing = self.closing.lock();
-        let was_admitted = |client: &ClientShared| !client.flags().contains(ClientFlags::PRIMARY);
+        let was_admitted = |client: &ClientShared| {
+            !client.flags().contains(ClientFlags::PRIMARY) && client.admission != Admission::OnTrunk
+        };
         let killed = closing.values().filter(|(client, _)| was_admitted(client)).count();
         self.count().saturating_sub(killed)
     }
@@ -106,6 +114,26 @@ impl Registry {
         client.move_to(worker);
     }
 
+    /// Counts a trunk as a connection, and returns the worker with the fewest trunks for it.
+    pub fn add_trunk(&self) -> usize {
+        let mut trunks = self.trunks.lock();
+        let worker = (0..trunks.len()).min_by_key(|&it| trunks[it]).expect("at least one worker");
+        trunks[worker] += 1;
+        self.count.fetch_add(1, Ordering::AcqRel);
+        worker
+    }
+
+    pub fn remove_trunk(&self, worker: usize) {
+        self.trunks.lock()[worker] -= 1;
+        self.dismiss();
+    }
+
+    /// The number of incoming trunks.
+    #[must_use]
+    pub fn trunks(&self) -> usize {
+        self.trunks.lock().iter().sum()
+    }
+
     pub fn insert(&self, client: Arc<ClientShared>) {
         self.by_id.insert(client.id, client);
     }
@@ -125,8 +153,11 @@ impl Registry {
         drop(reply);
     }
 
-    /// Forgets an admitted and assigned connection.
+    /// Forgets an admitted and assigned connection, or a link on a trunk.
     pub fn remove(&self, client: &ClientShared) {
+        if client.admission == Admission::OnTrunk {
+            return self.withdraw(client);
+        }
         self.per_worker[client.worker()].fetch_sub(1, Ordering::Relaxed);
         self.forget(client, || self.dismiss());
     }
@@ -220,7 +251,7 @@ impl Registry {
 
     #[must_use]
     pub fn has_gateway_links(&self) -> bool {
-        self.by_id.iter().any(|client| client.is_gateway_link())
+        self.trunks() > 0 || self.by_id.iter().any(|client| client.is_gateway_link())
     }
 
     /// Looks at every connection, in no order.

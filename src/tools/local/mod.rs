@@ -119,7 +119,7 @@ pub fn run(action: Action) -> ExitCode {
 }
 
 fn up(shape: Shape, port: u16, dir: &Path, tls: bool) -> Result<(), LocalError> {
-    let Shape { masters, replicas, is_single_shard } = shape;
+    let Shape { masters, replicas, is_single_shard, splits_transactions } = shape;
     let nodes = nodes(dir, port, masters * (1 + replicas))?;
     let to_start: Vec<&Node> = nodes.iter().filter(|node| !node.is_running()).collect();
     to_start.iter().try_for_each(|node| node.check_ports_are_free())?;
@@ -145,6 +145,11 @@ fn up(shape: Shape, port: u16, dir: &Path, tls: bool) -> Result<(), LocalError> 
     };
     println!("{what}, ports {port} to {}", last(&nodes));
     print_connect_hint(port, gateway.port(&nodes), &certificates);
+    if splits_transactions && gateway.port(&nodes).is_some() {
+        println!(
+            "  note:     the gateway splits a transaction by slot (gateway-split-transactions)"
+        );
+    }
     print_http_hint(&nodes);
     gateway.print_join_hint(dir);
     print_stop_hint(dir);

@@ -11,7 +11,11 @@ const CLUSTER: &str = "--cluster-enabled yes --cluster-node-timeout 5000";
 const SINGLE_SHARD: &str = "--cluster-single-shard yes --cluster-shard-failover yes \
     --min-replicas-to-ack 1 --appendonly yes --appendfsync always --repl-diskless-sync-delay 0";
 /// The empty file that marks the directory of a single shard's node.
-const MARKER: &str = "single-shard";
+const SINGLE_SHARD_MARKER: &str = "single-shard";
+const SPLIT: &str = "--gateway-split-transactions yes";
+/// The empty file that marks the directory of a node with [`SPLIT`]. A cluster that an earlier
+/// release has created lacks it, and keeps its replies.
+const SPLIT_MARKER: &str = "split-transactions";
 
 /// The number of primaries, and of replicas per primary.
 #[derive(Clone, Copy)]
@@ -19,6 +23,7 @@ pub(super) struct Shape {
     pub masters: u16,
     pub replicas: u16,
     pub is_single_shard: bool,
+    pub splits_transactions: bool,
 }
 
 impl Shape {
@@ -34,27 +39,37 @@ impl Shape {
         dir: &Path,
     ) -> Result<Shape, LocalError> {
         let existing = existing_nodes(dir).unwrap_or_default();
-        let is_marked = existing.iter().any(|node| node.dir().join(MARKER).exists());
+        let has = |marker| existing.iter().any(|node| node.dir().join(marker).exists());
+        let is_marked = has(SINGLE_SHARD_MARKER);
         if wants_single_shard && !is_marked && !existing.is_empty() {
             return Err(LocalError::NotSingleShard(dir.display().to_string()));
         }
-        Ok(match wants_single_shard || is_marked {
-            true => Shape { masters: 1, replicas: 2, is_single_shard: true },
-            false => Shape { masters, replicas, is_single_shard: false },
-        })
+        if wants_single_shard || is_marked {
+            let splits_transactions = false;
+            return Ok(Shape {
+                masters: 1,
+                replicas: 2,
+                is_single_shard: true,
+                splits_transactions,
+            });
+        }
+        let splits_transactions = (existing.is_empty() && masters > 1) || has(SPLIT_MARKER);
+        Ok(Shape { masters, replicas, is_single_shard: false, splits_transactions })
     }
 
     pub(super) fn directives(self) -> Vec<&'static str> {
         let more = SINGLE_SHARD.split(' ').filter(|_| self.is_single_shard);
-        CLUSTER.split(' ').chain(more).collect()
+        let split = SPLIT.split(' ').filter(|_| self.splits_transactions);
+        CLUSTER.split(' ').chain(more).chain(split).collect()
     }
 
     /// Marks the directory of a node that has been started, for [`Shape::choose`].
     pub(super) fn record(self, node: &Node) -> Result<(), LocalError> {
-        if !self.is_single_shard {
-            return Ok(());
-        }
-        let path = node.dir().join(MARKER);
+        let path = match (self.is_single_shard, self.splits_transactions) {
+            (true, _) => node.dir().join(SINGLE_SHARD_MARKER),
+            (false, true) => node.dir().join(SPLIT_MARKER),
+            (false, false) => return Ok(()),
+        };
         fs::write(&path, "")
             .map_err(|cause| failed(format!("could not write {}", path.display()), cause))
     }

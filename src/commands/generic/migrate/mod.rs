@@ -98,7 +98,7 @@ pub const MIGRATE: Command = Command::new(
         gateway: Some(Route::Refused),
         ..CommandSpec::BASE
     },
-    migrate,
+    |cx, args| cx.as_migration(|cx| migrate(cx, args)),
 )
 .with_keys(find_keys);
 

@@ -5,16 +5,20 @@ use std::sync::atomic::Ordering;
 use super::field::{Field, gauge, text};
 use super::reading::Reading;
 use crate::state::ClientFlags;
+use crate::state::clients::client::Admission;
 use crate::state::conditions::Condition;
 use crate::state::metrics::handshakes::HANDSHAKES;
 
 pub(super) const FIELDS: &[Field] = &[
     gauge(
         "connected_clients",
-        "Client connections, including the primary's but not those of replicas.",
+        "Client connections, including the primary's but not those of replicas. The gateway \
+         adds `gateway_sessions_in`.",
         |it| {
-            let Clients { primaries, replicas, .. } = it.clients();
-            (it.server.clients.count_alive() + primaries).saturating_sub(*replicas).into()
+            let Clients { primaries, replicas, links_on_trunks, .. } = it.clients();
+            let sessions = if it.is_for_gateway { *links_on_trunks } else { 0 };
+            let all = it.server.clients.count_alive() + primaries + sessions;
+            all.saturating_sub(*replicas).into()
         },
     ),
     gauge("cluster_connections", "Cluster bus links: two per other node.", |it| {
@@ -114,7 +118,8 @@ pub(super) struct Clients {
     plain: Connections,
     tls: Connections,
     pub gateway_clients: u64,
-    pub gateway_links: u64,
+    pub private_links: usize,
+    pub links_on_trunks: usize,
 }
 
 /// The TCP connections of one kind.
@@ -140,7 +145,9 @@ impl Clients {
                 kind.replication_links += u64::from(is_link);
             }
             let is_link = client.is_gateway_link();
-            sum.gateway_links += u64::from(is_link);
+            let is_on_trunk = client.admission == Admission::OnTrunk;
+            sum.private_links += usize::from(is_link && !is_on_trunk);
+            sum.links_on_trunks += usize::from(is_on_trunk);
             sum.gateway_clients += u64::from(flags.contains(ClientFlags::GATEWAY) && !is_link);
             sum.subscribed += u64::from(flags.contains(ClientFlags::SUBSCRIBED));
             sum.watching += u64::from(client.watched.load(Ordering::Relaxed) > 0);

@@ -8,11 +8,14 @@ pub(super) const FIELDS: &[Field] = &[
     gauge("gateway_clients", "Clients on this node's gateway ports.", |it| {
         it.clients().gateway_clients.into()
     }),
-    gauge("gateway_links_out", "Links to other nodes, for this node's gateway clients.", |it| {
+    gauge("gateway_links_out", "Sockets to other nodes, for this node's gateway clients.", |it| {
         it.server.stats.gateway.links.load(Ordering::Relaxed).into()
     }),
-    gauge("gateway_links_in", "Links from the gateways of other nodes.", |it| {
-        it.clients().gateway_links.into()
+    gauge("gateway_links_in", "Sockets from the gateways of other nodes.", |it| {
+        (it.clients().private_links + it.server.clients.trunks()).into()
+    }),
+    gauge("gateway_sessions_in", "Clients of other nodes' gateways that share sockets.", |it| {
+        it.clients().links_on_trunks.into()
     }),
     gauge("gateway_waiting_clients", "Gateway clients whose requests wait for a shard.", |it| {
         it.server.stats.gateway.waiting.load(Ordering::Relaxed).into()
@@ -20,7 +23,7 @@ pub(super) const FIELDS: &[Field] = &[
     counter("gateway_retries", "Retries after a redirect, a refusal or a failed dial.", |it| {
         &it.stats.gateway.retries
     }),
-    counter("gateway_timeouts", "Waits for a shard that reached `gateway-timeout`.", |it| {
+    counter("gateway_timeouts", "Waits for a shard that ended with LOADING.", |it| {
         &it.stats.gateway.timeouts
     }),
     counter("gateway_closed_lost_link", "Gateway clients closed because a link was lost.", |it| {

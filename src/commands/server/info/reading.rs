@@ -11,8 +11,8 @@ use crate::cluster::ClusterView;
 use crate::commands::{Ctx, Table};
 use crate::config::Settings;
 use crate::keyspace::HitRatios;
-use crate::state::Server;
 use crate::state::metrics::memory::Resources;
+use crate::state::{ClientFlags, Server};
 
 /// The inputs of one INFO call. State that several fields share is sampled once, on first use, so
 /// that those fields are consistent.
@@ -26,6 +26,8 @@ pub(super) struct Reading<'a> {
     pub lane: usize,
     pub now: Millis,
     pub unix_micros: u64,
+    /// A gateway's client has asked.
+    pub is_for_gateway: bool,
     clients: OnceCell<Clients>,
     memory: OnceCell<Memory>,
     hit_ratios: OnceCell<Option<HitRatios>>,
@@ -38,7 +40,8 @@ impl<'a> Reading<'a> {
     pub(super) fn new(cx: &Ctx<'a>) -> Reading<'a> {
         let view = cx.view.map(|view| &**view);
         let reading = Reading::without_client(cx.server, cx.settings, view, cx.unix_micros);
-        Reading { table: cx.table, lane: cx.lane, now: cx.now, ..reading }
+        let is_for_gateway = cx.client.flags.contains(ClientFlags::GATEWAY);
+        Reading { table: cx.table, lane: cx.lane, now: cx.now, is_for_gateway, ..reading }
     }
 
     /// A reading for a thread that runs no command. That thread does not hold the keyspace lock, so
@@ -57,6 +60,7 @@ impl<'a> Reading<'a> {
             lane: 0,
             now: Millis(unix_micros / 1000),
             unix_micros,
+            is_for_gateway: false,
             clients: OnceCell::new(),
             memory: OnceCell::new(),
             hit_ratios: OnceCell::new(),

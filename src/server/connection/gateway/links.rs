@@ -1,5 +1,6 @@
-//! The sockets of a gateway connection's links.
+//! The I/O of a gateway connection's links to other nodes.
 
+use std::io::IoSlice;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
@@ -7,80 +8,179 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::Gateway;
-use super::dial::{Opened, Opening, open};
-use crate::gateway::{HOME, Link, LinkFailure};
+use super::dial::{Dialled, Opening, Start, open};
+use crate::gateway::trunk::End;
+use crate::gateway::{HOME, LinkFailure};
+use crate::resp::Encoder;
+use crate::server::connection::trunk::TrunkLink;
 
 /// The connection of a link.
 #[derive(Default)]
 pub(super) enum Transport {
-    /// The link is new, or leads to the client's session on this node and needs no socket.
+    /// The link is new, or leads to the client's session on this node.
     #[default]
     None,
     Opening(Opening),
     /// An open link, and how many bytes of its output have been sent.
-    Open(Opened, usize),
+    Open(Wire, usize),
+}
+
+pub(super) enum Wire {
+    Trunk(TrunkLink),
+    /// A socket of its own, to a node without trunks.
+    Socket(Box<Dialled>),
+}
+
+impl Wire {
+    #[inline]
+    fn poll_write(
+        &mut self,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<Result<usize, LinkFailure>> {
+        match self {
+            Wire::Trunk(link) => link.poll_write(cx, &[IoSlice::new(bytes)]).map_err(failure_of),
+            Wire::Socket(dialled) => {
+                let written = Pin::new(&mut dialled.stream).poll_write(cx, bytes);
+                written.map(|it| it.ok().filter(|&count| count > 0).ok_or(LinkFailure::Lost))
+            }
+        }
+    }
+
+    /// Writes as much of `out` as possible, from the offset `sent`.
+    #[inline]
+    fn write(
+        &mut self,
+        cx: &mut Context<'_>,
+        out: &mut Encoder,
+        sent: &mut usize,
+    ) -> Result<(), LinkFailure> {
+        let bytes = out.whole().expect("a link copies its requests");
+        while *sent < bytes.len() {
+            let Poll::Ready(count) = self.poll_write(cx, &bytes[*sent..])? else { return Ok(()) };
+            *sent += count;
+        }
+        out.clear();
+        *sent = 0;
+        Ok(())
+    }
+}
+
+fn failure_of(end: End) -> LinkFailure {
+    match end {
+        End::Closed => LinkFailure::Lost,
+        End::Refused(error) if error.starts_with(b"-") => LinkFailure::Denied(error.into()),
+        End::Refused(_) => LinkFailure::Unreachable("the node needs a new trunk".to_owned()),
+    }
 }
 
 impl Gateway {
-    /// Passes a new layout to the router, and gives up the links to nodes that have failed.
+    /// Passes a new layout to the router.
     pub(super) fn follow_cluster(&mut self) {
         let context = &self.home.context;
         let layout = context.gateways.layout(&mut context.worker.borrow_mut());
-        let Some(layout) = layout.filter(|it| !Rc::ptr_eq(it, self.router.layout())) else {
-            return;
-        };
-        self.each_link(|gateway, at| {
-            let link = &gateway.router.links[at];
-            match link.transport {
-                _ if layout.node(link.node).is_some_and(|node| !node.failed) => Ok(()),
-                Transport::Open(..) => Err(LinkFailure::Lost),
-                _ => Err(LinkFailure::Unreachable("the node is marked FAIL".to_owned())),
-            }
-        });
-        self.router.adopt(layout);
+        if let Some(layout) = layout.filter(|it| !Rc::ptr_eq(it, self.router.layout())) {
+            self.router.adopt(layout, self.now(), |it| matches!(it, Transport::Open(..)));
+        }
     }
 
-    /// Reads once from each link. Idle ones are read too, for pushes and to notice that they close.
+    /// Reads once from each link that the router wants. That includes idle ones, for pushes and to
+    /// notice that they close.
     pub(super) fn read_links(&mut self, cx: &mut Context<'_>) {
         self.each_link(|gateway, at| {
-            let Transport::Open(opened, _) = &mut gateway.router.links[at].transport else {
-                return Ok(());
-            };
-            let mut buffer = gateway.home.context.gateways.read_buffer();
-            let mut buffer = ReadBuf::new(&mut buffer);
-            match Pin::new(&mut opened.stream).poll_read(cx, &mut buffer) {
-                Poll::Pending => Ok(()),
-                Poll::Ready(Ok(())) if !buffer.filled().is_empty() => {
-                    gateway.has_progressed = true;
-                    gateway.router.receive(at, buffer.filled()).map_err(|_| LinkFailure::Ended)
+            let is_wanted = gateway.router.wants(at);
+            gateway.turn.has_skipped_input |= !is_wanted;
+            match &mut gateway.router.links[at].transport {
+                Transport::Open(Wire::Trunk(link), _) if is_wanted => match link.poll_read(cx) {
+                    Poll::Pending => Ok(()),
+                    Poll::Ready(bytes) => gateway.receive(at, &bytes.map_err(failure_of)?),
+                },
+                Transport::Open(Wire::Socket(dialled), _) if is_wanted => {
+                    let context = Rc::clone(&gateway.home.context);
+                    let mut buffer = context.gateways.read_buffer();
+                    let mut buffer = ReadBuf::new(&mut buffer);
+                    match Pin::new(&mut dialled.stream).poll_read(cx, &mut buffer) {
+                        Poll::Pending => Ok(()),
+                        Poll::Ready(Ok(())) if !buffer.filled().is_empty() => {
+                            gateway.turn.must_repeat = true;
+                            gateway.receive(at, buffer.filled())
+                        }
+                        Poll::Ready(_) => Err(LinkFailure::Lost),
+                    }
                 }
-                Poll::Ready(_) => Err(LinkFailure::Lost),
+                _ => Ok(()),
             }
         });
+    }
+
+    #[inline]
+    fn receive(&mut self, at: usize, bytes: &[u8]) -> Result<(), LinkFailure> {
+        self.turn.is_active = true;
+        self.router.receive(at, bytes, self.now()).map_err(|_| LinkFailure::Ended)
     }
 
     /// Opens the new links, and writes to the open ones.
     pub(super) fn write_links(&mut self, cx: &mut Context<'_>) {
         self.each_link(|gateway, at| {
-            let Gateway { home, router, has_progressed, .. } = gateway;
+            let Gateway { home, router, turn, .. } = gateway;
             if matches!(router.links[at].transport, Transport::None) {
                 let node = router.layout().node(router.links[at].node);
                 let node =
                     node.ok_or_else(|| LinkFailure::Unreachable("unknown node".to_owned()))?;
-                let opening =
-                    open(&home.context.worker.borrow().server, node, &home.session.client);
-                router.links[at].transport = Transport::Opening(opening);
+                router.links[at].transport = match open(&home.context, node, &home.session.client)?
+                {
+                    Start::Open(wire) => Transport::Open(wire, 0),
+                    Start::Opening(opening) => Transport::Opening(opening),
+                };
             }
             let link = &mut router.links[at];
             if let Transport::Opening(opening) = &mut link.transport
-                && let Poll::Ready(opened) = opening.as_mut().poll(cx)
+                && let Poll::Ready(wire) = opening.as_mut().poll(cx)
             {
-                (link.transport, *has_progressed) = (Transport::Open(opened?, 0), true);
+                link.transport = Transport::Open(wire?, 0);
+                turn.must_repeat = true;
             }
-            write(link, cx)?;
+            if let Transport::Open(wire, sent) = &mut link.transport {
+                wire.write(cx, &mut link.out, sent)?;
+            }
             link.out.give_back(&mut home.context.buffers.borrow_mut());
             Ok(())
         });
+    }
+
+    /// Tells the nodes of the request in flight that its client has left, so that they close their
+    /// links if it blocks. Returns false if a node cannot be told.
+    #[cold]
+    pub(super) fn abandon_links(&self) -> bool {
+        let mut busy = self.router.links.iter().filter(|link| link.has_parts());
+        busy.all(|link| match &link.transport {
+            Transport::Open(Wire::Trunk(link), _) => {
+                link.abandon();
+                true
+            }
+            Transport::Open(Wire::Socket(_), _) => false,
+            Transport::None | Transport::Opening(_) => true,
+        })
+    }
+
+    /// Closes all links, and tells the nodes at once only if it matters to them.
+    pub(super) fn close_links(&mut self) {
+        for link in &mut self.router.links {
+            let is_quiet = link.is_quiet();
+            if let Transport::Open(Wire::Trunk(mut link), _) = std::mem::take(&mut link.transport) {
+                link.is_quiet = is_quiet;
+            }
+        }
+    }
+
+    /// The bytes that have arrived on trunks for this connection, and that the router does not want
+    /// yet.
+    pub(super) fn unread_bytes(&self) -> usize {
+        let unread = self.router.links.iter().map(|link| match &link.transport {
+            Transport::Open(Wire::Trunk(link), _) => link.unread(),
+            _ => 0,
+        });
+        unread.sum()
     }
 
     /// Calls `visit` with the index of each link to another node, and reports its failures.
@@ -91,24 +191,9 @@ impl Gateway {
                 let (client, node) =
                     (self.home.session.client.shared.id, self.router.links[at].node);
                 tracing::debug!(client, %node, ?failure, "gateway link failed");
-                self.router.fail(at, &failure);
-                self.has_progressed = true;
+                self.router.fail(at, &failure, self.now());
+                self.turn.must_repeat = true;
             }
         }
     }
-}
-
-fn write(link: &mut Link<Transport>, cx: &mut Context<'_>) -> Result<(), LinkFailure> {
-    let Transport::Open(opened, sent) = &mut link.transport else { return Ok(()) };
-    let bytes = link.out.whole().expect("a link copies its requests");
-    while *sent < bytes.len() {
-        match Pin::new(&mut opened.stream).poll_write(cx, &bytes[*sent..]) {
-            Poll::Pending => return Ok(()),
-            Poll::Ready(Ok(count @ 1..)) => *sent += count,
-            Poll::Ready(_) => return Err(LinkFailure::Lost),
-        }
-    }
-    link.out.clear();
-    *sent = 0;
-    Ok(())
 }

@@ -4,26 +4,28 @@
 //! It wraps an ordinary [`Connection`], which keeps the socket, the home session and the output
 //! limits. A gateway connection never moves to another worker.
 
-mod dial;
+pub(super) mod dial;
+mod home;
 mod links;
 mod shared;
 
 use std::future::poll_fn;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use tokio::io::AsyncReadExt;
 use tokio::time::Sleep;
 
 use self::links::Transport;
 pub(in crate::server) use self::shared::Gateways;
 use super::{Connection, LARGE_OUTPUT, READ_AHEAD_MAX, Relayed, clients_cron, yield_to_others};
+use crate::base::Millis;
 use crate::commands::reply_limit;
 use crate::engine::Progress;
-use crate::gateway::{self, Closure, HOME, LinkFailure, Router};
+use crate::gateway::{self, Closure, Next, Router};
+use crate::resp::OutputQueue;
 use crate::server::net::{is_tls_hello, log_rejection};
 use crate::state::ClientFlags;
 
@@ -36,13 +38,34 @@ const COALESCE_MAX: Duration = Duration::from_millis(2);
 struct Gateway {
     home: Connection,
     router: Router<Transport>,
-    /// Wakes the task for a retry, or to send the replies that have waited for others.
-    timer: Option<Pin<Box<Sleep>>>,
-    /// The current turn has made progress, so another must follow.
-    has_progressed: bool,
+    /// The home session's output that the router has not taken yet; never empty.
+    home_output: Option<Box<OutputQueue>>,
+    /// Wakes the task at the router's deadline. Without one, it ends the wait of replies for
+    /// others.
+    timer: Option<(Option<Millis>, Pin<Box<Sleep>>)>,
+    turn: Turn,
     is_write_postponed: bool,
     /// The connection counts in `gateway_waiting_clients`.
     is_waiting: bool,
+}
+
+/// What has happened in the current turn.
+#[derive(Clone, Copy, Default)]
+struct Turn {
+    /// Requests or replies have moved.
+    is_active: bool,
+    /// The client has sent bytes.
+    has_read: bool,
+    /// A source of input was not polled, so nothing wakes the task when it is wanted again.
+    has_skipped_input: bool,
+    /// Work is left that needs no further wake-up.
+    must_repeat: bool,
+}
+
+impl Turn {
+    fn needs_another(self) -> bool {
+        self.must_repeat || (self.is_active && self.has_skipped_input)
+    }
 }
 
 /// Spawns the task for a connection that a gateway port has accepted.
@@ -53,12 +76,14 @@ pub(in crate::server) fn spawn(mut home: Connection) {
     };
     home.session.client.set(ClientFlags::GATEWAY, true);
     home.session.out().serve_gateway();
-    let (id, router) = (home.session.client.shared.id, Router::new(layout, &home.session.client));
+    let id = home.session.client.shared.id;
+    let router = Router::new(layout, Rc::clone(&context.gateways.outages), &home.session.client);
     let mut gateway = Box::new(Gateway {
         home,
         router,
+        home_output: None,
         timer: None,
-        has_progressed: false,
+        turn: Turn::default(),
         is_write_postponed: false,
         is_waiting: false,
     });
@@ -71,12 +96,16 @@ pub(in crate::server) fn spawn(mut home: Connection) {
 }
 
 impl Gateway {
+    fn now(&self) -> Millis {
+        self.home.context.worker.borrow().clock.time().0
+    }
+
     /// Reads, runs and writes once. Ready when the connection is over.
     fn turn(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.home.suspended.is_some() {
             ready!(self.home.resume(cx));
         }
-        self.has_progressed = false;
+        self.turn = Turn::default();
         self.home.read_mail(cx);
         if self.home.context.gateways.is_isolated() || self.read_client(cx).is_none() {
             return Poll::Ready(());
@@ -91,18 +120,19 @@ impl Gateway {
         if self.home.session.is_killed() {
             return Poll::Ready(());
         }
-        // Postpone the write by one turn, as `Connection::postpones_write` does. The extra turn
-        // also re-polls sockets that had data.
-        self.is_write_postponed = self.has_progressed && !self.is_write_postponed;
+        self.write_links(cx);
+        // Postpone the write by one turn, as `Connection::postpones_write` does. Replies from a
+        // trunk need not wait, because they arrive together.
+        let has_replies = self.turn.has_read && !self.router.out.is_empty();
+        self.is_write_postponed = has_replies && !self.is_write_postponed;
         if self.is_write_postponed {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        self.write_links(cx);
         if self.write_client(cx).is_none() || self.is_over() {
             return Poll::Ready(());
         }
-        match self.has_progressed || (is_paused && !self.home.has_backpressure()) {
+        match self.turn.needs_another() || (is_paused && !self.home.has_backpressure()) {
             true => yield_to_others(cx),
             false => Poll::Pending,
         }
@@ -114,21 +144,31 @@ impl Gateway {
         let has_enough = self.router.parser.buffered() > READ_AHEAD_MAX
             && (self.router.is_busy() || self.router.closure().is_some())
             && !self.home.has_backpressure();
+        self.turn.has_skipped_input |= has_enough;
         if self.home.ended || has_enough {
             return Some(());
         }
         let (home, parser) = (&mut self.home, &mut self.router.parser);
         parser.borrow(&mut home.context.buffers.borrow_mut());
-        let read = pin!(home.stream.read_buf(&mut parser.spare())).poll(cx);
-        let Poll::Ready(read) = read else { return Some(()) };
-        let read = read.ok()?;
-        if std::mem::take(&mut home.is_new) && is_tls_hello(parser.input()) {
-            log_rejection(&home.session.client.shared.peer, "TLS handshake on the plain port");
-            return None;
+        // The second read usually finds without a system call that the socket is empty.
+        for _ in 0..2 {
+            let Poll::Ready(read) = home.endpoint.poll_read(cx, parser) else { return Some(()) };
+            // After an error too, the requests that have arrived still run.
+            let read = read.unwrap_or(0);
+            if std::mem::take(&mut home.is_new) && is_tls_hello(parser.input()) {
+                log_rejection(&home.session.client.shared.peer, "TLS handshake on the plain port");
+                return None;
+            }
+            home.count_input(read);
+            home.sample_request();
+            self.turn.has_read = true;
+            self.turn.is_active = true;
+            if read == 0 {
+                home.ended = true;
+                return Some(());
+            }
         }
-        home.count_input(read);
-        home.sample_request();
-        (home.ended, self.has_progressed) = (read == 0, true);
+        self.turn.must_repeat = true;
         Some(())
     }
 
@@ -137,22 +177,15 @@ impl Gateway {
         for _ in 0..ROUNDS_MAX {
             ready!(self.run_home(cx));
             let can_continue = !self.home.session.is_killed() && self.advance();
-            let (requests, home) = (&mut self.router.links[HOME].out, &mut self.home);
-            if !requests.is_empty() {
-                let (parser, buffers) =
-                    (home.session.parser(), &mut home.context.buffers.borrow_mut());
-                parser.borrow(buffers);
-                requests.drain(|bytes| parser.feed(bytes));
-                requests.give_back(buffers);
-                home.runnable = true;
-            } else if !can_continue {
+            self.turn.is_active |= can_continue;
+            if !self.write_home() && !can_continue {
                 return Poll::Ready(());
             }
             if self.router.out.len() >= LARGE_OUTPUT {
                 break;
             }
         }
-        self.has_progressed = true;
+        self.turn.must_repeat = true;
         Poll::Ready(())
     }
 
@@ -160,7 +193,7 @@ impl Gateway {
         let (context, client) = (&self.home.context, &mut self.home.session.client);
         let (mut worker, mut buffers) = (context.worker.borrow_mut(), context.buffers.borrow_mut());
         let (table, now) = (worker.table, worker.clock.time().0);
-        if self.has_progressed {
+        if self.turn.is_active {
             client.shared.last_active.store(now.0, Ordering::Relaxed);
         } else if !self.router.is_busy() && clients_cron::is_idle(&client.shared, now) {
             self.router.parser.give_back(&mut buffers);
@@ -179,44 +212,13 @@ impl Gateway {
         })
     }
 
-    /// Runs the home session if it can run, and passes its output to the router.
-    fn run_home(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let home = &mut self.home;
-        // The router checks permissions with the session's user, which is reloaded only on a run.
-        home.runnable |=
-            home.context.worker.borrow().server.acl.version() != home.session.client.user_version;
-        if home.runnable && !home.is_held_up() {
-            if home.progress != Progress::Waiting {
-                home.session.client.set(ClientFlags::BLOCKED, false);
-            }
-            home.run();
-            if home.suspended.is_some() {
-                return home.await_resumption(cx);
-            }
-        }
-        let has_timed_out = home.progress == Progress::Waiting && home.has_timed_out(cx);
-        if has_timed_out || (home.progress == Progress::Yielded && !home.held_up) {
-            (home.runnable, self.has_progressed) = (true, true);
-        }
-        let mut has_ended = home.progress == Progress::Closing;
-        if !(home.session.out().is_empty()
-            || home.session.holds_output()
-            || home.session.is_killed())
-        {
-            let out = home.session.out();
-            out.drain(|bytes| has_ended |= self.router.receive(HOME, bytes).is_err());
-            out.give_back(&mut home.context.buffers.borrow_mut());
-            self.has_progressed = true;
-        }
-        if has_ended {
-            self.router.fail(HOME, &LinkFailure::Ended);
-        }
-        Poll::Ready(())
-    }
-
     /// Sends the router's output, and applies the limits. `None` ends the connection.
     fn write_client(&mut self, cx: &mut Context<'_>) -> Option<()> {
         let is_held = self.waits_for_timer(cx);
+        // Links are read in each turn, unless the router or backpressure prevents it.
+        let may_have_unread = self.turn.has_skipped_input || self.home.backlog.is_some();
+        let unread = if may_have_unread { self.unread_bytes() } else { 0 };
+        let untaken = unread + self.home_output.as_ref().map_or(0, |it| it.pending());
         let (home, router) = (&mut self.home, &mut self.router);
         let mut nothing = crate::resp::Encoder::default();
         home.flush(cx, Some(if is_held { &mut nothing } else { &mut router.out })).ok()?;
@@ -224,8 +226,13 @@ impl Gateway {
         router.out.give_back(&mut buffers);
         router.parser.give_back(&mut buffers);
         drop(buffers);
-        let (input, output) = (router.parser.buffered(), router.held_bytes());
-        home.relayed = Relayed { input, input_capacity: router.input_bytes(), output };
+        let output = router.held_bytes() + untaken;
+        home.relayed = Relayed {
+            input: router.parser.buffered(),
+            input_capacity: router.input_bytes(),
+            output,
+            behind: router.bytes_behind_oldest(),
+        };
         // Flag a client with requests in progress as blocked, so that `timeout` does not close it.
         home.session.client.set(ClientFlags::BLOCKED, router.is_busy());
         home.publish_sizes();
@@ -239,17 +246,14 @@ impl Gateway {
     fn waits_for_timer(&mut self, cx: &mut Context<'_>) -> bool {
         let coalesces =
             self.router.expects_replies() && (1..LARGE_OUTPUT).contains(&self.router.out.len());
-        let pause = self
-            .router
-            .deadline()
-            .map(|end| end.since(self.home.context.worker.borrow().clock.time().0).to_duration());
-        let Some(duration) = pause.or(coalesces.then_some(COALESCE_MAX)) else {
-            self.timer = None;
-            return false;
-        };
-        let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(duration)));
-        if timer.as_mut().poll(cx).is_ready() {
-            (self.timer, self.has_progressed) = (None, true);
+        let deadline = self.router.deadline();
+        self.timer.take_if(|timer| timer.0 != deadline || (deadline.is_none() && !coalesces));
+        if self.timer.is_none() && (deadline.is_some() || coalesces) {
+            let duration = deadline.map_or(COALESCE_MAX, |end| end.since(self.now()).to_duration());
+            self.timer = Some((deadline, Box::pin(tokio::time::sleep(duration))));
+        }
+        if self.timer.take_if(|timer| timer.1.as_mut().poll(cx).is_ready()).is_some() {
+            self.turn.must_repeat = true;
             return false;
         }
         coalesces
@@ -273,15 +277,21 @@ impl Gateway {
         is_over || self.home.outgrows_allowance()
     }
 
-    /// Whether the connection has nothing more to send. A client that has closed its side still
-    /// gets its replies, unless they wait for data or for a shard.
+    fn has_left(&self) -> bool {
+        self.home.ended || self.home.is_gone
+    }
+
+    /// Whether the connection has nothing more to run or to send.
     fn is_over(&self) -> bool {
-        let router = &self.router;
-        let has_left = self.home.ended && !self.has_progressed;
-        let is_finished = router.closure().is_some() || (has_left && !router.is_busy());
-        (is_finished && self.home.backlog.is_none())
-            || (router.is_blocked() && (self.home.ended || is_finished))
-            || (router.is_waiting() && self.home.ended)
+        match self.router.next(self.has_left()) {
+            Next::Continue => false,
+            Next::Idle => {
+                self.home.ended && !self.turn.needs_another() && self.home.backlog.is_none()
+            }
+            Next::Finish => self.home.backlog.is_none(),
+            Next::Close => true,
+            Next::CloseIfBlocked => self.is_home_blocked() || !self.abandon_links(),
+        }
     }
 
     fn count_waiting(&mut self, is_waiting: bool) {
@@ -296,10 +306,12 @@ impl Gateway {
 
     fn end(mut self: Box<Self>) {
         self.count_waiting(false);
+        self.close_links();
         let context = Rc::clone(&self.home.context);
         let stats = &context.worker.borrow().server.stats.gateway;
         let counter = match self.router.closure() {
             _ if context.gateways.is_isolated() => Some(&stats.closed_isolated),
+            _ if self.has_left() => None,
             Some(Closure::LostLink) => Some(&stats.closed_lost_link),
             Some(Closure::PrimaryChanged) => Some(&stats.closed_primary_changed),
             Some(Closure::Ordinary) | None => None,

@@ -6,20 +6,28 @@ use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Waker;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use crate::base::NodeId;
 use crate::cluster::state::{State, Why};
 use crate::engine::Worker;
-use crate::gateway::Layout;
+use crate::gateway::{Layout, Outages};
+use crate::server::connection::WorkerContext;
+use crate::server::connection::trunk::outgoing::Trunks;
 use crate::state::conditions::Condition;
 
-/// The most bytes that one read takes from a link.
+/// The most bytes that one read takes from a link or a trunk.
 const READ_LEN: usize = 128 * 1024;
 
 #[derive(Default)]
 pub(in crate::server) struct Gateways {
     layout: RefCell<Option<Rc<Layout>>>,
+    pub(super) outages: Rc<RefCell<Outages>>,
+    pub(in crate::server::connection) trunks: Trunks,
+    /// Since when only this node has suspected each primary.
+    cut_off_since: RefCell<BTreeMap<NodeId, Instant>>,
     /// The tasks, by client ID.
     wakers: RefCell<BTreeMap<u64, Waker>>,
     /// The version of the view for which all tasks were last woken.
@@ -36,9 +44,22 @@ impl Gateways {
     pub(super) fn layout(&self, worker: &mut Worker) -> Option<Rc<Layout>> {
         let (view, mut layout) = (worker.view()?, self.layout.borrow_mut());
         if !layout.as_ref().is_some_and(|layout| Arc::ptr_eq(&layout.view, view)) {
-            *layout = Some(Rc::new(Layout::new(Arc::clone(view), layout.as_deref())));
+            let new = Rc::new(Layout::new(Arc::clone(view), layout.as_deref()));
+            self.follow_outages(&new, worker);
+            *layout = Some(new);
         }
         layout.clone()
+    }
+
+    fn follow_outages(&self, layout: &Layout, worker: &mut Worker) {
+        let now = worker.clock.time().0;
+        self.outages.borrow_mut().follow(layout, worker.settings(), now);
+    }
+
+    /// For how much longer requests may wait for a node that is unavailable.
+    pub(super) fn time_left(&self, node: NodeId, worker: &mut Worker) -> Duration {
+        let now = worker.clock.time().0;
+        self.outages.borrow().time_left(Some(node), worker.settings(), now).to_duration()
     }
 
     pub(super) fn register(&self, client: u64, waker: Waker) {
@@ -49,7 +70,7 @@ impl Gateways {
         self.wakers.borrow_mut().remove(&client);
     }
 
-    pub(super) fn read_buffer(&self) -> RefMut<'_, Vec<u8>> {
+    pub(in crate::server::connection) fn read_buffer(&self) -> RefMut<'_, Vec<u8>> {
         let mut buffer = self.read_buffer.borrow_mut();
         buffer.resize(READ_LEN, 0);
         buffer
@@ -60,9 +81,41 @@ impl Gateways {
         self.is_isolated.get()
     }
 
-    /// Wakes the connections if the view has changed, or the node is isolated.
-    pub(in crate::server) fn tick(&self, worker: &mut Worker) {
+    /// Called ten times a second.
+    pub(in crate::server) fn tick(&self, context: &Rc<WorkerContext>) {
+        let mut worker = context.worker.borrow_mut();
         let is_used = worker.settings().has_gateway() || !self.wakers.borrow().is_empty();
+        self.wake_connections(&mut worker, is_used);
+        // Trunks outlast the closing of the gateway's ports.
+        let was_used = self.layout.borrow().is_some();
+        let Some(layout) = (is_used || was_used).then(|| self.layout(&mut worker)).flatten() else {
+            return;
+        };
+        self.follow_outages(&layout, &mut worker);
+        self.trunks.tick(&layout, worker.settings());
+        if worker.index == 0 {
+            self.report_cut_off(&layout, &mut worker);
+        }
+        drop(worker);
+        for id in self.outages.borrow().nodes().filter(|&id| is_used && layout.is_primary(id)) {
+            layout.reachable(id).into_iter().for_each(|node| self.trunks.prepare(context, node));
+        }
+    }
+
+    /// Tells the readiness probe whether a primary has been PFAIL without FAIL for two node
+    /// timeouts. The other nodes then reach it, so their gateways serve more than this one.
+    fn report_cut_off(&self, layout: &Layout, worker: &mut Worker) {
+        let mut since = self.cut_off_since.borrow_mut();
+        let start = |id| (id, since.get(&id).copied().unwrap_or_else(Instant::now));
+        *since = layout.cut_off_primaries().map(start).collect();
+        let (server, settings, _) = worker.parts();
+        let limit = settings.cluster_node_timeout.to_duration().saturating_mul(2);
+        let is_cut_off = settings.has_gateway() && since.values().any(|it| it.elapsed() > limit);
+        server.stats.gateway.is_cut_off.store(is_cut_off, Ordering::Relaxed);
+    }
+
+    /// Wakes the connections if the view has changed, or the node is isolated.
+    fn wake_connections(&self, worker: &mut Worker, is_used: bool) {
         let Some((version, state)) = worker.view().map(|it| (it.version, it.state)) else { return };
         let (server, settings, _) = worker.parts();
         let is_lacking = is_used

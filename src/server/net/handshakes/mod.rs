@@ -104,6 +104,18 @@ impl Handshakes {
         &mut self,
         policy: impl Fn() -> AcceptPolicy,
     ) -> io::Result<(Stream, Address)> {
+        let (socket, peer) = self.accept_detached(policy).await?;
+        Ok((socket.attach()?, peer))
+    }
+
+    /// As [`Handshakes::accept`], for a connection that another thread may serve.
+    ///
+    /// # Errors
+    /// As [`Handshakes::accept`].
+    pub(in crate::server) async fn accept_detached(
+        &mut self,
+        policy: impl Fn() -> AcceptPolicy,
+    ) -> io::Result<(Socket, Address)> {
         loop {
             let oldest = self.pending.values().next();
             let full = oldest.filter(|_| self.pending.len() >= self.pending_max);
@@ -119,26 +131,26 @@ impl Handshakes {
                 Some(ended) = self.tasks.join_next() => {
                     let Ok((serial, socket)) = ended else { continue };
                     if let (Some(pending), Some(socket)) = (self.pending.remove(&serial), socket) {
-                        return Ok((socket.attach()?, pending.peer));
+                        return Ok((socket, pending.peer));
                     }
                 }
                 accepted = next => match (accepted?, policy()) {
                     (accepted, AcceptPolicy { tls: None, allows_plain: true, .. }) => {
                         return Ok(accepted);
                     }
-                    ((stream, peer), policy) => self.begin(stream, peer, policy)?,
+                    ((socket, peer), policy) => self.begin(socket, peer, policy)?,
                 },
             }
         }
     }
 
-    fn begin(&mut self, stream: Stream, peer: Address, policy: AcceptPolicy) -> io::Result<()> {
+    fn begin(&mut self, socket: Socket, peer: Address, policy: AcceptPolicy) -> io::Result<()> {
         self.pending_max = policy.pending_max;
-        let (Stream::Tcp(stream), Some(config)) = (stream, policy.tls) else {
+        let (Socket::Tcp(socket), Some(config)) = (socket, policy.tls) else {
             log_rejection(&peer, "TLS is not configured");
             return Ok(());
         };
-        let is_short = self.port != Port::Bus && !may_keep(stream.as_raw_fd());
+        let is_short = self.port != Port::Bus && !may_keep(socket.as_raw_fd());
         if is_short && self.port == Port::Clients {
             log_rejection(&peer, "no file descriptors are left for TLS handshakes");
             return Ok(());
@@ -151,7 +163,6 @@ impl Handshakes {
         }
         let (port, serial, address) = (self.port, self.next_serial, peer.clone());
         let threads = if port == Port::Bus { &threads::LINKS } else { &*threads::CLIENTS };
-        let socket = stream.into_std()?;
         let task = async move {
             let opened = timeout(policy.timeout, open(socket, config, policy.allows_plain)).await;
             let opened = opened.unwrap_or(Err(Rejection::Timeout));

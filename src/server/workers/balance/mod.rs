@@ -155,9 +155,9 @@ impl Balancer {
         self.policy.borrow_mut().after_turn(usage, nanos, can_move)
     }
 
-    /// Sends an order to a worker that [`Balancer::after_turn`] has returned.
+    /// Sends an order to a worker.
     pub(in crate::server) fn send(&self, worker: usize, order: Order) {
         let handle = self.board.workers[worker].handle.get();
-        handle.expect("a worker registers its handle before it reports").order(order);
+        handle.expect("a worker registers its handle before any client connects").order(order);
     }
 }

@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 pub use eviction_notices::EvictionNotices;
 pub use flags::ClientFlags;
 pub use mail::Mail;
-pub use shared::{ClientDetails, ClientShared, Origin};
+pub use shared::{Admission, ClientDetails, ClientShared, Origin};
 
 use super::pubsub::{SubscriptionKind, Subscriptions};
 use super::transaction::Transaction;
@@ -65,6 +65,8 @@ pub enum Peer {
     Proving(Exchange),
     /// The connection has proved that it knows `cluster-secret`, and has not chosen its user yet.
     Proved,
+    /// The connection becomes a trunk once its output is sent.
+    Trunk,
     /// The next request is a retry. If it blocks, it has used this much of its timeout.
     Retrying(Millis),
 }
@@ -75,6 +77,11 @@ impl Client {
     #[must_use]
     pub fn has_proved_secret(&self) -> bool {
         matches!(self.peer.as_deref(), Some(Peer::Proved))
+    }
+
+    #[must_use]
+    pub fn becomes_trunk(&self) -> bool {
+        matches!(self.peer.as_deref(), Some(Peer::Trunk))
     }
 
     #[must_use]

@@ -30,6 +30,7 @@ pub struct ClientShared {
     /// The other end is on this machine.
     pub loopback: bool,
     pub tls: bool,
+    pub admission: Admission,
     pub created: Millis,
     pub last_active: AtomicU64,
     /// Number of the latest command in the command table.
@@ -85,6 +86,18 @@ pub struct Origin {
     pub tls: bool,
     /// The other end is on this machine.
     pub loopback: bool,
+    pub admission: Admission,
+}
+
+/// How a connection relates to `maxclients`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Admission {
+    /// It is one of the `maxclients`.
+    Regular,
+    /// It has found the node full, and may stay only if it is another node's.
+    Reserved,
+    /// It is a link on a trunk. Only the trunk counts.
+    OnTrunk,
 }
 
 impl Origin {
@@ -99,6 +112,7 @@ impl Origin {
             unix_socket: false,
             tls: false,
             loopback: true,
+            admission: Admission::Regular,
         }
     }
 }
@@ -126,6 +140,7 @@ impl ClientShared {
             worker: AtomicUsize::new(origin.worker),
             loopback: origin.loopback,
             tls: origin.tls,
+            admission: origin.admission,
             created: now,
             last_active: AtomicU64::new(now.0),
             last_command: AtomicU32::new(u32::MAX),

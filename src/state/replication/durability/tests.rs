@@ -47,15 +47,7 @@ fn replica_local_writes_become_durable_independently() {
 }
 
 fn client(id: u64, worker: usize) -> Arc<ClientShared> {
-    let origin = Origin {
-        peer: String::new(),
-        local: String::new(),
-        fd: 0,
-        worker,
-        unix_socket: false,
-        tls: false,
-        loopback: true,
-    };
+    let origin = Origin { worker, ..Origin::here() };
     Arc::new(ClientShared::new(id, origin, Millis(1)))
 }
 

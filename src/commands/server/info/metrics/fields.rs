@@ -32,7 +32,7 @@ static EXPORTED: LazyLock<Vec<Exported>> = LazyLock::new(|| {
 
 pub(super) fn write(out: &mut Exposition, reading: &Reading<'_>, primary: Option<&Primary>) {
     let has_tls = reading.server.certificates.load().server.is_some();
-    let has_gateway = reading.settings.has_gateway() || reading.clients().gateway_links > 0;
+    let has_gateway = reading.settings.has_gateway() || reading.server.clients.has_gateway_links();
     let is_shown = |section: &str| {
         let is_offered =
             !reading.server.identity.is_sentinel || SENTINEL_SECTIONS.contains(&section);

@@ -1,0 +1,80 @@
+//! Outages: since when each primary has been unavailable to one worker's gateway connections.
+//!
+//! All requests for a primary share one clock. With a clock for each request, a dead shard would
+//! delay a shared connection again and again, and with it the requests for healthy shards.
+
+use std::collections::BTreeMap;
+
+use super::Layout;
+use crate::base::{Millis, NodeId, SlotSet};
+use crate::config::Settings;
+
+#[derive(Clone, Copy, Debug)]
+struct Outage {
+    since: Millis,
+    /// When the node was last found to be unavailable.
+    confirmed_at: Millis,
+}
+
+#[derive(Debug)]
+pub(crate) struct Outages {
+    /// The key `None` stands for all slots without an owner.
+    by_node: BTreeMap<Option<NodeId>, Outage>,
+    /// The slots without an owner, as of the last call of [`Outages::follow`].
+    unowned: SlotSet,
+}
+
+impl Default for Outages {
+    fn default() -> Outages {
+        Outages { by_node: BTreeMap::new(), unowned: SlotSet::empty() }
+    }
+}
+
+impl Outages {
+    /// Records the outages that the layout shows, and forgets those that nothing has confirmed for
+    /// `gateway-timeout`. The driver calls this for each new layout, and periodically.
+    pub fn follow(&mut self, layout: &Layout, settings: &Settings, now: Millis) {
+        // A slot that has just lost its owner, as at the end of a migration, gets the full wait.
+        let are_same_slots = layout.unowned.without(&self.unowned).is_empty();
+        self.unowned.clone_from(&layout.unowned);
+        self.by_node.retain(|node, outage| match node {
+            None => are_same_slots && !layout.unowned.is_empty(),
+            // A former primary may be promoted again, and then starts without an outage.
+            Some(id) => {
+                layout.node(*id).is_some_and(|node| !node.is_replica)
+                    && now.0.abs_diff(outage.confirmed_at.0) <= settings.gateway_timeout.0
+            }
+        });
+        for node in layout.view.nodes.iter().filter(|it| it.is_suspected && !it.is_replica) {
+            self.confirm(Some(node.id), now, now);
+        }
+        if !layout.unowned.is_empty() {
+            self.confirm(None, now, now);
+        }
+    }
+
+    /// Records that a node has been unavailable from `since` until `now`.
+    pub(super) fn confirm(&mut self, node: Option<NodeId>, since: Millis, now: Millis) {
+        let outage = self.by_node.entry(node).or_insert(Outage { since, confirmed_at: now });
+        outage.confirmed_at = now;
+    }
+
+    /// Records that a node has answered or redirected a request with keys.
+    #[inline]
+    pub(super) fn end(&mut self, node: NodeId) {
+        if !self.by_node.is_empty() {
+            self.by_node.remove(&Some(node));
+        }
+    }
+
+    /// For how much longer requests may wait for the node.
+    pub fn time_left(&self, node: Option<NodeId>, settings: &Settings, now: Millis) -> Millis {
+        let age = self.by_node.get(&node).map_or(Millis::ZERO, |outage| now.since(outage.since));
+        settings.outage_timeout().since(age)
+    }
+
+    /// The nodes that have an outage.
+    pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.by_node.keys().flatten().copied()
+    }
+}

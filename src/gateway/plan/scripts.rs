@@ -1,0 +1,69 @@
+//! Scripts. The gateway keeps its clients' scripts in its own node's script cache, so that it can
+//! supply them to a primary that lacks them: that of another shard, or one that was just promoted.
+
+use std::sync::Arc;
+
+use super::{Call, Planned, Planner, shards};
+use crate::commands::gateway::is_script_flush;
+use crate::commands::scripting::cache::{ScriptCache, parse_sha};
+use crate::gateway::reply::Reply;
+use crate::gateway::round::{Kind, Payload, Target};
+use crate::resp::encode_command;
+use crate::spec::Merge;
+use crate::state::scripting::scripts::CachedScript;
+
+impl Planner<'_, '_> {
+    /// Plans a call of a script or function.
+    #[inline(never)]
+    pub(super) fn call_script(&mut self, call: &Call<'_>, kind: Kind, target: Target) -> Planned {
+        if !self.round.admits(kind) {
+            return Planned::Later;
+        }
+        let payload = match self.note_script(call) {
+            Some(script) => Payload::Call { request: call.index, script, was_missing: false },
+            None => Payload::Request(call.index),
+        };
+        self.add((kind, call.command.flags), Reply::Relayed, [(target, payload)])
+    }
+
+    /// Plans a SCRIPT subcommand for all shards. It leaves out failed primaries, which get their
+    /// scripts when they need them.
+    pub(super) fn manage_scripts(&mut self, call: &Call<'_>, merge: Merge) -> Planned {
+        if !self.round.admits(Kind::Barrier) {
+            return Planned::Later;
+        }
+        self.note_script(call);
+        let targets = shards(&self.layout.live).into_iter();
+        let mut parts: Vec<_> = targets.map(|it| (it, Payload::Request(call.index))).collect();
+        if is_script_flush(call.command) {
+            parts.extend(self.flushes_of_other_nodes());
+        }
+        self.add((Kind::Barrier, call.command.flags), Reply::Merged(merge), parts)
+    }
+
+    /// The parts that flush the scripts of all nodes except the live primaries. The gateways of
+    /// those nodes would otherwise supply the scripts again.
+    pub(super) fn flushes_of_other_nodes(&self) -> Vec<(Target, Payload)> {
+        let is_live = |id| self.layout.live.iter().any(|primary| primary.0 == id);
+        let others = self.layout.view.nodes.iter().filter(|node| !is_live(node.id));
+        let flush = || Payload::Encoded(encode_command(&["SCRIPT", "FLUSH"]));
+        others.map(|node| (Target::Optional(node.id), flush())).collect()
+    }
+
+    /// Caches the script whose text a request has, or returns the one whose digest it has.
+    pub(super) fn note_script(&self, call: &Call<'_>) -> Option<Arc<CachedScript>> {
+        let (cx, request) = (&*self.cx, call.request);
+        let (text, is_loaded) = match call.command.spec.name {
+            "eval" | "eval_ro" => (request.arg(1), false),
+            "script|load" => (request.arg(2), true),
+            "evalsha" | "evalsha_ro" => {
+                return cx.server.scripts.find(&parse_sha(request.arg(1))?, cx.now);
+            }
+            _ => return None,
+        };
+        let cache = ScriptCache { server: cx.server, table: cx.table, now: cx.now };
+        // If the script is invalid, the node that runs the request reports that.
+        drop(cache.add(text, is_loaded, cx.client.shared.worker(), cx.settings));
+        None
+    }
+}

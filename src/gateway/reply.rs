@@ -1,0 +1,97 @@
+//! The rules by which a request's reply follows from the replies of its parts.
+
+use std::borrow::Cow;
+
+use super::{info, merge};
+use crate::resp::{Encoder, scanner};
+use crate::spec::Merge;
+
+/// The start of the error with which EXEC reports an error of one of its commands.
+pub(super) const ABORTED: &[u8] = b"-EXECABORT Transaction discarded because of: ";
+
+#[derive(Debug)]
+pub(super) enum Reply {
+    /// The encoded reply, which is already known.
+    Ready(Cow<'static, [u8]>),
+    /// The reply of the only part that counts, or a nil array if it was skipped.
+    Relayed,
+    Merged(Merge),
+    /// An array with one element per key. The vector has, for each key, the index of the part whose
+    /// reply supplies that element.
+    ByKey(Vec<usize>),
+    /// The reply of a split transaction, which has one part for each slot.
+    Transaction(Vec<Element>),
+    Info,
+    /// For WAIT and WAITAOF: the minimum of the nodes' counts.
+    Wait {
+        /// If links with writes have closed, the number of replicas that are known to have those.
+        closed_acks: Option<u32>,
+    },
+}
+
+/// The source of one command's element in the reply of a split transaction.
+#[derive(Debug)]
+pub(super) enum Element {
+    /// The next element in the reply of the part with this index.
+    Whole(usize),
+    Split(Box<SplitElement>),
+}
+
+/// A command of a transaction that is itself split by slot.
+#[derive(Debug)]
+pub(super) struct SplitElement {
+    /// The indexes of the parts that have its pieces.
+    pub parts: Vec<usize>,
+    pub reply: Reply,
+    pub may_write: bool,
+}
+
+impl Reply {
+    /// Writes the reply. `frames` are the replies of the parts that were not skipped.
+    pub fn write(&self, frames: &[Vec<u8>], may_write: bool, out: &mut Encoder) {
+        match self {
+            Reply::Ready(reply) => out.raw(reply),
+            Reply::Relayed if frames.is_empty() => out.null_array(),
+            Reply::Relayed => out.raw(&frames[0]),
+            Reply::Merged(how) => match merge::error(frames) {
+                // Some parts of the write have succeeded, so reply NOACK. The plain error, such as
+                // OOM, would imply that nothing has changed.
+                Some(error) if may_write && frames.iter().any(|it| it[0] != b'-') => {
+                    out.raw(b"-NOACK Only a part of the request has run. The rest got: ");
+                    out.raw(&error[1..]);
+                }
+                _ => merge::merge(*how, frames, out),
+            },
+            Reply::ByKey(order) => merge::by_key(order, frames, out),
+            Reply::Transaction(elements) => write_transaction(elements, frames, out),
+            Reply::Info => info::merge(frames, out),
+            Reply::Wait { closed_acks: None } => merge::merge(Merge::Min, frames, out),
+            Reply::Wait { closed_acks: Some(acks) } => merge::at_most(*acks, frames, out),
+        }
+    }
+}
+
+fn write_transaction(elements: &[Element], frames: &[Vec<u8>], out: &mut Encoder) {
+    if let Some(error) = merge::error(frames).filter(|_| frames.iter().all(|it| it[0] == b'-')) {
+        return out.raw(error);
+    }
+    let mut results: Vec<_> = frames.iter().map(|frame| scanner::elements(frame)).collect();
+    let mut next = |part: usize| -> Cow<'_, [u8]> {
+        match frames[part].strip_prefix(ABORTED) {
+            // Other slots have run, so EXECABORT would be wrong. Report its cause.
+            Some(cause) => [b"-", cause].concat().into(),
+            None if frames[part][0] == b'-' => frames[part].as_slice().into(),
+            None => results[part].next().unwrap_or(merge::UNEXPECTED).into(),
+        }
+    };
+    out.array(elements.len());
+    for element in elements {
+        match element {
+            Element::Whole(part) => out.raw(&next(*part)),
+            Element::Split(split) => {
+                let pieces: Vec<_> = split.parts.iter().map(|&it| next(it).into_owned()).collect();
+                split.reply.write(&pieces, split.may_write, out);
+            }
+        }
+    }
+}

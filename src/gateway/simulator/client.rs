@@ -1,0 +1,183 @@
+//! A model client: it sends random pipelines, and has their replies checked.
+
+use std::collections::VecDeque;
+
+use bytes::BytesMut;
+
+use super::checker::{Checker, Expected, Operation, Outcome};
+use super::cluster::TAGS;
+use crate::base::Rng;
+use crate::resp::{ReplyDecoder, Value, encode_command};
+use crate::script::hex_digest;
+
+/// The length of a large value.
+pub const LARGE: usize = 20_000;
+
+/// The key of an operation, such as `{b} 3 17 0`. The last number is the length of its value.
+fn key(operation: Operation, len: usize) -> String {
+    let Operation { client, number, tag } = operation;
+    format!("{} {client} {number} {len}", tag.map_or("-", |tag| TAGS[tag]))
+}
+
+/// The operation that a key names, and the key's value.
+pub fn parse_key(key: &[u8]) -> (Operation, Value) {
+    let fields: Vec<_> = std::str::from_utf8(key).expect("a key").split(' ').collect();
+    let [client, number, len] = [1, 2, 3].map(|at| fields[at].parse().expect("a number"));
+    let tag = TAGS.iter().position(|tag| *tag == fields[0]);
+    (Operation { client, number, tag }, Value::bulk(&[key, &vec![0; len]].concat()))
+}
+
+pub fn digest(script: &[u8]) -> [u8; 40] {
+    hex_digest(&<sha1::Sha1 as sha1::Digest>::digest(script).into())
+}
+
+pub struct Client {
+    id: usize,
+    /// The requests that the gateway has not read.
+    pub unsent: Vec<u8>,
+    expected: VecDeque<Expected>,
+    input: BytesMut,
+    decoder: ReplyDecoder,
+    operations: usize,
+    has_sent_script: bool,
+    /// The number of pipelines that it has yet to send.
+    pub pipelines: usize,
+    pub is_subscriber: bool,
+    pub is_subscribed: bool,
+    pub messages: usize,
+    pub answered: usize,
+}
+
+impl Client {
+    pub fn new(id: usize, is_subscriber: bool) -> Client {
+        let subscription = is_subscriber.then(|| encode_command(&["SUBSCRIBE", "news"]));
+        Client {
+            id,
+            unsent: subscription.unwrap_or_default(),
+            expected: VecDeque::new(),
+            input: BytesMut::new(),
+            decoder: ReplyDecoder::new(),
+            operations: 0,
+            has_sent_script: false,
+            pipelines: if is_subscriber { 0 } else { 8 },
+            is_subscriber,
+            is_subscribed: false,
+            messages: 0,
+            answered: 0,
+        }
+    }
+
+    pub fn is_done(&self) -> bool {
+        self.pipelines == 0 && self.expected.is_empty() && self.unsent.is_empty()
+    }
+
+    /// Sends the next pipeline, usually once the previous one is answered.
+    pub fn send(&mut self, rng: &mut Rng) {
+        if self.pipelines == 0 || !(self.expected.is_empty() || rng.chance(0.002)) {
+            return;
+        }
+        self.pipelines -= 1;
+        if rng.chance(0.04) {
+            for _ in 0..60 {
+                let outcome = self.keyed("GET", 1, (None, LARGE), rng);
+                self.expected.push_back(Expected::One(outcome));
+            }
+        }
+        (0..=rng.below(8)).for_each(|_| self.send_request(rng));
+    }
+
+    fn send_request(&mut self, rng: &mut Rng) {
+        let expected = match rng.below(20) {
+            0 => Expected::One(self.publish()),
+            1 => Expected::One(self.keyed("BLPOP", 1, (None, 0), rng)),
+            2 => {
+                self.unsent.extend(encode_command(&["INFO"]));
+                Expected::Text
+            }
+            3..6 => Expected::Exec(self.transaction(rng)),
+            _ => Expected::One(self.command(None, rng)),
+        };
+        self.expected.push_back(expected);
+    }
+
+    fn transaction(&mut self, rng: &mut Rng) -> Vec<Outcome> {
+        let tag = rng.chance(0.5).then(|| rng.index(TAGS.len()));
+        let status = |text: &'static str| {
+            let reply = Value::Simple(text.into());
+            Expected::One(Outcome { reply, operations: Vec::new(), is_write: false })
+        };
+        self.unsent.extend(encode_command(&["MULTI"]));
+        self.expected.push_back(status("OK"));
+        let outcomes: Vec<_> = (0..=rng.below(4)).map(|_| self.command(tag, rng)).collect();
+        self.expected.extend(outcomes.iter().map(|_| status("QUEUED")));
+        self.unsent.extend(encode_command(&["EXEC"]));
+        outcomes
+    }
+
+    fn command(&mut self, tag: Option<usize>, rng: &mut Rng) -> Outcome {
+        let (name, count) = match rng.below(8) {
+            0 => ("MGET", 3),
+            1 => ("MSET", 3),
+            2 if std::mem::replace(&mut self.has_sent_script, true) => ("EVALSHA", 1),
+            2 => ("EVAL", 1),
+            3 | 4 => ("GET", 1),
+            _ => ("GETDEL", 1),
+        };
+        self.keyed(name, count, (tag, 0), rng)
+    }
+
+    fn next_operation(&mut self, tag: Option<usize>) -> Operation {
+        self.operations += 1;
+        Operation { client: self.id, number: self.operations, tag }
+    }
+
+    /// Sends a command with `count` keys, whose values have `len` bytes.
+    fn keyed(
+        &mut self,
+        name: &str,
+        count: usize,
+        (tag, len): (Option<usize>, usize),
+        rng: &mut Rng,
+    ) -> Outcome {
+        let mut next = || self.next_operation(tag.or_else(|| Some(rng.index(TAGS.len()))));
+        let operations: Vec<_> = (0..count).map(|_| next()).collect();
+        let keys: Vec<_> = operations.iter().map(|&operation| key(operation, len)).collect();
+        let script = format!("return {}", self.id);
+        let sha = String::from_utf8_lossy(&digest(script.as_bytes())).into_owned();
+        let mut args = vec![name];
+        match name {
+            "EVAL" => args.extend([&script[..], "1", &keys[0]]),
+            "EVALSHA" => args.extend([&sha[..], "1", &keys[0]]),
+            "MSET" | "BLPOP" => args.extend(keys.iter().flat_map(|key| [&key[..], "0"])),
+            _ => args.extend(keys.iter().map(String::as_str)),
+        }
+        self.unsent.extend(encode_command(&args));
+        let mut values: Vec<_> = keys.iter().map(|key| parse_key(key.as_bytes()).1).collect();
+        let reply = match name {
+            "MSET" => Value::ok(),
+            "MGET" => Value::Array(values),
+            _ => values.remove(0),
+        };
+        Outcome { reply, operations, is_write: name != "MGET" }
+    }
+
+    fn publish(&mut self) -> Outcome {
+        let operation = self.next_operation(None);
+        self.unsent.extend(encode_command(&["PUBLISH", "other", &key(operation, 0)]));
+        Outcome { reply: Value::Int(0), operations: vec![operation], is_write: true }
+    }
+
+    pub fn receive(&mut self, bytes: &[u8], checker: &mut Checker) {
+        self.input.extend_from_slice(bytes);
+        while let Some(reply) = self.decoder.decode(&mut self.input).expect("RESP") {
+            self.answered += 1;
+            if self.is_subscriber {
+                let kind = reply.items().and_then(|items| items.first()?.text());
+                self.is_subscribed |= kind == Some(b"subscribe");
+                self.messages += usize::from(kind == Some(b"message"));
+            } else {
+                checker.on_reply(&self.expected.pop_front().expect("a request"), &reply);
+            }
+        }
+    }
+}

@@ -1,0 +1,286 @@
+//! The model of the router's driver: a gateway's worker, and its connections.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io::IoSlice;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Poll, Waker};
+
+use bytes::{Buf, BytesMut};
+
+use super::client::{Client, LARGE};
+use super::cluster::{Health, NODES};
+use super::wire::{SharedWire, Wire, portion};
+use super::world::{Environment, Flaw};
+use crate::base::Millis;
+use crate::cluster::ClusterView;
+use crate::commands::Table;
+use crate::gateway::router::HELD_MAX;
+use crate::gateway::trunk::{End, LinkId};
+use crate::gateway::{Context, HOME, Layout, LinkFailure, Next, Outages, Router};
+use crate::resp::BufferPool;
+use crate::state::clients::client::Origin;
+use crate::state::{self, ClientShared, Server};
+
+/// The most bytes that the router gets from a link at once.
+const READ_MAX: usize = 8 * 1024;
+/// Without retries, each link adds at most a read and a reply to [`HELD_MAX`].
+const HELD_BOUND: usize = HELD_MAX + NODES * (READ_MAX + LARGE);
+
+pub struct Gateway {
+    node: usize,
+    server: Arc<Server>,
+    layout: Rc<Layout>,
+    /// The version of the cluster that `layout` shows.
+    version: u64,
+    outages: Rc<RefCell<Outages>>,
+    trunks: BTreeMap<usize, SharedWire>,
+}
+
+impl Gateway {
+    pub fn new(
+        node: usize,
+        server: Arc<Server>,
+        template: &ClusterView,
+        env: &Environment,
+    ) -> Self {
+        let layout = Rc::new(Layout::new(Arc::new(env.cluster.view(template, node)), None));
+        let (outages, trunks) = (Rc::default(), BTreeMap::new());
+        Gateway { node, server, layout, version: env.cluster.version, outages, trunks }
+    }
+
+    /// The number of retries of all connections.
+    pub fn retries(&self) -> u64 {
+        self.server.stats.gateway.retries.load(Ordering::Relaxed)
+    }
+
+    /// Does the periodic work. With `template`, the gateway gets the latest view first.
+    pub fn tick(&mut self, template: Option<&ClusterView>, env: &Environment) {
+        if let Some(template) = template.filter(|_| self.version != env.cluster.version) {
+            let view = Arc::new(env.cluster.view(template, self.node));
+            self.layout = Rc::new(Layout::new(view, Some(&self.layout)));
+            self.version = env.cluster.version;
+        }
+        if env.flaw == Some(Flaw::OutagesAreForgotten) {
+            self.outages.take();
+        }
+        self.outages.borrow_mut().follow(&self.layout, &env.settings, env.now);
+    }
+
+    /// Opens a link. `None` means that the node does not answer.
+    fn open(
+        &mut self,
+        node: usize,
+        env: &mut Environment,
+    ) -> Result<Option<OpenLink>, LinkFailure> {
+        let is_private = node == self.node || env.cluster.nodes[node].is_old;
+        let trunk = self.trunks.get(&node).filter(|it| it.borrow().gateway_end.takes_links());
+        let wire = match (trunk, env.cluster.nodes[node].health) {
+            (Some(trunk), _) if !is_private => Rc::clone(trunk),
+            (_, Health::Hung) => return Ok(None),
+            (_, Health::Dead) => return Err(LinkFailure::Unreachable("refused".to_owned())),
+            _ => {
+                let wire = Rc::new(RefCell::new(Wire::new(node, node == self.node)));
+                env.wires.push(Rc::clone(&wire));
+                self.trunks.insert(node, Rc::clone(&wire));
+                wire
+            }
+        };
+        let id = wire.borrow_mut().gateway_end.open(b"");
+        Ok(Some(OpenLink { wire, id, unread: BytesMut::new(), unsent: BytesMut::new() }))
+    }
+}
+
+struct OpenLink {
+    wire: SharedWire,
+    id: LinkId,
+    unread: BytesMut,
+    unsent: BytesMut,
+}
+
+impl Drop for OpenLink {
+    fn drop(&mut self) {
+        self.wire.borrow_mut().gateway_end.close(self.id, true);
+    }
+}
+
+#[derive(Default)]
+enum Transport {
+    #[default]
+    None,
+    /// The link fails at this time unless its node answers.
+    Opening(Millis),
+    Open(OpenLink),
+}
+
+/// The result of a connection's turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Turn {
+    Idle,
+    Progressed,
+    Closed,
+}
+
+pub struct Connection {
+    pub client: Client,
+    /// The index of its gateway.
+    pub gateway: usize,
+    /// The client does not read, so the connection gets no turns.
+    pub is_stalled: bool,
+    pub has_left: bool,
+    /// The router has declined to read a link.
+    pub was_throttled: bool,
+    home: state::Client,
+    router: Router<Transport>,
+    /// The gateway's number of retries when the router was last idle.
+    retries_before: u64,
+}
+
+impl Connection {
+    pub fn new(client: Client, index: usize, gateway: &Gateway) -> Connection {
+        let shared = Arc::new(ClientShared::new(1, Origin::here(), Millis(1)));
+        let home = state::Client::new(shared, true);
+        Connection {
+            client,
+            gateway: index,
+            is_stalled: false,
+            has_left: false,
+            was_throttled: false,
+            router: Router::new(Rc::clone(&gateway.layout), Rc::clone(&gateway.outages), &home),
+            home,
+            retries_before: 0,
+        }
+    }
+
+    pub fn is_done(&self) -> bool {
+        self.client.is_done() && !self.router.is_busy()
+    }
+
+    pub fn turn(&mut self, gateway: &mut Gateway, env: &mut Environment) -> Turn {
+        if !self.router.is_busy() {
+            self.retries_before = gateway.retries();
+        }
+        self.client.send(&mut env.rng);
+        let len = portion(self.client.unsent.len(), &mut env.rng);
+        self.router.parser.feed(self.client.unsent.drain(..len).as_slice());
+        if !Rc::ptr_eq(&gateway.layout, self.router.layout()) {
+            let is_open = |transport: &Transport| matches!(transport, Transport::Open(_));
+            self.router.adopt(Rc::clone(&gateway.layout), env.now, is_open);
+        }
+        let mut has_progressed = len > 0;
+        has_progressed |= self.each_link(env, |connection, at, env| connection.read(at, env));
+        self.advance(gateway, env);
+        has_progressed |= self.each_link(env, |it, at, env| it.write(at, gateway, env));
+        has_progressed |= !self.router.out.is_empty();
+        self.router.out.drain(|bytes| self.client.receive(bytes, &mut env.checker));
+        let held = self.router.held_bytes();
+        let is_bounded = held <= HELD_BOUND || gateway.retries() != self.retries_before;
+        assert!(is_bounded, "the router holds too much: {held} bytes");
+        match self.router.next(self.has_left) {
+            Next::Finish
+                if self.client.is_subscriber && env.flaw == Some(Flaw::ClosingIsIgnored) => {}
+            Next::Finish | Next::Close => return Turn::Closed,
+            Next::CloseIfBlocked => self.abandon_links(),
+            Next::Continue | Next::Idle => {}
+        }
+        if has_progressed { Turn::Progressed } else { Turn::Idle }
+    }
+
+    fn advance(&mut self, gateway: &Gateway, env: &mut Environment) {
+        let cx = &mut Context {
+            server: &gateway.server,
+            settings: &env.settings,
+            table: Table::get(),
+            client: &mut self.home,
+            buffers: &mut BufferPool::default(),
+            rng: &mut env.rng,
+            now: env.now,
+        };
+        while self.router.advance(cx) {}
+    }
+
+    /// Visits each link, and reports its failure. Returns whether a visit has made progress.
+    fn each_link(
+        &mut self,
+        env: &mut Environment,
+        mut visit: impl FnMut(&mut Self, usize, &mut Environment) -> Result<bool, LinkFailure>,
+    ) -> bool {
+        let mut has_progressed = false;
+        for at in (HOME..self.router.links.len()).rev() {
+            has_progressed |= visit(self, at, env).unwrap_or_else(|failure| {
+                let failure = match (failure, env.flaw) {
+                    (LinkFailure::Lost, Some(Flaw::LostRequestsAreRetried)) => {
+                        LinkFailure::Unreachable("lost".to_owned())
+                    }
+                    (failure, _) => failure,
+                };
+                self.router.fail(at, &failure, env.now);
+                true
+            });
+        }
+        has_progressed
+    }
+
+    fn read(&mut self, at: usize, env: &Environment) -> Result<bool, LinkFailure> {
+        if !self.router.wants(at) && env.flaw != Some(Flaw::AllLinksAreRead) {
+            self.was_throttled = true;
+            return Ok(false);
+        }
+        let Transport::Open(link) = &mut self.router.links[at].transport else { return Ok(false) };
+        if link.unread.is_empty() {
+            match link.wire.borrow_mut().gateway_end.read(link.id, Waker::noop()) {
+                Poll::Pending => return Ok(false),
+                Poll::Ready(Ok(bytes)) => link.unread.extend_from_slice(&bytes),
+                Poll::Ready(Err(End::Closed)) if at == HOME => return Err(LinkFailure::Ended),
+                Poll::Ready(Err(End::Closed)) => return Err(LinkFailure::Lost),
+                Poll::Ready(Err(End::Refused(_))) => {
+                    return Err(LinkFailure::Unreachable("outdated".to_owned()));
+                }
+            }
+        }
+        let bytes = link.unread.split_to(link.unread.len().min(READ_MAX));
+        self.router.receive(at, &bytes, env.now).expect("the node's frames are valid");
+        Ok(true)
+    }
+
+    fn write(
+        &mut self,
+        at: usize,
+        gateway: &mut Gateway,
+        env: &mut Environment,
+    ) -> Result<bool, LinkFailure> {
+        let link = &mut self.router.links[at];
+        if let Transport::None = link.transport {
+            let left = gateway.outages.borrow().time_left(Some(link.node), &env.settings, env.now);
+            link.transport = Transport::Opening(env.now + left);
+        }
+        if let Transport::Opening(deadline) = link.transport {
+            match gateway.open(env.cluster.index_of(link.node), env)? {
+                Some(open) => link.transport = Transport::Open(open),
+                None if env.now < deadline => {}
+                None => return Err(LinkFailure::Unreachable("timed out".to_owned())),
+            }
+        }
+        let Transport::Open(open) = &mut link.transport else { return Ok(false) };
+        link.out.drain(|bytes| open.unsent.extend_from_slice(bytes));
+        if open.unsent.is_empty() {
+            return Ok(false);
+        }
+        let slices = [IoSlice::new(&open.unsent)];
+        let written = open.wire.borrow_mut().gateway_end.write(open.id, &slices, Waker::noop());
+        // The next read reports the end of the link.
+        let Poll::Ready(Ok(len)) = written else { return Ok(false) };
+        open.unsent.advance(len);
+        Ok(true)
+    }
+
+    fn abandon_links(&self) {
+        for link in self.router.links.iter().filter(|link| link.has_parts()) {
+            if let Transport::Open(open) = &link.transport {
+                open.wire.borrow_mut().gateway_end.abandon(open.id);
+            }
+        }
+    }
+}

@@ -1,0 +1,423 @@
+//! A trunk: the state machine, without I/O, of one socket that carries many links. It serves both
+//! the gateway's end and the node's end.
+//!
+//! A link sends only as much as its peer has granted it in credit. The driver can therefore always
+//! read the socket, and a link whose reader is slow delays no other link.
+//!
+//! The module imports nothing from the server, so that its fuzz target builds quickly.
+
+#[cfg(any(test, fuzzing))]
+pub mod exercise;
+mod frame;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{HashMap, VecDeque};
+use std::io::IoSlice;
+use std::task::{Poll, Waker};
+
+use self::frame::{Decoder, Header, Kind};
+pub use self::frame::{LinkId, PAYLOAD_MAX, Violation};
+
+/// The most bytes of a link, in each direction, that its reader has not taken.
+const WINDOW: usize = 256 * 1024;
+/// While this many bytes wait for the socket, links wait for their turn to write.
+const OUTPUT_TARGET: usize = 256 * 1024;
+/// Only control frames can make the output exceed this, and only if the peer does not read.
+const OUTPUT_MAX: usize = 64 << 20;
+/// The capacity that an empty output keeps.
+const OUTPUT_KEPT: usize = 32 * 1024;
+/// The most links on one trunk.
+const LINKS_MAX: usize = 100_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Side {
+    Gateway,
+    Node,
+}
+
+/// The reason why a link has no more bytes to read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum End {
+    /// The peer has closed the link, or the trunk is lost.
+    Closed,
+    /// The node has run no request of the link. See [`Kind::Refuse`] for the bytes.
+    Refused(Box<[u8]>),
+}
+
+/// A link's place among those that want to write while the output is full.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Turn {
+    None,
+    Waiting,
+    /// The link may write one frame, however full the output is.
+    Granted,
+}
+
+#[derive(Debug)]
+struct Link {
+    unread: Vec<u8>,
+    /// The received bytes for which the peer has not got its credit back. At most [`WINDOW`].
+    uncredited: usize,
+    /// The bytes that the link may still send. At most [`WINDOW`].
+    credit: usize,
+    turn: Turn,
+    end: Option<End>,
+    has_received: bool,
+    is_abandoned: bool,
+    waker: Waker,
+}
+
+impl Link {
+    fn new() -> Link {
+        Link {
+            unread: Vec::new(),
+            uncredited: 0,
+            credit: WINDOW,
+            turn: Turn::None,
+            end: None,
+            has_received: false,
+            is_abandoned: false,
+            waker: Waker::noop().clone(),
+        }
+    }
+}
+
+/// The frames that wait for the socket, and the waker of the driver that writes them.
+#[derive(Debug)]
+struct Output {
+    bytes: Vec<u8>,
+    driver: Waker,
+    /// The driver has been woken, and has not written since.
+    is_due: bool,
+}
+
+impl Output {
+    #[inline]
+    fn begin(&mut self, kind: Kind, link: LinkId, len: usize) {
+        self.flush();
+        Header { kind, link, len }.encode(&mut self.bytes);
+    }
+
+    #[inline]
+    fn flush(&mut self) {
+        if !std::mem::replace(&mut self.is_due, true) {
+            self.driver.wake_by_ref();
+        }
+    }
+
+    fn frame(&mut self, kind: Kind, link: LinkId, payload: &[u8]) {
+        assert!(payload.len() <= PAYLOAD_MAX, "the caller limits the payload");
+        self.begin(kind, link, payload.len());
+        self.bytes.extend_from_slice(payload);
+    }
+}
+
+/// One end of a trunk. A method that takes a link's ID requires that this end has neither closed
+/// nor refused that link.
+#[derive(Debug)]
+pub struct Trunk {
+    side: Side,
+    links: HashMap<LinkId, Link, foldhash::fast::FixedState>,
+    last_id: LinkId,
+    decoder: Decoder,
+    output: Output,
+    /// The links that wait for their turn, each with the length of its next frame.
+    waiting: VecDeque<(LinkId, usize)>,
+    /// On the node: the links that the driver has yet to serve or refuse, with their logins.
+    opened: Vec<(LinkId, Vec<u8>)>,
+    is_probing: bool,
+    is_retired: bool,
+    is_lost: bool,
+}
+
+impl Trunk {
+    pub fn new(side: Side) -> Trunk {
+        Trunk {
+            side,
+            links: HashMap::default(),
+            last_id: 0,
+            decoder: Decoder::default(),
+            output: Output { bytes: Vec::new(), driver: Waker::noop().clone(), is_due: false },
+            waiting: VecDeque::new(),
+            opened: Vec::new(),
+            is_probing: false,
+            is_retired: false,
+            is_lost: false,
+        }
+    }
+
+    #[inline]
+    fn link(&mut self, id: LinkId) -> &mut Link {
+        self.links.get_mut(&id).expect("the link is open")
+    }
+}
+
+/// The methods for the driver of the socket.
+impl Trunk {
+    /// Sets the waker that reports new output, and the end of the trunk.
+    pub fn set_driver(&mut self, waker: &Waker) {
+        self.output.driver.clone_from(waker);
+    }
+
+    /// Takes bytes from the socket.
+    ///
+    /// # Errors
+    /// If the peer has broken the protocol. The driver must then call [`Trunk::lose`].
+    pub fn receive(&mut self, bytes: &[u8]) -> Result<(), Violation> {
+        let mut decoder = std::mem::take(&mut self.decoder);
+        decoder.feed(bytes, |header, payload| self.on_frame(header, payload))?;
+        self.decoder = decoder;
+        match self.output.bytes.len() > OUTPUT_MAX {
+            true => Err(Violation("the peer does not read")),
+            false => Ok(()),
+        }
+    }
+
+    #[inline]
+    fn on_frame(&mut self, header: Header, payload: &[u8]) -> Result<(), Violation> {
+        match (header.kind, self.side) {
+            (Kind::Open, Side::Node) => return self.on_open(header.link, payload),
+            (Kind::Ping, Side::Node) => self.output.frame(Kind::Pong, 0, &[]),
+            (Kind::Pong, Side::Gateway) => self.is_probing = false,
+            (Kind::Data | Kind::Credit | Kind::Close, _)
+            | (Kind::Abandon, Side::Node)
+            | (Kind::Refuse, Side::Gateway) => return self.on_link_frame(header, payload),
+            _ => return Err(Violation("frame from the wrong side")),
+        }
+        Ok(())
+    }
+
+    fn on_open(&mut self, id: LinkId, login: &[u8]) -> Result<(), Violation> {
+        if id <= self.last_id {
+            return Err(Violation("link ID is reused"));
+        }
+        self.last_id = id;
+        if self.links.len() >= LINKS_MAX {
+            self.output.frame(Kind::Refuse, id, &[]);
+        } else {
+            self.links.insert(id, Link::new());
+            self.opened.push((id, login.to_vec()));
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn on_link_frame(&mut self, header: Header, payload: &[u8]) -> Result<(), Violation> {
+        if !(1..=self.last_id).contains(&header.link) {
+            return Err(Violation("link was never opened"));
+        }
+        self.is_retired |= header.kind == Kind::Refuse && payload.is_empty();
+        // The peer may have sent the frame before it learned that this end has closed the link.
+        let Some(link) = self.links.get_mut(&header.link) else { return Ok(()) };
+        match header.kind {
+            _ if link.end.is_some() => return Err(Violation("frame after the end of its link")),
+            Kind::Data if header.len <= WINDOW - link.uncredited => {
+                link.unread.extend_from_slice(payload);
+                link.uncredited += header.len;
+                link.has_received = true;
+            }
+            Kind::Credit if header.len <= WINDOW - link.credit => link.credit += header.len,
+            Kind::Close => link.end = Some(End::Closed),
+            Kind::Refuse if !link.has_received => link.end = Some(End::Refused(payload.into())),
+            Kind::Refuse => return Err(Violation("link is refused after its data")),
+            Kind::Abandon => link.is_abandoned = true,
+            _ => return Err(Violation("window is exceeded")),
+        }
+        link.waker.wake_by_ref();
+        Ok(())
+    }
+
+    /// Takes the new links with their logins. The driver must serve or refuse each.
+    pub fn take_opened(&mut self) -> Vec<(LinkId, Vec<u8>)> {
+        std::mem::take(&mut self.opened)
+    }
+
+    /// Refuses a new link, and drops its requests. See [`Kind::Refuse`] for `error`.
+    pub fn refuse(&mut self, id: LinkId, error: &[u8]) {
+        self.links.remove(&id);
+        self.output.frame(Kind::Refuse, id, error);
+    }
+
+    /// The bytes that the driver must write.
+    pub fn output(&self) -> &[u8] {
+        &self.output.bytes
+    }
+
+    /// Drops the output that the socket has taken, and gives waiting links their turns. The driver
+    /// must call this whenever it is woken, with zero if it has written nothing.
+    pub fn advance(&mut self, written: usize) {
+        let bytes = &mut self.output.bytes;
+        bytes.drain(..written);
+        // If output is left, the socket wakes the driver.
+        self.output.is_due = !bytes.is_empty();
+        if bytes.is_empty() && self.waiting.is_empty() && bytes.capacity() > OUTPUT_KEPT {
+            *bytes = Vec::new();
+        }
+        let mut promised = bytes.len();
+        while promised < OUTPUT_TARGET
+            && let Some((id, len)) = self.waiting.pop_front()
+        {
+            if let Some(link) = self.links.get_mut(&id) {
+                link.turn = Turn::Granted;
+                link.waker.wake_by_ref();
+                promised += len;
+            }
+        }
+        // A link need not use its turn, so new output may not wake the driver for the other links.
+        if bytes.is_empty() && !self.waiting.is_empty() {
+            self.output.driver.wake_by_ref();
+        }
+    }
+
+    /// Ends all links, because the socket has failed or is given up.
+    pub fn lose(&mut self) {
+        self.is_lost = true;
+        self.output.bytes = Vec::new();
+        self.output.driver.wake_by_ref();
+        for link in self.links.values_mut() {
+            link.end.get_or_insert(End::Closed);
+            link.waker.wake_by_ref();
+        }
+    }
+
+    pub fn is_lost(&self) -> bool {
+        self.is_lost
+    }
+
+    /// Whether the driver must close the socket, because a retired trunk has nothing left to do.
+    pub fn is_finished(&self) -> bool {
+        self.is_retired && self.is_idle() && self.output.bytes.is_empty()
+    }
+}
+
+/// The methods with which the gateway manages its trunks.
+impl Trunk {
+    pub fn takes_links(&self) -> bool {
+        !(self.is_retired || self.is_lost)
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.links.is_empty()
+    }
+
+    /// Makes the trunk take no further links, and finish with its last one.
+    pub fn retire(&mut self) {
+        if !std::mem::replace(&mut self.is_retired, true) {
+            self.output.driver.wake_by_ref();
+        }
+    }
+
+    /// Asks the node for an answer, unless an earlier question is unanswered.
+    pub fn probe(&mut self) {
+        if !std::mem::replace(&mut self.is_probing, true) {
+            self.output.frame(Kind::Ping, 0, &[]);
+        }
+    }
+
+    pub fn is_probing(&self) -> bool {
+        self.is_probing
+    }
+
+    /// Opens a link, which can write at once. `login` has at most [`PAYLOAD_MAX`] bytes.
+    pub fn open(&mut self, login: &[u8]) -> LinkId {
+        assert!(self.side == Side::Gateway && self.takes_links(), "the trunk takes links");
+        self.last_id += 1;
+        self.links.insert(self.last_id, Link::new());
+        self.output.frame(Kind::Open, self.last_id, login);
+        self.last_id
+    }
+}
+
+/// The methods for the owner of a link. Its `waker` reports every change of the link.
+impl Trunk {
+    /// Takes all bytes that have arrived. The owner need not read again before it is woken.
+    #[inline]
+    pub fn read(&mut self, id: LinkId, waker: &Waker) -> Poll<Result<Vec<u8>, End>> {
+        let link = self.link(id);
+        link.waker.clone_from(waker);
+        if link.unread.is_empty() {
+            return link.end.clone().map_or(Poll::Pending, |end| Poll::Ready(Err(end)));
+        }
+        let bytes = std::mem::take(&mut link.unread);
+        if link.end.is_some() {
+            waker.wake_by_ref();
+        }
+        if link.uncredited >= WINDOW / 2 && link.end.is_none() {
+            let credit = std::mem::take(&mut link.uncredited);
+            self.output.begin(Kind::Credit, id, credit);
+        }
+        Poll::Ready(Ok(bytes))
+    }
+
+    /// The number of bytes that [`Trunk::read`] would return.
+    pub fn unread(&mut self, id: LinkId) -> usize {
+        self.link(id).unread.len()
+    }
+
+    /// Writes one frame from the start of `slices`, and returns the length of its payload.
+    #[inline]
+    pub fn write(
+        &mut self,
+        id: LinkId,
+        slices: &[IoSlice<'_>],
+        waker: &Waker,
+    ) -> Poll<Result<usize, End>> {
+        let is_free = self.output.bytes.len() < OUTPUT_TARGET && self.waiting.is_empty();
+        let link = self.link(id);
+        if let Some(end) = &link.end {
+            return Poll::Ready(Err(end.clone()));
+        }
+        link.waker.clone_from(waker);
+        let wanted: usize = slices.iter().map(|slice| slice.len()).sum();
+        let len = wanted.min(link.credit).min(PAYLOAD_MAX);
+        match link.turn {
+            _ if link.credit == 0 => return Poll::Pending,
+            Turn::Waiting => return Poll::Pending,
+            Turn::None if !is_free => {
+                link.turn = Turn::Waiting;
+                self.waiting.push_back((id, len));
+                return Poll::Pending;
+            }
+            Turn::None | Turn::Granted => link.turn = Turn::None,
+        }
+        link.credit -= len;
+        self.output.begin(Kind::Data, id, len);
+        let end = self.output.bytes.len() + len;
+        for slice in slices {
+            let room = end - self.output.bytes.len();
+            self.output.bytes.extend_from_slice(&slice[..slice.len().min(room)]);
+        }
+        Poll::Ready(Ok(len))
+    }
+
+    /// Tells the node that the link's client has left.
+    pub fn abandon(&mut self, id: LinkId) {
+        let link = self.link(id);
+        if link.end.is_none() && !std::mem::replace(&mut link.is_abandoned, true) {
+            self.output.frame(Kind::Abandon, id, &[]);
+        }
+    }
+
+    pub fn is_abandoned(&mut self, id: LinkId) -> bool {
+        self.link(id).is_abandoned
+    }
+
+    /// Closes a link. Its peer still gets the bytes that it has written. Unless it `is_urgent`,
+    /// the frame waits for other output or for [`Trunk::flush`], which saves both nodes a wake-up.
+    pub fn close(&mut self, id: LinkId, is_urgent: bool) {
+        if self.links.remove(&id).is_some_and(|link| link.end.is_none()) {
+            Header { kind: Kind::Close, link: id, len: 0 }.encode(&mut self.output.bytes);
+        }
+        if self.is_retired || (is_urgent && !self.output.bytes.is_empty()) {
+            self.output.flush();
+        }
+    }
+
+    /// Has the frames written that wait for other output.
+    pub fn flush(&mut self) {
+        if !self.output.bytes.is_empty() {
+            self.output.flush();
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Tests of the trunk's frames, flow control and turns.
+
+use proptest::prelude::*;
+
+use super::exercise::check_stream;
+use super::*;
+
+fn frame(kind: Kind, link: LinkId, len: usize) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    Header { kind, link, len }.encode(&mut bytes);
+    bytes.extend((0..len).take_while(|_| kind.has_payload()).map(|at| at as u8));
+    bytes
+}
+
+fn headers() -> impl Strategy<Value = Header> {
+    let kinds = proptest::sample::select(&Kind::ALL[..]);
+    (kinds, 0..5u64, 0..40usize).prop_map(|(kind, link, len)| {
+        let len = if kind.has_payload() || kind == Kind::Credit { len } else { 0 };
+        Header { kind, link, len }
+    })
+}
+
+proptest! {
+    #[test]
+    fn frames_survive_any_split(sent in prop::collection::vec(headers(), 0..20), step in 1..60usize) {
+        let bytes: Vec<u8> = sent.iter().flat_map(|it| frame(it.kind, it.link, it.len)).collect();
+        let (mut decoder, mut again) = (Decoder::default(), Vec::new());
+        for chunk in bytes.chunks(step) {
+            let copy = |header: Header, payload: &[u8]| {
+                header.encode(&mut again);
+                again.extend_from_slice(payload);
+                Ok(())
+            };
+            prop_assert_eq!(decoder.feed(chunk, copy), Ok(()));
+        }
+        prop_assert_eq!(again, bytes);
+    }
+
+    #[test]
+    fn damaged_streams_never_panic(
+        sent in prop::collection::vec(headers(), 0..8),
+        damage in prop::collection::vec((0..400usize, any::<u8>()), 0..2),
+        has_links in any::<bool>(),
+    ) {
+        let opens = (1..4).filter(|_| has_links).flat_map(|link| frame(Kind::Open, link, 3));
+        let frames = sent.iter().flat_map(|it| frame(it.kind, it.link, it.len));
+        let mut bytes: Vec<u8> = opens.chain(frames).collect();
+        for (at, value) in damage {
+            bytes.get_mut(at).into_iter().for_each(|byte| *byte = value);
+        }
+        check_stream(&bytes);
+    }
+}
+
+#[test]
+fn each_violation_is_reported() {
+    let data = || frame(Kind::Data, 1, PAYLOAD_MAX);
+    let full = [data(), data(), data(), data()].concat();
+    let cases = [
+        (Side::Node, vec![0; 13], "unknown kind of frame"),
+        (Side::Node, frame(Kind::Data, 1, PAYLOAD_MAX + 1), "frame is too long"),
+        (Side::Node, frame(Kind::Close, 1, 1), "frame is too long"),
+        (Side::Node, frame(Kind::Open, 1, 0), "link ID is reused"),
+        (Side::Node, frame(Kind::Data, 2, 1), "link was never opened"),
+        (Side::Node, frame(Kind::Refuse, 1, 0), "frame from the wrong side"),
+        (Side::Gateway, frame(Kind::Open, 2, 0), "frame from the wrong side"),
+        (Side::Gateway, [full.clone(), frame(Kind::Data, 1, 1)].concat(), "window is exceeded"),
+        (Side::Gateway, frame(Kind::Credit, 1, 1), "window is exceeded"),
+        (
+            Side::Gateway,
+            [data(), frame(Kind::Refuse, 1, 0)].concat(),
+            "link is refused after its data",
+        ),
+        (
+            Side::Node,
+            [frame(Kind::Close, 1, 0), data()].concat(),
+            "frame after the end of its link",
+        ),
+    ];
+    for (side, bytes, rule) in cases {
+        let (gateway, node, _) = pair(1);
+        let mut end = if side == Side::Gateway { gateway } else { node };
+        assert_eq!(end.receive(&bytes), Err(Violation(rule)));
+    }
+    assert_eq!(pair(1).0.receive(&full), Ok(()));
+}
+
+/// Both ends of a trunk with this many links.
+fn pair(links: usize) -> (Trunk, Trunk, Vec<LinkId>) {
+    let (mut gateway, mut node) = (Trunk::new(Side::Gateway), Trunk::new(Side::Node));
+    let ids = (0..links).map(|_| gateway.open(b"login")).collect();
+    pass(&mut gateway, &mut node);
+    assert_eq!(node.take_opened().len(), links);
+    (gateway, node, ids)
+}
+
+fn pass(from: &mut Trunk, to: &mut Trunk) {
+    assert_eq!(to.receive(from.output()), Ok(()));
+    from.advance(from.output().len());
+}
+
+/// Writes until the link must wait, and returns the number of bytes.
+fn fill(trunk: &mut Trunk, id: LinkId) -> usize {
+    let (bytes, mut count) = (vec![0; PAYLOAD_MAX + 1], 0);
+    while let Poll::Ready(Ok(len)) = trunk.write(id, &[IoSlice::new(&bytes)], Waker::noop()) {
+        count += len;
+    }
+    count
+}
+
+#[test]
+fn link_that_is_not_read_stops_at_its_window_and_delays_no_other() {
+    let (mut gateway, mut node, ids) = pair(2);
+    for round in 0..3 {
+        assert_eq!(fill(&mut node, ids[0]), if round == 0 { WINDOW } else { 0 });
+        pass(&mut node, &mut gateway);
+        assert_eq!(fill(&mut node, ids[1]), WINDOW);
+        pass(&mut node, &mut gateway);
+        assert_eq!(gateway.read(ids[1], Waker::noop()), Poll::Ready(Ok(vec![0; WINDOW])));
+        pass(&mut gateway, &mut node);
+    }
+    assert_eq!(gateway.unread(ids[0]), WINDOW);
+}
+
+#[test]
+fn links_take_turns_while_the_output_is_full() {
+    let (mut gateway, mut node, ids) = pair(7);
+    let fill_all = |node: &mut Trunk| ids.iter().map(|&id| fill(node, id)).collect::<Vec<_>>();
+    assert_eq!(fill_all(&mut node), [WINDOW, 0, 0, 0, 0, 0, 0]);
+    pass(&mut node, &mut gateway);
+    let one = PAYLOAD_MAX;
+    assert_eq!(fill_all(&mut node), [0, one, one, one, one, 0, 0]);
+    pass(&mut node, &mut gateway);
+    assert_eq!(fill_all(&mut node), [0, one, one, 0, 0, one, one]);
+}
+
+#[test]
+fn retired_trunk_finishes_with_its_last_link() {
+    let (mut gateway, mut node, ids) = pair(2);
+    node.refuse(ids[1], b"");
+    pass(&mut node, &mut gateway);
+    assert!(!gateway.takes_links());
+    assert_eq!(gateway.read(ids[1], Waker::noop()), Poll::Ready(Err(End::Refused([].into()))));
+    gateway.close(ids[1], true);
+    assert_eq!(fill(&mut gateway, ids[0]), WINDOW);
+    gateway.close(ids[0], true);
+    assert!(!gateway.is_finished(), "its output is unsent");
+    pass(&mut gateway, &mut node);
+    assert!(gateway.is_finished());
+    assert_eq!(node.read(ids[0], Waker::noop()), Poll::Ready(Ok(vec![0; WINDOW])));
+    assert_eq!(node.read(ids[0], Waker::noop()), Poll::Ready(Err(End::Closed)));
+}
+
+#[test]
+fn node_refuses_links_beyond_the_limit() {
+    let (mut gateway, mut node, _) = pair(LINKS_MAX);
+    assert!(node.output().is_empty());
+    gateway.open(b"login");
+    pass(&mut gateway, &mut node);
+    pass(&mut node, &mut gateway);
+    assert!(node.take_opened().is_empty() && !gateway.takes_links());
+}

@@ -1,0 +1,99 @@
+//! The link to a gateway connection's home session, which runs in the connection's own task.
+
+use std::task::{Context, Poll};
+
+use super::Gateway;
+use crate::engine::Progress;
+use crate::gateway::{HOME, LinkFailure};
+use crate::server::connection::LARGE_OUTPUT;
+use crate::state::ClientFlags;
+
+/// The most of the home session's output that the router gets at once.
+const PORTION: usize = 128 * 1024;
+
+impl Gateway {
+    /// Passes the router's requests to the home session. Returns whether there were any.
+    pub(super) fn write_home(&mut self) -> bool {
+        let (requests, home) = (&mut self.router.links[HOME].out, &mut self.home);
+        if requests.is_empty() {
+            return false;
+        }
+        let (parser, buffers) = (home.session.parser(), &mut home.context.buffers.borrow_mut());
+        parser.borrow(buffers);
+        requests.drain(|bytes| parser.feed(bytes));
+        requests.give_back(buffers);
+        home.runnable = true;
+        true
+    }
+
+    /// Runs the home session if it can run, and passes its output to the router. Pending while a
+    /// script is suspended.
+    pub(super) fn run_home(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let home = &mut self.home;
+        // The router checks permissions with the session's user, which is reloaded only on a run.
+        home.runnable |=
+            home.context.worker.borrow().server.acl.version() != home.session.client.user_version;
+        // A wait must be able to end, because other clients may be queued behind it.
+        let may_run = self.home_output.is_none() || home.progress == Progress::Waiting;
+        if home.runnable && may_run && !home.is_held_up() {
+            if home.progress != Progress::Waiting {
+                home.session.client.set(ClientFlags::BLOCKED, false);
+            }
+            home.run();
+            if home.suspended.is_some() {
+                return home.await_resumption(cx);
+            }
+        }
+        let has_timed_out = home.progress == Progress::Waiting && home.has_timed_out(cx);
+        if has_timed_out || (home.progress == Progress::Yielded && !home.held_up) {
+            home.runnable = true;
+            self.turn.must_repeat |= may_run;
+        }
+        let is_readable = self.read_home();
+        let is_closed = self.home.progress == Progress::Closing && self.home_output.is_none();
+        if is_closed || !is_readable {
+            self.router.fail(HOME, &LinkFailure::Ended, self.now());
+        }
+        Poll::Ready(())
+    }
+
+    /// Passes on as much of the session's output as the router wants. Returns false if the router
+    /// cannot read it.
+    fn read_home(&mut self) -> bool {
+        let session = &mut self.home.session;
+        let has_output =
+            !(session.out().is_empty() || session.holds_output() || session.is_killed());
+        if !has_output && self.home_output.is_none() {
+            return true;
+        }
+        let (now, mut is_readable) = (self.now(), true);
+        let Gateway { home, router, home_output, turn, .. } = self;
+        if has_output {
+            let out = home.session.out();
+            if home_output.is_none() && out.len() <= PORTION && router.wants(HOME) {
+                out.drain(|bytes| is_readable &= router.receive(HOME, bytes, now).is_ok());
+            } else {
+                home_output.get_or_insert_default().take_from(out);
+            }
+            out.give_back(&mut home.context.buffers.borrow_mut());
+            turn.is_active = true;
+        }
+        turn.has_skipped_input |= home_output.is_some();
+        while let Some(queue) = home_output.as_mut().filter(|_| router.wants(HOME)) {
+            let len = queue.first().len().min(PORTION);
+            is_readable &= router.receive(HOME, &queue.first()[..len], now).is_ok();
+            queue.advance(len);
+            home_output.take_if(|queue| queue.is_empty());
+            turn.must_repeat = true;
+            if router.out.len() >= LARGE_OUTPUT {
+                break;
+            }
+        }
+        is_readable
+    }
+
+    /// Whether the home session waits in a blocking command or in WAIT.
+    pub(super) fn is_home_blocked(&self) -> bool {
+        self.home.session.client.flags.contains(ClientFlags::UNBLOCKABLE)
+    }
+}

@@ -1,0 +1,106 @@
+//! A trunk from another node's gateway. Each of its links gets an ordinary connection.
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::{Shared, TrunkLink, drive};
+use crate::commands::gateway::peer::Login;
+use crate::config::Settings;
+use crate::engine::Session;
+use crate::gateway::trunk::{LinkId, Side, Trunk};
+use crate::resp::Encoder;
+use crate::server::connection::endpoint::Endpoint;
+use crate::server::connection::{Connection, WorkerContext};
+use crate::server::net::{Socket, Stream};
+use crate::server::workers::Order;
+use crate::spec::{CmdError, CmdResult};
+use crate::state::clients::client::{Admission, Origin};
+use crate::state::{Client, ClientShared, Server};
+
+/// A trunk on its way to the worker that serves it.
+pub(in crate::server) struct IncomingTrunk {
+    socket: Socket,
+    source: Source,
+}
+
+/// What a trunk's links have in common. The trunk counts as a connection until this is dropped.
+struct Source {
+    server: Arc<Server>,
+    origin: Origin,
+    /// The settings under which the peer has proved `cluster-secret`.
+    proved_under: Arc<Settings>,
+}
+
+impl Drop for Source {
+    fn drop(&mut self) {
+        self.server.clients.remove_trunk(self.origin.worker);
+    }
+}
+
+impl IncomingTrunk {
+    /// Passes the socket of a connection that has sent PEER TRUNK to the worker with the fewest
+    /// trunks.
+    pub(in crate::server::connection) fn hand_over(stream: Stream, context: &WorkerContext) {
+        let Ok(peer) = stream.peer() else { return };
+        let server = Arc::clone(&context.worker.borrow().server);
+        let worker = server.clients.add_trunk();
+        let origin = Origin { worker, admission: Admission::OnTrunk, ..stream.origin(&peer) };
+        let source = Source { proved_under: server.settings.load_full(), server, origin };
+        if let Ok(socket) = stream.detach() {
+            let trunk = Box::new(IncomingTrunk { socket, source });
+            context.balancer.send(worker, Order::ServeTrunk(trunk));
+        }
+    }
+
+    pub(in crate::server) async fn serve(self: Box<Self>, context: Rc<WorkerContext>) {
+        let IncomingTrunk { socket, source } = *self;
+        let Ok(stream) = socket.attach() else { return };
+        let trunk = Rc::new(RefCell::new(Trunk::new(Side::Node)));
+        let serve_links = || {
+            let opened = trunk.borrow_mut().take_opened();
+            for (id, login) in opened {
+                source.serve_link(&trunk, id, &login, &context);
+            }
+        };
+        drive(stream, &trunk, &context, serve_links).await;
+    }
+}
+
+impl Source {
+    fn serve_link(&self, trunk: &Shared, id: LinkId, login: &[u8], context: &Rc<WorkerContext>) {
+        // The peer must prove the new secret on a new trunk.
+        if !context.worker.borrow_mut().settings().has_secrets_of(&self.proved_under) {
+            return trunk.borrow_mut().refuse(id, &[]);
+        }
+        let mut session = match self.log_in(login, context) {
+            Ok(client) => Session::new(client),
+            Err(error) => {
+                let mut encoded = Encoder::default();
+                encoded.error(error.wire());
+                return trunk.borrow_mut().refuse(id, &encoded.into_bytes());
+            }
+        };
+        session.out().serve_gateway();
+        let link = Endpoint::Link(TrunkLink::new(trunk, id));
+        let mut connection = Connection::on(link, session, Rc::clone(context));
+        tokio::task::spawn_local(async move {
+            poll_fn(|cx| connection.poll(cx)).await;
+            drop(connection.end());
+        });
+    }
+
+    fn log_in(&self, login: &[u8], context: &WorkerContext) -> CmdResult<Client> {
+        let login = Login::decode(login).ok_or(CmdError::Syntax)?;
+        let (clients, now) = (&self.server.clients, context.worker.borrow().clock.time().0);
+        let shared = Arc::new(ClientShared::new(clients.next_id(), self.origin.clone(), now));
+        // List the client first, so that a concurrent deletion of its user finds it.
+        clients.insert(Arc::clone(&shared));
+        let mut client = Client::new(shared, false);
+        login
+            .apply(&self.server, &mut client, now)
+            .inspect_err(|_| clients.remove(&client.shared))?;
+        Ok(client)
+    }
+}

@@ -1,0 +1,216 @@
+//! A worker's trunks to other nodes: when they are dialled, probed, retired and given up.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use tokio::sync::Notify;
+
+use super::{Shared, TrunkLink, drive};
+use crate::base::NodeId;
+use crate::cluster::view::ViewNode;
+use crate::config::Settings;
+use crate::gateway::Layout;
+use crate::gateway::trunk::{Side, Trunk};
+use crate::resp::encode_command;
+use crate::server::connection::WorkerContext;
+use crate::server::connection::gateway::dial::{Dialled, Purpose, TIME_LIMIT, connect};
+use crate::server::peer::{LOGIN_REPLY_MAX, call};
+
+/// After a failed dial, new links fail for this long without another one.
+const REDIAL_PAUSE: Duration = Duration::from_millis(20);
+/// A node that has rejected PEER TRUNK is asked again after this time: it may have been upgraded.
+const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
+/// A trunk that has been silent for this many ticks must answer a probe before it takes a link.
+/// Requests that have not been sent can be retried, but those sent to a hung node cannot.
+const SILENT_TICKS_MAX: u32 = 2;
+/// A trunk that leaves a probe unanswered for this many ticks is retired.
+const PROBE_TICKS_MAX: u32 = 50;
+
+/// The way in which a new link reaches its node.
+pub(in crate::server::connection) enum Access {
+    Trunk(TrunkLink),
+    /// The node has no trunks, so the link needs a socket of its own.
+    Private,
+}
+
+/// The state of the latest attempt to open a trunk to a node, unless it has succeeded.
+enum Dial {
+    Running,
+    Failed { at: Instant, reason: String },
+    Unsupported { at: Instant },
+}
+
+struct Outgoing {
+    /// The node and the settings, as they were when the trunk was dialled.
+    node: ViewNode,
+    settings: Arc<Settings>,
+    trunk: Shared,
+    silent_ticks: Cell<u32>,
+    probe_ticks: Cell<u32>,
+}
+
+impl Outgoing {
+    /// Whether a new trunk would be dialled in the same way.
+    fn is_current(&self, node: &ViewNode, settings: &Settings) -> bool {
+        let old = &self.node;
+        (&old.ip, old.port, old.tls_port) == (&node.ip, node.port, node.tls_port)
+            && self.settings.tls_cluster == settings.tls_cluster
+            && self.settings.has_secrets_of(settings)
+    }
+}
+
+#[derive(Default)]
+pub(in crate::server::connection) struct Trunks {
+    /// All open trunks. At most one for each node takes links.
+    open: RefCell<Vec<Rc<Outgoing>>>,
+    dials: RefCell<BTreeMap<NodeId, Dial>>,
+    /// Reports that a pending [`Trunks::access`] may have a result now.
+    pub changed: Notify,
+}
+
+impl Trunks {
+    /// Opens a link for a client with this login. While that is not possible yet, it starts the
+    /// necessary dial or probe.
+    ///
+    /// # Errors
+    /// The reason why the latest dial has failed.
+    pub fn access(
+        &self,
+        context: &Rc<WorkerContext>,
+        node: &ViewNode,
+        login: &[u8],
+    ) -> Poll<Result<Access, String>> {
+        let Some(outgoing) = self.find(context, node) else { return self.dial(context, node) };
+        if outgoing.silent_ticks.get() >= SILENT_TICKS_MAX {
+            outgoing.trunk.borrow_mut().probe();
+            return Poll::Pending;
+        }
+        let id = outgoing.trunk.borrow_mut().open(login);
+        Poll::Ready(Ok(Access::Trunk(TrunkLink::new(&outgoing.trunk, id))))
+    }
+
+    /// Keeps a trunk to the node ready. During an outage, requests do not wait for one.
+    pub fn prepare(&self, context: &Rc<WorkerContext>, node: &ViewNode) {
+        match self.find(context, node) {
+            Some(outgoing) => outgoing.trunk.borrow_mut().probe(),
+            None => drop(self.dial(context, node)),
+        }
+    }
+
+    /// The trunk that takes new links to the node.
+    fn find(&self, context: &WorkerContext, node: &ViewNode) -> Option<Rc<Outgoing>> {
+        let open = self.open.borrow();
+        let found =
+            open.iter().find(|it| it.node.id == node.id && it.trunk.borrow().takes_links())?;
+        if !found.is_current(node, context.worker.borrow_mut().settings()) {
+            found.trunk.borrow_mut().retire();
+            return None;
+        }
+        Some(Rc::clone(found))
+    }
+
+    fn dial(&self, context: &Rc<WorkerContext>, node: &ViewNode) -> Poll<Result<Access, String>> {
+        let mut dials = self.dials.borrow_mut();
+        match dials.get(&node.id) {
+            Some(Dial::Running) => {}
+            Some(Dial::Failed { at, reason }) if at.elapsed() < REDIAL_PAUSE => {
+                return Poll::Ready(Err(reason.clone()));
+            }
+            Some(Dial::Unsupported { at }) if at.elapsed() < ASK_AGAIN_AFTER => {
+                return Poll::Ready(Ok(Access::Private));
+            }
+            _ => {
+                dials.insert(node.id, Dial::Running);
+                tokio::task::spawn_local(run(Rc::clone(context), node.clone()));
+            }
+        }
+        Poll::Pending
+    }
+
+    /// Forgets that a node has no trunks, because a link to it has failed. It may be restarting
+    /// with a newer release.
+    pub fn forget_unsupported(&self, node: NodeId) {
+        let mut dials = self.dials.borrow_mut();
+        if matches!(dials.get(&node), Some(Dial::Unsupported { .. })) {
+            dials.remove(&node);
+        }
+    }
+
+    /// Called ten times a second. A trunk to a node without slots closes as soon as it is idle, so
+    /// that the node can shut down without losing a request.
+    pub fn tick(&self, layout: &Layout, settings: &Settings) {
+        self.dials
+            .borrow_mut()
+            .retain(|&id, it| matches!(it, Dial::Running) || layout.node(id).is_some());
+        for outgoing in self.open.borrow().iter() {
+            let mut trunk = outgoing.trunk.borrow_mut();
+            trunk.flush();
+            outgoing.silent_ticks.update(|ticks| ticks.saturating_add(1));
+            outgoing
+                .probe_ticks
+                .update(|ticks| if trunk.is_probing() { ticks.saturating_add(1) } else { 0 });
+            let Some(node) = layout.reachable(outgoing.node.id) else {
+                trunk.lose();
+                continue;
+            };
+            if !outgoing.is_current(node, settings)
+                || outgoing.probe_ticks.get() == PROBE_TICKS_MAX
+                || (trunk.is_idle() && !layout.is_primary(node.id))
+            {
+                trunk.retire();
+                self.changed.notify_waiters();
+            }
+        }
+    }
+}
+
+/// The task of a trunk: dials it, and moves its bytes until it ends.
+async fn run(context: Rc<WorkerContext>, node: ViewNode) {
+    let trunks = &context.gateways.trunks;
+    let settings = Arc::clone(context.worker.borrow_mut().settings());
+    let opened = tokio::time::timeout(TIME_LIMIT, open(&context, &node)).await;
+    let opened = opened.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+    trunks.changed.notify_waiters();
+    let failure = match opened {
+        Ok(Some(dialled)) => return carry(&context, node, settings, dialled).await,
+        Ok(None) => Dial::Unsupported { at: Instant::now() },
+        Err(error) => Dial::Failed { at: Instant::now(), reason: error.to_string() },
+    };
+    trunks.dials.borrow_mut().insert(node.id, failure);
+}
+
+/// Connects to a node, and makes the connection a trunk. `None` if the node has no trunks.
+async fn open(context: &WorkerContext, node: &ViewNode) -> io::Result<Option<Dialled>> {
+    let server = Arc::clone(&context.worker.borrow().server);
+    let mut dialled = connect(&server, node, Purpose::Trunk).await?;
+    let request = encode_command(&["PEER", "TRUNK"]);
+    let reply = call(&mut dialled.stream, &request, LOGIN_REPLY_MAX).await?;
+    Ok(reply.error().is_none().then_some(dialled))
+}
+
+async fn carry(context: &WorkerContext, node: ViewNode, settings: Arc<Settings>, dialled: Dialled) {
+    let trunks = &context.gateways.trunks;
+    trunks.dials.borrow_mut().remove(&node.id);
+    let outgoing = Rc::new(Outgoing {
+        node,
+        settings,
+        trunk: Rc::new(RefCell::new(Trunk::new(Side::Gateway))),
+        silent_ticks: Cell::new(0),
+        probe_ticks: Cell::new(0),
+    });
+    trunks.open.borrow_mut().push(Rc::clone(&outgoing));
+    let on_input = || {
+        outgoing.probe_ticks.set(0);
+        if outgoing.silent_ticks.replace(0) >= SILENT_TICKS_MAX {
+            trunks.changed.notify_waiters();
+        }
+    };
+    drive(dialled.stream, &outgoing.trunk, context, on_input).await;
+    trunks.open.borrow_mut().retain(|other| !Rc::ptr_eq(other, &outgoing));
+    trunks.changed.notify_waiters();
+}

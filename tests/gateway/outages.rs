@@ -1,0 +1,163 @@
+//! Trouble in one shard, which must stay in that shard.
+
+use std::io::Write;
+use std::net::TcpStream;
+
+use support::gateway::{self, client};
+use support::network::{Machine, rerun_in_namespaces};
+use support::shards::{directives, field, tool};
+use support::{Client, Kind, TestServer, eventually, set_node_timeout};
+
+use super::{number, on_all, send, wait_for};
+use crate::monitoring::http::enable;
+
+const CACHE: &[&str] = &["--cluster-require-full-coverage", "no", "--gateway-timeout", "3600000"];
+
+#[test]
+fn requests_wait_for_an_outage_only_once() {
+    let mut nodes = gateway::primaries(&[CACHE, &["--worker-threads", "1"]].concat()).nodes;
+    nodes[2].kill();
+    on_all(&nodes[..1], "CONFIG SET gateway-outage-timeout 300");
+    let mut first = client(&nodes[0]);
+    send(&mut first, "GET a\nINCR b");
+    first.check("=> unavailable for gateway-outage-timeout\n=> 1");
+    // No later request is retried, on any connection.
+    let (retries, mut other) = (number(&nodes[0], "gateway_retries"), client(&nodes[0]));
+    assert!(retries > 0);
+    for client in [&mut first, &mut other] {
+        send(client, "SET a 1\nMSET a 1 b 1\nGET d\nGET b");
+        client.check("=> -LOADING\n=> -NOACK\n=> -LOADING\n=> 1");
+    }
+    assert_eq!(number(&nodes[0], "gateway_retries"), retries);
+    nodes[2].restart();
+    eventually("the shard serves again", || first.run("SET a 1").is_ok());
+}
+
+#[test]
+fn info_waits_for_no_hung_node() {
+    let nodes = gateway::primaries(CACHE).nodes;
+    set_node_timeout(3_600_000, &nodes);
+    let mut old = client(&nodes[1]);
+    old.check("MSET a 1 b 1 c 1 => +OK");
+    nodes[0].pause();
+    for client in [&mut old, &mut client(&nodes[1])] {
+        client.check("INFO replication => role:master");
+        eventually("two shards answer", || client.run("INFO").text().contains("db0:keys=2,"));
+    }
+    nodes[0].resume();
+    // The late reply is not taken for this request's.
+    old.check(r#"GET b => "1""#);
+    eventually("all shards answer", || old.run("INFO").text().contains("db0:keys=3,"));
+}
+
+#[test]
+fn messages_scripts_and_tracking_leave_out_a_failed_first_primary() {
+    let mut nodes =
+        gateway::primaries(&[CACHE, &["--notify-keyspace-events", "E$"]].concat()).nodes;
+    nodes[0].kill();
+    set_node_timeout(500, &nodes[1..]);
+    eventually("it is FAIL", || nodes[1..].iter().all(|it| field(it, "cluster_slots_fail") != "0"));
+    set_node_timeout(3_600_000, &nodes[1..]);
+    let (mut subscriber, mut other) = (client(&nodes[1]), client(&nodes[2]));
+    subscriber.check("SUBSCRIBE news => 1\nPSUBSCRIBE __key* => 2");
+    other.check("HELLO 3 => proto\nCLIENT TRACKING on => +OK\nSCRIPT LOAD return(1) => \"");
+    other.check("PUBLISH news hello => 1\nSET a 1 => +OK");
+    subscriber.check("=> hello\n=> :set");
+    // The subscriptions belong on the first primary again.
+    nodes[0].restart();
+    set_node_timeout(500, &nodes[1..]);
+    assert!(subscriber.is_closed_after_draining() && other.is_closed_after_draining());
+}
+
+#[test]
+fn replies_behind_a_slow_shard_wait_on_their_nodes() {
+    let nodes = gateway::primaries(&[]).nodes;
+    let (mut client, value) = (client(&nodes[1]), "v".repeat(200_000));
+    assert!(client.call(&["MSET", "a", &value, "c", &value]).is_ok());
+    let output = |node: &TestServer| number(node, "client_recent_max_output_buffer");
+    // The gateway's own node has `c`.
+    for (key, slow) in [("a", 1), ("c", 2)] {
+        nodes[0].client().check("CLIENT PAUSE 3600000 WRITE => +OK");
+        let gets = format!("GET {key}\n").repeat(300);
+        send(&mut client, &format!("INCR b\n{gets}"));
+        wait_for(&nodes[0], "blocked_clients", 1);
+        match key {
+            "a" => eventually("its node holds them", || output(&nodes[2]) > 50_000_000),
+            _ => eventually("the first have run", || output(&nodes[1]) > 0),
+        }
+        assert!(output(&nodes[1]) < if key == "a" { 1_000_000 } else { 15_000_000 });
+        nodes[0].client().check("CLIENT UNPAUSE => +OK");
+        client.check(&format!("=> (integer) {slow}"));
+        assert!((0..300).all(|_| client.read().expect("a reply").text() == value));
+    }
+}
+
+#[test]
+fn forwarded_value_evicts_no_key_on_the_gateways_node() {
+    let nodes = gateway::primaries(&["--maxmemory-policy", "allkeys-lru"]).nodes;
+    let mut client = client(&nodes[0]);
+    client.check("MSET a 1 b 1 => +OK");
+    let limit = number(&nodes[0], "used_memory") + 10_000_000;
+    on_all(&nodes[..1], &format!("CONFIG SET maxmemory {limit}"));
+    // The request stays buffered until its node runs it.
+    nodes[2].client().check("CLIENT PAUSE 3600000 WRITE => +OK");
+    client.send(&support::encode(&["SET", "a", &"v".repeat(40_000_000)])).expect("sent");
+    wait_for(&nodes[2], "blocked_clients", 1);
+    eventually("a sample shows it", || number(&nodes[0], "mem_not_counted_for_evict") > 30_000_000);
+    nodes[0].client().check("SET {b}other 1 => +OK\nDBSIZE => 2");
+    nodes[2].client().check("CLIENT UNPAUSE => +OK");
+    client.check("=> +OK");
+}
+
+fn shell(line: &str) {
+    assert!(support::run_to_end("sh", &["-ec", line]).0, "{line}");
+}
+
+#[test]
+fn gateway_gives_up_a_primary_that_only_it_cannot_reach() {
+    if rerun_in_namespaces() {
+        return;
+    }
+    let machines = [1, 2, 3].map(Machine::new);
+    let own = format!(
+        "--min-replicas-to-ack 0 --cluster-shard-failover no --cluster-node-timeout 2000 \
+         --gateway-port 7000 --cluster-secret {}",
+        gateway::SECRET
+    );
+    let own = directives(&own.split(' ').collect::<Vec<_>>());
+    let nodes = machines.each_ref().map(|it| TestServer::start_on(it, Kind::Redpoll, &own));
+    let addresses = nodes.each_ref().map(|node| node.address().to_string());
+    let (is_done, output) = tool(&format!("create --yes {}", addresses.join(" ")));
+    assert!(is_done, "{output}");
+    let entry = format!("{}:7000", machines[1].ip()).parse().expect("an address");
+    let connect = || {
+        let [mut reader, mut subscriber, mut cache] =
+            [(); 3].map(|()| Client::try_connect_to(entry).expect("the gateway"));
+        reader.check("GET b => null");
+        subscriber.check("SUBSCRIBE news => 1");
+        cache.check("HELLO 3 => proto\nCLIENT TRACKING on => +OK");
+        [reader, subscriber, cache]
+    };
+    let all_close = |mut clients: [Client; 3]| {
+        send(&mut clients[0], "GET b");
+        assert!(clients.iter_mut().all(Client::is_closed_after_draining));
+    };
+    // If the bus still works, TCP notices.
+    let (clients, (from, to)) = (connect(), (machines[1].ip(), machines[0].ip()));
+    let rule = format!("from {from} to {to} ipproto tcp dport {} blackhole", nodes[0].port());
+    shell(&format!("ip rule add {rule}"));
+    all_close(clients);
+    shell(&format!("ip rule del {rule}"));
+    // Otherwise PFAIL does, and the gateway stops being ready.
+    let (clients, http) = (connect(), enable(&nodes[1]));
+    machines[1].set_blocked_to(&machines[0], true);
+    all_close(clients);
+    let readiness = || {
+        let mut socket = TcpStream::connect((machines[1].ip(), http)).expect("the HTTP port");
+        socket.write_all(b"GET /readyz HTTP/1.0\r\n\r\n").expect("sent");
+        std::io::read_to_string(socket).expect("a response")
+    };
+    eventually("it is not ready", || readiness().contains("cannot reach a primary"));
+    machines[1].set_blocked_to(&machines[0], false);
+    eventually("it is ready", || readiness().contains(" 200 "));
+}

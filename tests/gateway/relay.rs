@@ -1,0 +1,60 @@
+//! A relay in front of a node's client port, with which a test cuts or damages trunks.
+
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+use support::{TestServer, eventually};
+
+#[derive(Default)]
+pub struct Relay {
+    /// Once a flag is set, the next bytes toward the node, or from it, begin with an invalid one.
+    pub damage: [AtomicBool; 2],
+    sockets: Mutex<Vec<TcpStream>>,
+}
+
+impl Relay {
+    /// Makes the other nodes reach the node at this index through a new relay.
+    pub fn insert(nodes: &[TestServer], at: usize) -> Arc<Relay> {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let (port, target) = (listener.local_addr().expect("bound").port(), nodes[at].address());
+        let relay = Arc::new(Relay::default());
+        let shared = Arc::clone(&relay);
+        std::thread::spawn(move || {
+            for near in listener.incoming().flatten() {
+                let Ok(far) = TcpStream::connect(target) else { return };
+                let duplicate = |socket: &TcpStream| socket.try_clone().expect("a descriptor");
+                shared.sockets.lock().extend([&near, &far].map(duplicate));
+                for (way, ends) in [[&near, &far], [&far, &near]].into_iter().enumerate() {
+                    let (relay, [from, to]) = (Arc::clone(&shared), ends.map(duplicate));
+                    std::thread::spawn(move || copy(from, to, &relay.damage[way]));
+                }
+            }
+        });
+        nodes[at].client().check(&format!("CONFIG SET cluster-announce-port {port} => +OK"));
+        let listed = format!(":{port}@");
+        let knows = |node: &TestServer| node.client().run("CLUSTER NODES").text().contains(&listed);
+        eventually("all nodes know the relay", || nodes.iter().all(knows));
+        relay
+    }
+
+    /// Closes all connections so far.
+    pub fn cut(&self) {
+        self.sockets.lock().drain(..).for_each(|socket| drop(socket.shutdown(Shutdown::Both)));
+    }
+}
+
+fn copy(mut from: TcpStream, mut to: TcpStream, damage: &AtomicBool) {
+    let mut buffer = [0; 4096];
+    while let Ok(len @ 1..) = from.read(&mut buffer) {
+        if damage.swap(false, Ordering::SeqCst) {
+            buffer[0] = 0xff;
+        }
+        if to.write_all(&buffer[..len]).is_err() {
+            break;
+        }
+    }
+    drop(to.shutdown(Shutdown::Both));
+}

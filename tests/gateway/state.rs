@@ -1,0 +1,253 @@
+//! The state that a client builds on its connection. After a failover, a migration or a lost link,
+//! each kind either survives, or the connection closes.
+
+use support::gateway::{self, client};
+use support::shards::{SINGLE, wait_until_guaranteed};
+use support::{Client, TestServer, eventually};
+
+use super::relay::Relay;
+use super::{SLOT_A, fail_over, move_slots, number, on_all, send, wait_for};
+
+const SCRIPT: &str = "return(redis.call('EXISTS',KEYS[1])+7)";
+const LOADED: &str = "return(9)";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Event {
+    Failover,
+    Migration,
+    LostLink,
+}
+
+/// One kind of state: the requests that build it, and those that show it afterwards.
+struct State {
+    name: &'static str,
+    build: String,
+    /// `None` if the connection must close.
+    show: Option<String>,
+}
+
+/// All state of a connection, as `docs/internals/gateway.md` lists it. Every key is in the slot of
+/// `a`.
+fn states(node: &TestServer, event: Event) -> Vec<State> {
+    let digest = |text| node.client().run(&format!("EVAL return(redis.sha1hex(ARGV[1])) 0 {text}"));
+    let (sha, loaded) = (digest(SCRIPT).text(), digest(LOADED).text());
+    let state = |name, build: &str, show: Option<&str>| State {
+        name,
+        build: build.to_owned(),
+        show: show.map(str::to_owned),
+    };
+    let stays_on_first = (event == Event::Migration).then_some("PING => pong");
+    let mut states = vec![
+        state(
+            "user",
+            "AUTH app secret => +OK\nGET a => null",
+            Some("GET a => null\nDEL a => NOPERM"),
+        ),
+        state("protocol", "HELLO 3 => proto\nGET a => (null)", Some("GET a => (null)")),
+        state(
+            "name",
+            "CLIENT SETNAME worker => +OK\nCLIENT NO-TOUCH on => +OK\nCLIENT NO-EVICT on => +OK",
+            Some("GET a => null"),
+        ),
+        state(
+            "transaction",
+            "GET a => null\nMULTI => +\nINCR {a}n => +",
+            Some("EXEC => [(integer) 1]"),
+        ),
+        state("watch", "WATCH a => +OK\nMULTI => +\nINCR {a}w => +", Some("EXEC => null")),
+        state(
+            "script in a transaction",
+            &format!("EVAL {SCRIPT} 1 a => 7"),
+            Some(&format!("MULTI => +\nEVALSHA {sha} 1 a => +\nEXEC => [(integer) 7]")),
+        ),
+        state(
+            "loaded script",
+            &format!("SCRIPT LOAD {LOADED} => {loaded}"),
+            Some(&format!("EVALSHA {loaded} 1 a => 9")),
+        ),
+        state("channel", "SUBSCRIBE news => 1", stays_on_first),
+        state("pattern", "PSUBSCRIBE news* => 1", stays_on_first),
+        state("shard channel", "SSUBSCRIBE a => 1", None),
+        state(
+            "tracking",
+            "HELLO 3 => proto\nCLIENT TRACKING on => +OK\nGET a => (null)",
+            (event == Event::Migration).then_some(r#"=> ["invalidate", (null)]"#),
+        ),
+    ];
+    if event != Event::Migration {
+        states.extend([
+            state(
+                "database",
+                "SELECT 3 => +OK\nSET three 3 => +OK\nAUTH app secret => +OK\nGET three => 3",
+                Some("GET three => 3"),
+            ),
+            state(
+                "writes",
+                "SET {a}x 1 => +OK",
+                Some("SET {a}x 2 => +OK\nWAIT 1 0 => (integer) 1"),
+            ),
+        ]);
+    }
+    states
+}
+
+/// Builds each kind of state on the gateway of `entry`, and checks it after `happen`. Afterwards
+/// `primary` serves the slot of `a`.
+fn check_states(entry: &TestServer, primary: &TestServer, event: Event, happen: impl FnOnce()) {
+    let connect = |state: State| {
+        let mut client = client(entry);
+        client.check(&state.build);
+        (state, client)
+    };
+    let mut clients: Vec<(State, Client)> = states(entry, event).into_iter().map(connect).collect();
+    happen();
+    primary.client().check("SCRIPT FLUSH => +OK");
+    for (state, client) in clients.iter_mut() {
+        println!("checking {}", state.name);
+        match &state.show {
+            Some(show) => client.check(show),
+            None => assert!(client.is_closed_after_draining()),
+        }
+    }
+    let list = primary.client().run("CLIENT LIST").text();
+    let named = list.lines().find(|line| line.contains("name=worker")).expect("the named client");
+    assert!(named.contains(" flags=eT "), "{named}");
+}
+
+const USER: &str = "ACL SETUSER app on >secret ~* +get";
+
+#[test]
+fn state_survives_a_lost_link_and_a_failover_or_its_connection_closes() {
+    let _plain = support::tls::disable();
+    let nodes = gateway::shards(1, SINGLE).nodes;
+    on_all(&nodes, USER);
+    check_states(&nodes[2], &nodes[1], Event::Failover, || {
+        fail_over(&nodes[1]);
+        wait_until_guaranteed(&nodes);
+    });
+    nodes[1].client().check("FLUSHALL => +OK");
+    let relay = Relay::insert(&nodes, 1);
+    check_states(&nodes[2], &nodes[1], Event::LostLink, || {
+        relay.cut();
+        wait_for(&nodes[2], "gateway_links_out", 0);
+    });
+}
+
+#[test]
+fn state_survives_a_migration_or_its_connection_closes() {
+    let nodes = gateway::primaries(&[]).nodes;
+    on_all(&nodes, USER);
+    check_states(&nodes[1], &nodes[0], Event::Migration, || {
+        move_slots(SLOT_A, &nodes[0], "atomic")
+    });
+}
+
+#[test]
+fn script_runs_on_every_shard_until_it_is_flushed() {
+    let mut cluster = gateway::primaries(&[]);
+    // A node without slots, whose gateway keeps scripts too.
+    let extra = gateway::node(&["--cluster-enabled", "yes"]);
+    extra.client().check(&format!("CLUSTER MEET 127.0.0.1 {} => +OK", cluster.nodes[0].port()));
+    cluster.nodes.push(extra);
+    cluster.wait_until_up();
+    let nodes = &cluster.nodes;
+    let script = "return(redis.call('INCR',KEYS[1]))";
+    let digest = format!("EVAL return(redis.sha1hex(ARGV[1])) 0 {script}");
+    let sha = nodes[0].client().run(&digest).text();
+    let mut sender = client(&nodes[3]);
+    sender.check(&format!("EVAL {script} 1 b => 1"));
+    // The requests behind a refused EVALSHA keep their order.
+    send(
+        &mut sender,
+        &format!("EVALSHA {sha} 1 a\nINCR a\nEVALSHA {} 1 a\nINCR a", "0".repeat(40)),
+    );
+    sender.check("=> (integer) 1\n=> (integer) 2\n=> -NOSCRIPT\n=> (integer) 3");
+    sender.check(&format!("MULTI => +\nEVALSHA {sha} 1 c => +\nEXEC => [(integer) 1]"));
+    sender.check(&format!(
+        "MULTI => +\nEVAL bad( 1 c => +\nEXEC => compiling\nEVALSHA {sha} 1 c => 2"
+    ));
+    client(&nodes[1]).check("SCRIPT FLUSH => +OK");
+    eventually("the node without slots has flushed", || {
+        number(&nodes[3], "number_of_cached_scripts") == 0
+    });
+    for key in ["a", "b", "c"] {
+        sender.check(&format!("EVALSHA {sha} 1 {key} => -NOSCRIPT"));
+    }
+}
+
+#[test]
+fn flush_in_a_transaction_reaches_the_gateways_of_replicas() {
+    let nodes = gateway::shards(1, SINGLE).nodes;
+    let mut client = client(&nodes[1]);
+    let sha = client.run("SCRIPT LOAD return(1)").text();
+    client.check("MULTI => +\nSCRIPT FLUSH => +\nSET k v => +\nEXEC => [+OK, +OK]");
+    client.check(&format!("EVALSHA {sha} 0 => -NOSCRIPT"));
+}
+
+#[test]
+fn no_request_runs_behind_a_refused_select() {
+    let nodes = gateway::primaries(&[]).nodes;
+    let mut other = client(&nodes[0]);
+    other.check("MSET a 1 b 1 c 1 => +OK\nSELECT 2 => only database 0\nSELECT 0 => +OK");
+    for behind in ["FLUSHDB\r\n", "*1\r\n$7\r\nFLU"] {
+        let mut client = client(&nodes[0]);
+        client.send(format!("GET a\r\nSELECT 2\r\n{behind}").as_bytes()).expect("sent");
+        client.check("=> 1\n=> only database 0");
+        assert_eq!(client.read_to_close().expect("it closes"), b"");
+    }
+    send(&mut other, "SELECT 0\nDBSIZE");
+    other.check("=> +OK\n=> 3");
+}
+
+#[test]
+fn wait_counts_no_replica_for_a_write_that_needed_none() {
+    let nodes = gateway::shards(1, SINGLE).nodes;
+    nodes[0].client().check("CONFIG SET min-replicas-to-ack 0 => +OK");
+    let mut client = client(&nodes[2]);
+    client.check("SET k v => +OK");
+    // A change of the user closes the link.
+    on_all(&nodes, "ACL SETUSER app on >secret ~* +@all");
+    client.check("AUTH app secret => +OK\nWAIT 1 0 => (integer) 0");
+}
+
+#[test]
+fn requests_run_although_their_client_has_left() {
+    let nodes = gateway::primaries(&[]).nodes;
+    // None of these requests blocks.
+    let lines = "INCR a\nPUBLISH news 1\nRPUSH {a}list x\nBLPOP {a}list 0\nWAIT 0 0\n".repeat(50);
+    for (round, node) in (1..).zip(&nodes) {
+        send(&mut client(node), &lines);
+        eventually("all have run", || nodes[2].client().run("INCRBY a 0").int() == round * 50);
+    }
+    // A request that blocks is dropped with those behind it.
+    for node in &nodes {
+        let mut leaving = client(node);
+        send(&mut leaving, "BLPOP {a}empty 0\nDEL a");
+        leaving.close_write().expect("it is open");
+        assert_eq!(leaving.read_to_close().expect("it closes"), b"");
+    }
+    wait_for(&nodes[2], "blocked_clients", 0);
+    nodes[2].client().check("GET a => 150");
+}
+
+#[test]
+fn request_on_the_own_port_runs_although_its_client_has_left_while_it_waited() {
+    let server = TestServer::start(&["--busy-reply-threshold", "0", "--script-time-max", "0"]);
+    let mut script = server.client();
+    let endless = "while true do redis.call('GET', KEYS[1]) end";
+    script.send(&support::encode(&["EVAL", endless, "1", "late"])).expect("sent");
+    let mut probe = server.client();
+    let mut reader = server.client();
+    eventually("the script holds its key", || {
+        send(&mut reader, "GET late");
+        number(&server, "blocked_clients") == 1
+    });
+    // The client closes with an unread reply, which resets the connection.
+    let mut leaving = server.client();
+    send(&mut leaving, "INCR early\nINCR late\nINCR last");
+    eventually("the first request has run", || probe.run("EXISTS early").int() == 1);
+    drop(leaving);
+    probe.check("CONFIG SET busy-reply-threshold 1 => +OK");
+    eventually("the script is killed", || probe.run("SCRIPT KILL").is_ok());
+    eventually("the last request has run", || probe.run("EXISTS last").to_string().contains('1'));
+}
