@@ -1,6 +1,6 @@
 //! A cluster behind HAProxy, and the changes that its applications go through.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use support::shards::{self, field, wait_until_guaranteed};
 use support::{Client, TestServer, eventually, free_port, gateway, set_node_timeout, tls};
@@ -41,18 +41,9 @@ impl Deployment {
         format!("redis://127.0.0.1:{}", self.proxy.port)
     }
 
-    /// The arguments that run a command line in the applications' directory and environment.
+    /// The arguments that run a command line against the load balancer.
     pub fn command(&self, line: &str) -> Vec<String> {
-        let (tools, path) = (self.tools.display(), std::env::var("PATH").unwrap_or_default());
-        let prefix = [
-            "env".to_owned(),
-            format!("--chdir={}", script("gateway").display()),
-            format!("PATH={tools}/venv/bin:{path}"),
-            format!("NODE_PATH={tools}/node_modules"),
-            format!("REDIS_URL={}", self.url()),
-            "PYTHONDONTWRITEBYTECODE=1".to_owned(),
-        ];
-        prefix.into_iter().chain(line.split(' ').map(String::from)).collect()
+        command(&self.tools, self.proxy.port, line)
     }
 
     fn wait_for_progress(&mut self) {
@@ -129,6 +120,20 @@ impl Drop for Deployment {
         // Use SIGKILL: after SIGTERM, each primary would wait for a failover.
         self.nodes.iter_mut().for_each(TestServer::kill);
     }
+}
+
+/// The arguments that run a command line in the applications' directory and environment.
+pub fn command(tools: &Path, port: u16, line: &str) -> Vec<String> {
+    let (tools, path) = (tools.display(), std::env::var("PATH").unwrap_or_default());
+    let prefix = [
+        "env".to_owned(),
+        format!("--chdir={}", script("gateway").display()),
+        format!("PATH={tools}/venv/bin:{path}"),
+        format!("NODE_PATH={tools}/node_modules"),
+        format!("REDIS_URL=redis://127.0.0.1:{port}"),
+        "PYTHONDONTWRITEBYTECODE=1".to_owned(),
+    ];
+    prefix.into_iter().chain(line.split(' ').map(String::from)).collect()
 }
 
 #[track_caller]

@@ -3,6 +3,7 @@
 
 mod application;
 mod deployment;
+mod frameworks;
 mod haproxy;
 
 use redis::Commands;

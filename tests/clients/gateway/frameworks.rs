@@ -1,0 +1,69 @@
+//! Caches and job queues on three shards, as docs/coding/applications.md describes them.
+//!
+//! Each script asserts its results, and prints `passed`. The scripts of one test share a cluster,
+//! and a cache's script leaves that cluster empty.
+
+use std::path::Path;
+
+use support::shards::{field, wait_until_guaranteed};
+use support::{TestServer, client_libraries, gateway, run_to_end, tls};
+
+use super::application::{Application, Jobs, process};
+use super::deployment::{command, manage};
+
+/// `-W ignore` hides the warning about running as root.
+const CELERY_WORKER: &str = "python -W ignore -m celery -q -A tagged_celery worker -P solo";
+
+#[test]
+fn caches_work_unchanged_on_three_shards_with_split_transactions() {
+    let Some(tools) = client_libraries() else { return };
+    let _plain_text = tls::disable();
+    let cluster = gateway::primaries(&["--gateway-split-transactions", "yes"]);
+    for line in ["python caches.py", "node keyv_cache.js", "php laravel_cache.php"] {
+        run_script(&tools, &cluster.nodes[1], line);
+    }
+}
+
+#[test]
+fn job_queues_with_a_hash_tag_run_on_three_shards() {
+    let Some(tools) = client_libraries() else { return };
+    let _plain_text = tls::disable();
+    let cluster = gateway::primaries(&[]);
+    let node = &cluster.nodes[1];
+    let _worker = process(&command(&tools, gateway::port(node), CELERY_WORKER));
+    run_script(&tools, node, "node tagged_bullmq.js jobs");
+    run_script(&tools, node, "python tagged_dramatiq.py");
+    run_script(&tools, node, "python tagged_celery.py");
+}
+
+/// ioredis sends a script's text once per connection, and later only its hash. Inside MULTI, it
+/// cannot recover from NOSCRIPT.
+#[test]
+fn bullmq_flows_on_one_connection_lose_no_job_in_planned_failovers() {
+    let Some(tools) = client_libraries() else { return };
+    let _plain_text = tls::disable();
+    let cluster = gateway::shards(3, &["--worker-threads", "1"]);
+    let nodes = &cluster.nodes;
+    let script = process(&command(&tools, gateway::port(&nodes[0]), "node tagged_bullmq.js flows"));
+    let mut flows = Application::new("BullMQ flows", Jobs::Printed { pops: 0 }, vec![script]);
+    flows.wait_for_progress();
+    // The replicas of the last shard, which have never run the scripts.
+    for replica in [&nodes[5], &nodes[8]] {
+        manage(&format!("failover --yes {}", replica.address()));
+        wait_until_guaranteed(nodes);
+        assert_eq!(field(replica, "role"), "master");
+        flows.read_output();
+        flows.wait_for_progress();
+        assert!(replica.client().run("DBSIZE").int() > 0, "the flows are in this shard");
+    }
+    flows.end_phase("planned failovers", 0);
+    assert!(flows.report(&mut gateway::client(&nodes[0])), "see the line with FAILED");
+}
+
+#[track_caller]
+fn run_script(tools: &Path, node: &TestServer, line: &str) {
+    let args = command(tools, gateway::port(node), line);
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let (is_done, output) = run_to_end(args[0], &args[1..]);
+    assert!(is_done && output.lines().any(|it| it == "passed"), "{line}: {output}");
+}
