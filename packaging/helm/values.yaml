@@ -24,6 +24,12 @@ config:
   repl-diskless-sync-delay: 0
   shutdown-on-sigterm: failover
   save: ""
+  # No preset sets the directives below, so that an upgrade does not change what clients see.
+  # Release 0.2.0 does not know them. Give a new cache these two:
+  #   gateway-split-transactions: "yes"
+  #   gateway-outage-timeout: 500
+  # Give a new single shard this one:
+  #   gateway-cluster-commands: "no"
 
 image:
   # -- No image is published. Build the Dockerfile, and push it to your registry.

@@ -1,7 +1,8 @@
-"""The quick check: lint, the refusals, and one running node of each rendered variant."""
+"""The quick check: lint, the refusals, the rules for upgrades, and one running node of each rendered variant."""
 
 import base64
 import json
+import re
 import sys
 import tomllib
 from pathlib import Path
@@ -11,6 +12,7 @@ import yaml  # type: ignore[import-untyped]
 from chartlib.client import GATEWAY_PORT, Login
 from chartlib.container import STAND_IN_VALUES, Engine, decode
 from chartlib.tools import CHART, Json, eventually, expect_refusal, make_certificate, run
+from chartlib.upgrades import check_upgrades
 
 REFUSALS = {
     "shards=3": "allows only one shard",
@@ -24,6 +26,10 @@ REFUSALS = {
     "fullnameOverride=a.b": "a Service's name",
     r"podLabels.app\.kubernetes\.io/name=x": "the selector's labels",
     "readinessProbe=null": "missing property 'readinessProbe'",
+    "config.gateway-split-transactions=maybe": "/config/gateway-split-transactions",
+    "config.gateway-outage-timeout=-1": "/config/gateway-outage-timeout",
+    "config.gateway-outage-timeout=soon": "/config/gateway-outage-timeout",
+    "config.gateway-cluster-commands=0": "/config/gateway-cluster-commands",
     "preset=fast": "/preset",
     "replicaCount=3": "'replicaCount' not allowed",
 }
@@ -50,6 +56,13 @@ VARIANTS: list[tuple[Json, int, dict[str, str]]] = [
     (OPTIONS, 3, {"port": "0", "maxmemory": "100000000", "activedefrag": "no", "tls-auth-clients": "yes",
                   "hash-max-listpack-entries": "0", "availability-zone": "host-a"}),
 ]
+# The same for the manual's `helm install` commands, by their preset.
+RECIPES: dict[str, tuple[int, dict[str, str]]] = {
+    "durable": (3, {"cluster-single-shard": "yes", "gateway-cluster-commands": "no",
+                    "gateway-split-transactions": "no", "gateway-outage-timeout": "0"}),
+    "cache": (6, {"cluster-require-full-coverage": "no", "gateway-cluster-commands": "yes",
+                  "gateway-split-transactions": "yes", "gateway-outage-timeout": "500"}),
+}
 AWKWARD_PASSWORD = "a \"long\" 'password' with $(signs), \\n, # and ü"
 
 
@@ -67,8 +80,15 @@ def first_pod(stateful_set: Json) -> Json:
     return pod
 
 
-def check_variant(engine: Engine, values: Json, pods: int, settings: dict[str, str]) -> None:
-    options = [CHART, "--set", STAND_IN_VALUES, "--values", "-"]
+def documented_installations() -> dict[str, str]:
+    """The `--set` values of each `helm install` command in the manual, by preset."""
+    page = Path("docs/operating/kubernetes.md").read_text().replace("\\\n", "")
+    commands = re.findall(r"^helm install .*", page, re.MULTILINE)
+    return {re.findall(r"preset=(\w+)", it)[0]: ",".join(re.findall(r"--set (\S+)", it)) for it in commands}
+
+
+def check_variant(engine: Engine, values: Json, pods: int, settings: dict[str, str], *flags: str) -> None:
+    options = [CHART, "--set", STAND_IN_VALUES, "--values", "-", *flags]
     run("helm", "lint", "--strict", *options, stdin=json.dumps(values))
     rendered = yaml.safe_load_all(run("helm", "template", "redpoll", *options, stdin=json.dumps(values)))
     objects = {(it["kind"].lower() + "s", it["metadata"]["name"]): it for it in rendered}
@@ -97,9 +117,13 @@ def main() -> None:
     assert yaml.safe_load(Path(CHART, "Chart.yaml").read_text())["appVersion"] == version, "appVersion is stale"
     for values, reason in REFUSALS.items():
         expect_refusal(reason, "helm", "template", CHART, "--set", values)
+    check_upgrades([values for values, _, _ in VARIANTS])
     make_certificate(engine.work / "certificates", "DNS:redpoll")
     for variant in VARIANTS:
         check_variant(engine, *variant)
+    installations = documented_installations()
+    for preset, (pods, settings) in RECIPES.items():
+        check_variant(engine, {}, pods, settings, "--set", installations[preset])
 
 
 if __name__ == "__main__":

@@ -21,4 +21,5 @@ primaryuser replication
 primaryauth "$(escape "$REPLICATION_PASSWORD")"
 user replication on ">$(escape "$REPLICATION_PASSWORD")" ~* &* +@all
 user metrics $metrics_login +info
+${POD_DIRECTIVES-}
 END

@@ -21,9 +21,36 @@ cluster-enabled yes
 autopilot-seeds {{ include "redpoll.nodesHost" . }}
 autopilot-shards {{ $cluster.shards }}
 autopilot-replicas {{ $cluster.replicasPerShard }}
+{{- $recent := include "redpoll.recentDefaults" . | fromYaml }}
 {{- range $name, $value := $cluster.config }}
+{{- if not (hasKey $recent $name) }}
 {{- range kindIs "slice" $value | ternary $value (list $value) }}
 {{ $name }} {{ toString . | default `""` }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/*
+The directives that release 0.2.0 does not know, with the server's defaults. As YAML.
+
+They must stay out of the ConfigMap: an old pod that restarts during an upgrade reads the new
+ConfigMap, and would exit. The pod template carries them instead, because it changes together with
+the image. The presets must not set them either, or an upgrade would change what clients see.
+*/}}
+{{- define "redpoll.recentDefaults" -}}
+gateway-cluster-commands: "yes"
+gateway-outage-timeout: "0"
+gateway-split-transactions: "no"
+{{- end }}
+
+{{/* The recent directives that the values set. A default is left out, so that 0.2.0 starts with it. */}}
+{{- define "redpoll.podDirectives" -}}
+{{- $config := (include "redpoll.cluster" . | fromYaml).config }}
+{{- range $name, $default := include "redpoll.recentDefaults" . | fromYaml }}
+{{- $value := get $config $name | toString | default $default }}
+{{- if ne $value $default }}
+{{ $name }} {{ $value }}
 {{- end }}
 {{- end }}
 {{- end }}
