@@ -99,6 +99,20 @@ pub fn before_keys(
     request: RawRequest<'_>,
     client: &Client,
 ) -> CmdResult<()> {
+    before_forwarding(command, request, client)?;
+    match command.flags.contains(Flags::NEEDS_PROOF) && !client.has_proved_secret() {
+        true => Err(NOT_PROVED),
+        false => Ok(()),
+    }
+}
+
+/// The part of [`before_keys`] that a gateway runs. It offers no command that needs the proof.
+#[inline]
+pub fn before_forwarding(
+    command: &'static Registered,
+    request: RawRequest<'_>,
+    client: &Client,
+) -> CmdResult<()> {
     let spec = command.spec;
     if !spec.arity.accepts(request.len()) {
         return Err(CmdError::WrongArity { command: spec.name });
@@ -106,13 +120,7 @@ pub fn before_keys(
     if !client.authenticated && !command.flags.contains(Flags::NO_AUTH) && !client.is_authorized() {
         return Err(CmdError::NoAuth);
     }
-    if client.flags.intersects(RESTRICTED) {
-        is_allowed(command, request, client)?;
-    }
-    match command.flags.contains(Flags::NEEDS_PROOF) && !client.has_proved_secret() {
-        true => Err(NOT_PROVED),
-        false => Ok(()),
-    }
+    if client.flags.intersects(RESTRICTED) { is_allowed(command, request, client) } else { Ok(()) }
 }
 
 /// The flags of connections that may not run every command.

@@ -85,7 +85,7 @@ impl<'p> Planner<'p, '_> {
         };
         self.latest = Some(Latest { name: request.arg(0), command });
         let call = &Call { command, request, index };
-        let admitted = admission::before_keys(command, request, self.cx.client);
+        let admitted = admission::before_forwarding(command, request, self.cx.client);
         let planned = match admitted.and_then(|()| self.route(call)) {
             Ok(planned) => planned,
             Err(error) => self.reject(Some(call), error),
