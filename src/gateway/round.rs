@@ -115,8 +115,8 @@ pub(super) enum Kind {
     Info,
     Wait,
     Session,
-    /// A SELECT that must fail, because a sharded cluster has only database 0.
-    RefusedSelect,
+    /// SELECT with this database, which may be denied or may not exist.
+    Select(i64),
     Reset,
     Watch,
     WatchedExec,

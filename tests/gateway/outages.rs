@@ -8,6 +8,7 @@ use support::network::{Machine, rerun_in_namespaces};
 use support::shards::{directives, field, tool};
 use support::{Client, Kind, TestServer, eventually, set_node_timeout};
 
+use super::relay::Relay;
 use super::{number, on_all, send, wait_for};
 use crate::monitoring::http::enable;
 
@@ -93,6 +94,36 @@ fn replies_behind_a_slow_shard_wait_on_their_nodes() {
 }
 
 #[test]
+fn held_replies_of_many_clients_keep_to_the_budget_and_evict_no_key() {
+    let nodes = gateway::primaries(&["--maxmemory-policy", "allkeys-lru"]).nodes;
+    let (mut other, value) = (client(&nodes[1]), "v".repeat(8000));
+    assert!(other.call(&["MSET", "a", &value, "c", &value]).is_ok());
+    // The gateway's own node has `c`.
+    for (key, node) in [("c", &nodes[1]), ("a", &nodes[2])] {
+        let limit = number(node, "used_memory") + 25_000_000;
+        node.client().check(&format!("CONFIG SET maxmemory {limit} => +OK"));
+        nodes[0].client().check("CLIENT PAUSE 3600000 WRITE => +OK");
+        let mut clients: Vec<_> = (0..60).map(|_| client(&nodes[1])).collect();
+        for client in &mut clients {
+            send(client, &format!("INCR b\n{}", format!("GET {key}\n").repeat(300)));
+        }
+        wait_for(&nodes[0], "blocked_clients", 60);
+        other.check(&format!("STRLEN {key} => 8000"));
+        // All replies together have 144 MB.
+        assert!(number(node, "mem_clients_normal") < 75_000_000, "{key}");
+        nodes[0].client().check("CLIENT UNPAUSE => +OK");
+        for replies in [1, 250, 50] {
+            for client in &mut clients {
+                assert!((0..replies).all(|_| !client.read().expect("a reply").is_error()));
+                other.check(&format!("SET {{{key}}}other 1 => +OK"));
+            }
+        }
+        assert_eq!(number(node, "evicted_keys"), 0, "{key}");
+        node.client().check("CONFIG SET maxmemory 0 => +OK");
+    }
+}
+
+#[test]
 fn forwarded_value_evicts_no_key_on_the_gateways_node() {
     let nodes = gateway::primaries(&["--maxmemory-policy", "allkeys-lru"]).nodes;
     let mut client = client(&nodes[0]);
@@ -160,4 +191,19 @@ fn gateway_gives_up_a_primary_that_only_it_cannot_reach() {
     eventually("it is not ready", || readiness().contains("cannot reach a primary"));
     machines[1].set_blocked_to(&machines[0], false);
     eventually("it is ready", || readiness().contains(" 200 "));
+}
+
+#[test]
+fn gateway_gives_up_a_trunk_whose_proxy_hangs() {
+    let nodes = gateway::primaries(&["--gateway-timeout", "1000", "--worker-threads", "1"]).nodes;
+    let relay = Relay::insert(&nodes, 2);
+    set_node_timeout(5000, &nodes);
+    let [mut reader, mut cache, mut idle] = [(); 3].map(|()| client(&nodes[0]));
+    reader.check("SET a 1 => +OK");
+    idle.check("GET a => 1");
+    cache.check("HELLO 3 => proto\nCLIENT TRACKING on => +OK\nGET a => 1");
+    relay.stall();
+    send(&mut reader, "GET a");
+    assert!(cache.is_closed_after_draining() && reader.is_closed_after_draining());
+    idle.check("GET a => 1");
 }

@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use support::{TestServer, eventually};
@@ -13,6 +13,8 @@ pub struct Relay {
     /// Once a flag is set, the next bytes toward the node, or from it, begin with an invalid one.
     pub damage: [AtomicBool; 2],
     sockets: Mutex<Vec<TcpStream>>,
+    /// The number of calls of [`Relay::stall`].
+    stalls: AtomicUsize,
 }
 
 impl Relay {
@@ -29,7 +31,7 @@ impl Relay {
                 shared.sockets.lock().extend([&near, &far].map(duplicate));
                 for (way, ends) in [[&near, &far], [&far, &near]].into_iter().enumerate() {
                     let (relay, [from, to]) = (Arc::clone(&shared), ends.map(duplicate));
-                    std::thread::spawn(move || copy(from, to, &relay.damage[way]));
+                    std::thread::spawn(move || relay.copy(from, to, way));
                 }
             }
         });
@@ -44,17 +46,23 @@ impl Relay {
     pub fn cut(&self) {
         self.sockets.lock().drain(..).for_each(|socket| drop(socket.shutdown(Shutdown::Both)));
     }
-}
 
-fn copy(mut from: TcpStream, mut to: TcpStream, damage: &AtomicBool) {
-    let mut buffer = [0; 4096];
-    while let Ok(len @ 1..) = from.read(&mut buffer) {
-        if damage.swap(false, Ordering::SeqCst) {
-            buffer[0] = 0xff;
-        }
-        if to.write_all(&buffer[..len]).is_err() {
-            break;
-        }
+    /// Makes all connections so far accept bytes without passing them on.
+    pub fn stall(&self) {
+        self.stalls.fetch_add(1, Ordering::SeqCst);
     }
-    drop(to.shutdown(Shutdown::Both));
+
+    fn copy(&self, mut from: TcpStream, mut to: TcpStream, way: usize) {
+        let (mut buffer, stalls) = ([0; 4096], self.stalls.load(Ordering::SeqCst));
+        while let Ok(len @ 1..) = from.read(&mut buffer) {
+            if self.damage[way].swap(false, Ordering::SeqCst) {
+                buffer[0] = 0xff;
+            }
+            let is_stalled = self.stalls.load(Ordering::SeqCst) > stalls;
+            if !is_stalled && to.write_all(&buffer[..len]).is_err() {
+                break;
+            }
+        }
+        drop(to.shutdown(Shutdown::Both));
+    }
 }

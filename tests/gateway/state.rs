@@ -200,6 +200,22 @@ fn no_request_runs_behind_a_refused_select() {
 }
 
 #[test]
+fn no_request_runs_behind_a_denied_select_or_one_out_of_range() {
+    let nodes = gateway::shards(1, SINGLE).nodes;
+    on_all(&nodes, "ACL SETUSER app on >secret ~* +@read +@write");
+    for (select, error) in [("PING\nSELECT 99", "range"), ("AUTH app secret\nSELECT 2", "NOPERM")] {
+        let mut client = client(&nodes[1]);
+        send(&mut client, &format!("{select}\nSET k v"));
+        client.check(&format!("=> +\n=> {error}"));
+        assert_eq!(client.read_to_close().expect("it closes"), b"");
+    }
+    // This client is in the database that it has chosen.
+    let mut client = client(&nodes[1]);
+    send(&mut client, "AUTH app secret\nSELECT 0\nGET k");
+    client.check("=> +OK\n=> NOPERM\n=> null");
+}
+
+#[test]
 fn wait_counts_no_replica_for_a_write_that_needed_none() {
     let nodes = gateway::shards(1, SINGLE).nodes;
     nodes[0].client().check("CONFIG SET min-replicas-to-ack 0 => +OK");

@@ -20,6 +20,10 @@ const PARSED_MAX: usize = 256;
 const TURN_MAX: usize = 1024;
 /// A turn also ends with this many bytes of replies, so that a slow reader gets backpressure.
 const TURN_OUTPUT_MAX: usize = 1024 * 1024;
+/// The limits for parsed requests and for replies while slow readers have used up their memory.
+/// Each connection overshoots that budget by one turn.
+const TIGHT_PARSED_MAX: usize = 8;
+const TIGHT_OUTPUT_MAX: usize = 64 * 1024;
 
 /// The reason why a session's turn ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,7 +88,7 @@ impl Session {
             let imports = self.client.flags.contains(ClientFlags::IMPORTS);
             // After a suspension, yield so that new mailbox messages are handled first.
             let was_suspended = stack.suspender().is_some_and(|it| it.has_suspended());
-            let ends_early = turn > 0 && (imports || self.out.len() >= TURN_OUTPUT_MAX);
+            let ends_early = turn > 0 && (imports || self.has_enough_output(worker));
             if turn >= TURN_MAX || ends_early || was_suspended {
                 return Some(Progress::Yielded);
             }
@@ -96,6 +100,12 @@ impl Session {
             // A request that waits for a reservation keeps the write turn from flow control.
             self.write_turn.take_if(|_| !matches!(self.wait, Some(Wait::Reservation(_))));
         }
+    }
+
+    #[inline]
+    fn has_enough_output(&self, worker: &mut Worker) -> bool {
+        self.out.len() >= TURN_OUTPUT_MAX
+            || (self.out.len() >= TIGHT_OUTPUT_MAX && has_too_much_output(worker))
     }
 
     /// Reloads the connection's user after an ACL change. Disconnects the client if its user was
@@ -127,7 +137,11 @@ impl Session {
         let limits = admission::request_limits(worker.settings(), &self.client);
         // Before authentication, parse one request at a time: it may change the limits for the
         // next.
-        let max = if limits.authenticated { PARSED_MAX } else { 1 };
+        let max = match limits.authenticated {
+            false => 1,
+            true if has_too_much_output(worker) => TIGHT_PARSED_MAX,
+            true => PARSED_MAX,
+        };
         match self.requests.parse(&limits, max) {
             Ok(()) => !self.requests.is_done(),
             Err(error) => {
@@ -161,4 +175,10 @@ impl Session {
             Progress::NeedsInput
         }
     }
+}
+
+#[inline]
+fn has_too_much_output(worker: &mut Worker) -> bool {
+    let (server, settings, _) = worker.parts();
+    server.has_too_much_output(settings.maxmemory)
 }

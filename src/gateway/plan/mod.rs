@@ -88,6 +88,10 @@ impl<'p> Planner<'p, '_> {
         let admitted = admission::before_forwarding(command, request, self.cx.client);
         let planned = match admitted.and_then(|()| self.route(call)) {
             Ok(planned) => planned,
+            // A denied SELECT has its own round too, so that no request runs behind it.
+            Err(_) if self.is_select(call) && !self.round.admits(session_kind(call)) => {
+                Planned::Later
+            }
             Err(error) => self.reject(Some(call), error),
         };
         // As on a node, CLIENT CACHING stays in effect across CLIENT subcommands and until the end
@@ -158,10 +162,7 @@ impl<'p> Planner<'p, '_> {
                 None => self.relay(call, Kind::Home, Target::Home),
             },
             Route::Home => self.relay(call, Kind::Home, Target::Home),
-            Route::Session if self.selects_missing_database(call) => {
-                self.relay(call, Kind::RefusedSelect, Target::Home)
-            }
-            Route::Session => self.relay(call, Kind::Session, Target::Home),
+            Route::Session => self.relay(call, session_kind(call), Target::Home),
             Route::Reset => self.relay(call, Kind::Reset, Target::Home),
             Route::Ignored => self.reply(OK),
             Route::Info => {
@@ -185,10 +186,8 @@ impl<'p> Planner<'p, '_> {
         })
     }
 
-    fn selects_missing_database(&self, call: &Call<'_>) -> bool {
-        call.command.flags.contains(Flags::SELECTS)
-            && self.is_sharded()
-            && call.request.get(1).and_then(parse_i64).is_some_and(|db| db != 0)
+    fn is_select(&self, call: &Call<'_>) -> bool {
+        call.command.flags.contains(Flags::SELECTS) && self.modes.transaction.is_none()
     }
 
     #[inline(always)]
@@ -320,6 +319,12 @@ impl Modes {
     pub fn reset(&mut self) {
         *self = Modes { closed_acks: self.closed_acks, ..Modes::default() };
     }
+}
+
+/// The kind of a request that changes the home session.
+fn session_kind(call: &Call<'_>) -> Kind {
+    let database = call.request.get(1).filter(|_| call.command.flags.contains(Flags::SELECTS));
+    database.and_then(parse_i64).map_or(Kind::Session, Kind::Select)
 }
 
 #[inline]

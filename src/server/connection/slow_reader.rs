@@ -6,6 +6,7 @@
 //! - A connection with unsent replies runs no further requests until its client reads
 //!   (backpressure). It keeps receiving, because many clients send a whole pipeline before they
 //!   read. It runs again if that input outgrows its output.
+//! - All connections run their requests in small batches, so that none adds much output at once.
 //! - A connection whose output keeps growing nevertheless, as a monitor's does, is closed.
 //!
 //! One large reply therefore never closes a connection.
@@ -19,18 +20,12 @@ use super::{Connection, LARGE_OUTPUT, USUAL_INPUT};
 use crate::base::Millis;
 use crate::engine::Progress;
 use crate::state::ClientFlags;
-use crate::state::metrics::memory::OutputShare;
+use crate::state::metrics::memory::{OutputShare, output_allowance};
 
-/// The allowance is a tenth of `maxmemory`, and at least this.
-const ALLOWANCE_MIN: u64 = 16 << 20;
 /// Beyond the allowance, a connection's output may grow by this much without a time limit, and by
 /// as much as the allowance during [`BURST`].
 const GROWTH_MAX: u64 = 1 << 20;
 const BURST: Millis = Millis(1000);
-
-fn allowance(maxmemory: u64) -> u64 {
-    (maxmemory / 10).max(ALLOWANCE_MIN)
-}
 
 /// The state of a connection that has unsent output.
 #[derive(Debug)]
@@ -71,11 +66,8 @@ impl Connection {
     /// The allowance, if the output of all connections exceeds it.
     fn exceeded_allowance(&self) -> Option<u64> {
         let mut worker = self.context.worker.borrow_mut();
-        let limit = worker.settings().maxmemory;
-        let allowance = allowance(limit);
-        let free = limit.saturating_sub(worker.server.keyspace.accounting().used());
-        let excess = worker.server.memory.unsent_output().saturating_sub(free);
-        (limit > 0 && excess > allowance).then_some(allowance)
+        let (server, settings, _) = worker.parts();
+        server.has_too_much_output(settings.maxmemory).then(|| output_allowance(settings.maxmemory))
     }
 
     /// Whether the connection must not run requests until its client has read more.
@@ -99,7 +91,7 @@ impl Connection {
         let client = &self.session.client;
         let relays =
             client.flags.contains(ClientFlags::GATEWAY) && !client.shared.is_gateway_link();
-        relays && limit > 0 && self.pending() as u64 > allowance(limit)
+        relays && limit > 0 && self.pending() as u64 > output_allowance(limit)
     }
 
     /// Whether the connection must be closed, because its output grows beyond the allowance.

@@ -63,6 +63,24 @@ pub struct SnapshotExemption {
     _shared: Arc<()>,
 }
 
+/// The bytes by which the unsent output of all connections may exceed the free memory.
+#[must_use]
+pub fn output_allowance(maxmemory: u64) -> u64 {
+    (maxmemory / 10).max(16 << 20)
+}
+
+impl Server {
+    /// Whether the unsent output of all connections exceeds the free memory and the allowance.
+    #[inline]
+    #[must_use]
+    pub fn has_too_much_output(&self, maxmemory: u64) -> bool {
+        let excess = self.memory.unsent_output().saturating_sub(output_allowance(maxmemory));
+        excess > 0
+            && maxmemory > 0
+            && excess > maxmemory.saturating_sub(self.keyspace.accounting().used())
+    }
+}
+
 /// One connection's bytes of unsent output, exempt from `maxmemory` until this is dropped.
 #[derive(Debug)]
 pub struct OutputShare {

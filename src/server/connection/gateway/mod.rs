@@ -122,9 +122,10 @@ impl Gateway {
         }
         self.write_links(cx);
         // Postpone the write by one turn, as `Connection::postpones_write` does. Replies from a
-        // trunk need not wait, because they arrive together.
-        let has_replies = self.turn.has_read && !self.router.out.is_empty();
-        self.is_write_postponed = has_replies && !self.is_write_postponed;
+        // trunk need not wait, because they arrive together. Large output must be counted at once.
+        let has_replies = self.turn.has_read && (1..LARGE_OUTPUT).contains(&self.router.out.len());
+        self.is_write_postponed =
+            has_replies && self.home_output.is_none() && !self.is_write_postponed;
         if self.is_write_postponed {
             cx.waker().wake_by_ref();
             return Poll::Pending;
@@ -218,7 +219,7 @@ impl Gateway {
         // Links are read in each turn, unless the router or backpressure prevents it.
         let may_have_unread = self.turn.has_skipped_input || self.home.backlog.is_some();
         let unread = if may_have_unread { self.unread_bytes() } else { 0 };
-        let untaken = unread + self.home_output.as_ref().map_or(0, |it| it.pending());
+        let untaken = unread + self.home_output.as_ref().map_or(0, |it| it.retained());
         let (home, router) = (&mut self.home, &mut self.router);
         let mut nothing = crate::resp::Encoder::default();
         home.flush(cx, Some(if is_held { &mut nothing } else { &mut router.out })).ok()?;

@@ -68,7 +68,7 @@ impl Drop for TrunkLink {
 }
 
 /// The time after which a link's socket fails if its peer acknowledges nothing. TCP measures it,
-/// because a heartbeat would mistake a long command for a failure.
+/// because its acknowledgements continue during a long command.
 pub(super) fn silence_max(settings: &Settings) -> Duration {
     settings.cluster_node_timeout.to_duration().saturating_mul(2).max(SILENCE_MIN)
 }
@@ -115,7 +115,7 @@ fn read(
     after_input: &mut impl FnMut(),
 ) -> io::Result<bool> {
     if trunk.borrow().is_lost() {
-        return Err(io::Error::other("its node is marked as failing"));
+        return Err(io::Error::other("its node is marked as failing, or does not answer"));
     }
     for _ in 0..2 {
         let mut buffer = context.gateways.read_buffer();

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-use super::{Shared, TrunkLink, drive};
+use super::{Shared, TrunkLink, drive, silence_max};
 use crate::base::NodeId;
 use crate::cluster::view::ViewNode;
 use crate::config::Settings;
@@ -28,8 +28,11 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
 /// A trunk that has been silent for this many ticks must answer a probe before it takes a link.
 /// Requests that have not been sent can be retried, but those sent to a hung node cannot.
 const SILENT_TICKS_MAX: u32 = 2;
-/// A trunk that leaves a probe unanswered for this many ticks is retired.
+/// A trunk with links is probed after this many silent ticks.
+const HEARTBEAT_TICKS: u32 = 10;
+/// If a probe is unanswered for this many ticks, the next link gets a new trunk.
 const PROBE_TICKS_MAX: u32 = 50;
+const TICK: Duration = Duration::from_millis(100);
 
 /// The way in which a new link reaches its node.
 pub(in crate::server::connection) enum Access {
@@ -61,6 +64,13 @@ impl Outgoing {
         (&old.ip, old.port, old.tls_port) == (&node.ip, node.port, node.tls_port)
             && self.settings.tls_cluster == settings.tls_cluster
             && self.settings.has_secrets_of(settings)
+    }
+
+    /// Whether the trunk must be given up, although TCP still gets acknowledgements, as it does
+    /// from a proxy that hangs. The limit is generous, because a long command looks the same.
+    fn has_stalled(&self, settings: &Settings) -> bool {
+        let limit = silence_max(settings).max(settings.gateway_timeout.to_duration());
+        TICK * self.probe_ticks.get() > limit
     }
 }
 
@@ -107,7 +117,9 @@ impl Trunks {
         let open = self.open.borrow();
         let found =
             open.iter().find(|it| it.node.id == node.id && it.trunk.borrow().takes_links())?;
-        if !found.is_current(node, context.worker.borrow_mut().settings()) {
+        if !found.is_current(node, context.worker.borrow_mut().settings())
+            || found.probe_ticks.get() >= PROBE_TICKS_MAX
+        {
             found.trunk.borrow_mut().retire();
             return None;
         }
@@ -154,12 +166,18 @@ impl Trunks {
             outgoing
                 .probe_ticks
                 .update(|ticks| if trunk.is_probing() { ticks.saturating_add(1) } else { 0 });
-            let Some(node) = layout.reachable(outgoing.node.id) else {
+            let node = layout.reachable(outgoing.node.id);
+            let Some(node) = node.filter(|_| !outgoing.has_stalled(settings)) else {
                 trunk.lose();
                 continue;
             };
+            if outgoing.silent_ticks.get() >= HEARTBEAT_TICKS && !trunk.is_idle() {
+                trunk.probe();
+            }
+            if outgoing.probe_ticks.get() == PROBE_TICKS_MAX {
+                self.changed.notify_waiters();
+            }
             if !outgoing.is_current(node, settings)
-                || outgoing.probe_ticks.get() == PROBE_TICKS_MAX
                 || (trunk.is_idle() && !layout.is_primary(node.id))
             {
                 trunk.retire();
