@@ -2,7 +2,7 @@
 {{- define "redpoll.container" -}}
 {{- $secret := include "redpoll.secretName" . -}}
 name: redpoll
-image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 command: [sh, /etc/redpoll/start.sh]
 env:
@@ -11,7 +11,7 @@ env:
   - name: POD_NAME
     valueFrom: { fieldRef: { fieldPath: metadata.name } }
   - name: POD_DOMAIN
-    value: {{ include "redpoll.nodesHost" . }}
+    value: {{ include "redpoll.nodesHost" . | quote }}
   - name: HOST_NAME
     valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
   {{- if eq .Values.failureDomain "zone" }}

@@ -27,12 +27,12 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{ include "redpoll.selectorLabels" . }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
-helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
+helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | quote }}
 {{- end }}
 
 {{/* The name, namespace and labels of an object. The labels come last, so that more can follow. */}}
 {{- define "redpoll.metadata" -}}
-name: {{ include "redpoll.fullname" . }}
+name: {{ include "redpoll.fullname" . | quote }}
 namespace: {{ .Release.Namespace | quote }}
 labels:
   {{- include "redpoll.labels" . | nindent 2 }}

@@ -23,7 +23,7 @@ spec:
       {{- include "redpoll.selectorLabels" . | nindent 6 }}
   endpoints:
     - port: http
-      interval: {{ .Values.serviceMonitor.interval }}
+      interval: {{ .Values.serviceMonitor.interval | quote }}
       basicAuth:
         username: { name: {{ include "redpoll.fullname" . }}-metrics, key: username }
         password: { name: {{ include "redpoll.secretName" . }}, key: metrics-password }
@@ -34,7 +34,7 @@ spec:
       {{- with .Values.tls.existingSecret }}
       scheme: https
       tlsConfig:
-        serverName: {{ include "redpoll.host" $ }}
+        serverName: {{ include "redpoll.host" $ | quote }}
         ca:
           secret: { name: {{ quote . }}, key: ca.crt }
         {{- if $.Values.tls.authClients }}

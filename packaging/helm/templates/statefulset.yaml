@@ -26,7 +26,7 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
       annotations:
-        checksum/config: {{ print (include "redpoll.config" .) (.Files.Get "files/start.sh") | sha256sum }}
+        checksum/config: {{ print (include "redpoll.config" .) (.Files.Get "files/start.sh") | sha256sum | quote }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -53,7 +53,7 @@ spec:
       volumes:
         - name: config
           configMap:
-            name: {{ include "redpoll.fullname" . }}
+            name: {{ include "redpoll.fullname" . | quote }}
         {{- with .Values.tls.existingSecret }}
         - name: tls
           secret:
@@ -67,8 +67,8 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         {{- with .Values.persistence.storageClass }}
-        storageClassName: {{ . }}
+        storageClassName: {{ quote . }}
         {{- end }}
         resources:
           requests:
-            storage: {{ .Values.persistence.size | default $cluster.volumeSize }}
+            storage: {{ .Values.persistence.size | default $cluster.volumeSize | quote }}
