@@ -13,10 +13,12 @@ spares: 0
 checkChanges: true
 
 # -- Directives of docs/reference/config.md, which override the preset's. A list repeats its directive.
-# They are stored in a ConfigMap, so give a user's password as a hash.
+# They are stored in a ConfigMap, so give a user's password as a hash, or use auth.users.
+# A size may have the server's units (1gb) or those of Kubernetes (1Gi).
 config:
   # The percentage is of resources.limits.memory.
   maxmemory: 75%
+  # repl-backlog-size is by default 8% of maxmemory for durable and 4% for cache, at most 512 MiB.
   # Raise it together with resources.requests.cpu.
   worker-threads: 2
   cluster-node-timeout: 5000

@@ -3,6 +3,8 @@ shards: 3
 replicasPerShard: 1
 # The volume holds only nodes.conf and the shared configuration.
 volumeSize: 1Gi
+# repl-backlog-size, as a percentage of maxmemory. It covers a broken link or a failover.
+backlogPercent: 4
 config:
   maxmemory-policy: allkeys-adaptive
   repl-diskless-load: flushdb

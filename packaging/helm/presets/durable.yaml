@@ -2,6 +2,8 @@
 shards: 1
 replicasPerShard: 2
 volumeSize: 8Gi
+# repl-backlog-size, as a percentage of maxmemory. It also covers the restart of a replica's pod.
+backlogPercent: 8
 config:
   cluster-single-shard: "yes"
   min-replicas-to-ack: 1

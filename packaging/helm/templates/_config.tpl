@@ -25,7 +25,7 @@ autopilot-replicas {{ $cluster.replicasPerShard }}
 {{- range $name, $value := $cluster.config }}
 {{- if not (hasKey $recent $name) }}
 {{- range kindIs "slice" $value | ternary $value (list $value) }}
-{{ $name }} {{ toString . | default `""` }}
+{{ $name }} {{ toString . | include "redpoll.withServerUnits" | default `""` }}
 {{- end }}
 {{- end }}
 {{- end }}

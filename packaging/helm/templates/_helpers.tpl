@@ -51,5 +51,10 @@ labels:
   {{- if not (kindIs "slice" $value) }}{{ $value = kindIs "string" $value | ternary $value (toJson $value) }}{{ end }}
   {{- $_ := set $cluster.config $name $value }}
 {{- end }}
+{{- if not (hasKey $cluster.config "repl-backlog-size") }}
+  {{- $sizes := dict "percent" $cluster.backlogPercent "limit" ((.Values.resources).limits).memory }}
+  {{- $_ := set $sizes "maxmemory" (get $cluster.config "maxmemory" | toString) }}
+  {{- $_ := set $cluster.config "repl-backlog-size" (include "redpoll.backlogSize" $sizes) }}
+{{- end }}
 {{- set $cluster "nodes" (mul $cluster.shards (add1 $cluster.replicasPerShard)) | toYaml }}
 {{- end }}
