@@ -38,13 +38,21 @@ image:
   repository: redpoll
   # -- By default the chart's appVersion.
   tag: ""
+  # -- Such as sha256:0123…. It replaces the tag.
+  digest: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
 auth:
   # -- A Secret with the keys password, replication-password and cluster-secret, and for the
   # ServiceMonitor metrics-password. By default the chart generates one, and upgrades keep it.
+  # The optional key cluster-secret-alternate serves to rotate cluster-secret.
   existingSecret: ""
+  # -- Keep the generated Secret after `helm uninstall`, so that a new installation reuses it.
+  keepSecret: false
+  # -- Further users by name, each with its ACL rules and the Secret that has its password:
+  #   worker: { rules: "~jobs:* +@all -@admin", existingSecret: worker-login, key: password }
+  users: {}
 
 tls:
   # -- A Secret with the keys tls.crt, tls.key and ca.crt. With it, clients and nodes use only TLS.
@@ -57,14 +65,20 @@ service:
   type: ClusterIP
   port: 6379
   annotations: {}
+  # -- The networks that may use a LoadBalancer, such as 10.0.0.0/8. By default all.
+  loadBalancerSourceRanges: []
 clusterDomain: cluster.local
 
-# -- Each pod's volume. Kubernetes does not let an upgrade change these values.
+# -- Each pod's volume. A plain upgrade cannot change the size or the class; see the manual.
 persistence:
   # -- By default the preset's: 8Gi for durable, 1Gi for cache.
   size: ""
   # -- By default the Kubernetes cluster's default class.
   storageClass: ""
+  # -- Retain or Delete the volumes after `helm uninstall`, and after the pods have become fewer.
+  retention:
+    whenDeleted: Retain
+    whenScaled: Retain
 
 resources:
   requests:
@@ -76,6 +90,14 @@ serviceMonitor:
   # -- Create a ServiceMonitor for the Prometheus operator.
   enabled: false
   interval: 30s
+  # -- The labels by which Prometheus selects it.
+  labels: {}
+
+prometheusRule:
+  # -- Create a PrometheusRule with the alerts of configs/prometheus-alerts.yml, for this release.
+  enabled: false
+  # -- The job that scrapes the pods; it must begin with "redpoll". By default the ServiceMonitor's.
+  job: ""
   # -- The labels by which Prometheus selects it.
   labels: {}
 
@@ -105,6 +127,23 @@ affinity: {}
 priorityClassName: ""
 podLabels: {}
 podAnnotations: {}
+
+# -- The account of all pods. redpoll itself does not use the Kubernetes API.
+serviceAccount:
+  create: false
+  # -- By default the objects' name with `create`, and otherwise the namespace's default account.
+  name: ""
+  annotations: {}
+  # -- Mount the account's token in the nodes' pods, for extraContainers that need it.
+  automountToken: false
+
+# -- Additions to the nodes' pods, in the syntax of a pod's spec.
+extraContainers: []
+extraInitContainers: []
+extraVolumes: []
+# -- Additions to the node's container.
+extraVolumeMounts: []
+extraEnv: []
 
 # -- All nodes of a single shard are unready during a failover. The Service keeps them, and requests
 # wait, if periodSeconds × failureThreshold is longer: allow four times cluster-node-timeout.
@@ -138,6 +177,8 @@ securityContext:
   readOnlyRootFilesystem: true
   capabilities:
     drop: [ALL]
+# -- Leave runAsUser, runAsGroup and fsGroup out, so that OpenShift assigns its own IDs.
+openshift: false
 
 # -- The name of the objects. By default RELEASE-redpoll, or RELEASE if that contains "redpoll".
 fullnameOverride: ""

@@ -11,15 +11,27 @@ metrics_login=off
 [ -z "${METRICS_PASSWORD-}" ] || metrics_login="on \">$(escape "$METRICS_PASSWORD")\""
 : "${REDISCLI_AUTH:?the password in the Secret is empty}" "${REPLICATION_PASSWORD:?}"
 
+# The users of auth.users, from the variables ACL_USER_0, ACL_PASSWORD_0 and so on.
+users='' index=0
+while user=$(printenv "ACL_USER_$index"); do
+    eval "password=\$ACL_PASSWORD_$index"
+    : "${password:?the password of the user ${user%% *} is empty}"
+    users="$users
+user $user \">$(escape "$password")\""
+    index=$((index + 1))
+done
+
 exec redpoll server /etc/redpoll/redpoll.conf - <<END
 cluster-announce-ip $POD_IP
 cluster-announce-hostname $POD_NAME.$POD_DOMAIN
 availability-zone ${ZONE:-$HOST_NAME}
 cluster-secret "$(escape "$CLUSTER_SECRET")"
+cluster-secret-alternate "$(escape "${CLUSTER_SECRET_ALTERNATE-}")"
 requirepass "$(escape "$REDISCLI_AUTH")"
 primaryuser replication
 primaryauth "$(escape "$REPLICATION_PASSWORD")"
 user replication on ">$(escape "$REPLICATION_PASSWORD")" ~* &* +@all
 user metrics $metrics_login +info
+$users
 ${POD_DIRECTIVES-}
 END

@@ -23,6 +23,22 @@
 {{- if pick (.Values.podLabels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance" }}
   {{- fail "podLabels must not replace the selector's labels" }}
 {{- end }}
+{{- if and .Values.service.loadBalancerSourceRanges (ne .Values.service.type "LoadBalancer") }}
+  {{- fail "service.loadBalancerSourceRanges needs service.type=LoadBalancer" }}
+{{- end }}
+{{- if and (.Values.prometheusRule).enabled (not .Values.serviceMonitor.enabled) (not .Values.prometheusRule.job) }}
+  {{- fail "prometheusRule needs serviceMonitor.enabled, or your own job's name in prometheusRule.job" }}
+{{- end }}
+{{- $users := list "default" "replication" "metrics" }}
+{{- $lines := get $cluster.config "user" }}
+{{- range kindIs "slice" $lines | ternary $lines (list $lines) }}
+  {{- $users = append $users (splitList " " . | first) }}
+{{- end }}
+{{- range .Values.auth.users | default dict | keys }}
+  {{- if has . $users }}
+    {{- fail (printf "auth.users.%s: the chart or config.user defines that user already" .) }}
+  {{- end }}
+{{- end }}
 {{- range keys $cluster.config }}
   {{- if regexMatch "^(.*-port|port|dir|aclfile|requirepass|(primary|master)(user|auth)|availability-zone|autopilot-(seeds|shards|replicas)|cluster-(enabled|secret|announce-ip|announce-hostname))$" . }}
     {{- fail (printf "config.%s conflicts with the chart's own directives: see values.yaml" .) }}
@@ -41,7 +57,7 @@
   {{- if ne (get . "redpoll/preset") $.Values.preset }}
     {{- fail (printf "the preset cannot change: set preset=%s, or install another release" (get . "redpoll/preset")) }}
   {{- else if ne (get . "redpoll/tls") (empty $.Values.tls.existingSecret | ternary "no" "yes") }}
-    {{- fail "a rolling update cannot turn TLS on or off: see docs/operating/kubernetes.md" }}
+    {{- fail "a rolling update cannot turn TLS on or off: see docs/operating/kubernetes-maintenance.md" }}
   {{- else if lt (int $.Values.spares) $leaving }}
     {{- fail (printf "this would remove pods that have data: first upgrade with spares=%d, and wait for autopilot_state:ok" $leaving) }}
   {{- end }}

@@ -1,9 +1,8 @@
-{{/* A pod's only container. */}}
+{{/* The container of a pod's node. */}}
 {{- define "redpoll.container" -}}
 {{- $secret := include "redpoll.secretName" . -}}
 name: redpoll
-image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
-imagePullPolicy: {{ .Values.image.pullPolicy }}
+{{ include "redpoll.image" . }}
 command: [sh, /etc/redpoll/start.sh]
 env:
   - name: POD_IP
@@ -31,6 +30,21 @@ env:
     valueFrom: { secretKeyRef: { name: {{ $secret }}, key: metrics-password, optional: true } }
   - name: CLUSTER_SECRET
     valueFrom: { secretKeyRef: { name: {{ $secret }}, key: cluster-secret } }
+  - name: CLUSTER_SECRET_ALTERNATE
+    valueFrom: { secretKeyRef: { name: {{ $secret }}, key: cluster-secret-alternate, optional: true } }
+  {{- range $index, $name := .Values.auth.users | default dict | keys | sortAlpha }}
+  {{- $user := get $.Values.auth.users $name }}
+  - name: ACL_USER_{{ $index }}
+    value: {{ printf "%s on %s" $name $user.rules | include "redpoll.literal" }}
+  - name: ACL_PASSWORD_{{ $index }}
+    valueFrom:
+      secretKeyRef:
+        name: {{ quote $user.existingSecret }}
+        key: {{ $user.key | default "password" | quote }}
+  {{- end }}
+  {{- with .Values.extraEnv }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
 ports:
   - { name: node, containerPort: 6379 }
   - { name: gateway, containerPort: 6380 }
@@ -55,5 +69,8 @@ volumeMounts:
   - { name: config, mountPath: /etc/redpoll, readOnly: true }
   {{- if .Values.tls.existingSecret }}
   - { name: tls, mountPath: /tls, readOnly: true }
+  {{- end }}
+  {{- with .Values.extraVolumeMounts }}
+  {{- toYaml . | nindent 2 }}
   {{- end }}
 {{- end }}

@@ -1,3 +1,8 @@
+{{/*
+`helm upgrade --reuse-values` keeps the old release's values.yaml. So every template must accept
+that the values added since 0.2.0 are absent, as in (.Values.backup).enabled.
+*/}}
+
 {{/* The objects' name. A StatefulSet with more than 52 characters cannot create pods. */}}
 {{- define "redpoll.fullname" -}}
 {{- $name := contains .Chart.Name .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name .Chart.Name) }}
@@ -16,6 +21,11 @@
 
 {{- define "redpoll.secretName" -}}
 {{ .Values.auth.existingSecret | default (include "redpoll.fullname" .) | quote }}
+{{- end }}
+
+{{/* The label `job` of the release's metrics. */}}
+{{- define "redpoll.prometheusJob" -}}
+redpoll-{{ .Release.Namespace }}-{{ .Release.Name }}
 {{- end }}
 
 {{- define "redpoll.selectorLabels" -}}

@@ -30,7 +30,7 @@ spec:
       # The alert rules expect one job per cluster, whose name begins with "redpoll".
       relabelings:
         - targetLabel: job
-          replacement: redpoll-{{ .Release.Namespace }}-{{ .Release.Name }}
+          replacement: {{ include "redpoll.prometheusJob" . | quote }}
       {{- with .Values.tls.existingSecret }}
       scheme: https
       tlsConfig:

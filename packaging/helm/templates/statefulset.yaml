@@ -31,12 +31,10 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      automountServiceAccountToken: false
-      enableServiceLinks: false
+      {{- include "redpoll.podFields" . | nindent 6 }}
+      automountServiceAccountToken: {{ (.Values.serviceAccount).automountToken | default false }}
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
-      securityContext:
-        {{- toYaml .Values.podSecurityContext | nindent 8 }}
-      {{- range $name, $value := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "affinity" "priorityClassName" }}
+      {{- range $name, $value := pick .Values "affinity" "priorityClassName" }}
       {{- if $value }}
       {{- dict $name $value | toYaml | nindent 6 }}
       {{- end }}
@@ -48,8 +46,15 @@ spec:
               {{- include "redpoll.selectorLabels" $ | nindent 14 }}
           {{- omit . "labelSelector" | toYaml | nindent 10 }}
         {{- end }}
+      {{- with .Values.extraInitContainers }}
+      initContainers:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
       containers:
         - {{ include "redpoll.container" . | indent 10 | trim }}
+        {{- with .Values.extraContainers }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       volumes:
         - name: config
           configMap:
@@ -59,6 +64,12 @@ spec:
           secret:
             secretName: {{ quote . }}
         {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+  persistentVolumeClaimRetentionPolicy:
+    whenDeleted: {{ (.Values.persistence.retention).whenDeleted | default "Retain" }}
+    whenScaled: {{ (.Values.persistence.retention).whenScaled | default "Retain" }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim

@@ -1,0 +1,37 @@
+{{/* The fields that the pods of the nodes and of the Jobs have in common. */}}
+{{- define "redpoll.podFields" -}}
+enableServiceLinks: false
+{{- with include "redpoll.serviceAccountName" . }}
+serviceAccountName: {{ quote . }}
+{{- end }}
+{{- $context := .Values.podSecurityContext }}
+{{- if .Values.openshift }}
+  {{- $context = omit ($context | default dict) "runAsUser" "runAsGroup" "fsGroup" }}
+{{- end }}
+securityContext:
+  {{- toYaml $context | nindent 2 }}
+{{- range $name, $value := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" }}
+{{- if $value }}
+{{ dict $name $value | toYaml }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Empty for the namespace's default account. */}}
+{{- define "redpoll.serviceAccountName" -}}
+{{- $account := .Values.serviceAccount | default dict }}
+{{- $account.name | default (empty $account.create | ternary "" (include "redpoll.fullname" .)) }}
+{{- end }}
+
+{{/* The fields that select redpoll's image. */}}
+{{- define "redpoll.image" -}}
+{{- $image := printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) }}
+{{- with .Values.image.digest }}{{ $image = printf "%s@%s" $.Values.image.repository . }}{{ end -}}
+image: {{ quote $image }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+{{- end }}
+
+{{/* A variable's value, quoted. The kubelet would expand $(NAME) in it. */}}
+{{- define "redpoll.literal" -}}
+{{ replace "$" "$$" . | quote }}
+{{- end }}

@@ -1,0 +1,23 @@
+{{- if (.Values.prometheusRule).enabled }}
+{{- $job := .Values.prometheusRule.job | default (include "redpoll.prometheusJob" .) }}
+{{- $groups := (.Files.Get "files/prometheus-alerts.yml" | fromYaml).groups }}
+{{- if not $groups }}
+  {{- fail "files/prometheus-alerts.yml has no rules: check out the chart with symbolic links" }}
+{{- end }}
+{{- range $groups }}
+  {{- range .rules }}
+    {{- /* Without this filter, each release would also alert for all other releases. */}}
+    {{- $_ := set . "expr" (printf "(%s) and on (job) up{job=%q}" .expr $job) }}
+  {{- end }}
+{{- end }}
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  {{- include "redpoll.metadata" . | nindent 2 }}
+    {{- with .Values.prometheusRule.labels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+spec:
+  groups:
+    {{- toYaml $groups | nindent 4 }}
+{{- end }}
