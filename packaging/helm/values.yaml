@@ -86,6 +86,45 @@ resources:
   limits:
     memory: 1Gi
 
+# -- Scheduled backups to S3-compatible storage; see docs/operating/kubernetes-backup.md.
+backup:
+  enabled: false
+  schedule: "0 3 * * *"
+  # -- Such as Europe/Berlin. By default that of the Kubernetes controllers.
+  timeZone: ""
+  # -- Start no scheduled backups. Jobs that you create still run.
+  suspend: false
+  # -- The number of complete backups that stay in the bucket.
+  keep: 7
+  # -- How often a failed backup is repeated, and the time limit for all its attempts.
+  retries: 2
+  timeoutSeconds: 21600
+  s3:
+    # -- It must exist.
+    bucket: ""
+    # -- By default NAMESPACE/NAME. No two clusters may share a bucket and prefix.
+    prefix: ""
+    # -- rclone's name of the provider, such as AWS, Ceph or Minio.
+    provider: Other
+    # -- A URL. AWS needs only the region.
+    endpoint: ""
+    region: ""
+    # -- A Secret with the keys access-key-id and secret-access-key. Without it, rclone uses the
+    # pod's cloud identity, such as the role in serviceAccount.annotations.
+    existingSecret: ""
+  # -- An image with rclone and a POSIX shell.
+  uploaderImage: docker.io/rclone/rclone:1.73.3
+  # -- The source of a volume with room for one backup, such as `ephemeral`. By default an emptyDir.
+  scratchVolume: {}
+  # -- For each container of the Jobs.
+  resources: {}
+  podLabels: {}
+  podAnnotations: {}
+  # -- Additions to rclone's container, such as RCLONE_CA_CERT and a volume with that certificate.
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
+
 serviceMonitor:
   # -- Create a ServiceMonitor for the Prometheus operator.
   enabled: false

@@ -20,7 +20,7 @@
 {{- if not (regexMatch "^[a-z][-a-z0-9]*$" (include "redpoll.fullname" .)) }}
   {{- fail "a Service's name begins with a letter, and has only a-z, 0-9 and dashes: set fullnameOverride" }}
 {{- end }}
-{{- if pick (.Values.podLabels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance" }}
+{{- if pick (merge dict (.Values.podLabels | default dict) ((.Values.backup).podLabels | default dict)) "app.kubernetes.io/name" "app.kubernetes.io/instance" }}
   {{- fail "podLabels must not replace the selector's labels" }}
 {{- end }}
 {{- if and .Values.service.loadBalancerSourceRanges (ne .Values.service.type "LoadBalancer") }}

@@ -13,6 +13,13 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "redpoll.selectorLabels" . | nindent 14 }}
+    {{- if (.Values.backup).enabled }}
+    - ports: [{ port: 6379 }]
+      from:
+        - podSelector:
+            matchLabels:
+              {{- include "redpoll.jobLabels" . | nindent 14 }}
+    {{- end }}
     {{- with .Values.networkPolicy.clients }}
     - ports: [{ port: 6380 }]
       from:

@@ -1,0 +1,59 @@
+#!/bin/sh
+# The steps of the Jobs that use rclone, in its stock image, whose shell is BusyBox's.
+#
+#   storage.sh upload     uploads /scratch/backup, and then prunes all but the last KEEP backups
+#   storage.sh download   downloads the backup BACKUP_NAME to /scratch/backup
+#
+# A backup is the directory BACKUP_PATH/TIME-RANDOM. Its manifest, cluster.json, is uploaded last
+# and deleted first, so only a complete backup has one.
+set -eu
+export LC_ALL=C
+remote=store:$BACKUP_PATH
+name_pattern='[0-9]{8}T[0-9]{6}Z-[0-9a-f]{8}'
+file_pattern='(cluster\.json|[0-9a-f]{40}(-[0-9a-z]+)?\.rdb)'
+
+# Sets `files` to the paths of all backups' files, oldest first. Other objects are never listed,
+# so they are never deleted.
+list_files() {
+    files=$(rclone lsf --recursive --max-depth 2 --files-only "$remote")
+    files=$(echo "$files" | grep -Ex "$name_pattern/$file_pattern" | sort)
+}
+
+complete_backups() {
+    echo "$files" | sed -n 's|/cluster\.json$||p'
+}
+
+upload() {
+    name=$(date -u +%Y%m%dT%H%M%SZ)-$(od -An -N4 -tx1 /dev/urandom | tr -d ' \n')
+    rclone copy --exclude /cluster.json /scratch/backup "$remote/$name"
+    rclone check --download --exclude /cluster.json /scratch/backup "$remote/$name"
+    rclone copyto /scratch/backup/cluster.json "$remote/$name/cluster.json"
+    rclone check --download --include /cluster.json /scratch/backup "$remote/$name"
+    echo "uploaded $BACKUP_PATH/$name"
+    prune
+}
+
+# Deletes the backups, complete or not, that are older than the last KEEP complete ones. Names
+# after the new backup's do not count, so a wrong clock cannot make it delete the new backup.
+prune() {
+    list_files
+    oldest_kept=$(complete_backups | awk -v name="$name" '$0 <= name' | sort -r | sed -n "${KEEP}p")
+    expired=$(echo "$files" | awk -F / -v oldest="$oldest_kept" '$1 < oldest')
+    for file in $(echo "$expired" | grep '\.json$') $(echo "$expired" | grep '\.rdb$'); do
+        rclone deletefile "$remote/$file"
+        echo "deleted $BACKUP_PATH/$file"
+    done
+}
+
+download() {
+    list_files
+    if [ -z "${BACKUP_NAME-}" ] || ! complete_backups | grep -Fqx -e "$BACKUP_NAME"; then
+        echo "set BACKUP_NAME to one of the backups in $BACKUP_PATH:" >&2
+        complete_backups >&2
+        exit 1
+    fi
+    rm -rf /scratch/backup
+    rclone copy "$remote/$BACKUP_NAME" /scratch/backup
+}
+
+"$1"
