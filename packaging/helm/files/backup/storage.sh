@@ -37,8 +37,9 @@ upload() {
 # after the new backup's do not count, so a wrong clock cannot make it delete the new backup.
 prune() {
     list_files
-    oldest_kept=$(complete_backups | awk -v name="$name" '$0 <= name' | sort -r | sed -n "${KEEP}p")
-    expired=$(echo "$files" | awk -F / -v oldest="$oldest_kept" '$1 < oldest')
+    oldest_kept=$(complete_backups | sort -r | sed -n "/^$name\$/,\$p" | sed -n "${KEEP}p")
+    [ -n "$oldest_kept" ] || return 0
+    expired=$(echo "$files" | sed "/^$oldest_kept/,\$d")
     for file in $(echo "$expired" | grep '\.json$') $(echo "$expired" | grep '\.rdb$'); do
         rclone deletefile "$remote/$file"
         echo "deleted $BACKUP_PATH/$file"
