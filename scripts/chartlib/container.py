@@ -17,6 +17,8 @@ from chartlib.tools import Json, run
 NETWORK = ipaddress.ip_network("10.244.0.0/16")
 # The pods have no control group, so the nodes read their memory limit from a directory.
 STAND_IN_VALUES = "config.cgroup-dir=/cgroup,config.worker-threads=1"
+# The IDs that OpenShift would give a pod that names none.
+ASSIGNED_IDS = {"runAsUser": 1000680000, "runAsGroup": 0, "fsGroup": 1000680000}
 # Returns an object by its resource and name.
 Lookup = Callable[[str, str], Json]
 
@@ -44,30 +46,35 @@ class Engine:
         self.numbers = itertools.count(2)
         write_files(work / "dns", {"hosts": ""})
         (work / "bin").mkdir()
-        shutil.copyfile(binary, work / "bin/redpoll")
-        (work / "bin/redpoll").chmod(0o755)
+        self.install(binary, "redpoll")
         # A bridge without a MAC address of its own changes it when a pod leaves.
         run("ip", "-batch", "-", stdin=f"""link set lo up
             link add name pods address 02:00:00:00:00:01 up type bridge
             address add {NETWORK[1]}/{NETWORK.prefixlen} dev pods\n""")
+
+    def install(self, program: Path, name: str) -> None:
+        """Puts a program on the path of all containers."""
+        shutil.copyfile(program, self.work / "bin" / name)
+        (self.work / "bin" / name).chmod(0o755)
 
     def publish_hosts(self, lines: list[str]) -> None:
         """Replaces the hosts file of all containers."""
         write_files(self.work / "dns", {"next": "".join(f"{line}\n" for line in lines)})
         (self.work / "dns/next").replace(self.work / "dns/hosts")
 
-    def start(self, pod: Json, lookup: Lookup) -> Container:
-        """Starts a pod at an address that no pod has had before."""
-        number, (spec,) = next(self.numbers), pod["spec"]["containers"]
+    def start(self, pod: Json, lookup: Lookup, spec: Json | None = None) -> Container:
+        """Starts a container, by default the pod's first, at an address that none has had."""
+        number = next(self.numbers)
+        spec = spec or pod["spec"]["containers"][0]
         ip, home = str(NETWORK[number]), self.work / f"{pod['metadata']['name']}.{number}"
-        make_root(home / "root", spec["resources"]["limits"]["memory"])
+        make_root(home / "root", memory_limit(spec))
         mounts: list[str | Path] = [self.work / "bin", "/opt", "ro", self.work / "dns", "/dns", "ro"]
         for mount in spec["volumeMounts"]:
             source = self.volume(pod, home / mount["name"], lookup)
             mounts += [source, mount["mountPath"], "ro" if mount.get("readOnly") else "rw"]
         variables = {it["name"]: variable(it, pod, ip, lookup) for it in spec["env"]}
         user = ["setpriv", "--no-new-privs", "--bounding-set=-all"]
-        if context := pod["spec"].get("securityContext"):
+        if context := ids_of(pod):
             user += "--reuid={runAsUser} --regid={runAsGroup} --groups={fsGroup}".format(**context).split()
         with (home / "log").open("w") as log:
             process = subprocess.Popen(
@@ -90,13 +97,25 @@ class Engine:
         else:
             if claim := volume.get("persistentVolumeClaim"):
                 directory = self.claimed(lookup("persistentvolumeclaims", claim["claimName"]))
+            elif uid := pod["metadata"].get("uid"):  # a pod's containers share an emptyDir
+                directory = self.work / "empty-dirs" / uid / volume["name"]
             directory.mkdir(parents=True, exist_ok=True)
-            os.chown(directory, 0, pod["spec"].get("securityContext", {}).get("fsGroup", 0))
+            os.chown(directory, 0, ids_of(pod).get("fsGroup", 0))
             directory.chmod(0o2770)
         return directory
 
     def claimed(self, claim: Json) -> Path:
         return self.work / "volumes" / "{name}.{uid}".format(**claim["metadata"])
+
+
+def ids_of(pod: Json) -> Json:
+    """The pod's user and groups. Empty if the pod has no security context."""
+    context = pod["spec"].get("securityContext")
+    return {name: context.get(name, it) for name, it in ASSIGNED_IDS.items()} if context else {}
+
+
+def memory_limit(spec: Json) -> str:
+    return str(spec.get("resources", {}).get("limits", {}).get("memory", "1Gi"))
 
 
 def make_root(root: Path, memory: str) -> None:
@@ -107,8 +126,8 @@ def make_root(root: Path, memory: str) -> None:
 
 
 def variable(entry: Json, pod: Json, ip: str, lookup: Lookup) -> str:
-    if "value" in entry:
-        return str(entry["value"])
+    if "valueFrom" not in entry:
+        return str(entry.get("value", "")).replace("$$", "$")
     if reference := entry["valueFrom"].get("secretKeyRef"):
         secret = decode(lookup("secrets", reference["name"]))
         return secret.get(reference["key"], "") if reference.get("optional") else secret[reference["key"]]

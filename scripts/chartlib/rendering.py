@@ -11,9 +11,11 @@ import yaml  # type: ignore[import-untyped]
 
 from chartlib.client import GATEWAY_PORT, Login
 from chartlib.container import STAND_IN_VALUES, Engine, decode
+from chartlib.objects import ADDITIONS, SWITCHES, check_objects
 from chartlib.tools import CHART, Json, eventually, expect_refusal, make_certificate, run
-from chartlib.upgrades import check_upgrades
+from chartlib.upgrades import check_reused_values, check_upgrades, render
 
+AWKWARD_PASSWORD = "a \"long\" 'password' with $(signs), \\n, # and ü"
 REFUSALS = {
     "shards=3": "allows only one shard",
     "preset=cache,config.cluster-single-shard=true": "allows only one shard",
@@ -30,13 +32,32 @@ REFUSALS = {
     "config.gateway-outage-timeout=-1": "/config/gateway-outage-timeout",
     "config.gateway-outage-timeout=soon": "/config/gateway-outage-timeout",
     "config.gateway-cluster-commands=0": "/config/gateway-cluster-commands",
+    "image.digest=latest": "/image/digest",
+    "service.loadBalancerSourceRanges={10.0.0.0/8}": "needs service.type=LoadBalancer",
+    "prometheusRule.enabled=true": "needs serviceMonitor.enabled",
+    "prometheusRule.job=redis": "/prometheusRule/job",
+    "persistence.retention.whenDeleted=Keep": "/persistence/retention/whenDeleted",
+    "auth.users.app.rules=+get": "missing property 'existingSecret'",
+    "auth.users.app.rules=+get\nport 1,auth.users.app.existingSecret=a": "/auth/users/app/rules",
+    "auth.users.metrics.rules=+get,auth.users.metrics.existingSecret=a": "defines that user",
+    "auth.users.a.rules=+get,auth.users.a.existingSecret=a,config.user=a off": "defines that user",
+    "backup.enabled=true": "needs backup.s3.bucket",
+    "backup.keep=0": "/backup/keep",
+    "backup.s3.prefix=a/../b": "/backup/s3/prefix",
+    r"backup.podLabels.app\.kubernetes\.io/name=redpoll": "the selector's labels",
     "preset=fast": "/preset",
     "replicaCount=3": "'replicaCount' not allowed",
 }
 OPTIONS = {
     "preset": "cache",
     "replicasPerShard": 0,
-    "auth": {"existingSecret": "logins"},
+    "auth": {
+        "existingSecret": "logins",
+        "users": {
+            "app": {"rules": "~$$(app):* +get", "existingSecret": "logins"},
+            "other": {"rules": "+ping", "existingSecret": "logins", "key": "other"},
+        },
+    },
     "tls": {"existingSecret": "certificates", "authClients": True},
     "serviceMonitor": {"enabled": True, "labels": {"release": "prometheus"}},
     "networkPolicy": {"enabled": True, "monitoring": [{"namespaceSelector": {}}]},
@@ -44,17 +65,21 @@ OPTIONS = {
     "tolerations": [{"operator": "Exists"}],
     "podLabels": {"team": "a"},
     "config": {"maxmemory": 100_000_000, "activedefrag": False, "hash-max-listpack-entries": 0,
-               "user": ["a off", "b off"]},
+               "user": ["a off", "b off"], "proto-max-bulk-len": "1.5Gi",
+               "client-output-buffer-limit": ["pubsub 64Mi 512Ki 60"]},
 }
 # Each variant's values, its number of pods, and settings that its nodes must report.
 VARIANTS: list[tuple[Json, int, dict[str, str]]] = [
     ({}, 3, {"cluster-single-shard": "yes", "min-replicas-to-ack": "1", "appendonly": "yes",
-             "appendfsync": "always", "maxmemory": str(768 << 20), "availability-zone": "zone-a"}),
+             "appendfsync": "always", "maxmemory": str(768 << 20), "availability-zone": "zone-a",
+             "repl-backlog-size": str(61 << 20), "cluster-secret-alternate": ""}),
     ({"preset": "cache"}, 6, {"maxmemory-policy": "allkeys-adaptive", "appendonly": "no", "save": "",
-                              "min-replicas-to-ack": "0"}),
+                              "min-replicas-to-ack": "0", "repl-backlog-size": str(30 << 20)}),
     ({"shards": 3, "config": {"cluster-single-shard": False}}, 9, {"autopilot-shards": "3"}),
     (OPTIONS, 3, {"port": "0", "maxmemory": "100000000", "activedefrag": "no", "tls-auth-clients": "yes",
-                  "hash-max-listpack-entries": "0", "availability-zone": "host-a"}),
+                  "hash-max-listpack-entries": "0", "availability-zone": "host-a",
+                  "proto-max-bulk-len": str(1536 << 20), "repl-backlog-size": str(3 << 20),
+                  "cluster-secret-alternate": "cluster-secret-alternate" + AWKWARD_PASSWORD}),
 ]
 # The same for the manual's `helm install` commands, by their preset.
 RECIPES: dict[str, tuple[int, dict[str, str]]] = {
@@ -63,7 +88,6 @@ RECIPES: dict[str, tuple[int, dict[str, str]]] = {
     "cache": (6, {"cluster-require-full-coverage": "no", "gateway-cluster-commands": "yes",
                   "gateway-split-transactions": "yes", "gateway-outage-timeout": "500"}),
 }
-AWKWARD_PASSWORD = "a \"long\" 'password' with $(signs), \\n, # and ü"
 
 
 def secret(data: dict[str, str]) -> Json:
@@ -95,6 +119,7 @@ def check_variant(engine: Engine, values: Json, pods: int, settings: dict[str, s
     certificates = engine.work / "certificates"
     objects["secrets", "certificates"] = secret({it.name: it.read_text() for it in certificates.iterdir()})
     keys = ["password", "replication-password", "metrics-password", "cluster-secret"]
+    keys += ["cluster-secret-alternate", "other"]
     objects["secrets", "logins"] = secret({key: key + AWKWARD_PASSWORD for key in keys})
     assert objects["statefulsets", "redpoll"]["spec"]["replicas"] == pods, values
 
@@ -109,6 +134,26 @@ def check_variant(engine: Engine, values: Json, pods: int, settings: dict[str, s
     assert found == settings, found
     login.connect(node.ip, GATEWAY_PORT).close()
     Login(passwords["metrics-password"], login.certificates, "metrics").info(node.ip, "server")
+    for name, user in values.get("auth", {}).get("users", {}).items():
+        password = passwords[user.get("key", "password")]
+        Login(password, login.certificates, name).connect(node.ip, GATEWAY_PORT).close()
+        (rules,) = (it for it in replication.call(node.ip, "ACL", "LIST") if f"user {name} " in it)
+        assert set(user["rules"].split()) <= set(rules.split()), rules
+
+
+def check_empty_password(engine: Engine) -> None:
+    """A user must not get the empty password from an empty key."""
+    objects = render({"auth": {"users": {"app": {"rules": "+get", "existingSecret": "app"}}}}, {})
+    keys = "password", "replication-password", "cluster-secret"
+    inputs = {
+        ("configmaps", "redpoll"): objects["ConfigMap/redpoll"],
+        ("secrets", "redpoll"): secret(dict.fromkeys(keys, AWKWARD_PASSWORD)),
+        ("secrets", "app"): secret({"password": ""}),
+    }
+    pod = first_pod(objects["StatefulSet/redpoll"])
+    node = engine.start(pod, lambda kind, name: inputs[kind, name])
+    assert node.process.wait(30) != 0
+    assert "the password of the user app is empty" in node.log.read_text(), node.log.read_text()
 
 
 def main() -> None:
@@ -118,6 +163,9 @@ def main() -> None:
     for values, reason in REFUSALS.items():
         expect_refusal(reason, "helm", "template", CHART, "--set", values)
     check_upgrades([values for values, _, _ in VARIANTS])
+    check_reused_values(engine.work, [{}, {"preset": "cache"}, OPTIONS, SWITCHES, ADDITIONS])
+    check_objects()
+    check_empty_password(engine)
     make_certificate(engine.work / "certificates", "DNS:redpoll")
     for variant in VARIANTS:
         check_variant(engine, *variant)

@@ -1,21 +1,22 @@
 """The rules for upgrades from release 0.2.0, which exits on a directive that it does not know."""
 
 import json
+import shutil
+from pathlib import Path
 
-import yaml  # type: ignore[import-untyped]
-
-from chartlib.tools import CHART, Json, run
+from chartlib.helm import template
+from chartlib.tools import CHART, Json
 
 # The directives that 0.2.0 does not know, with their defaults and with other values.
 DEFAULTS: Json = {"gateway-cluster-commands": True, "gateway-outage-timeout": 0, "gateway-split-transactions": "no"}
 OPTED_IN: Json = {"gateway-cluster-commands": False, "gateway-outage-timeout": 500, "gateway-split-transactions": "yes"}
 
 
-def render(values: Json, config: Json, *flags: str) -> Json:
+def render(values: Json, config: Json, *flags: str, chart: str = CHART) -> Json:
     """The objects by kind and name, with further directives. The Secret is left out, because it is random."""
     values = values | {"config": values.get("config", {}) | config}
-    text = run("helm", "template", "redpoll", CHART, "--values", "-", *flags, stdin=json.dumps(values))
-    return {f"{it['kind']}/{it['metadata']['name']}": it for it in yaml.safe_load_all(text) if it["kind"] != "Secret"}
+    objects = template(values, *flags, chart=chart)
+    return {name: it for name, it in objects.items() if it["kind"] != "Secret"}
 
 
 def recent_directives(objects: Json) -> list[str]:
@@ -40,3 +41,15 @@ def check_upgrades(variants: list[Json]) -> None:
         assert recent_directives(take_pod_template(opted_in)) == list(OPTED_IN), "the pod template lacks a directive"
         take_pod_template(existing)
         assert opted_in == existing, "opting in changes more than the pod template"
+
+
+def check_reused_values(work: Path, variants: list[Json]) -> None:
+    """Renders as `--reuse-values` does: with the values.yaml of 0.2.0, which lacks newer values."""
+    chart = shutil.copytree(CHART, work / "reused")
+    old_values = Path(__file__).with_name("values-0.2.0.yaml")
+    shutil.copyfile(old_values, chart / "values.yaml")
+    for values in variants:
+        reused = render(values, {}, "--is-upgrade", chart=str(chart))
+        assert reused == render(values, {}), f"--reuse-values changes the objects of {values}"
+    from_file = render({}, {}, "--values", str(old_values))
+    assert from_file == render({}, {}), "the values file of 0.2.0 changes the objects"
