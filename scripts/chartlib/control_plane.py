@@ -12,8 +12,15 @@ from chartlib.container import NETWORK
 from chartlib.tools import Json, background, eventually, make_certificate, run
 
 SERVER = "https://127.0.0.1:6443"
-CONTROLLERS = "statefulset,endpointslice,garbagecollector,serviceaccount,pvc-protection,disruption"
-GROUPS = {"statefulsets": "apis/apps/v1", "endpointslices": "apis/discovery.k8s.io/v1"}
+CONTROLLERS = (
+    "statefulset,endpointslice,garbagecollector,serviceaccount,pvc-protection,disruption,"
+    "job,cronjob"
+)
+GROUPS = {
+    "statefulsets": "apis/apps/v1",
+    "endpointslices": "apis/discovery.k8s.io/v1",
+    "jobs": "apis/batch/v1",
+}
 
 
 class ControlPlane:

@@ -55,6 +55,10 @@ class Kubelet:
             run("kubectl", "create", "-f", "-", stdin=json.dumps(node))
         self.pods, self.slices = api.watch("pods"), api.watch("endpointslices")
         self.containers: dict[str, Container] = {}
+        self.lost_hosts: set[str] = set()
+        self.pods_to_lose: set[str] = set()
+        # The output of each Job's last container.
+        self.job_logs: dict[str, str] = {}
         background(self.follow)
 
     def endpoints(self, service: str) -> list[tuple[str, int]]:
@@ -82,7 +86,8 @@ class Kubelet:
             for uid, pod in self.pods.copy().items():
                 if uid not in seen:
                     seen.add(uid)
-                    background(partial(self.run_pod, pod))
+                    is_job = "job-name" in pod["metadata"]["labels"]
+                    background(partial(self.run_job if is_job else self.run_pod, pod))
             if (hosts := self.hosts()) != published:
                 self.engine.publish_hosts(published := hosts)
             time.sleep(TICK)
@@ -90,17 +95,24 @@ class Kubelet:
     def schedule(self, name: str) -> Json:
         eventually(f"{name} has its volume",
                    lambda: "deletionTimestamp" not in self.api.get("persistentvolumeclaims", f"data-{name}")["metadata"])
-        host = HOSTS[int(name.rsplit("-", 1)[1]) % len(HOSTS)]
+        hosts = [it for it in HOSTS if it not in self.lost_hosts]
+        return self.bind(name, hosts[int(name.rsplit("-", 1)[1]) % len(hosts)])
+
+    def bind(self, name: str, host: str) -> Json:
         self.api.request("POST", "pods", f"/{name}/binding", {"metadata": {"name": name}, "target": {"name": host}})
         return self.api.get("pods", name)
 
     def run_pod(self, pod: Json) -> None:
         name, uid, (spec,) = pod["metadata"]["name"], pod["metadata"]["uid"], pod["spec"]["containers"]
-        self.containers[name] = container = self.engine.start(self.schedule(name), self.api.get)
+        pod = self.schedule(name)
+        self.containers[name] = container = self.engine.start(pod, self.api.get)
         ports = {it["name"]: it["containerPort"] for it in spec["ports"]}
         ready, alive = Probe(spec["readinessProbe"], ports, False), Probe(spec["livenessProbe"], ports, True)
         self.report(name, container.ip, False)
         while "deletionTimestamp" not in self.pods[uid]["metadata"]:
+            if name in self.pods_to_lose:
+                self.abandon(name)
+                return
             assert container.process.poll() is None and not alive.update(container.ip), f"see {container.log}"
             if ready.update(container.ip):
                 self.report(name, container.ip, ready.passes)
@@ -115,6 +127,43 @@ class Kubelet:
             assert container.process.wait(deadline - time.monotonic()) == 0, f"see {container.log}"
         del self.containers[name]
         self.api.request("DELETE", "pods", f"/{name}", {"gracePeriodSeconds": 0, "preconditions": {"uid": uid}})
+
+    def abandon(self, name: str) -> None:
+        """Kills a lost host's pod. Its object stays, because no kubelet confirms a deletion."""
+        container = self.containers[name]
+        container.signal(signal.SIGKILL)
+        container.process.wait()
+        self.report(name, container.ip, False)
+        del self.containers[name]
+
+    def pods_of(self, host: str) -> list[str]:
+        pods = self.pods.copy().values()
+        names = [it["metadata"]["name"] for it in pods if it["spec"].get("nodeName") == host]
+        return [it for it in names if it in self.containers]
+
+    def lose_host(self, host: str) -> None:
+        """Stops a host's pods. It gets no new ones until it leaves `lost_hosts`."""
+        self.lost_hosts.add(host)
+        self.lose_pods(self.pods_of(host))
+
+    def lose_pods(self, names: list[str]) -> None:
+        self.pods_to_lose = set(names)
+        eventually("the pods stop", lambda: not self.containers.keys() & names)
+        self.pods_to_lose = set()
+
+    def run_job(self, pod: Json) -> None:
+        """Runs the containers of a Job's pod in order, until one fails."""
+        name, job = pod["metadata"]["name"], pod["metadata"]["labels"]["job-name"]
+        pod = self.bind(name, min(set(HOSTS) - self.lost_hosts))
+        phase = "Succeeded"
+        for spec in pod["spec"].get("initContainers", []) + pod["spec"]["containers"]:
+            container = self.engine.start(pod, self.api.get, spec)
+            code = container.process.wait()
+            self.job_logs[job] = container.log.read_text()
+            if code != 0:
+                phase = "Failed"
+                break
+        self.api.request("PATCH", "pods", f"/{name}/status", {"status": {"phase": phase}})
 
     def report(self, name: str, ip: str, is_ready: bool) -> None:
         now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())

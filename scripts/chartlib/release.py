@@ -14,12 +14,14 @@ from chartlib.writer import Tally, Writer
 
 class Release:
     def __init__(self, kubelet: Kubelet, name: str, values: str, shape: tuple[int, int],
-                 certificates: Path | None = None) -> None:
-        self.kubelet, self.name = kubelet, f"redpoll-{name}"
+                 certificates: Path | None = None, chart: str = CHART) -> None:
+        self.kubelet = kubelet
+        # The manual's commands need the name "redpoll".
+        self.name = f"redpoll-{name}" if name else "redpoll"
         self.shards, self.replicas = shape
         # The command that upgrades the release, without its last argument.
         self.upgrade = ["helm", "upgrade", self.name, CHART, "--reuse-values", "--set"]
-        run("helm", "install", self.name, CHART, "--set", f"{STAND_IN_VALUES},{values}")
+        run("helm", "install", self.name, chart, "--set", f"{STAND_IN_VALUES},{values}")
         self.login = Login(decode(kubelet.api.get("secrets", self.name))["password"], certificates)
         self.writer = Writer(self.login, lambda: kubelet.endpoints(self.name))
         with self.step("install", is_outage=True):
@@ -97,7 +99,9 @@ class Release:
                 print(" ", *self.login.info(it.ip, "autopilot").values())
         print(run("kubectl", "get", "endpointslices,statefulsets"), self.kubelet.endpoints(self.name))
 
-    def uninstall(self) -> None:
+    def uninstall(self, deletes_volumes: bool = True) -> None:
         self.writer.is_stopped = True
         run("helm", "uninstall", self.name)
         eventually("the pods are gone", lambda: not self.kubelet.pods)
+        if deletes_volumes:
+            run("kubectl", "delete", "pvc", "--all")

@@ -4,10 +4,12 @@ import sys
 import time
 from pathlib import Path
 
+from chartlib.backups import backup
 from chartlib.client import GATEWAY_PORT, Login
 from chartlib.container import Engine
 from chartlib.control_plane import ControlPlane
 from chartlib.kubelet import Kubelet
+from chartlib.procedures import maintenance, rotation, upgrade
 from chartlib.release import Release
 from chartlib.tools import eventually, expect_refusal, make_certificate, run
 
@@ -51,7 +53,7 @@ def disturb(release: Release, is_cache: bool) -> None:
         assert release.login.info(container.ip, "memory")["maxmemory"] == str(512 << 20)
 
 
-def durable(kubelet: Kubelet) -> Release:
+def durable(kubelet: Kubelet) -> None:
     release = Release(kubelet, "durable", "preset=durable", (1, 2))
     # The check for lost writes must notice one.
     key, (ip, _) = min(release.writer.acknowledged.copy()), kubelet.endpoints(release.name)[0]
@@ -60,18 +62,18 @@ def durable(kubelet: Kubelet) -> Release:
     expect_refusal("the preset cannot change", *release.upgrade, "preset=cache")
     expect_refusal("cannot turn TLS on", *release.upgrade, "tls.existingSecret=certificates")
     disturb(release, is_cache=False)
-    return release
+    release.uninstall()
 
 
-def cache(kubelet: Kubelet) -> Release:
+def cache(kubelet: Kubelet) -> None:
     release = Release(kubelet, "cache", "preset=cache", (3, 1))
     disturb(release, is_cache=True)
     files = {it.name for it in kubelet.engine.work.glob(f"volumes/data-{release.name}-*/**/*")}
     assert "nodes.conf" in files and not any(it.endswith((".rdb", ".aof")) for it in files), files
-    return release
+    release.uninstall()
 
 
-def tls(kubelet: Kubelet) -> Release:
+def tls(kubelet: Kubelet) -> None:
     certificates = kubelet.engine.work / "certificates"
     make_certificate(certificates, "DNS:redpoll-tls.default.svc.cluster.local")
     run("kubectl", "create", "secret", "generic", "certificates", "--from-file", certificates)
@@ -83,10 +85,10 @@ def tls(kubelet: Kubelet) -> Release:
         run(*release.upgrade, "checkChanges=false,tls.existingSecret=,tls.authClients=false")
         delete_pods(release, list(kubelet.containers))
         release.login = release.writer.login = Login(release.login.password)
-    return release
+    release.uninstall()
 
 
-def scaling(kubelet: Kubelet) -> Release:
+def scaling(kubelet: Kubelet) -> None:
     values = "shards=3,config.cluster-single-shard=no,config.autopilot-replace-after=30,preStopSeconds=1"
     release = Release(kubelet, "scaling", values, (3, 2))
     with release.step("grow to five shards"):
@@ -101,18 +103,19 @@ def scaling(kubelet: Kubelet) -> Release:
         run(*release.upgrade, "spares=0")
         ip = kubelet.containers[f"{release.name}-0"].ip
         eventually("the spares are forgotten", lambda: release.login.call(ip, "CLUSTER", "NODES").count("\n") == 9)
-    return release
+    release.uninstall()
 
 
 def main() -> None:
     binary, work, *names = sys.argv[1:]
-    scenarios = {it.__name__: it for it in (durable, cache, tls, scaling)}
+    functions = durable, cache, tls, scaling, upgrade, maintenance, rotation, backup
+    scenarios = {it.__name__: it for it in functions}
     if not scenarios.keys() >= set(names):
         sys.exit(f"the scenarios are {', '.join(scenarios)}")
     engine = Engine(Path(binary), Path(work))
     kubelet = Kubelet(ControlPlane(Path(work)), engine)
     for name in names or scenarios:
-        scenarios[name](kubelet).uninstall()
+        scenarios[name](kubelet)
 
 
 if __name__ == "__main__":

@@ -1,0 +1,142 @@
+"""The deep check's scenarios for the manual's maintenance procedures, and for an upgrade."""
+
+import json
+from functools import partial
+
+from chartlib.client import GATEWAY_PORT, Login
+from chartlib.container import decode
+from chartlib.kubelet import HOSTS, Kubelet
+from chartlib.manual import follow
+from chartlib.release import Release
+from chartlib.tools import CHART, Json, eventually, expect_refusal, run
+
+RELEASE_0_2_0 = "a8db304c"
+# Shorter pauses in rolling updates.
+QUICK = "preStopSeconds=1,minReadySeconds=3"
+maintain = partial(follow, "kubernetes-maintenance.md")
+
+
+def claims(kubelet: Kubelet) -> dict[str, Json]:
+    items = json.load(kubelet.api.request("GET", "persistentvolumeclaims", ""))["items"]
+    return {it["metadata"]["name"]: it for it in items}
+
+
+def claim_sizes(kubelet: Kubelet) -> list[str]:
+    return [it["spec"]["resources"]["requests"]["storage"] for it in claims(kubelet).values()]
+
+
+def upgrade(kubelet: Kubelet) -> None:
+    """From the chart of 0.2.0, with `--reuse-values`, to the values that it lacks."""
+    old = kubelet.engine.work / "chart-0.2.0.tgz"
+    run("git", "archive", "--prefix=redpoll/", "--output", old, f"{RELEASE_0_2_0}:{CHART}")
+    release = Release(kubelet, "upgrade", QUICK, (1, 2), chart=str(old))
+    with release.step("upgrade the chart"):
+        run(*release.upgrade, QUICK)
+    run("kubectl", "create", "secret", "generic", "app", "--from-literal=password=of-the-app")
+    with release.step("turn on newer values"):
+        run(*release.upgrade, "auth.users.app.rules=~* +get,auth.users.app.existingSecret=app,"
+            "serviceAccount.create=true,backup.enabled=true,backup.suspend=true,"
+            "backup.s3.bucket=bucket,persistence.retention.whenDeleted=Delete")
+    key, (ip, _) = min(release.writer.acknowledged.copy()), kubelet.endpoints(release.name)[0]
+    assert Login("of-the-app", user="app").call(ip, "GET", key, port=GATEWAY_PORT) == key
+    assert release.login.call(ip, "CONFIG", "GET", "repl-backlog-size")[1] == str(61 << 20)
+    release.uninstall(deletes_volumes=False)
+    eventually("whenDeleted=Delete deletes the volumes", lambda: not claims(kubelet))
+
+
+def promote(release: Release, pod: str, *option: str) -> None:
+    ip = release.kubelet.containers[pod].ip
+
+    def is_primary() -> bool:
+        return release.login.info(ip, "replication")["role"] == "master"
+
+    if not is_primary():
+        release.login.call(ip, "CLUSTER", "FAILOVER", *option)
+        eventually(f"{pod} is a primary", is_primary)
+
+
+def lose_first_host(release: Release, is_cache: bool) -> None:
+    """The worst case: all its pods are primaries, which in a cache are the majority."""
+    kubelet, host = release.kubelet, HOSTS[0]
+    pods = kubelet.pods_of(host)
+    with release.step("gather primaries on one host"):
+        for pod in pods:
+            promote(release, pod)
+    replicas = [it[1] for it in release.slot_owners() if it[0] in pods]
+    with release.step("lose that host with its volumes", is_crash=True, is_outage=is_cache,
+                      may_lose=is_cache):
+        lost_at = release.writer.latest_at
+        kubelet.lose_host(host)
+        if is_cache:
+            ip = kubelet.containers[replicas[0]].ip
+            eventually("the cluster is down",
+                       lambda: "cluster_state:fail" in release.login.call(ip, "CLUSTER", "INFO"))
+            for pod in replicas:
+                promote(release, pod, "TAKEOVER")
+        eventually("other pods are the primaries",
+                   lambda: all(it[0] for it in release.slot_owners()))
+        maintain("A lost host", 0, host=host)
+        for pod in pods:
+            maintain("A lost host", 1, pod=pod)
+        eventually("the pods are replaced", lambda: kubelet.containers.keys() >= set(pods))
+        times = release.writer.acknowledged.copy()
+    lost = [key for key in times if key not in release.writer.acknowledged]
+    assert all(times[key] > lost_at - 1 for key in lost), "more than a second's writes are lost"
+    run("kubectl", "taint", "node", host, "node.kubernetes.io/out-of-service-")
+    kubelet.lost_hosts.clear()
+
+
+def enlarge_volumes(release: Release) -> None:
+    kubelet = release.kubelet
+    expect_refusal("updates to statefulset spec", *release.upgrade, "persistence.size=16Gi")
+    # The API server lets only a bound claim grow, and no controller binds these.
+    for name in claims(kubelet):
+        status = {"status": {"phase": "Bound"}}
+        kubelet.api.request("PATCH", "persistentvolumeclaims", f"/{name}/status", status)
+    before = kubelet.containers.copy()
+    with release.step("expand the volumes"):
+        maintain("Larger volumes", 0)
+        maintain("Larger volumes", 1)
+    assert claim_sizes(kubelet) == ["16Gi"] * 3, claim_sizes(kubelet)
+    assert kubelet.containers == before, "a pod has restarted"
+    with release.step("declare a larger size"):
+        maintain("Larger volumes", 0, size="32Gi")
+    for pod in sorted(before):
+        with release.step(f"replace the volume of {pod}"):
+            maintain("Replacing a volume", pod=pod)
+    assert claim_sizes(kubelet) == ["32Gi"] * 3, claim_sizes(kubelet)
+
+
+def maintenance(kubelet: Kubelet) -> None:
+    storage_class = {"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass",
+                     "metadata": {"name": "expandable"}, "provisioner": "none.example/none",
+                     "allowVolumeExpansion": True}
+    run("kubectl", "create", "-f", "-", stdin=json.dumps(storage_class))
+    release = Release(kubelet, "", f"{QUICK},persistence.storageClass=expandable", (1, 2))
+    enlarge_volumes(release)
+    lose_first_host(release, is_cache=False)
+    # The writer keeps its password, so this step also shows that the Secret has stayed.
+    with release.step("reinstall over the volumes", is_outage=True):
+        saved = str(kubelet.engine.work / "values.yaml")
+        maintain("Reinstalling over kept volumes", 0, saved=saved)
+        eventually("the pods are gone", lambda: not kubelet.pods)
+        maintain("Reinstalling over kept volumes", 1, saved=saved)
+    release.uninstall()
+    run("kubectl", "delete", "secret", "redpoll")
+
+
+def rotation(kubelet: Kubelet) -> None:
+    """It uses a cache, which would lose its keys if its pods restarted at once."""
+    release = Release(kubelet, "", f"{QUICK},preset=cache", (3, 1))
+    old = decode(kubelet.api.get("secrets", "redpoll"))["cluster-secret"]
+    with release.step("rotate cluster-secret"):
+        maintain("Rotating the cluster's secret")
+    with release.step("upgrade after the rotation"):
+        run(*release.upgrade, "podDisruptionBudget.enabled=false")
+    new = decode(kubelet.api.get("secrets", "redpoll"))["cluster-secret"]
+    assert new != old
+    for container in kubelet.containers.values():
+        for name, value in ("cluster-secret", new), ("cluster-secret-alternate", ""):
+            assert release.login.call(container.ip, "CONFIG", "GET", name)[1] == value, name
+    lose_first_host(release, is_cache=True)
+    release.uninstall()
