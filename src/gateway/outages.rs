@@ -16,18 +16,12 @@ struct Outage {
     confirmed_at: Millis,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Outages {
     /// The key `None` stands for all slots without an owner.
     by_node: BTreeMap<Option<NodeId>, Outage>,
     /// The slots without an owner, as of the last call of [`Outages::follow`].
     unowned: SlotSet,
-}
-
-impl Default for Outages {
-    fn default() -> Outages {
-        Outages { by_node: BTreeMap::new(), unowned: SlotSet::empty() }
-    }
 }
 
 impl Outages {

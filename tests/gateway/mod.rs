@@ -13,15 +13,9 @@ mod trunks;
 mod upgrade;
 mod users;
 
+use support::shards::info_number as number;
 use support::shards::{field, tool};
 use support::{Client, TestServer, encode, eventually};
-
-/// A number from the INFO of the node's own port.
-fn number(node: &TestServer, name: &str) -> u64 {
-    let text = node.client().run("INFO everything").text();
-    let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    value.and_then(|it| it.parse().ok()).unwrap_or_else(|| panic!("INFO has no {name}"))
-}
 
 #[track_caller]
 fn wait_for(node: &TestServer, name: &str, value: u64) {

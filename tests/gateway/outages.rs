@@ -202,8 +202,26 @@ fn gateway_gives_up_a_trunk_whose_proxy_hangs() {
     reader.check("SET a 1 => +OK");
     idle.check("GET a => 1");
     cache.check("HELLO 3 => proto\nCLIENT TRACKING on => +OK\nGET a => 1");
+    let mut worker = client(&nodes[0]);
+    send(&mut worker, "BLPOP {a}jobs 0");
+    let blocked = || number(&nodes[2], "blocked_clients");
+    eventually("the worker blocks", || blocked() == 1);
     relay.stall();
     send(&mut reader, "GET a");
     assert!(cache.is_closed_after_draining() && reader.is_closed_after_draining());
     idle.check("GET a => 1");
+    eventually("the primary has dropped the worker's link", || blocked() == 0);
+}
+
+#[test]
+fn subscription_during_an_outage_closes_the_connection_instead_of_failing() {
+    let mut nodes = gateway::primaries(&["--gateway-outage-timeout", "100"]).nodes;
+    nodes[2].kill();
+    let mut subscriber = client(&nodes[0]);
+    subscriber.check("PING => +PONG");
+    eventually("the shard is out", || {
+        client(&nodes[0]).try_call(&["GET", "a"]).is_ok_and(|reply| reply.is_error())
+    });
+    send(&mut subscriber, "SSUBSCRIBE a");
+    assert_eq!(subscriber.read_to_close().expect("it closes"), b"");
 }

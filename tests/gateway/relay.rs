@@ -63,6 +63,8 @@ impl Relay {
                 break;
             }
         }
-        drop(to.shutdown(Shutdown::Both));
+        if self.stalls.load(Ordering::SeqCst) == stalls {
+            drop(to.shutdown(Shutdown::Both));
+        }
     }
 }

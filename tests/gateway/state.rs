@@ -209,6 +209,10 @@ fn no_request_runs_behind_a_denied_select_or_one_out_of_range() {
         client.check(&format!("=> +\n=> {error}"));
         assert_eq!(client.read_to_close().expect("it closes"), b"");
     }
+    let mut nested = client(&nodes[1]);
+    send(&mut nested, "GET k\nMULTI\nSELECT 2\nEXEC\nSET k v");
+    nested.check("=> null\n=> +OK\n=> ERR\n=> EXECABORT");
+    assert_eq!(nested.read_to_close().expect("it closes"), b"");
     // This client is in the database that it has chosen.
     let mut client = client(&nodes[1]);
     send(&mut client, "AUTH app secret\nSELECT 0\nGET k");

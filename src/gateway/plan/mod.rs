@@ -323,8 +323,10 @@ impl Modes {
 
 /// The kind of a request that changes the home session.
 fn session_kind(call: &Call<'_>) -> Kind {
-    let database = call.request.get(1).filter(|_| call.command.flags.contains(Flags::SELECTS));
-    database.and_then(parse_i64).map_or(Kind::Session, Kind::Select)
+    match call.command.flags.contains(Flags::SELECTS) {
+        true => Kind::Select(call.request.get(1).and_then(parse_i64).unwrap_or(-1)),
+        false => Kind::Session,
+    }
 }
 
 #[inline]

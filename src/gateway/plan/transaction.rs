@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::keys::Pieces;
-use super::{Call, Modes, OK, Planned, Planner, may_write, owner_of};
+use super::{Call, Modes, OK, Planned, Planner, may_write, owner_of, session_kind};
 use crate::base::Slot;
 use crate::commands::gateway::{CROSS_SLOT, check_nested, is_script_flush};
 use crate::gateway::reply::{Element, Reply, SplitElement};
@@ -43,6 +43,8 @@ pub(super) struct Transaction {
     is_indivisible: bool,
     flushes_scripts: bool,
     has_failed: bool,
+    /// The kind of a SELECT that it has refused. Its EXEC counts as that SELECT.
+    select: Option<Kind>,
 }
 
 impl Transaction {
@@ -56,6 +58,7 @@ impl Transaction {
             is_indivisible: false,
             flushes_scripts: false,
             has_failed: false,
+            select: None,
         };
         transaction.begin_block();
         transaction
@@ -185,6 +188,10 @@ impl Planner<'_, '_> {
         let Some(transaction) = self.modes.transaction.take() else {
             return self.fail(&CmdError::text("ERR EXEC without MULTI"));
         };
+        if transaction.select.is_some_and(|kind| !self.round.admits(kind)) {
+            self.modes.transaction = Some(transaction);
+            return Planned::Later;
+        }
         if transaction.has_failed {
             self.modes.watch = None;
             return self.fail(&CmdError::ExecAbort);
@@ -223,7 +230,11 @@ impl Planner<'_, '_> {
         error: CmdError,
     ) -> CmdError {
         if call.is_none_or(|call| call.command.route != Route::Exec) {
-            self.modes.transaction.iter_mut().for_each(|it| it.has_failed = true);
+            if let Some(transaction) = &mut self.modes.transaction {
+                let select = call.map(session_kind).filter(|kind| matches!(kind, Kind::Select(_)));
+                transaction.select = select.or(transaction.select);
+                transaction.has_failed = true;
+            }
             return error;
         }
         if self.modes.transaction.take().is_some() {

@@ -192,6 +192,10 @@ impl<T: Default> Router<T> {
 
     /// Fails a part, and the other unsent parts that wait for the same node.
     fn time_out(&mut self, cx: &Context<'_>, first: usize, refusal: &Refusal) {
+        // Libraries subscribe again after a closed connection, but not after an error.
+        if self.round.kind == Some(Kind::Subscribe) {
+            return self.close(Closure::LostLink);
+        }
         let node_of = |index: usize| self.node_of(self.round.parts[index].target).map(|it| it.id);
         let (node, setting) = match refusal.cause {
             Cause::Outage(node) if cx.settings.outage_timeout() < cx.settings.gateway_timeout => {

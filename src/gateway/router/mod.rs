@@ -299,10 +299,11 @@ impl<T: Default> Router<T> {
             Some(Kind::Wait) => self.modes.closed_acks = None,
             // The client has sent requests for another database without waiting for the error. None
             // of them may run in the current database.
-            Some(Kind::Select(database)) if database != i64::from(client.db) => {
-                if self.planned < self.batch.len() || self.parser.has_unparsed() {
-                    self.close(Closure::Ordinary);
-                }
+            Some(Kind::Select(database))
+                if database != i64::from(client.db)
+                    && (self.planned < self.batch.len() || self.parser.has_unparsed()) =>
+            {
+                self.close(Closure::Ordinary);
             }
             Some(Kind::WatchedExec) => self.modes.watch = None,
             Some(Kind::Session | Kind::Select(_)) => self.follow_session(client),

@@ -1,11 +1,12 @@
 //! A trunk from another node's gateway. Each of its links gets an ordinary connection.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
-use super::{Shared, TrunkLink, drive};
+use super::{Shared, TrunkLink, drive, stall_max};
 use crate::commands::gateway::peer::Login;
 use crate::config::Settings;
 use crate::engine::Session;
@@ -18,6 +19,9 @@ use crate::server::workers::Order;
 use crate::spec::{CmdError, CmdResult};
 use crate::state::clients::client::{Admission, Origin};
 use crate::state::{Client, ClientShared, Server};
+
+/// The interval at which a trunk is checked for silence.
+const WATCH_EVERY: Duration = Duration::from_millis(500);
 
 /// A trunk on its way to the worker that serves it.
 pub(in crate::server) struct IncomingTrunk {
@@ -58,13 +62,30 @@ impl IncomingTrunk {
         let IncomingTrunk { socket, source } = *self;
         let Ok(stream) = socket.attach() else { return };
         let trunk = Rc::new(RefCell::new(Trunk::new(Side::Node)));
+        let silence = Cell::new(Duration::ZERO);
         let serve_links = || {
+            silence.set(Duration::ZERO);
             let opened = trunk.borrow_mut().take_opened();
             for (id, login) in opened {
                 source.serve_link(&trunk, id, &login, &context);
             }
         };
-        drive(stream, &trunk, &context, serve_links).await;
+        tokio::select! {
+            biased;
+            () = drive(stream, &trunk, &context, serve_links) => {}
+            () = until_stalled(&trunk, &silence, &context) => trunk.borrow_mut().lose(),
+        }
+    }
+}
+
+/// Waits until a trunk with links has missed its gateway's heartbeats. A blocked link would
+/// otherwise pop an element that no client gets. Only intervals that this worker has seen count, so
+/// its own long command is no silence.
+async fn until_stalled(trunk: &Shared, silence: &Cell<Duration>, context: &WorkerContext) {
+    while silence.get() < stall_max(context.worker.borrow_mut().settings()) {
+        tokio::time::sleep(WATCH_EVERY).await;
+        let is_idle = trunk.borrow().is_idle();
+        silence.update(|time| if is_idle { Duration::ZERO } else { time + WATCH_EVERY });
     }
 }
 

@@ -73,6 +73,12 @@ pub(super) fn silence_max(settings: &Settings) -> Duration {
     settings.cluster_node_timeout.to_duration().saturating_mul(2).max(SILENCE_MIN)
 }
 
+/// The time after which a silent trunk is given up, although TCP still gets acknowledgements, as it
+/// does from a proxy that hangs. It is generous, because a long command looks the same.
+fn stall_max(settings: &Settings) -> Duration {
+    silence_max(settings).max(settings.gateway_timeout.to_duration())
+}
+
 /// Moves a trunk's bytes until it is finished or lost. Calls `after_input` after each read.
 async fn drive(
     mut stream: Stream,

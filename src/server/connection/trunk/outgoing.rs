@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-use super::{Shared, TrunkLink, drive, silence_max};
+use super::{Shared, TrunkLink, drive, stall_max};
 use crate::base::NodeId;
 use crate::cluster::view::ViewNode;
 use crate::config::Settings;
@@ -28,7 +28,7 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
 /// A trunk that has been silent for this many ticks must answer a probe before it takes a link.
 /// Requests that have not been sent can be retried, but those sent to a hung node cannot.
 const SILENT_TICKS_MAX: u32 = 2;
-/// A trunk with links is probed after this many silent ticks.
+/// A trunk with links is probed at this interval, so that both ends notice a silent failure.
 const HEARTBEAT_TICKS: u32 = 10;
 /// If a probe is unanswered for this many ticks, the next link gets a new trunk.
 const PROBE_TICKS_MAX: u32 = 50;
@@ -55,6 +55,7 @@ struct Outgoing {
     trunk: Shared,
     silent_ticks: Cell<u32>,
     probe_ticks: Cell<u32>,
+    ticks: Cell<u32>,
 }
 
 impl Outgoing {
@@ -66,11 +67,8 @@ impl Outgoing {
             && self.settings.has_secrets_of(settings)
     }
 
-    /// Whether the trunk must be given up, although TCP still gets acknowledgements, as it does
-    /// from a proxy that hangs. The limit is generous, because a long command looks the same.
     fn has_stalled(&self, settings: &Settings) -> bool {
-        let limit = silence_max(settings).max(settings.gateway_timeout.to_duration());
-        TICK * self.probe_ticks.get() > limit
+        TICK * self.probe_ticks.get() > stall_max(settings)
     }
 }
 
@@ -171,7 +169,8 @@ impl Trunks {
                 trunk.lose();
                 continue;
             };
-            if outgoing.silent_ticks.get() >= HEARTBEAT_TICKS && !trunk.is_idle() {
+            outgoing.ticks.update(|ticks| (ticks + 1) % HEARTBEAT_TICKS);
+            if outgoing.ticks.get() == 0 && !trunk.is_idle() {
                 trunk.probe();
             }
             if outgoing.probe_ticks.get() == PROBE_TICKS_MAX {
@@ -220,6 +219,7 @@ async fn carry(context: &WorkerContext, node: ViewNode, settings: Arc<Settings>,
         trunk: Rc::new(RefCell::new(Trunk::new(Side::Gateway))),
         silent_ticks: Cell::new(0),
         probe_ticks: Cell::new(0),
+        ticks: Cell::new(0),
     });
     trunks.open.borrow_mut().push(Rc::clone(&outgoing));
     let on_input = || {
