@@ -47,7 +47,8 @@ def latencies(client: Client, requests: list[bytes]) -> list[float]:
     return sorted(found)
 
 
-def measure_server(server: Server, scenario: str, keys: int) -> float:
+def measure_server(server: Server, scenario: str, keys: int) -> list[float]:
+    """The sorted latencies of a scenario, in milliseconds."""
     writes, rng = RATE * SECONDS // 2, random.Random(1)
     keys = writes if scenario == "table growth" else keys
     requests = []
@@ -70,12 +71,13 @@ def measure_server(server: Server, scenario: str, keys: int) -> float:
         found, info = latencies(client, requests), client.info()
     if info[SCENARIOS[scenario]] == info["rdb_bgsave_in_progress"] == "0":
         raise BenchError(f"{server.name}: {SCENARIOS[scenario]} is 0 after the scenario {scenario}")
-    return probe.p999(found)
+    return found
 
 
 def measure(run: Run) -> Any:
     keys, cores = run.scaled(KEYS, 10_000), os.sched_getaffinity(0)
     rows: dict[str, Rounds] = {}
+    p99_rows: dict[str, Rounds] = {}
     os.sched_setaffinity(0, {int(LOAD_CORE)})
     try:
         for number in range(run.rounds):
@@ -83,10 +85,12 @@ def measure(run: Run) -> Any:
             for scenario in filter(run.selects, SCENARIOS):
                 for name in rotated(list(run.templates), number):
                     with run.server(name, "--maxmemory-policy allkeys-lru", SERVER_CORE) as server:
-                        tables.record(rows, name, {scenario: measure_server(server, scenario, keys)})
+                        found = measure_server(server, scenario, keys)
+                    tables.record(rows, name, {scenario: probe.p999(found)})
+                    tables.record(p99_rows, name, {scenario: found[len(found) * 99 // 100]})
     finally:
         os.sched_setaffinity(0, cores)
-    return {"keys": keys, "rows": rows}
+    return {"keys": keys, "rows": rows, "p99": p99_rows}
 
 
 def render(data: Any) -> list[str]:
@@ -94,6 +98,7 @@ def render(data: Any) -> list[str]:
         "![p99.9 in each scenario](benchmarks-tail.svg)",
         "",
         *tables.comparison("p99.9, ms", data["rows"]),
+        *(["", *tables.comparison("p99, ms", data["p99"])] if "p99" in data else []),
         *tables.paragraph(f"""
             A new server on one core has {data["keys"]:,} values of {VALUE_BYTES} bytes. One
             connection sends {RATE:,} requests a second for {SECONDS} seconds, half GET and half

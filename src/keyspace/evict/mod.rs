@@ -27,6 +27,9 @@ const TRIES_MAX: usize = 16;
 /// One sample chooses a victim for every this many keys in the dataset, ahead of need, because
 /// cache misses overlap only in a large sample. Choosing more would overlook too many newer keys.
 const KEYS_PER_VICTIM: usize = 512;
+/// The most keys that one sample reads ahead of need. The request that triggers the sample waits
+/// for it, about 20 microseconds for this many.
+const SAMPLED_AHEAD_MAX: usize = 96;
 /// The adaptive policies multiply the sample size by this, because their scores vary more.
 const ADAPTIVE_SAMPLES: usize = 3;
 /// The cap on the adaptive policies' sample size per victim, the same as for the other policies.
@@ -151,7 +154,8 @@ impl Evictor {
             Order::LowestDensity => SAMPLES_MAX.min(search.criteria.samples * ADAPTIVE_SAMPLES),
             _ => search.criteria.samples,
         };
-        let count = count.max(VICTIMS_MAX.min(sampler.keys() / KEYS_PER_VICTIM));
+        let ahead = (sampler.keys() / KEYS_PER_VICTIM).min(SAMPLED_AHEAD_MAX / keys.max(1));
+        let count = count.max(ahead.min(VICTIMS_MAX));
         pool.open(count);
         sampler.sample(draw, (count, keys), &mut |place, entry| {
             let score = search.score(entry);

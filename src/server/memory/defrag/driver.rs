@@ -4,11 +4,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use super::policy::{Action, Policy, Sample};
-use super::probe::{self, ResidentSize};
+use super::probe;
 use crate::base::Millis;
 use crate::config::Settings;
 use crate::keyspace::DefragPass;
 use crate::server::memory::resources;
+use crate::server::memory::resources::ResidentSize;
 use crate::state::Server;
 use crate::state::conditions::Condition;
 use crate::types::{Defrag, blocks};
@@ -72,8 +73,15 @@ impl Driver {
         Driver { policy, running: None, sample, sample_expires: now, started: now }
     }
 
-    /// Performs the policy's next action. `lane` is the caller's shard of the keyspace lock.
-    pub(super) fn turn(&mut self, server: &Server, lane: usize, resident: &ResidentSize) -> Turn {
+    /// Performs the policy's next action. `lane` is the caller's shard of the keyspace lock. A step
+    /// does at most `units_max` units of work.
+    pub(super) fn turn(
+        &mut self,
+        server: &Server,
+        lane: usize,
+        resident: &ResidentSize,
+        units_max: u64,
+    ) -> Turn {
         let instant = Instant::now();
         if instant >= self.sample_expires {
             self.sample = Sample { resident: resident.read(), ..probe::sample_allocators() };
@@ -102,7 +110,7 @@ impl Driver {
             }
             Action::Continue { effort } => {
                 server.defrag.running.store(effort.into(), Relaxed);
-                let took = self.step(server, lane, step_units(&settings), now);
+                let took = self.step(server, lane, step_units(&settings).min(units_max), now);
                 took.map_or(Turn::Blocked, |took| Turn::Stepped { took, effort })
             }
             Action::CancelPass => {

@@ -8,6 +8,7 @@
 //! writer that uses it up reads the resident size, and wakes the thread or helps.
 
 mod driver;
+mod pace;
 mod policy;
 mod probe;
 
@@ -15,14 +16,14 @@ use std::io;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle, Thread};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use driver::{Driver, Turn};
+use pace::{Pace, Pause};
 use parking_lot::{Mutex, MutexGuard};
 use policy::Watermarks;
-use probe::ResidentSize;
 
-use super::resources::ThreadCache;
+use super::resources::{ResidentSize, ThreadCache};
 use crate::state::defrag::DefragHelper;
 use crate::state::{Lane, Server};
 use crate::types::blocks;
@@ -31,8 +32,9 @@ use crate::types::blocks;
 const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval between attempts while a pass waits for a slot reservation to end.
 const BLOCKED_INTERVAL: Duration = Duration::from_millis(1);
-/// The longest pause between two cycles. A cycle may seem long because it waited for a slot's lock.
-const PAUSE_MAX: Duration = Duration::from_millis(300);
+/// The most work of one step of the thread, about 20 microseconds. A worker on the same core waits
+/// that long.
+const THREAD_STEP_UNITS: u64 = 200;
 /// The most that all workers together allocate before they charge it to the allowance.
 const UNCHARGED_MAX: u64 = 1 << 20;
 /// The most that one writer allocates before it charges the allowance: one slab.
@@ -98,10 +100,12 @@ impl DefragThread {
 
 impl Shared {
     fn run(&self, server: &Server) {
-        let (mut thread_cache, mut worked) = (ThreadCache::default(), Duration::ZERO);
+        let mut thread_cache = ThreadCache::default();
+        let mut pace = Pace::default();
         while !self.is_stopped.load(Ordering::Acquire) {
             let mut driver = self.driver.lock();
-            let turn = driver.turn(server, server.lane(Lane::Defrag), &self.resident);
+            let turn =
+                driver.turn(server, server.lane(Lane::Defrag), &self.resident, THREAD_STEP_UNITS);
             MutexGuard::unlock_fair(driver);
             match turn {
                 Turn::Idle => {
@@ -111,11 +115,15 @@ impl Shared {
                 Turn::Blocked => thread::sleep(BLOCKED_INTERVAL),
                 Turn::Purged | Turn::Started => {}
                 Turn::Stepped { took, effort } => {
-                    worked += took;
                     let cycle = server.settings.load().active_defrag_cycle_us;
-                    if worked >= Duration::from_micros(cycle.into()) {
-                        let pause = std::mem::take(&mut worked) * (100 - effort) / effort;
-                        thread::sleep(pause.min(PAUSE_MAX));
+                    match pace.after_step(took, effort, Duration::from_micros(cycle.into())) {
+                        Pause::None => {}
+                        Pause::Yield => {
+                            let started = Instant::now();
+                            thread::yield_now();
+                            pace.note_yielded(started.elapsed());
+                        }
+                        Pause::Sleep(time) => thread::sleep(time),
                     }
                 }
             }
@@ -143,7 +151,7 @@ impl Shared {
         blocks::flush_thread_cache();
         for _ in 0..debt.div_ceil(driver::step_units(&settings)) {
             let Some(mut driver) = self.driver.try_lock_for(TURN_TIMEOUT) else { break };
-            match driver.turn(server, lane, &self.resident) {
+            match driver.turn(server, lane, &self.resident, u64::MAX) {
                 Turn::Idle | Turn::Blocked => return ALLOWANCE_MIN,
                 Turn::Purged if self.resident.read().saturating_sub(exempt) <= marks.high => break,
                 _ => {}

@@ -41,7 +41,7 @@ impl Watermarks {
             0 => u64::MAX,
             _ => maxmemory.saturating_add(maxmemory / 100 * percent + fixed * MIB),
         };
-        Watermarks { low: at(5, 10), high: at(9, 13), bound: at(15, 19) }
+        Watermarks { low: at(5, 13), high: at(9, 13), bound: at(15, 19) }
     }
 
     /// The units of work that a writer owes for `allocated` bytes. A pass frees most slabs only as

@@ -1,32 +1,11 @@
 //! The measurements that defragmentation needs, from jemalloc, the slab allocator and `/proc`.
 
 use std::cell::Cell;
-use std::fs::File;
-use std::os::unix::fs::FileExt;
 
 use tikv_jemalloc_ctl::{epoch, stats, thread};
 
 use super::policy::Sample;
-use crate::server::process::page_bytes;
 use crate::types::blocks;
-
-/// A reader of the resident set size. It keeps its file open, so a reading takes a microsecond.
-#[derive(Debug)]
-pub(super) struct ResidentSize(Option<File>);
-
-impl ResidentSize {
-    pub(super) fn open() -> ResidentSize {
-        ResidentSize(File::open("/proc/self/statm").ok())
-    }
-
-    /// The resident bytes, or zero if they are unknown.
-    pub(super) fn read(&self) -> u64 {
-        let mut buffer = [0; 128];
-        let len = self.0.as_ref().and_then(|file| file.read_at(&mut buffer, 0).ok()).unwrap_or(0);
-        let pages = str::from_utf8(&buffer[..len]).ok().and_then(|text| text.split(' ').nth(1));
-        pages.and_then(|pages| pages.parse::<u64>().ok()).unwrap_or(0) * page_bytes()
-    }
-}
 
 /// Samples the allocators, in about 20 microseconds. Leaves [`Sample::resident`] at zero.
 pub(super) fn sample_allocators() -> Sample {
