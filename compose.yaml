@@ -1,7 +1,7 @@
 # A cluster of three primaries with one replica each. See docs/operating/install.md.
 #
 #   docker compose up --build --detach
-#   docker compose wait create
+#   docker compose run --rm --no-deps create
 #   redis-cli -p 37001 SET greeting hello
 #   redis-cli -c -p 7001 GET greeting
 #

@@ -44,7 +44,7 @@ mod topology;
 
 pub use admin::{Admin, AdminContext, AdminError, LocalKeys};
 pub use failover::handover;
-pub use io::{Action, ExpectedPrimary, Input};
+pub use io::{Action, ExpectedPrimary, Input, OldData};
 pub use machine::Machine;
 pub use migration::key_transfers;
 pub use redirect::{ClientRouting, KeyPresence, RoutingFlags};

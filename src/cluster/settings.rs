@@ -52,6 +52,9 @@ pub struct Settings {
     pub replicas_to_ack: u32,
     pub single_shard: bool,
     pub shard_failover: bool,
+    pub has_autopilot: bool,
+    /// `autopilot-give-up-lost`: another shard may have taken this shard's slots, without its keys.
+    pub gives_up_lost: bool,
 
     /// How long the peer of an atomic slot migration may be silent.
     pub job_timeout: Millis,
@@ -96,6 +99,8 @@ impl Default for Settings {
             replicas_to_ack: 0,
             single_shard: false,
             shard_failover: false,
+            has_autopilot: false,
+            gives_up_lost: false,
             job_timeout: Millis::from_secs(60),
             job_pause_max: Millis::from_secs(10),
             jobs_remembered: 1000,

@@ -51,6 +51,9 @@ fn take_step(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     match step {
         Step::Meet { .. } => {}
         _ if is_loading(cx) => return Err(CmdError::Loading),
+        _ if step.may_lose_data() && !cx.settings.gives_up_lost() => {
+            return Err(CmdError::text("ERR This node does not have autopilot-give-up-lost"));
+        }
         Step::Migrate { slots, room, .. } => {
             cluster::may_move_slots(cx)?;
             let all = cx.db.all_slots(args.plan())?;
@@ -139,6 +142,16 @@ pub fn may_be_revoked(server: &Server, client: &Client) -> bool {
         && client.user.as_ref().is_some_and(|it| *it.name != *replication_user(&server.settings()))
 }
 
+/// Why the node refuses writes because of its disk, as text that follows its name.
+#[must_use]
+pub fn write_problem(conditions: Condition) -> Option<&'static str> {
+    if conditions.contains(Condition::AOF_FAILS) {
+        Some("cannot write its append-only file")
+    } else {
+        conditions.contains(Condition::SAVE_FAILED).then_some("cannot save its snapshot")
+    }
+}
+
 fn is_loading(cx: &Ctx<'_>) -> bool {
     cx.conditions.intersects(Condition::LOADING | Condition::ASYNC_LOADING)
 }
@@ -157,6 +170,9 @@ fn post(cx: &mut Ctx<'_>, command: Option<(Token, Admin)>) -> CmdResult<Reply> {
         shape: crate::state::autopilot::shape(settings),
         is_paused: settings.autopilot_paused,
         is_founding: server.autopilot.is_founding.load(Ordering::SeqCst),
+        gives_up_lost: settings.gives_up_lost(),
+        uptime: Some(cx.now.since(server.identity.started).0),
+        write_problem: write_problem(cx.conditions).map(str::to_owned),
         verdict: server.autopilot.verdict(settings).unwrap_or_default(),
         is_loading: is_loading(cx),
         has_keys: !cluster::local_key_stats(cx, 0).is_empty,

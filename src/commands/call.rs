@@ -55,7 +55,11 @@ impl Ctx<'_> {
         let mark = self.out.mark();
         let before = self.effects.changes;
         let mut args = Args::new(request, keys, command);
-        let result = (command.run)(self, &mut args);
+        let imports = self.client.flags.contains(ClientFlags::IMPORTS);
+        let result = match imports && self.skips_import(command, request, keys) {
+            true => Ok(Reply::Nil),
+            false => (command.run)(self, &mut args),
+        };
         if !self.db.side_effects.is_empty() {
             self.report_side_effects();
         }

@@ -8,6 +8,7 @@ use crate::acl::Users;
 use crate::base::{Millis, Rng};
 use crate::cluster::ClusterView;
 use crate::config::Settings;
+use crate::config::table::MaxmemoryPolicy;
 use crate::keyspace::{BatchLock, LockedSlots, Precedence, Reservation, Reservations};
 use crate::replication::{Journal, WritePosition};
 use crate::resp::{Encoder, Mark, OwnedRequest, Value};
@@ -265,6 +266,18 @@ impl Ctx<'_> {
         } else {
             0
         })
+    }
+
+    /// Checks that a string of this length can be stored without evicting every key in vain.
+    ///
+    /// # Errors
+    /// OOM.
+    #[inline]
+    pub fn check_fits(&self, len: usize) -> Result<(), CmdError> {
+        let is_refused = self.server.can_never_fit(len, self.settings.maxmemory)
+            && self.settings.maxmemory_policy != MaxmemoryPolicy::NoEviction
+            && !self.client.carries_dataset();
+        if is_refused { Err(CmdError::OutOfMemory) } else { Ok(()) }
     }
 
     /// Posts a request to the control plane. The connection waits for the deferred reply.

@@ -310,3 +310,21 @@ impl DenialLog<'_> {
         self.server.acl.log.add(entry, self.server.settings.load().acllog_max_len as usize);
     }
 }
+
+/// Whether the user may run a command without keys, such as `info` or `slowlog|get`. The name is
+/// the declared one, whatever `rename-command` says.
+#[must_use]
+pub fn may_run(user: &User, name: &str) -> bool {
+    let command = Table::get().all().iter().find(|command| command.spec.name == name);
+    command.is_some_and(|command| {
+        let required = RequiredPermissions {
+            command: Some(command.index),
+            first_arg: None,
+            keys: &[],
+            channels: &[],
+            are_patterns: false,
+            databases: DatabaseAccess::default(),
+        };
+        user.check(&required).is_ok()
+    })
+}

@@ -1,4 +1,5 @@
-//! Flow control in a session: writers wait for their turn while a replica lags too far behind.
+//! Flow control in a session: writers wait for their turn while a replica lags too far behind,
+//! or the memory budget is tight.
 
 use super::session::Session;
 use super::worker::Worker;
@@ -84,6 +85,7 @@ mod tests {
     use crate::engine::testing::Local;
     use crate::replication::Logging;
     use crate::replication::flow_control::Permit;
+    use crate::state::replication::writer_queue::Credit;
 
     /// A primary whose log has reached the limit of replica 1.
     fn at_limit() -> Local {
@@ -146,6 +148,25 @@ mod tests {
             allow(&local, 1, 0, 0);
         });
         assert_eq!(writer.collect().len(), 1);
+    }
+
+    #[test]
+    fn memory_budget_paces_writers_without_a_log() {
+        let mut local = Local::default();
+        let server = std::sync::Arc::clone(&local.server);
+        let pace = |earned: Option<u64>| {
+            let credit = earned.map(|earned| Credit { earned, burst: 100 });
+            server.replication.writers.pace(&server.log, credit, Millis(1));
+        };
+        pace(Some(1));
+        local.check("SET k 0123456789 => +OK\nGET k => \"0123456789\"");
+        assert!(local.feed(b"SET k v\r\n").is_empty());
+        pace(Some(10));
+        assert!(local.collect().is_empty(), "the first write is not paid for");
+        pace(Some(30));
+        assert_eq!(local.collect().len(), 1);
+        pace(None);
+        assert!(!server.log.is_at_limit());
     }
 
     #[test]

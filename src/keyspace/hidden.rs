@@ -2,8 +2,12 @@
 //!
 //! Only a cluster node hides slots, and it has one database.
 
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+
+use parking_lot::Mutex;
 
 use super::occupancy::Occupancy;
 use super::slot_store::SlotStore;
@@ -11,12 +15,15 @@ use crate::base::{Slot, SlotSet};
 
 /// The set of hidden slots, with key counts that can be read without the slots' locks.
 #[derive(Default)]
-pub(super) struct HiddenSlots {
+pub struct HiddenSlots {
     slots: Occupancy,
     is_any: AtomicBool,
     /// For each slot, the last recorded [`SlotStore::counts`]. Allocated when the first slot is
     /// hidden.
     counts: OnceLock<Box<[[AtomicU32; 3]]>>,
+    /// The hashes of the keys that were evicted from hidden slots. The import's later changes to
+    /// such a key must not be applied, because they would build on a missing value.
+    evicted: Mutex<BTreeSet<(Slot, u64)>>,
 }
 
 impl HiddenSlots {
@@ -25,12 +32,37 @@ impl HiddenSlots {
         if slots.is_empty() && !self.is_any.load(Ordering::Relaxed) {
             return;
         }
+        let has_shown_any = self.iter().any(|slot| !slots.contains(slot));
         let counts = self.counts.get_or_init(|| Slot::all().map(|_| Default::default()).collect());
         for slot in Slot::all().filter(|slot| slots.contains(*slot) != self.slots.contains(*slot)) {
             counts[slot.index()].iter().for_each(|count| count.store(0, Ordering::Relaxed));
             self.slots.set(slot, slots.contains(slot));
         }
         self.is_any.store(!slots.is_empty(), Ordering::Release);
+        let mut evicted = self.evicted.lock();
+        if slots.is_empty() {
+            evicted.clear();
+        } else if has_shown_any {
+            evicted.retain(|(slot, _)| slots.contains(*slot));
+        }
+    }
+
+    /// Records whether a key is missing because it was evicted, if its slot is hidden. The caller
+    /// holds the slot's lock.
+    #[inline]
+    pub fn set_evicted(&self, slot: Slot, hash: u64, is_evicted: bool) {
+        if self.contains(slot) {
+            let mut evicted = self.evicted.lock();
+            match is_evicted {
+                true => evicted.insert((slot, hash)),
+                false => evicted.remove(&(slot, hash)),
+            };
+        }
+    }
+
+    /// Whether a key with a hash in this range was evicted from a hidden slot.
+    pub fn was_evicted(&self, slot: Slot, hashes: RangeInclusive<u64>) -> bool {
+        self.evicted.lock().range((slot, *hashes.start())..=(slot, *hashes.end())).next().is_some()
     }
 
     #[inline]

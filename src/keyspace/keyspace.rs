@@ -16,6 +16,7 @@ use arc_swap::{ArcSwapOption, Guard};
 use super::access::Expiry;
 use super::accounting::MemoryAccounting;
 use super::adaptive::AdaptivePolicy;
+use super::adaptive::hottest::Hottest;
 use super::database::Database;
 use super::hidden::HiddenSlots;
 use super::lock::KeyspaceLock;
@@ -59,6 +60,7 @@ pub struct Keyspace {
     /// The S3-FIFO queues. They exist only in mode [`LruMode::Uses`] with a memory limit.
     queues: ArcSwapOption<Queues>,
     adaptive: AdaptivePolicy,
+    pub(super) hottest: Hottest,
     /// The slots whose keys clients must not see yet.
     hidden: HiddenSlots,
     pub(super) snapshots: Snapshots,
@@ -91,6 +93,7 @@ impl Keyspace {
             accounting: MemoryAccounting::default(),
             queues: ArcSwapOption::empty(),
             adaptive: AdaptivePolicy::default(),
+            hottest: Hottest::default(),
             hidden: HiddenSlots::default(),
             snapshots: Snapshots::default(),
             pins: CellPins::default(),
@@ -312,10 +315,16 @@ impl Keyspace {
         self.database_numbers().skip(1).any(|db| self.has_keys(db))
     }
 
-    /// Hides exactly these slots from scans, counts, active expiry and eviction. Lookups are not
-    /// affected; the routing layer must refuse them.
+    /// Hides exactly these slots from scans, counts, active expiry and volatile eviction.
+    /// Lookups are not affected; the routing layer must refuse them.
     pub fn hide(&self, slots: &SlotSet) {
         self.hidden.replace(slots);
+    }
+
+    #[inline]
+    #[must_use]
+    pub fn hidden_slots(&self) -> &HiddenSlots {
+        &self.hidden
     }
 
     /// Whether a slot is hidden.

@@ -6,7 +6,7 @@
 //! expires before `next_expiry`.
 
 use super::entry::{Entry, EntryMut, EntryRef};
-use super::table::{STEP_BUCKETS, Spot, Table, Take};
+use super::table::{Spot, Table};
 use crate::base::{KeyHasher, Millis};
 
 /// The progress of active expiry within one slot.
@@ -342,38 +342,6 @@ impl SlotStore {
 
     pub(super) fn set_captured(&mut self, epoch: u16) {
         self.tally.set_epoch(epoch);
-    }
-
-    /// Captures, for a snapshot, the entries that a change of a key with this hash may touch.
-    pub(super) fn capture_change(&mut self, hash: u64, epoch: u16, take: &mut Take<'_>) {
-        if self.table.capture_change(hash, epoch, take) {
-            self.tally.set_epoch(epoch);
-        }
-    }
-
-    /// Captures, for a snapshot, the entries that `count` resize steps may touch.
-    pub(super) fn capture_steps(&mut self, count: usize, epoch: u16, take: &mut Take<'_>) {
-        // `shrink_if_sparse` performs another `STEP_BUCKETS` steps.
-        if self.table.capture_steps(count + STEP_BUCKETS, epoch, take) {
-            self.tally.set_epoch(epoch);
-        }
-    }
-
-    /// Captures the bucket that contains `position`, for a snapshot. Returns the start of the next
-    /// bucket.
-    pub(super) fn capture_at(
-        &mut self,
-        position: u64,
-        epoch: u16,
-        take: &mut Take<'_>,
-    ) -> Option<u64> {
-        self.table.capture_at(position, epoch, take)
-    }
-
-    /// Clears all snapshot epochs.
-    pub(super) fn clear_epochs(&mut self) {
-        self.table.clear_epochs();
-        self.tally.set_epoch(0);
     }
 
     /// Deletes the expired keys in the pass's current bucket. Returns whether the pass has reached

@@ -243,12 +243,8 @@ impl BlockSweep {
         step: &mut Step<'_, impl FnMut(Place, Removed<'_>)>,
     ) -> bool {
         let (keyspace, now, place) = (step.keyspace, step.now, self.place);
-        let resize = |store: &mut SlotStore| {
-            keyspace.before_steps(place, store, STEP_BUCKETS);
-            store.step(STEP_BUCKETS, keyspace.hasher());
-        };
         if store.table().has_steps_left() {
-            resize(store);
+            store.step(STEP_BUCKETS, keyspace.hasher());
         }
         if self.walk.is_new() && self.due.is_empty() && !store.next_expiry().is_over(now) {
             return true;
@@ -266,7 +262,7 @@ impl BlockSweep {
                 }
             } else {
                 swept.visited += 1;
-                keyspace.before_sweep(place, store, self.walk.position());
+                keyspace.before_sweep(place, store, self.walk.position(), now);
                 let taken = |entry: Entry| {
                     report(Removed::Key(entry.view().key()));
                     swept.removed += 1;
@@ -275,7 +271,7 @@ impl BlockSweep {
                 self.walk_ended = store.sweep_bucket(&mut self.walk, now, taken, &mut self.due);
             }
             if self.walk_ended && self.due.is_empty() {
-                resize(store);
+                store.step(STEP_BUCKETS, keyspace.hasher());
                 return true;
             }
         }

@@ -25,6 +25,7 @@ use super::control::{ControlError, ControlLoop, Signals, certificates, shared_co
 use super::files::file_writer::FileWriter;
 use super::files::{dir, leftovers};
 use super::membership::{HardStateError, HardStateFile, StandaloneMember};
+use super::memory::budget::BudgetThread;
 use super::memory::cgroup::MemoryLimit;
 use super::memory::defrag::DefragThread;
 use super::memory::thread_caches;
@@ -47,7 +48,6 @@ use crate::config::Settings;
 use crate::engine::unix_millis;
 use crate::keyspace::Keyspace;
 use crate::state::conditions::Condition;
-use crate::state::shared_config::Overlay;
 use crate::state::{Control, Identity, Lane, Server, Stats};
 
 /// Why a node could not start, or exited with an error.
@@ -153,7 +153,7 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
         hard_state.map(|file| StandaloneMember::new(&server, replication.replicator(), file));
     let (workers, threads) = start_workers(&server, replication.replicator())?;
     let aof = AppendOnly::start(&server, loads_aof).map_err(StartError::Thread)?;
-    let (background, defrag) = start_maintenance(&server).map_err(StartError::Thread)?;
+    let (background, defrag, budget) = start_maintenance(&server).map_err(StartError::Thread)?;
     let run_control = prepare_control()?;
     let listeners = Listeners::start(Arc::clone(&server), Arc::clone(&workers), listeners);
     log_listening(&server, workers.len(), &where_to);
@@ -180,6 +180,7 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     stop_workers(&workers, threads);
     background.stop();
     defrag.stop();
+    budget.stop();
     let flushed = aof.stop();
     clean_up(&server.settings.load());
     result.and(flushed.map_err(StartError::from))
@@ -189,7 +190,7 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
 fn prepare_process(
     settings: &mut Settings,
     is_sentinel: bool,
-) -> Result<(Arc<Store>, Overlay), StartError> {
+) -> Result<(Arc<Store>, shared_config::Opened), StartError> {
     settings.apply_autopilot();
     unsupported::check(settings, None)?;
     install_commands(is_sentinel, settings)?;
@@ -263,7 +264,7 @@ fn set_initial_role(server: &Server) -> bool {
 /// link opens after loading.
 fn replicate_at_start(server: &Server) -> bool {
     let Some((host, port)) = primary_at_start(server) else { return false };
-    replication::replicate_from(server, host, port);
+    replication::replicate_from(server, host, port, false);
     true
 }
 
@@ -331,8 +332,11 @@ fn os_name() -> String {
     format!("{kind} {release} {}", std::env::consts::ARCH)
 }
 
-fn start_maintenance(server: &Arc<Server>) -> io::Result<(BackgroundThread, DefragThread)> {
-    Ok((BackgroundThread::start(Arc::clone(server))?, DefragThread::start(server)?))
+fn start_maintenance(
+    server: &Arc<Server>,
+) -> io::Result<(BackgroundThread, DefragThread, BudgetThread)> {
+    let background = BackgroundThread::start(Arc::clone(server))?;
+    Ok((background, DefragThread::start(server)?, BudgetThread::start(server)?))
 }
 
 fn stop_workers(workers: &[WorkerHandle], threads: Vec<JoinHandle<()>>) {

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use crate::base::Slot;
 use crate::cluster::ClusterView;
+use crate::commands::autopilot::write_problem;
 use crate::state::Server;
 use crate::state::conditions::Condition;
 
@@ -23,11 +24,24 @@ pub(super) fn obstacle(server: &Server) -> Option<&'static str> {
     let is_unconfirmed = server.conditions.load().contains(Condition::USERS_UNCONFIRMED);
     let is_cut_off = server.stats.gateway.is_cut_off.load(Ordering::Relaxed);
     data_obstacle(server)
+        .or_else(|| autopilot_obstacle(server))
         .or(is_unconfirmed.then_some("waiting for the shared configuration"))
         .or(is_cut_off.then_some("the gateway cannot reach a primary that other nodes reach"))
 }
 
-/// Like [`obstacle`], but ignores the shared configuration's users and the gateway.
+/// Under the autopilot, a ready node lets a rolling update stop the next one. So it must hold its
+/// shard's data, and a primary must be able to keep it.
+fn autopilot_obstacle(server: &Server) -> Option<&'static str> {
+    let view = server.cluster.as_ref().filter(|_| server.settings.load().has_autopilot())?.load();
+    let primary = view.my_primary.unwrap_or(view.me);
+    if !Slot::all().any(|slot| view.owner(slot) == Some(primary)) {
+        let is_spare = server.autopilot.is_spare.load(Ordering::Relaxed);
+        return (!is_spare).then_some("waiting for the data of a shard");
+    }
+    write_problem(server.conditions.load()).filter(|_| primary == view.me)
+}
+
+/// Like [`obstacle`], but ignores the autopilot and the gateway.
 pub(super) fn data_obstacle(server: &Server) -> Option<&'static str> {
     if server.shutdown_at.load(Ordering::Relaxed) > 0 {
         return Some(SHUTTING_DOWN);
@@ -41,10 +55,12 @@ pub(super) fn data_obstacle(server: &Server) -> Option<&'static str> {
     if view.is_some_and(|view| has_unowned(&view.load())) {
         return Some("some slots have no owner");
     }
-    if !server.replication.is_replica() {
+    // The cluster view shows a new replica before the replication thread has changed the role.
+    let has_primary = server.cluster.as_ref().is_some_and(|view| view.load().my_primary.is_some());
+    if !server.replication.is_replica() && !has_primary {
         return lacks_write_quorum(server).then_some(NO_WRITE_QUORUM);
     }
-    let is_linked = server.replication.lock().is_linked();
+    let is_linked = server.replication.is_replica() && server.replication.lock().is_linked();
     if !is_linked {
         return Some("not in sync with the primary");
     }

@@ -1,6 +1,6 @@
 //! The state that the autopilot's thread publishes.
 
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -13,6 +13,12 @@ use crate::config::Settings;
 pub struct Autopilot {
     pub is_started: AtomicBool,
     pub is_founding: AtomicBool,
+    /// In the latest round, this node had no shard's data, and no shard had a place for it.
+    pub is_spare: AtomicBool,
+    /// The number of lost shards whose keys this node's autopilot has given up.
+    pub shards_given_up: AtomicU64,
+    /// The number of replicas that it has promoted without an election.
+    pub takeovers: AtomicU64,
     /// The shared configuration in force. Only the control plane replaces it.
     pub overlay: ArcSwap<Overlay>,
     /// The latest verdict, and the shape for which it holds.

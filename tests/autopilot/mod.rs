@@ -3,6 +3,8 @@
 mod coordinator;
 mod fleet;
 mod formation;
+mod healing;
+mod pods;
 mod repair;
 mod scaling;
 mod shared;

@@ -153,3 +153,53 @@ fn settings_are_validated_shared_and_removed() {
     client.check(&format!("ACL SETUSER a ~{long} => +OK\nACL SETUSER b ~{long} => is full"));
     client.check(&format!("ACL DELUSER eve {long} => 1"));
 }
+
+#[test]
+fn change_that_could_not_be_undone_is_refused() {
+    let fleet = formed("");
+    let mut client = fleet.client();
+    client.check(
+        "CONFIG SET requirepass sesame => +OK
+         ACL SETUSER default nopass => protected mode",
+    );
+    assert!(client.call(&["CONFIG", "SET", "requirepass", ""]).is_error());
+    check_all(&fleet, "PING => NOAUTH");
+}
+
+#[test]
+fn deleted_users_take_bounded_space_and_stay_deleted_on_a_node_that_was_down() {
+    let mut fleet = formed("");
+    fleet.nodes[2].kill();
+    let mut client = fleet.client();
+    client.check("ACL DELUSER eve => 1");
+    for round in 0..20 {
+        let names: String =
+            (0..1000).map(|it| format!(" lease-{round}-{it}-0123456789abcdef")).collect();
+        client.check(&format!("ACL SETUSER lease-{round}-0-0123456789abcdef on >p => +OK"));
+        client.check(&format!("ACL DELUSER{names} => 1"));
+    }
+    client.check("ACL SETUSER ann on >p => +OK");
+    fleet.directives += " --user lease-3-7-0123456789abcdef on >p";
+    fleet.start([2]);
+    wait_until_serving(&fleet);
+    let script = "AUTH eve old => WRONGPASS\nAUTH lease-3-7-0123456789abcdef p => WRONGPASS\n\
+        AUTH bob old => +OK\nAUTH ann p => +OK";
+    check_each_alone(&mut fleet, script);
+}
+
+#[test]
+fn local_change_lasts_until_the_cluster_changes_the_same_entry() {
+    let fleet = formed("");
+    let mut client = fleet.client();
+    client.check("ACL SETUSER ann on >p => +OK\nCONFIG SET hz 30 => +OK");
+    check_all(&fleet, "ACL DELUSER ann => 1\nCONFIG SET hz 40 => +OK");
+    client.check("ACL SETUSER bob resetpass >new => +OK");
+    check_all(
+        &fleet,
+        "AUTH ann p => WRONGPASS\nCONFIG GET hz => 40
+         INFO autopilot => shared_local_changes:hz,ann
+         INFO autopilot => shared_user_overrides:bob",
+    );
+    client.check("CONFIG SET hz 30 => +OK\nACL UNSET bob nobody => 1");
+    check_all(&fleet, "CONFIG GET hz => 30\nAUTH ann p => WRONGPASS\nAUTH bob old => +OK");
+}

@@ -31,3 +31,20 @@ fn promoted_replica_evicts_large_keys_before_older_small_ones() {
     assert!(info_field(&mut client, "stats", "evicted_keys") > 1000);
     assert!(client.run("KEYS small:*").items().len() > 180);
 }
+
+#[test]
+fn hottest_key_has_the_highest_frequency_with_and_without_a_limit() {
+    for limit in ["0", "64mb"] {
+        let policy = ["--maxmemory-policy", "allkeys-adaptive", "--maxmemory", limit];
+        let server = TestServer::start(&policy);
+        let mut client = server.client();
+        (0..100).for_each(|key| client.check(&format!("SET {key} v => +OK")));
+        let reads = (0..20_000).map(|at| if at % 3 == 0 { 7 } else { at % 100 });
+        client
+            .send(reads.map(|key| format!("GET {key}\r\n")).collect::<String>().as_bytes())
+            .expect("sent");
+        (0..20_000).for_each(|_| client.check("=> v"));
+        let hottest = (0..100).max_by_key(|key| client.run(&format!("OBJECT FREQ {key}")).int());
+        assert_eq!(hottest, Some(7), "maxmemory {limit}");
+    }
+}

@@ -7,7 +7,7 @@ use support::{Client, Kind, TestServer, eventually};
 use crate::eviction::{MIB, info_field};
 
 /// Starts a server whose cgroup directory has one file.
-fn start(file: &str, text: &str, directives: &[&str]) -> TestServer {
+pub(super) fn start(file: &str, text: &str, directives: &[&str]) -> TestServer {
     let directives = [&["--cgroup-dir", "cgroup"], directives].concat();
     let mut server = TestServer::stopped(Kind::Redpoll, &directives);
     write_limit(&server, file, text);

@@ -2,9 +2,11 @@
 //! policy, and refusals are those of redis-server.
 
 mod adaptive;
+mod budget;
 mod containers;
 mod exempt;
 mod expiry;
+mod imports;
 mod many_workers;
 mod memory_release;
 mod small_databases;

@@ -81,7 +81,6 @@ const UNSAFE_FILES: &[&str] = &[
     "src/script/lua",
     "src/keyspace/cells",
     "src/keyspace/entry",
-    "src/keyspace/table",
     "src/types/blocks",
     "src/types/compact.rs",
     "src/types/packed",

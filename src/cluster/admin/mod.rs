@@ -16,7 +16,7 @@ use super::topology::report::Topic;
 pub use super::topology::set_slot::{
     Change, SetSlot, SetSlotPropagation, propagation, validate_set_slot,
 };
-use crate::base::Slot;
+use crate::base::{Slot, SlotSet};
 
 /// A subcommand with its arguments. Node IDs are unvalidated text.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +40,8 @@ pub enum Admin {
     Failover(Failover),
     /// FAILOVER GIVE-UP-DATA: a forced failover to this node, despite possible data loss.
     GiveUpData,
+    /// The autopilot's step by which an empty primary takes the slots of a lost shard.
+    TakeLostSlots(SlotSet),
     Reset {
         hard: bool,
     },

@@ -1,9 +1,9 @@
-//! Manual slot assignment: ADDSLOTS, DELSLOTS, FLUSHSLOTS, SETSLOT.
+//! Slot assignment by command: ADDSLOTS, DELSLOTS, FLUSHSLOTS, SETSLOT, and a lost shard's slots.
 
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 use super::AdminContext;
-use crate::base::{NodeId, Slot, SlotSet};
+use crate::base::{NodeId, ReplId, Slot, SlotSet};
 use crate::cluster::context::Context;
 use crate::cluster::error::AdminError;
 use crate::cluster::jobs::Jobs;
@@ -63,6 +63,31 @@ pub fn flush_slots(cx: &mut Context, log: &mut ByLog) -> Result<(), AdminError> 
     log.remove_slots(cx, &Slot::all().collect())?;
     cx.table.unassign_all(cx.my_id());
     slots_changed(cx, "flushed", &slots);
+    Ok(())
+}
+
+/// Takes the slots of a lost shard as a new shard, so that no returning member counts as a copy.
+/// The epoch also beats one that the lost primary took without announcing it.
+pub fn take_lost_slots(
+    cx: &mut Context,
+    slots: &SlotSet,
+    caller: AdminContext<'_>,
+) -> Result<(), AdminError> {
+    let me = cx.table.me();
+    let is_empty = me.is_primary() && me.slot_count == 0 && caller.keys.is_empty();
+    if !is_empty || !cx.is_guarantee_off() || slots.is_empty() {
+        return Err(AdminError::CannotTakeLostSlots);
+    }
+    warn!(slots = slots.len(), ranges = %ranges_for_log(slots),
+        "taking the slots of a lost shard, without its keys");
+    cx.defer_takeover();
+    cx.persisted.on_promoted(); // replication has the primary role already
+    cx.take_overriding_epoch();
+    let (me, shard) = (cx.my_id(), ReplId::random(&mut cx.rng));
+    cx.table.me_mut().shard = Some(shard);
+    cx.table.forget_open_slots();
+    slots.iter().for_each(|slot| cx.table.assign(slot, me));
+    cx.refresh_state();
     Ok(())
 }
 

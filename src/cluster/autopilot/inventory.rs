@@ -5,18 +5,25 @@ use std::collections::BTreeMap;
 
 use super::poll::Poll;
 use super::status::{Entry, Shape, Status};
-use crate::base::{NodeId, Slot};
+use crate::base::{Millis, NodeId, Slot};
 
 #[derive(Clone, Copy)]
 pub(super) struct Member<'a> {
     /// The node's entry in its own table if it is live, and otherwise in the polling node's table.
     pub entry: &'a Entry,
+    /// An entry with the node's hostname, if any table has one. Gossip carries no hostnames, so a
+    /// node that joined after this one had gone knows only its address.
+    pub named: &'a Entry,
     /// The node's status if the node is *live*: it has answered the poll, and the bus reaches it.
     pub live: Option<&'a Status>,
-    /// The node is dead, and has been for `autopilot-replace-after` or another node has its name.
+    /// How long the node has been *dead*: it is marked as failing, and does not answer the poll.
+    pub dead_for: Option<Millis>,
+    /// The node does not answer the poll, and another node answers under its name.
+    pub is_displaced: bool,
+    /// The node is dead, and is displaced or has been dead for `autopilot-replace-after`.
     pub is_lost: bool,
-    /// The cluster needs this node: sorted by name and ignoring lost nodes, it is among the first
-    /// [`Shape::nodes`]. The nodes after those are *surplus*.
+    /// The cluster needs this node: sorted by name and ignoring lost and displaced nodes, it is
+    /// among the first [`Shape::nodes`]. The nodes after those are *surplus*.
     pub is_kept: bool,
 }
 
@@ -32,7 +39,7 @@ pub(super) struct Shard<'a> {
 
 impl<'a> Shard<'a> {
     pub fn name(&self) -> String {
-        self.primary.entry.name()
+        self.primary.named.name()
     }
 
     pub fn kept(&self) -> impl Iterator<Item = &Member<'a>> {
@@ -45,6 +52,16 @@ impl<'a> Shard<'a> {
 
     pub fn kept_replicas(&self) -> impl Iterator<Item = &'a Status> {
         self.kept().filter(|it| it.entry.id != self.primary.entry.id).filter_map(|it| it.live)
+    }
+
+    /// Whether the shard has slots, but no live primary.
+    pub fn is_down(&self) -> bool {
+        self.slots > 0 && self.primary.live.is_none()
+    }
+
+    /// Whether `node` has taken the name of a member.
+    pub fn has_displaced_namesake(&self, node: &Entry) -> bool {
+        self.members.iter().any(|member| member.is_displaced && has_name_of(node, member.named))
     }
 
     /// A replica that refuses its primary's log.
@@ -86,24 +103,45 @@ pub(super) struct Inventory<'a> {
 }
 
 impl<'a> Inventory<'a> {
-    /// `is_overdue` tells whether a node has been dead for `autopilot-replace-after`.
-    pub fn new(me: &'a Status, poll: &'a Poll, is_overdue: impl Fn(NodeId) -> bool) -> Self {
+    /// `dead_for` tells how long a dead node has been dead.
+    pub fn new(
+        me: &'a Status,
+        poll: &'a Poll,
+        dead_for: impl Fn(NodeId) -> Millis,
+        replace_after: Millis,
+    ) -> Self {
         let shape = me.local.shape.unwrap_or_default();
-        let is_dead = |entry: &Entry| entry.is_failing && poll.get(entry.id).is_none();
-        let has_namesake = |old: &Entry| poll.all().any(|new| has_name_of(&new.me, old));
+        let is_silent = |entry: &Entry| poll.get(entry.id).is_none();
+        let named = |entry: &'a Entry| {
+            let own = poll.get(entry.id).map(|it| &it.me);
+            let others = poll.all().filter_map(|it| it.entry(entry.id));
+            let mut known = [entry].into_iter().chain(others);
+            own.or_else(|| known.find(|it| !it.hostname.is_empty())).unwrap_or(entry)
+        };
+        let has_namesake = |old: &'a Entry| {
+            is_silent(old) && poll.all().any(|new| has_name_of(&new.me, named(old)))
+        };
         // Nodes can swap addresses when they restart. So a node at another's address is a
         // replacement only if the cluster has enough nodes without the displaced ones.
-        let remaining = me.entries().filter(|it| !(is_dead(it) && has_namesake(it))).count();
+        let remaining = me.entries().filter(|it| !has_namesake(it)).count();
         let member = |entry: &'a Entry| {
             let live = poll.get(entry.id).filter(|_| !entry.is_failing);
-            let is_certain = !entry.hostname.is_empty() || remaining >= shape.nodes();
-            let is_replaced = || is_certain && has_namesake(entry);
-            let is_lost = is_dead(entry) && (is_overdue(entry.id) || is_replaced());
-            Member { entry: live.map_or(entry, |it| &it.me), live, is_lost, is_kept: false }
+            let is_certain = !named(entry).hostname.is_empty() || remaining >= shape.nodes();
+            let is_displaced = is_certain && has_namesake(entry);
+            let dead_for = (entry.is_failing && is_silent(entry)).then(|| dead_for(entry.id));
+            Member {
+                entry: live.map_or(entry, |it| &it.me),
+                named: named(entry),
+                live,
+                dead_for,
+                is_displaced,
+                is_lost: dead_for.is_some_and(|time| is_displaced || time >= replace_after),
+                is_kept: false,
+            }
         };
         let mut members: Vec<_> = me.entries().map(member).collect();
-        members.sort_by_cached_key(|it| (sort_key(&it.entry.name()), it.entry.id));
-        let present = members.iter_mut().filter(|member| !member.is_lost);
+        members.sort_by_cached_key(|it| (sort_key(&it.named.name()), it.entry.id));
+        let present = members.iter_mut().filter(|member| !member.is_lost && !member.is_displaced);
         present.take(shape.nodes()).for_each(|member| member.is_kept = true);
         let mut others = shards(&members);
         let targets = take_targets(&mut others, shape);
@@ -121,6 +159,12 @@ impl<'a> Inventory<'a> {
     /// The target shards that have fewer nodes than desired, not counting lost and surplus nodes.
     pub fn incomplete(&self) -> impl Iterator<Item = &Shard<'a>> {
         self.targets.iter().filter(|shard| shard.kept().count() < self.shape.shard_size())
+    }
+
+    /// Whether a shard with slots lacks a node, and `node` may have to fill that place.
+    pub fn has_place_for(&self, node: NodeId) -> bool {
+        self.members.iter().any(|member| member.entry.id == node && member.is_kept)
+            && self.incomplete().any(|shard| shard.slots > 0)
     }
 
     /// The number of nodes that the shape still needs.

@@ -7,13 +7,16 @@
 //! | `step` | the commands, and the state that the autopilot reports |
 //! | `poll` | the answers of one round, and the clusters among them |
 //! | `inventory` | sorts a cluster's nodes into shards, and into kept, surplus and lost ones |
-//! | `reconcile`, `moves` | the coordinator's next step |
+//! | `reconcile`, `moves`, `primaries` | the coordinator's next step |
+//! | `lost` | the steps of `autopilot-give-up-lost` |
 //! | `pilot` | one node's rounds: founding, joining, reconnecting, and the timers |
 
 mod inventory;
+mod lost;
 mod moves;
 mod pilot;
 mod poll;
+mod primaries;
 mod reconcile;
 mod status;
 mod step;

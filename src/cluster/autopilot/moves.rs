@@ -4,11 +4,10 @@
 use std::cmp::Reverse;
 
 use super::inventory::{Inventory, Shard};
-use super::status::Status;
+use super::status::{Status, ranges_of};
 use super::step::{Plan, State, Step};
 use crate::base::{Slot, SlotSet};
 use crate::cluster::balance::{self, Owned, Precision, Share};
-use crate::cluster::topology::nodes_conf::ranges;
 
 /// Slots move if a shard is more than this many percent off its share.
 const TOLERANCE: usize = 2;
@@ -46,9 +45,8 @@ pub(super) fn plan(inventory: &Inventory<'_>) -> Option<Plan> {
     let slot_bytes = (from.local.used_memory / has.max(1) as u64).max(1);
     let most = if to.me.slots.is_empty() { 1 } else { BATCH_SLOTS.max(BATCH_BYTES / slot_bytes) };
     let slots: SlotSet = slots.iter().take(most as usize).collect();
-    // If the target may evict any key, being full is normal. Its memory then limits the move only
-    // when a shard is drained, because that reduces the cluster's total memory.
-    let is_limited = to.local.maxmemory > 0 && (is_draining || !to.local.evicts_any_key);
+    // If the target may evict any key, being full is normal.
+    let is_limited = to.local.maxmemory > 0 && !to.local.evicts_any_key;
     let room = is_limited.then(|| to.local.maxmemory.saturating_sub(to.local.used_memory));
     // This assumes slots of equal size. Only the source knows their real size, and checks again.
     if room.is_some_and(|room| slot_bytes.saturating_mul(slots.len() as u64) > room) {
@@ -56,7 +54,7 @@ pub(super) fn plan(inventory: &Inventory<'_>) -> Option<Plan> {
         let reason = format!("{target} lacks the memory for the slots of {source}: {remedy}");
         return Some(State::Blocked.because(reason).into());
     }
-    let slots = ranges(&slots).iter().map(|it| (it.0.number(), it.1.number())).collect();
+    let slots = ranges_of(&slots);
     let doing = format!("moving slots from {source}, which has {has}, to {target}");
     Some(Plan::step(from, Step::Migrate { to: to.me.id, slots, room }, doing))
 }

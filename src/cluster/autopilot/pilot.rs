@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 
 use super::inventory::Inventory;
 use super::poll::Poll;
-use super::reconcile;
 use super::status::{Entry, Status, Token};
 use super::step::{Order, Plan, State, Step, Verdict};
+use super::{lost, primaries, reconcile};
 use crate::base::{Millis, NodeId};
 
 /// The number of attempts at one step after which the autopilot asks for an operator.
 const ATTEMPTS_MAX: u32 = 3;
+/// The number of node timeouts without a change after which the primaries are spread.
+const CALM_TIMEOUTS: u64 = 4;
 const PAUSED: &str = "run CONFIG SET autopilot-paused no to continue";
 const BANNED: &str = "this node was forgotten, and rejoins when cluster-blacklist-ttl has passed";
 
@@ -28,6 +30,9 @@ pub struct Decision {
     pub order: Option<Order>,
     /// Orders that any node may send, and whose results do not matter.
     pub repairs: Vec<Order>,
+    /// This node has no shard's data, and no shard with slots has a place for it. Only then is a
+    /// node without data ready.
+    pub is_spare: bool,
 }
 
 /// The attempts at the latest step.
@@ -47,7 +52,11 @@ pub struct Pilot {
     founding: Option<Vec<NodeId>>,
     dead_since: BTreeMap<NodeId, Millis>,
     blocked_since: Option<Millis>,
+    /// Since when this coordinator has had nothing to do but spread the primaries.
+    calm_since: Option<Millis>,
     attempts: Option<Attempts>,
+    /// See [`Decision::is_spare`]. It follows from the table of the latest coordinator that answered.
+    is_spare: bool,
     /// Since when each primary with slots has had no functions, while this one has some.
     without_functions: BTreeMap<NodeId, Millis>,
 }
@@ -61,12 +70,14 @@ impl Pilot {
     /// Decides one round of the node `me`. `now` is from a monotonic clock.
     pub fn decide(&mut self, now: Millis, me: NodeId, poll: &Poll, timeouts: Timeouts) -> Decision {
         let founding = self.founding.take();
+        let calm_since = self.calm_since.take().unwrap_or(now);
         let Some(me) = poll.get(me) else {
             let reason = format!("this node is not among the seeds that answer{}", silence(poll));
             return Decision {
                 verdict: State::Waiting.because(reason),
                 order: None,
                 repairs: vec![],
+                is_spare: false,
             };
         };
         let dead = me.others.iter().filter(|it| it.is_failing && poll.get(it.id).is_none());
@@ -74,6 +85,14 @@ impl Pilot {
         self.dead_since = dead.map(since).collect();
         let (clusters, mut repairs) = (poll.clusters(), reconnections(me, poll));
         repairs.extend(self.restore_functions(now, me, poll));
+        let coordinator = poll.coordinator_of(me).filter(|it| it.me.id != me.me.id);
+        // A new node's own table may still lack the shard that needs it.
+        if let Some(coordinator) = coordinator {
+            let inventory = self.inventory(now, coordinator, poll, timeouts);
+            self.is_spare = !inventory.has_place_for(me.me.id);
+        }
+        self.is_spare &= !me.is_empty() && !me.is_in_shard_with_slots();
+        let is_spare = self.is_spare;
         let mut plan = match &clusters[..] {
             _ if me.local.is_paused => paused(me).into(),
             // A banned node sends no MEET: the others would forget it again each time, and its
@@ -92,10 +111,19 @@ impl Pilot {
                 let mut verdicts = cluster.iter().map(|it| &it.local.verdict);
                 verdicts.find(|it| it.state == State::Blocked).cloned().unwrap_or(joining).into()
             }
-            _ => match poll.coordinator_of(me).filter(|it| it.me.id != me.me.id) {
-                Some(it) if clusters.len() == 1 => return self.follow(me, it, repairs),
-                _ => self.coordinate(now, me, poll, timeouts.replace_after),
-            },
+            _ => {
+                let inventory = self.inventory(now, me, poll, timeouts);
+                let is_alone = clusters.len() == 1;
+                let lost = lost::plan(&inventory, timeouts.node_timeout).filter(|_| is_alone);
+                match (lost, coordinator.filter(|_| is_alone)) {
+                    (Some(lost), _) if lost.order.is_some() => lost,
+                    (_, Some(it)) => return self.follow(me, it, repairs, is_spare),
+                    (lost, None) => {
+                        let plan = self.coordinate(now, &inventory, calm_since, timeouts);
+                        lost.filter(|_| plan.order.is_none()).unwrap_or(plan)
+                    }
+                }
+            }
         };
         self.limit_attempts(now, poll, &mut plan);
         if let [one, other, ..] = &clusters[..] {
@@ -106,7 +134,7 @@ impl Pilot {
             ));
         }
         let verdict = self.delay_alarm(now, plan.verdict, timeouts.node_timeout);
-        Decision { verdict, order: plan.order, repairs }
+        Decision { verdict, order: plan.order, repairs, is_spare }
     }
 
     /// Records that the node has refused the latest order, or has not answered.
@@ -121,15 +149,37 @@ impl Pilot {
         }
     }
 
-    fn follow(&mut self, me: &Status, coordinator: &Status, repairs: Vec<Order>) -> Decision {
+    fn inventory<'a>(
+        &self,
+        now: Millis,
+        of: &'a Status,
+        poll: &'a Poll,
+        timeouts: Timeouts,
+    ) -> Inventory<'a> {
+        let dead_for = |id| self.dead_since.get(&id).map_or(Millis::ZERO, |at| now.since(*at));
+        Inventory::new(of, poll, dead_for, timeouts.replace_after)
+    }
+
+    /// Repeats the coordinator's verdict, unless it is older than this node's own problem.
+    fn follow(
+        &mut self,
+        me: &Status,
+        coordinator: &Status,
+        repairs: Vec<Order>,
+        is_spare: bool,
+    ) -> Decision {
         (self.attempts, self.blocked_since) = (None, None);
-        let verdict = match &coordinator.local {
-            it if it.shape == me.local.shape || it.verdict.state == State::Blocked => {
-                it.verdict.clone()
+        let has_data = me.is_in_shard_with_slots() && me.local.link_problem.is_none();
+        let theirs = &coordinator.local;
+        let verdict = match theirs.verdict.state {
+            State::Blocked => theirs.verdict.clone(),
+            _ if theirs.shape != me.local.shape => reconcile::other_shape(coordinator, me),
+            State::Ok if !has_data && !is_spare => {
+                State::Working.because("this node does not have its shard's data yet")
             }
-            _ => reconcile::other_shape(coordinator, me),
+            _ => theirs.verdict.clone(),
         };
-        Decision { verdict, order: None, repairs }
+        Decision { verdict, order: None, repairs, is_spare }
     }
 
     /// Gives this primary's functions to primaries that have none, as after a restart without data
@@ -172,16 +222,30 @@ impl Pilot {
     }
 
     /// The coordinator's plan, or the findings of a node that has no coordinator.
-    fn coordinate(&self, now: Millis, me: &Status, poll: &Poll, replace_after: Millis) -> Plan {
-        let is_overdue =
-            |id| self.dead_since.get(&id).is_some_and(|at| now.since(*at) >= replace_after);
-        let inventory = Inventory::new(me, poll, is_overdue);
+    fn coordinate(
+        &mut self,
+        now: Millis,
+        inventory: &Inventory<'_>,
+        calm_since: Millis,
+        timeouts: Timeouts,
+    ) -> Plan {
+        let me = inventory.me;
         let is_named = me.coordinator().is_some()
             && inventory.live().filter_map(Status::coordinator).all(|it| it.id == me.me.id);
         match inventory.live().find(|it| it.local.is_paused) {
             Some(node) => paused(node).into(),
-            None if is_named && me.has_lease && !me.lacks_quorum() => reconcile::plan(&inventory),
-            None => Plan::from(reconcile::damage(&inventory).unwrap_or_else(|| {
+            None if is_named && me.has_lease && !me.lacks_quorum() => {
+                let plan = reconcile::plan(inventory);
+                if plan.verdict.state != State::Ok {
+                    return plan;
+                }
+                let calm = Millis(timeouts.node_timeout.0.saturating_mul(CALM_TIMEOUTS));
+                let spread = primaries::spread(inventory, calm, now.since(calm_since) >= calm);
+                self.calm_since =
+                    spread.as_ref().filter(|it| it.order.is_none()).map(|_| calm_since);
+                spread.unwrap_or(plan)
+            }
+            None => Plan::from(reconcile::damage(inventory).unwrap_or_else(|| {
                 State::Waiting.because(
                     "this node has no coordinator, which is the primary of slot 0; if this lasts, \
                      check that the primary has autopilot-seeds, and run `redpoll cluster check`",

@@ -61,13 +61,14 @@ impl Poll {
         clusters.into_iter().map(|cluster| cluster.1).collect()
     }
 
-    /// Whether the node `me` needs to poll only itself and its coordinator: it sees no failure or
-    /// broken link, and another node coordinates. This keeps the polling traffic of an idle cluster
+    /// Whether the node `me` needs to poll only itself and its coordinator: it is in a shard with
+    /// slots, it sees no failure or broken link, and another node coordinates. This keeps the polling traffic of an idle cluster
     /// linear in the number of nodes.
     #[must_use]
     pub fn suffices_for(&self, me: NodeId) -> bool {
         self.get(me).is_some_and(|me| {
-            me.others.iter().all(|entry| entry.is_connected && !entry.is_failing)
+            me.is_in_shard_with_slots()
+                && me.others.iter().all(|entry| entry.is_connected && !entry.is_failing)
                 && self.coordinator_of(me).is_some_and(|it| it.me.id != me.me.id)
         })
     }

@@ -3,19 +3,20 @@
 use std::cmp::Reverse;
 
 use super::inventory::{Inventory, Shard};
-use super::moves;
 use super::status::{Entry, Membership, Status};
 use super::step::{Plan, State, Step, Verdict};
+use super::{moves, primaries};
 use crate::base::Slot;
 
 /// The remedy for stray keys. Only an operator knows whether they are outdated or the last copy.
 const FIX: &str = "run `redpoll cluster fix --delete-stray-keys` if a restart or failover has \
     brought back outdated keys, and otherwise `redpoll cluster fix`";
 
-/// The first step that applies. While a node is down or a shard is damaged, only `forget`,
-/// `add_replica` and `rejoin` can yield a step.
+/// The first step that applies. While a node is down or a shard is damaged, only the steps above
+/// `damage` can yield an order.
 pub(super) fn plan(inventory: &Inventory<'_>) -> Plan {
-    let plan = forget(inventory)
+    let plan = primaries::replace_unwritable(inventory)
+        .or_else(|| forget(inventory))
         .or_else(|| add_replica(inventory))
         .or_else(|| rejoin(inventory))
         .or_else(|| damage(inventory).or_else(|| unsettled(inventory)).map(Plan::from))
@@ -29,7 +30,8 @@ pub(super) fn plan(inventory: &Inventory<'_>) -> Plan {
 }
 
 /// The non-surplus nodes of unused shards, which are free to join another shard. A primary is free
-/// only after those replicas have left, because it must release them.
+/// only after those replicas have left, because it must release them. A replacement whose shard has
+/// no live primary waits for that shard.
 fn free_nodes<'a>(inventory: &Inventory<'a>) -> Vec<&'a Status> {
     let of_shard = |shard: &Shard<'a>| {
         let is_last = shard.primary.is_kept && shard.kept().count() == 1;
@@ -38,12 +40,15 @@ fn free_nodes<'a>(inventory: &Inventory<'a>) -> Vec<&'a Status> {
     // Gossip may lag behind a migration or failover, so the coordinator's table must agree.
     let is_known =
         |node: &&Status| inventory.me.entry(node.me.id).is_some_and(|it| agree(it, node));
+    let is_awaited = |node: &&Status| {
+        inventory.shards().any(|shard| shard.is_down() && shard.has_displaced_namesake(&node.me))
+    };
     inventory
         .others
         .iter()
         .filter(|it| it.is_unused())
         .flat_map(of_shard)
-        .filter(is_known)
+        .filter(|node| is_known(node) && !is_awaited(node))
         .collect()
 }
 
@@ -57,6 +62,13 @@ fn add_replica(inventory: &Inventory<'_>) -> Option<Plan> {
         |it: &&Shard<'_>| inventory.missing() == 0 || (it.slots > 0 && !inventory.is_forming());
     let shards = inventory.incomplete().filter(is_due).filter(|it| it.primary.live.is_some());
     let free = free_nodes(inventory);
+    let replacement = inventory.incomplete().filter(|it| it.slots > 0).find_map(|shard| {
+        let node = free.iter().find(|node| shard.has_displaced_namesake(&node.me))?;
+        Some(replicate(node, shard)).filter(|_| is_due(&shard))
+    });
+    if replacement.is_some() {
+        return replacement;
+    }
     // Nodes arrive one by one, so each goes to a shard that lacks its zone.
     let overlap = |shard: &Shard<'_>| free.iter().map(|it| shard.kept_in(&it.me.zone)).min();
     // Later nodes are likely to come from the smallest zones, so a shard that has those goes first.
@@ -134,13 +146,12 @@ fn forget(inventory: &Inventory<'_>) -> Option<Plan> {
         let used = inventory.shards().filter(|it| !it.is_unused()).flat_map(|it| &it.members);
         let mut lists = used.filter_map(|member| member.live?.membership.as_ref());
         // The last copy of a shard without a live primary may be on any of its nodes.
-        let is_down = |it: &&Shard<'_>| it.slots > 0 && it.primary.live.is_none();
         inventory.live().filter_map(|node| node.entry(id)).any(|it| !it.slots.is_empty())
             || inventory.members.iter().any(|it| !it.is_lost && it.entry.primary == Some(id))
             || lists.any(|it| it.listed.contains(&id) && !is_complete(it))
             || inventory
                 .shards()
-                .filter(is_down)
+                .filter(|it| it.is_down())
                 .flat_map(|it| &it.members)
                 .any(|it| it.entry.id == id)
     };
@@ -195,13 +206,13 @@ pub(super) fn damage(inventory: &Inventory<'_>) -> Option<Verdict> {
             }
         }
     };
-    let unowned = Slot::COUNT.saturating_sub(inventory.me.entries().map(Entry::slot_count).sum());
+    let unowned = Slot::COUNT.saturating_sub(inventory.me.owned_slot_count());
     let reason = inventory.shards().find_map(of_shard).or_else(|| {
         let remedy = "start the nodes that had them, or run `redpoll cluster check`";
         (unowned > 0 && !inventory.is_forming())
             .then(|| format!("{unowned} slots have no owner: {remedy}"))
     });
-    reason.map(|reason| State::Blocked.because(reason))
+    reason.map(|reason| State::Blocked.because(reason)).or_else(|| primaries::unwritable(inventory))
 }
 
 /// Why the nodes do not agree on the topology or the desired shape, as during a rolling update.
@@ -212,7 +223,7 @@ fn unsettled(inventory: &Inventory<'_>) -> Option<Verdict> {
             false => "check that it runs this release, and that its client port is reachable",
         };
         return Some(
-            State::Waiting.because(format!("{} does not answer: {remedy}", down.entry.name())),
+            State::Waiting.because(format!("{} does not answer: {remedy}", down.named.name())),
         );
     }
     if let Some(node) = inventory.live().find(|node| node.local.shape != Some(inventory.shape)) {

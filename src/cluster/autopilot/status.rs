@@ -8,11 +8,12 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use serde::{Deserialize, Serialize};
 
 use super::step::Verdict;
-use crate::base::{Millis, NodeId, Slot};
+use crate::base::{Millis, NodeId, Slot, SlotSet};
 use crate::cluster::frame::NodeFlags;
 use crate::cluster::machine::Machine;
 use crate::cluster::migration::Stage;
 use crate::cluster::topology::Node;
+use crate::cluster::topology::nodes_conf::ranges;
 use crate::shard;
 
 /// The desired shape: `autopilot-shards` and `autopilot-replicas`.
@@ -87,8 +88,17 @@ impl Entry {
     }
 
     pub(super) fn each_slot(&self) -> impl Iterator<Item = Slot> {
-        self.slots.iter().flat_map(|&(first, last)| first..=last).filter_map(Slot::new)
+        slots_in(&self.slots)
     }
+}
+
+/// The first and last slot of each range.
+pub(super) fn ranges_of(slots: &SlotSet) -> Vec<(u16, u16)> {
+    ranges(slots).iter().map(|it| (it.0.number(), it.1.number())).collect()
+}
+
+pub(super) fn slots_in(ranges: &[(u16, u16)]) -> impl Iterator<Item = Slot> {
+    ranges.iter().flat_map(|&(first, last)| first..=last).filter_map(Slot::new)
 }
 
 /// The part of a status that the cluster state machine does not know.
@@ -99,6 +109,12 @@ pub struct Local {
     pub shape: Option<Shape>,
     pub is_paused: bool,
     pub is_founding: bool,
+    /// `autopilot-give-up-lost` is in force.
+    pub gives_up_lost: bool,
+    /// Milliseconds since the process has started.
+    pub uptime: Option<u64>,
+    /// Why the node refuses writes because of its disk, as text that follows its name.
+    pub write_problem: Option<String>,
     pub verdict: Verdict,
     pub is_loading: bool,
     pub has_keys: bool,
@@ -161,6 +177,10 @@ pub struct Status {
     pub banned: BTreeSet<NodeId>,
     pub token: Token,
     pub has_lease: bool,
+    /// The node's replication offset.
+    pub offset: u64,
+    /// The node has `cluster-replica-no-failover`.
+    pub refuses_failover: bool,
     /// The node's `cluster_state` is `fail`.
     pub is_down: bool,
     pub membership: Option<Membership>,
@@ -185,6 +205,8 @@ impl Status {
             banned: machine.banned().collect(),
             token: Token::default(),
             has_lease: now < machine.lease(),
+            offset: table.me().replication_offset,
+            refuses_failover: table.me().has(NodeFlags::NOFAILOVER),
             is_down: !machine.is_ok(),
             membership: machine.shard_report().map(Membership::of),
             is_migrating: jobs.iter().any(|job| !job.stage.is_over()),
@@ -215,6 +237,7 @@ impl Status {
         let (listed, local) = (self.membership.as_ref().map(|it| &it.listed), &self.local);
         (listed, self.is_migrating, local.shape, local.is_paused, local.is_founding)
             .hash(&mut hasher);
+        local.gives_up_lost.hash(&mut hasher);
         hasher.finish()
     }
 
@@ -239,6 +262,16 @@ impl Status {
     #[must_use]
     pub fn coordinator(&self) -> Option<&Entry> {
         self.entries().find(|entry| matches!(entry.slots.first(), Some((0, _))))
+    }
+
+    /// The number of slots that have an owner in this node's table.
+    pub(super) fn owned_slot_count(&self) -> usize {
+        self.entries().map(Entry::slot_count).sum()
+    }
+
+    /// Whether this node is a primary with slots, or a replica of one.
+    pub(super) fn is_in_shard_with_slots(&self) -> bool {
+        self.entry(self.me.primary.unwrap_or(self.me.id)).is_some_and(|it| !it.slots.is_empty())
     }
 
     /// Whether the node has no keys, and knows no owner of a slot.

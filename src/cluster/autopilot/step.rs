@@ -2,13 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::status::{Status, Token};
+use super::status::{Status, Token, slots_in};
 use crate::base::{NodeId, Slot};
 use crate::cluster::admin::{Admin, AdminError, Failover};
 use crate::cluster::migration::Command;
 
-/// Everything that the autopilot can ask of a node. No step resets a node, deletes slots or forces
-/// a failover.
+/// Everything that the autopilot can ask of a node. Only with `autopilot-give-up-lost` can a step
+/// lose data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Step {
@@ -26,6 +26,12 @@ pub enum Step {
     Leave,
     Forget(NodeId),
     Failover,
+    /// Replace a lost primary without an election.
+    TakeOver,
+    /// Take the slots of a lost shard, without its keys.
+    GiveUp {
+        slots: Vec<(u16, u16)>,
+    },
     /// Get the sender's function libraries. The driver sends this step as PEER FUNCTIONS.
     CopyFunctions,
     Migrate {
@@ -37,6 +43,12 @@ pub enum Step {
 }
 
 impl Step {
+    /// Whether a node takes the step only with `autopilot-give-up-lost`.
+    #[must_use]
+    pub fn may_lose_data(&self) -> bool {
+        matches!(self, Step::TakeOver | Step::GiveUp { .. })
+    }
+
     /// The CLUSTER subcommand that performs the step.
     ///
     /// # Errors
@@ -53,6 +65,8 @@ impl Step {
             Step::Leave => Admin::ReplicateNoOne,
             Step::Forget(node) => Admin::Forget(node.to_string()),
             Step::Failover => Admin::Failover(Failover::Ask),
+            Step::TakeOver => Admin::Failover(Failover::Takeover),
+            Step::GiveUp { slots } => Admin::TakeLostSlots(slots_in(slots).collect()),
             Step::CopyFunctions => return Err(AdminError::Syntax),
             Step::Migrate { to, slots, .. } => {
                 let ranges = slots.iter().map(|(first, last)| format!("{first} {last} "));

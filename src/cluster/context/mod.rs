@@ -11,7 +11,7 @@ mod standing;
 use self::saving::PersistedState;
 use self::standing::Standing;
 pub use self::standing::StepDown;
-use super::io::{Action, Order};
+use super::io::{Action, OldData, Order};
 use super::settings::Settings;
 use super::topology::NodeTable;
 use super::topology::nodes_conf::Saved;
@@ -33,9 +33,10 @@ struct Pending {
 #[derive(Clone, Debug, Default)]
 pub struct Dataset {
     pub is_loaded: bool,
-    /// It was not empty when it was loaded.
+    /// It was not empty when it was loaded, and this node has not changed its shard since.
     pub had_keys: bool,
-    /// On a replica: the time since it last received a byte from its primary.
+    /// On a replica: the time since it last received a byte from a primary of its shard. It is
+    /// [`Millis::MAX`] if the data did not come from one.
     pub age: Millis,
 }
 
@@ -100,11 +101,11 @@ impl Context {
     }
 
     /// Asks the driver to replicate from the primary's current address.
-    pub fn replicate_from(&mut self, primary: NodeId) {
+    pub fn replicate_from(&mut self, primary: NodeId, old_data: OldData) {
         let Some(node) = self.table.get(primary) else { return };
         let (ip, port) =
             (node.address.ip.clone(), node.address.client_port(self.settings.tls_replication));
-        self.outbox.push(Action::ReplicateFrom { node: primary, ip, port });
+        self.outbox.push(Action::ReplicateFrom { node: primary, ip, port, old_data });
     }
 
     pub fn emit(&mut self, action: Action) {

@@ -295,11 +295,11 @@ fn is_data_too_old(cx: &Context) -> bool {
     factor != 0 && age > limit.0 && !has_more_than_its_primary(cx)
 }
 
-/// Whether the primary restarted without data while this replica loaded some. The replica's
-/// data is then better than nothing, however old it is.
+/// Whether the primary restarted without data while this replica has loaded or received some. The
+/// replica's data is then better than nothing, however old it is.
 fn has_more_than_its_primary(cx: &Context) -> bool {
     let primary = cx.table.me().primary.and_then(|id| cx.table.get(id));
-    cx.dataset.had_keys
+    (cx.dataset.had_keys || cx.dataset.age < Millis::MAX)
         && primary.is_some_and(|primary| failure::has_announced_own_failure(cx, primary))
 }
 

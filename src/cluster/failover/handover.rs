@@ -4,6 +4,9 @@
 //! it is demoted, it *drains*: it stays up while it still redirects clients, so that they learn of
 //! the new primary from a reply and not from a broken connection.
 //!
+//! Under the autopilot, a node also waits for its shard's missing nodes, which a supervisor is
+//! about to restart: a primary until it has a successor, and a replica while its shard needs it.
+//!
 //! A redpoll replica is asked by an MFSTART frame, which other servers ignore if it comes from
 //! their primary. A Valkey replica is asked by a command in the replication stream.
 
@@ -38,6 +41,14 @@ pub struct ReplicaLink {
 #[derive(Clone, Debug, Default)]
 pub struct Observation {
     pub serves_slots: bool,
+    /// The autopilot gives each primary a replica, so one is about to come.
+    pub expects_replica: bool,
+    /// This replica's link to its primary is up.
+    pub is_linked: bool,
+    /// This replica has data of a shard with slots.
+    pub has_copy: bool,
+    /// Without this replica, too few reachable nodes are left for its shard to accept writes.
+    pub completes_shard: bool,
     /// This node's replicas that are reachable and allowed to fail over.
     pub successors: Vec<NodeId>,
     /// The nodes with `cluster-replica-no-failover`.
@@ -63,9 +74,18 @@ pub enum Step {
 
 #[derive(Clone, Copy, Debug)]
 enum Phase {
+    /// A replica stays while its shard needs it. It may be elected meanwhile.
+    Staying,
     Choosing,
-    Asked { replica: NodeId, until: Millis },
-    Draining { redirects: u64, quiet_at: Millis, until: Millis },
+    Asked {
+        replica: NodeId,
+        until: Millis,
+    },
+    Draining {
+        redirects: u64,
+        quiet_at: Millis,
+        until: Millis,
+    },
 }
 
 /// The state machine of one handover, without I/O.
@@ -83,6 +103,12 @@ impl Handover {
         Handover { deadline, phase: Phase::Choosing, attempts: BTreeMap::new() }
     }
 
+    /// The wait of a replica, until its stop costs its shard neither data nor writes.
+    #[must_use]
+    pub fn of_replica(deadline: Millis) -> Handover {
+        Handover { phase: Phase::Staying, ..Handover::new(deadline) }
+    }
+
     pub fn step(&mut self, now: Millis, seen: &Observation) -> Step {
         // A replica that has won announces its role at once, and its slots only after a save.
         let has_won = seen.primaries.iter().any(|id| self.attempts.contains_key(id));
@@ -92,6 +118,10 @@ impl Handover {
                     *quiet_at = now + DRAIN_QUIET;
                 }
                 if now >= (*quiet_at).min(*until) { Step::Done } else { Step::Wait }
+            }
+            Phase::Staying if !seen.serves_slots => {
+                let is_needed = seen.has_copy && (!seen.is_linked || seen.completes_shard);
+                if is_needed && now < self.deadline { Step::Wait } else { Step::Done }
             }
             _ if !seen.serves_slots => {
                 info!("failover on shutdown complete: redirecting the remaining clients");
@@ -105,7 +135,7 @@ impl Handover {
                 Step::Wait
             }
             _ if has_won && now < self.deadline => Step::Wait,
-            Phase::Asked { .. } | Phase::Choosing => self.choose(now, seen),
+            Phase::Staying | Phase::Asked { .. } | Phase::Choosing => self.choose(now, seen),
         }
     }
 
@@ -144,7 +174,10 @@ impl Handover {
         let mut linked = seen.links.iter().filter_map(|link| link.node);
         let is_rejoining =
             linked.any(|id| !seen.successors.contains(&id) && !seen.unwilling.contains(&id));
-        if has_time && (is_syncing || may_have_won || is_rejoining) {
+        let has_only_unwilling = !seen.links.is_empty()
+            && seen.links.iter().all(|it| it.node.is_none_or(|id| seen.unwilling.contains(&id)));
+        let is_expected = seen.expects_replica && !has_only_unwilling;
+        if has_time && (is_syncing || may_have_won || is_rejoining || is_expected) {
             return Step::Wait;
         }
         warn!("failover on shutdown failed: no replica can take over");
@@ -158,7 +191,12 @@ pub fn observe(cx: &Context) -> Observation {
     let primaries = flagged(NodeFlags::PRIMARY).filter(|node| !node.has(NodeFlags::FAIL));
     let is_out = |node: &Node| node.has(NodeFlags::FAILING | NodeFlags::NOFAILOVER);
     let able = cx.table.replicas_of(cx.my_id()).filter(|it| it.outbound.is_some() && !is_out(it));
+    let (me, primary) = (cx.table.me(), cx.table.primary_of(cx.table.me()));
+    let shard = cx.table.replicas_of(primary.id).chain([primary]);
+    let reached = shard.filter(|it| it.outbound.is_some() && !it.has(NodeFlags::FAILING)).count();
     Observation {
+        has_copy: me.is_replica() && me.replication_offset > 0 && primary.slot_count > 0,
+        completes_shard: reached <= cx.settings.replicas_to_ack as usize,
         successors: able.map(|node| node.id).collect(),
         unwilling: flagged(NodeFlags::NOFAILOVER).map(|node| node.id).collect(),
         primaries: primaries.map(|node| node.id).collect(),
@@ -237,6 +275,28 @@ mod tests {
             let steps = [100, 9_999, 10_000].map(|at| handover.step(Millis(at), &won));
             assert_eq!(steps, [Step::Wait, Step::Wait, Step::Done]);
         }
+    }
+
+    #[test]
+    fn primary_under_the_autopilot_waits_for_a_missing_replica() {
+        let alone = Observation { expects_replica: true, ..primary(&[]) };
+        assert_eq!([1, 0].map(|time| first_step(time, &alone)), [Step::Wait, Step::Done]);
+        let links = vec![link("a", 0)];
+        let unwilling = Observation { links, unwilling: vec![id("a")], ..alone };
+        assert_eq!(first_step(1, &unwilling), Step::Done);
+    }
+
+    #[test]
+    fn replica_stays_while_its_shard_needs_it_and_hands_over_once_elected() {
+        let step = |deadline, seen| Handover::of_replica(Millis(deadline)).step(Millis::ZERO, seen);
+        let spare = Observation { has_copy: true, is_linked: true, ..Default::default() };
+        let last = Observation { is_linked: false, ..spare.clone() };
+        let empty = Observation { has_copy: false, ..last.clone() };
+        let quorum = Observation { completes_shard: true, ..spare.clone() };
+        let elected = primary(&[link("a", 0)]);
+        assert_eq!([step(1, &spare), step(1, &empty), step(0, &last)], [Step::Done; 3]);
+        assert_eq!([step(1, &last), step(1, &quorum)], [Step::Wait; 2]);
+        assert_eq!(step(1, &elected), Step::AskOnBus(id("a")));
     }
 
     #[test]

@@ -160,7 +160,7 @@ impl Lease {
         }
         if let Some(expired) = self.expired {
             cx.refresh_state();
-            if !may_renew_expired(cx, expired, others) {
+            if !may_renew_expired(cx, expired, others, self.was_granted) {
                 self.ping_after_expiry(cx, bus);
                 return;
             }
@@ -240,14 +240,25 @@ fn lease_granted_at(cx: &Context, wanted: usize) -> Millis {
     *times.select_nth_unstable_by(wanted - 1, |one, other| other.cmp(one)).1
 }
 
-fn may_renew_expired(cx: &Context, expired: LeaseExpired, others: usize) -> bool {
+fn may_renew_expired(
+    cx: &Context,
+    expired: LeaseExpired,
+    others: usize,
+    was_granted: bool,
+) -> bool {
     if lease_granted_at(cx, others) < expired.since {
         return false;
     }
     let has_answered = |node: &Node| node.lease_granted_at >= expired.since;
-    cx.current_epoch() == expired.epoch
-        || cx.table.replicas_of(cx.my_id()).all(has_answered)
-        || cx.now.since(expired.since) >= cx.settings.rejoin_delay()
+    // Slots are given up without an election, so a majority that returns together may not know.
+    let is_informed = match cx.settings.gives_up_lost && was_granted {
+        true => other_voters(cx).all(has_answered),
+        false => {
+            cx.current_epoch() == expired.epoch
+                || cx.table.replicas_of(cx.my_id()).all(has_answered)
+        }
+    };
+    is_informed || cx.now.since(expired.since) >= cx.settings.rejoin_delay()
 }
 
 /// Pings up to `wanted` voters. Regular pings may not renew the lease, since gossip replaces

@@ -10,7 +10,7 @@ use super::{AddressProbe, Bus};
 use crate::base::NodeId;
 use crate::cluster::context::Context;
 use crate::cluster::frame::{Header, HeartbeatKind, NodeFlags};
-use crate::cluster::io::Action;
+use crate::cluster::io::{Action, OldData};
 use crate::cluster::link::{Direction, LinkId};
 use crate::cluster::topology::{Address, Node};
 
@@ -200,7 +200,7 @@ fn store_address(cx: &mut Context, id: NodeId, address: Address) {
     node.address = address;
     node.flags -= NodeFlags::NOADDR;
     if has_moved && cx.table.me().primary == Some(id) {
-        cx.replicate_from(id);
+        cx.replicate_from(id, OldData::SameShard);
     }
     // Persist this: a node whose own address changed, and that loses its peers' new addresses,
     // can never rejoin them.

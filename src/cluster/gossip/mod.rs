@@ -25,6 +25,7 @@ pub use self::receive::Incoming;
 use super::context::Context;
 use super::frame::NodeFlags;
 use super::link::{Direction, LinkBuffers, LinkId};
+use super::topology::Node;
 use super::topology::report::{LinkCounts, Stats};
 use crate::base::{Millis, NodeId};
 
@@ -100,7 +101,7 @@ impl Bus {
     /// Handles a peer's notice that a node was removed with CLUSTER FORGET.
     fn on_forget_extension(&mut self, cx: &mut Context, id: NodeId, ttl_s: u64) {
         let needed = id == cx.my_id() || cx.table.me().primary == Some(id);
-        if needed || cx.table.get(id).is_none() || ttl_s == 0 {
+        if needed || is_live_member(cx, id) || cx.table.get(id).is_none() || ttl_s == 0 {
             return;
         }
         let ttl = Millis(ttl_s.saturating_mul(1000))
@@ -175,4 +176,11 @@ impl Bus {
     pub fn has_link(&self, link: LinkId) -> bool {
         self.links.contains_key(&link)
     }
+}
+
+/// Whether a member of this node's shard is connected, while an autopilot runs. An autopilot forgets
+/// only lost nodes, so its request to forget this one comes from a deposed coordinator.
+fn is_live_member(cx: &Context, id: NodeId) -> bool {
+    let is_live = |node: &Node| node.outbound.is_some() && !node.has(NodeFlags::FAILING);
+    cx.settings.has_autopilot && cx.is_shard_member(id) && cx.table.get(id).is_some_and(is_live)
 }

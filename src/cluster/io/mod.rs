@@ -43,7 +43,8 @@ pub enum Input {
     Publish { message: Message, shard: bool },
     /// The dataset is loaded, or there was nothing to load. `slots` contain keys. Sent once.
     Loaded { slots: SlotSet },
-    /// Replication progress. `data_age` is a replica's time since its primary's last byte.
+    /// Replication progress. `data_age` is a replica's time since its shard's last byte, or
+    /// [`Millis::MAX`] if its data is not from its shard's stream.
     Replication { offset: u64, data_age: Millis },
     /// This replica has connected to that address, and asks whether its primary is the peer. If so,
     /// [`Action::PrimaryConfirmed`] follows, unless another request comes first.
@@ -91,7 +92,7 @@ pub enum Action {
     /// Deliver a message from another node to local subscribers.
     Deliver { message: Message, shard: bool },
     /// Start replicating from this primary.
-    ReplicateFrom { node: NodeId, ip: String, port: u16 },
+    ReplicateFrom { node: NodeId, ip: String, port: u16, old_data: OldData },
     /// The primary is the peer at the address in the latest [`Input::ConfirmPrimary`].
     PrimaryConfirmed,
     /// Stop replicating and become a primary, keeping the dataset.
@@ -106,6 +107,17 @@ pub enum Action {
     Member(shard::Input),
     /// An operation for an atomic slot migration from or to this node.
     Migration(Order),
+}
+
+/// What the data of a node is worth when it starts to replicate from a primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OldData {
+    /// It is of that primary's shard, and keeps its age.
+    SameShard,
+    /// It is of another shard. The node serves it until the full sync replaces it.
+    OtherShard,
+    /// Its keys may have been given up, so the node deletes them at once.
+    Obsolete,
 }
 
 /// The node that a replica expects at the address that it has connected to.

@@ -87,6 +87,7 @@ impl Machine {
             Admin::ReplicateNoOne => self.replicate_no_one()?,
             Admin::Failover(kind) => self.fail_over(*kind)?,
             Admin::GiveUpData => membership::give_up_data(cx)?,
+            Admin::TakeLostSlots(slots) => slots::take_lost_slots(cx, slots, caller)?,
             Admin::Reset { hard } => self.reset(*hard, caller)?,
             Admin::SaveConfig => cx.save_durably(),
         }

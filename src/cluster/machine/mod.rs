@@ -61,7 +61,7 @@ use super::context::Context;
 use super::failover::{Candidacy, Health, Lease, ManualFailover, ShardFailover, TakeoverWait};
 use super::frame::Body;
 use super::gossip::{Bus, IdentityCheck};
-use super::io::{Action, Input};
+use super::io::{Action, Input, OldData};
 use super::jobs::Jobs;
 use super::link::{Direction, Opened};
 use super::migration::{self, Parts, Tasks, export, grant, import};
@@ -232,6 +232,10 @@ impl Machine {
             self.bus.send_pongs(&mut self.cx, |_| true);
         }
         if pending_claim.is_takeover {
+            if self.cx.settings.gives_up_lost && !self.cx.is_unconfirmed() {
+                // Without an election, only new grants show that a majority knows the claim.
+                self.lease.end(&mut self.cx);
+            }
             self.lease.start(&mut self.cx, &mut self.bus);
         }
         import::serve_taken(&mut self.cx, &mut self.jobs, &mut self.log);
@@ -253,7 +257,7 @@ impl Machine {
         self.bus.announce(&mut self.cx);
         shard_bridge::await_member_tick(&mut self.cx);
         if let Some(primary) = self.cx.table.me().primary {
-            self.cx.replicate_from(primary);
+            self.cx.replicate_from(primary, OldData::SameShard);
         }
     }
 

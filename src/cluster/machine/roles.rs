@@ -6,7 +6,7 @@ use super::Machine;
 use crate::base::{ConfigEpoch, NodeId, ReplId};
 use crate::cluster::failover::{Candidacy, candidate, manual};
 use crate::cluster::frame::NodeFlags;
-use crate::cluster::io::Action;
+use crate::cluster::io::{Action, OldData};
 use crate::cluster::migration::import;
 use crate::cluster::ownership::by_epoch::open_slots;
 use crate::cluster::shard_bridge::leaving;
@@ -19,6 +19,8 @@ impl Machine {
         let me = self.cx.my_id();
         assert_ne!(primary, me, "a node does not replicate itself");
         info!(primary = %primary, "reconfiguring this node as a replica");
+        let old_data = self.judge_old_data(primary);
+        self.cx.dataset.had_keys &= old_data == OldData::SameShard;
         // Keep the slot migration state if this node stays in the same shard.
         if !self.cx.table.shares_shard(me, primary) {
             self.cx.table.forget_open_slots();
@@ -39,12 +41,23 @@ impl Machine {
         self.cx.save_soon();
         self.cx.refresh_state();
         self.bridge.tick_member_now(&mut self.cx, &self.log);
-        self.cx.replicate_from(primary);
+        self.cx.replicate_from(primary, old_data);
         if was_paused {
             // Resume only after the demotion: one more local write would rule out a partial resync.
             manual::resume_writes(&mut self.cx);
         }
         self.bus.send_pongs(&mut self.cx, |_| true); // the next pings may be far off
+    }
+
+    fn judge_old_data(&self, primary: NodeId) -> OldData {
+        let (table, me) = (&self.cx.table, self.cx.table.me());
+        if me.primary == Some(primary) || table.shares_shard(me.id, primary) {
+            OldData::SameShard
+        } else if self.cx.settings.gives_up_lost {
+            OldData::Obsolete
+        } else {
+            OldData::OtherShard
+        }
     }
 
     /// Promotes this replica to primary, with its old primary's slots.

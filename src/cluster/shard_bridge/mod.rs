@@ -107,6 +107,7 @@ impl Bridge {
                 && cx.table.replicas_of(me.id).next().is_none(),
             is_other_primary_named: false,
             reported_term: None,
+            failover_timeout: Some(cx.settings.manual_failover_timeout),
             // A primary that has voted for its successor must not campaign against it.
             is_ready: cx.dataset.is_loaded && !cx.is_paused(),
             wanted,

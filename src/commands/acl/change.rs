@@ -68,6 +68,21 @@ fn acl_deluser(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     cx.post_control_request(Request::Acl(AclRequest::DelUser(names)))
 }
 
+pub const ACL_UNSET: Command = Command::new(
+    CommandSpec {
+        name: "acl|unset",
+        summary: "Remove users from the cluster's shared configuration",
+        since: "8.8.0",
+        complexity: "O(N) where N is the number of nodes",
+        group: Group::Server,
+        arity: Arity::AtLeast(3),
+        flags: FLAGS.union(Flags::SHARES).union(Flags::NO_MULTI),
+        args: &[Arg::string("username").multiple()],
+        ..CommandSpec::BASE
+    },
+    |cx, args| share(cx, args, Verb::UnsetUser),
+);
+
 pub const ACL_LOAD: Command = Command::new(
     CommandSpec {
         name: "acl|load",

@@ -13,6 +13,7 @@ pub const COMMANDS: &[&Command] = &[
     &show::ACL,
     &show::ACL_CAT,
     &change::ACL_DELUSER,
+    &change::ACL_UNSET,
     &dryrun::ACL_DRYRUN,
     &change::ACL_GENPASS,
     &show::ACL_GETUSER,

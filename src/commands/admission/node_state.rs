@@ -95,7 +95,17 @@ pub(super) fn check(cx: &Ctx<'_>, command: &Registered, flags: Flags) -> Result<
     for check in CHECKS.iter().filter(|check| cx.conditions.intersects(check.on)) {
         (check.run)(cx, flags).map_err(Refusal::Condition)?;
     }
-    if is_paused(flags, cx.conditions) { Err(Refusal::Paused) } else { Ok(()) }
+    let waits = is_paused(flags, cx.conditions) || may_read_given_up_keys(cx, flags);
+    if waits { Err(Refusal::Paused) } else { Ok(()) }
+}
+
+/// Whether a read must wait for the lease as a write does. This node may be returning from a pause
+/// in which its keys were given up.
+fn may_read_given_up_keys(cx: &Ctx<'_>, flags: Flags) -> bool {
+    cx.conditions.contains(Condition::LEASE_EXPIRED)
+        && !cx.conditions.contains(Condition::CLUSTER_DOWN)
+        && flags.intersects(Flags::READONLY.union(Flags::NO_MANDATORY_KEYS))
+        && cx.settings.gives_up_lost()
 }
 
 /// Repeats the checks for a command that turns out to need more than its own flags declare, such as

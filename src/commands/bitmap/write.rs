@@ -40,6 +40,7 @@ fn setbit(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     };
     let len = cx.db.view_string(&key)?.map_or(0, |value| value.len());
     let needed = offset / 8 + 1;
+    cx.check_fits(needed)?;
     let was = cx.db.edit_string(&key, needed, |bytes| bits::set(bytes, offset, bit))?;
     if was != bit || needed > len {
         cx.changed(&key, Event::string("setbit"));

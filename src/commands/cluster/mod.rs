@@ -1,6 +1,7 @@
 //! The CLUSTER commands. Most are parsed here and executed by the control plane, which alone drives
 //! the cluster machine. Those that concern keys or the connection are executed here.
 
+mod evicted_import;
 mod keys;
 mod members;
 mod migration;

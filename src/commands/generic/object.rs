@@ -120,7 +120,7 @@ fn object_freq(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     match cx.db.clock().recording() {
         LruMode::LastUse => Err(FREQUENCY_UNKNOWN),
         LruMode::Frequency { .. } | LruMode::Uses | LruMode::Adaptive => {
-            Ok(Reply::Int(i64::from(cx.db.clock().frequency(lru))))
+            Ok(Reply::Int(i64::from(cx.db.frequency(&key, lru))))
         }
     }
 }

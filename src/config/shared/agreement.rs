@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Document, Version};
+use super::{Document, LocalDeletions, Version};
 use crate::base::NodeId;
 
 /// A node's saved state. The driver saves a changed record before it answers.
@@ -14,6 +14,9 @@ use crate::base::NodeId;
 pub struct Record {
     pub promised: Version,
     pub document: Document,
+    /// No message carries these. They are saved so that a restart does not bring a user back.
+    #[serde(default, skip_serializing_if = "LocalDeletions::is_empty")]
+    pub deleted_here: LocalDeletions,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -117,6 +120,7 @@ impl Proposal {
             }
         }
         let failure = failure.or((agreed < majority).then_some(RoundError::Minority));
-        failure.map_or(Ok(Document { version: self.version, ..newest.document }), Err)
+        newest.document.version = self.version;
+        failure.map_or(Ok(newest.document), Err)
     }
 }

@@ -1,9 +1,12 @@
 //! The shared configuration: the users and settings that are set once for a whole cluster.
 //!
-//! This module has the document and its settings, and `agreement` the protocol that changes it.
+//! `document` has its entries, `agreement` the protocol that changes it, and this module the rules
+//! for settings.
 //! `docs/operating/shared-configuration.md` has the rules.
 
 mod agreement;
+mod deleted;
+mod document;
 #[cfg(test)]
 mod tests;
 
@@ -12,6 +15,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use self::agreement::{Answer, Message, Proposal, Record, RoundError, Voter};
+pub use self::document::Document;
 use super::table::SHARED_SECTIONS;
 use super::{Caller, SetError, Setting, Settings};
 use crate::base::{NodeId, tokens};
@@ -26,20 +30,9 @@ pub struct Version(pub u64, pub NodeId);
 pub type UserEntries = BTreeMap<String, Option<String>>;
 /// The value of each setting, as CONFIG SET takes it.
 pub type SettingEntries = BTreeMap<String, String>;
-
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Document {
-    pub version: Version,
-    pub users: UserEntries,
-    pub settings: SettingEntries,
-}
-
-/// Shows only the version, because the users have password hashes.
-impl std::fmt::Debug for Document {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.version.fmt(f)
-    }
-}
+/// The shared users that were deleted on a node's own port, each with the counter of the version
+/// that had last set it.
+pub type LocalDeletions = BTreeMap<String, u64>;
 
 impl Setting {
     /// Whether the shared configuration may have this setting.
@@ -83,6 +76,10 @@ pub fn entries_for(
         let cause = "it cannot be shared: set it in each node's file, or on the node's own port";
         return Err(SetError::not_applied(local.spec.name, cause));
     }
+    let had_conflict = settings.has_give_up_conflict();
     settings.set(pairs, Caller::Remote)?;
+    if settings.has_give_up_conflict() && !had_conflict {
+        return Err(SetError::not_applied("autopilot-give-up-lost", Settings::GIVE_UP_CONFLICT));
+    }
     Ok(named.map(|it| (it.spec.name.to_owned(), it.argument(&settings))).collect())
 }

@@ -21,6 +21,10 @@ macro_rules! autopilot {
             /// Seconds for which a dead node keeps its place, before the autopilot replaces it.
             autopilot_replace_after: u32 = 300, Int(1..=INT_MAX), AtRuntime + OURS + SHARED;
 
+            /// Lets the autopilot of a cache give the slots of a lost shard to empty nodes, without
+            /// the keys. It excludes `appendonly`, `save` points and `min-replicas-to-ack`.
+            autopilot_give_up_lost: bool = false, YesNo, AtRuntime + OURS + SHARED;
+
             /// Stops the autopilot of the whole cluster, for work by hand.
             autopilot_paused: bool = false, YesNo, AtRuntime + OURS + SHARED;
         } }
@@ -29,9 +33,27 @@ macro_rules! autopilot {
 pub(super) use autopilot;
 
 impl Settings {
+    /// The error text for [`Settings::has_give_up_conflict`].
+    pub const GIVE_UP_CONFLICT: &str =
+        "it is for caches, and needs appendonly no, save \"\" and min-replicas-to-ack 0";
+
     #[must_use]
     pub fn has_autopilot(&self) -> bool {
         self.seeds().next().is_some()
+    }
+
+    /// Whether `autopilot-give-up-lost` is set together with a setting that keeps data.
+    #[must_use]
+    pub fn has_give_up_conflict(&self) -> bool {
+        let keeps_data = self.appendonly || !self.save.is_empty() || self.min_replicas_to_ack > 0;
+        self.autopilot_give_up_lost && keeps_data
+    }
+
+    /// Whether `autopilot-give-up-lost` is in force. A shared value has no effect on a node whose
+    /// own settings conflict with it.
+    #[must_use]
+    pub fn gives_up_lost(&self) -> bool {
+        self.autopilot_give_up_lost && !self.has_give_up_conflict() && self.has_autopilot()
     }
 
     /// The host and port of each seed, or `None` for an invalid one. Commas separate seeds too.

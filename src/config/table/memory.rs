@@ -128,7 +128,7 @@ macro_rules! memory {
             /// The fragmented bytes below which no defragmentation starts.
             ///
             /// This threshold and `active-defrag-threshold-lower` must both be reached. While
-            /// resident memory exceeds `maxmemory` by more than 5% and 10 MB, 2.5% of `maxmemory`
+            /// resident memory exceeds `maxmemory` by more than 5% and 13 MB, 2.5% of `maxmemory`
             /// (at least 2 MiB) is enough.
             active_defrag_ignore_bytes: u64 = 4 << 20, Memory(1..=i64::MAX as u64), AtRuntime;
 

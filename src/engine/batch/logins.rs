@@ -7,7 +7,6 @@ use crate::engine::session::Session;
 use crate::engine::worker::Worker;
 use crate::resp::{ProtocolError, RawRequest};
 use crate::state::clients::client::Admission;
-use crate::state::clients::registry::FULL;
 use crate::state::{ClientFlags, Mail};
 
 /// Whether the next request of an unauthenticated connection may run. If not, the connection is
@@ -16,8 +15,10 @@ use crate::state::{ClientFlags, Mail};
 #[cold]
 pub(super) fn may_continue(session: &mut Session, worker: &mut Worker) -> bool {
     let Session { client, requests, out, .. } = session;
-    if client.shared.admission == Admission::Reserved && !is_from_node(requests.first()) {
-        out.raw(FULL);
+    if let Admission::Reserved(refusal) = client.shared.admission
+        && !is_from_node(requests.first())
+    {
+        out.raw(refusal);
         client.set(ClientFlags::CLOSE_AFTER_REPLY, true);
         return false;
     }

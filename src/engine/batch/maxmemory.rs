@@ -61,6 +61,10 @@ impl Batch<'_> {
         }
         if settings.maxmemory > 0 {
             server.defrag.help(server, lane);
+            if self.isolate_oversized(refs) {
+                refs.conditions |= Condition::OUT_OF_MEMORY;
+                return None;
+            }
         }
         let turn = EvictionContext { server, settings, lane, clock, rng: refs.rng };
         let mut wanted = None;
@@ -82,6 +86,22 @@ impl Batch<'_> {
             refs.conditions |= Condition::OUT_OF_MEMORY;
         }
         wanted.map(Allowance::new)
+    }
+
+    /// Leaves a request that can never fit alone in its batch, so that it gets OOM without evicting
+    /// a key. Returns whether that request is the first.
+    #[inline]
+    fn isolate_oversized(&mut self, refs: &WorkerRefs<'_>) -> bool {
+        let is_oversized = |step: &Step<'_>| {
+            step.flags.intersects(Flags::DENY_OOM.union(Flags::MAY_REPLICATE))
+                && refs.server.can_never_fit(step.request.bytes_total(), refs.settings.maxmemory)
+        };
+        let Some(index) = self.steps.iter().position(is_oversized) else { return false };
+        if !eviction::may_evict(refs.server, refs.settings) || self.hostile {
+            return false;
+        }
+        self.keep_first();
+        index == 0
     }
 
     /// [`Batch::bytes_wanted`], or `None` if no request can write.

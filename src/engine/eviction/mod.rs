@@ -27,9 +27,9 @@ use crate::state::{Client, ClientFlags, Server};
 /// The interval between allocator samples near the limit. It is short enough that little memory can
 /// escape the accounting in between.
 const READ_EVERY: Millis = Millis(5);
-/// The interval is at least this multiple of a sample's duration, which limits sampling to one
-/// percent of a core.
-const READ_SHARE: u32 = 100;
+/// The interval is at least this multiple of a sample's duration, so that samples delay fewer
+/// requests than the 99th percentile would show.
+const READ_SHARE: u32 = 500;
 /// The maximum age of a sample on which a command is refused with OOM, whatever a new sample costs.
 /// A sample taken while FLUSHALL was freeing its tables still includes them.
 const READ_BEFORE_REFUSAL: Millis = Millis(1);
@@ -276,7 +276,7 @@ pub(super) fn postponed_by(server: &Server, settings: &Settings) -> Option<Reser
 
 /// Whether this node may evict now. A replica leaves eviction to its primary. Nothing is evicted
 /// during a pause, or during loading, when the deletions would not be propagated.
-fn may_evict(server: &Server, settings: &Settings) -> bool {
+pub(super) fn may_evict(server: &Server, settings: &Settings) -> bool {
     let conditions = server.conditions.load();
     let follows = settings.replica_ignore_maxmemory && conditions.contains(Condition::REPLICA);
     !follows && !conditions.intersects(Condition::FROZEN.union(Condition::LOADING))

@@ -205,7 +205,7 @@ fn writes_do_not_stall_after_the_limit_is_lowered() {
     local.check("SET k v => +OK");
     let used = local.server.keyspace.accounting().used();
     assert!(used > LIMIT * 9 / 10, "one write has evicted down to {used}");
-    local.check("SETRANGE large 200000 x => :200001\nSET k v => +OK");
+    local.check("SETRANGE large 60000 x => :60001\nSET k v => +OK");
     assert!(local.server.keyspace.accounting().used() <= used + LIMIT / 100, "usage has risen");
 }
 

@@ -268,7 +268,8 @@ fn a_write_that_is_not_acknowledged_in_time_is_an_error() {
 #[test]
 fn pending_full_sync_has_unknown_length() {
     let mut local = Local::default();
-    let nowhere = Input::ReplicateFrom { host: "nowhere".to_owned(), port: 1, end: 0 };
+    let nowhere =
+        Input::ReplicateFrom { host: "nowhere".to_owned(), port: 1, end: 0, is_same_shard: false };
     let mut role = local.server.replication.lock();
     role.step(Millis(0), nowhere, &mut Vec::new());
     role.set_link(LinkStatus::Sync, Millis(0));

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use arc_swap::Guard;
 
 use super::locking::SlotGuard;
+use super::{Key, LockedSlots};
 use crate::base::Millis;
-use crate::keyspace::adaptive::{KeyId, Recorder, Use};
+use crate::keyspace::adaptive::{KeyId, Recorder, Use, hottest};
 use crate::keyspace::entry::{Entry, EntryRef};
 use crate::keyspace::keyspace::{Keyspace, Place};
 use crate::keyspace::lru::{Clock, LruMode};
@@ -23,6 +24,8 @@ pub(super) struct Usage {
     draws: u64,
     queues: Option<Guard<Option<Arc<Queues>>>>,
     pub recorder: Option<Recorder>,
+    /// The latest sampled use, for the counts of the hottest keys.
+    sampled: Option<KeyId>,
 }
 
 impl Usage {
@@ -35,6 +38,7 @@ impl Usage {
             draws: now.0,
             queues: None,
             recorder: None,
+            sampled: None,
         }
     }
 
@@ -69,6 +73,9 @@ impl Usage {
         if if how == Use::Read { self.ignores_reads } else { self.no_touch } {
             return entry.lru();
         }
+        if self.clock.recording() == LruMode::Adaptive && hottest::is_sampled() {
+            self.sampled = Some(key);
+        }
         if let Some(recorder) = &mut self.recorder {
             return recorder.used(key, entry, how);
         }
@@ -87,6 +94,9 @@ impl Usage {
     /// Reports the batch's changes to the hit ratio estimator, before its slots are unlocked.
     #[inline]
     pub(super) fn unlocking(&mut self, guards: &[SlotGuard<'_>], keyspace: &Keyspace) {
+        if let Some(key) = self.sampled.take() {
+            keyspace.hottest.record(key);
+        }
         if let Some(recorder) = &mut self.recorder {
             recorder.report_changes(|guard, hash| {
                 let store = &guards.get(guard as usize)?.store;
@@ -103,6 +113,18 @@ impl Usage {
             entry.edit().set_lru(lru);
         } else if let Some(Some(queues)) = self.queues.as_deref() {
             entry.edit().set_lru(queues.admit(place, hash, is_first));
+        }
+    }
+}
+
+impl LockedSlots<'_> {
+    /// The access frequency that OBJECT FREQ reports for a key with the metadata `lru`.
+    #[must_use]
+    pub fn frequency(&self, key: &Key<'_>, lru: u32) -> u8 {
+        let (clock, id) = (self.clock(), KeyId { db: self.db(), hash: key.hash });
+        match clock.recording() {
+            LruMode::Adaptive => clock.frequency(lru) + self.keyspace().hottest.bonus(id),
+            _ => clock.frequency(lru),
         }
     }
 }

@@ -10,6 +10,7 @@
 
 mod estimate;
 mod ghosts;
+pub(super) mod hottest;
 mod learner;
 mod model;
 mod ranking;

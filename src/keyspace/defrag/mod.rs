@@ -114,7 +114,7 @@ impl SlotProgress {
         let is_finished = loop {
             if self.position == 0
                 && !self.has_visited_all
-                && resize(keyspace, place, &mut store, defrag)
+                && resize(&mut store, keyspace.hasher(), defrag)
             {
                 defrag.spend(RESIZE_UNITS);
             } else {
@@ -167,19 +167,12 @@ impl SlotProgress {
 }
 
 /// Shrinks a sparse table, or advances its resize. Returns whether the resize is unfinished.
-fn resize(keyspace: &Keyspace, place: Place, store: &mut SlotStore, defrag: &mut Defrag) -> bool {
-    // During a snapshot, a resize would have to capture the buckets that it moves.
-    if keyspace.snapshot_epoch() == 0 {
-        store.rearrange(|table| {
-            table.shrink_to_fit(keyspace.hasher(), defrag);
-            0
-        });
-    }
-    if !store.table().has_steps_left() {
-        return false;
-    }
-    keyspace.before_steps(place, store, RESIZE_BUCKETS);
-    store.step(RESIZE_BUCKETS, keyspace.hasher())
+fn resize(store: &mut SlotStore, hasher: &KeyHasher, defrag: &mut Defrag) -> bool {
+    store.rearrange(|table| {
+        table.shrink_to_fit(hasher, defrag);
+        0
+    });
+    store.table().has_steps_left() && store.step(RESIZE_BUCKETS, hasher)
 }
 
 /// Defragments one entry from `cursor`, adds its change in size to `grown`, and returns the next

@@ -167,7 +167,9 @@ impl Sampler {
             Some(slot) => Some(slot),
             None => keyspace.random_slot(db, expiring, draw.rng),
         };
-        let is_shown = |slot: &Option<Slot>| slot.is_none_or(|slot| !keyspace.is_hidden(slot));
+        // An import may still remove a key's expiry, so a volatile policy leaves its keys alone.
+        let is_shown =
+            |slot: &Option<Slot>| !(expiring && slot.is_some_and(|it| keyspace.is_hidden(it)));
         let slot = (0..HIDDEN_TRIES).map(|_| next()).find(is_shown).flatten()?;
         keyspace.prefetch_slot(Place { db, slot });
         Some((Place { db, slot }, draw.rng.next_u64()))

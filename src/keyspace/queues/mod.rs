@@ -181,8 +181,7 @@ impl Queues {
             let visit = |store: &mut SlotStore| {
                 decide(keyspace, stripe, store, (item, queue), &mut evicted)
             };
-            let is_visible = !keyspace.is_hidden(item.place.slot);
-            match is_visible.then(|| keyspace.with_unreserved_slot(item.place, visit)).flatten() {
+            match keyspace.with_unreserved_slot(item.place, visit) {
                 Some(Some(garbage)) => return Eviction::Done(garbage),
                 Some(None) => {}
                 None => stripe.with(|fifo| fifo.turn_back(item, queue)),
@@ -279,6 +278,7 @@ fn decide(
         Verdict::Evict => {
             evicted(item.place, entry.key());
             keyspace.before_change(item.place, store, item.hash);
+            keyspace.hidden_slots().set_evicted(item.place.slot, item.hash, true);
             Some(Garbage::if_heavy(store.remove_at(item.hash, spot, hasher)))
         }
     }

@@ -24,9 +24,9 @@
 //! `advance` fails.
 //!
 //! # Consistency
-//! Each snapshot has a number, its *epoch*. Each slot and each bucket records the epoch of the
-//! latest snapshot that has captured all of it. Before a writer changes a slot that the snapshot
-//! has not captured yet, it captures the entries that the change may touch (see [`super::table`]).
+//! Each snapshot has a number, its *epoch*. Each slot records the epoch of the latest snapshot that
+//! has captured all of it. For any other slot, a [`Frontier`] says which keys the snapshot still
+//! needs. Before a writer changes such a key, it captures that key's entry, and no other.
 //! Small values are encoded at once, under the slot's lock. Large ones are *frozen*: cloned with
 //! structural sharing, and encoded later by the snapshot's thread. A flush passes whole tables to
 //! the snapshot. When no snapshot runs, a change costs one comparison in its
@@ -35,13 +35,15 @@
 //! Captured data stays in memory until the next `advance`. In the worst case that is the whole
 //! dataset as records, if the receiver is slow and every key is overwritten meanwhile.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
+use self::frontier::Frontier;
 use super::entry::{Entry, EntryRef};
 use super::keyspace::{Keyspace, Place};
 use super::lock::KeyspaceGuard;
@@ -91,9 +93,10 @@ pub struct Count {
     pub expires: u64,
 }
 
-/// The error for a snapshot that was ended in favour of another. Its output must be discarded.
+/// The error for a snapshot that was ended for another, or for lack of memory.
+/// Its output must be discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("snapshot preempted by another snapshot")]
+#[error("snapshot preempted by another snapshot, or for lack of memory")]
 pub struct Preempted;
 
 /// The snapshot state of a keyspace.
@@ -108,6 +111,9 @@ pub(super) struct Snapshots {
     active: ArcSwapOption<Active>,
 }
 
+/// The frontiers of partly captured slots, by database number and slot.
+type Frontiers = BTreeMap<(u8, Slot), Frontier>;
+
 /// The state that writers share with the snapshot in progress.
 struct Active {
     epoch: u16,
@@ -116,10 +122,13 @@ struct Active {
     /// For each database index: its number at the start of the snapshot, if it had keys.
     numbers: Box<[Option<u8>]>,
     lanes: Box<[Mutex<Captured>]>,
-    /// Tables that were flushed before the snapshot had reached them.
-    flushed: Mutex<Vec<(u8, Table)>>,
+    /// Only the holder of a slot's lock uses its frontier.
+    frontiers: Box<[Mutex<Frontiers>]>,
+    flushed: Mutex<Vec<Flushed>>,
     /// The bytes of the records that writers have captured.
     captured_bytes: AtomicU64,
+    /// The approximate bytes that writers have captured or flushed, and that are not emitted yet.
+    held_bytes: AtomicU64,
     /// Whether writers have captured a collection with expiring elements, or flushed a slot that
     /// may have had one.
     elements_expire: AtomicBool,
@@ -129,6 +138,40 @@ impl Active {
     fn covers(&self, slot: Slot) -> bool {
         self.slots.as_ref().is_none_or(|slots| slots.contains(slot))
     }
+
+    fn frontiers(&self, slot: Slot) -> MutexGuard<'_, Frontiers> {
+        self.frontiers[slot.index() % LANES].lock()
+    }
+
+    fn take_frontier(&self, db: u8, slot: Slot) -> Frontier {
+        self.frontiers(slot).remove(&(db, slot)).unwrap_or_default()
+    }
+
+    /// Captures an entry that a writer is about to change.
+    fn capture(&self, db: u8, slot: Slot, entry: EntryRef<'_>) {
+        if entry.next_element_expiry() < Millis::MAX {
+            self.elements_expire.store(true, Ordering::Relaxed);
+        }
+        let mut lane = self.lanes[slot.index() % LANES].lock();
+        let (recorded, frozen) = (lane.recorded_bytes, lane.frozen_bytes);
+        lane.take(db, entry);
+        // Bounded buffers are freed one by one, and never move when they grow.
+        if lane.encoder.out().len() >= CHUNK_BYTES {
+            lane.encoder.out().shrink_to_fit();
+            lane.close();
+        }
+        let (recorded, frozen) = (lane.recorded_bytes - recorded, lane.frozen_bytes - frozen);
+        self.captured_bytes.fetch_add(recorded, Ordering::Relaxed);
+        self.held_bytes.fetch_add(recorded + frozen, Ordering::Relaxed);
+    }
+}
+
+/// A table that was flushed before the snapshot had all of it.
+struct Flushed {
+    db: u8,
+    table: Table,
+    frontier: Frontier,
+    bytes: u64,
 }
 
 /// A buffer of captured entries that the snapshot has not collected yet.
@@ -139,16 +182,28 @@ struct Captured {
     keys: u64,
     ready: Vec<(u8, Vec<u8>, u64)>,
     frozen: Vec<(u8, Entry)>,
+    /// The bytes of the records and of the frozen entries since the last collection.
+    recorded_bytes: u64,
+    frozen_bytes: u64,
 }
 
 impl Captured {
     fn new(encoder: Box<dyn Encode>) -> Captured {
-        Captured { encoder, db: 0, keys: 0, ready: Vec::new(), frozen: Vec::new() }
+        Captured {
+            encoder,
+            db: 0,
+            keys: 0,
+            ready: Vec::new(),
+            frozen: Vec::new(),
+            recorded_bytes: 0,
+            frozen_bytes: 0,
+        }
     }
 
     /// Captures an entry, by encoding or freezing it.
     fn take(&mut self, db: u8, entry: EntryRef<'_>) {
         if !is_light(entry) {
+            self.frozen_bytes += entry.total_bytes() as u64;
             self.frozen.push((db, entry.duplicate(entry.key())));
             return;
         }
@@ -156,7 +211,9 @@ impl Captured {
             self.close();
             self.db = db;
         }
+        let before = self.encoder.out().len();
         self.encoder.encode(entry, &mut |_| {});
+        self.recorded_bytes += self.encoder.out().len().saturating_sub(before) as u64;
         self.keys += 1;
     }
 
@@ -193,29 +250,27 @@ impl Keyspace {
     #[inline]
     pub(super) fn before_change(&self, place: Place, store: &mut SlotStore, hash: u64) {
         if self.is_due(store) {
-            self.capture(place, store, |store, epoch, take| {
-                store.capture_change(hash, epoch, take);
-            });
+            self.capture(place, store, hash);
         }
     }
 
-    /// Call before `count` resize steps.
+    /// Call before the expired keys are removed from the bucket that contains `position`.
     #[inline]
-    pub(super) fn before_steps(&self, place: Place, store: &mut SlotStore, count: usize) {
+    pub(super) fn before_sweep(
+        &self,
+        place: Place,
+        store: &mut SlotStore,
+        position: u64,
+        now: Millis,
+    ) {
         if self.is_due(store) {
-            self.capture(place, store, |store, epoch, take| {
-                store.capture_steps(count, epoch, take);
+            let mut hashes = Vec::new();
+            store.table().scan(position, |entry| {
+                if entry.expiry().is_some_and(|at| at.is_over(now)) {
+                    hashes.push(self.hash(entry.key()));
+                }
             });
-        }
-    }
-
-    /// Call before keys are removed from the bucket that contains `position`.
-    #[inline]
-    pub(super) fn before_sweep(&self, place: Place, store: &mut SlotStore, position: u64) {
-        if self.is_due(store) {
-            self.capture(place, store, |store, epoch, take| {
-                store.capture_at(position, epoch, take);
-            });
+            hashes.into_iter().for_each(|hash| self.capture(place, store, hash));
         }
     }
 
@@ -231,9 +286,10 @@ impl Keyspace {
             if store.elements_expire() {
                 active.elements_expire.store(true, Ordering::Relaxed);
             }
-            let table = store.take();
+            let (bytes, frontier) = (store.bytes(), active.take_frontier(db, place.slot));
+            active.held_bytes.fetch_add(bytes, Ordering::Relaxed);
+            active.flushed.lock().push(Flushed { db, table: store.take(), frontier, bytes });
             store.set_captured(active.epoch);
-            active.flushed.lock().push((db, table));
             return Table::default();
         }
         store.take()
@@ -247,32 +303,21 @@ impl Keyspace {
     }
 
     #[cold]
-    fn capture(
-        &self,
-        place: Place,
-        store: &mut SlotStore,
-        work: impl FnOnce(&mut SlotStore, u16, &mut super::table::Take<'_>),
-    ) {
+    fn capture(&self, place: Place, store: &mut SlotStore, hash: u64) {
         let active = self.snapshots.active.load();
         // The snapshot may have just been cancelled.
         let Some(active) = &*active else { return };
         let is_wanted = !store.is_empty() && active.covers(place.slot);
         let db = active.numbers[self.index_of(place.db)].filter(|_| is_wanted);
         let Some(db) = db else {
-            // The slot was empty at the start of the snapshot, or is not part of it.
+            // The slot has no key that the snapshot needs.
             store.set_captured(active.epoch);
             return;
         };
-        let mut lane = active.lanes[place.slot.index() % LANES].lock();
-        let before = lane.encoder.out().len();
-        work(store, active.epoch, &mut |entry| {
-            if entry.next_element_expiry() < Millis::MAX {
-                active.elements_expire.store(true, Ordering::Relaxed);
-            }
-            lane.take(db, entry);
-        });
-        let written = lane.encoder.out().len().saturating_sub(before) as u64;
-        active.captured_bytes.fetch_add(written, Ordering::Relaxed);
+        let slot = place.slot;
+        if active.frontiers(slot).entry((db, slot)).or_default().claim(hash) {
+            store.table().each_with_hash(hash, self.hasher(), |it| active.capture(db, slot, it));
+        }
     }
 }
 
@@ -319,7 +364,9 @@ impl Keyspace {
             slots,
             numbers,
             lanes: (0..LANES).map(|_| Mutex::new(Captured::new(encoder()))).collect(),
+            frontiers: (0..LANES).map(|_| Mutex::default()).collect(),
             flushed: Mutex::default(),
+            held_bytes: AtomicU64::new(0),
             captured_bytes: AtomicU64::new(0),
             elements_expire: AtomicBool::new(false),
         });
@@ -344,13 +391,19 @@ impl Keyspace {
         self.snapshots.active.load().is_some()
     }
 
-    /// Clears all stored epochs, so that they can be reused. O(buckets), once in 65,534
-    /// snapshots.
+    /// The approximate memory that the snapshot in progress holds for old values.
+    #[must_use]
+    pub fn snapshot_bytes(&self) -> u64 {
+        let active = self.snapshots.active.load();
+        active.as_ref().map_or(0, |active| active.held_bytes.load(Ordering::Relaxed))
+    }
+
+    /// Clears all stored epochs, so that they can be reused. This runs once in 65,534 snapshots.
     fn clear_epochs(&self) {
         for db in self.database_numbers() {
             let next = |from| self.next_in_use(db, from..Slot::COUNT);
             for slot in std::iter::successors(next(0), |slot| next(slot.index() + 1)) {
-                self.slot(Place { db, slot }).lock().clear_epochs();
+                self.slot(Place { db, slot }).lock().set_captured(0);
             }
         }
     }
@@ -384,6 +437,7 @@ impl Keyspace {
     }
 }
 
+mod frontier;
 mod walk;
 
 pub use walk::SnapshotIter;

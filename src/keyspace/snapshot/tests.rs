@@ -438,6 +438,20 @@ proptest! {
 }
 
 #[test]
+fn write_holds_only_the_old_value_of_its_own_key() {
+    let mut world = World::new();
+    (0..300).for_each(|key| world.set(0, key, 1000, None));
+    world.begin();
+    for _ in 0..3 {
+        (100..110).for_each(|key| world.set(0, key, 500, None));
+    }
+    assert!((10_000..10_300).contains(&world.keyspace.snapshot_bytes()));
+    world.advance(1);
+    assert_eq!(world.keyspace.snapshot_bytes(), 0);
+    world.advance(usize::MAX);
+}
+
+#[test]
 fn large_values_are_split_into_chunks() {
     let mut world = World::new();
     (0..20).for_each(|_| world.add_fields(1, 7, 255));

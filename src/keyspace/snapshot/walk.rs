@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::{Active, CHUNK_BYTES, Captured, Chunk, Count, Preempted, VISITS, VISITS_PER_LOCK};
-use crate::base::Slot;
-use crate::keyspace::entry::Entry;
+use super::{
+    Active, CHUNK_BYTES, Captured, Chunk, Count, Flushed, Preempted, VISITS, VISITS_PER_LOCK,
+};
+use crate::base::{KeyHasher, Slot};
+use crate::keyspace::entry::{Entry, EntryRef};
 use crate::keyspace::keyspace::Keyspace;
-use crate::keyspace::table::Table;
 
 /// The receiver of a snapshot's chunks.
 type Sink<'a> = dyn FnMut(Chunk) + 'a;
@@ -21,7 +22,6 @@ pub struct SnapshotIter {
     /// The remaining databases, as (number, index), with the next one last.
     todo: Vec<(u8, usize)>,
     slot: Slot,
-    position: u64,
     keys_done: u64,
 }
 
@@ -33,7 +33,7 @@ impl SnapshotIter {
         todo: Vec<(u8, usize)>,
     ) -> SnapshotIter {
         let slot = Slot::new(0).expect("slot 0");
-        SnapshotIter { active, own, counts, todo, slot, position: 0, keys_done: 0 }
+        SnapshotIter { active, own, counts, todo, slot, keys_done: 0 }
     }
 
     /// The key counts at the start of the snapshot, by database in ascending order. Empty databases
@@ -84,7 +84,7 @@ impl SnapshotIter {
         }
         let is_more = self.visit(keyspace);
         drop(guard);
-        self.collect(sink);
+        self.collect(keyspace.hasher(), sink);
         if !is_more {
             self.emit(sink);
             keyspace.end_snapshot(&self.active);
@@ -105,8 +105,7 @@ impl SnapshotIter {
             let database = keyspace.by_index(index).expect("it was in use");
             // If a skipped slot had keys at the start, they were captured before they were removed.
             match database.occupancy(false).next(self.slot.index()) {
-                Some(slot) if slot != self.slot => (self.slot, self.position) = (slot, 0),
-                Some(_) => {}
+                Some(slot) => self.slot = slot,
                 None => {
                     self.next_database();
                     continue;
@@ -118,18 +117,19 @@ impl SnapshotIter {
             }
             let mut store = database.cells.lock(self.slot);
             visits -= 1;
-            let (epoch, own) = (self.active.epoch, &mut self.own);
-            let mut next = (!store.is_captured(epoch)).then_some(self.position);
-            for _ in 0..VISITS_PER_LOCK {
-                let Some(at) = next else { break };
-                next = store.capture_at(at, epoch, &mut |entry| own.take(db, entry));
-                visits = visits.saturating_sub(1);
+            let SnapshotIter { active, own, slot, .. } = self;
+            let mut frontier = active.take_frontier(db, *slot);
+            if !store.is_captured(active.epoch) {
+                let source = (store.table(), keyspace.hasher());
+                let (visited, has_ended) =
+                    frontier.advance(source, VISITS_PER_LOCK, |entry| own.take(db, entry));
+                visits = visits.saturating_sub(visited);
+                if !has_ended {
+                    active.frontiers(*slot).insert((db, *slot), frontier);
+                    continue;
+                }
+                store.set_captured(active.epoch);
             }
-            if let Some(position) = next {
-                self.position = position;
-                continue;
-            }
-            store.set_captured(epoch);
             drop(store);
             self.next_slot();
         }
@@ -138,34 +138,40 @@ impl SnapshotIter {
 
     fn next_slot(&mut self) {
         match Slot::new(self.slot.number() + 1) {
-            Some(next) => (self.slot, self.position) = (next, 0),
+            Some(next) => self.slot = next,
             None => self.next_database(),
         }
     }
 
     fn next_database(&mut self) {
         self.todo.pop();
-        (self.slot, self.position) = (Slot::new(0).expect("slot 0"), 0);
+        self.slot = Slot::new(0).expect("slot 0");
     }
 
     /// Collects what writers have captured, and emits the full chunks.
-    fn collect(&mut self, sink: &mut Sink<'_>) {
+    fn collect(&mut self, hasher: &KeyHasher, sink: &mut Sink<'_>) {
         self.drain_own(sink);
         let active = Arc::clone(&self.active);
+        let release = |bytes: u64| active.held_bytes.fetch_sub(bytes, Ordering::Relaxed);
         for lane in &active.lanes {
-            let (ready, frozen) = {
-                let mut lane = lane.lock();
-                lane.close();
-                (std::mem::take(&mut lane.ready), std::mem::take(&mut lane.frozen))
-            };
+            let mut lane = lane.lock();
+            lane.close();
+            let (ready, frozen) =
+                (std::mem::take(&mut lane.ready), std::mem::take(&mut lane.frozen));
+            let held =
+                std::mem::take(&mut lane.recorded_bytes) + std::mem::take(&mut lane.frozen_bytes);
+            drop(lane);
             for (db, bytes, keys) in ready {
                 self.append(db, &bytes, keys, sink);
             }
             self.write_frozen(frozen, sink);
+            release(held);
         }
-        let flushed = std::mem::take(&mut *active.flushed.lock());
-        for (db, table) in flushed {
-            self.write_table(db, table, sink);
+        let tables = std::mem::take(&mut *active.flushed.lock());
+        for flushed in tables {
+            let bytes = flushed.bytes;
+            self.write_table(flushed, hasher, sink);
+            release(bytes);
         }
     }
 
@@ -203,13 +209,13 @@ impl SnapshotIter {
     }
 
     /// Encodes the uncaptured entries of a flushed table, and frees the table.
-    fn write_table(&mut self, db: u8, mut table: Table, sink: &mut Sink<'_>) {
+    fn write_table(&mut self, flushed: Flushed, hasher: &KeyHasher, sink: &mut Sink<'_>) {
+        let Flushed { db, table, mut frontier, .. } = flushed;
         self.switch_db(db, sink);
-        let mut position = Some(0);
-        while let Some(at) = position {
-            let own = &mut self.own;
-            let epoch = self.active.epoch;
-            position = table.capture_at(at, epoch, &mut |entry| own.take(db, entry));
+        let mut has_ended = false;
+        while !has_ended {
+            let take = |entry: EntryRef<'_>| self.own.take(db, entry);
+            (_, has_ended) = frontier.advance((&table, hasher), VISITS_PER_LOCK, take);
             self.drain_own(sink);
         }
     }

@@ -15,56 +15,9 @@ use crate::types::compact::prefetch;
 
 pub(super) const WORDS: usize = 7;
 const TAIL_WORDS: usize = 3;
-const EPOCH_SHIFT: u32 = 48;
-const POINTER_BITS: usize = (1 << EPOCH_SHIFT) - 1;
 
-/// An owning pointer to the next tail of the chain. Its top 16 bits hold a snapshot epoch.
-struct Link(*mut Tail);
-
-// SAFETY: a link owns the tail behind it, and tails are `Send` because words are.
-unsafe impl Send for Link {}
-
-impl Link {
-    const NONE: Link = Link(ptr::null_mut());
-
-    #[inline]
-    fn pointer(&self) -> *mut Tail {
-        self.0.map_addr(|bits| bits & POINTER_BITS)
-    }
-
-    #[inline]
-    fn get(&self) -> Option<&Tail> {
-        // SAFETY: null or a live tail that this link owns.
-        unsafe { self.pointer().as_ref() }
-    }
-
-    #[inline]
-    fn get_mut(&mut self) -> Option<&mut Tail> {
-        // SAFETY: as in `get`; the link is borrowed exclusively.
-        unsafe { self.pointer().as_mut() }
-    }
-
-    fn take(&mut self) -> Option<Box<Tail>> {
-        let pointer = self.pointer();
-        self.0 = self.0.map_addr(|bits| bits & !POINTER_BITS);
-        // SAFETY: the pointer is null or came from `Box::into_raw` in `set`, and the link has just
-        // given it up.
-        (!pointer.is_null()).then(|| unsafe { Box::from_raw(pointer) })
-    }
-
-    fn set(&mut self, tail: Box<Tail>) {
-        debug_assert!(self.pointer().is_null(), "a chain is extended at its end");
-        let epoch = self.0.addr() & !POINTER_BITS;
-        self.0 = Box::into_raw(tail).map_addr(|bits| bits | epoch);
-    }
-}
-
-impl Drop for Link {
-    #[inline]
-    fn drop(&mut self) {
-        self.take();
-    }
-}
+/// The next tail of a chain.
+type Link = Option<Box<Tail>>;
 
 /// The head of a chain of entries. It fills one cache line.
 #[repr(C, align(64))]
@@ -145,23 +98,11 @@ fn drain(words: &mut [Word], each: &mut impl FnMut(u16, Entry)) {
 }
 
 impl Bucket {
-    /// The epoch of the latest snapshot that has captured this chain; see [`super::capture`].
-    #[inline]
-    pub(super) fn epoch(&self) -> u16 {
-        (self.link.0.addr() >> EPOCH_SHIFT) as u16
-    }
-
-    pub(super) fn set_epoch(&mut self, epoch: u16) {
-        let epoch = usize::from(epoch) << EPOCH_SHIFT;
-        self.link.0 = self.link.0.map_addr(|bits| bits & POINTER_BITS | epoch);
-    }
-
-    pub(super) const EMPTY: Bucket =
-        Bucket { words: [const { Word::EMPTY }; WORDS], link: Link::NONE };
+    pub(super) const EMPTY: Bucket = Bucket { words: [const { Word::EMPTY }; WORDS], link: None };
 
     #[inline]
     fn tails(&self) -> impl Iterator<Item = &Tail> {
-        iter::successors(self.link.get(), |tail| tail.link.get())
+        iter::successors(self.link.as_deref(), |tail| tail.link.as_deref())
     }
 
     /// The number of tails in this chain.
@@ -209,13 +150,14 @@ impl Bucket {
     /// it was the tail.
     #[inline]
     pub(super) fn prefetch_entry(&self, tag: u16) -> bool {
-        !prefetch_match(&self.words, tag) && self.link.get().map(|tail| prefetch(tail)).is_some()
+        !prefetch_match(&self.words, tag)
+            && self.link.as_deref().map(|tail| prefetch(tail)).is_some()
     }
 
     /// Prefetches the first tail's first entry with this tag.
     #[inline]
     pub(super) fn prefetch_below(&self, tag: u16) {
-        if let Some(tail) = self.link.get() {
+        if let Some(tail) = self.link.as_deref() {
             prefetch_match(&tail.words, tag);
         }
     }
@@ -224,7 +166,7 @@ impl Bucket {
     fn link_mut(&mut self, depth: usize) -> &mut Link {
         let mut link = &mut self.link;
         for _ in 0..depth {
-            link = &mut link.get_mut().expect("a position lies within its chain").link;
+            link = &mut link.as_deref_mut().expect("a position lies within its chain").link;
         }
         link
     }
@@ -234,7 +176,7 @@ impl Bucket {
         if spot.depth == 0 {
             return &mut self.words[spot.word];
         }
-        let tail = self.link_mut(spot.depth - 1).get_mut();
+        let tail = self.link_mut(spot.depth - 1).as_deref_mut();
         &mut tail.expect("a position lies within its chain").words[spot.word]
     }
 
@@ -265,8 +207,7 @@ impl Bucket {
     fn push_below(&mut self, word: Word) -> (Spot, bool) {
         let mut depth = 1;
         let mut link = &mut self.link;
-        while link.get().is_some() {
-            let tail = link.get_mut().expect("just seen");
+        while let Some(tail) = link {
             if let Some(free) = tail.words.iter().position(Word::is_empty) {
                 tail.words[free] = word;
                 return (Spot { depth, word: free }, false);
@@ -274,9 +215,9 @@ impl Bucket {
             link = &mut tail.link;
             depth += 1;
         }
-        let mut tail = Tail { words: [const { Word::EMPTY }; TAIL_WORDS], link: Link::NONE };
+        let mut tail = Tail { words: [const { Word::EMPTY }; TAIL_WORDS], link: None };
         tail.words[0] = word;
-        link.set(Box::new(tail));
+        *link = Some(Box::new(tail));
         (Spot { depth, word: 0 }, true)
     }
 
@@ -287,7 +228,7 @@ impl Bucket {
         let word = std::mem::replace(self.word_mut(spot), Word::EMPTY);
         let freed = spot.word == 0 && spot.depth > 0;
         if freed {
-            self.link_mut(spot.depth - 1).take();
+            *self.link_mut(spot.depth - 1) = None;
         }
         (spot, word, freed)
     }
@@ -321,7 +262,7 @@ impl Bucket {
                 let Some(entry) = word.entry() else { return };
                 each(entry);
             }
-            let Some(tail) = link.get() else { return };
+            let Some(tail) = link.as_deref() else { return };
             (words, link) = (&tail.words, &tail.link);
         }
     }
@@ -340,7 +281,7 @@ impl Bucket {
     pub(super) fn prefetch_heads(&self, depth: usize) {
         let node = |words: &[Word], link: &Link| {
             words.iter().for_each(Word::prefetch_head);
-            prefetch(link.get().map_or(ptr::from_ref(link).cast(), ptr::from_ref));
+            prefetch(link.as_deref().map_or(ptr::from_ref(link).cast(), ptr::from_ref));
         };
         match depth.checked_sub(1).map(|index| self.tails().nth(index)) {
             None => node(&self.words, &self.link),
@@ -378,11 +319,9 @@ impl Bucket {
         let (mut words, mut link) = (&mut self.words[..], &mut self.link);
         loop {
             words.iter_mut().filter_map(Word::entry_mut).for_each(|entry| each(entry, defrag));
-            let Some(mut tail) = link.take() else { return };
+            let Some(tail) = link else { return };
             tail.words.iter().for_each(Word::prefetch);
-            defrag.boxed(&mut tail);
-            link.set(tail);
-            let tail = link.get_mut().expect("just set");
+            defrag.boxed(tail);
             (words, link) = (&mut tail.words[..], &mut tail.link);
         }
     }

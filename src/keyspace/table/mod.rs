@@ -16,21 +16,15 @@
 //! bucket, so every bucket boundary is a position. Up to [`COARSE_MAX`] buckets, the same 16 bits
 //! serve as position and tag. A word's tag then determines its bucket, and a resize need not read
 //! the entries. In larger tables the tag is the hash's low bits.
-#![expect(
-    unsafe_code,
-    reason = "a bucket's seven words and its link fit one line only as tagged words"
-)]
 
 mod big;
 mod bucket;
-mod capture;
 mod defrag;
 mod prefetch;
 
 use big::Big;
 use bucket::Bucket;
 pub(super) use bucket::Spot;
-pub(super) use capture::Take;
 
 use super::entry::{Entry, EntryMut, EntryRef, Word};
 use crate::base::KeyHasher;
@@ -54,7 +48,7 @@ const LOAD_MAX: usize = bucket::WORDS;
 const DRAWN_MAX: usize = 16;
 /// The number of buckets that each write moves during the resize of a big table. Growing by a
 /// quarter leaves room for 1.75 inserts per bucket, so one would suffice; two halve the duration.
-pub(super) const STEP_BUCKETS: usize = 2;
+const STEP_BUCKETS: usize = 2;
 
 /// The bits of a hash that a table of a given size uses for position and tag.
 #[derive(Clone, Copy)]
@@ -94,6 +88,12 @@ const FINE: Scheme = Scheme { position_mask: !0 << (64 - POSITION_BITS), tag_shi
 #[inline]
 fn hash_at(position: u64) -> u64 {
     position << (64 - POSITION_BITS)
+}
+
+/// The position of a hash.
+#[inline]
+pub(super) fn position_of(hash: u64) -> u64 {
+    hash >> (64 - POSITION_BITS)
 }
 
 /// The next larger number of buckets. It fills a size class of the allocator, so no memory is
@@ -297,6 +297,18 @@ impl Table {
         if let Some((bucket, _)) = self.head(hash) {
             bucket.each(each);
         }
+    }
+
+    /// Calls `each` for every entry whose key has this hash.
+    pub(super) fn each_with_hash(
+        &self,
+        hash: u64,
+        hasher: &KeyHasher,
+        each: impl FnMut(EntryRef<'_>),
+    ) {
+        let Some((bucket, wanted)) = self.head(hash) else { return };
+        let tagged = bucket.entries().filter_map(|(tag, entry)| (tag == wanted).then_some(entry));
+        tagged.filter(|entry| hasher.hash(entry.key()) == hash).for_each(each);
     }
 
     /// The start of the bucket after the one that contains `position`.

@@ -180,8 +180,9 @@ impl Handshake {
         let text = || String::from_utf8_lossy(line).into_owned();
         match self.stage {
             Stage::Ping => {
-                let refusals: [&[u8]; 3] =
-                    [b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted"];
+                // A primary with a full disk still serves replicas, so that one can take over.
+                let refusals: [&[u8]; 4] =
+                    [b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted", b"-MISCONF"];
                 let is_alive = line.first() == Some(&b'+')
                     || refusals.iter().any(|refusal| line.starts_with(refusal));
                 if is_alive {

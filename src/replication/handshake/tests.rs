@@ -87,6 +87,12 @@ fn replica_authenticates_and_fails_when_refused() {
 }
 
 #[test]
+fn primary_with_a_full_disk_is_alive() {
+    let (mut stage, _) = start(HandshakeParams::default());
+    assert!(sent(&stage.line("-MISCONF Errors writing")).starts_with("REPLCONF"));
+}
+
+#[test]
 fn partial_resync_adopts_the_replication_id_of_the_reply() {
     let mut rng = Rng::from_seed(2);
     let (id, new) = (ReplId::random(&mut rng), ReplId::random(&mut rng));

@@ -13,8 +13,8 @@ use crate::replication::ReplicationIds;
 /// new replication ID.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// Become a replica of this primary.
-    ReplicateFrom { host: String, port: u16, end: u64 },
+    /// Become a replica of this primary. If `is_same_shard`, the data keeps its age.
+    ReplicateFrom { host: String, port: u16, end: u64, is_same_shard: bool },
     /// Become a primary, under a new replication ID.
     Promote { name: ReplId, end: u64 },
     /// This primary starts a new term of its shard, under a new replication ID.
@@ -71,8 +71,10 @@ impl Role {
     /// Handles one input and appends the resulting actions to `out`.
     pub fn step(&mut self, now: Millis, input: Input, out: &mut Vec<Action>) {
         match input {
-            Input::ReplicateFrom { host, port, end } => {
-                self.replicate_from(now, host, port, end, out)
+            Input::ReplicateFrom { host, port, end, is_same_shard } => {
+                let matched_at = self.upstream.as_ref().and_then(Upstream::last_match);
+                self.replicate_from(now, host, port, end, out);
+                self.set_matched_at(matched_at.filter(|_| is_same_shard));
             }
             Input::Promote { name, end } => {
                 if self.promote(now, out) {
@@ -105,6 +107,7 @@ impl Role {
             Input::Resumed { id, end } => self.resume(id, end, out),
             Input::Dropped => {
                 (self.can_partial_resync, self.backlog_after) = (false, None);
+                self.set_matched_at(None);
                 self.disconnect_all(out);
             }
             Input::FullSyncDone { id, is_shared, offset } => {
@@ -141,6 +144,10 @@ impl Role {
         if was_primary {
             out.push(Action::Demote);
         }
+    }
+
+    fn set_matched_at(&mut self, matched_at: Option<Millis>) {
+        self.upstream.iter_mut().for_each(|upstream| upstream.matched_at = matched_at);
     }
 
     /// Makes this node a primary. Returns false if it already is one.

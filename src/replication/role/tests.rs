@@ -16,7 +16,7 @@ fn step(role: &mut Role, input: Input) -> Vec<Action> {
 }
 
 fn follow(end: u64) -> Input {
-    Input::ReplicateFrom { host: "primary".to_owned(), port: 1, end }
+    Input::ReplicateFrom { host: "primary".to_owned(), port: 1, end, is_same_shard: false }
 }
 
 fn named() -> Action {
@@ -194,4 +194,25 @@ fn a_link_is_down_since_it_was_last_up() {
     assert_eq!(set(LinkStatus::Connect, 3), Some(Millis(3)));
     assert_eq!(set(LinkStatus::Sync, 4), Some(Millis(3)));
     assert_eq!(set(LinkStatus::Connected, 5), None);
+}
+
+#[test]
+fn data_keeps_its_age_until_the_shard_changes_or_it_is_dropped() {
+    let follow = |is_same_shard| Input::ReplicateFrom {
+        host: "elsewhere".to_owned(),
+        port: 1,
+        end: 0,
+        is_same_shard,
+    };
+    for (inputs, age) in [
+        (vec![follow(true), follow(true)], Millis(300)),
+        (vec![follow(false), follow(true)], Millis::MAX),
+        (vec![follow(true), Input::Dropped], Millis::MAX),
+    ] {
+        let mut role = Role::new(ReplId::random(&mut crate::base::Rng::from_seed(1)));
+        role.step(Millis(100), follow(true), &mut Vec::new());
+        role.set_link(LinkStatus::Connected, Millis(200));
+        inputs.into_iter().for_each(|input| role.step(Millis(400), input, &mut Vec::new()));
+        assert_eq!(role.upstream.expect("a replica").data_age(Millis(500)), age);
+    }
 }

@@ -48,6 +48,9 @@ pub struct Upstream {
     pub last_received: Millis,
     /// When the link went down. `None` if it is up or has never been up.
     pub down_since: Option<Millis>,
+    /// While the link is down: when the data last matched that of a primary of this node's shard.
+    /// It belongs to the data, so it outlasts a change of the primary or of its address.
+    pub(super) matched_at: Option<Millis>,
     pub transfer: Option<Transfer>,
     /// The offset up to which the stream has been received, whether applied or not.
     pub received: u64,
@@ -63,6 +66,7 @@ impl Upstream {
             link: LinkStatus::Connect,
             last_received: now,
             down_since: None,
+            matched_at: None,
             transfer: None,
             received,
             last_error: None,
@@ -76,6 +80,7 @@ impl Upstream {
             self.last_error = None;
         } else if self.link == LinkStatus::Connected {
             self.down_since = Some(now);
+            self.matched_at = Some(now);
         }
         if link != LinkStatus::Sync {
             self.transfer = None;
@@ -83,10 +88,15 @@ impl Upstream {
         (self.link, self.last_received) = (link, now);
     }
 
-    /// The time since this replica's data was last known to match the primary's.
+    /// When this replica's data was last known to match its shard's.
+    pub(super) fn last_match(&self) -> Option<Millis> {
+        let is_up = self.link == LinkStatus::Connected;
+        if is_up { Some(self.last_received) } else { self.matched_at }
+    }
+
+    /// The time since that moment, or [`Millis::MAX`] if there was none.
     #[must_use]
     pub fn data_age(&self, now: Millis) -> Millis {
-        let is_up = self.link == LinkStatus::Connected;
-        now.since(if is_up { self.last_received } else { self.down_since.unwrap_or_default() })
+        self.last_match().map_or(Millis::MAX, |at| now.since(at))
     }
 }

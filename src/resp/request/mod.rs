@@ -229,6 +229,13 @@ impl Parser {
         self.input.capacity() + self.big.capacity() + self.parts_bytes()
     }
 
+    /// [`Parser::capacity`] once the big argument that is arriving is complete.
+    #[must_use]
+    pub fn announced_capacity(&self) -> usize {
+        let Stage::Big { len, .. } = self.stage else { return self.capacity() };
+        self.capacity() + len.saturating_sub(self.big.capacity())
+    }
+
     fn parts_bytes(&self) -> usize {
         self.parts.as_ref().map_or(0, |parts| parts.heap_bytes())
     }

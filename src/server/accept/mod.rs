@@ -117,11 +117,12 @@ impl Admitter {
             return self.assign(socket, origin, serve);
         };
         let has_peers = settings.cluster_enabled && settings.peer_secret().is_some();
-        let may_be_node = reply == FULL && has_peers && !is_gateway && !origin.unix_socket;
+        let may_be_node = has_peers && !is_gateway && !origin.unix_socket;
         if let Some(permit) = may_be_node.then(Permit::take).flatten()
-            && self.admit(&origin, usize::MAX).is_ok()
+            && descriptors::may_keep(origin.fd)
+            && self.server.clients.admit(usize::MAX)
         {
-            origin.admission = Admission::Reserved;
+            origin.admission = Admission::Reserved(reply);
             return self
                 .assign(socket, origin, |it, origin| Order::ServeReserved(it, origin, permit));
         }

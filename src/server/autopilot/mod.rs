@@ -2,6 +2,7 @@
 
 mod peers;
 mod poller;
+mod seeds;
 pub(super) mod shared;
 
 use std::io;
@@ -18,7 +19,7 @@ use super::readiness::data_obstacle;
 use crate::base::Millis;
 use crate::cluster::ClusterView;
 use crate::cluster::autopilot::{Order, Pilot, Poll, Shape, State, Step, Timeouts, Verdict};
-use crate::commands::autopilot::OUTDATED;
+use crate::commands::autopilot::{OUTDATED, write_problem};
 use crate::persist::rdb::functions;
 use crate::resp::encode_command;
 use crate::state::conditions::Condition;
@@ -58,10 +59,12 @@ async fn run(server: Arc<Server>, store: Arc<Store>) {
     let peers = Rc::new(Peers::new(Arc::clone(&server)));
     let sharer = Rc::new(Sharer { peers: Rc::clone(&peers), store, turn: Default::default() });
     tokio::task::spawn_local(Rc::clone(&sharer).serve());
-    let poller = Poller { peers, addresses: Default::default() };
+    tokio::task::spawn_local(Rc::clone(&sharer).save_local_deletions());
+    let poller = Poller::new(peers);
     let mut driver = Driver { poller, sharer, pilot: Pilot::default(), started: Instant::now() };
     loop {
         let (view, settings) = (views.load_full(), server.settings());
+        let disk = write_problem(server.conditions.load());
         let pause = match autopilot::shape(&settings) {
             Some(shape) => driver.round(&server, &view, shape).await,
             None => {
@@ -72,8 +75,9 @@ async fn run(server: Arc<Server>, store: Arc<Store>) {
         let end = Instant::now() + pause;
         loop {
             tokio::time::sleep(if pause == IDLE { BUSY } else { SOON }).await;
-            let is_same =
-                views.load().version == view.version && Arc::ptr_eq(&settings, &server.settings());
+            let is_same = views.load().version == view.version
+                && Arc::ptr_eq(&settings, &server.settings())
+                && write_problem(server.conditions.load()) == disk;
             if !is_same || Instant::now() >= end {
                 break;
             }
@@ -107,13 +111,12 @@ impl Driver {
             decision.repairs.retain(|_| view.size > 0);
         }
         server.autopilot.is_founding.store(self.pilot.is_founding(), Ordering::SeqCst);
+        server.autopilot.is_spare.store(decision.is_spare, Ordering::Relaxed);
         let state = decision.verdict.state;
         publish(server, shape, decision.verdict);
         if let Some(order) = &decision.order {
             match self.send(server, order).await.map_err(|error| error.to_string()) {
-                Ok(()) => {
-                    tracing::info!(node = %order.to, step = ?order.step, "autopilot step taken")
-                }
+                Ok(()) => record_step(server, order),
                 Err(error) if error == OUTDATED => self.pilot.on_outdated(),
                 Err(error) => {
                     let Order { to, step, .. } = order;
@@ -166,6 +169,20 @@ impl Driver {
         };
         let address = self.poller.addresses.get(&order.to).ok_or(io::ErrorKind::NotFound)?;
         self.poller.peers.call(*address, &request, STEP_LIMIT).await.map(drop)
+    }
+}
+
+fn record_step(server: &Server, Order { to: node, step, .. }: &Order) {
+    match step {
+        Step::GiveUp { slots } => {
+            tracing::warn!(%node, ?slots, "the autopilot has given up the keys of a lost shard");
+            server.autopilot.shards_given_up.fetch_add(1, Ordering::Relaxed);
+        }
+        Step::TakeOver => {
+            tracing::warn!(%node, "the autopilot has promoted a replica without an election");
+            server.autopilot.takeovers.fetch_add(1, Ordering::Relaxed);
+        }
+        _ => tracing::info!(%node, ?step, "autopilot step taken"),
     }
 }
 

@@ -9,12 +9,13 @@ use std::time::Duration;
 use tokio::task::spawn_local;
 
 use super::peers::Peers;
+use super::seeds::Seeds;
 use crate::base::{NodeId, Slot};
 use crate::cluster::ClusterView;
 use crate::cluster::autopilot::{Poll, Status};
 use crate::resp::encode_command;
 
-/// The timeout for a name lookup or a status request. Even if some nodes do not answer, a poll must
+/// The longest wait for the name lookups, and for a status. Even if some nodes do not answer, a poll must
 /// end within `Token::LIFETIME`, after which nodes refuse the steps planned from it.
 const TIME_LIMIT: Duration = Duration::from_secs(2);
 
@@ -22,9 +23,14 @@ pub(super) struct Poller {
     pub peers: Rc<Peers>,
     /// The addresses at which the nodes have answered the latest poll.
     pub addresses: BTreeMap<NodeId, SocketAddr>,
+    seeds: Seeds,
 }
 
 impl Poller {
+    pub fn new(peers: Rc<Peers>) -> Poller {
+        Poller { peers, addresses: BTreeMap::new(), seeds: Seeds::default() }
+    }
+
     pub async fn poll(&mut self, view: &ClusterView) -> Poll {
         let first = Slot::new(0).and_then(|slot| view.owner(slot)).filter(|it| *it != view.me);
         let few = first.iter().flat_map(|first| [view.me, *first]);
@@ -39,20 +45,14 @@ impl Poller {
     }
 
     /// The addresses of the seeds and of the known nodes, and the names that have none.
-    async fn resolve(&self, view: &ClusterView) -> (BTreeSet<SocketAddr>, Vec<String>) {
+    async fn resolve(&mut self, view: &ClusterView) -> (BTreeSet<SocketAddr>, Vec<String>) {
         let settings = self.peers.server.settings();
         let is_tls = settings.dials_peers_with_tls();
         // Until the cluster is founded, poll only the seeds.
         let known = view.nodes.iter().filter(|node| view.size > 0 && !node.ip.is_empty());
         let known = known.map(|node| (node.ip.clone(), node.client_port(is_tls)));
-        let (mut all, mut unresolved) = (BTreeSet::new(), Vec::new());
-        for (host, port) in settings.seeds().flatten().chain(known).collect::<BTreeSet<_>>() {
-            match self.peers.resolve(&host, port, TIME_LIMIT).await {
-                Ok(addresses) => all.extend(addresses),
-                Err(error) => unresolved.push(format!("{host}: {error}")),
-            }
-        }
-        (all, unresolved)
+        let names = settings.seeds().flatten().chain(known).collect();
+        self.seeds.resolve(&self.peers, names, TIME_LIMIT).await
     }
 
     async fn ask(&mut self, all: BTreeSet<SocketAddr>, unresolved: Vec<String>) -> Poll {

@@ -44,9 +44,11 @@ impl Bus {
             acknowledged: replica.acknowledged,
         };
         let moved = server.stats.errors().into_iter().find(|(code, _)| code == "MOVED");
-        let role = server.replication.lock();
+        let (role, settings) = (server.replication.lock(), server.settings());
         Observation {
             serves_slots: self.serves_slots(),
+            expects_replica: settings.has_autopilot() && settings.autopilot_replicas > 0,
+            is_linked: role.is_replica() && role.is_linked(),
             links: role.replicas.values().filter(|replica| !replica.rdb_only).map(link).collect(),
             redirects: moved.map_or(0, |(_, count)| count),
             ..self.machine.observe_handover()

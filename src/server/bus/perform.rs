@@ -88,9 +88,12 @@ impl Bus {
                     self.drop_keys(Slot::all());
                 }
                 Action::Deliver { message, shard } => self.deliver(&message, shard),
-                Action::ReplicateFrom { node, ip, port } => {
+                Action::ReplicateFrom { node, ip, port, old_data } => {
                     let (expected, bus) = (ExpectedPrimary { node, ip, port }, self.sender.clone());
-                    self.order(Order::ReplicateFromNode(ClusterPrimary { expected, bus }));
+                    self.order(Order::ReplicateFromNode(
+                        ClusterPrimary { expected, bus },
+                        old_data,
+                    ));
                 }
                 Action::PrimaryConfirmed => {
                     if self.confirmation.take().is_some_and(|done| done.send(()).is_err()) {

@@ -1,6 +1,6 @@
-//! Connections beyond `maxclients`. Another node must reach a full node, for example to revoke the
-//! user whose clients have filled it. So a few further connections get a moment to prove
-//! `cluster-secret`.
+//! Connections beyond `maxclients`, or against protected mode. Another node must reach this one all
+//! the same, for example to revoke the user whose clients have filled it. So a few such connections
+//! get a moment to prove `cluster-secret`.
 
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -8,7 +8,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use super::Connection;
-use crate::state::clients::registry::FULL;
+use crate::state::clients::client::Admission;
 
 /// The most connections that may be proving the secret at a time.
 pub(in crate::server) const RESERVED_MAX: usize = 16;
@@ -54,7 +54,11 @@ pub(in crate::server) async fn serve(mut connection: Connection, permit: Permit)
     match is_over {
         Ok(true) => {}
         Ok(false) => poll_fn(|cx| connection.poll(cx)).await,
-        Err(_) => connection.endpoint.write_last(FULL),
+        Err(_) => {
+            if let Admission::Reserved(refusal) = connection.session.client.shared.admission {
+                connection.endpoint.write_last(refusal);
+            }
+        }
     }
     drop(connection.end());
 }

@@ -12,7 +12,7 @@
 //! One large reply therefore never closes a connection.
 //!
 //! Large requests that a gateway forwards are exempt in the same way, so that they evict no keys on
-//! the gateway's node.
+//! the gateway's node. So are requests that can never fit, which get OOM.
 
 use std::sync::atomic::Ordering;
 
@@ -47,8 +47,9 @@ impl Connection {
         let built = self.session.out().len() + self.relayed.output;
         let built = Some(built).filter(|&bytes| bytes >= LARGE_OUTPUT);
         let output = self.retained() + built.unwrap_or(0);
-        let forwarded = match self.relayed.input_capacity {
+        let forwarded = match self.relayed.forwarded {
             bytes if bytes > 2 * USUAL_INPUT => bytes + self.session.parser().capacity(),
+            _ if self.has_oversized_request() => self.session.parser().capacity(),
             _ => 0,
         };
         if output + forwarded == 0 {
@@ -63,6 +64,16 @@ impl Connection {
         true
     }
 
+    #[inline]
+    fn has_oversized_request(&mut self) -> bool {
+        let bytes = self.session.parser().announced_capacity();
+        bytes > USUAL_INPUT && {
+            let mut worker = self.context.worker.borrow_mut();
+            let (server, settings, _) = worker.parts();
+            server.can_never_fit(bytes, settings.maxmemory)
+        }
+    }
+
     /// The allowance, if the output of all connections exceeds it.
     fn exceeded_allowance(&self) -> Option<u64> {
         let mut worker = self.context.worker.borrow_mut();
@@ -74,6 +85,10 @@ impl Connection {
     #[inline]
     pub(super) fn has_backpressure(&mut self) -> bool {
         if self.pending() < LARGE_OUTPUT {
+            // The client has caught up, so its next replies do not count as growth.
+            if let Some(unsent) = self.unsent.as_mut().filter(|_| self.relayed.behind == 0) {
+                unsent.exceeded = None;
+            }
             return false;
         }
         let listens = ClientFlags::SUBSCRIBED.union(ClientFlags::MONITOR);

@@ -8,7 +8,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::acl::{Catalog, DEFAULT_USER, FileError, Users};
+use crate::acl::{Catalog, DEFAULT_USER, FileError, Users, replication_user};
 use crate::base::error::system_text;
 use crate::base::text;
 use crate::config::Settings;
@@ -145,7 +145,9 @@ pub(in crate::server) fn serve(
         AclRequest::Load => match load(server, &settings) {
             Ok(users) => {
                 let users = edit_overlay(server, |it| {
-                    it.apply_to_loaded(&users, &server.acl.users(), server.acl.catalog)
+                    let (in_force, spared) = (server.acl.users(), replication_user(&settings));
+                    let deletions = it.local_deletions(&in_force);
+                    it.apply_to_loaded((&users, &in_force), &deletions, spared, server.acl.catalog)
                 });
                 replace_users(server, users, waiting, Value::ok());
                 tracing::info!("ACL file loaded");

@@ -70,6 +70,9 @@ impl Signals {
     /// without saving what it has acknowledged.
     pub(super) fn install(runtime: &tokio::runtime::Runtime) -> Result<Signals, ControlError> {
         let _entered = runtime.enter();
+        // A write beyond `ulimit -f` must fail as on a full disk, and not end the process. The
+        // handler outlives its stream.
+        drop(signal(SignalKind::from_raw(libc::SIGXFSZ)).map_err(ControlError::Signals)?);
         let kinds = [SignalKind::terminate(), SignalKind::interrupt(), SignalKind::hangup()];
         let [terminate, interrupt, hangup] =
             kinds.map(|it| signal(it).map_err(ControlError::Signals));
@@ -138,7 +141,7 @@ impl ControlLoop {
                     self.tick()
                 }
                 update = self.shared.updates.next() => {
-                    shared_config::apply(&mut self, update);
+                    shared_config::track_deletions(&mut self, |it| shared_config::apply(it, update));
                     true
                 }
                 work = poll_fn(|cx| {
@@ -213,7 +216,9 @@ impl ControlLoop {
     fn serve(&mut self, ControlRequest { request, from: waiting }: ControlRequest) -> bool {
         match request {
             Request::Config(request) => self.serve_config(request, waiting),
-            Request::Acl(request) => acl::serve(&self.server, &self.file_writer, request, waiting),
+            Request::Acl(request) => shared_config::track_deletions(self, |it| {
+                acl::serve(&it.server, &it.file_writer, request, waiting)
+            }),
             Request::Cluster { command, key_stats } => match &mut self.bus {
                 Some(bus) => bus.admin(&command, key_stats, waiting),
                 None => answer_to(waiting, Err(CmdError::ClusterDisabled)),

@@ -3,37 +3,62 @@
 use std::sync::Arc;
 
 use super::{ControlLoop, acl};
+use crate::acl::replication_user;
 use crate::config::Settings;
+use crate::config::shared::{Document, LocalDeletions};
 use crate::resp::Value;
 use crate::server::autopilot::shared::store::{Store, Unreadable, Update};
 use crate::state::Server;
 use crate::state::conditions::Condition;
 use crate::state::shared_config::Overlay;
 
+/// The saved state, of which the settings are applied and the users are not.
+pub(in crate::server) struct Opened {
+    overlay: Overlay,
+    deletions: LocalDeletions,
+}
+
 /// Reads the saved document, and applies its settings before any component reads them.
-pub(in crate::server) fn open(
-    settings: &mut Settings,
-) -> Result<(Arc<Store>, Overlay), Unreadable> {
-    let (store, document) = Store::open(settings)?;
-    let mut overlay = Overlay { document: Arc::new(document), ..Overlay::default() };
-    overlay.apply_to_settings(settings);
-    Ok((Arc::new(store), overlay))
+pub(in crate::server) fn open(settings: &mut Settings) -> Result<(Arc<Store>, Opened), Unreadable> {
+    let (store, record) = Store::open(settings)?;
+    let mut overlay = Overlay { document: Arc::new(record.document), ..Overlay::default() };
+    overlay.apply_to_settings(settings, &Document::default());
+    Ok((Arc::new(store), Opened { overlay, deletions: record.deleted_here }))
 }
 
 /// Applies the saved users, before the first client is accepted.
-pub(in crate::server) fn start(server: &Server, mut overlay: Overlay) {
-    server.conditions.set(Condition::USERS_UNCONFIRMED, server.settings().has_autopilot());
-    server.put_users(overlay.apply_to_users(&server.acl.users(), server.acl.catalog));
+pub(in crate::server) fn start(server: &Server, Opened { mut overlay, deletions }: Opened) {
+    let (settings, own, catalog) = (server.settings(), server.acl.users(), server.acl.catalog);
+    server.conditions.set(Condition::USERS_UNCONFIRMED, settings.has_autopilot());
+    let spared = replication_user(&settings);
+    server.put_users(overlay.apply_to_loaded((&own, &own), &deletions, spared, catalog));
+    let users = overlay.user_overrides(&server.acl.users(), catalog);
+    if !users.is_empty() {
+        tracing::warn!(?users, "shared users override this node's own: ACL UNSET ends that");
+    }
     publish(server, overlay);
+}
+
+/// Runs `change`, and has the deletions of shared users on this node saved if it has changed them.
+pub(super) fn track_deletions(node: &mut ControlLoop, change: impl FnOnce(&mut ControlLoop)) {
+    let deletions = |it: &Server| it.autopilot.overlay.load().local_deletions(&it.acl.users());
+    let before = deletions(&node.server);
+    change(node);
+    let after = deletions(&node.server);
+    if after != before {
+        node.shared.save_local_deletions(&node.server, after);
+    }
 }
 
 pub(super) fn apply(node: &mut ControlLoop, (document, _done): Update) {
     let server = Arc::clone(&node.server);
-    let mut overlay = Overlay { document, ..Overlay::clone(&server.autopilot.overlay.load()) };
+    let mut overlay = Overlay::clone(&server.autopilot.overlay.load());
+    let previous = std::mem::replace(&mut overlay.document, document);
     let (mut settings, before) = (Settings::clone(&server.settings()), server.acl.users());
-    overlay.apply_to_settings(&mut settings);
+    overlay.apply_to_settings(&mut settings, &previous);
+    let spared = replication_user(&settings);
+    let users = overlay.apply_to_users(&before, &previous, spared, server.acl.catalog);
     node.put_shared_settings(settings);
-    let users = overlay.apply_to_users(&before, server.acl.catalog);
     acl::replace_users(&server, users.clone(), None, Value::ok());
     if server.conditions.load().contains(Condition::USERS_UNCONFIRMED) {
         // These clients may have logged in with a password that was already revoked.
@@ -57,7 +82,7 @@ fn publish(server: &Server, overlay: Overlay) {
 }
 
 /// Changes the overlay after a command on the node's own port. Removing an entry from
-/// `own_settings` or `own_users` makes the value in force the node's own.
+/// `own_settings` or `own_users` makes the value in force the node's own, and a local change.
 pub(super) fn edit_overlay<T>(server: &Server, edit: impl FnOnce(&mut Overlay) -> T) -> T {
     let mut overlay = Overlay::clone(&server.autopilot.overlay.load());
     let result = edit(&mut overlay);

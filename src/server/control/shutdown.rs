@@ -113,15 +113,19 @@ impl ControlLoop {
             return true;
         }
         let began = unix_millis();
-        let hands_over = options.failover && self.serves_slots();
         let deadline = began + replica_timeout(&self.server, options);
-        if hands_over {
+        let handover = match options.failover {
+            true if self.serves_slots() => Some(Handover::new(deadline)),
+            true if self.server.settings().has_autopilot() => Some(Handover::of_replica(deadline)),
+            _ => None,
+        };
+        if handover.is_some() {
             self.server.shutdown_at.store(deadline.0, Ordering::Relaxed);
         }
         self.ending = Some(PendingShutdown {
             options,
             stage: Stage::Handover,
-            handover: hands_over.then(|| Handover::new(deadline)),
+            handover,
             goal: Arc::default(),
             waiting: from.into_iter().collect(),
             by_signal: false,

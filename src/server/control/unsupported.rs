@@ -81,6 +81,7 @@ const RULES: &[Rule] = &[
         |s| s.has_autopilot() && s.min_replicas_to_ack >= u32::from(s.autopilot_replicas).max(1),
         "it must be above min-replicas-to-ack, or the loss of one node would stop all writes",
     ),
+    ("autopilot-give-up-lost", Settings::has_give_up_conflict, Settings::GIVE_UP_CONFLICT),
 ];
 
 /// Values that are accepted with a warning, although all or a part of what they ask for is missing.

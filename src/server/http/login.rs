@@ -8,8 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use hyper::header;
 
 use super::message::Request;
-use crate::acl::{DEFAULT_USER, DatabaseAccess, RequiredPermissions, User};
-use crate::commands::Table;
+use crate::acl::{DEFAULT_USER, User};
 use crate::engine::unix_millis;
 use crate::state::Server;
 use crate::state::acl::{AclEntry, Reason};
@@ -33,6 +32,11 @@ impl Credentials {
     }
 }
 
+/// The rest of an ACL LOG entry's `client-info`. Client libraries expect the fields of CLIENT INFO.
+const NO_CLIENT: &str = "laddr= fd=-1 name= age=0 idle=0 flags=N db=0 sub=0 psub=0 ssub=0 multi=-1 \
+    qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r \
+    cmd=auth user=default redir=-1 resp=2";
+
 /// The user that the credentials prove. Without credentials, that is the default user if it needs
 /// no password. Wrong credentials are recorded like a failed AUTH.
 pub(super) fn log_in(
@@ -54,26 +58,9 @@ pub(super) fn log_in(
             object: b"AUTH".to_vec(),
             user: name.clone(),
             at: unix_millis(),
-            client: format!("addr={}", request.peer).into_bytes(),
+            client: format!("id=0 addr={} {NO_CLIENT}", request.peer).into_bytes(),
         };
         server.acl.log.add(entry, server.settings.load().acllog_max_len as usize);
     }
     user
-}
-
-/// Whether the user may run a command without keys, such as `info` or `slowlog|get`. The name is
-/// the declared one, whatever `rename-command` says.
-pub(super) fn may_run(user: &User, name: &str) -> bool {
-    let command = Table::get().all().iter().find(|command| command.spec.name == name);
-    command.is_some_and(|command| {
-        let required = RequiredPermissions {
-            command: Some(command.index),
-            first_arg: None,
-            keys: &[],
-            channels: &[],
-            are_patterns: false,
-            databases: DatabaseAccess::default(),
-        };
-        user.check(&required).is_ok()
-    })
 }

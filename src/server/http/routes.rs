@@ -7,9 +7,10 @@ use hyper::header::{self, HeaderValue};
 
 use super::access;
 use super::console::Console;
-use super::login::{Credentials, log_in, may_run};
+use super::login::{Credentials, log_in};
 use super::message::{Request, Response, read_only, response, text};
 use super::scrape::scrape;
+use crate::commands::permission::may_run;
 use crate::server::accept::Admitter;
 use crate::server::readiness;
 use crate::state::Server;

@@ -1,7 +1,8 @@
 //! Resource usage from jemalloc and `/proc`, and control of the allocator.
 
 use std::ffi::CStr;
-use std::fs;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
 use std::sync::LazyLock;
 
 use tikv_jemalloc_ctl::{background_thread, epoch, stats, stats_print, thread};
@@ -61,6 +62,34 @@ pub(in crate::server) fn refresh_memory(mut resources: Resources) -> Resources {
         resources.rss = numbers(&statm).get(1).copied().unwrap_or_default() * page_bytes();
     }
     resources
+}
+
+/// A reader of the resident set size. It keeps its file open, so a reading takes a microsecond.
+#[derive(Debug)]
+pub(in crate::server) struct ResidentSize(Option<File>);
+
+impl ResidentSize {
+    pub(in crate::server) fn open() -> ResidentSize {
+        ResidentSize(File::open("/proc/self/statm").ok())
+    }
+
+    /// The resident bytes, or zero if they are unknown.
+    pub(in crate::server) fn read(&self) -> u64 {
+        let mut buffer = [0; 128];
+        let len = self.0.as_ref().and_then(|file| file.read_at(&mut buffer, 0).ok()).unwrap_or(0);
+        let pages = str::from_utf8(&buffer[..len]).ok().and_then(|text| text.split(' ').nth(1));
+        pages.and_then(|pages| pages.parse::<u64>().ok()).unwrap_or(0) * page_bytes()
+    }
+}
+
+/// The bytes of the allocator's free pages that are still resident, in about 20 microseconds.
+pub(in crate::server) fn free_page_bytes() -> u64 {
+    let read = || -> Result<usize, tikv_jemalloc_ctl::Error> {
+        epoch::advance()?;
+        let used = stats::active::read()? + stats::metadata::read()?;
+        Ok(stats::resident::read()?.saturating_sub(used))
+    };
+    read().unwrap_or(0) as u64
 }
 
 fn numbers(text: &str) -> Vec<u64> {

@@ -22,6 +22,7 @@ use crate::engine::unix_millis;
 use crate::keyspace::Keyspace;
 use crate::persist::rdb::RdbError;
 use crate::replication::transfer::{Body, Framing};
+use crate::server::memory::budget::has_room_for_second_dataset;
 use crate::server::process::side_thread;
 use crate::state::Server;
 use crate::state::conditions::Condition;
@@ -46,6 +47,10 @@ pub(super) fn is_wanted(server: &Server, id: Option<ReplId>) -> Option<WhileLoad
     let mode = server.settings.load().repl_diskless_load;
     let is_own = id.is_some_and(|id| server.replication.lock().identity.id == id);
     match mode {
+        DisklessLoad::SwapDb if !is_empty(server) && !has_room_for_second_dataset(server) => {
+            tracing::warn!("memory budget: loading through a file, as two datasets do not fit");
+            None
+        }
         DisklessLoad::SwapDb if is_own => Some(WhileLoading::Data),
         DisklessLoad::SwapDb => Some(WhileLoading::Nothing),
         DisklessLoad::Disabled => None,

@@ -30,6 +30,7 @@ pub(super) use self::requests::serve;
 pub(super) use self::role::{replicate_from, restore};
 pub(super) use self::sender::serve_replica;
 pub(super) use self::thread::ReplicationThread;
+use crate::cluster::OldData;
 use crate::state::control::{FailoverRequest, ReplyHandle};
 
 /// An order to the replication thread.
@@ -42,7 +43,7 @@ pub(super) enum Order {
         waiting: Option<ReplyHandle>,
     },
     /// Replicate from this cluster node, and from no other server at its address.
-    ReplicateFromNode(ClusterPrimary),
+    ReplicateFromNode(ClusterPrimary, OldData),
     /// Reconnect to the primary.
     Reconnect,
     /// Become a primary, and start a shard term if the member has won one.

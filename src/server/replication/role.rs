@@ -118,9 +118,15 @@ pub(super) fn release_writes(server: &Server) {
 }
 
 /// Makes this node a replica of the given primary.
-pub(in crate::server) fn replicate_from(server: &Server, host: String, port: u16) {
+pub(in crate::server) fn replicate_from(
+    server: &Server,
+    host: String,
+    port: u16,
+    is_same_shard: bool,
+) {
     let guard = lock_exclusively(server);
-    change_within(server, &guard, Input::ReplicateFrom { host, port, end: server.log.end() });
+    let end = server.log.end();
+    change_within(server, &guard, Input::ReplicateFrom { host, port, end, is_same_shard });
 }
 
 /// Restores a data file's replication position before clients are served, so that a replica can

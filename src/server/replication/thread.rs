@@ -18,7 +18,7 @@ use super::role::{
 };
 use super::{Order, Replicator};
 use crate::base::{Millis, ReplId};
-use crate::cluster::ExpectedPrimary;
+use crate::cluster::{ExpectedPrimary, OldData};
 use crate::engine::unix_millis;
 use crate::replication::failover::{CoordinatedFailover, Next};
 use crate::replication::role::Input;
@@ -135,14 +135,17 @@ impl ReplicationLoop {
         let waiting = match order {
             Order::ReplicateFrom { host, port, waiting } => {
                 tracing::info!(host, port, "REPLICAOF enabled: replicating from a primary");
-                replicate_from(&self.server, host, port);
+                replicate_from(&self.server, host, port, false);
                 waiting
             }
-            Order::ReplicateFromNode(primary) => {
+            Order::ReplicateFromNode(primary, old_data) => {
                 let ExpectedPrimary { node, ip: host, port } = primary.expected.clone();
                 tracing::info!(%node, host, port, "connecting to the primary");
                 self.link.cluster_primary = Some(primary);
-                replicate_from(&self.server, host, port);
+                replicate_from(&self.server, host, port, old_data == OldData::SameShard);
+                if old_data == OldData::Obsolete {
+                    self.link.drop_obsolete_data();
+                }
                 None
             }
             Order::Promote { is_failover, done, waiting } => {

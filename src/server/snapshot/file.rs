@@ -12,7 +12,7 @@ use super::iter::{self, Dataset, Form, SnapshotOptions, Urgency, yield_core};
 use crate::REDIS_VERSION;
 use crate::base::SlotSet;
 use crate::engine::unix_millis;
-use crate::keyspace::snapshot::Count;
+use crate::keyspace::snapshot::{Count, Preempted};
 use crate::keyspace::{Chunk, KeyspaceGuard};
 use crate::persist::rdb::file::{
     FileWriter, Header, ReplicationPoint, RequiredVersion, put_version,
@@ -34,6 +34,8 @@ pub(in crate::server) enum SaveError {
     Busy,
     #[error("it was given up")]
     Stopped,
+    #[error("it was ended for another snapshot, or for lack of memory")]
+    Preempted,
     #[error("could not start a thread")]
     Thread(#[source] io::Error),
     #[error("could not write {path}")]
@@ -116,7 +118,10 @@ fn save_with(
     if stop.load(Ordering::Relaxed) {
         return Err(SaveError::Stopped);
     }
-    let bytes = written.map_err(failed)?;
+    let bytes = written.map_err(|cause| match cause.downcast::<Preempted>() {
+        Ok(Preempted) => SaveError::Preempted,
+        Err(cause) => failed(cause),
+    })?;
     let name = path(server);
     let placed = replacement.place(&name);
     placed.map_err(|cause| SaveError::Place { path: name.display().to_string(), cause })?;

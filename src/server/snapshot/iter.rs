@@ -195,7 +195,9 @@ impl Dataset {
             taken?;
             progress.keys_done.store(walk.keys_done(), Ordering::Relaxed);
             progress.captured_bytes.store(walk.captured_bytes(), Ordering::Relaxed);
-            apply_save_delay(server, walk.keys_done() - before, stop);
+            let is_preempted = || is_more && !server.keyspace.has_snapshot();
+            let has_ended = || stop.load(Ordering::Relaxed) || is_preempted();
+            apply_save_delay(server, walk.keys_done() - before, has_ended);
             if stop.load(Ordering::Acquire) {
                 return Err(io::Error::other("the snapshot was cancelled"));
             }
@@ -228,15 +230,15 @@ fn hints(settings: &Settings) -> Hints {
 }
 
 /// `rdb-key-save-delay`: slows the snapshot down after `keys` keys, for tests. A negative value is
-/// the number of keys per microsecond. Returns early when `stop` is set.
-fn apply_save_delay(server: &Server, keys: u64, stop: &AtomicBool) {
+/// the number of keys per microsecond. Returns early when the snapshot `has_ended`.
+fn apply_save_delay(server: &Server, keys: u64, has_ended: impl Fn() -> bool) {
     let delay = i64::from(server.settings.load().rdb_key_save_delay);
     if delay == 0 {
         return;
     }
     let micros = keys.saturating_mul(delay.max(1) as u64) / delay.min(-1).unsigned_abs();
     let until = unix_time() + Duration::from_micros(micros);
-    while unix_time() < until && !stop.load(Ordering::Relaxed) {
+    while unix_time() < until && !has_ended() {
         std::thread::sleep(RETRY.min(until.saturating_sub(unix_time())));
     }
 }

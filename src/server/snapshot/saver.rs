@@ -65,6 +65,8 @@ pub(in crate::server) struct Saver {
     running: Option<Running>,
     /// The save to start when the running one has ended.
     next: Option<Purpose>,
+    /// When the latest save was preempted. Its retry waits, so that memory can be released.
+    preempted_at: Option<Millis>,
     /// The clients whose FLUSHALL gets its reply when the running save has ended.
     flushers: Vec<ReplyHandle>,
     ended: UnboundedSender<Result<Saved, SaveError>>,
@@ -74,7 +76,14 @@ pub(in crate::server) struct Saver {
 impl Saver {
     pub(in crate::server) fn new() -> Saver {
         let (ended, endings) = unbounded_channel();
-        Saver { running: None, next: None, flushers: Vec::new(), ended, endings }
+        Saver {
+            running: None,
+            next: None,
+            preempted_at: None,
+            flushers: Vec::new(),
+            ended,
+            endings,
+        }
     }
 
     /// Waits for the result of the running save. Cancel-safe.
@@ -212,6 +221,10 @@ impl Saver {
         if self.is_busy(server) || server.conditions.load().intersects(postpones) {
             return;
         }
+        self.preempted_at.take_if(|at| now.0.abs_diff(at.0) > RETRY_AFTER.0);
+        if self.preempted_at.is_some() {
+            return;
+        }
         if self.next.is_some() {
             self.begin_next(server);
             return;
@@ -263,6 +276,11 @@ impl Saver {
     ) -> AfterSave {
         let Some(Running { purpose, .. }) = self.running.take() else { return AfterSave::Continue };
         record_result(server, &purpose, &ending);
+        let is_unattended = matches!(purpose, Purpose::Background | Purpose::Flush(_));
+        if is_unattended && matches!(ending, Err(SaveError::Preempted)) {
+            self.preempted_at = Some(unix_millis());
+            self.next.get_or_insert(Purpose::Background);
+        }
         self.flushers.drain(..).for_each(|flusher| flusher.reply(Ok(Value::ok())));
         let then = match purpose {
             Purpose::Background => AfterSave::Continue,
@@ -326,6 +344,7 @@ fn record_result(server: &Server, purpose: &Purpose, ending: &Result<Saved, Save
             }
         }
         Err(SaveError::Stopped) => tracing::info!("saving the DB was cancelled"),
+        Err(error @ SaveError::Preempted) => tracing::warn!(%error, "the DB was not saved"),
         Err(error) => {
             saves.last_failed |= in_background;
             saves.failures += 1;

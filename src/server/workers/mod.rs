@@ -169,7 +169,7 @@ fn serve(
     let mut client = Client::new(Arc::clone(&shared), false);
     // A connection beyond `maxclients` gets no user, so each of its requests is checked.
     let mut login = Ok(());
-    if shared.admission != Admission::Reserved {
+    if !matches!(shared.admission, Admission::Reserved(_)) {
         client.log_out(server.acl.users().default_user());
         login = tls::log_in(&server, &mut client, &socket, now);
     }

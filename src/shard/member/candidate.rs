@@ -24,6 +24,8 @@ const TRANSFER_AFTER_CATCH_UP: Millis = Millis(1000);
 const CAMPAIGN_TIMEOUT: Millis = Millis(1000);
 /// Under sentinels, a candidate relies on an earlier term or on unused votes for at most this long.
 pub(super) const SENTINEL_TIMEOUT: Millis = Millis(3000);
+/// Under sentinels, how long a replica may take to be promoted after GIVE-UP-DATA.
+const FORCED_LEAD_TIMEOUT: Millis = Millis(5000);
 /// Sentinels accept a forced primary only while its term is the latest. A forced primary therefore
 /// skips this many terms, because the other members keep campaigning until the sentinels have
 /// noticed it.
@@ -155,6 +157,7 @@ impl Member {
     /// votes.
     pub(super) fn campaign(&mut self, end: u64, out: &mut Output) {
         let is_primary = self.environment.is_primary;
+        self.expire_forced_lead();
         if !self.environment.is_cluster {
             self.expire_eligibility();
             self.leave_ended_group(end, out);
@@ -185,6 +188,18 @@ impl Member {
             candidacy.asked_at = Some(self.now);
             let kind = MessageKind::RequestVote { term: candidacy.term, position: mine, is_forced };
             missing.into_iter().for_each(|to| self.send(to, kind.clone(), out));
+        }
+    }
+
+    /// Ends a replica's GIVE-UP-DATA that has led to no promotion in time. The other members may
+    /// return and acknowledge writes, which a late promotion would erase.
+    fn expire_forced_lead(&mut self) {
+        let State::Candidate(candidacy) = &self.state else { return };
+        let timeout = self.environment.failover_timeout.unwrap_or(FORCED_LEAD_TIMEOUT);
+        let is_late = self.now.since(candidacy.started_at) > timeout;
+        if candidacy.quorum == Quorum::None && !self.environment.is_primary && is_late {
+            tracing::warn!("GIVE-UP-DATA has expired, because this node was not promoted in time");
+            self.state = State::Idle;
         }
     }
 

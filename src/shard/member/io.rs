@@ -1,7 +1,7 @@
 //! The inputs, events and output of the shard member.
 
 use super::Report;
-use crate::base::{GroupId, NodeId, ReplId};
+use crate::base::{GroupId, Millis, NodeId, ReplId};
 use crate::shard::slots::{SlotEntry, SlotStatus};
 use crate::shard::{
     DataFile, HardState, LogState, MembershipEntry, RoleChanges, ShardMessage, StoredLog, Term,
@@ -45,6 +45,8 @@ pub struct Environment {
     pub is_other_primary_named: bool,
     /// The highest term that a sentinel has reported.
     pub reported_term: Option<Term>,
+    /// How long the cluster tries a manual failover.
+    pub failover_timeout: Option<Millis>,
     /// This node has loaded its data, and is not paused for a manual failover.
     pub is_ready: bool,
     /// `min-replicas-to-ack`.

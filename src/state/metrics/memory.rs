@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use super::exempt::{Corrector, Exempt, Sample};
 use crate::base::{CachePadded, Millis};
 use crate::state::Server;
+use crate::types::memory::allocated;
 
 /// A sample is unreliable if more bytes than this were allocated or freed while it was taken,
 /// because it may or may not include them.
@@ -46,6 +47,10 @@ pub struct MemorySampler {
     snapshots: Arc<()>,
     /// The sum of all [`OutputShare`]s.
     unsent_output: Arc<CachePadded<AtomicU64>>,
+    /// The part of `unsent_output` that is allocated for waiting requests, and is not resident yet.
+    unfilled: Arc<CachePadded<AtomicU64>>,
+    /// The most unsent output for which the container has room, or zero without a limit.
+    output_max: CachePadded<AtomicU64>,
     /// Refreshes all memory sizes of a sample. Unset if no such query is available.
     probe: OnceLock<fn(Resources) -> Resources>,
     read_at: AtomicU64,
@@ -70,14 +75,30 @@ pub fn output_allowance(maxmemory: u64) -> u64 {
 }
 
 impl Server {
-    /// Whether the unsent output of all connections exceeds the free memory and the allowance.
+    /// Whether the unsent output of all connections exceeds the free memory and the allowance, or
+    /// the room in the container.
     #[inline]
     #[must_use]
     pub fn has_too_much_output(&self, maxmemory: u64) -> bool {
-        let excess = self.memory.unsent_output().saturating_sub(output_allowance(maxmemory));
-        excess > 0
-            && maxmemory > 0
-            && excess > maxmemory.saturating_sub(self.keyspace.accounting().used())
+        let unsent = self.memory.unsent_output();
+        if unsent == 0 {
+            return false;
+        }
+        let free = maxmemory.saturating_sub(self.keyspace.accounting().used());
+        (maxmemory > 0 && unsent > free.saturating_add(output_allowance(maxmemory)))
+            || !self.memory.has_room()
+    }
+
+    /// Whether a value of this size would exceed `maxmemory` even if all keys were evicted.
+    #[inline]
+    #[must_use]
+    pub fn can_never_fit(&self, bytes: usize, maxmemory: u64) -> bool {
+        // Smaller values get OOM only from a node that is full, as in Redis.
+        bytes > 64 * 1024 && maxmemory > 0 && {
+            let backlog = self.log.end().saturating_sub(self.log.first());
+            let backlog = backlog.saturating_sub(self.log.beyond_backlog());
+            allocated(bytes) as u64 + backlog + self.memory.load().startup > maxmemory
+        }
     }
 }
 
@@ -156,10 +177,29 @@ impl MemorySampler {
         OutputShare { total: Arc::clone(&self.unsent_output), bytes: 0 }
     }
 
+    /// An empty share of the buffers that [`MemorySampler::has_room`] does not count.
+    #[must_use]
+    pub fn unfilled_share(&self) -> OutputShare {
+        OutputShare { total: Arc::clone(&self.unfilled), bytes: 0 }
+    }
+
     /// The bytes that wait for clients to read them.
     #[must_use]
     pub fn unsent_output(&self) -> u64 {
         self.unsent_output.load(Ordering::Relaxed)
+    }
+
+    /// Whether the container has room for the unsent output and the forwarded requests.
+    #[inline]
+    #[must_use]
+    pub fn has_room(&self) -> bool {
+        let filled = self.unsent_output().saturating_sub(self.unfilled.load(Ordering::Relaxed));
+        !(1..filled).contains(&self.output_max.load(Ordering::Relaxed))
+    }
+
+    /// Sets the most unsent output for which the container has room.
+    pub fn limit_output(&self, bytes: Option<u64>) {
+        self.output_max.store(bytes.map_or(0, |bytes| bytes.max(1)), Ordering::Relaxed);
     }
 
     pub(super) fn has_snapshot(&self) -> bool {

@@ -1,5 +1,6 @@
 //! Statistics and diagnostics: what INFO, SLOWLOG, HOTKEYS, LATENCY and crash reports show.
 
+pub mod budget;
 mod exempt;
 pub mod gateway;
 pub mod handshakes;

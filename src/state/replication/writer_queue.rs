@@ -4,6 +4,9 @@
 //! flag when an append reaches it. Only while that flag is set do writers come here. They get their
 //! turns in arrival order, as the limit advances.
 //!
+//! The memory budget limits writers in another way, because a node without a log has snapshots too:
+//! it gives them [`Credit`]. The flag stays set while it does.
+//!
 //! A script or SPOP may log far more than the size of its request. A turn is therefore granted on
 //! an [`Estimate`], and charged afterwards for the bytes that it has logged.
 
@@ -12,7 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::Waker;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::base::Millis;
 use crate::replication::Log;
@@ -48,6 +51,14 @@ impl Estimate {
         let excess = u32::try_from(logged.saturating_sub(self.request)).unwrap_or(u32::MAX);
         excess.max(self.excess.unwrap_or(0) / 2)
     }
+}
+
+/// The bytes that the memory budget allows writers.
+#[derive(Clone, Copy, Debug)]
+pub struct Credit {
+    pub earned: u64,
+    /// The most unused credit that is kept, and a tenth of the most debt.
+    pub burst: u64,
 }
 
 /// A connection's place in the queue. Dropping it leaves the queue.
@@ -89,6 +100,8 @@ struct Inner {
     /// The bytes that small writes may take beyond the limit. Negative after a write has taken
     /// more than its estimate.
     spare: i64,
+    /// The unused [`Credit`], while the memory budget slows writers. A large write makes it negative.
+    credit: Option<i64>,
 }
 
 impl Inner {
@@ -109,8 +122,9 @@ impl WriterQueue {
     ) -> Option<Arc<WriteTurn>> {
         let mut inner = self.inner.lock();
         let limit = inner.limit();
-        if inner.waiting.is_empty() && limit.is_none_or(|limit| log.end() < limit) {
-            log.set_limit(limit, false);
+        let is_free = inner.waiting.is_empty() && limit.is_none_or(|limit| log.end() < limit);
+        if is_free && spend(&mut inner.credit, estimate.bytes()) {
+            log.set_limit(limit, inner.credit.is_some());
             return None;
         }
         let (client, is_granted) = (Arc::clone(client), AtomicBool::new(false));
@@ -143,9 +157,26 @@ impl WriterQueue {
         if let Some(permit) = permit.filter(|permit| Some(permit.limit) == limit) {
             inner.spare = inner.spare.saturating_add_unsigned(permit.spare).min(SPARE_MAX);
         }
+        self.grant_turns(inner, log, now);
+    }
+
+    /// Adds the memory budget's credit, and grants the turns that it allows. `None` ends the
+    /// budget's limit.
+    pub fn pace(&self, log: &Log, credit: Option<Credit>, now: Millis) {
+        let mut inner = self.inner.lock();
+        inner.credit = credit.map(|Credit { earned, burst }| {
+            let burst = i64::try_from(burst).unwrap_or(i64::MAX);
+            let sum = inner.credit.unwrap_or(0).saturating_add_unsigned(earned);
+            sum.clamp(burst.saturating_mul(-10), burst)
+        });
+        self.grant_turns(inner, log, now);
+    }
+
+    fn grant_turns(&self, mut inner: MutexGuard<'_, Inner>, log: &Log, now: Millis) {
+        let limit = inner.limit();
         let turns = grant(&mut inner, limit.unwrap_or(u64::MAX).saturating_sub(log.end()), now);
         let is_reached = limit.is_some_and(|limit| log.end() >= limit);
-        log.set_limit(limit, is_reached || !inner.waiting.is_empty());
+        log.set_limit(limit, is_reached || !inner.waiting.is_empty() || inner.credit.is_some());
         drop(inner);
         for turn in turns {
             self.delays.fetch_add(1, Ordering::Relaxed);
@@ -177,10 +208,20 @@ impl WriterQueue {
     }
 }
 
+/// Deducts a write from the memory budget's credit. Returns false if no credit is left.
+fn spend(credit: &mut Option<i64>, bytes: u64) -> bool {
+    match credit {
+        Some(..=0) => return false,
+        Some(left) => *left = left.saturating_sub_unsigned(bytes),
+        None => {}
+    }
+    true
+}
+
 /// Takes the turns that may begin when the log is `available` bytes below the limit. The last one
 /// may exceed the limit, or a large write would never run. Small writes may then use spare bytes.
 fn grant(inner: &mut Inner, available: u64, now: Millis) -> Vec<Arc<WriteTurn>> {
-    let Inner { limits, waiting, granted, spare, .. } = inner;
+    let Inner { limits, waiting, granted, spare, credit, .. } = inner;
     granted.retain(|(turn, at)| turn.strong_count() > 0 && now.since(*at) < SET_ASIDE_FOR);
     let running = || granted.iter().filter_map(|(turn, _)| turn.upgrade()).map(|it| it.estimate);
     let mut available = available.saturating_sub(running().map(Estimate::bytes).sum());
@@ -196,7 +237,10 @@ fn grant(inner: &mut Inner, available: u64, now: Millis) -> Vec<Arc<WriteTurn>> 
         let Some(turn) = entry.upgrade() else { return false };
         let (bytes, is_unmeasured) = (turn.estimate.bytes(), turn.estimate.excess.is_none());
         let spare_left = spare.saturating_sub_unsigned(bytes);
-        if (available == 0 && spare_left < 0) || (is_unmeasured && unmeasured >= unmeasured_max) {
+        if (available == 0 && spare_left < 0)
+            || (is_unmeasured && unmeasured >= unmeasured_max)
+            || !spend(credit, bytes)
+        {
             return true;
         }
         available = available.saturating_sub(bytes);

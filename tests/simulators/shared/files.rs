@@ -10,6 +10,8 @@ use super::{POLL, Timing};
 /// How a server saves its data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Persistence {
+    /// No file, as in a cache.
+    None,
     /// Snapshots, and a final one at a clean shutdown.
     Snapshots,
     /// An AOF with `appendfsync everysec`.
@@ -19,6 +21,7 @@ pub enum Persistence {
 }
 
 impl Persistence {
+    /// The ways to keep a file.
     pub const ALL: [Persistence; 3] =
         [Persistence::Snapshots, Persistence::Everysec, Persistence::Always];
 }
@@ -83,6 +86,7 @@ impl Store {
             return;
         }
         let period = match self.file.persistence {
+            Persistence::None => return,
             Persistence::Always => timing.fsync,
             Persistence::Everysec => Millis::from_secs(1),
             Persistence::Snapshots => Millis::from_secs(10),
@@ -164,7 +168,8 @@ impl Store {
     pub fn restart(&mut self, me: NodeId, hard_state: HardState, mut rng: Rng) {
         let File { persistence, points, old_data, reached } = &self.file;
         let kept = if rng.chance(0.3) { points.len() - 1 } else { rng.index(points.len()) };
-        let (end, stored) = points[kept].clone();
+        let (end, stored) =
+            if *persistence == Persistence::None { (0, None) } else { points[kept].clone() };
         let data = old_data.as_ref().unwrap_or(&self.data).until(end, rng.fork());
         let (persistence, reached) = (*persistence, *reached);
         let version = self.installed;

@@ -126,8 +126,7 @@ impl TestServer {
     #[track_caller]
     pub fn start_on(machine: &Machine, kind: Kind, directives: &[&str]) -> TestServer {
         let mut server = TestServer::make(kind, &[], directives);
-        server.ip = machine.ip().parse().expect("an address");
-        server.wrapper = machine.enter();
+        server.set_machine(machine);
         server.restart();
         server
     }
@@ -243,11 +242,23 @@ impl TestServer {
     #[must_use]
     #[track_caller]
     pub fn resident_bytes(&self) -> u64 {
+        self.status_bytes("VmRSS:")
+    }
+
+    /// The highest [`TestServer::resident_bytes`] since the process started.
+    #[must_use]
+    #[track_caller]
+    pub fn peak_resident_bytes(&self) -> u64 {
+        self.status_bytes("VmHWM:")
+    }
+
+    #[track_caller]
+    fn status_bytes(&self, field: &str) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid()));
         let status = status.expect("the server is running");
-        let line = status.lines().find(|line| line.starts_with("VmRSS:"));
+        let line = status.lines().find(|line| line.starts_with(field));
         let kilobytes = line.and_then(|line| line.split_whitespace().nth(1)?.parse::<u64>().ok());
-        kilobytes.expect("VmRSS in kB") * 1024
+        kilobytes.expect("a size in kB") * 1024
     }
 
     /// Whether the process has exited.
@@ -325,6 +336,15 @@ impl TestServer {
     /// Replaces the port that it is started with from now on.
     pub fn set_port(&mut self, port: u16) {
         self.port = port;
+    }
+
+    /// Replaces the simulated host that it is started on from now on.
+    ///
+    /// # Panics
+    /// Never: a host has an IPv4 address.
+    pub fn set_machine(&mut self, machine: &Machine) {
+        self.ip = machine.ip().parse().expect("an address");
+        self.wrapper = machine.enter();
     }
 
     /// Replaces the redpoll binary that it is started with from now on.

@@ -57,6 +57,18 @@ pub fn field(node: &TestServer, name: &str) -> String {
     value.unwrap_or_default().to_owned()
 }
 
+/// A number from any section of a running node's INFO.
+///
+/// # Panics
+/// If there is no such number.
+#[must_use]
+#[track_caller]
+pub fn info_number(node: &TestServer, name: &str) -> u64 {
+    let text = node.client().run("INFO everything").text();
+    let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    value.and_then(|it| it.parse().ok()).unwrap_or_else(|| panic!("INFO has no number {name}"))
+}
+
 /// Waits until every node is an intact and connected member of a shard of three.
 #[track_caller]
 pub fn wait_until_guaranteed(nodes: &[TestServer]) {

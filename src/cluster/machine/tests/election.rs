@@ -300,7 +300,8 @@ fn replicas_with_stale_data_or_no_failover_set_start_no_election() {
 fn a_replica_with_stale_data_may_replace_an_empty_primary() {
     let mut fixture = candidate(Settings { replica_validity_factor: 1, ..Settings::default() });
     let campaigns = |fixture: &mut Fixture| {
-        fixture.step(Input::Replication { offset: 0, data_age: Millis(1 << 40) });
+        // This is the age of data that has never matched a primary's.
+        fixture.step(Input::Replication { offset: 0, data_age: Millis::MAX });
         fixture.advance_clock(Millis(3000), "cde");
         !requests(fixture).is_empty()
     };

@@ -148,7 +148,7 @@ impl ByEpoch {
     /// Drops the records of old slot losses. If the primary kept streaming for [`REMOVAL_MAX`]
     /// after a loss, this replica has received the deletion of the keys.
     fn forget_old_losses(&mut self, cx: &Context) {
-        let (now, age_max) = (cx.now, REMOVAL_MAX + cx.dataset.age);
+        let (now, age_max) = (cx.now, Millis(REMOVAL_MAX.0.saturating_add(cx.dataset.age.0)));
         self.lost_lately.retain(|(at, _)| now.since(*at) <= age_max);
     }
 

@@ -1,6 +1,6 @@
 //! INFO's Autopilot section.
 
-use super::field::{Field, Value, text};
+use super::field::{Field, Value, counter, text};
 
 pub(super) const FIELDS: &[Field] = &[
     text(
@@ -11,6 +11,16 @@ pub(super) const FIELDS: &[Field] = &[
     text("autopilot_reason", "The reason for that state in one sentence, with the remedy.", |it| {
         it.server.autopilot.verdict(it.settings).map(|it| it.reason).into()
     }),
+    counter(
+        "autopilot_shards_given_up",
+        "Lost shards whose keys this node's autopilot has given up.",
+        |server| &server.autopilot.shards_given_up,
+    ),
+    counter(
+        "autopilot_takeovers",
+        "Replicas that it has promoted without an election, because their primary was lost.",
+        |server| &server.autopilot.takeovers,
+    ),
     text("shared_version", "The version of the shared configuration, if there is one.", |it| {
         let version = it.server.autopilot.overlay.load().document.version;
         (version.0 > 0).then(|| format!("{}-{}", version.0, version.1)).into()
@@ -22,6 +32,23 @@ pub(super) const FIELDS: &[Field] = &[
         "shared_overrides",
         "Those that hide a value of this node other than the default.",
         |it| names(it.server.autopilot.overlay.load().overrides()),
+    ),
+    text(
+        "shared_user_overrides",
+        "This node's own users that shared ones change or delete.",
+        |it| {
+            let (overlay, acl) = (it.server.autopilot.overlay.load(), &it.server.acl);
+            names(overlay.user_overrides(&acl.users(), acl.catalog).iter())
+        },
+    ),
+    text(
+        "shared_local_changes",
+        "The shared settings and users that a command on this node's own port has changed.",
+        |it| {
+            let (overlay, acl) = (it.server.autopilot.overlay.load(), &it.server.acl);
+            let users = overlay.local_users(&acl.users(), acl.catalog);
+            names(overlay.local_settings(it.settings).chain(&users))
+        },
     ),
     text("shared_invalid", "The shared settings and users that this node cannot apply.", |it| {
         let overlay = it.server.autopilot.overlay.load();

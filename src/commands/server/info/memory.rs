@@ -44,6 +44,34 @@ pub(super) const FIELDS: &[Field] = &[
     bytes("cgroup_memory_limit", "The container's memory limit, or 0 if there is none.", |it| {
         it.settings.memory_base.cgroup_limit.unwrap_or(0)
     }),
+    gauge("memory_budget_slowing", "1 while the container's limit slows writers.", |it| {
+        u64::from(it.server.stats.budget.is_slowing.load(Ordering::Relaxed)).into()
+    }),
+    counter(
+        "memory_budget_write_slowdowns",
+        "Times the container's limit has begun to slow writers.",
+        |it| &it.stats.budget.write_slowdowns,
+    ),
+    counter(
+        "memory_budget_read_slowdowns",
+        "Times the container's limit has begun to delay slow readers.",
+        |it| &it.stats.budget.read_slowdowns,
+    ),
+    counter(
+        "memory_budget_dropped_replicas",
+        "Replicas dropped because of the container's limit.",
+        |it| &it.stats.budget.dropped_replicas,
+    ),
+    counter(
+        "memory_budget_closed_clients",
+        "Clients closed because of the container's limit.",
+        |it| &it.stats.budget.closed_clients,
+    ),
+    counter(
+        "memory_budget_abandoned_snapshots",
+        "Snapshots ended because of the container's limit.",
+        |it| &it.stats.budget.abandoned_snapshots,
+    ),
     gauge("used_memory_lua", "Bytes used by the Lua interpreters for scripts.", |it| {
         it.server.scripts.interpreter_bytes().into()
     }),

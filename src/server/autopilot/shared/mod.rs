@@ -15,9 +15,11 @@ use tokio::task::spawn_local;
 use self::store::Store;
 use super::peers::Peers;
 use super::poller::Poller;
+use crate::acl::User;
 use crate::base::{NodeId, Rng};
 use crate::cluster::ClusterView;
 use crate::cluster::autopilot::Poll;
+use crate::commands::permission::may_run;
 use crate::config::shared::{Answer, Message, Proposal, Record, RoundError, Voter};
 use crate::resp::{Value, encode_command};
 use crate::spec::CmdError;
@@ -27,6 +29,8 @@ use crate::state::shared_config::{Base, Edit};
 /// The reply timeout, and the shorter one for a node that is marked FAIL but may be back.
 const LIMIT: Duration = Duration::from_secs(5);
 const FAILED_LIMIT: Duration = Duration::from_millis(300);
+/// The least time for the attempts at a change, so that a low `gateway-timeout` can be undone.
+const ATTEMPTS_MIN: Duration = Duration::from_secs(1);
 
 pub(super) struct Sharer {
     pub peers: Rc<Peers>,
@@ -51,6 +55,16 @@ impl Sharer {
         }
     }
 
+    /// Saves the deletions on this node's own port, as the control loop reports them.
+    pub async fn save_local_deletions(self: Rc<Self>) {
+        loop {
+            let deletions = self.store.local_deletions.next().await;
+            if let Err(error) = self.store.update(|record| record.deleted_here = deletions).await {
+                tracing::warn!(%error, "a restart will undo the local deletion of a shared user");
+            }
+        }
+    }
+
     async fn answer(&self, message: Message) -> io::Result<Value> {
         let answer = self.store.update(|record| record.answer(message)).await?;
         Ok(Value::Bulk(serde_json::to_vec(&answer)?.into()))
@@ -63,7 +77,7 @@ impl Sharer {
         let (mut proposal, mut first_reply, mut failure) =
             (Proposal::default(), None, RoundError::Conflict);
         let (mut rng, mut pause_max) = (Rng::from_entropy(), 10);
-        while began.elapsed() < server.settings().gateway_timeout.to_duration()
+        while began.elapsed() < server.settings().gateway_timeout.to_duration().max(ATTEMPTS_MIN)
             && !waiting.client.is_killed()
         {
             let view = server.cluster.as_ref().map(|it| it.load_full()).filter(|it| it.size > 0);
@@ -71,8 +85,12 @@ impl Sharer {
             let promise = proposal.begin(view.my_id(), &*self.store.record.lock().await);
             failure = match proposal.end_round(self.ask_all(&view, promise).await) {
                 Ok(newest) => {
-                    let (settings, users) = (&*server.settings(), &*server.acl.users());
-                    let base = Base { settings, users, new: server.acl.new_users(settings) };
+                    let settings = &*server.settings();
+                    let overlay = server.autopilot.overlay.load();
+                    let users = &overlay.own(&server.acl.users(), server.acl.catalog);
+                    let is_admin = |user: &User| may_run(user, "acl|setuser");
+                    let base =
+                        Base { settings, users, new: server.acl.new_users(settings), is_admin };
                     let (document, reply) = edit.apply(newest, &base)?;
                     // Keep the first reply: a retry may find the deletions done, and count none.
                     let reply = first_reply.get_or_insert(reply);

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 use crate::config::Settings;
-use crate::config::shared::{Document, Record};
+use crate::config::shared::{Document, LocalDeletions, Record};
 use crate::server::files::replace::{New, replace};
 use crate::spec::CmdError;
 use crate::state::Server;
@@ -54,6 +54,7 @@ pub(in crate::server) struct Store {
     pub(super) record: Mutex<Record>,
     pub(super) requests: Queue<(SharedRequest, ReplyHandle)>,
     pub updates: Queue<Update>,
+    pub(super) local_deletions: Queue<LocalDeletions>,
 }
 
 impl Store {
@@ -62,7 +63,7 @@ impl Store {
     }
 
     /// Reads the file, even without `autopilot-seeds`: a revoked user stays revoked.
-    pub fn open(settings: &Settings) -> Result<(Store, Document), Unreadable> {
+    pub fn open(settings: &Settings) -> Result<(Store, Record), Unreadable> {
         let path = Store::path_for(settings);
         let unreadable = |error| Unreadable(path.display().to_string(), error);
         let File::First(record) = match settings.cluster_enabled.then(|| fs::read(&path)) {
@@ -70,10 +71,21 @@ impl Store {
             Some(Err(it)) if it.kind() != io::ErrorKind::NotFound => return Err(unreadable(it)),
             _ => File::First(Record::default()),
         };
-        let (path, document) =
-            (std::path::absolute(&path).map_err(unreadable)?, record.document.clone());
-        let (requests, updates) = (Queue::new(), Queue::new());
-        Ok((Store { path, record: Mutex::new(record), requests, updates }, document))
+        let store = Store {
+            path: std::path::absolute(&path).map_err(unreadable)?,
+            record: Mutex::new(record.clone()),
+            requests: Queue::new(),
+            updates: Queue::new(),
+            local_deletions: Queue::new(),
+        };
+        Ok((store, record))
+    }
+
+    /// Has the autopilot's thread save the shared users that were deleted on this node's own port.
+    pub fn save_local_deletions(&self, server: &Server, deletions: LocalDeletions) {
+        if server.autopilot.is_started.load(Ordering::Relaxed) {
+            drop(self.local_deletions.0.send(deletions));
+        }
     }
 
     /// Passes a request to the autopilot's thread.

@@ -6,6 +6,7 @@
 
 pub(super) mod dial;
 mod home;
+mod intake;
 mod links;
 mod shared;
 
@@ -18,6 +19,7 @@ use std::time::Duration;
 
 use tokio::time::Sleep;
 
+use self::intake::Intake;
 use self::links::Transport;
 pub(in crate::server) use self::shared::Gateways;
 use super::{Connection, LARGE_OUTPUT, READ_AHEAD_MAX, Relayed, clients_cron, yield_to_others};
@@ -43,6 +45,7 @@ struct Gateway {
     /// Wakes the task at the router's deadline. Without one, it ends the wait of replies for
     /// others.
     timer: Option<(Option<Millis>, Pin<Box<Sleep>>)>,
+    intake: Intake,
     turn: Turn,
     is_write_postponed: bool,
     /// The connection counts in `gateway_waiting_clients`.
@@ -83,6 +86,7 @@ pub(in crate::server) fn spawn(mut home: Connection) {
         router,
         home_output: None,
         timer: None,
+        intake: Intake::None,
         turn: Turn::default(),
         is_write_postponed: false,
         is_waiting: false,
@@ -149,10 +153,14 @@ impl Gateway {
         if self.home.ended || has_enough {
             return Some(());
         }
-        let (home, parser) = (&mut self.home, &mut self.router.parser);
-        parser.borrow(&mut home.context.buffers.borrow_mut());
+        self.router.parser.borrow(&mut self.home.context.buffers.borrow_mut());
         // The second read usually finds without a system call that the socket is empty.
         for _ in 0..2 {
+            if !self.may_read(cx) {
+                self.turn.has_skipped_input = true;
+                return Some(());
+            }
+            let (home, parser) = (&mut self.home, &mut self.router.parser);
             let Poll::Ready(read) = home.endpoint.poll_read(cx, parser) else { return Some(()) };
             // After an error too, the requests that have arrived still run.
             let read = read.unwrap_or(0);
@@ -227,10 +235,13 @@ impl Gateway {
         router.out.give_back(&mut buffers);
         router.parser.give_back(&mut buffers);
         drop(buffers);
-        let output = router.held_bytes() + untaken;
+        let (output, input_capacity) = (router.held_bytes() + untaken, router.input_bytes());
+        let forwarded = input_capacity + self.reserved_bytes();
+        let (home, router) = (&mut self.home, &self.router);
         home.relayed = Relayed {
             input: router.parser.buffered(),
-            input_capacity: router.input_bytes(),
+            input_capacity,
+            forwarded,
             output,
             behind: router.bytes_behind_oldest(),
         };

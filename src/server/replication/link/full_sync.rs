@@ -14,6 +14,7 @@ use crate::keyspace::KeyspaceGuard;
 use crate::replication::role::{Input, LinkStatus, Transfer};
 use crate::replication::transfer::Body;
 use crate::server::files::data_file::{self, Replacement};
+use crate::server::memory::budget::has_room_for_second_dataset;
 use crate::server::replication::async_load::{self, AsyncLoad, Loaded, LoadingGuard, WhileLoading};
 use crate::server::replication::load::{self, SyncedDataset};
 use crate::server::replication::receive::{LinkError, Wire};
@@ -107,7 +108,8 @@ impl PrimaryLink {
         let _replacing = server.replacing.lock();
         let total = file.metadata()?.len();
         let shown = LoadingGuard::new(&server, WhileLoading::Nothing, total);
-        let lazily = server.settings.load().replica_lazy_flush;
+        let lazily =
+            server.settings.load().replica_lazy_flush && has_room_for_second_dataset(&server);
         self.drop_dataset(lazily);
         let filled = load::fill_from(&server, file);
         if filled.is_err() {
@@ -118,6 +120,15 @@ impl PrimaryLink {
         self.adopt_position(&guard, id, offset, copied);
         drop((guard, shown));
         Ok(())
+    }
+
+    /// Deletes the keys of this replica's former shard, which may have been given up.
+    pub(in crate::server::replication) fn drop_obsolete_data(&self) {
+        if !async_load::is_empty(&self.server) {
+            tracing::warn!("deleting the keys of this node's former shard");
+            let _replacing = self.server.replacing.lock();
+            self.drop_dataset(true);
+        }
     }
 
     /// Drops the dataset and its replication position. The caller holds `Server::replacing`.

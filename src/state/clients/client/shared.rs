@@ -94,8 +94,9 @@ pub struct Origin {
 pub enum Admission {
     /// It is one of the `maxclients`.
     Regular,
-    /// It has found the node full, and may stay only if it is another node's.
-    Reserved,
+    /// It has found the node full or in protected mode, and may stay only if it is another node's.
+    /// Otherwise it gets this reply.
+    Reserved(&'static [u8]),
     /// It is a link on a trunk. Only the trunk counts.
     OnTrunk,
 }

@@ -13,9 +13,12 @@ use serde::Serialize;
 use self::plan::{Kind, Repair, Strays, one_sided_imports, plan};
 use super::balance::Move;
 use super::failover::Mode;
+use super::few_shards::{self, SINGLE_SHARD};
 use super::mover::{MoveOptions, bring_home, carry_out};
 use super::operation::{Operation, RUN_AGAIN};
-use super::{Session, check, databases, failover, health, new_node, promotion, reshard, show};
+use super::{
+    Session, check, databases, failover, health, new_node, promotion, reshard, show, status,
+};
 use crate::base::{NodeId, Slot, SlotSet};
 use crate::tools::client::discovery::{self, settled};
 use crate::tools::client::{
@@ -132,7 +135,7 @@ fn repairs_and_moves(
     for one in &moves {
         strays.entry(one.to).or_default().remove(&one.slot);
     }
-    let mut repairs = plan(topology, &strays, &abandoned);
+    let mut repairs = plan(topology, &strays, &abandoned, declared_shards(session, topology));
     repairs.iter_mut().for_each(|repair| repair.slots = repair.slots.without(&unsettled));
     // No node needs to learn of an owner that does not answer, and is about to be replaced.
     let is_moot = |kind| matches!(kind, Kind::Learn(owner) if topology.node(owner).is_none());
@@ -143,6 +146,21 @@ fn repairs_and_moves(
         }
     }
     Ok((repairs, moves))
+}
+
+/// The number of shards that `cluster-single-shard` or the autopilot's settings declare. `None`
+/// also if the nodes refuse CONFIG GET.
+fn declared_shards(session: &Session, topology: &Topology) -> Option<usize> {
+    let of_node = |node: &Member| {
+        let mut link = session.link(&node.address).ok()?;
+        if few_shards::is_on(&status::settings(&mut link, SINGLE_SHARD).ok()?, SINGLE_SHARD) {
+            return Some(1);
+        }
+        let settings = status::settings(&mut link, "autopilot-*").ok()?;
+        settings.get("autopilot-seeds").filter(|seeds| !seeds.is_empty())?;
+        settings.get("autopilot-shards")?.parse().ok()
+    };
+    topology.primaries().filter_map(of_node).max()
 }
 
 fn print_steps(session: &Session, lines: &[Line]) {
@@ -264,7 +282,9 @@ fn finish(
     let mut errors = Vec::new();
     if left.is_empty() {
         let found = check::diagnose(session, &topology).0.into_iter().filter(|one| one.is_error);
-        (left, errors) = found.partition(|one| one.remedy == health::CONFLICT_REMEDY);
+        (left, errors) = found.partition(|one| {
+            [health::CONFLICT_REMEDY, health::SINGLE_SHARD_REMEDY].contains(&one.remedy.as_str())
+        });
     }
     let left: Vec<String> =
         left.iter().map(|one| format!("{}: {}", one.what, one.remedy)).collect();

@@ -2,7 +2,7 @@
 //!
 //! Only `--delete-stray-keys` deletes a key. Of two owners, the one with the higher config epoch
 //! wins. A slot without an owner goes to the node that has most of its keys, and the other keys are
-//! moved there.
+//! moved there. No more primaries get slots than the cluster is declared to have shards.
 
 use std::collections::BTreeMap;
 
@@ -48,8 +48,13 @@ pub(super) fn one_sided_imports(topology: &Topology) -> SlotSet {
 }
 
 /// The repairs in order of execution. Migrations that can be resumed are not included, unless their
-/// slots are `abandoned`.
-pub(super) fn plan(topology: &Topology, strays: &Strays, abandoned: &SlotSet) -> Vec<Repair> {
+/// slots are `abandoned`. `shards` is the declared number of shards, if there is one.
+pub(super) fn plan(
+    topology: &Topology,
+    strays: &Strays,
+    abandoned: &SlotSet,
+    shards: Option<usize>,
+) -> Vec<Repair> {
     let mut repairs: Vec<Repair> = Vec::new();
     let mut add = |kind: Kind, node: NodeId, slot: Slot| match repairs
         .iter_mut()
@@ -59,7 +64,7 @@ pub(super) fn plan(topology: &Topology, strays: &Strays, abandoned: &SlotSet) ->
         None => repairs.push(Repair { kind, node, slots: SlotSet::from_iter([slot]) }),
     };
     let mut owners = topology.owners();
-    give_away(topology, strays, &mut owners, &mut add);
+    give_away(topology, strays, shards, &mut owners, &mut add);
     let unfinished: SlotSet = topology.unfinished_moves().iter().map(|one| one.slot).collect();
     let unfinished = unfinished.without(abandoned);
     for node in topology.nodes.iter().filter(|node| node.me.is_primary()) {
@@ -97,14 +102,22 @@ pub(super) fn plan(topology: &Topology, strays: &Strays, abandoned: &SlotSet) ->
 fn give_away(
     topology: &Topology,
     strays: &Strays,
+    shards: Option<usize>,
     owners: &mut [Option<NodeId>],
     add: &mut impl FnMut(Kind, NodeId, Slot),
 ) {
     let mut counts: BTreeMap<NodeId, usize> =
         topology.primaries().map(|primary| (primary.id, primary.slots.len())).collect();
+    let has_replica = |id: NodeId| topology.replicas(id).next().is_some();
+    if let Some(shards) = shards {
+        let keys = |id| strays.get(id).map_or(0, |own| own.values().sum::<u64>());
+        let mut ranked: Vec<_> =
+            counts.iter().map(|(id, count)| (*count, keys(id), has_replica(*id), *id)).collect();
+        ranked.sort_by(|one, other| other.cmp(one));
+        counts = ranked.into_iter().take(shards).map(|(count, .., id)| (id, count)).collect();
+    }
     // In a cluster with replicas, a node without slots or replicas is a spare. As an owner it would
     // have the only copy, or with `min-replicas-to-ack` accept no writes.
-    let has_replica = |id: NodeId| topology.replicas(id).next().is_some();
     let has_replicas = counts.keys().any(|id| has_replica(*id));
     let is_spare = |id: &NodeId| has_replicas && counts[id] == 0 && !has_replica(*id);
     let spares: Vec<NodeId> = counts.keys().copied().filter(is_spare).collect();

@@ -26,7 +26,7 @@ fn topology(lines: &[(char, u64, &str)]) -> Topology {
 }
 
 fn shown(topology: &Topology, strays: &Strays) -> Vec<(Kind, NodeId, String)> {
-    let repairs = plan(topology, strays, &crate::base::SlotSet::empty()).into_iter();
+    let repairs = plan(topology, strays, &crate::base::SlotSet::empty(), None).into_iter();
     repairs.map(|repair| (repair.kind, repair.node, ranges::show(&repair.slots))).collect()
 }
 

@@ -20,8 +20,17 @@ pub(super) fn examine(statuses: &Statuses) -> Option<Finding> {
     })
 }
 
-/// Warnings for shared settings that override a node's own value, and for shared settings or users
-/// that a node cannot apply.
+/// If an autopilot runs, replaces the remedies that it would undo.
+pub(super) fn adapt_remedies(found: &mut [Finding], statuses: &Statuses) {
+    let mut infos = statuses.values().filter_map(|status| status.info.as_ref().ok());
+    if infos.any(|info| !info.text("autopilot_state").is_empty()) {
+        for finding in found {
+            finding.autopilot_remedy.into_iter().for_each(|it| it.clone_into(&mut finding.remedy));
+        }
+    }
+}
+
+/// Warnings for shared settings and users that differ from a node's own, or that it cannot apply.
 pub(super) fn examine_shared(statuses: &Statuses) -> impl Iterator<Item = Finding> {
     let checks = [
         (
@@ -29,6 +38,17 @@ pub(super) fn examine_shared(statuses: &Statuses) -> impl Iterator<Item = Findin
             "shared settings override a node's own value",
             "CONFIG UNSET restores the nodes' own values; to keep the shared ones, remove these \
              settings from the nodes' files",
+        ),
+        (
+            "shared_user_overrides",
+            "shared users override a node's own rules or password",
+            "ACL UNSET restores the nodes' own users; to keep the shared state, make the nodes' \
+             files agree with it",
+        ),
+        (
+            "shared_local_changes",
+            "shared settings or users were changed on a node's own port",
+            "repeat the shared change on the gateway, or make the local one there",
         ),
         (
             "shared_invalid",

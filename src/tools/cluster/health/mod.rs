@@ -15,6 +15,7 @@ use serde::Serialize;
 
 pub(super) use self::autopilot::AUTOPILOT_STATE;
 pub(super) use self::replication::CONFLICT_REMEDY;
+pub(super) use self::topology::SINGLE_SHARD_REMEDY;
 use super::status::{Status, Statuses};
 use crate::tools::client::{Member, Topology};
 
@@ -30,15 +31,28 @@ pub(super) struct Finding {
     pub what: String,
     #[serde(rename = "mend")]
     pub remedy: String,
+    /// Replaces a remedy that the autopilot would undo.
+    #[serde(skip)]
+    pub autopilot_remedy: Option<&'static str>,
 }
 
 impl Finding {
     pub(super) fn warning(what: String, remedy: impl Into<String>) -> Finding {
-        Finding { is_error: false, blocks_moves: false, what, remedy: remedy.into() }
+        Finding {
+            is_error: false,
+            blocks_moves: false,
+            what,
+            remedy: remedy.into(),
+            autopilot_remedy: None,
+        }
     }
 
     pub(super) fn error(what: String, remedy: impl Into<String>) -> Finding {
         Finding { is_error: true, ..Finding::warning(what, remedy) }
+    }
+
+    fn under_autopilot(self, remedy: &'static str) -> Finding {
+        Finding { autopilot_remedy: Some(remedy), ..self }
     }
 
     /// An error that also prevents slot moves.
@@ -72,6 +86,7 @@ pub(super) fn examine_all(topology: &Topology, statuses: &Statuses) -> Vec<Findi
         topology.nodes.iter().filter_map(|node| Some((&node.me, statuses.get(&node.me.id)?)));
     found.extend(drift::examine(&nodes.collect::<Vec<_>>()));
     found.extend(zones::examine(topology, statuses));
+    autopilot::adapt_remedies(&mut found, statuses);
     found.extend(autopilot::examine(statuses));
     found.extend(autopilot::examine_shared(statuses));
     found.sort_by_key(|finding| !finding.is_error);

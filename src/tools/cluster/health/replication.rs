@@ -94,7 +94,10 @@ impl Cluster<'_> {
         let name = &me.address;
         let Some(primary) = me.primary.and_then(|id| self.topology.member(id)) else {
             let what = format!("replica {name} has no primary in the cluster");
-            return Some(Finding::error(what, "send it CLUSTER REPLICATE, or use `del-node`"));
+            return Some(
+                Finding::error(what, "send it CLUSTER REPLICATE, or use `del-node`")
+                    .under_autopilot("the autopilot attaches it to a shard once all nodes answer"),
+            );
         };
         if promotion::has_foreign_data(self.topology, me, info) {
             let what = format!(
@@ -217,7 +220,7 @@ impl Cluster<'_> {
                     "start them, or use `replace-node`; if they have been removed, send CLUSTER \
                      FAILOVER GIVE-UP-DATA to the primary, which keeps its data"
                 },
-            ));
+            ).under_autopilot("start them; if their disks are lost too, run `fix --give-up-lost`"));
         }
         let required = |name| status.setting(name).and_then(|text| text.parse().ok()).unwrap_or(0);
         let acks = if is_ending { 0 } else { info.number("shard_acks_needed") };

@@ -9,8 +9,17 @@ use crate::tools::cluster::few_shards::{self, SINGLE_SHARD};
 use crate::tools::cluster::promotion;
 use crate::tools::cluster::status::{Named, Statuses};
 
+const ABSENT_REMEDY: &str = "start it, or use `replace-node` or `del-node`";
+const PROMOTE_REMEDY: &str =
+    "start it, or promote its replica with `failover --force` or `replace-node`";
+const REPLACE_REMEDY: &str = "start it, or an empty node with its name, which the autopilot adds";
+const REPLICAS_REMEDY: &str =
+    "start the missing nodes, or raise autopilot-replicas: the autopilot adds the replicas";
 const UNLINKED_REMEDY: &str =
     "if this lasts, open its bus port, compare cluster-secret and the TLS settings, or run `fix`";
+
+pub(in crate::tools::cluster) const SINGLE_SHARD_REMEDY: &str =
+    "turn the setting off, or give all slots to one shard";
 
 /// Runs this module's checks. `statuses` supplies settings and refines remedies; it may be empty.
 pub(super) fn examine(topology: &Topology, statuses: &Statuses) -> Vec<Finding> {
@@ -61,9 +70,9 @@ fn silent(topology: &Topology, statuses: &Statuses, found: &mut Vec<Finding>) {
             _ if refusals::is_full(&silent.why) => refusals::CLIENTS_REMEDY,
             _ if silent.why.contains("certificate") => "check the certificates and the CAs",
             _ if silent.refused => "all nodes must know the same user and password: --user, -a",
-            _ if seen.slots.is_empty() => "start it, or use `replace-node` or `del-node`",
+            _ if seen.slots.is_empty() => ABSENT_REMEDY,
             _ if no_quorum.is_some() => promotion::NO_QUORUM_REMEDY,
-            Some(_) => "start it, or promote its replica with `failover --force` or `replace-node`",
+            Some(_) => PROMOTE_REMEDY,
             None if topology.silent.iter().any(|it| it.seen.primary == Some(seen.id)) => {
                 "start it with its data, or its replicas that do not answer. Only if their data is \
                  lost too, use `fix --give-up-lost`"
@@ -83,7 +92,14 @@ fn silent(topology: &Topology, statuses: &Statuses, found: &mut Vec<Finding>) {
             false => format!("{address}{owns} does not answer: {why}"),
         };
         let kind = if seen.slots.is_empty() { Finding::error } else { Finding::blocker };
-        found.push(kind(what, remedy.to_owned()));
+        let finding = kind(what, remedy.to_owned());
+        found.push(match remedy {
+            ABSENT_REMEDY => finding.under_autopilot(REPLACE_REMEDY),
+            PROMOTE_REMEDY => {
+                finding.under_autopilot("start it, or promote its replica with `failover --force`")
+            }
+            _ => finding,
+        });
         if let Some(problem) = no_quorum {
             let what = format!("the shard of {address} {problem}");
             found.push(Finding::error(
@@ -206,7 +222,10 @@ fn redundancy(topology: &Topology, statuses: &Statuses, found: &mut Vec<Finding>
         let replicas: Vec<_> = topology.replicas(me.id).collect();
         if replicas.is_empty() && has_replicas {
             let what = format!("{} has no replica: its data has only one copy", me.address);
-            found.push(Finding::warning(what, "`add-node --replica-of` adds one"));
+            found.push(
+                Finding::warning(what, "`add-node --replica-of` adds one")
+                    .under_autopilot(REPLICAS_REMEDY),
+            );
         }
     }
     let owners = topology.all_members().filter(|member| !member.slots.is_empty()).count();
@@ -220,11 +239,17 @@ fn redundancy(topology: &Topology, statuses: &Statuses, found: &mut Vec<Finding>
             "`add-node` and `rebalance` make it three or more; or let the shards fail over by \
              their own votes ({obstacle})"
         );
-        found.push(Finding::warning(what, remedy));
+        let finding = Finding::warning(what, remedy);
+        found.push(
+            finding.under_autopilot("wait for the autopilot's shape, or raise autopilot-shards"),
+        );
     }
     if !has_replicas {
         let what = "there are no replicas: a lost node takes its data with it".to_owned();
-        found.push(Finding::warning(what, "`add-node --replica-of` adds them"));
+        found.push(
+            Finding::warning(what, "`add-node --replica-of` adds them")
+                .under_autopilot(REPLICAS_REMEDY),
+        );
     }
 }
 
@@ -256,6 +281,6 @@ fn declaration(topology: &Topology, statuses: &Statuses, found: &mut Vec<Finding
     let is_split = topology.all_members().any(|it| (1..Slot::COUNT).contains(&it.slots.len()));
     if is_split && let Some((me, _)) = nodes.find(|it| few_shards::is_on(it.1, SINGLE_SHARD)) {
         let what = format!("{} has {SINGLE_SHARD}, but no shard owns all slots", me.address);
-        found.push(Finding::error(what, "turn the setting off, or give all slots to one shard"));
+        found.push(Finding::error(what, SINGLE_SHARD_REMEDY));
     }
 }

@@ -25,18 +25,27 @@ pub(super) fn examine(topology: &Topology, statuses: &Statuses) -> Vec<Finding> 
         for primary in &primaries {
             let mut replicas = topology.replicas(primary.id).peekable();
             if replicas.peek().is_some() && replicas.all(is_inside) {
-                found.push(Finding::warning(
-                    format!("{} and all its replicas are in zone {zone:?}", primary.address),
-                    "give the shard a replica in another zone",
-                ));
+                found.push(
+                    Finding::warning(
+                        format!("{} and all its replicas are in zone {zone:?}", primary.address),
+                        "give the shard a replica in another zone",
+                    )
+                    .under_autopilot("replace one of its nodes by a node in another zone"),
+                );
             }
         }
         if needs_majority && 2 * primaries.len() >= owners.len() {
             let share = format!("{} of the {} primaries", primaries.len(), owners.len());
-            found.push(Finding::warning(
-                format!("zone {zone:?} has {share}: if it is lost, no replica can be elected"),
-                "use `failover`, or add zones or shards, until each zone has fewer than half",
-            ));
+            found.push(
+                Finding::warning(
+                    format!("zone {zone:?} has {share}: if it is lost, no replica can be elected"),
+                    "use `failover`, or add zones or shards, until each zone has fewer than half",
+                )
+                .under_autopilot(
+                    "the autopilot spreads the primaries once no node restarts; if this lasts, add \
+                 zones or shards",
+                ),
+            );
         }
     }
     found

@@ -14,7 +14,7 @@ use crate::shared::{Deployment, Timing, pick, seeds, up_to};
 
 /// The seeds of a default run, which must meet each of `EVENTS`.
 const SEEDS: u64 = 100;
-const EVENTS: [&str; 13] = [
+const EVENTS: [&str; 14] = [
     "Meet",
     "Found",
     "TakeSlots",
@@ -28,6 +28,7 @@ const EVENTS: [&str; 13] = [
     "outdated token",
     "wrong seeds",
     "surplus stopped",
+    "full disk",
 ];
 
 /// For each `min-replicas-to-ack`, numbers of shards and replicas. Small ones are cheaper.
@@ -47,7 +48,16 @@ enum Mishap {
     LostMachine,
     NewAddresses,
     SwappedAddresses,
+    /// All nodes of a shard lose their disks.
+    LostShard,
+    /// All nodes of a shard are frozen for longer than `autopilot-replace-after`.
+    FrozenShard,
+    /// All nodes of a zone are killed.
+    ZoneOutage,
 }
+
+/// The further mishaps of a cache.
+const CACHE_MISHAPS: [Mishap; 3] = [Mishap::LostShard, Mishap::FrozenShard, Mishap::ZoneOutage];
 
 const MISHAPS: [Mishap; 7] = [
     Mishap::Strike,
@@ -66,6 +76,8 @@ struct Run {
     is_gentle: bool,
     deposes_senders: bool,
     spares: usize,
+    /// A cluster does not form from more nodes than its shape needs.
+    is_formed: bool,
     /// How many more disks or machines may be lost.
     losses: usize,
 }
@@ -76,20 +88,31 @@ fn draw_shape(rng: &mut Rng, acks: u32) -> Shape {
 }
 
 impl Run {
-    fn new(seed: u64) -> Run {
+    fn new(seed: u64, is_cache: bool) -> Run {
         let mut rng = Rng::from_seed(seed ^ 0xa070);
-        let setup = Setup {
+        let mut setup = Setup {
             acks: pick(&mut rng, &[0, 0, 0, 1, 1, 1, 1, 1, 1, 2]),
             persistence: pick(&mut rng, &Persistence::ALL),
             has_hostnames: rng.chance(0.6),
             zones: 1 + rng.index(3),
             replace_after: Millis(pick(&mut rng, &[1000, 3000])),
         };
+        if is_cache {
+            setup = Setup { acks: 0, persistence: Persistence::None, ..setup };
+        }
         let mut fleet = Fleet::new(seed, setup, draw_shape(&mut rng, setup.acks));
         let is_gentle = rng.chance(if setup.acks == 0 { 0.25 } else { 0.05 });
         fleet.world.plane.is_lossless = is_gentle;
         fleet.world.plan = format!("plan: {setup:?}");
-        Run { fleet, rng, is_gentle, deposes_senders: seed.is_multiple_of(7), spares: 0, losses: 0 }
+        Run {
+            fleet,
+            rng,
+            is_gentle,
+            deposes_senders: seed.is_multiple_of(7),
+            spares: 0,
+            is_formed: false,
+            losses: 0,
+        }
     }
 
     /// Draws the faults of one phase, and returns its mishaps.
@@ -112,7 +135,11 @@ impl Run {
         if rng.chance(0.5) {
             world.plane.timing = Timing::draw(rng);
         }
-        (0..=rng.index(3)).map(|_| pick(rng, &MISHAPS)).collect()
+        let mut mishaps: Vec<_> = (0..=rng.index(3)).map(|_| pick(rng, &MISHAPS)).collect();
+        if setup.is_cache() {
+            mishaps.push(pick(rng, &CACHE_MISHAPS));
+        }
+        mishaps
     }
 
     /// Starts the missing nodes and rolls the shape out, under faults that last for `span`.
@@ -164,9 +191,32 @@ impl Run {
                 nodes.retain(|other| *other == node || rng.chance(share));
                 fleet.readdress(&nodes, matches!(mishap, Mishap::SwappedAddresses));
             }
+            Mishap::LostShard if self.losses > 0 => {
+                let shard = fleet.world.shard_of(node).into_iter().filter(|it| nodes.contains(it));
+                shard
+                    .collect::<Vec<_>>()
+                    .into_iter()
+                    .for_each(|it| fleet.wipe(it, rng.chance(0.5)));
+            }
+            Mishap::FrozenShard => {
+                let span = Millis(3000) + up_to(rng, Millis(6000));
+                fleet.world.shard_of(node).into_iter().for_each(|it| fleet.world.pause(it, span));
+                // Without empty nodes, the autopilot would only wait.
+                if nodes.len() == fleet.shape.nodes() && self.is_formed {
+                    fleet.add();
+                }
+            }
+            Mishap::ZoneOutage => {
+                let zone = |it: usize| fleet.world.nodes[it].settings.announcement.zone.clone();
+                nodes.retain(|it| fleet.world.is_up(*it) && zone(*it) == zone(node));
+                nodes
+                    .into_iter()
+                    .for_each(|it| fleet.world.crash_for(it, up_to(rng, Millis(6000))));
+            }
             _ => return,
         }
-        self.losses -= usize::from(matches!(mishap, Mishap::LostDisk | Mishap::LostMachine));
+        let is_loss = matches!(mishap, Mishap::LostDisk | Mishap::LostMachine | Mishap::LostShard);
+        self.losses -= usize::from(is_loss);
         fleet.count(&variant(&mishap));
     }
 
@@ -175,6 +225,7 @@ impl Run {
         let span = Millis(pick(&mut self.rng, &[0, 0, 0, 4000, 9000]));
         self.change(span);
         self.fleet.settle().then_some(())?;
+        self.is_formed = true;
         self.fleet.load_function();
         self.spares = pick(&mut self.rng, &[0, 0, 1]);
         // A second change interrupts the first.
@@ -188,6 +239,11 @@ impl Run {
         self.fleet.settle().then_some(())?;
         if self.rng.chance(0.5) {
             self.stop_surplus();
+        }
+        if !self.fleet.setup.is_cache() && self.fleet.shape.replicas > 0 && self.rng.chance(0.2) {
+            self.fleet.check_full_disk(pick(&mut self.rng, &self.fleet.owners()));
+            assert!(self.fleet.settle(), "a full disk has cost a shard");
+            self.fleet.count("full disk");
         }
         self.fleet.check_rest();
         self.fleet.count("desired shape");
@@ -208,7 +264,7 @@ impl Run {
 #[test]
 fn autopilots_reach_the_desired_shape_and_lose_no_write() {
     let runs = seeds::run_up_to(SEEDS, include_str!("seeds.txt"), |seed| {
-        let mut run = Run::new(seed);
+        let mut run = Run::new(seed, false);
         if run.live().is_none() {
             println!("seed {seed} ends blocked: {:?}", run.fleet.loss());
         }
@@ -224,5 +280,26 @@ fn autopilots_reach_the_desired_shape_and_lose_no_write() {
         }
         assert!(4 * reached("desired shape") > 3 * count && checked > 50 * count);
         assert!(reached("stray keys deleted") <= 2 + count / 200, "too many need an operator");
+    }
+}
+
+#[test]
+fn autopilots_reach_ok_in_a_cache_and_given_up_keys_never_return() {
+    let runs = seeds::run_up_to(SEEDS, include_str!("cache_seeds.txt"), |seed| {
+        let mut run = Run::new(seed, true);
+        if run.live().is_none() {
+            println!("seed {seed} ends blocked: {:?}", run.fleet.loss());
+        }
+        run.fleet.world.aim.coverage
+    });
+    let (count, coverage) = (runs.len() as u64, Coverage::sum(runs));
+    println!("{coverage}");
+    if count >= SEEDS {
+        let reached = |event: &str| coverage.reached(&format!("autopilot: {event}"));
+        for event in CACHE_MISHAPS.iter().map(variant).chain(["GiveUp".to_owned()]) {
+            assert!(reached(&event) > 0, "no run has met: {event}");
+        }
+        assert!(10 * reached("desired shape") > 9 * count && reached("stray keys deleted") == 0);
+        assert!(reached("empty node started") <= 2 + count / 50, "too many lack an empty node");
     }
 }

@@ -185,15 +185,15 @@ fn a_new_shard_gets_the_functions_before_and_after_its_first_slot() {
 }
 
 #[test]
-fn a_migration_must_fit_into_maxmemory_unless_a_cache_is_balanced() {
+fn a_migration_must_fit_into_maxmemory_unless_its_target_evicts_any_key() {
     let needed = (4000 + 256) << 20;
     for (shards, evicts, maxmemory, fits) in [
         (2, false, 0, true),
         (2, false, needed, true),
         (2, false, needed - 1, false),
         (2, true, needed - 1, true),
-        (1, true, needed, true),
-        (1, true, needed - 1, false),
+        (1, false, needed - 1, false),
+        (1, true, needed - 1, true),
     ] {
         let mut nodes = owners(shards, &[4000, 12384]);
         (nodes[0].local.used_memory, nodes[1].local.used_memory) = (4000 << 20, 12384 << 20);

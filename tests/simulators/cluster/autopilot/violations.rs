@@ -2,6 +2,7 @@
 
 use protocols::base::Millis;
 use protocols::cluster::autopilot::{Shape, State, Status, Step};
+use protocols::shard::Log;
 
 use crate::cluster::boundaries::violation;
 use crate::cluster::world::fleet::{Fleet, Setup};
@@ -10,7 +11,16 @@ use crate::shared::files::Persistence;
 
 /// Runs `act` on a cluster at rest, with one shard's primary and replicas. A checker must fail.
 fn finds(expected: &str, acks: u32, act: impl FnOnce(&mut Fleet, usize, &[usize])) {
-    let (persistence, replace_after) = (Persistence::Always, Millis(3000));
+    finds_with(expected, acks, Persistence::Always, act);
+}
+
+fn finds_with(
+    expected: &str,
+    acks: u32,
+    persistence: Persistence,
+    act: impl FnOnce(&mut Fleet, usize, &[usize]),
+) {
+    let replace_after = Millis(3000);
     let setup = Setup { acks, persistence, has_hostnames: true, zones: 1, replace_after };
     let (shards, replicas) = if acks == 0 { (3, 1) } else { (1, 2) };
     let mut fleet = Fleet::new(1, setup, Shape { shards, replicas });
@@ -99,4 +109,51 @@ fn a_lost_write_is_found_with_and_without_the_guarantee() {
             fleet.check_rest();
         });
     }
+}
+
+#[test]
+fn a_cache_that_stays_without_a_shard_is_found() {
+    finds_with("no progress", 0, Persistence::None, |fleet, primary, replicas| {
+        [primary, replicas[0]].into_iter().for_each(|node| fleet.remove(node));
+        // The new nodes lack the setting.
+        fleet.world.settings.gives_up_lost = false;
+        fleet.settle();
+    });
+}
+
+#[test]
+fn a_step_that_gives_up_reachable_keys_is_found() {
+    finds_with("gives up keys that", 0, Persistence::None, |fleet, _, _| {
+        let node = fleet.add();
+        fleet.run(Millis(11_000));
+        drop(fleet.take_step(node, &Step::GiveUp { slots: vec![(0, 16383)] }));
+    });
+}
+
+#[test]
+fn a_given_up_key_that_returns_is_found() {
+    finds_with("which was given up", 0, Persistence::None, |fleet, _, _| {
+        fleet.world.plane.clients.rate = 0.0;
+        let has_keys = |it: &usize| !fleet.world.stored(*it).data.keys.is_empty();
+        let primary = fleet.owners().into_iter().find(has_keys).expect("a shard has keys");
+        let data = &fleet.world.stored(primary).data;
+        let old = data.until(data.end(), protocols::base::Rng::from_seed(1));
+        fleet
+            .world
+            .shard_of(primary)
+            .into_iter()
+            .for_each(|node| fleet.world.pause(node, Millis(60_000)));
+        let heir = fleet.add();
+        fleet.run(Millis(30_000));
+        fleet.world.store(heir).data = old;
+        fleet.run(Millis(100));
+    });
+}
+
+#[test]
+fn a_primary_that_stays_with_a_full_disk_is_found() {
+    finds("a full disk stays", 1, |fleet, primary, replicas| {
+        replicas.iter().for_each(|node| fleet.set_disk_full(*node, true));
+        fleet.check_full_disk(primary);
+    });
 }

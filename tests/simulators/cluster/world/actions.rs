@@ -1,7 +1,7 @@
 //! The simulated driver: it performs the nodes' actions and reports replication progress to them.
 
 use protocols::base::{Millis, NodeId};
-use protocols::cluster::{Action, Input};
+use protocols::cluster::{Action, Input, OldData};
 
 use super::saving::Save;
 use super::{Event, World};
@@ -36,7 +36,9 @@ impl World {
                 }
                 Action::CloseLink(link) | Action::ReplaceLink { old: link, .. } => self.close(link),
                 Action::Send { link, frame } => self.send(node, link, frame),
-                Action::ReplicateFrom { node: primary, .. } => self.follow(node, primary),
+                Action::ReplicateFrom { node: primary, old_data, .. } => {
+                    self.follow(node, primary, old_data)
+                }
                 Action::StopReplicating => self.stop_following(node),
                 Action::Member(input) => self.nodes[node].for_member.push_back(input),
                 Action::PauseWrites { .. } => {
@@ -59,9 +61,13 @@ impl World {
         self.store(node).link = None;
     }
 
-    fn follow(&mut self, node: usize, primary: NodeId) {
-        self.nodes[node].following = Some(primary);
+    fn follow(&mut self, node: usize, primary: NodeId, old_data: OldData) {
+        let was_replica = self.nodes[node].following.replace(primary).is_some();
         self.nodes[node].primary_seen = self.now;
+        self.nodes[node].matched_at.take_if(|_| !was_replica || old_data != OldData::SameShard);
+        if old_data == OldData::Obsolete {
+            self.drop_all_keys(node);
+        }
         if let Some(primary) = self.find(primary).filter(|_| self.keeps_data > 0) {
             self.order_role(node, RoleOrder::ReplicateFrom(primary));
             let lineages = [node, primary].map(|node| self.stored(node).data.lineage());
@@ -73,13 +79,32 @@ impl World {
     fn stop_following(&mut self, node: usize) {
         self.tally.takeovers += 1;
         self.nodes[node].inherited = Some(self.nodes[node].offset);
-        self.nodes[node].following = None;
+        let primary = self.nodes[node].following.take().and_then(|id| self.find(id));
         if self.keeps_data > 0 {
+            let data = &self.stored(node).data;
+            if primary.is_some_and(|it| self.stored(it).data.lineage() != data.lineage()) {
+                self.plane.old_keys = self.plane.old_keys.union(&self.key_slots(node));
+            }
             self.order_role(node, RoleOrder::Promote { is_awaited: true });
             return self.reach(node, "promotion");
         }
         let incarnation = self.nodes[node].incarnation;
         self.schedule(Millis(1), Event::Promoted { node, incarnation });
+    }
+
+    /// The age of a replica's data, in runs with a log in which it matters.
+    fn data_age(&mut self, node: usize) -> Millis {
+        let store = self.stored(node);
+        let primary = self.nodes[node].following.and_then(|id| self.find(id));
+        let is_linked = store.upstream == primary && store.link.iter().any(|link| link.is_up());
+        let is_loading = store.is_loading();
+        let sim = &mut self.nodes[node];
+        if sim.settings.replica_validity_factor == 0 || sim.following.is_none() {
+            return Millis::ZERO;
+        }
+        sim.matched_at =
+            if is_linked { Some(self.now) } else { sim.matched_at.filter(|_| !is_loading) };
+        sim.matched_at.map_or(Millis::MAX, |at| self.now.since(at))
     }
 
     /// Reports replication progress. In runs without a log, a primary's offset grows with each
@@ -88,7 +113,8 @@ impl World {
         if self.keeps_data > 0 {
             let offset = self.stored(node).end();
             self.nodes[node].offset = offset;
-            self.step(node, Input::Replication { offset, data_age: Millis::ZERO });
+            let data_age = self.data_age(node);
+            self.step(node, Input::Replication { offset, data_age });
             return;
         }
         let serves = |other: usize| {

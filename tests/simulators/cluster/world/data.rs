@@ -3,7 +3,7 @@
 //! It is used only in runs where writes wait for replicas (`World::keeps_data`). Other runs model
 //! only offsets and the age of the data.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use protocols::base::{Millis, NodeId, Rng, Slot, SlotSet};
 use protocols::cluster::migration::{Command, Fields, ImportEvent, Stage, all_of};
@@ -50,8 +50,9 @@ pub struct DataPlane {
     latest_terms: BTreeMap<Option<u64>, Term>,
     /// The nodes of the shards in which the operator has given up the guarantee.
     pub(super) unprotected: Vec<usize>,
-    /// The nodes that have accepted GIVE-UP-DATA, which takes effect only when they are promoted.
-    pub(super) giving_up: BTreeSet<usize>,
+    /// The slots of other shards whose keys a node has loaded from its file, or had when it was
+    /// promoted before its first sync in a new shard.
+    pub(super) old_keys: SlotSet,
     redirected: Vec<Redirected>,
     pub(super) exchanges: Vec<Exchange>,
     /// The slots that the operator has begun to move key by key.
@@ -82,7 +83,7 @@ impl DataPlane {
             is_checked: true,
             latest_terms: BTreeMap::new(),
             unprotected: Vec::new(),
-            giving_up: BTreeSet::new(),
+            old_keys: SlotSet::empty(),
             redirected: Vec::new(),
             exchanges: Vec::new(),
             opened: SlotSet::empty(),
@@ -161,9 +162,6 @@ impl Deployment for World {
             return;
         }
         self.note(format!("node {node}: {step}"));
-        if step == "appended guarantee-off entry" && self.plane.giving_up.remove(&node) {
-            self.plane.clients.history.forget();
-        }
         if let Some((fault, delay)) = self.aim.reach(step) {
             self.schedule(delay, Event::Strike { node, fault });
         }
@@ -174,6 +172,11 @@ impl Deployment for World {
 impl World {
     pub fn stored(&self, node: usize) -> &Store {
         self.nodes[node].store.as_ref().expect("opened at the first start")
+    }
+
+    /// The slots in which a node has keys.
+    pub(super) fn key_slots(&self, node: usize) -> SlotSet {
+        self.stored(node).data.keys.keys().copied().map(slot_of).collect()
     }
 
     /// The node that has, or last had, this ID.

@@ -31,7 +31,9 @@ impl World {
                 Action::DropSlotKeys(slots) => hash.add(("drop", slots.as_bytes())),
                 Action::DropAllKeys => hash.add("drop all"),
                 Action::Deliver { message, shard } => hash.add((&message.payload, shard)),
-                Action::ReplicateFrom { node, ip, port } => hash.add(("replicate", node, ip, port)),
+                Action::ReplicateFrom { node, ip, port, .. } => {
+                    hash.add(("replicate", node, ip, port))
+                }
                 Action::PrimaryConfirmed => hash.add("confirmed"),
                 Action::StopReplicating => hash.add("promote"),
                 Action::PauseWrites { until } => hash.add(("pause", until.0)),

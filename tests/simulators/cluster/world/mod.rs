@@ -84,6 +84,8 @@ pub struct SimNode {
     /// How long it takes to load its data.
     pub loads_for: Millis,
     primary_seen: Millis,
+    /// When its log last matched its shard's.
+    matched_at: Option<Millis>,
     store: Option<Store>,
     for_member: VecDeque<shard::Input>,
     /// Its state of key-by-key migrations, and the session of its store to which that belongs.
@@ -224,6 +226,7 @@ impl World {
             keeps_data: true,
             loads_for: Millis::ZERO,
             primary_seen: START,
+            matched_at: None,
             store: None,
             for_member: VecDeque::new(),
             key_transfers: Default::default(),
@@ -385,6 +388,8 @@ impl World {
         let mut slots = machine.table().me().slots.clone();
         if let Some(store) = sim.store.as_ref().filter(|_| self.keeps_data > 0) {
             slots = store.data.keys.keys().copied().map(slot_of).collect();
+            let own = &machine.table().primary_of(machine.table().me()).slots;
+            self.plane.old_keys = self.plane.old_keys.union(&slots.without(own));
         } else if lost || !sim.keeps_data {
             (sim.offset, slots) = (0, SlotSet::empty());
         }

@@ -258,7 +258,9 @@ impl World {
         let theirs = table.primary_of(table.me());
         let [mine, other] = [primary, other].map(|node| self.stored(node).member.active_group());
         // `primary` may be the replica of a lost primary. It then represents that shard.
-        let is_orphan = self.stored(primary).member.final_hard_state().group.active() != other
+        let own = self.stored(primary).member.final_hard_state().group.active();
+        let is_orphan = own.is_some()
+            && own != other
             && self.stored(primary).upstream.is_some_and(|it| self.nodes[it].is_retired);
         self.tally.losses_accepted > 0
             && (mine.is_none() || mine != other)
@@ -382,9 +384,18 @@ impl World {
         let is_accepted = self.order(node, &Admin::GiveUpData);
         if is_accepted {
             self.accept_loss(&self.shard_of(node));
-            self.plane.giving_up.insert(node);
+            if self.is_up(node) && self.lacks_electors(node) {
+                self.order(node, &Admin::Failover(Failover::Takeover));
+            }
             self.reach(node, "operator: GiveUpData");
         }
         is_accepted
+    }
+
+    /// Whether a replica reaches no majority of the primaries.
+    fn lacks_electors(&self, node: usize) -> bool {
+        let table = self.machine(node).table();
+        let reached = table.iter().filter(|it| it.slot_count > 0 && !it.has(NodeFlags::FAILING));
+        table.me().is_replica() && 2 * reached.count() <= table.size()
     }
 }

@@ -258,16 +258,30 @@ impl World {
             return;
         }
         let (now, named) = (self.now, self.agreed_primary(0).unwrap_or(0));
-        // The manual asks for the most up-to-date server.
-        let rank = |place: &Place| {
-            let store = self.stored(*place);
-            (store.data.membership().map(|entry| entry.term), store.end(), *place == named)
-        };
-        let best = servers.into_iter().max_by_key(rank).expect("a group has servers");
+        let best = self.choose_as_the_runbook_does(&servers, named);
         self.clients.history.forget();
         self.data(best).set_primary(None);
         self.change_roles(best);
         self.data(best).step(now, Some(Input::ForceLead));
         self.reach(best, "operator: GiveUpData");
+    }
+
+    /// The server that is to give up data. A term stands for its replication ID.
+    fn choose_as_the_runbook_does(&self, servers: &[Place], named: Place) -> Place {
+        let term = |place: Place| self.stored(place).data.membership().map(|entry| entry.term);
+        let is_intact = |place| self.stored(place).member.report().is_some_and(|it| it.is_intact);
+        let has_missed_failover = |place| {
+            let has_led = term(place).is_some_and(|it| it.leader == self.stored(place).me);
+            has_led && servers.iter().any(|other| term(*other) > term(place))
+        };
+        let highest = |is_eligible: &dyn Fn(Place) -> bool| {
+            let eligible = servers.iter().copied().filter(|place| is_eligible(*place));
+            eligible.max_by_key(|place| (self.stored(*place).end(), *place == named))
+        };
+        let best = match highest(&is_intact) {
+            Some(intact) => highest(&|place| term(place) == term(intact)),
+            None => highest(&|place| !has_missed_failover(place)),
+        };
+        best.expect("a group has servers")
     }
 }

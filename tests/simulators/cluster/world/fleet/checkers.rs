@@ -7,6 +7,7 @@ use protocols::cluster::autopilot::{State, Status, Step};
 use protocols::shard::JointMembership;
 
 use super::{Fleet, Hazards};
+use crate::cluster::world::NODE_TIMEOUT;
 use crate::shared::store::{Store, has_lost_quorum};
 use crate::shared::{Deployment, POLL, Timing};
 
@@ -17,6 +18,9 @@ const BLOCKED_FOR: Millis = Millis::from_secs(5);
 
 /// The time after which an operator attends to a fleet that is `blocked` without a loss.
 const OPERATOR_AFTER: Millis = Millis::from_secs(40);
+
+/// The longest time from the start of a poll to the step that it yields.
+const STEP_AGE_MAX: Millis = Millis::from_secs(10);
 
 /// What a node had when it was told to leave a shard with slots.
 #[derive(Clone, Copy)]
@@ -36,7 +40,7 @@ fn latest_lists<'a>(stores: &[&'a Store]) -> Option<&'a JointMembership> {
 
 /// The safety checks, which must hold under any faults.
 impl Fleet {
-    fn fail(&self, what: &str) -> ! {
+    pub(super) fn fail(&self, what: &str) -> ! {
         let mut report = what.to_owned();
         for node in self.world.running() {
             let Status { me, others, local, is_migrating, .. } = self.status(node);
@@ -80,19 +84,32 @@ impl Fleet {
                 self.fail(&format!("node {node} forgets an owner of slots"))
             }
             Step::Forget(id) => {
-                let mut owners = self.owners().into_iter();
-                // A deposed primary cannot know that its successor has listed the node again.
                 let is_deposed = table.me().slot_count > 0 && !self.world.is_latest_leader(node);
-                let needs = |lists: &JointMembership| {
-                    let members = lists.members();
-                    let is_short = members.len() <= self.smallest_shard && !is_deposed;
-                    lists.starting().is_none()
-                        && members.contains(id)
-                        && (is_short || !lists.can_commit_without(&[*id].into()))
+                if !self.is_needed_member(*id) {
+                    return;
+                }
+                match self.world.find(*id).filter(|it| is_deposed && self.is_acknowledging(*it)) {
+                    // It cannot know that its successor has listed the node again. But the
+                    // successor must keep the node.
+                    Some(member) => self.wrongly_forgotten.push((member, self.world.now)),
+                    None => {
+                        self.fail(&format!("node {node} forgets a member, and so shrinks a quorum"))
+                    }
+                }
+            }
+            Step::GiveUp { slots } => {
+                let is_lost =
+                    |slot: Slot| slots.iter().any(|it| (it.0..=it.1).contains(&slot.number()));
+                let has_keys = |it: &usize| {
+                    let table = self.world.machine(*it).table();
+                    let own =
+                        self.world.key_slots(*it).intersection(&table.primary_of(table.me()).slots);
+                    own.iter().any(is_lost)
                 };
-                let needs = |it| latest_lists(&[self.world.stored(it)]).is_some_and(needs);
-                if owners.any(|it| self.world.is_latest_leader(it) && needs(it)) {
-                    self.fail(&format!("node {node} forgets a member, and so shrinks a quorum"));
+                let reached =
+                    self.world.running().into_iter().filter(|it| self.is_steady_peer(node, *it));
+                if let Some(holder) = reached.into_iter().find(has_keys) {
+                    self.fail(&format!("node {node} gives up keys that node {holder} has"));
                 }
             }
             Step::Replicate(_) | Step::Leave => {
@@ -104,6 +121,54 @@ impl Fleet {
                 });
             }
             _ => {}
+        }
+    }
+
+    /// Whether a node has been reachable from `from` for longer than a poll and its step may take.
+    fn is_steady_peer(&self, from: usize, node: usize) -> bool {
+        let world = &self.world;
+        let since = self.hosts[node].driver.started.max(world.nodes[node].paused_until);
+        world.faults.downtime_max == Millis::ZERO
+            && world.now.since(since.max(self.healed_at)) > STEP_AGE_MAX
+            && world.can_pass(from, node)
+    }
+
+    /// Whether the latest leader of a shard lists a member, and has too few without it.
+    fn is_needed_member(&self, id: NodeId) -> bool {
+        let needs = |lists: &JointMembership| {
+            let members = lists.members();
+            lists.starting().is_none()
+                && members.contains(&id)
+                && (members.len() <= self.smallest_shard || !lists.can_commit_without(&[id].into()))
+        };
+        let needs = |it| latest_lists(&[self.world.stored(it)]).is_some_and(needs);
+        self.owners().into_iter().any(|it| self.world.is_latest_leader(it) && needs(it))
+    }
+
+    /// Whether a node runs, and replicates from the latest leader of its shard.
+    fn is_acknowledging(&self, node: usize) -> bool {
+        let store = self.world.stored(node);
+        self.world.is_awake(node)
+            && store.link.iter().any(|link| link.is_up())
+            && store
+                .upstream
+                .is_some_and(|it| self.world.is_up(it) && self.world.is_latest_leader(it))
+    }
+
+    /// Checks that a leader keeps a member that only a deposed primary has forgotten, for as long
+    /// as that member stays connected during the ban.
+    pub(super) fn check_wrongly_forgotten(&mut self) {
+        for (node, at) in std::mem::take(&mut self.wrongly_forgotten) {
+            let (world, store) = (&self.world, self.world.stored(node));
+            let Some(leader) = store.upstream.filter(|_| self.is_acknowledging(node)) else {
+                continue;
+            };
+            if !world.stored(leader).member.lists(store.me) {
+                self.fail(&format!("node {leader} drops the connected member {node}"));
+            }
+            if world.now.since(at) <= world.settings.blacklist_ttl + NODE_TIMEOUT {
+                self.wrongly_forgotten.push((node, at));
+            }
         }
     }
 
@@ -150,6 +215,7 @@ impl Fleet {
         self.world.heal();
         (self.hazards, self.world.plane.timing) = (Hazards::default(), Timing::QUICK);
         let (healed_at, mut unblocked_at) = (self.world.now, self.world.now);
+        self.healed_at = healed_at;
         while let Some(flaw) = self.flaw() {
             let loss = self.is_blocked().then(|| self.loss()).flatten();
             match loss {
@@ -159,6 +225,12 @@ impl Fleet {
                     return false;
                 }
                 Some(_) => {}
+                None if self.world.now.since(healed_at) > OPERATOR_AFTER
+                    && self.lacks_empty_node() =>
+                {
+                    self.count("empty node started");
+                    self.add();
+                }
                 None if self.is_blocked() && self.world.now.since(healed_at) > OPERATOR_AFTER => {
                     unblocked_at = self.world.now;
                     self.delete_stray_keys();
@@ -172,12 +244,57 @@ impl Fleet {
             }
             self.run(Millis(200));
         }
+        self.smallest_shard = self.shape.shard_size();
         true
+    }
+
+    /// Fills a primary's disk. Fails unless a replica takes over and all nodes report the disk.
+    pub fn check_full_disk(&mut self, primary: usize) {
+        self.set_disk_full(primary, true);
+        let since = self.world.now;
+        while self.owners().contains(&primary) || !self.is_blocked() {
+            if self.world.now.since(since) > SETTLES_WITHIN {
+                self.fail("a primary with a full disk stays, or the nodes do not report the disk");
+            }
+            self.run(Millis(200));
+        }
+        self.set_disk_full(primary, false);
+    }
+
+    /// Whether some choice of a kept node in each shard would put fewer primaries into the fullest
+    /// zone.
+    fn could_spread(&self, kept: &[usize]) -> bool {
+        let zone = |node: usize| self.hosts[node].name % self.setup.zones;
+        let fullest = |zones: &[usize]| {
+            zones.iter().map(|one| zones.iter().filter(|other| *other == one).count()).max()
+        };
+        let mut choices = vec![Vec::new()];
+        for owner in self.owners() {
+            let mut nodes = self.world.replicas_of(owner);
+            nodes.retain(|node| kept.contains(node));
+            nodes.push(owner);
+            let extend = |start: &Vec<usize>| -> Vec<Vec<usize>> {
+                nodes.iter().map(|node| [&start[..], &[zone(*node)]].concat()).collect()
+            };
+            choices = choices.iter().flat_map(extend).collect();
+        }
+        let present = fullest(&Vec::from_iter(self.owners().into_iter().map(zone)));
+        choices.iter().any(|zones| fullest(zones) < present)
     }
 
     fn reports(&self, node: usize, state: State) -> bool {
         let host = &self.hosts[node];
         host.driver.verdict(host.shape).is_some_and(|it| it.state == state)
+    }
+
+    /// Whether a cache has lost a shard while it shrinks, so that its other shards need all nodes.
+    fn lacks_empty_node(&self) -> bool {
+        let (world, owners) = (&self.world, self.owners());
+        let sizes =
+            owners.iter().map(|it| self.shape.shard_size().min(1 + world.replicas_of(*it).len()));
+        self.setup.is_cache()
+            && owners.iter().map(|it| world.slot_count(*it)).sum::<usize>() < Slot::COUNT
+            && sizes.sum::<usize>() == self.present().len()
     }
 
     fn is_blocked(&self) -> bool {
@@ -216,6 +333,8 @@ impl Fleet {
             "the slots are uneven"
         } else if nodes.iter().filter(|it| self.serves_slots(**it)).any(is_weak) {
             "a shard is not healthy"
+        } else if self.could_spread(kept) {
+            "the primaries are not spread over the zones"
         } else if owners.iter().any(|it| functions(*it) != functions(owners[0])) {
             "a shard lacks the functions"
         } else if !self.commands.is_empty() || !owners.iter().all(|it| world.takes_writes(*it)) {
@@ -233,6 +352,9 @@ impl Fleet {
 
     /// What the faults have destroyed, if the manual lets the cluster wait for an operator.
     pub fn loss(&self) -> Option<&'static str> {
+        if self.setup.is_cache() {
+            return self.has_lost_majority().then_some("most primaries lost, and not replaced");
+        }
         let world = &self.world;
         let gone = (0..world.nodes.len()).filter(|it| world.nodes[*it].is_retired);
         let gone: BTreeSet<NodeId> = gone.map(|it| world.stored(it).me).collect();
@@ -274,6 +396,25 @@ impl Fleet {
             .into_iter()
             .any(cannot_elect)
             .then_some("empty shard's quorum lost"))
+    }
+
+    /// Whether a node knows of no majority of primaries that run or have a namesake. A partition
+    /// looks the same, so even a cache waits for an operator.
+    fn has_lost_majority(&self) -> bool {
+        let world = &self.world;
+        let is_namesake = |old: usize, new: usize| match self.setup.has_hostnames {
+            true => self.hosts[old].name == self.hosts[new].name,
+            false => world.nodes[old].ip == world.nodes[new].ip,
+        };
+        let is_present = |id| {
+            let old = world.find(id);
+            world.running().into_iter().any(|new| old.is_some_and(|old| is_namesake(old, new)))
+        };
+        world.running().into_iter().any(|node| {
+            let voters = || world.machine(node).table().iter().filter(|it| it.slot_count > 0);
+            voters().any(|it| !is_present(it.id))
+                && 2 * voters().filter(|it| is_present(it.id)).count() <= voters().count()
+        })
     }
 
     /// Fails if a node sends a command in its next rounds, or if a key is not served.

@@ -23,7 +23,7 @@ const OUTDATED: &str = "outdated token";
 pub(super) struct Driver {
     pub pilot: Pilot,
     incarnation: u64,
-    started: Millis,
+    pub started: Millis,
     verdict: Option<(Shape, Verdict)>,
     addresses: BTreeMap<NodeId, String>,
     /// The view's version and the shape at the start of the round.
@@ -319,6 +319,9 @@ impl Fleet {
         self.check_step(node, step);
         let reply = self.world.submit(node, &step.command().expect("a valid step"));
         self.check_departure(node);
+        if let (Step::GiveUp { slots }, Ok(_)) = (step, &reply) {
+            self.record_give_up(node, slots);
+        }
         reply.map(drop).map_err(|error| error.to_string())
     }
 }

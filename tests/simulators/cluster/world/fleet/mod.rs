@@ -2,6 +2,7 @@
 
 mod checkers;
 mod driver;
+mod given_up;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,7 @@ use protocols::cluster::autopilot::{Local, Shape, State, Status};
 
 use self::checkers::Departure;
 use self::driver::{Command, Driver};
-use super::data::slot_of;
+use self::given_up::GivenUp;
 use super::{Event, World};
 use crate::shared::files::Persistence;
 use crate::shared::{Deployment, POLL, pick};
@@ -25,6 +26,13 @@ pub struct Setup {
     pub has_hostnames: bool,
     pub zones: usize,
     pub replace_after: Millis,
+}
+
+impl Setup {
+    /// A cache has no data files, and has `autopilot-give-up-lost`.
+    pub fn is_cache(&self) -> bool {
+        self.persistence == Persistence::None
+    }
 }
 
 /// The probabilities of the faults that only the autopilot meets.
@@ -46,6 +54,7 @@ struct Host {
     shape: Shape,
     driver: Driver,
     departure: Option<Departure>,
+    is_disk_full: bool,
 }
 
 pub struct Fleet {
@@ -54,8 +63,13 @@ pub struct Fleet {
     pub hazards: Hazards,
     /// The shape of the next node that starts.
     pub shape: Shape,
-    /// The fewest nodes per shard that any node has wanted.
+    /// The fewest nodes per shard that any node has wanted since the cluster last had its shape.
     smallest_shard: usize,
+    /// When the faults last ended.
+    healed_at: Millis,
+    given_up: Vec<GivenUp>,
+    /// The live members that a deposed primary has forgotten, and when.
+    wrongly_forgotten: Vec<(usize, Millis)>,
     hosts: Vec<Host>,
     commands: Vec<Command>,
     sent: u64,
@@ -75,6 +89,9 @@ impl Fleet {
         let mut world = World::keeping_data(seed, empty, 1);
         world.settings.replicas_to_ack = setup.acks;
         world.settings.shard_failover = true;
+        world.settings.has_autopilot = true;
+        world.settings.gives_up_lost = setup.is_cache();
+        world.settings.replica_validity_factor = if setup.is_cache() { 10 } else { 0 };
         world.settings.require_full_coverage = false;
         world.settings.blacklist_ttl = Millis::from_secs(5);
         world.plane.has_operator = false;
@@ -85,6 +102,9 @@ impl Fleet {
             hazards: Hazards::default(),
             shape,
             smallest_shard: shape.shard_size(),
+            healed_at: Millis::ZERO,
+            given_up: Vec::new(),
+            wrongly_forgotten: Vec::new(),
             hosts: Vec::new(),
             commands: Vec::new(),
             sent: 0,
@@ -104,6 +124,8 @@ impl Fleet {
                 self.drive(node);
             }
             self.deliver_commands();
+            self.check_given_up_keys();
+            self.check_wrongly_forgotten();
         }
     }
 
@@ -146,7 +168,13 @@ impl Fleet {
         world.nodes[node].ip = ip;
         world.store(node).configure(self.setup.persistence);
         let driver = Driver::default();
-        self.hosts.push(Host { name, shape: self.shape, driver, departure: None });
+        self.hosts.push(Host {
+            name,
+            shape: self.shape,
+            driver,
+            departure: None,
+            is_disk_full: false,
+        });
         node
     }
 
@@ -204,13 +232,14 @@ impl Fleet {
         }
     }
 
-    /// Acts as `redpoll cluster fix --delete-stray-keys`, if the autopilot names that remedy.
+    /// Acts as `redpoll cluster fix --delete-stray-keys`, if the autopilot names that remedy and
+    /// the keys have one of the causes that the manual gives.
     fn delete_stray_keys(&mut self) {
         for node in self.world.running() {
             let table = self.world.machine(node).table();
-            let slots = self.world.stored(node).data.keys.keys().copied().map(slot_of);
-            let (me, slots) = (table.me(), slots.chain(table.importing.keys().copied()));
-            let stray: SlotSet = slots.filter(|slot| !me.slots.contains(*slot)).collect();
+            let (me, importing) = (table.me(), table.importing.keys().copied().collect());
+            let stray: SlotSet = self.world.key_slots(node).union(&importing).without(&me.slots);
+            let stray = stray.intersection(&self.world.plane.old_keys);
             let is_advised = self.status(node).local.verdict.reason.contains("--delete-stray-keys");
             if me.is_primary() && !stray.is_empty() && is_advised {
                 self.count("stray keys deleted");
@@ -218,6 +247,12 @@ impl Fleet {
                 self.world.delete_keys(node, &stray);
             }
         }
+    }
+
+    pub fn set_disk_full(&mut self, node: usize, is_full: bool) {
+        self.world.note(format!("fleet: the disk of node {node} is full: {is_full}"));
+        self.hosts[node].is_disk_full = is_full;
+        self.hosts[node].driver.wake();
     }
 
     /// The running nodes that consider slots their own.
@@ -253,12 +288,16 @@ impl Fleet {
 
     /// A running node's reply to PEER STATUS.
     fn status(&self, node: usize) -> Status {
-        let (Host { shape, driver, .. }, store) = (&self.hosts[node], self.world.stored(node));
+        let (Host { shape, driver, is_disk_full, .. }, store) =
+            (&self.hosts[node], self.world.stored(node));
         let is_linked = store.upstream.is_none() || store.link.iter().any(|link| link.is_up());
         let verdict = driver.verdict(*shape).cloned();
         let local = Local {
             shape: Some(*shape),
             is_founding: driver.pilot.is_founding(),
+            gives_up_lost: self.world.settings.gives_up_lost,
+            uptime: Some(self.world.now.since(driver.started).0),
+            write_problem: is_disk_full.then(|| "cannot write its append-only file".to_owned()),
             verdict: verdict.unwrap_or_else(|| State::Working.because("polling the nodes")),
             is_loading: store.is_loading(),
             has_keys: !store.data.keys.is_empty(),

@@ -1,0 +1,84 @@
+//! The planned failovers: away from a primary that cannot write its files, and to spread the
+//! primaries over the zones.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use super::inventory::{Inventory, Shard};
+use super::status::Status;
+use super::step::{Plan, State, Step, Verdict};
+use crate::base::Millis;
+
+/// Whether a planned failover to this replica can succeed, and leaves the shard writable.
+fn can_take_over(node: &&Status) -> bool {
+    node.local.link_problem.is_none()
+        && node.local.write_problem.is_none()
+        && !node.local.is_loading
+        && !node.refuses_failover
+}
+
+/// Replaces a primary that refuses writes because of its disk.
+pub(super) fn replace_unwritable(inventory: &Inventory<'_>) -> Option<Plan> {
+    inventory.shards().filter(|shard| shard.slots > 0).find_map(|shard| {
+        let problem = shard.primary.live?.local.write_problem.as_ref()?;
+        let replicas = shard.members.iter().filter(|it| it.entry.id != shard.primary.entry.id);
+        let able = replicas.filter_map(|it| Some((it.is_kept, it.live.filter(can_take_over)?)));
+        let (_, node) = able.max_by_key(|(is_kept, node)| (*is_kept, node.offset))?;
+        let doing = format!("promoting {}, because {} {problem}", node.me.name(), shard.name());
+        Some(Plan::step(node, Step::Failover, doing))
+    })
+}
+
+/// Reports a node that cannot write its files.
+pub(super) fn unwritable(inventory: &Inventory<'_>) -> Option<Verdict> {
+    inventory.live().find_map(|node| {
+        let (name, problem) = (node.me.name(), node.local.write_problem.as_ref()?);
+        let remedy = "free space on its disk, or see its log";
+        Some(State::Blocked.because(format!("{name} {problem}; {remedy}")))
+    })
+}
+
+/// A failover that spreads the primaries more evenly over the zones. An election needs a majority
+/// of the primaries, so no zone should have more than it must.
+///
+/// `is_calm` tells whether the cluster has needed nothing else for `calm`. The nodes must also have
+/// run for that long. Otherwise a rolling update may be about to stop the next node.
+pub(super) fn spread(inventory: &Inventory<'_>, calm: Millis, is_calm: bool) -> Option<Plan> {
+    // Release 0.2.0 reports no uptime.
+    let uptime = inventory.live().map(|node| node.local.uptime).min()??;
+    let (shard, node) = next_failover(&inventory.targets)?;
+    if !is_calm || uptime < calm.0 {
+        let reason = "waiting until no node has restarted for a while, to spread the primaries \
+            over the zones";
+        return Some(State::Working.because(reason).into());
+    }
+    let (name, old) = (node.me.name(), shard.name());
+    let doing = format!("promoting {name} in place of {old}, to spread the primaries");
+    Some(Plan::step(node, Step::Failover, doing))
+}
+
+/// The last failover of a shortest chain that moves a primary to a zone with at least two fewer. A
+/// chain is needed if no shard of the fuller zone has a replica in the other.
+fn next_failover<'s, 'a>(shards: &'s [Shard<'a>]) -> Option<(&'s Shard<'a>, &'a Status)> {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for shard in shards {
+        *counts.entry(&shard.primary.entry.zone).or_default() += 1;
+    }
+    let count = |zone: &str| counts.get(zone).copied().unwrap_or(0);
+    counts.iter().find_map(|(&start, &most)| {
+        let (mut seen, mut zones) = (BTreeSet::from([start]), VecDeque::from([start]));
+        while let Some(zone) = zones.pop_front() {
+            for shard in shards.iter().filter(|shard| shard.primary.entry.zone == zone) {
+                for node in shard.kept_replicas().filter(can_take_over) {
+                    let target = node.me.zone.as_str();
+                    if count(target) + 2 <= most {
+                        return Some((shard, node));
+                    }
+                    if count(target) + 1 == most && seen.insert(target) {
+                        zones.push_back(target);
+                    }
+                }
+            }
+        }
+        None
+    })
+}

@@ -1,0 +1,53 @@
+//! The part of a slot that a snapshot has captured, while it does not have all of the slot.
+
+use std::collections::HashSet;
+
+use foldhash::fast::FixedState;
+
+use crate::base::KeyHasher;
+use crate::keyspace::entry::EntryRef;
+use crate::keyspace::table::{Table, position_of};
+
+/// The keys of one slot that the snapshot no longer needs. It is defined by hashes, so a resize of
+/// the slot's table does not affect it.
+#[derive(Debug, Default)]
+pub(super) struct Frontier {
+    /// The iterator has visited all keys below this position in hash order.
+    position: u64,
+    /// The hashes beyond `position` whose keys writers have captured, or that had no key.
+    changed: HashSet<u64, FixedState>,
+}
+
+impl Frontier {
+    /// Records that a key with this hash will change. Returns whether the caller must capture the
+    /// keys with that hash first.
+    pub(super) fn claim(&mut self, hash: u64) -> bool {
+        position_of(hash) >= self.position && self.changed.insert(hash)
+    }
+
+    /// Passes the needed entries of the next `buckets` buckets to `take`. Returns the number of
+    /// buckets visited, and whether the table has ended.
+    pub(super) fn advance(
+        &mut self,
+        (table, hasher): (&Table, &KeyHasher),
+        buckets: usize,
+        mut take: impl FnMut(EntryRef<'_>),
+    ) -> (usize, bool) {
+        for visited in 1..=buckets {
+            // After a resize, the first bucket may begin before the position.
+            let needs_all = self.changed.is_empty() && (visited > 1 || self.position == 0);
+            let next = table.scan(self.position, |entry| {
+                if needs_all || self.needs(hasher.hash(entry.key())) {
+                    take(entry);
+                }
+            });
+            let Some(next) = next else { return (visited, true) };
+            self.position = next;
+        }
+        (buckets, false)
+    }
+
+    fn needs(&self, hash: u64) -> bool {
+        position_of(hash) >= self.position && !self.changed.contains(&hash)
+    }
+}

@@ -1,0 +1,245 @@
+//! The memory budget: the `budget` thread, which keeps resident memory within the container's
+//! limit. [`governor`] decides, and this file measures and acts. Without a limit it does nothing.
+
+mod governor;
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use self::governor::{Governor, Observation, Verdict};
+use super::resources::{self, ResidentSize};
+use crate::base::Millis;
+use crate::engine::unix_millis;
+use crate::replication::flow_control::FlowState;
+use crate::state::conditions::Condition;
+use crate::state::metrics::memory::Resources;
+use crate::state::replication::writer_queue::Credit;
+use crate::state::{ClientFlags, ClientShared, Mail, Server};
+
+/// The interval between steps while memory grows or is tight, otherwise, and without a limit.
+const BUSY_INTERVAL: Duration = Duration::from_millis(5);
+const IDLE_INTERVAL: Duration = Duration::from_millis(25);
+const OFF_INTERVAL: Duration = Duration::from_millis(500);
+/// The least interval between two checks for free pages.
+const PURGE_INTERVAL: Millis = Millis(20);
+
+/// A handle to the budget's thread.
+pub(in crate::server) struct BudgetThread {
+    /// The thread ends when this is dropped.
+    alive: Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+impl BudgetThread {
+    /// # Errors
+    /// If the thread cannot be created.
+    pub(in crate::server) fn start(server: &Arc<Server>) -> io::Result<BudgetThread> {
+        let (alive, ended) = channel();
+        let mut driver = Driver::new(Arc::clone(server));
+        let run =
+            move || while ended.recv_timeout(driver.step()) == Err(RecvTimeoutError::Timeout) {};
+        Ok(BudgetThread {
+            alive,
+            thread: thread::Builder::new().name("budget".to_owned()).spawn(run)?,
+        })
+    }
+
+    pub(in crate::server) fn stop(self) {
+        drop(self.alive);
+        drop(self.thread.join());
+    }
+}
+
+struct Driver {
+    server: Arc<Server>,
+    resident: ResidentSize,
+    governor: Governor,
+    /// The start of the monotonic clock that the governor uses.
+    started: Instant,
+    stepped_at: Millis,
+    purge_checked_at: Millis,
+    last_resident: u64,
+    slows_writers: bool,
+    slows_readers: bool,
+}
+
+impl Driver {
+    fn new(server: Arc<Server>) -> Driver {
+        Driver {
+            server,
+            resident: ResidentSize::open(),
+            governor: Governor::default(),
+            started: Instant::now(),
+            stepped_at: Millis::ZERO,
+            purge_checked_at: Millis::ZERO,
+            last_resident: 0,
+            slows_writers: false,
+            slows_readers: false,
+        }
+    }
+
+    /// Measures and acts once. Returns the time until the next step.
+    fn step(&mut self) -> Duration {
+        let now = Millis(self.started.elapsed().as_millis() as u64);
+        let elapsed = now.since(std::mem::replace(&mut self.stepped_at, now));
+        let Some(limit) = self.server.settings.load().memory_base.cgroup_limit else {
+            self.pace_writers(&Verdict::default(), elapsed, &Observation::default());
+            self.server.memory.limit_output(None);
+            return OFF_INTERVAL;
+        };
+        let mut seen = self.observe(limit);
+        if seen.room() < seen.held.max(limit / 8) && self.purge(now, seen.held_min()) {
+            seen = self.observe(limit);
+        }
+        let verdict = self.governor.step(now, &seen);
+        let has_dropped = verdict.write_rate.is_some() && self.drop_stuck_replicas(&seen);
+        self.pace_writers(&verdict, elapsed, &seen);
+        self.limit_output(&seen);
+        if verdict.drops_largest && !has_dropped {
+            self.drop_largest(&seen);
+        }
+        let has_grown = seen.resident > std::mem::replace(&mut self.last_resident, seen.resident);
+        if has_grown || self.slows_writers { BUSY_INTERVAL } else { IDLE_INTERVAL }
+    }
+
+    fn observe(&self, limit: u64) -> Observation {
+        let Server { log, keyspace, persistence, .. } = &*self.server;
+        log.release_unneeded();
+        let progress = &persistence.progress;
+        let keys = (progress.keys_done.load(Relaxed), progress.keys_total.load(Relaxed));
+        Observation {
+            limit,
+            resident: self.resident.read(),
+            held: log.beyond_backlog() + keyspace.snapshot_bytes(),
+            log_start: log.first(),
+            snapshot: keyspace.has_snapshot().then_some(keys),
+        }
+    }
+
+    /// Returns the allocator's free pages to the system, if they have at least `bytes_min`.
+    fn purge(&mut self, now: Millis, bytes_min: u64) -> bool {
+        if now.since(self.purge_checked_at) < PURGE_INTERVAL {
+            return false;
+        }
+        self.purge_checked_at = now;
+        let is_worthwhile = resources::free_page_bytes() >= bytes_min / 2;
+        if is_worthwhile {
+            resources::purge();
+        }
+        is_worthwhile
+    }
+
+    /// Releases the log that disconnected and stuck replicas hold. Returns whether any did.
+    fn drop_stuck_replicas(&self, seen: &Observation) -> bool {
+        let server = &*self.server;
+        let mut role = server.replication.lock();
+        let stuck = role.replicas.iter().filter(|(_, replica)| replica.flow == FlowState::Stuck);
+        let ids: Vec<u64> = stuck.map(|(id, _)| *id).collect();
+        let mut count = std::mem::take(&mut role.disconnected).len();
+        drop(role);
+        for client in ids.into_iter().filter_map(|id| server.clients.get(id)) {
+            if !client.is_killed() {
+                client.post(Mail::Kill);
+                count += 1;
+            }
+        }
+        if count > 0 {
+            server.stats.budget.dropped_replicas.fetch_add(count as u64, Relaxed);
+            let Observation { resident, limit, .. } = *seen;
+            tracing::warn!(count, resident, limit, "memory budget: dropping stuck replicas");
+        }
+        count > 0
+    }
+
+    fn pace_writers(&mut self, verdict: &Verdict, elapsed: Millis, seen: &Observation) {
+        let (server, rate) = (&*self.server, verdict.write_rate);
+        let was_slowing = std::mem::replace(&mut self.slows_writers, rate.is_some());
+        let Observation { resident, limit, held, .. } = *seen;
+        match (was_slowing, rate) {
+            (false, None) => return,
+            (false, Some(bytes_per_second)) => {
+                server.stats.budget.write_slowdowns.fetch_add(1, Relaxed);
+                tracing::warn!(
+                    bytes_per_second,
+                    held,
+                    resident,
+                    limit,
+                    "memory budget: slowing writers"
+                );
+            }
+            (true, None) => tracing::info!("memory budget: writers are no longer slowed"),
+            (true, Some(_)) => {}
+        }
+        server.stats.budget.is_slowing.store(rate.is_some(), Relaxed);
+        let credit = rate.map(|rate| {
+            let earned = rate.saturating_mul(elapsed.0) / 1000 + verdict.released;
+            Credit { earned, burst: earned.max(rate / 10) }
+        });
+        server.replication.writers.pace(&server.log, credit, unix_millis());
+    }
+
+    fn limit_output(&mut self, seen: &Observation) {
+        let memory = &self.server.memory;
+        memory.limit_output(Some(seen.held_max()));
+        let unsent = memory.unsent_output();
+        let was_slowing = self.slows_readers;
+        self.slows_readers = unsent > seen.held_max() / if was_slowing { 2 } else { 1 };
+        if self.slows_readers && !was_slowing {
+            self.server.stats.budget.read_slowdowns.fetch_add(1, Relaxed);
+            tracing::warn!(unsent, "memory budget: delaying the requests of slow readers");
+        }
+    }
+
+    /// Drops whichever holds the most memory: the snapshot, a replica or another client. The AOF
+    /// and the link to the primary are never dropped.
+    fn drop_largest(&self, seen: &Observation) {
+        let (server, stats) = (&*self.server, &self.server.stats.budget);
+        let exempt = ClientFlags::PRIMARY.union(ClientFlags::NO_EVICT);
+        let is_eligible = |client: &ClientShared| {
+            client.memory() > seen.held_min()
+                && !client.flags().intersects(exempt)
+                && !client.is_killed()
+        };
+        let client = server.clients.filter(is_eligible).into_iter().max_by_key(|it| it.memory());
+        let bytes = client.as_ref().map_or(seen.held_min(), |client| client.memory());
+        let (snapshot, Observation { resident, limit, .. }) =
+            (server.keyspace.snapshot_bytes(), *seen);
+        if snapshot > bytes && !server.conditions.load().contains(Condition::SHUTTING_DOWN) {
+            stats.abandoned_snapshots.fetch_add(1, Relaxed);
+            tracing::warn!(
+                bytes = snapshot,
+                resident,
+                limit,
+                "memory budget: abandoning the snapshot"
+            );
+            server.keyspace.preempt_snapshot(&server.keyspace.keyspace_lock().exclusive());
+        } else if let Some(client) = client {
+            let (counter, what) = match client.flags().contains(ClientFlags::REPLICA) {
+                true => (&stats.dropped_replicas, "replica"),
+                false => (&stats.closed_clients, "client"),
+            };
+            counter.fetch_add(1, Relaxed);
+            tracing::warn!(
+                client = client.id,
+                bytes,
+                resident,
+                limit,
+                "memory budget: dropping a {what}"
+            );
+            client.post(Mail::Kill);
+        }
+    }
+}
+
+/// Whether the container has room for a second dataset, as large as `maxmemory` or the current one.
+pub(in crate::server) fn has_room_for_second_dataset(server: &Server) -> bool {
+    let settings = server.settings.load();
+    let Some(limit) = settings.memory_base.cgroup_limit else { return true };
+    let Resources { allocated, rss: resident, .. } = server.memory.load();
+    Observation { limit, resident, ..Observation::default() }.room()
+        >= allocated.max(settings.maxmemory)
+}

@@ -1,0 +1,13 @@
+//! The statistics of the memory budget. INFO's Memory section describes each.
+
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+#[derive(Debug, Default)]
+pub struct BudgetStats {
+    pub is_slowing: AtomicBool,
+    pub write_slowdowns: AtomicU64,
+    pub read_slowdowns: AtomicU64,
+    pub dropped_replicas: AtomicU64,
+    pub closed_clients: AtomicU64,
+    pub abandoned_snapshots: AtomicU64,
+}

@@ -1,0 +1,76 @@
+//! The steps and tools that keep a cluster in service without an operator.
+
+use support::shards::{field, info_number, tool};
+use support::{TestServer, eventually, gateway, run_to_end};
+
+use super::fleet::{DURABLE, Fleet, reports};
+
+#[test]
+fn giving_up_is_refused_together_with_settings_that_keep_data() {
+    let server = TestServer::start(&[]);
+    for (name, on, off) in
+        [("appendonly", "yes", "no"), ("save", "60 1", ""), ("min-replicas-to-ack", "1", "0")]
+    {
+        let set = |name, value| server.client().call(&["CONFIG", "SET", name, value]).is_ok();
+        assert!(set("autopilot-give-up-lost", "yes") && !set(name, on), "{name}");
+        assert!(set("autopilot-give-up-lost", "no") && set(name, on), "{name}");
+        assert!(!set("autopilot-give-up-lost", "yes") && set(name, off), "{name}");
+    }
+}
+
+#[test]
+fn lost_shard_is_given_up_only_if_all_nodes_agree_and_none_is_paused() {
+    let mut fleet = Fleet::formed(3, 0, "--cluster-require-full-coverage no");
+    fleet.client().check("MSET a 1 b 1 c 1 => +OK");
+    let lost = fleet.shards()[0][0];
+    fleet.wipe([lost]);
+    fleet.start([lost]);
+    let other = &fleet.nodes[(lost + 1) % 3];
+    other.client().check("CONFIG SET autopilot-give-up-lost yes => +OK");
+    eventually("it is blocked", || reports(other, "blocked", ""));
+    fleet.set("autopilot-paused", "yes");
+    fleet.set("autopilot-give-up-lost", "yes");
+    let count = |node| info_number(node, "autopilot_shards_given_up");
+    assert!(!support::until(std::time::Duration::from_secs(2), || fleet
+        .running()
+        .map(count)
+        .sum::<u64>()
+        > 0));
+    fleet.set("autopilot-paused", "no");
+    fleet.wait_for_shape(3, 0);
+    let count = |node| info_number(node, "autopilot_shards_given_up");
+    assert_eq!(fleet.running().map(count).sum::<u64>(), 1);
+    fleet.client().check("MSET a 2 b 2 c 2 => +OK");
+}
+
+#[test]
+fn primary_with_a_full_disk_hands_over_and_says_why() {
+    let mut fleet = Fleet::formed(1, 2, DURABLE);
+    let shard = fleet.shards().remove(0);
+    let pid = fleet.nodes[shard[0]].pid().to_string();
+    assert!(run_to_end("prlimit", &["--pid", &pid, "--fsize=1000000:"]).0);
+    let value = "v".repeat(300_000);
+    eventually("the former primary exits, as a replica that cannot write does", || {
+        drop(gateway::client(&fleet.nodes[shard[1]]).try_call(&["SET", "k", &value]));
+        fleet.nodes[shard[0]].has_exited()
+    });
+    gateway::client(&fleet.nodes[shard[1]]).check("SET k v => +OK");
+    assert!(fleet.nodes[shard[0]].log().contains("cannot write its append-only file"));
+    fleet.nodes[shard[0]].kill();
+    fleet.nodes[shard[0]].restart();
+    fleet.wait_for_shape(1, 2);
+}
+
+#[test]
+fn fix_gives_the_slots_of_a_single_shard_to_one_node() {
+    let single = ["--cluster-enabled", "yes", "--cluster-single-shard", "yes"];
+    let nodes = [(); 2].map(|()| TestServer::start(&single));
+    nodes[0].client().check(&format!("CLUSTER MEET 127.0.0.1 {} => +OK", nodes[1].port()));
+    let has_met = |node| field(node, "cluster_known_nodes") == "2";
+    let is_listed =
+        |node: &TestServer| !node.client().run("CLUSTER NODES").text().contains("handshake");
+    eventually("they have met", || nodes.iter().all(|it| has_met(it) && is_listed(it)));
+    let (is_ok, output) = tool(&format!("fix --yes {}", nodes[0].address()));
+    assert!(is_ok, "{output}");
+    assert_eq!(nodes[0].client().run("CLUSTER SLOTS").items().len(), 1);
+}

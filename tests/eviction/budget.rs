@@ -1,0 +1,128 @@
+//! The memory budget: a full cache stays within its container's limit.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use support::shards::{field, info_number};
+use support::{Client, StopOnDrop, TestServer, encode, eventually, gateway};
+
+use super::{MIB, containers};
+
+const LIMIT: u64 = 192 * MIB;
+
+/// Writes a megabyte under new keys.
+fn write(client: &mut Client, round: u64) {
+    let value = "v".repeat(4000);
+    let request = |key| encode(&["SET", &format!("{round}:{key}"), &value]);
+    client.send(&(0..256).flat_map(request).collect::<Vec<_>>()).expect("sent");
+    (0..256).for_each(|_| client.check("=> +OK"));
+}
+
+fn full_cache(more: &str) -> TestServer {
+    let directives = format!(
+        "--maxmemory 50% --maxmemory-policy allkeys-lru --rdbcompression no --worker-threads 2 \
+         --repl-diskless-sync-delay 0 {more}"
+    );
+    let directives: Vec<_> = directives.split_whitespace().collect();
+    let server = containers::start("memory.max", &LIMIT.to_string(), &directives);
+    let mut client = server.client();
+    (0..90).for_each(|round| write(&mut client, round));
+    server
+}
+
+/// Runs `work` while a client writes as fast as it may.
+fn under_writes(server: &TestServer, work: impl FnOnce()) {
+    let (stop, mut client) = (AtomicBool::new(false), server.client());
+    std::thread::scope(|scope| {
+        let _stop = StopOnDrop(&stop);
+        let rounds = (1000..).take_while(|_| !stop.load(Ordering::Relaxed));
+        scope.spawn(move || rounds.for_each(|round| write(&mut client, round)));
+        work();
+    });
+    assert!(server.peak_resident_bytes() <= LIMIT, "{}", server.peak_resident_bytes());
+}
+
+#[test]
+fn slow_full_sync_slows_writers_and_finishes() {
+    let primary = full_cache("--rdb-key-save-delay 400");
+    let replica = TestServer::start(&["--replicaof", "127.0.0.1", &primary.port().to_string()]);
+    under_writes(&primary, || {
+        eventually("writers are slowed", || info_number(&primary, "memory_budget_slowing") == 1);
+        primary.client().check("CONFIG SET rdb-key-save-delay 0 => +OK");
+        eventually("it is in sync", || field(&replica, "master_link_status") == "up");
+    });
+    assert_eq!(info_number(&primary, "sync_full"), 1);
+    assert!(primary.log().contains("memory budget: slowing writers"));
+}
+
+#[test]
+fn stuck_replica_is_dropped() {
+    let primary = full_cache("--repl-flow-control-timeout 500");
+    let mut stuck = primary.client();
+    stuck.check("REPLCONF capa eof => +OK");
+    stuck.send(b"PSYNC ? -1\r\n").expect("sent");
+    under_writes(&primary, || {
+        eventually("it is dropped", || {
+            info_number(&primary, "memory_budget_dropped_replicas") == 1
+        });
+        eventually("writers are free", || info_number(&primary, "memory_budget_slowing") == 0);
+    });
+    assert_eq!(info_number(&primary, "connected_slaves"), 0);
+}
+
+#[test]
+fn abandoned_save_is_retried_without_misconf() {
+    let server = full_cache("--rdb-key-save-delay 100000000");
+    let mut client = server.client();
+    assert!(client.call(&["CONFIG", "SET", "save", "3600 1"]).is_ok());
+    client.check("BGSAVE => started");
+    eventually("it has begun", || info_number(&server, "current_save_keys_processed") > 0);
+    (100..115).for_each(|round| write(&mut client, round));
+    let lower = (server.resident_bytes() / 10 * 9).to_string();
+    client.check("CONFIG SET maxmemory 96mb => +OK");
+    std::fs::write(server.directory().join("cgroup/memory.max"), lower).expect("written");
+    eventually("it is abandoned", || {
+        info_number(&server, "memory_budget_abandoned_snapshots") == 1
+    });
+    std::fs::write(server.directory().join("cgroup/memory.max"), "max").expect("written");
+    client.check("CONFIG SET rdb-key-save-delay 0 => +OK");
+    eventually("it is saved", || {
+        client.check("SET k v => +OK");
+        server.log().contains("DB saved on disk")
+    });
+    assert!(client.call(&["CONFIG", "SET", "save", ""]).is_ok());
+}
+
+#[test]
+fn value_that_can_never_fit_evicts_nothing() {
+    let server = TestServer::start(&["--maxmemory", "16mb", "--maxmemory-policy", "allkeys-lru"]);
+    let (mut client, huge) = (server.client(), "v".repeat(17 << 20));
+    (0..8).for_each(|round| write(&mut client, round));
+    let script = ["EVAL", "return redis.call('SET', 'k', ARGV[1])", "0", &huge];
+    for request in [&["SET", "k", &huge][..], &["RPUSH", "k", "small", &huge], &script] {
+        client.send(&[encode(&["GET", "none"]), encode(request)].concat()).expect("sent");
+        client.check("=> null\n=> OOM");
+    }
+    client.check("SETRANGE k 20000000 v => -OOM\nSETBIT k 160000000 1 => -OOM\nSET k v => +OK");
+    assert_eq!(info_number(&server, "evicted_keys"), 0);
+    assert!(client.call(&["SET", "k", &huge[..10 << 20]]).is_ok(), "this one displaces keys");
+}
+
+#[test]
+fn large_requests_through_a_gateway_wait_for_room() {
+    let files = tempfile::tempdir().expect("a directory");
+    let limit = 128 * MIB;
+    std::fs::write(files.path().join("memory.max"), limit.to_string()).expect("written");
+    let nodes = gateway::primaries(&["--cgroup-dir", &files.path().display().to_string()]).nodes;
+    let request = encode(&["SET", "a", &"v".repeat(1 << 20)]);
+    nodes[2].client().check("CLIENT PAUSE 1000 WRITE => +OK");
+    std::thread::scope(|scope| {
+        for mut client in [(); 100].map(|()| gateway::client(&nodes[0])) {
+            let request = &request;
+            scope.spawn(move || {
+                client.send(request).expect("sent");
+                client.check("=> +OK");
+            });
+        }
+    });
+    assert!(nodes[0].peak_resident_bytes() <= limit, "{}", nodes[0].peak_resident_bytes());
+}

@@ -1,0 +1,37 @@
+//! Slots that move into a full cache.
+
+use support::shards::info_number;
+use support::{Client, TestCluster, call_pipelined, eventually};
+
+const KEYS: usize = 2000;
+
+fn key(at: usize) -> String {
+    // `{b}` is in the first node's slots.
+    format!("{{b}}{at}")
+}
+
+fn append_to_all(client: &mut Client, text: &str) {
+    let keys: Vec<_> = (0..KEYS).map(key).collect();
+    let requests = keys.iter().map(|key| vec![b"APPEND", key.as_bytes(), text.as_bytes()]);
+    call_pipelined(client, &requests.collect::<Vec<_>>());
+}
+
+#[test]
+fn import_larger_than_maxmemory_evicts_and_leaves_no_partial_value() {
+    for policy in ["allkeys-lru", "allkeys-s3fifo"] {
+        let nodes = TestCluster::start(2).nodes;
+        let (mut source, mut target) = (nodes[0].client(), nodes[1].client());
+        target.check(&format!("CONFIG SET maxmemory 8mb maxmemory-policy {policy} => +OK"));
+        append_to_all(&mut source, &"v".repeat(8000));
+        source.check("CONFIG SET cluster-migration-max-rate 8mb => +OK");
+        let id = target.run("CLUSTER MYID").text();
+        source.check(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {id} => +OK"));
+        eventually("the target evicts", || info_number(&nodes[1], "evicted_keys") > 0);
+        // These reach the target after the snapshot, when it has evicted most of their keys.
+        append_to_all(&mut source, "+");
+        eventually("the slot has moved", || !target.run("EXISTS b").is_error());
+        let lengths = (0..KEYS).map(|at| target.call(&["STRLEN", &key(at)]).int());
+        let kept: Vec<_> = lengths.filter(|len| *len > 0).collect();
+        assert!(kept.len() > 100 && kept.iter().all(|len| *len >= 8000), "{policy}: {kept:?}");
+    }
+}
