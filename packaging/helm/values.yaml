@@ -27,7 +27,8 @@ config:
   shutdown-on-sigterm: failover
   save: ""
   # No preset sets the directives below, so that an upgrade does not change what clients see.
-  # Release 0.2.0 does not know them. Give a new cache these two:
+  # Release 0.2.0 does not know them. Give a new cache these three:
+  #   autopilot-give-up-lost: "yes"
   #   gateway-split-transactions: "yes"
   #   gateway-outage-timeout: 500
   # Give a new single shard this one:
@@ -199,7 +200,8 @@ livenessProbe:
 minReadySeconds: 10
 # -- How long a stopping pod still accepts clients, while it is taken out of the Service.
 preStopSeconds: 5
-# -- It must cover preStopSeconds, twice shutdown-timeout, and ten more seconds.
+# -- It must cover preStopSeconds, twice shutdown-timeout, and ten more seconds. The chart derives
+# shutdown-timeout from it, which is how long a stopping pod waits while its shard needs it.
 terminationGracePeriodSeconds: 60
 
 # -- These two meet the restricted Pod Security Standard. 999 is the image's user.

@@ -24,6 +24,7 @@ REFUSALS = {
     "spares=1": "only without spares",
     "resources.limits=null": "set resources.limits.memory",
     "tls.authClients=true": "needs tls.existingSecret",
+    "config.autopilot-give-up-lost=yes": "is for caches",
     "config.requirepass=x": "config.requirepass conflicts",
     "fullnameOverride=a.b": "a Service's name",
     r"podLabels.app\.kubernetes\.io/name=x": "the selector's labels",
@@ -86,7 +87,8 @@ RECIPES: dict[str, tuple[int, dict[str, str]]] = {
     "durable": (3, {"cluster-single-shard": "yes", "gateway-cluster-commands": "no",
                     "gateway-split-transactions": "no", "gateway-outage-timeout": "0"}),
     "cache": (6, {"cluster-require-full-coverage": "no", "gateway-cluster-commands": "yes",
-                  "gateway-split-transactions": "yes", "gateway-outage-timeout": "500"}),
+                  "gateway-split-transactions": "yes", "gateway-outage-timeout": "500",
+                  "autopilot-give-up-lost": "yes"}),
 }
 
 

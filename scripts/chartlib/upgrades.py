@@ -8,8 +8,10 @@ from chartlib.helm import template
 from chartlib.tools import CHART, Json
 
 # The directives that 0.2.0 does not know, with their defaults and with other values.
-DEFAULTS: Json = {"gateway-cluster-commands": True, "gateway-outage-timeout": 0, "gateway-split-transactions": "no"}
-OPTED_IN: Json = {"gateway-cluster-commands": False, "gateway-outage-timeout": 500, "gateway-split-transactions": "yes"}
+DEFAULTS: Json = {"autopilot-give-up-lost": False, "gateway-cluster-commands": True,
+                  "gateway-outage-timeout": 0, "gateway-split-transactions": "no"}
+OPTED_IN: Json = {"autopilot-give-up-lost": True, "gateway-cluster-commands": False,
+                  "gateway-outage-timeout": 500, "gateway-split-transactions": "yes"}
 
 
 def render(values: Json, config: Json, *flags: str, chart: str = CHART) -> Json:

@@ -11,6 +11,9 @@
 {{- if and $acks (le (int $cluster.replicasPerShard) $acks) }}
   {{- fail (printf "min-replicas-to-ack %d needs replicasPerShard of at least %d" $acks (add1 $acks)) }}
 {{- end }}
+{{- if and (eq (get $cluster.config "autopilot-give-up-lost" | lower) "yes") (or $acks (eq (get $cluster.config "appendonly" | lower) "yes")) }}
+  {{- fail "autopilot-give-up-lost is for caches: use preset=cache, without appendonly and min-replicas-to-ack" }}
+{{- end }}
 {{- if and (get $cluster.config "maxmemory" | hasSuffix "%") (not ((.Values.resources).limits).memory) }}
   {{- fail "maxmemory is a percentage: set resources.limits.memory, or a size in config.maxmemory" }}
 {{- end }}

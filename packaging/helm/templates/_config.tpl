@@ -39,6 +39,7 @@ ConfigMap, and would exit. The pod template carries them instead, because it cha
 the image. The presets must not set them either, or an upgrade would change what clients see.
 */}}
 {{- define "redpoll.recentDefaults" -}}
+autopilot-give-up-lost: "no"
 gateway-cluster-commands: "yes"
 gateway-outage-timeout: "0"
 gateway-split-transactions: "no"

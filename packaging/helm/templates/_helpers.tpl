@@ -66,5 +66,10 @@ labels:
   {{- $_ := set $sizes "maxmemory" (get $cluster.config "maxmemory" | toString) }}
   {{- $_ := set $cluster.config "repl-backlog-size" (include "redpoll.backlogSize" $sizes) }}
 {{- end }}
+{{- if not (hasKey $cluster.config "shutdown-timeout") }}
+  {{- /* A shutdown waits twice, for a failover and for lagging replicas, and needs ten more seconds. */}}
+  {{- $seconds := sub (int .Values.terminationGracePeriodSeconds) (add .Values.preStopSeconds 10) }}
+  {{- $_ := set $cluster.config "shutdown-timeout" (div $seconds 2 | max 1 | toString) }}
+{{- end }}
 {{- set $cluster "nodes" (mul $cluster.shards (add1 $cluster.replicasPerShard)) | toYaml }}
 {{- end }}
