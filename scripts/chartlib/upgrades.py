@@ -39,8 +39,11 @@ def check_upgrades(variants: list[Json]) -> None:
         assert render(values, DEFAULTS, "--is-upgrade") == existing, "0.2.0 does not start after opting out"
 
         # An old pod keeps its template, but reads the other objects again when it restarts.
-        opted_in = render(values, OPTED_IN, "--is-upgrade")
-        assert recent_directives(take_pod_template(opted_in)) == list(OPTED_IN), "the pod template lacks a directive"
+        wanted = dict(OPTED_IN)
+        if values.get("preset") != "cache":
+            del wanted["autopilot-give-up-lost"]
+        opted_in = render(values, wanted, "--is-upgrade")
+        assert recent_directives(take_pod_template(opted_in)) == list(wanted), "the pod template lacks a directive"
         take_pod_template(existing)
         assert opted_in == existing, "opting in changes more than the pod template"
 
