@@ -174,7 +174,9 @@ impl<'a> Inventory<'a> {
 
     /// Whether the cluster is new: no slot has an owner except slot 0, which the founder takes.
     pub fn is_forming(&self) -> bool {
-        self.live().flat_map(Status::entries).flat_map(|it| &it.slots).all(|it| *it == (0, 0))
+        // Others may still list slots that the founder had announced, but lost in a crash.
+        let others = self.live().flat_map(Status::entries).filter(|it| it.id != self.me.me.id);
+        others.chain([&self.me.me]).flat_map(|it| &it.slots).all(|it| *it == (0, 0))
     }
 }
 

@@ -21,7 +21,12 @@ pub(super) fn plan(inventory: &Inventory<'_>, node_timeout: Millis) -> Option<Pl
     let plan = plans.min_by_key(|it| it.order.is_none()).or_else(|| of_unowned(inventory))?;
     let is_settled = inventory.members.iter().all(|it| it.live.is_some() || it.entry.is_failing)
         && !inventory.live().any(|it| it.is_migrating && !it.me.is_replica);
-    let is_sender = sender(inventory)?.me.id == inventory.me.me.id;
+    let sender = sender(inventory)?;
+    let is_sender = sender.me.id == inventory.me.me.id;
+    // The sender's table may show no majority. This node must not report a step that never comes.
+    if !is_sender && sender.local.verdict.state == State::Blocked {
+        return None;
+    }
     Some(Plan { order: plan.order.filter(|_| is_settled && is_sender), ..plan })
 }
 

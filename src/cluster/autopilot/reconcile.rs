@@ -19,6 +19,7 @@ pub(super) fn plan(inventory: &Inventory<'_>) -> Plan {
         .or_else(|| forget(inventory))
         .or_else(|| add_replica(inventory))
         .or_else(|| rejoin(inventory))
+        .or_else(|| take_slots_again(inventory))
         .or_else(|| damage(inventory).or_else(|| unsettled(inventory)).map(Plan::from))
         .or_else(|| move_replica(inventory))
         .or_else(|| unready(inventory).map(Plan::from))
@@ -314,6 +315,13 @@ fn no_free_node() -> Verdict {
 fn take_slots(inventory: &Inventory<'_>) -> Option<Plan> {
     let doing = "assigning the slots".to_owned();
     inventory.is_forming().then(|| Plan::step(inventory.me, Step::TakeSlots, doing))
+}
+
+/// The founder has announced all slots, but lost them in a crash before it had saved them.
+fn take_slots_again(inventory: &Inventory<'_>) -> Option<Plan> {
+    let me = &inventory.me.me;
+    let mut listed = inventory.live().filter_map(|node| node.entry(me.id));
+    take_slots(inventory).filter(|_| listed.any(|entry| entry.slot_count() == Slot::COUNT))
 }
 
 fn replace_surplus_primary(inventory: &Inventory<'_>) -> Option<Plan> {
