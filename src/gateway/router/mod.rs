@@ -190,6 +190,11 @@ impl<T: Default> Router<T> {
         self.parser.capacity() + self.modes.queued_bytes() + self.round.request_bytes + unsent
     }
 
+    /// The part of [`Router::input_bytes`] that the open transaction has queued.
+    pub fn queued_bytes(&self) -> usize {
+        self.modes.queued_bytes()
+    }
+
     /// The bytes of replies and pushes that cannot be sent to the client yet.
     pub fn held_bytes(&self) -> usize {
         self.partial_bytes + self.round.held() + self.deferred[0].len() + self.deferred[1].len()

@@ -55,8 +55,6 @@ const ALARM_MAX: Duration = Duration::from_secs(3600);
 struct Relayed {
     input: usize,
     input_capacity: usize,
-    /// The bytes of requests that take room in the container, now or soon.
-    forwarded: usize,
     /// Replies that are incomplete, or wait for an earlier one.
     output: usize,
     /// The part of `output` that waits for an earlier reply.

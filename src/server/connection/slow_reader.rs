@@ -47,7 +47,7 @@ impl Connection {
         let built = self.session.out().len() + self.relayed.output;
         let built = Some(built).filter(|&bytes| bytes >= LARGE_OUTPUT);
         let output = self.retained() + built.unwrap_or(0);
-        let forwarded = match self.relayed.forwarded {
+        let forwarded = match self.relayed.input_capacity {
             bytes if bytes > 2 * USUAL_INPUT => bytes + self.session.parser().capacity(),
             _ if self.has_oversized_request() => self.session.parser().capacity(),
             _ => 0,

@@ -16,6 +16,9 @@ use crate::types::memory::allocated;
 const MOVED_MAX: u64 = 256 * 1024;
 /// The maximum number of attempts to take a reliable sample.
 const ATTEMPTS: usize = 5;
+/// Admitted requests may take `1 / ADMITTED_PART` of the container's room. The rest is for their
+/// copies, and for the commands that their transactions have yet to send.
+const ADMITTED_PART: u64 = 4;
 
 /// Resource usage as reported by the allocator and the system, in bytes and seconds.
 #[derive(Clone, Copy, Debug, Default)]
@@ -47,8 +50,8 @@ pub struct MemorySampler {
     snapshots: Arc<()>,
     /// The sum of all [`OutputShare`]s.
     unsent_output: Arc<CachePadded<AtomicU64>>,
-    /// The part of `unsent_output` that is allocated for waiting requests, and is not resident yet.
-    unfilled: Arc<CachePadded<AtomicU64>>,
+    /// The bytes of the large requests that gateway connections have admitted.
+    admitted: Arc<CachePadded<AtomicU64>>,
     /// The most unsent output for which the container has room, or zero without a limit.
     output_max: CachePadded<AtomicU64>,
     /// Refreshes all memory sizes of a sample. Unset if no such query is available.
@@ -86,7 +89,7 @@ impl Server {
         }
         let free = maxmemory.saturating_sub(self.keyspace.accounting().used());
         (maxmemory > 0 && unsent > free.saturating_add(output_allowance(maxmemory)))
-            || !self.memory.has_room()
+            || (1..unsent).contains(&self.memory.output_max.load(Ordering::Relaxed))
     }
 
     /// Whether a value of this size would exceed `maxmemory` even if all keys were evicted.
@@ -102,7 +105,7 @@ impl Server {
     }
 }
 
-/// One connection's bytes of unsent output, exempt from `maxmemory` until this is dropped.
+/// One connection's part of a sum of bytes, such as the unsent output, until this is dropped.
 #[derive(Debug)]
 pub struct OutputShare {
     total: Arc<CachePadded<AtomicU64>>,
@@ -177,10 +180,10 @@ impl MemorySampler {
         OutputShare { total: Arc::clone(&self.unsent_output), bytes: 0 }
     }
 
-    /// An empty share of the buffers that [`MemorySampler::has_room`] does not count.
+    /// An empty share of the large requests that the gateway has admitted.
     #[must_use]
-    pub fn unfilled_share(&self) -> OutputShare {
-        OutputShare { total: Arc::clone(&self.unfilled), bytes: 0 }
+    pub fn admitted_share(&self) -> OutputShare {
+        OutputShare { total: Arc::clone(&self.admitted), bytes: 0 }
     }
 
     /// The bytes that wait for clients to read them.
@@ -189,12 +192,11 @@ impl MemorySampler {
         self.unsent_output.load(Ordering::Relaxed)
     }
 
-    /// Whether the container has room for the unsent output and the forwarded requests.
-    #[inline]
+    /// Whether the container has room for another large request of a gateway client.
     #[must_use]
-    pub fn has_room(&self) -> bool {
-        let filled = self.unsent_output().saturating_sub(self.unfilled.load(Ordering::Relaxed));
-        !(1..filled).contains(&self.output_max.load(Ordering::Relaxed))
+    pub fn admits_request(&self) -> bool {
+        let admitted = self.admitted.load(Ordering::Relaxed).saturating_mul(ADMITTED_PART);
+        !(1..admitted).contains(&self.output_max.load(Ordering::Relaxed))
     }
 
     /// Sets the most unsent output for which the container has room.

@@ -86,7 +86,7 @@ pub(in crate::server) fn spawn(mut home: Connection) {
         router,
         home_output: None,
         timer: None,
-        intake: Intake::None,
+        intake: Intake::default(),
         turn: Turn::default(),
         is_write_postponed: false,
         is_waiting: false,
@@ -236,12 +236,11 @@ impl Gateway {
         router.parser.give_back(&mut buffers);
         drop(buffers);
         let (output, input_capacity) = (router.held_bytes() + untaken, router.input_bytes());
-        let forwarded = input_capacity + self.reserved_bytes();
+        self.count_admitted(input_capacity);
         let (home, router) = (&mut self.home, &self.router);
         home.relayed = Relayed {
             input: router.parser.buffered(),
             input_capacity,
-            forwarded,
             output,
             behind: router.bytes_behind_oldest(),
         };
