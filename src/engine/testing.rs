@@ -17,6 +17,7 @@ use crate::replication::Logging;
 use crate::resp::client::{ReplyDecoder, encode_command};
 use crate::resp::{OutputQueue, Value};
 use crate::state::clients::client::Origin;
+use crate::state::clients::client::Peer;
 use crate::state::{
     Client, ClientFlags, ClientShared, Control, ControlQueue, Identity, Lane, Mail, Server, Stats,
 };
@@ -138,6 +139,11 @@ impl Local {
     /// Switches this connection to the real clock.
     pub fn use_real_clock(&mut self) {
         self.worker.clock = Clock::new();
+    }
+
+    /// Treats the client as a node that has proved `cluster-secret`.
+    pub fn prove_secret(&mut self) {
+        self.session.client.peer = Some(Box::new(Peer::Proved));
     }
 
     /// Runs one command and returns its reply.

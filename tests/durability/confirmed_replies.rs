@@ -97,6 +97,9 @@ fn command_table_decides_which_replies_are_confirmed() {
         counts[usize::from(is_write) + 2 * usize::from(is_read && !is_write)] += 1;
         for linearizable_reads in [false, true] {
             let mut local = primary(linearizable_reads);
+            if command.flags.contains(Flags::NEEDS_PROOF) {
+                local.prove_secret();
+            }
             let mut replies = send(&mut local, &request);
             replies.extend(time_out(&mut local));
             let expected = match (is_write, is_read && linearizable_reads) {

@@ -43,17 +43,17 @@ fn evicted_key_is_invalidated_before_the_reply_that_needed_the_memory() {
     let reference = Oracle::newest().start(&directives);
     for server in reference.iter().chain([&TestServer::start(&directives)]) {
         let mut client = tracking_client(server);
-        for command in ["SETEX volatile 10000 x", "GET volatile"] {
+        for command in ["SETBIT older 80000000 0", "SETEX volatile 10000 x", "GET volatile"] {
             assert!(!client.run(command).is_error(), "{command}");
         }
         let info = client.run("INFO memory").text();
         let used = info.lines().find_map(|line| line.strip_prefix("used_memory:"));
         let limit = used.expect("a field").parse::<u64>().expect("a number") + (10 << 20);
         assert!(client.run(&format!("CONFIG SET maxmemory {limit}")).is_ok());
-        // SETBIT exceeds the limit, so the next command evicts.
-        client.send(b"SETBIT large 160000000 0\r\nDBSIZE\r\n").expect("sent");
+        // The value would fit alone. It exceeds the limit, so the next command evicts.
+        client.send(b"SETBIT large 100000000 0\r\nDBSIZE\r\n").expect("sent");
         let messages = [(); 3].map(|()| client.read().expect("a message"));
-        assert_eq!(messages[2], Value::Int(1), "{:?}: {messages:?}", server.kind());
+        assert_eq!(messages[2], Value::Int(2), "{:?}: {messages:?}", server.kind());
     }
 }
 

@@ -55,7 +55,8 @@ pub struct Pilot {
     /// Since when this coordinator has had nothing to do but spread the primaries.
     calm_since: Option<Millis>,
     attempts: Option<Attempts>,
-    /// See [`Decision::is_spare`]. It follows from the table of the latest coordinator that answered.
+    /// See [`Decision::is_spare`]. It follows from the table of the latest coordinator that
+    /// answered.
     is_spare: bool,
     /// Since when each primary with slots has had no functions, while this one has some.
     without_functions: BTreeMap<NodeId, Millis>,

@@ -62,8 +62,8 @@ impl Poll {
     }
 
     /// Whether the node `me` needs to poll only itself and its coordinator: it is in a shard with
-    /// slots, it sees no failure or broken link, and another node coordinates. This keeps the polling traffic of an idle cluster
-    /// linear in the number of nodes.
+    /// slots, it sees no failure or broken link, and another node coordinates. This keeps the
+    /// polling traffic of an idle cluster linear in the number of nodes.
     #[must_use]
     pub fn suffices_for(&self, me: NodeId) -> bool {
         self.get(me).is_some_and(|me| {

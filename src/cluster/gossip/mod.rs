@@ -178,8 +178,8 @@ impl Bus {
     }
 }
 
-/// Whether a member of this node's shard is connected, while an autopilot runs. An autopilot forgets
-/// only lost nodes, so its request to forget this one comes from a deposed coordinator.
+/// Whether a member of this node's shard is connected, while an autopilot runs. An autopilot
+/// forgets only lost nodes, so its request to forget this one comes from a deposed coordinator.
 fn is_live_member(cx: &Context, id: NodeId) -> bool {
     let is_live = |node: &Node| node.outbound.is_some() && !node.has(NodeFlags::FAILING);
     cx.settings.has_autopilot && cx.is_shard_member(id) && cx.table.get(id).is_some_and(is_live)

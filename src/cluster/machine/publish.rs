@@ -151,6 +151,11 @@ impl Machine {
         self.cx.is_ok()
     }
 
+    #[must_use]
+    pub fn is_in_manual_failover(&self) -> bool {
+        self.manual.is_running()
+    }
+
     /// The time until which this node may accept writes, on the clock passed to [`Machine::step`].
     #[must_use]
     pub fn lease(&self) -> Millis {

@@ -11,7 +11,6 @@ use super::wire::SharedWire;
 use crate::base::{Millis, Rng};
 use crate::cluster::ClusterView;
 use crate::config::Settings;
-use crate::engine::testing::Local;
 use crate::state::Server;
 
 const GATEWAYS: usize = 2;
@@ -41,8 +40,8 @@ pub struct Fixture {
 }
 
 impl Fixture {
-    pub fn new() -> Fixture {
-        let servers = [(); GATEWAYS].map(|()| Local::default().server);
+    pub fn new(server: impl Fn() -> Arc<Server>) -> Fixture {
+        let servers = [(); GATEWAYS].map(|()| server());
         Fixture { servers, template: ClusterView::of_new_node() }
     }
 }

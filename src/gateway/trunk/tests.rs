@@ -22,7 +22,10 @@ fn headers() -> impl Strategy<Value = Header> {
 
 proptest! {
     #[test]
-    fn frames_survive_any_split(sent in prop::collection::vec(headers(), 0..20), step in 1..60usize) {
+    fn frames_survive_any_split(
+        sent in prop::collection::vec(headers(), 0..20),
+        step in 1..60usize,
+    ) {
         let bytes: Vec<u8> = sent.iter().flat_map(|it| frame(it.kind, it.link, it.len)).collect();
         let (mut decoder, mut again) = (Decoder::default(), Vec::new());
         for chunk in bytes.chunks(step) {

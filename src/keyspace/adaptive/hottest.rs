@@ -17,7 +17,7 @@ const SAMPLE_EVERY: u32 = 32;
 const COUNT_MAX: u64 = 0xffff;
 /// Another key's use takes `1 / DECAY` of the count, so a key that has cooled down fades.
 const DECAY: u64 = 64;
-/// Lower counts arise by chance.
+/// Random uses reach lower counts.
 const COUNT_MIN: u64 = 8;
 
 thread_local! {

@@ -15,8 +15,8 @@ use crate::cluster::ClusterView;
 use crate::cluster::autopilot::{Poll, Status};
 use crate::resp::encode_command;
 
-/// The longest wait for the name lookups, and for a status. Even if some nodes do not answer, a poll must
-/// end within `Token::LIFETIME`, after which nodes refuse the steps planned from it.
+/// The longest wait for the name lookups, and for a status. Even if some nodes do not answer, a
+/// poll must end within `Token::LIFETIME`, after which nodes refuse the steps planned from it.
 const TIME_LIMIT: Duration = Duration::from_secs(2);
 
 pub(super) struct Poller {

@@ -141,7 +141,8 @@ impl ControlLoop {
                     self.tick()
                 }
                 update = self.shared.updates.next() => {
-                    shared_config::track_deletions(&mut self, |it| shared_config::apply(it, update));
+                    let apply = |it: &mut Self| shared_config::apply(it, update);
+                    shared_config::track_deletions(&mut self, apply);
                     true
                 }
                 work = poll_fn(|cx| {

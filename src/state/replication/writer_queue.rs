@@ -100,7 +100,8 @@ struct Inner {
     /// The bytes that small writes may take beyond the limit. Negative after a write has taken
     /// more than its estimate.
     spare: i64,
-    /// The unused [`Credit`], while the memory budget slows writers. A large write makes it negative.
+    /// The unused [`Credit`], while the memory budget slows writers. A large write makes it
+    /// negative.
     credit: Option<i64>,
 }
 

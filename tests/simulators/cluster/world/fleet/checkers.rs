@@ -341,6 +341,8 @@ impl Fleet {
             "a command is on its way, or a primary does not serve"
         } else if nodes.iter().any(|it| world.stored(*it).is_shutting_down) {
             "a node shuts down"
+        } else if nodes.iter().any(|it| world.machine(*it).is_in_manual_failover()) {
+            "a manual failover is running"
         } else if !nodes.iter().all(|node| self.hosts[*node].driver.is_asleep()) {
             "a poll from before may be open"
         } else if !nodes.iter().all(|node| self.reports(*node, State::Ok)) {
