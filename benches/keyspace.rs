@@ -64,7 +64,7 @@ fn get(locked: &mut LockedSlots<'_>, key: &Key<'_>) {
     let text = locked.string(key).expect("a string").expect("present");
     // Copy the value, as a reply would.
     let mut out = [0u8; 64];
-    out.copy_from_slice(text.text(&mut itoa::Buffer::new()));
+    out.copy_from_slice(text.text(&mut redpoll::keyspace::TextBuffer::new()));
     black_box(out);
 }
 

@@ -32,6 +32,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add("--fresh", action="store_true", help="with --publish: discard the stored results")
     add("--render", action="store_true", help="with --publish: write the page without measuring")
     add("--traces", type=pathlib.Path, help="the directory of the traces for --suite traces")
+    add("--values", type=pathlib.Path, help="the directory of the values for --suite compression")
     add("--update", action="store_true", help="with --suite: replace these sections of the page")
     add("--results", default=STORE, help="with --publish: the directory of the raw results")
 
@@ -74,7 +75,7 @@ def prepare(options: argparse.Namespace) -> Run:
     for template in templates.values():
         drop_from_page_cache(shlex.split(template)[0])
     rounds = options.rounds or published.MIN_ROUNDS
-    return Run(templates, rounds, options.scale, options.only, options.traces)
+    return Run(templates, rounds, options.scale, options.only, options.traces, options.values)
 
 
 def find_origin(run: Run, commit: str | None, records: dict[str, Any]) -> Origin:

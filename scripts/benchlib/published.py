@@ -6,6 +6,7 @@ from typing import Any
 
 from . import (
     commands,
+    compression,
     cpu,
     defrag,
     drift,
@@ -32,6 +33,7 @@ SECTIONS = [
     scripting.SECTION,
     footprint.KEYS,
     footprint.SECTION,
+    compression.SECTION,
     drift.SECTION,
     defrag.SECTION,
     operations.SNAPSHOT,
@@ -45,7 +47,7 @@ SECTIONS = [
 ]
 MIN_ROUNDS = 5
 README_SUMMARY = re.compile(r"(<!-- scripts/bench --publish -->\n).*?(<!-- end -->)", re.S)
-IN_README = ("cpu", "commands", "keys", "drift", "slots")
+IN_README = ("cpu", "commands", "keys", "compression", "drift", "slots")
 NOT_MEASURED = "Not measured yet; `scripts/bench --publish` measures it."
 REPRODUCING = """## Running the benchmarks
 
@@ -62,6 +64,9 @@ or from another binary, and refuses to combine results of different machines or 
 | `--suite NAME,…` | measures these sections again: SECTION_NAMES |
 | `--fresh` | discards the stored results first |
 | `--render` | writes the page from the stored results, without measuring |
+
+The section `compression` needs `--values DIRECTORY`. Each `.bin` file there is a sequence of values, each after its length as
+a little-endian 32-bit integer. The page quotes the directory's file `CREDIT`, if there is one.
 
 The section `traces` needs `--traces DIRECTORY`, and includes memcached if that is installed. `gateway` needs
 twemproxy (`nutcracker`) and HAProxy. Without the stored results,

@@ -26,6 +26,7 @@ class Run:
     scale: float
     only: str | None = None
     traces: pathlib.Path | None = None
+    values: pathlib.Path | None = None
 
     def scaled(self, count: int, least: int = 1) -> int:
         return max(least, int(count * self.scale))

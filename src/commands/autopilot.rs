@@ -11,6 +11,7 @@ use crate::base::Slot;
 use crate::cluster::Admin;
 use crate::cluster::autopilot::{Local, Step, Token};
 use crate::config::table::MaxmemoryPolicy;
+use crate::keyspace::compression::Totals;
 use crate::script::Policy;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Plan};
 use crate::state::conditions::Condition;
@@ -183,6 +184,8 @@ fn post(cx: &mut Ctx<'_>, command: Option<(Token, Admin)>) -> CmdResult<Reply> {
         shared_version: server.autopilot.overlay.load().document.version,
         used_memory: server.read_memory(cx.now).allocated,
         maxmemory: settings.maxmemory,
+        compresses: settings.value_compression,
+        compression_savings: Totals::read().saved_bytes(),
         evicts_any_key: policy != MaxmemoryPolicy::NoEviction && !policy.is_volatile(),
         functions: server
             .functions

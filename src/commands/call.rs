@@ -56,6 +56,9 @@ impl Ctx<'_> {
         let before = self.effects.changes;
         let mut args = Args::new(request, keys, command);
         let imports = self.client.flags.contains(ClientFlags::IMPORTS);
+        if imports {
+            self.server.keyspace.compressor().note_loaded(request.bytes_total());
+        }
         let result = match imports && self.skips_import(command, request, keys) {
             true => Ok(Reply::Nil),
             false => (command.run)(self, &mut args),

@@ -17,6 +17,7 @@ use super::access::Expiry;
 use super::accounting::MemoryAccounting;
 use super::adaptive::AdaptivePolicy;
 use super::adaptive::hottest::Hottest;
+use super::compression::Compressor;
 use super::database::Database;
 use super::hidden::HiddenSlots;
 use super::lock::KeyspaceLock;
@@ -65,6 +66,8 @@ pub struct Keyspace {
     hidden: HiddenSlots,
     pub(super) snapshots: Snapshots,
     pub(super) pins: CellPins,
+    /// Shared with the keyspaces that [`Keyspace::new_temporary`] creates.
+    pub(super) compressor: Arc<Compressor>,
 }
 
 impl fmt::Debug for Keyspace {
@@ -97,7 +100,14 @@ impl Keyspace {
             hidden: HiddenSlots::default(),
             snapshots: Snapshots::default(),
             pins: CellPins::default(),
+            compressor: Arc::default(),
         }
+    }
+
+    #[inline]
+    #[must_use]
+    pub fn compressor(&self) -> &Arc<Compressor> {
+        &self.compressor
     }
 
     /// Number of databases.

@@ -10,6 +10,7 @@ mod accounting;
 mod adaptive;
 mod batch_lock;
 mod cells;
+pub mod compression;
 mod counts;
 mod database;
 mod defrag;
@@ -57,6 +58,6 @@ pub use reservations::{Precedence, Reservation, Reservations, Scope, Signal, Tic
 pub use scan::AllSlots;
 pub use slot_store::SlotStore;
 pub use snapshot::{Chunk, Encode, Preempted, SnapshotIter};
-pub use string::{INLINE_MAX, NewStr, StrRef};
+pub use string::{INLINE_MAX, NewStr, StrRef, TextBuffer};
 pub use sweep::{Sweeper, Swept};
 pub use table::{POSITION_BITS, Table};

@@ -9,7 +9,8 @@ impl Keyspace {
     /// Its keyspace lock is unused, so only the threads that fill it may access it.
     #[must_use]
     pub fn new_temporary(&self) -> Keyspace {
-        let other = Keyspace::new(self.databases(), self.hasher().clone(), 1);
+        let mut other = Keyspace::new(self.databases(), self.hasher().clone(), 1);
+        other.compressor = std::sync::Arc::clone(&self.compressor);
         other.set_lru_mode(self.lru_mode());
         other
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::compression::{Compressed, CompressedBuf};
 use crate::base::number::parse_i64;
 use crate::types::memory::allocated;
 
@@ -32,6 +33,7 @@ pub enum NewStr<'a> {
     Owned(Vec<u8>),
     /// Kept by reference when longer than [`INLINE_MAX`].
     Shared(Arc<Vec<u8>>),
+    Compressed(Compressed<'a>),
 }
 
 /// What an entry stores: a [`NewStr`] after the choice of encoding.
@@ -44,10 +46,17 @@ pub(super) enum Stored<'a> {
     },
     /// Stored out of line. The entry chooses this, because it depends on the key and the expiry.
     OutOfLine(&'a [u8]),
+    Compressed(Compressed<'a>),
     Big(Arc<Vec<u8>>),
 }
 
 impl<'a> NewStr<'a> {
+    /// The compressed form if there is one, and otherwise this value.
+    #[inline]
+    pub(super) fn or_compressed(self, compressed: Option<&'a CompressedBuf>) -> NewStr<'a> {
+        compressed.map_or(self, |it| NewStr::Compressed(it.view()))
+    }
+
     /// Chooses the encoding and passes the result to `store`. It takes a continuation because the
     /// result may borrow from `self`.
     #[inline]
@@ -61,6 +70,7 @@ impl<'a> NewStr<'a> {
             NewStr::Owned(bytes) => store(Stored::detect(&bytes)),
             NewStr::Shared(bytes) if bytes.len() > INLINE_MAX => store(Stored::Big(bytes)),
             NewStr::Shared(bytes) => store(Stored::text(&bytes, false)),
+            NewStr::Compressed(value) => store(Stored::Compressed(value)),
         }
     }
 }
@@ -95,6 +105,23 @@ pub enum StrRef<'a> {
     Bytes(&'a [u8]),
     /// Longer than [`INLINE_MAX`]: can be sent by reference.
     Big(&'a Arc<Vec<u8>>),
+    /// Never an integer.
+    Compressed(Compressed<'a>),
+}
+
+/// The space for the bytes of a string that is not stored as text.
+#[derive(Default)]
+pub struct TextBuffer {
+    digits: itoa::Buffer,
+    decompressed: Vec<u8>,
+}
+
+impl TextBuffer {
+    #[inline]
+    #[must_use]
+    pub fn new() -> TextBuffer {
+        TextBuffer::default()
+    }
 }
 
 impl<'a> StrRef<'a> {
@@ -105,6 +132,7 @@ impl<'a> StrRef<'a> {
             StrRef::Int(value) => itoa::Buffer::new().format(*value).len(),
             StrRef::Bytes(bytes) => bytes.len(),
             StrRef::Big(bytes) => bytes.len(),
+            StrRef::Compressed(value) => value.original_len(),
         }
     }
 
@@ -119,31 +147,36 @@ impl<'a> StrRef<'a> {
         match self {
             StrRef::Int(value) => Some(*value),
             StrRef::Bytes(bytes) => parse_i64(bytes),
-            StrRef::Big(_) => None,
+            StrRef::Big(_) | StrRef::Compressed(_) => None,
         }
     }
 
-    /// The string's bytes. An integer is formatted into `digits`.
+    /// The string's bytes. An integer or a compressed string is written into `buffer`.
     #[inline]
     #[must_use]
-    pub fn text<'b>(&self, digits: &'b mut itoa::Buffer) -> &'b [u8]
+    pub fn text<'b>(&self, buffer: &'b mut TextBuffer) -> &'b [u8]
     where
         'a: 'b,
     {
         match *self {
-            StrRef::Int(value) => digits.format(value).as_bytes(),
+            StrRef::Int(value) => buffer.digits.format(value).as_bytes(),
             StrRef::Bytes(bytes) => bytes,
             StrRef::Big(bytes) => bytes,
+            StrRef::Compressed(value) => {
+                value.decompress(&mut buffer.decompressed);
+                &buffer.decompressed
+            }
         }
     }
 
-    /// The string's bytes, borrowed unless it is stored as an integer.
+    /// The string's bytes, borrowed unless it is stored as an integer or compressed.
     #[must_use]
     pub fn to_cow(&self) -> Cow<'a, [u8]> {
         match *self {
             StrRef::Int(value) => Cow::Owned(itoa::Buffer::new().format(value).into()),
             StrRef::Bytes(bytes) => Cow::Borrowed(bytes),
             StrRef::Big(bytes) => Cow::Borrowed(bytes),
+            StrRef::Compressed(value) => Cow::Owned(value.with_text(<[u8]>::to_vec)),
         }
     }
 

@@ -27,6 +27,7 @@ use super::files::{dir, leftovers};
 use super::membership::{HardStateError, HardStateFile, StandaloneMember};
 use super::memory::budget::BudgetThread;
 use super::memory::cgroup::MemoryLimit;
+use super::memory::compression::CompressionThread;
 use super::memory::defrag::DefragThread;
 use super::memory::thread_caches;
 use super::migrate_client::ConnectionPool;
@@ -148,6 +149,7 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     acl::load_at_start(&server, &server.settings())?;
     shared_config::start(&server, overlay);
     let loads_aof = set_initial_role(&server);
+    let compression = CompressionThread::start(&server).map_err(StartError::Thread)?;
     let replication = ReplicationThread::start(Arc::clone(&server)).map_err(StartError::Thread)?;
     let membership =
         hard_state.map(|file| StandaloneMember::new(&server, replication.replicator(), file));
@@ -181,6 +183,7 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     background.stop();
     defrag.stop();
     budget.stop();
+    compression.stop();
     let flushed = aof.stop();
     clean_up(&server.settings.load());
     result.and(flushed.map_err(StartError::from))

@@ -255,6 +255,7 @@ fn configure_keyspace(keyspace: &Keyspace, settings: &Settings) {
     keyspace.set_lru_mode(lru_mode(settings));
     keyspace.set_ignores_reads(settings.maxmemory_policy.is_lrm());
     keyspace.accounting().set_on(settings.maxmemory > 0);
+    keyspace.compressor().set_on(settings.value_compression);
     let is_queued = settings.maxmemory_policy == MaxmemoryPolicy::AllkeysS3fifo;
     keyspace.set_queues(is_queued && settings.maxmemory > 0);
     let policy = settings.maxmemory_policy;

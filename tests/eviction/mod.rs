@@ -3,6 +3,7 @@
 
 mod adaptive;
 mod budget;
+mod compression;
 mod containers;
 mod exempt;
 mod expiry;

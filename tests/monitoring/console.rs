@@ -378,6 +378,22 @@ fn page_shows_logins_migrations_failovers_and_hostile_keys_in_chromium() {
 }
 
 #[test]
+fn compressed_bytes_reach_the_metrics_and_the_console() {
+    let _plain = tls::disable();
+    let (server, port) = http::start(&["--value-compression", "yes"]);
+    let (mut client, value) = (server.client(), "a compressible value ".repeat(500));
+    eventually("it compresses", || {
+        assert!(client.call(&["SET", "key", &value]).is_ok());
+        info(&server).contains("compressed_values:1")
+    });
+    assert_eq!(Metrics::scrape(port).get("compressed_original_bytes"), Some(10_500.0));
+    Viewer::anonymous(port).sees("the sizes", |overview| {
+        let sizes = overview.totals.compression.as_ref();
+        sizes.is_some_and(|it| it.original_bytes == 10_500 && it.stored_bytes < 100)
+    });
+}
+
+#[test]
 fn hit_ratio_estimates_reach_info_metrics_and_the_console() {
     let _plain = tls::disable();
     let (server, port) = http::start(&["--maxmemory", "16mb", "--worker-threads", "2"]);

@@ -80,6 +80,7 @@ const UNSAFE_FILES: &[&str] = &[
     "src/server/memory/resources.rs",
     "src/script/lua",
     "src/keyspace/cells",
+    "src/keyspace/compression/codec.rs",
     "src/keyspace/entry",
     "src/types/blocks",
     "src/types/compact.rs",

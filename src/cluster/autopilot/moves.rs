@@ -3,6 +3,7 @@
 
 use std::cmp::Reverse;
 
+use super::Local;
 use super::inventory::{Inventory, Shard};
 use super::status::{Status, ranges_of};
 use super::step::{Plan, State, Step};
@@ -47,16 +48,30 @@ pub(super) fn plan(inventory: &Inventory<'_>) -> Option<Plan> {
     let slots: SlotSet = slots.iter().take(most as usize).collect();
     // If the target may evict any key, being full is normal.
     let is_limited = to.local.maxmemory > 0 && !to.local.evicts_any_key;
-    let room = is_limited.then(|| to.local.maxmemory.saturating_sub(to.local.used_memory));
+    let room = is_limited.then(|| room_for(&from.local, &to.local));
     // This assumes slots of equal size. Only the source knows their real size, and checks again.
     if room.is_some_and(|room| slot_bytes.saturating_mul(slots.len() as u64) > room) {
-        let remedy = "raise maxmemory or autopilot-shards, or delete keys";
+        let remedy = match from.local.compression_savings > 0 && !to.local.compresses {
+            true => "set value-compression yes there, raise maxmemory, or delete keys",
+            false => "raise maxmemory or autopilot-shards, or delete keys",
+        };
         let reason = format!("{target} lacks the memory for the slots of {source}: {remedy}");
         return Some(State::Blocked.because(reason).into());
     }
     let slots = ranges_of(&slots);
     let doing = format!("moving slots from {source}, which has {has}, to {target}");
     Some(Plan::step(from, Step::Migrate { to: to.me.id, slots, room }, doing))
+}
+
+/// The target's free memory, in the bytes that the source stores. Compressed values grow on a
+/// target that does not compress.
+fn room_for(source: &Local, target: &Local) -> u64 {
+    let free = target.maxmemory.saturating_sub(target.used_memory);
+    if target.compresses || source.compression_savings == 0 {
+        return free;
+    }
+    let stored = u128::from(source.used_memory);
+    (u128::from(free) * stored / (stored + u128::from(source.compression_savings))) as u64
 }
 
 /// The source, target and slots of the next migration: of those that would balance the cluster, the

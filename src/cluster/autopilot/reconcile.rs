@@ -116,6 +116,16 @@ fn replicate(node: &Status, shard: &Shard<'_>) -> Plan {
     if node.entry(primary).is_none_or(|it| it.is_replica) {
         return learning(node, shard.primary.entry).into();
     }
+    // Without a shared `value-compression yes`, the node might not fit the primary's data.
+    let lacks_setting = |primary: &Status| {
+        primary.local.compresses
+            && !node.local.compresses
+            && node.local.shared_version < primary.local.shared_version
+    };
+    if shard.primary.live.is_some_and(lacks_setting) {
+        let reason = format!("waiting until {name} has the shared configuration");
+        return State::Working.because(reason).into();
+    }
     Plan::step(
         node,
         Step::Replicate(primary),

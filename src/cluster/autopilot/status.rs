@@ -125,6 +125,10 @@ pub struct Local {
     pub used_memory: u64,
     pub maxmemory: u64,
     pub evicts_any_key: bool,
+    /// `value-compression` is on.
+    pub compresses: bool,
+    /// The bytes that the compressed values would take in addition on a node without compression.
+    pub compression_savings: u64,
     /// A digest of the function libraries, or 0 if the node has none.
     pub functions: u64,
     /// The version of the shared configuration.

@@ -6,7 +6,7 @@ use super::field::{Action, Overflow, Step, Width};
 use super::scaled_bit_offset;
 use crate::commands::keys::Found;
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::keyspace::Key;
+use crate::keyspace::{Key, TextBuffer};
 use crate::resp::RawRequest;
 use crate::spec::{
     Arg, Arity, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec, Plan,
@@ -197,8 +197,8 @@ fn read_overflow(args: &mut Args<'_>) -> CmdResult<Overflow> {
 
 fn read(cx: &mut Ctx<'_>, key: &Key<'_>, steps: &[Step]) -> CmdResult<Reply> {
     let value = cx.db.string(key)?;
-    let mut digits = itoa::Buffer::new();
-    let bytes = value.as_ref().map_or(&b""[..], |value| value.text(&mut digits));
+    let mut buffer = TextBuffer::new();
+    let bytes = value.as_ref().map_or(&b""[..], |value| value.text(&mut buffer));
     cx.out.array(steps.len());
     for step in steps {
         cx.out.int(step.read(bytes));

@@ -4,6 +4,7 @@ use super::{bit_offset, bits};
 use crate::base::number::parse_i64;
 use crate::commands::string::range::{clamp, runs_backwards};
 use crate::commands::{Args, Command, Ctx, Reply};
+use crate::keyspace::TextBuffer;
 use crate::spec::{
     Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan,
 };
@@ -31,7 +32,7 @@ fn getbit(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let Some(value) = cx.db.string(&key)? else {
         return Ok(Reply::Int(0));
     };
-    Ok(Reply::Flag(bits::get(value.text(&mut itoa::Buffer::new()), offset)))
+    Ok(Reply::Flag(bits::get(value.text(&mut TextBuffer::new()), offset)))
 }
 
 /// Reads the BYTE or BIT option and returns the unit's size in bits. The default is BYTE.
@@ -90,8 +91,8 @@ fn bitcount(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let Some(value) = cx.db.string(&key)? else {
         return Ok(Reply::Int(0));
     };
-    let mut digits = itoa::Buffer::new();
-    let bytes = value.text(&mut digits);
+    let mut buffer = TextBuffer::new();
+    let bytes = value.text(&mut buffer);
     let Some((start, end, unit)) = range else {
         return Ok(Reply::Int(bits::count(bytes) as i64));
     };
@@ -162,8 +163,8 @@ fn bitpos(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         // A missing key is treated as an infinite run of zeros.
         return Ok(Reply::Int(if bit { -1 } else { 0 }));
     };
-    let mut digits = itoa::Buffer::new();
-    let bytes = value.text(&mut digits);
+    let mut buffer = TextBuffer::new();
+    let bytes = value.text(&mut buffer);
     let Some(range) = clamp(start, end.unwrap_or(-1), bytes.len() * 8 / unit) else {
         return Ok(Reply::Int(-1));
     };

@@ -257,7 +257,9 @@ fn put(
     let clock = cx.db.clock();
     let history = options.history.and_then(|history| history.recorded(&clock));
     let lru = history.unwrap_or_else(|| clock.fresh());
-    cx.db.put(&key, loaded.into_entry(key.bytes, expiry, lru));
+    let compressor = cx.server.keyspace.compressor();
+    compressor.note_loaded(payload.len());
+    cx.db.put(&key, loaded.into_compressed_entry(compressor, key.bytes, expiry, lru));
     cx.changed(&key, Event::generic("restore"));
     let mut digits = itoa::Buffer::new();
     let ttl = digits.format(expiry.map_or(0, |at| at.0)).as_bytes();

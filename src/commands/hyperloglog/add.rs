@@ -2,6 +2,7 @@
 
 use super::{PFADD_EVENT, refuse, store};
 use crate::commands::{Args, Command, Ctx, Reply};
+use crate::keyspace::TextBuffer;
 use crate::spec::{Arg, Arity, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan};
 use crate::types::hyperloglog;
 
@@ -24,11 +25,11 @@ pub const PFADD: Command = Command::new(
 
 fn pfadd(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
-    let mut digits = itoa::Buffer::new();
+    let mut buffer = TextBuffer::new();
     let existing = match cx.db.view_string(&key)? {
         None => None,
         Some(value) => {
-            let bytes = value.text(&mut digits);
+            let bytes = value.text(&mut buffer);
             hyperloglog::validate(bytes).map_err(refuse)?;
             let dense = hyperloglog::is_dense(bytes);
             Some(if dense { Existing::Dense } else { Existing::Sparse(bytes.to_vec()) })

@@ -2,7 +2,7 @@
 
 use super::refuse;
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::keyspace::Expiry;
+use crate::keyspace::{Expiry, TextBuffer};
 use crate::spec::{
     Arg, Arity, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec, Plan,
 };
@@ -37,11 +37,11 @@ fn pfcount(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return count_union(cx, args);
     }
     let key = args.key()?;
-    let mut digits = itoa::Buffer::new();
+    let mut buffer = TextBuffer::new();
     let Some(entry) = cx.db.read(&key) else {
         return Ok(Reply::Int(0));
     };
-    let bytes = entry.string().ok_or(CmdError::WrongType)?.text(&mut digits);
+    let bytes = entry.string().ok_or(CmdError::WrongType)?.text(&mut buffer);
     hyperloglog::validate(bytes).map_err(refuse)?;
     let cached = hyperloglog::cached_count(bytes);
     let count = match cached {
@@ -70,11 +70,11 @@ fn pfcount(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 /// Counts the union of several keys. The result is not cached.
 fn count_union(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let mut registers = Box::new([0; REGISTERS]);
-    let mut digits = itoa::Buffer::new();
+    let mut buffer = TextBuffer::new();
     while args.left() > 0 {
         let key = args.key()?;
         if let Some(value) = cx.db.string(&key)? {
-            let bytes = value.text(&mut digits);
+            let bytes = value.text(&mut buffer);
             hyperloglog::merge_into(&mut registers, bytes).map_err(refuse)?;
         }
     }

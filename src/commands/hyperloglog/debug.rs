@@ -2,7 +2,7 @@
 
 use super::{refuse, store};
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::keyspace::Key;
+use crate::keyspace::{Key, TextBuffer};
 use crate::spec::{
     Arg, Arity, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec, Route,
 };
@@ -31,9 +31,9 @@ pub const PFDEBUG: Command = Command::new(
 fn pfdebug(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let subcommand = args.token().ok_or(CmdError::Syntax)?;
     let key = args.key()?;
-    let mut digits = itoa::Buffer::new();
+    let mut buffer = TextBuffer::new();
     let value = cx.db.string(&key)?.ok_or(NO_SUCH_KEY)?;
-    let bytes = value.text(&mut digits);
+    let bytes = value.text(&mut buffer);
     hyperloglog::validate(bytes).map_err(refuse)?;
     let dense = hyperloglog::is_dense(bytes);
     let hll = bytes.to_vec();

@@ -3,6 +3,7 @@
 use super::{PFADD_EVENT, refuse, store};
 use crate::commands::keys::Found;
 use crate::commands::{Args, Command, Ctx, Reply};
+use crate::keyspace::TextBuffer;
 use crate::resp::RawRequest;
 use crate::spec::{
     Arg, ArgKind, Arity, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan,
@@ -32,13 +33,13 @@ pub const PFMERGE: Command = Command::new(
 
 fn pfmerge(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let mut registers = Box::new([0; REGISTERS]);
-    let mut digits = itoa::Buffer::new();
+    let mut buffer = TextBuffer::new();
     let (mut dense, mut merged) = (false, None);
     let mut target = None;
     while args.left() > 0 {
         let key = args.key()?;
         let value = cx.db.string(&key)?;
-        let bytes = value.as_ref().map(|value| value.text(&mut digits));
+        let bytes = value.as_ref().map(|value| value.text(&mut buffer));
         if let Some(bytes) = bytes {
             hyperloglog::merge_into(&mut registers, bytes).map_err(refuse)?;
             dense |= hyperloglog::is_dense(bytes);

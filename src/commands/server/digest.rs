@@ -87,7 +87,7 @@ fn add_value(digest: &mut Digest, entry: EntryRef<'_>) {
     let object = Object::of(entry);
     digest.mix(&type_number(object).to_be_bytes());
     match object {
-        Object::String(text) => digest.mix_value(text),
+        Object::String(text) => digest.mix(&text.to_cow()),
         Object::List(list) => list.iter().for_each(|element| digest.mix_value(element)),
         Object::Set(set) => {
             set.iter().for_each(|member| digest.add(member.text(&mut itoa::Buffer::new())));

@@ -2,7 +2,7 @@
 //! and conditional deletion.
 
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::keyspace::{Key, StrRef};
+use crate::keyspace::{Key, StrRef, TextBuffer};
 use crate::spec::{
     Arg, Arity, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec, Plan,
 };
@@ -45,8 +45,8 @@ impl<'a> Expected<'a> {
 
     /// Whether an existing string meets the condition.
     pub fn meets(self, value: StrRef<'_>) -> bool {
-        let mut digits = itoa::Buffer::new();
-        let value = value.text(&mut digits);
+        let mut buffer = TextBuffer::new();
+        let value = value.text(&mut buffer);
         let is_it = match self.is_digest {
             true => digest(value).as_bytes().eq_ignore_ascii_case(self.text),
             false => value == self.text,
@@ -87,7 +87,7 @@ fn digest_command(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let Some(value) = cx.db.string(&args.key()?)? else {
         return Ok(Reply::Nil);
     };
-    let digest = digest(value.text(&mut itoa::Buffer::new()));
+    let digest = digest(value.text(&mut TextBuffer::new()));
     cx.out.bulk(digest.as_bytes());
     Ok(Reply::Written)
 }

@@ -2,7 +2,7 @@
 
 use crate::base::LongDouble;
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::keyspace::{Key, Lifetime, NewStr};
+use crate::keyspace::{Key, Lifetime, NewStr, TextBuffer};
 use crate::spec::{
     Arg, ArgKind, Arity, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec,
     Plan,
@@ -119,8 +119,8 @@ pub const INCRBYFLOAT: Command = Command::new(
 fn incrbyfloat(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
     let old = cx.db.view_string(&key)?;
-    let mut digits = itoa::Buffer::new();
-    let text = old.as_ref().map_or(&b"0"[..], |value| value.text(&mut digits));
+    let mut buffer = TextBuffer::new();
+    let text = old.as_ref().map_or(&b"0"[..], |value| value.text(&mut buffer));
     let old = LongDouble::parse(text).ok_or(CmdError::NotFloat)?;
     let by = LongDouble::parse(args.bytes()?).ok_or(CmdError::NotFloat)?;
     let sum = old.checked_add(by).ok_or(CmdError::NanOrInfinity)?.render();

@@ -7,7 +7,7 @@ use crate::base::LongDouble;
 use crate::base::number::parse_i64;
 use crate::commands::expiry::ExpiryOption;
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::keyspace::{Key, Lifetime, NewStr, StrRef};
+use crate::keyspace::{Key, Lifetime, NewStr, StrRef, TextBuffer};
 use crate::resp::Encoder;
 use crate::spec::{
     Arg, ArgKind, Arity, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec,
@@ -260,7 +260,7 @@ impl Number for LongDouble {
     }
 
     fn from_value(value: StrRef<'_>) -> CmdResult<LongDouble> {
-        match LongDouble::parse(value.text(&mut itoa::Buffer::new())) {
+        match LongDouble::parse(value.text(&mut TextBuffer::new())) {
             None => Err(CmdError::NotFloat),
             Some(it) if it.is_infinite() => Err(CmdError::text("ERR value cannot be Infinity")),
             Some(it) => Ok(it),

@@ -55,6 +55,7 @@ pub fn write_value(out: &mut Encoder, value: StrRef<'_>) {
         StrRef::Int(value) => out.bulk_int(value),
         StrRef::Bytes(bytes) => out.bulk(bytes),
         StrRef::Big(_) => out.bulk_shared(value.to_bytes()),
+        StrRef::Compressed(value) => value.with_text(|bytes| out.bulk(bytes)),
     }
 }
 

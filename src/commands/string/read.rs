@@ -3,7 +3,7 @@
 use super::range::resolve;
 use super::{write_or_null, write_value};
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::keyspace::StrRef;
+use crate::keyspace::{StrRef, TextBuffer};
 use crate::spec::{
     Arg, Arity, CmdResult, CommandSpec, Deprecated, Flags, Group, KeyFlags, KeySpec, Plan,
 };
@@ -137,7 +137,7 @@ fn getrange(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let range = resolve(start, end, value.len()).unwrap_or(0..0);
     match value {
         StrRef::Big(_) => cx.out.bulk_shared(value.to_bytes().slice(range)),
-        small => cx.out.bulk(&small.text(&mut itoa::Buffer::new())[range]),
+        small => cx.out.bulk(&small.text(&mut TextBuffer::new())[range]),
     }
     Ok(Reply::Written)
 }

@@ -35,6 +35,8 @@ impl LockedSlots<'_> {
     /// Stores a string, replacing any existing value. Returns whether the key is new.
     #[inline]
     pub fn set_string(&mut self, key: &Key<'_>, value: NewStr<'_>, lifetime: Lifetime) -> bool {
+        let compressed = self.keyspace.compressor().compress(&value);
+        let value = value.or_compressed(compressed.as_ref());
         let Some(spot) = self.live(key) else {
             let expiry = match lifetime {
                 Lifetime::Until(at) => Some(at),

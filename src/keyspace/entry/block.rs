@@ -9,10 +9,10 @@
 //!
 //! `head` has 5 bits of encoding, one bit that says whether there is an expiry, two spare bits, and
 //! the 24 bits of LRU/LFU metadata that Redis calls `lru`. An inline value is an 8-byte integer, or
-//! a length (1 or 5 bytes) followed by that many bytes. A payload is one machine word: an
-//! `Arc<Vec<u8>>`, an [`OutOfLine`] or a collection. It is 8-aligned so that it can be borrowed by
-//! reference. The fields of inline strings are read unaligned, which keeps a 16-byte key with a
-//! 64-byte value and an expiry within 96 bytes.
+//! a length (1 or 5 bytes) followed by that many bytes, which may be [`Compressed`]. A payload is
+//! one machine word: an `Arc<Vec<u8>>`, an [`OutOfLine`] or a collection. It is 8-aligned so that
+//! it can be borrowed by reference. The fields of inline strings are read unaligned, which keeps a
+//! 16-byte key with a 64-byte value and an expiry within 96 bytes.
 //!
 //! A block's capacity is the size class of the bytes that it uses (`types/blocks`), so it is never
 //! stored. Changes that stay within the class happen in place. From 512 bytes on, classes grow
@@ -24,6 +24,7 @@
 use std::ptr::{self, NonNull};
 use std::sync::Arc;
 
+use super::super::compression::Compressed;
 use super::super::shape::Shape;
 use super::super::string::Stored;
 use super::Payload;
@@ -40,9 +41,10 @@ const _: () = assert!(size_of::<Arc<Vec<u8>>>() == 8);
 pub(super) const TEXT: u32 = 0;
 pub(super) const RAW: u32 = 1;
 pub(super) const INT: u32 = 2;
-pub(super) const BIG: u32 = 3;
-pub(super) const OUT_OF_LINE: u32 = 4;
-pub(super) const COLLECTION: u32 = 4;
+pub(super) const COMPRESSED: u32 = 3;
+pub(super) const BIG: u32 = 4;
+pub(super) const OUT_OF_LINE: u32 = 5;
+pub(super) const COLLECTION: u32 = 5;
 
 pub(super) const HAS_EXPIRY: u32 = 1 << 5;
 pub(super) const CODE_BITS: u32 = 0x1f;
@@ -134,7 +136,18 @@ impl Block {
         if head.is_boxed() {
             self.drop_payload(head);
         }
+        self.release_dictionary();
         self.free(used);
+    }
+
+    /// Stops counting a compressed value, which is about to be freed or overwritten.
+    #[inline]
+    pub(super) fn release_dictionary(self) {
+        if self.head().code() == COMPRESSED {
+            let (at, len) = self.read_prefix(self.value_at());
+            // SAFETY: the value's bytes are initialised.
+            Compressed::of_entry(unsafe { std::slice::from_raw_parts(self.at(at), len) }).release();
+        }
     }
 
     fn drop_payload(self, head: Head) {
@@ -237,7 +250,7 @@ impl Block {
         let end = self.value_at();
         match self.head().code() {
             INT => end + 8,
-            TEXT | RAW => {
+            TEXT | RAW | COMPRESSED => {
                 let (at, len) = self.read_prefix(end);
                 at + len
             }
@@ -259,6 +272,9 @@ impl Block {
         match value {
             Stored::Int(_) => inline + 8,
             Stored::Inline { bytes, .. } => inline + prefix_len(bytes.len()) + bytes.len(),
+            Stored::Compressed(value) => {
+                inline + prefix_len(value.stored().len()) + value.stored().len()
+            }
             Stored::OutOfLine(_) | Stored::Big(_) => BOXED_FIXED + expiry + key_len,
         }
     }
@@ -271,6 +287,11 @@ impl Block {
             Stored::Inline { bytes, .. } => {
                 let at = self.write_prefix(offset, bytes.len());
                 self.write(at, bytes);
+            }
+            Stored::Compressed(value) => {
+                let at = self.write_prefix(offset, value.stored().len());
+                self.write(at, value.stored());
+                value.retain();
             }
             // SAFETY: a boxed block has an aligned, uninitialised word there.
             Stored::OutOfLine(bytes) => unsafe {
@@ -319,6 +340,7 @@ pub(super) fn code_of(value: &Stored<'_>) -> u32 {
         Stored::Int(_) => INT,
         Stored::Inline { raw: false, .. } => TEXT,
         Stored::Inline { raw: true, .. } => RAW,
+        Stored::Compressed(_) => COMPRESSED,
         Stored::OutOfLine(_) => OUT_OF_LINE,
         Stored::Big(_) => BIG,
     }

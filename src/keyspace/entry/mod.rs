@@ -21,8 +21,9 @@ use block::*;
 use out_of_line::{OutOfLine, is_better_out_of_line};
 pub(super) use word::{Payload, Word};
 
+use super::compression::{Compressed, Compressor};
 use super::shape::Shape;
-use super::string::{EMBSTR_MAX, INLINE_MAX, NewStr, Stored, StrRef};
+use super::string::{EMBSTR_MAX, INLINE_MAX, NewStr, Stored, StrRef, TextBuffer};
 use crate::base::Millis;
 use crate::types::blocks::rounded;
 use crate::types::{Collection, Kind};
@@ -37,6 +38,20 @@ impl Entry {
             let stored = stored.placed(key.len(), expiry.is_some());
             Entry::of(Block::string(key, stored, expiry, lru))
         })
+    }
+
+    /// Like [`Entry::string`], but compressed if `compressor` decides so.
+    #[inline]
+    #[must_use]
+    pub fn compressed_string(
+        compressor: &Compressor,
+        key: &[u8],
+        value: NewStr<'_>,
+        expiry: Option<Millis>,
+        lru: u32,
+    ) -> Entry {
+        let compressed = compressor.compress(&value);
+        Entry::string(key, value.or_compressed(compressed.as_ref()), expiry, lru)
     }
 
     #[must_use]
@@ -139,7 +154,8 @@ impl<'a> EntryRef<'a> {
                 let modified = self.0.head().code() == RAW;
                 if modified || bytes.len() > EMBSTR_MAX { "raw" } else { "embstr" }
             }
-            Some(StrRef::Big(_)) => "raw",
+            Some(StrRef::Compressed(value)) if value.original_len() <= EMBSTR_MAX => "embstr",
+            Some(StrRef::Big(_) | StrRef::Compressed(_)) => "raw",
             None => (Shape::of(self.kind()).encoding)(self),
         }
     }
@@ -156,6 +172,12 @@ impl<'a> EntryRef<'a> {
         }
         match code {
             INT => Some(StrRef::Int(self.0.read_u64(self.0.value_at()) as i64)),
+            COMPRESSED => {
+                let (at, len) = self.0.read_prefix(self.0.value_at());
+                // SAFETY: as for `TEXT`.
+                let stored = unsafe { std::slice::from_raw_parts(self.0.at(at), len) };
+                Some(StrRef::Compressed(Compressed::of_entry(stored)))
+            }
             // SAFETY: the payload of a BIG block is an initialised, aligned Arc.
             BIG => Some(StrRef::Big(unsafe { &*self.0.at(PAYLOAD_AT).cast::<Arc<Vec<u8>>>() })),
             OUT_OF_LINE => self.out_of_line().map(|value| StrRef::Bytes(value.bytes())),
@@ -253,6 +275,9 @@ impl<'a> EntryRef<'a> {
             }
             Some(StrRef::Big(bytes)) => {
                 Entry::string(key, NewStr::Shared(Arc::clone(bytes)), self.expiry(), self.lru())
+            }
+            Some(StrRef::Compressed(value)) => {
+                Entry::string(key, NewStr::Compressed(value), self.expiry(), self.lru())
             }
             None => (Shape::of(self.kind()).duplicate)(self, key),
         }
@@ -396,6 +421,7 @@ impl<'a> EntryMut<'a> {
             let old = self.0.replace(new);
             return Some(Entry::of(old));
         }
+        block.release_dictionary();
         let front = prefix_len(key_len);
         if old.has_expiry() != head.has_expiry() {
             // SAFETY: the key with its length fits at both places, which may overlap.
@@ -431,8 +457,8 @@ impl<'a> EntryMut<'a> {
     #[must_use]
     pub fn string_mut(mut self, len_min: usize) -> Option<&'a mut [u8]> {
         if !matches!(self.view().string()?, StrRef::Big(_)) && !self.grow_in_place(len_min) {
-            let mut digits = itoa::Buffer::new();
-            let text = self.view().string()?.text(&mut digits);
+            let mut buffer = TextBuffer::new();
+            let text = self.view().string()?.text(&mut buffer);
             let mut bytes = Vec::with_capacity(text.len().max(len_min));
             bytes.extend_from_slice(text);
             bytes.resize(bytes.capacity(), 0);
@@ -470,7 +496,7 @@ impl<'a> EntryMut<'a> {
         }
         let block = self.block();
         let head = block.head();
-        if head.code() == INT {
+        if matches!(head.code(), INT | COMPRESSED) {
             return false;
         }
         let value_at = block.value_at();

@@ -232,6 +232,7 @@ fn is_light(entry: EntryRef<'_>) -> bool {
     match entry.string() {
         Some(StrRef::Int(_)) => true,
         Some(StrRef::Bytes(bytes)) => bytes.len() <= LIGHT_BYTES_MAX,
+        Some(StrRef::Compressed(value)) => value.original_len() <= LIGHT_BYTES_MAX,
         Some(StrRef::Big(_)) => false,
         None => entry.elements() <= LIGHT_ELEMENTS_MAX && entry.heap_bytes() <= LIGHT_BYTES_MAX,
     }

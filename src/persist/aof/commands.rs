@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use crate::base::Millis;
 use crate::base::number::format_double;
-use crate::keyspace::{Encode, EntryRef};
+use crate::keyspace::{Encode, EntryRef, TextBuffer};
 use crate::persist::rdb::{Object, dump};
 use crate::types::stream::{Delivery, Group, Idempotency, StreamId};
 use crate::types::{Collection, Hash, Stream, ValueRef};
@@ -281,7 +281,7 @@ impl Encode for CommandEncoder {
         let key = entry.key();
         match Object::of(entry) {
             Object::String(text) => {
-                self.args(&[b"SET", key]).end_with(text.text(&mut itoa::Buffer::new()), pause);
+                self.args(&[b"SET", key]).end_with(text.text(&mut TextBuffer::new()), pause);
             }
             Object::List(list) => self.chunked([b"RPUSH", key], list.iter(), pause, |out, item| {
                 out.value(item);

@@ -10,8 +10,9 @@ use super::{
     hash, list, set, stream, string, zset,
 };
 use crate::base::Millis;
+use crate::keyspace::compression::Compressor;
 use crate::keyspace::{Entry, EntryRef, NewStr, StrRef};
-use crate::types::{Collection, Hash, Kind, Limits, List, Set, Stream, ValueRef, Zset};
+use crate::types::{Collection, Hash, Kind, Limits, List, Set, Stream, Zset};
 
 /// The RDB type byte, which identifies a value's encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,7 +105,7 @@ impl ValueType {
 /// A value to be written.
 #[derive(Clone, Copy)]
 pub enum Object<'a> {
-    String(ValueRef<'a>),
+    String(StrRef<'a>),
     List(&'a List),
     Set(&'a Set),
     Zset(&'a Zset),
@@ -117,11 +118,7 @@ impl<'a> Object<'a> {
     #[must_use]
     pub fn of(entry: EntryRef<'a>) -> Object<'a> {
         let object = match entry.kind() {
-            Kind::String => entry.string().map(|text| match text {
-                StrRef::Int(number) => Object::String(ValueRef::Int(number)),
-                StrRef::Bytes(bytes) => Object::String(ValueRef::Bytes(bytes)),
-                StrRef::Big(bytes) => Object::String(ValueRef::Bytes(bytes)),
-            }),
+            Kind::String => entry.string().map(Object::String),
             Kind::List => entry.get().map(Object::List),
             Kind::Set => entry.get().map(Object::Set),
             Kind::Zset => entry.get().map(Object::Zset),
@@ -165,6 +162,23 @@ impl Loaded {
             Loaded::Zset(zset) => Entry::collection(key, zset, expiry, lru),
             Loaded::Hash(hash) => Entry::collection(key, hash, expiry, lru),
             Loaded::Stream(stream) => Entry::collection(key, stream, expiry, lru),
+        }
+    }
+
+    /// Like [`Loaded::into_entry`], for an entry that the keyspace will store.
+    #[must_use]
+    pub fn into_compressed_entry(
+        self,
+        compressor: &Compressor,
+        key: &[u8],
+        expiry: Option<Millis>,
+        lru: u32,
+    ) -> Entry {
+        match self {
+            Loaded::String(text) => {
+                Entry::compressed_string(compressor, key, NewStr::Owned(text), expiry, lru)
+            }
+            collection => collection.into_entry(key, expiry, lru),
         }
     }
 

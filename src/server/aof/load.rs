@@ -17,6 +17,7 @@ use crate::persist::aof::seal::{self, Ending};
 use crate::persist::aof::{Item, Manifest, ScanError, Scanner};
 use crate::persist::rdb::{Fault, RdbError, file, is_rdb};
 use crate::server::files::data_file;
+use crate::server::memory::budget::LoadBudget;
 use crate::server::snapshot::{self, Done, Host, Source, Target, fill};
 use crate::state::Server;
 
@@ -42,6 +43,8 @@ pub(super) enum LoadError {
     },
     #[error("loading was interrupted")]
     Stopped,
+    #[error("stopped loading {path}: {why}")]
+    Refused { path: String, why: String },
     #[error("the RDB in {path} is not valid")]
     Rdb {
         path: String,
@@ -86,6 +89,7 @@ pub(super) struct Loader<'a> {
     quit: &'a AtomicBool,
     server: Arc<Server>,
     replay: Replay,
+    budget: LoadBudget,
     /// Bytes of the files before the present one.
     before: u64,
     /// Follows the log position in the present file.
@@ -107,7 +111,15 @@ impl Loader<'_> {
     /// `lane` is the calling thread's shard of the keyspace lock.
     pub(super) fn new(server: Arc<Server>, lane: usize, quit: &AtomicBool) -> Loader<'_> {
         let replay = Replay::new(lane, Arc::clone(&server));
-        Loader { quit, replay, server, before: 0, tracker: Tracker::default(), fingerprints: None }
+        Loader {
+            quit,
+            replay,
+            server,
+            budget: LoadBudget::new(),
+            before: 0,
+            tracker: Tracker::default(),
+            fingerprints: None,
+        }
     }
 
     /// Loads all files. Returns `None` if there is no AOF.
@@ -169,7 +181,10 @@ impl Loader<'_> {
             if self.quit.load(Ordering::Acquire) {
                 return Err(LoadError::Stopped);
             }
-            let outcome = outcome.map_err(|cause| LoadError::Rdb { path: shown(), cause })?;
+            let outcome = outcome.map_err(|cause| match cause.fault {
+                Fault::Refused(why) => LoadError::Refused { path: shown(), why },
+                _ => LoadError::Rdb { path: shown(), cause },
+            })?;
             (outcome.rest, outcome.bytes)
         } else {
             (Vec::new(), 0)
@@ -292,6 +307,10 @@ impl Loader<'_> {
         if self.quit.load(Ordering::Acquire) {
             return Err(LoadError::Stopped);
         }
+        self.budget.advance(&self.server, batch.len()).map_err(|why| LoadError::Refused {
+            path: path.display().to_string(),
+            why: why.to_string(),
+        })?;
         let outcome = self.replay.run(batch);
         batch.clear();
         batch.shrink_to(2 * RUN_BYTES);

@@ -11,6 +11,7 @@ use crate::config::{SetError, Setting, Settings};
 use crate::engine::unix_millis;
 use crate::resp::Value;
 use crate::server::files::dir;
+use crate::server::memory::compression::warn_if_turned_off;
 use crate::server::net::tls::Context;
 use crate::server::process::logging;
 use crate::server::replication::Order;
@@ -101,6 +102,7 @@ const HOOKS: &[ConfigHook<ControlLoop>] = &[
     },
     ConfigHook::applying(|_, change| logging::set_level(change.after.loglevel)),
     ConfigHook::applying(|node, change| snapshot::update_write_block(&node.server, &change.after)),
+    ConfigHook::applying(|_, change| warn_if_turned_off(&change.before, &change.after)),
     // From here on, the data plane uses the new settings.
     ConfigHook::applying(|node, change| {
         if change.before.maxmemory == 0 && change.after.maxmemory > 0 {

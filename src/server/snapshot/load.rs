@@ -35,6 +35,8 @@ pub(in crate::server) enum LoadError {
     },
     #[error("could not load {path}: {cause}; `redpoll check-rdb` examines the file")]
     Content { path: String, cause: RdbError },
+    #[error("stopped loading {path}: {why}")]
+    Refused { path: String, why: String },
 }
 
 /// Loads `dbfilename` into an empty keyspace; without such a file it stays empty. Blocks.
@@ -151,7 +153,10 @@ fn load_file(
     server.loading.begin(unix_millis(), total);
     let filled = fill_from(server, file, total, options);
     server.loading.end();
-    let outcome = filled.map_err(|cause| LoadError::Content { path: name(), cause })?;
+    let outcome = filled.map_err(|cause| match cause.fault {
+        Fault::Refused(why) => LoadError::Refused { path: name(), why },
+        _ => LoadError::Content { path: name(), cause },
+    })?;
     if !outcome.is_checked {
         tracing::info!("RDB checksum was not verified");
     }

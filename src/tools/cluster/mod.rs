@@ -7,6 +7,7 @@ mod arguments;
 mod backup;
 mod call;
 mod check;
+mod compression;
 mod connection;
 mod create;
 mod databases;
@@ -116,6 +117,8 @@ enum Action {
     Failover(failover::Options),
     /// Show the owners of the slots, and the heaviest slots.
     Slots(slots::Options),
+    /// Estimate the gain of `value-compression` from a sample of one node's keys.
+    EstimateCompression(compression::Options),
     /// List, pause, resume or cancel atomic slot migrations.
     Migrations(migrations::Options),
     /// Save a snapshot of each primary into a directory.
@@ -176,6 +179,7 @@ fn dispatch(session: Session, action: Action) -> Result<(), ToolError> {
         Action::DelNode(options) => leave::run(&session, &options),
         Action::Failover(options) => failover::run(&session, &options),
         Action::Slots(options) => slots::run(&session, &options),
+        Action::EstimateCompression(options) => compression::run(&session, &options),
         Action::Migrations(options) => migrations::run(&session, &options),
         Action::Backup(options) => backup::backup(&session, &options),
         Action::Restore(options) => backup::restore::run(&session, &options),

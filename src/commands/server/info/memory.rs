@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use super::field::{Field, Value, always, bytes, counter, gauge, text};
 use super::reading::Reading;
 use crate::config::kind::Choices;
+use crate::keyspace::compression::Totals;
 use crate::state::metrics::memory::Resources;
 
 pub(super) const FIELDS: &[Field] = &[
@@ -72,6 +73,18 @@ pub(super) const FIELDS: &[Field] = &[
         "Snapshots ended because of the container's limit.",
         |it| &it.stats.budget.abandoned_snapshots,
     ),
+    gauge("compressed_values", "Strings that `value-compression` has compressed.", |_| {
+        Totals::read().values.into()
+    }),
+    gauge("compressed_original_bytes", "The original bytes of the compressed strings.", |_| {
+        Totals::read().original_bytes.into()
+    }),
+    gauge("compressed_stored_bytes", "The stored bytes of the compressed strings.", |_| {
+        Totals::read().stored_bytes.into()
+    }),
+    gauge("compression_dictionaries", "The dictionaries of `value-compression`.", |_| {
+        Totals::read().dictionaries.into()
+    }),
     gauge("used_memory_lua", "Bytes used by the Lua interpreters for scripts.", |it| {
         it.server.scripts.interpreter_bytes().into()
     }),

@@ -3,10 +3,16 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::base::{KeyHasher, Millis, Rng};
+use crate::keyspace::StrRef;
 use crate::persist::rdb::file::skim;
 use crate::persist::rdb::{Fault, VERSION, VERSION_VALKEY};
 use crate::types::stream::StreamId;
 use crate::types::{Collection, Hash, PackLimits, ValueRef};
+
+/// A string as the keyspace stores it.
+fn stored(text: &[u8]) -> StrRef<'_> {
+    crate::base::number::parse_i64(text).map_or(StrRef::Bytes(text), StrRef::Int)
+}
 
 fn limits(entries: usize) -> Limits {
     let hasher = KeyHasher::seeded(&mut Rng::from_seed(1));
@@ -92,13 +98,13 @@ fn strings_are_read_and_written_as_redis_does() {
     for (text, payload) in STRINGS {
         let payload = hex(payload);
         assert_eq!(read_string(&payload), text.as_bytes());
-        let written = write(Object::String(ValueRef::of(text.as_bytes())), true);
+        let written = write(Object::String(stored(text.as_bytes())), true);
         if text.len() <= 20 {
             assert_eq!(written, payload, "{text}");
         } else {
             assert_eq!(read_string(&written), text.as_bytes());
             assert!(written.len() <= payload.len() + 2, "{text} compresses");
-            let plain = write(Object::String(ValueRef::of(text.as_bytes())), false);
+            let plain = write(Object::String(stored(text.as_bytes())), false);
             assert_eq!(plain.len(), 1 + 1 + text.len() + 10, "not compressed");
         }
     }
@@ -171,7 +177,7 @@ fn elements(loaded: &Loaded) -> Vec<Vec<u8>> {
 
 fn object(loaded: &Loaded) -> Object<'_> {
     match loaded {
-        Loaded::String(text) => Object::String(ValueRef::Bytes(text)),
+        Loaded::String(text) => Object::String(StrRef::Bytes(text)),
         Loaded::List(list) => Object::List(list),
         Loaded::Set(set) => Object::Set(set),
         Loaded::Zset(zset) => Object::Zset(zset),
@@ -399,14 +405,14 @@ proptest! {
     #[test]
     fn any_string_comes_back(text in vec(any::<u8>(), 0..100), repeat in 1..2000_usize) {
         let text = text.repeat(repeat);
-        let payload = write(Object::String(ValueRef::of(&text)), true);
+        let payload = write(Object::String(stored(&text)), true);
         prop_assert_eq!(read_string(&payload), text);
     }
 
     #[test]
     fn any_integer_comes_back(number in any::<i64>(), shift in 0..64_u32) {
         let number = number >> shift;
-        let payload = write(Object::String(ValueRef::Int(number)), true);
+        let payload = write(Object::String(StrRef::Int(number)), true);
         prop_assert_eq!(read_string(&payload), number.to_string().into_bytes());
     }
 

@@ -14,7 +14,7 @@ use crate::types::{Hash, Limits, Set, Zset};
 fn elements(entry: EntryRef<'_>) -> Vec<Vec<u8>> {
     let pair = |one: &[u8], other: &[u8]| [one, b"=", other].concat();
     let mut elements: Vec<Vec<u8>> = match Object::of(entry) {
-        Object::String(text) => vec![text.to_vec()],
+        Object::String(text) => vec![text.to_cow().into_owned()],
         Object::Set(set) => set.iter().map(|member| member.to_vec()).collect(),
         Object::Hash(hash) => {
             let pairs = hash.iter().map(|(f, v)| pair(&f.to_vec(), &v.to_vec()));
@@ -127,7 +127,7 @@ fn read_later(bytes: &[u8]) -> Result<Seen, RdbError> {
     let Later { mut seen, batch } = later;
     for record in batch.iter() {
         let one = record.key()?;
-        let noted = match one.entry(&limits, 0) {
+        let noted = match one.entry(&limits, &Default::default(), 0) {
             Ok(entry) => (elements(entry.view()), one.meta.expiry, one.meta.usage),
             Err(RdbError { fault: Fault::Empty, .. }) => continue,
             Err(error) => return Err(error),

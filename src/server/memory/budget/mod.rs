@@ -2,6 +2,7 @@
 //! limit. [`governor`] decides, and this file measures and acts. Without a limit it does nothing.
 
 mod governor;
+mod load;
 
 use std::io;
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use self::governor::{Governor, Observation, Verdict};
+pub(in crate::server) use self::load::LoadBudget;
 use super::resources::{self, ResidentSize};
 use crate::base::Millis;
 use crate::engine::unix_millis;

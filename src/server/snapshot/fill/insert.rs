@@ -119,7 +119,8 @@ impl<'a> Inserter<'a> {
         let clock = Clock::new(now, keyspace.lru_mode());
         let mut entries: SmallVec<[Option<Entry>; CHUNK_KEYS]> = SmallVec::new();
         for one in &read {
-            entries.push(match one.entry(self.limits, lru_metadata(&clock, one.meta.usage)) {
+            let lru = lru_metadata(&clock, one.meta.usage);
+            entries.push(match one.entry(self.limits, keyspace.compressor(), lru) {
                 Ok(entry) => Some(entry),
                 Err(RdbError { fault: Fault::Empty, .. }) => None,
                 Err(error) => return Err(error),
@@ -169,7 +170,8 @@ impl<'a> Inserter<'a> {
         }
         let (now, keyspace) = (unix_millis(), self.keyspace);
         let clock = Clock::new(now, keyspace.lru_mode());
-        let entry = value.into_entry(&key, expiry, lru_metadata(&clock, usage));
+        let lru = lru_metadata(&clock, usage);
+        let entry = value.into_compressed_entry(keyspace.compressor(), &key, expiry, lru);
         let mut keys = [Key::new(&key, keyspace.hash(&key), Slot::of(&key))];
         self.loaded.fetch_add(1, Ordering::Relaxed);
         let put = self.put((number, now, db), &mut keys, std::iter::once(Some(entry)));

@@ -24,6 +24,7 @@ use crate::commands::scripting::function::install;
 use crate::keyspace::Keyspace;
 use crate::persist::rdb::file::{LoadOptions, Outcome, RawBatch, RawRecord, Record, Sink, load};
 use crate::persist::rdb::{Fault, RdbError};
+use crate::server::memory::budget::LoadBudget;
 use crate::state::Server;
 use crate::state::lanes::{LOADERS_MAX, Lane};
 use crate::state::scripting::functions::Sources;
@@ -96,8 +97,8 @@ pub(in crate::server) struct Filled {
 /// Loads the whole input. Blocks.
 ///
 /// # Errors
-/// If it is not a valid RDB, or has a value that cannot be stored. The keyspace is then partly
-/// loaded.
+/// If it is not a valid RDB, has a value that cannot be stored, or does not fit the container. The
+/// keyspace is then partly loaded.
 pub(in crate::server) fn fill<R: Read>(
     server: &Server,
     keyspace: &Keyspace,
@@ -132,6 +133,8 @@ pub(in crate::server) fn fill<R: Read>(
         };
         let threads = (1..=threads).take_while(start).count();
         let mut deal = Distributor {
+            server,
+            budget: LoadBudget::new(),
             placing: &placing,
             host,
             size: source.size,
@@ -164,6 +167,8 @@ fn threads() -> usize {
 
 /// The sink that distributes records to the inserting threads.
 struct Distributor<'a> {
+    server: &'a Server,
+    budget: LoadBudget,
     placing: &'a Inserter<'a>,
     host: &'a mut dyn Host,
     size: u64,
@@ -176,6 +181,10 @@ struct Distributor<'a> {
 }
 
 impl Distributor<'_> {
+    fn advance_budget(&self, bytes: usize) -> Result<(), Fault> {
+        self.budget.advance(self.server, bytes).map_err(|why| Fault::Refused(why.to_string()))
+    }
+
     /// Submits the current batch for insertion.
     fn submit_batch(&mut self) {
         if self.batch.is_empty() {
@@ -203,12 +212,14 @@ impl Sink for Distributor<'_> {
     fn raw(&mut self, record: RawRecord<'_>) -> Result<(), Fault> {
         self.batch.push(record);
         if self.batch.size() >= BATCH_BYTES || self.batch.len() >= BATCH_KEYS {
+            self.advance_budget(self.batch.size())?;
             self.submit_batch();
         }
         Ok(())
     }
 
     fn key(&mut self, record: Record) -> Result<(), Fault> {
+        self.advance_budget(0)?;
         self.placing.record(0, record)
     }
 

@@ -82,6 +82,16 @@ pub struct Totals {
     /// `None` unless a primary has an adaptive eviction policy.
     #[serde(default)]
     pub hit_estimate: Option<HitEstimate>,
+    /// `None` unless a primary has compressed values.
+    #[serde(default)]
+    pub compression: Option<Compression>,
+}
+
+/// The size of the primaries' compressed values.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Compression {
+    pub original_bytes: u64,
+    pub stored_bytes: u64,
 }
 
 /// The hit ratios that the primaries report for other memory limits.

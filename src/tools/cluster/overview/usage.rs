@@ -1,7 +1,7 @@
 //! Sums over the nodes: totals, the points of the plots, and the usage of the slots. No I/O.
 
 use super::collector::Subject;
-use super::model::{HitEstimate, Measure, Point, Shard, SlotUsage, Totals};
+use super::model::{Compression, HitEstimate, Measure, Point, Shard, SlotUsage, Totals};
 use super::readings::{Counters, Histogram, Readings, SlotReading};
 use super::rounded;
 use super::shards::DOWN;
@@ -33,7 +33,18 @@ pub(super) fn totals(subjects: &[Subject<'_>], shards: &[Shard]) -> Totals {
         gateway_clients: nodes().filter_map(|it| it.gateway_clients).reduce(u64::saturating_add),
         hit_percent: (hits + misses > 0.0).then(|| rounded(100.0 * hits / (hits + misses))),
         hit_estimate: hit_estimate(&current),
+        compression: compression(&current),
     }
+}
+
+fn compression(nodes: &[(bool, &Readings)]) -> Option<Compression> {
+    let sum = |field: &str| {
+        let primaries = nodes.iter().filter(|node| !node.0).filter_map(|node| node.1.info.as_ref());
+        primaries.map(|info| info.number(field)).fold(0, u64::saturating_add)
+    };
+    let stored_bytes = sum("compressed_stored_bytes");
+    let original_bytes = sum("compressed_original_bytes");
+    (stored_bytes > 0).then_some(Compression { original_bytes, stored_bytes })
 }
 
 /// The primaries' estimated hit ratios, averaged with their numbers of lookups as weights.

@@ -55,9 +55,14 @@ fn replica_problem(primary: &Info, own: &Info, baseline: Baseline) -> Option<Str
     let allowed = limit.saturating_add(if is_same_cache { limit / 10 } else { 0 });
     if limit > 0 && memory(own) > allowed {
         let (used, limit) = (show::bytes(memory(own)), show::bytes(limit));
+        let is_plain = |info: &Info| info.number("compressed_values") == 0;
+        let remedy = match is_plain(own) && !is_plain(primary) {
+            true => "remove it with `del-node`, and give it `value-compression yes`",
+            false => "raise its maxmemory, or remove it with `del-node`",
+        };
         Some(format!(
             "uses {used} and its maxmemory is {limit}, so as a primary it would evict keys or \
-             refuse writes: raise its maxmemory, or remove it with `del-node`"
+             refuse writes: {remedy}"
         ))
     } else if evicted > 0 && !is_same_cache {
         Some(format!("has evicted {evicted} keys: {RESYNC}"))

@@ -203,6 +203,36 @@ fn a_migration_must_fit_into_maxmemory_unless_its_target_evicts_any_key() {
 }
 
 #[test]
+fn compressed_slots_need_their_original_size_on_a_target_without_compression() {
+    for (compresses, free, fits) in [(true, 256, true), (false, 767, false), (false, 768, true)] {
+        let mut nodes = owners(2, &[4000, 12384]);
+        nodes[1].local.used_memory = 12384 << 20;
+        nodes[1].local.compression_savings = 2 * (12384 << 20);
+        nodes[0].local.maxmemory = free << 20;
+        nodes[0].local.compresses = compresses;
+        assert_eq!(moved(&nodes), if fits { Ok(256) } else { Err(State::Blocked) });
+    }
+}
+
+#[test]
+fn a_new_replica_waits_for_a_shared_value_compression() {
+    for (is_behind, compresses, replicates) in
+        [(true, false, false), (true, true, true), (false, false, true)]
+    {
+        let mut nodes = owners(3, &[5461, 5461, 5462, 0]);
+        for node in &mut nodes {
+            node.local.shape = Some(Shape { shards: 3, replicas: 1 });
+            node.local.compresses = true;
+            node.local.shared_version.0 = 1;
+        }
+        nodes[3].local.compresses = compresses;
+        nodes[3].local.shared_version.0 = u64::from(!is_behind);
+        let step = decide(&nodes).1.map(|order| order.step);
+        assert_eq!(matches!(step, Some(Step::Replicate(_))), replicates, "{step:?}");
+    }
+}
+
+#[test]
 fn a_replica_that_arrives_alone_goes_to_the_shard_that_lacks_its_zone() {
     for zone in 0..3 {
         let mut nodes = owners(3, &[5461, 5461, 5462, 0, 0, 0, 0]);

@@ -33,6 +33,11 @@ function hitsByMemory(percents) {
   return percents?.map((it, index) => `${format.percent(it)} at ${factors[index]}×`).join(", ") ?? "unknown";
 }
 
+/** @param {{original_bytes: number, stored_bytes: number}} sizes */
+function compressed(sizes) {
+  return `${format.bytes(sizes.original_bytes)} compressed to ${format.bytes(sizes.stored_bytes)}`;
+}
+
 /** @param {Overview} shown */
 function summary({ health, totals, mode, entry, shards: all }) {
   const problem = totals.nodes_down > 0 ? `${format.plural(totals.nodes_down, "node")} down` : "Errors";
@@ -45,6 +50,7 @@ function summary({ health, totals, mode, entry, shards: all }) {
     Boolean(totals.gateway_clients) && `${format.count(totals.gateway_clients)} via gateway`,
     totals.hit_percent !== null && `${format.percent(totals.hit_percent)} hits`,
     totals.hit_estimate && `hits by memory: ${hitsByMemory(totals.hit_estimate.percents)}`,
+    totals.compression && compressed(totals.compression),
   ];
   document.title = `${state} · ${entry} · redpoll`;
   return [

@@ -36,6 +36,12 @@ export interface Totals {
   gateway_clients: number | null;
   hit_percent: number | null;
   hit_estimate: HitEstimate | null;
+  compression: Compression | null;
+}
+
+export interface Compression {
+  original_bytes: number;
+  stored_bytes: number;
 }
 
 export interface HitEstimate {

@@ -1,0 +1,208 @@
+//! Compression of short strings with a zstd dictionary that the node learns from its own values
+//! (`value-compression`). `docs/decisions/0019-compression.md` gives the reasons.
+//!
+//! | module | job |
+//! |---|---|
+//! | `codec` | the calls into zstd |
+//! | `dictionaries` | the table of dictionaries, and the counts of their values |
+//! | `value` | the stored form |
+//! | `backoff` | skipping values that do not shrink |
+//! | `sampler`, `sample` | collecting values, and deciding on a new dictionary |
+
+mod backoff;
+mod codec;
+mod dictionaries;
+mod sample;
+mod sampler;
+mod value;
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use parking_lot::Mutex;
+
+use self::backoff::{Backoff, looks_random};
+use self::dictionaries::ActiveDictionary;
+pub use self::dictionaries::{DICTIONARIES_MAX, Totals};
+pub use self::sample::{Estimator, SAMPLE_BYTES, Sample};
+use self::sampler::Sampler;
+pub use self::value::{Compressed, CompressedBuf};
+use super::string::{INLINE_MAX, NewStr};
+use crate::base::Millis;
+use crate::base::number::parse_i64;
+
+/// Shorter values save too little.
+pub const COMPRESSED_MIN: usize = 96;
+
+/// A sample takes at least this long for each dictionary in the table, so that values that change
+/// all the time fill the table slowly.
+const SAMPLE_TIME: Millis = Millis(10_000);
+const SAMPLE_TIME_MAX: Millis = Millis(600_000);
+/// A load also yields a sample whenever it has grown by `1 / LOADED_PART`, within these bounds.
+const LOADED_PART: u64 = 16;
+const LOADED_MIN: u64 = 2 << 20;
+const LOADED_MAX: u64 = 32 << 20;
+
+thread_local! {
+    /// The backoffs for ordinary values and for those that look random.
+    static BACKOFFS: [Cell<Backoff>; 2] = const { [const { Cell::new(Backoff::NEW) }; 2] };
+}
+
+/// Whether a node tries to compress a value. HyperLogLogs stay plain, because commands read them
+/// often without changing them.
+#[must_use]
+pub fn is_eligible(text: &[u8]) -> bool {
+    (COMPRESSED_MIN..=INLINE_MAX).contains(&text.len()) && !text.starts_with(b"HYLL")
+}
+
+/// A node's current dictionary, and the sample for the next one.
+#[derive(Default)]
+pub struct Compressor {
+    is_on: AtomicBool,
+    /// See [`Compressor::compress_everything`].
+    is_forced: AtomicBool,
+    current: ArcSwapOption<ActiveDictionary>,
+    sampler: Sampler,
+    /// The bytes of all loads and imports so far.
+    loaded: AtomicU64,
+    /// Held during a training. True once the log has said that the table is full.
+    training: Mutex<bool>,
+}
+
+impl Compressor {
+    #[inline]
+    #[must_use]
+    pub fn is_on(&self) -> bool {
+        self.is_on.load(Ordering::Relaxed)
+    }
+
+    /// Applies the setting. The first sample takes every value.
+    pub fn set_on(&self, is_on: bool) {
+        let is_on = is_on || self.is_forced.load(Ordering::Relaxed);
+        if !self.is_on.swap(is_on, Ordering::Relaxed) && is_on {
+            self.sampler.grant(SAMPLE_BYTES);
+        }
+    }
+
+    /// For tests of the whole server: compresses strings of any length even if they grow, whatever
+    /// the setting says, and replaces the dictionary on every tick.
+    pub fn compress_everything(&self) {
+        self.is_forced.store(true, Ordering::Relaxed);
+        self.set_on(true);
+        self.tick(Millis::ZERO);
+    }
+
+    /// The compressed form of `value`, if the node should store that.
+    #[inline]
+    #[must_use]
+    pub fn compress(&self, value: &NewStr<'_>) -> Option<CompressedBuf> {
+        if self.is_on() { self.compress_if_worthwhile(value) } else { None }
+    }
+
+    #[inline(never)]
+    fn compress_if_worthwhile(&self, value: &NewStr<'_>) -> Option<CompressedBuf> {
+        let text: &[u8] = match value {
+            NewStr::Bytes(text) => text,
+            NewStr::Owned(text) => text,
+            NewStr::Shared(text) => text,
+            NewStr::Int(_) | NewStr::Text(_) | NewStr::Raw(_) | NewStr::Compressed(_) => {
+                return None;
+            }
+        };
+        if self.is_forced.load(Ordering::Relaxed) {
+            return self.compress_forced(text);
+        }
+        if !is_eligible(text) {
+            return None;
+        }
+        self.sampler.offer(text);
+        let current = Some(self.current.load()).filter(|it| it.is_some())?;
+        BACKOFFS.with(|backoffs| {
+            let cell = &backoffs[usize::from(looks_random(text))];
+            let mut backoff = cell.get();
+            let compressed = backoff.attempt(|| CompressedBuf::new(text, current, false));
+            cell.set(backoff);
+            compressed
+        })
+    }
+
+    #[cold]
+    fn compress_forced(&self, text: &[u8]) -> Option<CompressedBuf> {
+        if text.len() > INLINE_MAX || parse_i64(text).is_some() {
+            return None;
+        }
+        self.sampler.offer(text);
+        CompressedBuf::new(text, self.current.load(), true)
+    }
+
+    /// Waits until a sample is complete or [`Compressor::wake`] is called, at most for `timeout`.
+    pub fn wait(&self, timeout: Duration) {
+        self.sampler.wait(timeout);
+    }
+
+    pub fn wake(&self) {
+        self.sampler.wake();
+    }
+
+    /// The periodic work, `elapsed` after the previous call. It may train a dictionary, which takes
+    /// about 15 ms, so no worker calls it.
+    pub fn tick(&self, elapsed: Millis) {
+        dictionaries::free_unused();
+        if self.is_forced.load(Ordering::Relaxed) {
+            let learned = self.sampler.take().learn_anything();
+            if let Some(active) = learned.and_then(ActiveDictionary::install) {
+                self.current.store(Some(Arc::new(active)));
+            }
+            self.sampler.grant(INLINE_MAX);
+        } else if self.is_on() {
+            self.learn();
+            let interval = sample_time(Totals::read().dictionaries);
+            self.sampler.grant((SAMPLE_BYTES as u64 * elapsed.0).div_ceil(interval.0) as usize);
+        } else {
+            self.current.store(None);
+            drop(self.sampler.take());
+        }
+    }
+
+    /// Notes that `bytes` of an existing dataset have arrived. Such data arrives much faster than
+    /// clients once wrote it, so its size paces the samples in addition to the time.
+    pub fn note_loaded(&self, bytes: usize) {
+        if self.is_on() {
+            let loaded = self.loaded.fetch_add(bytes as u64, Ordering::Relaxed);
+            let interval = (loaded / LOADED_PART).clamp(LOADED_MIN, LOADED_MAX);
+            self.sampler.grant((SAMPLE_BYTES as u64 * bytes as u64).div_ceil(interval) as usize);
+        }
+    }
+
+    /// Learns from the sample if it is complete, or waits for the thread that does. A loader calls
+    /// this, because the values that it stored meanwhile would stay plain.
+    pub fn learn(&self) {
+        let mut has_warned = self.training.lock();
+        let Some(sample) = self.sampler.take_complete() else { return };
+        let current = self.current.load_full();
+        let Some(encoder) = sample.learn(current.as_ref().map(|it| &it.encoder)) else { return };
+        let active = ActiveDictionary::install(encoder);
+        if active.is_none() && !*has_warned {
+            tracing::warn!(
+                "value-compression keeps its dictionary, because stored values use all \
+                 {DICTIONARIES_MAX}: new values compress less until one of them is unused"
+            );
+        }
+        *has_warned = active.is_none();
+        if let Some(active) = active {
+            tracing::info!(number = active.number, "value-compression has learned a dictionary");
+            self.current.store(Some(Arc::new(active)));
+        }
+    }
+}
+
+/// The least time that a sample takes while the table has this many dictionaries.
+fn sample_time(dictionaries: u64) -> Millis {
+    Millis(SAMPLE_TIME.0 * dictionaries.max(1)).min(SAMPLE_TIME_MAX)
+}
+
+#[cfg(test)]
+mod tests;

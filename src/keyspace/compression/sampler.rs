@@ -1,0 +1,80 @@
+//! The collection of a sample from all writers.
+//!
+//! A writer copies a value only while the sampler has credit. Credit arrives gradually, which
+//! spreads a sample over time and limits how often a dictionary is trained.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
+
+use super::sample::{SAMPLE_BYTES, Sample};
+
+#[derive(Debug, Default)]
+pub(super) struct Sampler {
+    /// The bytes that writers may still add.
+    credit: AtomicUsize,
+    /// The bytes that writers have added beyond their credit, and the sample.
+    sample: Mutex<(usize, Sample)>,
+    completed: Condvar,
+}
+
+impl Sampler {
+    /// Adds `text` if there is credit. Never waits.
+    #[inline]
+    pub(super) fn offer(&self, text: &[u8]) {
+        if self.credit.load(Ordering::Relaxed) > 0 {
+            self.add(text);
+        }
+    }
+
+    fn add(&self, text: &[u8]) {
+        let Some(mut locked) = self.sample.try_lock() else { return };
+        let (debt, sample) = &mut *locked;
+        let credit = self.credit.load(Ordering::Relaxed);
+        if credit == 0 || sample.is_complete() {
+            return;
+        }
+        sample.push(text);
+        *debt = text.len().saturating_sub(credit);
+        self.credit.store(credit.saturating_sub(text.len()), Ordering::Relaxed);
+        if sample.is_complete() {
+            self.credit.store(0, Ordering::Relaxed);
+            self.completed.notify_all();
+        }
+    }
+
+    /// Lets writers add `bytes` more to the sample, unless it is complete.
+    pub(super) fn grant(&self, bytes: usize) {
+        let (debt, sample) = &mut *self.sample.lock();
+        if !sample.is_complete() {
+            let credit = self.credit.load(Ordering::Relaxed) + bytes.saturating_sub(*debt);
+            *debt = debt.saturating_sub(bytes);
+            self.credit.store(credit.min(SAMPLE_BYTES), Ordering::Relaxed);
+        }
+    }
+
+    /// Waits until the sample is complete, at most for `timeout`.
+    pub(super) fn wait(&self, timeout: Duration) {
+        let mut locked = self.sample.lock();
+        if !locked.1.is_complete() {
+            self.completed.wait_for(&mut locked, timeout);
+        }
+    }
+
+    /// Makes [`Sampler::wait`] return.
+    pub(super) fn wake(&self) {
+        self.completed.notify_all();
+    }
+
+    /// Takes the sample if it is complete.
+    pub(super) fn take_complete(&self) -> Option<Sample> {
+        let mut locked = self.sample.lock();
+        locked.1.is_complete().then(|| std::mem::take(&mut *locked).1)
+    }
+
+    /// Takes the sample as it is.
+    pub(super) fn take(&self) -> Sample {
+        std::mem::take(&mut *self.sample.lock()).1
+    }
+}

@@ -1,0 +1,218 @@
+use super::backoff::{Backoff, looks_random};
+use super::dictionaries::{free_unused, with_dictionary};
+use super::*;
+use crate::base::Rng;
+use crate::config::Settings;
+use crate::engine::testing::Local;
+use crate::keyspace::{Entry, StrRef, TextBuffer};
+use crate::resp::Value;
+
+/// A text of `len` bytes. Texts of one `kind` share their words, and differ in their numbers.
+fn text(kind: u64, len: usize, rng: &mut Rng) -> Vec<u8> {
+    let (mut words, mut text) = (Rng::from_seed(kind), Vec::new());
+    while text.len() < len {
+        text.extend((0..24).map(|_| b'a' + words.below(26) as u8));
+        text.extend(format!("={};", rng.below(1000)).bytes());
+    }
+    text.truncate(len);
+    text
+}
+
+fn random(len: usize, rng: &mut Rng) -> Vec<u8> {
+    (0..len).map(|_| rng.below(256) as u8).collect()
+}
+
+fn sample_of(mut next: impl FnMut() -> Vec<u8>) -> Sample {
+    let mut sample = Sample::default();
+    while !sample.is_complete() {
+        sample.push(&next());
+    }
+    sample
+}
+
+/// Offers values of one kind until the sample is complete, and learns from it.
+fn teach(compressor: &Compressor, kind: u64) {
+    let mut rng = Rng::from_seed(7);
+    compressor.set_on(true);
+    compressor.sampler.grant(SAMPLE_BYTES);
+    for _ in 0..=SAMPLE_BYTES / 500 {
+        compressor.sampler.offer(&text(kind, 500, &mut rng));
+    }
+    compressor.learn();
+}
+
+fn entry(compressor: &Compressor, text: &[u8]) -> Entry {
+    Entry::compressed_string(compressor, b"key", NewStr::Bytes(text), None, 0)
+}
+
+fn is_compressed(entry: &Entry) -> bool {
+    matches!(entry.view().string(), Some(StrRef::Compressed(_)))
+}
+
+fn read(entry: &Entry) -> Vec<u8> {
+    entry.view().string().expect("a string").text(&mut TextBuffer::new()).to_vec()
+}
+
+#[test]
+fn only_eligible_values_that_shrink_are_compressed() {
+    let (compressor, mut rng) = (Compressor::default(), Rng::from_seed(1));
+    assert!(!is_compressed(&entry(&compressor, &text(1, 500, &mut rng))));
+    teach(&compressor, 1);
+    for (value, expected) in [
+        (text(1, COMPRESSED_MIN - 1, &mut rng), false),
+        (text(1, COMPRESSED_MIN, &mut rng), true),
+        (text(1, 500, &mut rng).repeat(40)[..INLINE_MAX].to_vec(), true),
+        (text(1, 500, &mut rng).repeat(40)[..=INLINE_MAX].to_vec(), false),
+        ([b"HYLL", &text(1, 500, &mut rng)[..]].concat(), false),
+        (random(500, &mut rng), false),
+        ([text(1, 50, &mut rng), random(950, &mut rng)].concat(), false),
+        ([text(1, 300, &mut rng), random(700, &mut rng)].concat(), true),
+    ] {
+        let entry = entry(&compressor, &value);
+        assert_eq!(is_compressed(&entry), expected, "{}", value.escape_ascii());
+        assert_eq!(read(&entry), value);
+    }
+    compressor.set_on(false);
+    assert!(!is_compressed(&entry(&compressor, &text(1, 500, &mut rng))));
+}
+
+#[test]
+fn dictionary_is_replaced_only_by_a_clearly_better_one() {
+    let mut rng = Rng::from_seed(2);
+    assert!(Sample::default().learn(None).is_none());
+    assert!(sample_of(|| random(500, &mut rng)).learn(None).is_none());
+    assert!(sample_of(|| vec![b'x'; INLINE_MAX]).learn(None).is_some());
+    let first = sample_of(|| text(1, 500, &mut rng)).learn(None).expect("a dictionary");
+    assert!(sample_of(|| text(1, 500, &mut rng)).learn(Some(&first)).is_none());
+    assert!(sample_of(|| random(500, &mut rng)).learn(Some(&first)).is_none());
+    assert!(sample_of(|| text(2, 500, &mut rng)).learn(Some(&first)).is_some());
+}
+
+#[test]
+fn dictionary_lives_as_long_as_one_of_its_values() {
+    let (compressor, mut rng) = (Compressor::default(), Rng::from_seed(3));
+    teach(&compressor, 1);
+    let number = compressor.current.load().as_ref().expect("a dictionary").number;
+    let dictionary = with_dictionary(number, |it| Arc::downgrade(&it.dictionary));
+    free_unused();
+    let value = text(1, 500, &mut rng);
+    let mut original = entry(&compressor, &value);
+    let copy = original.view().duplicate(b"copy").with_key(b"renamed");
+    let [mut overwritten, mut edited] = [(); 2].map(|()| entry(&compressor, &value));
+    assert!([&original, &copy, &overwritten, &edited].into_iter().all(is_compressed));
+    teach(&compressor, 2);
+    original.edit().set_expiry(Some(Millis(5)));
+    let Some(StrRef::Compressed(stored)) = copy.view().string() else { unreachable!() };
+    let same_size = vec![b'x'; stored.stored().len()];
+    assert!(overwritten.edit().set_string(NewStr::Bytes(&same_size), None, 0).is_none());
+    assert_eq!(edited.edit().string_mut(0).as_deref(), Some(&value[..]));
+    for holder in [original, copy] {
+        free_unused();
+        assert_eq!(read(&holder), value);
+    }
+    // Another test may hold the dictionary for a moment, to read its counts.
+    support::eventually("the dictionary is freed", || {
+        free_unused();
+        dictionary.strong_count() == 0
+    });
+}
+
+#[test]
+fn sample_takes_only_what_was_granted() {
+    let sampler = Sampler::default();
+    let offer_many = || (0..4).for_each(|_| sampler.offer(&[0; INLINE_MAX]));
+    // Each grant is smaller than a value, so values must not be taken on every grant.
+    for _ in 0..(SAMPLE_BYTES - INLINE_MAX) / 1024 {
+        sampler.grant(1024);
+        offer_many();
+    }
+    assert!(sampler.take_complete().is_none());
+    sampler.grant(1);
+    offer_many();
+    assert!(sampler.take_complete().is_some());
+    assert_eq!([0, 1, 2, 60, 256].map(|it| sample_time(it).as_secs()), [10, 10, 20, 600, 600]);
+}
+
+#[test]
+fn load_learns_again_without_waiting_for_the_time() {
+    let (compressor, mut rng) = (Compressor::default(), Rng::from_seed(4));
+    teach(&compressor, 1);
+    let mut load = |bytes| {
+        let entries = (0..bytes / 500).map(|_| {
+            compressor.note_loaded(500);
+            compressor.learn();
+            entry(&compressor, &text(2, 500, &mut rng)).view().total_bytes()
+        });
+        entries.reduce(|_, last| last).expect("a value")
+    };
+    assert!(load(LOADED_MIN * 9 / 10) > 300);
+    assert!(load(LOADED_MIN * 3 / 10) < 150);
+}
+
+#[test]
+fn values_that_never_shrink_are_rarely_tried_until_one_does() {
+    let (mut backoff, mut attempts) = (Backoff::NEW, 0);
+    for _ in 0..32 + 64 * 10 {
+        backoff.attempt(|| -> Option<()> {
+            attempts += 1;
+            None
+        });
+    }
+    assert_eq!(attempts, 32 + 10);
+    let successes = (0..100).filter_map(|_| backoff.attempt(|| Some(()))).count();
+    assert_eq!(successes, 100 - 63);
+    let mut rng = Rng::from_seed(5);
+    for len in [COMPRESSED_MIN, 1000, INLINE_MAX] {
+        assert!(looks_random(&random(len, &mut rng)) && !looks_random(&text(1, len, &mut rng)));
+    }
+}
+
+#[test]
+fn commands_cannot_tell_a_compressed_value() {
+    let value = text(1, 300, &mut Rng::from_seed(6));
+    let mut plain = Local::default();
+    let mut compressing =
+        Local::with_settings(Settings { value_compression: true, ..Settings::default() });
+    teach(compressing.server.keyspace.compressor(), 1);
+    for command in [
+        "GET k",
+        "MGET k k",
+        "STRLEN k",
+        "GETRANGE k 7 99",
+        "GETDEL k",
+        "GETEX k EX 9",
+        "DUMP k",
+        "GETSET k v",
+        "APPEND k x",
+        "SETRANGE k 3 x",
+        "SETRANGE k 20000 x",
+        "INCR k",
+        "DIGEST k",
+        "INCRBYFLOAT k 1",
+        "LCS k k",
+        "GETBIT k 77",
+        "SETBIT k 77 1",
+        "BITCOUNT k",
+        "BITPOS k 0 9",
+        "BITOP NOT other k",
+        "BITFIELD k GET u8 9",
+        "BITFIELD k SET u8 9 1",
+        "PFCOUNT k",
+        "COPY k other",
+        "RENAME k other",
+        "EXPIRE k 9",
+        "OBJECT ENCODING k",
+        "SET k v IFEQ v",
+    ] {
+        let outcome = |local: &mut Local| -> (Value, Vec<Value>) {
+            local.run(&["DEL", "k", "other"]);
+            local.run(&[&b"SET"[..], b"k", &value]);
+            let memory = local.run(&["MEMORY", "USAGE", "k"]);
+            let args = [command, "GET k", "GET other", "OBJECT ENCODING k"];
+            (memory, args.map(|it| local.run(&it.split(' ').collect::<Vec<_>>())).into())
+        };
+        let (expected, found) = (outcome(&mut plain), outcome(&mut compressing));
+        assert!(found.0.as_int() < expected.0.as_int(), "the value is compressed");
+        assert_eq!(found.1, expected.1, "{command}");
+    }
+}

@@ -1,0 +1,74 @@
+//! The `compression` thread, which trains the dictionaries of `value-compression`.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use crate::base::Millis;
+use crate::config::Settings;
+use crate::keyspace::compression::{Compressor, Totals};
+use crate::state::Server;
+
+/// The interval between ticks while the setting is on, and while it is off.
+const INTERVAL: Duration = Duration::from_millis(100);
+const OFF_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Set by the tests; see [`Compressor::compress_everything`].
+const TEST_VARIABLE: &str = "REDPOLL_COMPRESS_EVERYTHING";
+
+/// A handle to the thread.
+pub(in crate::server) struct CompressionThread {
+    compressor: Arc<Compressor>,
+    stop: Arc<AtomicBool>,
+    thread: JoinHandle<()>,
+}
+
+impl CompressionThread {
+    /// # Errors
+    /// If the thread cannot be created.
+    pub(in crate::server) fn start(server: &Server) -> io::Result<CompressionThread> {
+        let compressor = Arc::clone(server.keyspace.compressor());
+        if std::env::var_os(TEST_VARIABLE).is_some() {
+            compressor.compress_everything();
+        }
+        let stop = Arc::new(AtomicBool::new(false));
+        let (shared, stopped) = (Arc::clone(&compressor), Arc::clone(&stop));
+        let builder = thread::Builder::new().name("compression".to_owned());
+        let thread = builder.spawn(move || run(&shared, &stopped))?;
+        Ok(CompressionThread { compressor, stop, thread })
+    }
+
+    pub(in crate::server) fn stop(self) {
+        self.stop.store(true, Ordering::Release);
+        self.compressor.wake();
+        drop(self.thread.join());
+    }
+}
+
+fn run(compressor: &Compressor, stop: &AtomicBool) {
+    let mut ticked_at = Instant::now();
+    while !stop.load(Ordering::Acquire) {
+        compressor.wait(if compressor.is_on() { INTERVAL } else { OFF_INTERVAL });
+        let now = Instant::now();
+        compressor.tick(Millis((now - ticked_at).as_millis() as u64));
+        ticked_at = now;
+    }
+}
+
+/// Warns if the setting was turned off while the node holds compressed values.
+pub(in crate::server) fn warn_if_turned_off(before: &Settings, after: &Settings) {
+    if !before.value_compression || after.value_compression {
+        return;
+    }
+    let more_bytes = Totals::read().saved_bytes();
+    if more_bytes > 0 {
+        tracing::warn!(
+            more_bytes,
+            "value-compression is off: stored values stay compressed, but the dataset needs more \
+             memory as they are written again, after a restart and after a full sync. It may then \
+             exceed maxmemory, or fail to load within the container's limit"
+        );
+    }
+}

@@ -1,0 +1,203 @@
+//! `estimate-compression`: the gain of `value-compression`, from a sample of one node's keys.
+
+use serde::Serialize;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{Session, show};
+use crate::keyspace::compression::{Estimator, SAMPLE_BYTES, Sample, is_eligible};
+use crate::keyspace::{Entry, INLINE_MAX, NewStr};
+use crate::resp::Value;
+use crate::tools::client::{Address, Argv, Info, Link, ToolError, reply};
+
+/// The keys that one SCAN asks for, and that one pipeline reads.
+const PAGE: usize = 100;
+/// The sample ends at this many bytes of values, in all databases together.
+const BYTES_MAX: u64 = 64 << 20;
+/// A key's share of its hash table, and its expiry.
+const KEY_OVERHEAD: u64 = 20;
+
+#[derive(clap::Args)]
+pub(super) struct Options {
+    /// A node or standalone server of redpoll, Redis or Valkey, as HOST:PORT.
+    node: Option<Address>,
+    /// How many keys are sampled.
+    #[arg(long, default_value_t = 20_000, value_parser = clap::value_parser!(u64).range(1..))]
+    keys: u64,
+}
+
+/// A sampled key.
+struct Key {
+    name: Vec<u8>,
+    value: Sampled,
+}
+
+enum Sampled {
+    /// A string that is short enough to be read.
+    Text(Vec<u8>),
+    /// Any other value, with the memory that the server reports for its key.
+    Other { memory: u64 },
+}
+
+impl Key {
+    fn eligible_text(&self) -> Option<&[u8]> {
+        match &self.value {
+            Sampled::Text(text) if is_eligible(text) => Some(text),
+            _ => None,
+        }
+    }
+
+    /// The key's memory in redpoll, if `stored_len` gives the stored size of an eligible string.
+    fn memory(&self, stored_len: impl FnOnce(&[u8]) -> usize) -> u64 {
+        let stored = match &self.value {
+            Sampled::Text(text) if is_eligible(text) => &text[..stored_len(text)],
+            Sampled::Text(text) => text,
+            Sampled::Other { memory } => return *memory,
+        };
+        let entry = Entry::string(&self.name, NewStr::Bytes(stored), None, 0);
+        entry.view().total_bytes() as u64 + KEY_OVERHEAD
+    }
+}
+
+/// The result, over the sampled keys that the dictionary was not trained on.
+#[derive(Debug, Default, Serialize)]
+struct Estimate {
+    keys: u64,
+    /// The strings whose length allows compression, and their bytes.
+    eligible_keys: u64,
+    original_bytes: u64,
+    stored_bytes: u64,
+    /// The memory of all keys.
+    memory_plain: u64,
+    memory_compressed: u64,
+    /// How many times as many keys fit in the same memory.
+    gain: f64,
+}
+
+/// Shows the estimate.
+///
+/// # Errors
+/// If the node does not answer, refuses a command, or has no keys.
+pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError> {
+    let mut link = session.link(&session.entry(options.node.as_ref()))?;
+    let keys = sample(&mut link, options.keys)?;
+    if keys.is_empty() {
+        return Err(ToolError::Failed(format!("{} has no keys to sample", link.address())));
+    }
+    let estimate = estimate(keys);
+    let row = |what: &str, keys: u64, plain: u64, compressed: u64| {
+        vec![what.to_owned(), keys.to_string(), show::bytes(plain), show::bytes(compressed)]
+    };
+    let Estimate { keys, eligible_keys, original_bytes, stored_bytes, gain, .. } = estimate;
+    let rows = [
+        row("eligible strings", eligible_keys, original_bytes, stored_bytes),
+        row("memory of all keys", keys, estimate.memory_plain, estimate.memory_compressed),
+    ];
+    session.show.say(show::table(&["sample", "keys", "plain", "compressed"], rows));
+    session.show.say(format!(
+        "\nWith value-compression, redpoll would hold about {gain:.2} times as many of these keys \
+         as without it."
+    ));
+    session.show.result(&estimate)
+}
+
+/// Learns from some of the keys as a node would, and measures the others.
+fn estimate(mut keys: Vec<Key>) -> Estimate {
+    keys.sort_by_cached_key(|key| xxh3_64(&key.name)); // mixes the databases
+    let eligible_bytes: usize = keys.iter().filter_map(Key::eligible_text).map(<[u8]>::len).sum();
+    let mut wanted = SAMPLE_BYTES.min(eligible_bytes / 2);
+    let (mut sample, mut keys) = (Sample::default(), keys.iter().peekable());
+    while let Some(key) = keys.next_if(|key| key.eligible_text().map_or(1, <[u8]>::len) <= wanted) {
+        if let Some(text) = key.eligible_text() {
+            sample.push(text);
+            wanted -= text.len();
+        }
+    }
+    let (mut estimator, mut estimate) = (Estimator::new(&sample), Estimate::default());
+    for key in keys {
+        estimate.keys += 1;
+        estimate.memory_plain += key.memory(<[u8]>::len);
+        estimate.memory_compressed += key.memory(|text| {
+            let stored = estimator.stored_len(text);
+            estimate.eligible_keys += 1;
+            estimate.original_bytes += text.len() as u64;
+            estimate.stored_bytes += stored as u64;
+            stored
+        });
+    }
+    let gain = estimate.memory_plain.max(1) as f64 / estimate.memory_compressed.max(1) as f64;
+    Estimate { gain: (gain * 100.0).round() / 100.0, ..estimate }
+}
+
+/// Reads about `count` keys, from each database in proportion to its size.
+fn sample(link: &mut Link, count: u64) -> Result<Vec<Key>, ToolError> {
+    if link.call(&["CLIENT", "NO-TOUCH", "ON"])?.error().is_some() {
+        show::notice(&show::warning(
+            "the node refuses CLIENT NO-TOUCH, so its eviction counts the sampled strings as used",
+        ));
+    }
+    link.call(&["READONLY"])?; // only a cluster's replica needs it, and other servers may refuse it
+    let databases = Info::section(link, "keyspace")?.databases();
+    let total = databases.values().fold(1, |sum: u64, keys| sum.saturating_add(*keys));
+    let mut keys = Vec::new();
+    for (database, size) in databases {
+        let share = |whole: u64| (whole as f64 * size as f64 / total as f64).ceil() as u64;
+        link.select(database)?;
+        sample_database(link, (share(count), share(BYTES_MAX)), &mut keys)?;
+    }
+    Ok(keys)
+}
+
+/// Adds keys of the selected database until their number or their bytes reach a limit.
+fn sample_database(
+    link: &mut Link,
+    (mut keys_left, mut bytes_left): (u64, u64),
+    keys: &mut Vec<Key>,
+) -> Result<(), ToolError> {
+    let mut cursor = b"0".to_vec();
+    loop {
+        let page = link.ask(&[b"SCAN", &cursor[..], b"COUNT", PAGE.to_string().as_bytes()])?;
+        let Some([next, names]) = page.items() else { return Err(link.strange("SCAN")) };
+        let names: Vec<&[u8]> =
+            names.items().into_iter().flatten().filter_map(Value::text).collect();
+        for part in names.chunks(PAGE) {
+            for key in read(link, part)? {
+                let len = if let Sampled::Text(text) = &key.value { text.len() } else { 0 };
+                keys_left = keys_left.saturating_sub(1);
+                bytes_left = bytes_left.saturating_sub((key.name.len() + len) as u64);
+                keys.push(key);
+            }
+            if keys_left == 0 || bytes_left == 0 {
+                return Ok(());
+            }
+        }
+        cursor = next.text().ok_or_else(|| link.strange("SCAN"))?.to_vec();
+        if cursor == b"0" {
+            return Ok(());
+        }
+    }
+}
+
+/// Reads keys, without those that have vanished, moved or changed their type meanwhile.
+fn read(link: &mut Link, names: &[&[u8]]) -> Result<Vec<Key>, ToolError> {
+    const GONE: &[&str] = &["MOVED", "ASK", "TRYAGAIN", "WRONGTYPE"];
+    let command = |args: &[&[u8]]| -> Argv { args.iter().map(|arg| arg.to_vec()).collect() };
+    let questions =
+        |name: &&[u8]| [command(&[b"TYPE", name]), command(&[b"MEMORY", b"USAGE", name])];
+    let facts = link.ask_all_except(&names.iter().flat_map(questions).collect::<Vec<_>>(), GONE)?;
+    let is_string = |facts: &[Value]| facts[0].text() == Some(b"string");
+    // One byte more than the longest eligible string shows that a string is too long.
+    let last = INLINE_MAX.to_string();
+    let strings = names.iter().zip(facts.chunks(2)).filter(|(_, facts)| is_string(facts));
+    let reads = strings.map(|(name, _)| command(&[b"GETRANGE", name, b"0", last.as_bytes()]));
+    let mut texts = link.ask_all_except(&reads.collect::<Vec<_>>(), GONE)?.into_iter();
+    let key = |(name, facts): (&&[u8], &[Value])| {
+        let text = if is_string(facts) { texts.next() } else { None };
+        let value = match text.as_ref().map(Value::text) {
+            Some(None) => return None,
+            Some(Some(text)) if text.len() <= INLINE_MAX => Sampled::Text(text.to_vec()),
+            _ => Sampled::Other { memory: reply::unsigned(&facts[1])?.min(1 << 40) },
+        };
+        Some(Key { name: name.to_vec(), value })
+    };
+    Ok(names.iter().zip(facts.chunks(2)).filter_map(key).collect())
+}
