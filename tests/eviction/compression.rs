@@ -78,12 +78,13 @@ fn assert_holds_all(server: &TestServer) {
     assert!(info_number(server, "used_memory_dataset") < MAXMEMORY);
 }
 
-fn cluster_tool(args: &[&str]) -> String {
+/// Returns the standard output and the standard error.
+fn cluster_tool(args: &[&str]) -> (String, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_redpoll"));
     command.arg("cluster").args(tls::client_options_if_enabled()).args(args);
     let output = command.output().expect("the program");
     assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8_lossy(&output.stdout).into_owned()
+    [output.stdout, output.stderr].map(|it| String::from_utf8_lossy(&it).into_owned()).into()
 }
 
 #[test]
@@ -130,6 +131,14 @@ fn tight_node_receives_slots_and_restores_a_backup() {
             .check("CONFIG SET value-compression yes maxmemory 24mb rdbcompression no => +OK");
     }
     fill(&nodes[0]);
+    nodes[1].client().check("CONFIG SET value-compression no => +OK");
+    let [first, second] = [0, 1].map(|at| nodes[at].address().to_string());
+    let weight = format!("{first}=0");
+    let plan = ["rebalance", &first, "--weight", &weight, "--dry-run"];
+    let warning = format!("{second} lacks `value-compression yes`");
+    assert!(cluster_tool(&plan).1.contains(&warning));
+    nodes[1].client().check("CONFIG SET value-compression yes => +OK");
+    assert!(!cluster_tool(&plan).1.contains(&warning));
     let id = nodes[1].client().run("CLUSTER MYID").text();
     nodes[0].client().check(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {id} => +OK"));
     eventually("the slot has moved", || !nodes[1].client().run("EXISTS b").is_error());
@@ -194,6 +203,18 @@ fn replica_that_does_not_fit_its_primary_syncs_once_it_has_the_setting() {
 }
 
 #[test]
+fn load_stops_in_time_although_the_file_is_tiny() {
+    let primary = TestServer::start(&["--repl-diskless-sync-delay", "0"]);
+    let limit = primary.resident_bytes() + 32 * MIB;
+    let script = "for key = 1, 5000 do redis.call('SETRANGE', key, 16000, 'v') end";
+    assert!(!primary.client().call(&["EVAL", script, "0"]).is_error());
+    let directives = ["--replicaof", "127.0.0.1", &primary.port().to_string()];
+    let replica = containers::start("memory.max", &limit.to_string(), &directives);
+    eventually("it stops loading", || replica.log().contains("does not fit"));
+    assert!(replica.peak_resident_bytes() <= limit, "{}", replica.peak_resident_bytes());
+}
+
+#[test]
 fn node_learns_again_frees_old_dictionaries_and_warns_when_turned_off() {
     let server = TestServer::start(&["--value-compression", "yes"]);
     learn(&server);
@@ -229,7 +250,7 @@ fn estimate_predicts_the_gain_on_redpoll_and_on_redis() {
         memory(server);
         server.client().check("SELECT 3 => +OK\nHSET h f v => 1\nSETRANGE big 20000 x => 20001");
         let changes = info_number(server, "rdb_changes_since_last_save");
-        let shown =
+        let (shown, _) =
             cluster_tool(&["estimate-compression", &server.address().to_string(), "--json"]);
         let estimate: serde_json::Value = serde_json::from_str(&shown).expect("JSON");
         let estimated = estimate["gain"].as_f64().expect("a number");

@@ -258,7 +258,10 @@ fn put(
     let history = options.history.and_then(|history| history.recorded(&clock));
     let lru = history.unwrap_or_else(|| clock.fresh());
     let compressor = cx.server.keyspace.compressor();
-    compressor.note_loaded(payload.len());
+    if let Loaded::String(text) = &loaded {
+        compressor.note_loaded(text.len());
+        cx.client.restores = !cx.client.is_trusted();
+    }
     cx.db.put(&key, loaded.into_compressed_entry(compressor, key.bytes, expiry, lru));
     cx.changed(&key, Event::generic("restore"));
     let mut digits = itoa::Buffer::new();

@@ -6,7 +6,7 @@
 
 use crate::commands::{Ctx, Retry};
 use crate::engine::plan::Step;
-use crate::keyspace::{EntryRef, Key, StrRef};
+use crate::keyspace::Key;
 use crate::spec::Flags;
 
 /// The most bytes that the values of a request may take in all. A command needs at most some
@@ -40,18 +40,11 @@ pub(super) fn must_leave(
 fn check(cx: &mut Ctx<'_>, step: &Step<'_>, keys: &[Key<'_>]) -> bool {
     let may_block = step.flags.contains(Flags::BLOCKING)
         && keys.first().is_some_and(|key| cx.db.peek(key).is_none());
-    let bytes: usize = keys.iter().filter_map(|key| cx.db.peek(key)).map(size).sum();
+    let bytes: usize =
+        keys.iter().filter_map(|key| cx.db.peek(key)).map(|it| it.original_bytes()).sum();
     let is_large = may_block || bytes > VALUE_BYTES_MAX;
     cx.client.unbatched = if is_large { BACKOFF } else { cx.client.unbatched.saturating_sub(1) };
     is_large
-}
-
-/// The bytes that a command may have to process.
-fn size(entry: EntryRef<'_>) -> usize {
-    match entry.string() {
-        Some(StrRef::Compressed(value)) => value.original_len(),
-        _ => entry.total_bytes(),
-    }
 }
 
 #[cfg(test)]

@@ -7,11 +7,13 @@
 //! | `dictionaries` | the table of dictionaries, and the counts of their values |
 //! | `value` | the stored form |
 //! | `backoff` | skipping values that do not shrink |
+//! | `drift` | noticing that the values of a load have changed |
 //! | `sampler`, `sample` | collecting values, and deciding on a new dictionary |
 
 mod backoff;
 mod codec;
 mod dictionaries;
+mod drift;
 mod sample;
 mod sampler;
 mod value;
@@ -27,6 +29,7 @@ use parking_lot::Mutex;
 use self::backoff::{Backoff, looks_random};
 use self::dictionaries::ActiveDictionary;
 pub use self::dictionaries::{DICTIONARIES_MAX, Totals};
+use self::drift::DriftDetector;
 pub use self::sample::{Estimator, SAMPLE_BYTES, Sample};
 use self::sampler::Sampler;
 pub use self::value::{Compressed, CompressedBuf};
@@ -45,6 +48,12 @@ const SAMPLE_TIME_MAX: Millis = Millis(600_000);
 const LOADED_PART: u64 = 16;
 const LOADED_MIN: u64 = 2 << 20;
 const LOADED_MAX: u64 = 32 << 20;
+/// A change in a load's values starts a sample at once, unless the dictionaries are more than this
+/// number plus one for each `LOADED_PER_DICTIONARY` bytes. More would cost what they save.
+const DRIFT_DICTIONARIES: u64 = 16;
+const LOADED_PER_DICTIONARY: u64 = 8 << 20;
+/// A load has ended if no data has arrived for this long.
+const LOAD_PAUSE: Millis = Millis(1000);
 
 thread_local! {
     /// The backoffs for ordinary values and for those that look random.
@@ -68,6 +77,9 @@ pub struct Compressor {
     sampler: Sampler,
     /// The bytes of all loads and imports so far.
     loaded: AtomicU64,
+    /// The milliseconds until the current load counts as ended, or zero without a load.
+    load_ends_in: AtomicU64,
+    drift: Mutex<DriftDetector>,
     /// Held during a training. True once the log has said that the table is full.
     training: Mutex<bool>,
 }
@@ -119,14 +131,30 @@ impl Compressor {
             return None;
         }
         self.sampler.offer(text);
-        let current = Some(self.current.load()).filter(|it| it.is_some())?;
-        BACKOFFS.with(|backoffs| {
+        let current = self.current.load();
+        let compressed = BACKOFFS.with(|backoffs| {
             let cell = &backoffs[usize::from(looks_random(text))];
             let mut backoff = cell.get();
+            current.as_ref()?; // the lack of a dictionary says nothing about the value
             let compressed = backoff.attempt(|| CompressedBuf::new(text, current, false));
             cell.set(backoff);
             compressed
-        })
+        });
+        if self.load_ends_in.load(Ordering::Relaxed) > 0 {
+            let stored = compressed.as_ref().map_or(text.len(), |it| it.view().stored().len());
+            self.watch_load(text.len(), stored);
+        }
+        compressed
+    }
+
+    /// Starts a new sample if the values of a load have changed.
+    fn watch_load(&self, original: usize, stored: usize) {
+        if self.drift.try_lock().is_some_and(|mut drift| drift.record(original, stored)) {
+            let earned = self.loaded.load(Ordering::Relaxed) / LOADED_PER_DICTIONARY;
+            if Totals::read().dictionaries < DRIFT_DICTIONARIES + earned {
+                self.sampler.restart();
+            }
+        }
     }
 
     #[cold]
@@ -151,6 +179,8 @@ impl Compressor {
     /// about 15 ms, so no worker calls it.
     pub fn tick(&self, elapsed: Millis) {
         dictionaries::free_unused();
+        let count_down = |left: u64| (left > 0).then(|| left.saturating_sub(elapsed.0));
+        self.load_ends_in.fetch_update(Ordering::Relaxed, Ordering::Relaxed, count_down).ok();
         if self.is_forced.load(Ordering::Relaxed) {
             let learned = self.sampler.take().learn_anything();
             if let Some(active) = learned.and_then(ActiveDictionary::install) {
@@ -171,17 +201,34 @@ impl Compressor {
     /// clients once wrote it, so its size paces the samples in addition to the time.
     pub fn note_loaded(&self, bytes: usize) {
         if self.is_on() {
+            self.load_ends_in.store(LOAD_PAUSE.0, Ordering::Relaxed);
             let loaded = self.loaded.fetch_add(bytes as u64, Ordering::Relaxed);
             let interval = (loaded / LOADED_PART).clamp(LOADED_MIN, LOADED_MAX);
             self.sampler.grant((SAMPLE_BYTES as u64 * bytes as u64).div_ceil(interval) as usize);
         }
     }
 
+    /// Whether an import should wait for a training, because the values that it stored meanwhile
+    /// would stay badly compressed.
+    #[must_use]
+    pub fn delays_imports(&self) -> bool {
+        self.load_ends_in.load(Ordering::Relaxed) > 0 && self.sampler.is_complete()
+    }
+
     /// Learns from the sample if it is complete, or waits for the thread that does. A loader calls
-    /// this, because the values that it stored meanwhile would stay plain.
+    /// this for the reason of [`Compressor::delays_imports`].
     pub fn learn(&self) {
+        if !self.sampler.is_complete() {
+            return;
+        }
         let mut has_warned = self.training.lock();
-        let Some(sample) = self.sampler.take_complete() else { return };
+        self.sampler.use_complete(|sample| {
+            self.learn_from(sample, &mut has_warned);
+            *self.drift.lock() = DriftDetector::default();
+        });
+    }
+
+    fn learn_from(&self, sample: &Sample, has_warned: &mut bool) {
         let current = self.current.load_full();
         let Some(encoder) = sample.learn(current.as_ref().map(|it| &it.encoder)) else { return };
         let active = ActiveDictionary::install(encoder);

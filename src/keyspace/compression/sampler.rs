@@ -3,7 +3,7 @@
 //! A writer copies a value only while the sampler has credit. Credit arrives gradually, which
 //! spreads a sample over time and limits how often a dictionary is trained.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
@@ -16,6 +16,8 @@ pub(super) struct Sampler {
     credit: AtomicUsize,
     /// The bytes that writers have added beyond their credit, and the sample.
     sample: Mutex<(usize, Sample)>,
+    /// True from the completion of a sample until it has been used.
+    is_complete: AtomicBool,
     completed: Condvar,
 }
 
@@ -32,7 +34,7 @@ impl Sampler {
         let Some(mut locked) = self.sample.try_lock() else { return };
         let (debt, sample) = &mut *locked;
         let credit = self.credit.load(Ordering::Relaxed);
-        if credit == 0 || sample.is_complete() {
+        if credit == 0 || self.is_complete() {
             return;
         }
         sample.push(text);
@@ -40,14 +42,15 @@ impl Sampler {
         self.credit.store(credit.saturating_sub(text.len()), Ordering::Relaxed);
         if sample.is_complete() {
             self.credit.store(0, Ordering::Relaxed);
+            self.is_complete.store(true, Ordering::Release);
             self.completed.notify_all();
         }
     }
 
     /// Lets writers add `bytes` more to the sample, unless it is complete.
     pub(super) fn grant(&self, bytes: usize) {
-        let (debt, sample) = &mut *self.sample.lock();
-        if !sample.is_complete() {
+        let (debt, _) = &mut *self.sample.lock();
+        if !self.is_complete() {
             let credit = self.credit.load(Ordering::Relaxed) + bytes.saturating_sub(*debt);
             *debt = debt.saturating_sub(bytes);
             self.credit.store(credit.min(SAMPLE_BYTES), Ordering::Relaxed);
@@ -57,7 +60,7 @@ impl Sampler {
     /// Waits until the sample is complete, at most for `timeout`.
     pub(super) fn wait(&self, timeout: Duration) {
         let mut locked = self.sample.lock();
-        if !locked.1.is_complete() {
+        if !self.is_complete() {
             self.completed.wait_for(&mut locked, timeout);
         }
     }
@@ -67,14 +70,33 @@ impl Sampler {
         self.completed.notify_all();
     }
 
-    /// Takes the sample if it is complete.
-    pub(super) fn take_complete(&self) -> Option<Sample> {
+    #[inline]
+    pub(super) fn is_complete(&self) -> bool {
+        self.is_complete.load(Ordering::Acquire)
+    }
+
+    /// Discards an incomplete sample, and lets the next one take every value.
+    pub(super) fn restart(&self) {
         let mut locked = self.sample.lock();
-        locked.1.is_complete().then(|| std::mem::take(&mut *locked).1)
+        if !self.is_complete() {
+            *locked = Default::default();
+            self.credit.store(SAMPLE_BYTES, Ordering::Relaxed);
+        }
+    }
+
+    /// Passes the sample to `work` if it is complete. The next sample begins afterwards.
+    pub(super) fn use_complete(&self, work: impl FnOnce(&Sample)) {
+        if self.is_complete() {
+            let (_, sample) = std::mem::take(&mut *self.sample.lock());
+            work(&sample);
+            self.is_complete.store(false, Ordering::Release);
+        }
     }
 
     /// Takes the sample as it is.
     pub(super) fn take(&self) -> Sample {
-        std::mem::take(&mut *self.sample.lock()).1
+        let mut locked = self.sample.lock();
+        self.is_complete.store(false, Ordering::Release);
+        std::mem::take(&mut *locked).1
     }
 }

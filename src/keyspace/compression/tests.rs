@@ -126,10 +126,10 @@ fn sample_takes_only_what_was_granted() {
         sampler.grant(1024);
         offer_many();
     }
-    assert!(sampler.take_complete().is_none());
+    assert!(!sampler.is_complete());
     sampler.grant(1);
     offer_many();
-    assert!(sampler.take_complete().is_some());
+    assert!(sampler.is_complete());
     assert_eq!([0, 1, 2, 60, 256].map(|it| sample_time(it).as_secs()), [10, 10, 20, 600, 600]);
 }
 
@@ -147,6 +147,30 @@ fn load_learns_again_without_waiting_for_the_time() {
     };
     assert!(load(LOADED_MIN * 9 / 10) > 300);
     assert!(load(LOADED_MIN * 3 / 10) < 150);
+}
+
+#[test]
+fn load_learns_at_once_when_its_values_change() {
+    let (compressor, mut rng) = (Compressor::default(), Rng::from_seed(4));
+    compressor.set_on(true);
+    compressor.loaded.store(1 << 40, Ordering::Relaxed); // the slowest regular pace
+    for kind in 1..4 {
+        let sizes = (0..4000).map(|_| {
+            compressor.note_loaded(500);
+            compressor.learn();
+            assert!(!compressor.delays_imports());
+            entry(&compressor, &text(kind, 500, &mut rng)).view().total_bytes()
+        });
+        let badly_compressed = sizes.filter(|size| *size > 200).count();
+        assert!(badly_compressed * 500 < 2 * SAMPLE_BYTES + 1000, "{kind}: {badly_compressed}");
+    }
+    compressor.sampler.restart();
+    (0..2000).for_each(|_| drop(entry(&compressor, &text(3, 500, &mut rng))));
+    assert!(compressor.delays_imports());
+    compressor.tick(LOAD_PAUSE);
+    compressor.sampler.restart();
+    (0..2000).for_each(|_| drop(entry(&compressor, &text(3, 500, &mut rng))));
+    assert!(compressor.sampler.is_complete() && !compressor.delays_imports());
 }
 
 #[test]

@@ -261,6 +261,17 @@ impl<'a> EntryRef<'a> {
         self.block_bytes() + self.heap_bytes()
     }
 
+    /// The bytes that a command may have to process: the original length of a compressed string,
+    /// and otherwise the entry's memory.
+    #[inline]
+    #[must_use]
+    pub fn original_bytes(self) -> usize {
+        match self.string() {
+            Some(StrRef::Compressed(value)) => value.original_len(),
+            _ => self.total_bytes(),
+        }
+    }
+
     /// A deep copy under another key (COPY). Big strings are shared until one side is edited.
     #[must_use]
     pub fn duplicate(self, key: &[u8]) -> Entry {

@@ -89,7 +89,6 @@ pub(super) struct Loader<'a> {
     quit: &'a AtomicBool,
     server: Arc<Server>,
     replay: Replay,
-    budget: LoadBudget,
     /// Bytes of the files before the present one.
     before: u64,
     /// Follows the log position in the present file.
@@ -111,15 +110,7 @@ impl Loader<'_> {
     /// `lane` is the calling thread's shard of the keyspace lock.
     pub(super) fn new(server: Arc<Server>, lane: usize, quit: &AtomicBool) -> Loader<'_> {
         let replay = Replay::new(lane, Arc::clone(&server));
-        Loader {
-            quit,
-            replay,
-            server,
-            budget: LoadBudget::new(),
-            before: 0,
-            tracker: Tracker::default(),
-            fingerprints: None,
-        }
+        Loader { quit, replay, server, before: 0, tracker: Tracker::default(), fingerprints: None }
     }
 
     /// Loads all files. Returns `None` if there is no AOF.
@@ -307,7 +298,7 @@ impl Loader<'_> {
         if self.quit.load(Ordering::Acquire) {
             return Err(LoadError::Stopped);
         }
-        self.budget.advance(&self.server, batch.len()).map_err(|why| LoadError::Refused {
+        LoadBudget::new(&self.server).advance(batch.len()).map_err(|why| LoadError::Refused {
             path: path.display().to_string(),
             why: why.to_string(),
         })?;

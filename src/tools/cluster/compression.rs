@@ -20,7 +20,7 @@ const KEY_OVERHEAD: u64 = 20;
 pub(super) struct Options {
     /// A node or standalone server of redpoll, Redis or Valkey, as HOST:PORT.
     node: Option<Address>,
-    /// How many keys are sampled.
+    /// About how many keys are sampled. Some of them only serve to train the dictionary.
     #[arg(long, default_value_t = 20_000, value_parser = clap::value_parser!(u64).range(1..))]
     keys: u64,
 }
@@ -90,7 +90,7 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     let Estimate { keys, eligible_keys, original_bytes, stored_bytes, gain, .. } = estimate;
     let rows = [
         row("eligible strings", eligible_keys, original_bytes, stored_bytes),
-        row("memory of all keys", keys, estimate.memory_plain, estimate.memory_compressed),
+        row("memory of the measured keys", keys, estimate.memory_plain, estimate.memory_compressed),
     ];
     session.show.say(show::table(&["sample", "keys", "plain", "compressed"], rows));
     session.show.say(format!(
@@ -136,7 +136,7 @@ fn sample(link: &mut Link, count: u64) -> Result<Vec<Key>, ToolError> {
         ));
     }
     link.call(&["READONLY"])?; // only a cluster's replica needs it, and other servers may refuse it
-    let databases = Info::section(link, "keyspace")?.databases();
+    let databases = Info::parse(&link.text("INFO keyspace")?).databases();
     let total = databases.values().fold(1, |sum: u64, keys| sum.saturating_add(*keys));
     let mut keys = Vec::new();
     for (database, size) in databases {

@@ -12,6 +12,7 @@ mod connection;
 mod create;
 mod databases;
 mod deliver;
+mod expansion;
 mod failover;
 mod few_shards;
 mod fix;

@@ -100,6 +100,7 @@ pub(super) fn print_plan(session: &Session, topology: &Topology, moves: &[Move],
         rows.iter_mut().for_each(|row| drop(row.remove(3)));
     }
     session.show.say(show::table(&head, rows));
+    super::expansion::warn(session, topology, moves);
 }
 
 /// Writes a plan file atomically.

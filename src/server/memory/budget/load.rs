@@ -1,11 +1,12 @@
 //! The check that stops a load before it takes resident memory past the container's limit.
 
 use super::super::resources::{self, ResidentSize};
+use crate::engine::unix_millis;
 use crate::state::Server;
 
-/// A load stops this far below the limit, plus 1% of it for the kernel's page tables. The loading
-/// threads may still add the batches in their queue.
-const MARGIN: u64 = 4 << 20;
+/// A load stops this far below the limit, plus 0.5% of it for the kernel's page tables. The loading
+/// threads may still add the values that they are decoding.
+const MARGIN: u64 = 2 << 20;
 
 /// The reason for stopping a load.
 #[derive(Debug, thiserror::Error)]
@@ -29,28 +30,35 @@ impl NoRoom {
 }
 
 /// The memory of one load: it lets compression learn from the input, and watches the limit.
-pub(in crate::server) struct LoadBudget {
+pub(in crate::server) struct LoadBudget<'a> {
+    server: &'a Server,
     resident: ResidentSize,
 }
 
-impl LoadBudget {
-    pub(in crate::server) fn new() -> LoadBudget {
-        LoadBudget { resident: ResidentSize::open() }
+impl<'a> LoadBudget<'a> {
+    pub(in crate::server) fn new(server: &'a Server) -> LoadBudget<'a> {
+        LoadBudget { server, resident: ResidentSize::open() }
     }
 
-    /// Called after each `bytes` of input. Blocks while a dictionary is trained.
+    /// Called whenever `bytes` more have been loaded. Blocks while a dictionary is trained.
     ///
     /// # Errors
     /// If the load must stop.
-    pub(in crate::server) fn advance(&self, server: &Server, bytes: usize) -> Result<(), NoRoom> {
-        let compressor = server.keyspace.compressor();
-        if compressor.is_on() {
-            compressor.note_loaded(bytes);
-            compressor.learn();
-        }
-        let Some(limit) = server.settings.load().memory_base.cgroup_limit else { return Ok(()) };
-        let fits = || self.resident.read() + MARGIN + limit / 100 <= limit;
-        if fits() {
+    pub(in crate::server) fn advance(&self, bytes: usize) -> Result<(), NoRoom> {
+        let (server, compressor) = (self.server, self.server.keyspace.compressor());
+        compressor.note_loaded(bytes);
+        compressor.learn();
+        let settings = server.settings.load();
+        let Some(limit) = settings.memory_base.cgroup_limit else { return Ok(()) };
+        let fits = || self.resident.read() + MARGIN + limit / 200 <= limit;
+        // A full cache in a small container runs that close to the limit, and must still restart.
+        let is_within_maxmemory = || {
+            let allowed = settings.maxmemory.saturating_add(MARGIN);
+            settings.maxmemory > 0
+                && allowed < limit
+                && server.read_memory(unix_millis()).allocated <= allowed
+        };
+        if fits() || is_within_maxmemory() {
             return Ok(());
         }
         while server.garbage.free_one() {}

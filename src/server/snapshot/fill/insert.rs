@@ -12,16 +12,21 @@ use crate::engine::unix_millis;
 use crate::keyspace::{Clock, Entry, Expiry, Key, Keyspace, LockedSlots, LruMode, Place};
 use crate::persist::rdb::file::{RawBatch, RawRecord, Record, Undecoded, Usage};
 use crate::persist::rdb::{Fault, RdbError};
+use crate::server::memory::budget::LoadBudget;
 use crate::server::snapshot::iter::yield_core;
 use crate::types::Limits;
 
 /// The keys inserted under one set of locks.
 const CHUNK_KEYS: usize = 16;
+/// A thread reports to the budget after it has decoded this many bytes, and after each batch. The
+/// size in the file says little, because LZF can shrink a value to a hundredth.
+const REPORTED_BYTES: usize = 64 * 1024;
 
 /// The state that the inserting threads share.
 pub(super) struct Inserter<'a> {
     keyspace: &'a Keyspace,
     limits: &'a Limits,
+    budget: LoadBudget<'a>,
     /// The reading thread's shard of the keyspace lock. The other threads use the following shards.
     pub first_lane: Option<usize>,
     pub merges: bool,
@@ -39,10 +44,15 @@ pub(super) struct Inserter<'a> {
 }
 
 impl<'a> Inserter<'a> {
-    pub(super) fn new(keyspace: &'a Keyspace, limits: &'a Limits) -> Inserter<'a> {
+    pub(super) fn new(
+        keyspace: &'a Keyspace,
+        limits: &'a Limits,
+        budget: LoadBudget<'a>,
+    ) -> Inserter<'a> {
         Inserter {
             keyspace,
             limits,
+            budget,
             first_lane: None,
             merges: false,
             began: unix_millis(),
@@ -74,14 +84,23 @@ impl<'a> Inserter<'a> {
 
     pub(super) fn batch(&self, number: usize, batch: &RawBatch) {
         let (now, mut records) = (unix_millis(), batch.iter());
+        let mut unreported = 0;
         for start in (0..batch.len()).step_by(CHUNK_KEYS) {
             let count = CHUNK_KEYS.min(batch.len() - start);
-            if let Err(error) = self.chunk(number, now, records.by_ref().take(count)) {
+            let chunk = records.by_ref().take(count);
+            if let Err(error) = self.chunk(number, now, chunk, &mut unreported) {
                 self.fails(error);
                 return;
             }
         }
+        if let Err(fault) = self.report(unreported) {
+            self.fails(RdbError { at: batch.iter().last().map_or(0, |it| it.meta.at), fault });
+        }
         yield_core(); // clients may be served meanwhile
+    }
+
+    fn report(&self, bytes: usize) -> Result<(), Fault> {
+        self.budget.advance(bytes).map_err(|why| Fault::Refused(why.to_string()))
     }
 
     fn fails(&self, error: RdbError) {
@@ -98,6 +117,7 @@ impl<'a> Inserter<'a> {
         number: usize,
         now: Millis,
         records: impl Iterator<Item = RawRecord<'r>>,
+        unreported: &mut usize,
     ) -> Result<(), RdbError> {
         let keyspace = self.keyspace;
         let mut read: SmallVec<[Undecoded<'_>; CHUNK_KEYS]> = SmallVec::new();
@@ -121,10 +141,17 @@ impl<'a> Inserter<'a> {
         for one in &read {
             let lru = lru_metadata(&clock, one.meta.usage);
             entries.push(match one.entry(self.limits, keyspace.compressor(), lru) {
-                Ok(entry) => Some(entry),
+                Ok(entry) => {
+                    *unreported += entry.view().original_bytes();
+                    Some(entry)
+                }
                 Err(RdbError { fault: Fault::Empty, .. }) => None,
                 Err(error) => return Err(error),
             });
+            if *unreported >= REPORTED_BYTES {
+                let reported = self.report(std::mem::take(unreported));
+                reported.map_err(|fault| RdbError { at: one.end, fault })?;
+            }
         }
         let loaded = entries.iter().flatten().count();
         self.empty.fetch_add((entries.len() - loaded) as u64, Ordering::Relaxed);
@@ -172,6 +199,7 @@ impl<'a> Inserter<'a> {
         let clock = Clock::new(now, keyspace.lru_mode());
         let lru = lru_metadata(&clock, usage);
         let entry = value.into_compressed_entry(keyspace.compressor(), &key, expiry, lru);
+        self.report(entry.view().original_bytes())?;
         let mut keys = [Key::new(&key, keyspace.hash(&key), Slot::of(&key))];
         self.loaded.fetch_add(1, Ordering::Relaxed);
         let put = self.put((number, now, db), &mut keys, std::iter::once(Some(entry)));

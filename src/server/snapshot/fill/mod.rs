@@ -112,7 +112,7 @@ pub(in crate::server) fn fill<R: Read>(
         databases: server.loadable_databases(),
         checksum: settings.rdbchecksum,
     };
-    let mut placing = Inserter::new(keyspace, &limits);
+    let mut placing = Inserter::new(keyspace, &limits, LoadBudget::new(server));
     placing.first_lane = match source.target {
         Target::Shared => Some(server.lane(Lane::Loader(0))),
         Target::Exclusive => None,
@@ -133,8 +133,6 @@ pub(in crate::server) fn fill<R: Read>(
         };
         let threads = (1..=threads).take_while(start).count();
         let mut deal = Distributor {
-            server,
-            budget: LoadBudget::new(),
             placing: &placing,
             host,
             size: source.size,
@@ -167,8 +165,6 @@ fn threads() -> usize {
 
 /// The sink that distributes records to the inserting threads.
 struct Distributor<'a> {
-    server: &'a Server,
-    budget: LoadBudget,
     placing: &'a Inserter<'a>,
     host: &'a mut dyn Host,
     size: u64,
@@ -181,10 +177,6 @@ struct Distributor<'a> {
 }
 
 impl Distributor<'_> {
-    fn advance_budget(&self, bytes: usize) -> Result<(), Fault> {
-        self.budget.advance(self.server, bytes).map_err(|why| Fault::Refused(why.to_string()))
-    }
-
     /// Submits the current batch for insertion.
     fn submit_batch(&mut self) {
         if self.batch.is_empty() {
@@ -212,14 +204,12 @@ impl Sink for Distributor<'_> {
     fn raw(&mut self, record: RawRecord<'_>) -> Result<(), Fault> {
         self.batch.push(record);
         if self.batch.size() >= BATCH_BYTES || self.batch.len() >= BATCH_KEYS {
-            self.advance_budget(self.batch.size())?;
             self.submit_batch();
         }
         Ok(())
     }
 
     fn key(&mut self, record: Record) -> Result<(), Fault> {
-        self.advance_budget(0)?;
         self.placing.record(0, record)
     }
 

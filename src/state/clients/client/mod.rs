@@ -41,6 +41,8 @@ pub struct Client {
     /// How many more requests whose cost depends on the data run in a batch of their own, because a
     /// recent one found a large value or could block.
     pub unbatched: u8,
+    /// The client has sent RESTORE, so `value-compression` treats it as an import.
+    pub restores: bool,
     /// The replication log position after this connection's latest write.
     pub logged_to: WritePosition,
     /// What MULTI has queued.
@@ -96,6 +98,7 @@ impl Client {
             user_version: 0,
             flags,
             unbatched: 0,
+            restores: false,
             logged_to: WritePosition::default(),
             transaction: Transaction::default(),
             watching: Watching::default(),

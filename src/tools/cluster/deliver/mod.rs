@@ -294,7 +294,8 @@ pub(super) fn is_unknown_format(error: &ToolError) -> bool {
 fn refused(key: &[u8], error: ToolError) -> ToolError {
     let cause = match &error {
         ToolError::Refused { answer, .. } if answer.starts_with("OOM") => {
-            " (the node is full: raise its maxmemory, or add nodes)"
+            " (the node is full: raise its maxmemory, add nodes, or set value-compression yes if \
+             the data comes from a node with it)"
         }
         error if is_unknown_format(error) => " (that server version cannot hold this value)",
         _ => "",

@@ -354,7 +354,8 @@ impl<'a> Restore<'a> {
             }
             _ => {
                 "keys of the backup are missing because the cluster is full and evicts keys; \
-                 raise maxmemory or add nodes, then run the command again with --resume"
+                 raise maxmemory, add nodes, or set value-compression yes if the backup's cluster \
+                 had it; then run the command again with --resume"
             }
         };
         let omissions = [
