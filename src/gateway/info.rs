@@ -14,8 +14,17 @@ const FIXED: &[(&str, &str)] = &[
     ("role", "master"),
 ];
 /// The fields that are summed over the primaries, besides those that begin with `used_memory`.
-const SUMMED: &[&str] =
-    &["maxmemory", "keyspace_hits", "keyspace_misses", "expired_keys", "evicted_keys"];
+const SUMMED: &[&str] = &[
+    "maxmemory",
+    "keyspace_hits",
+    "keyspace_misses",
+    "expired_keys",
+    "evicted_keys",
+    "compressed_values",
+    "compressed_original_bytes",
+    "compressed_stored_bytes",
+    "compression_dictionaries",
+];
 
 /// Merges the replies of the primaries, followed by that of the gateway's own node. The last reply
 /// provides the Gateway section, and everything else if no primary has answered.
@@ -98,4 +107,17 @@ fn keyspace(primaries: &[String]) -> String {
         lines += &format!("db{db}:{}\r\n", counts.join(","));
     }
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_figures_of_compression_are_sums() {
+        for name in ["compressed_values", "compressed_original_bytes", "compressed_stored_bytes"] {
+            let primaries = [3, 4].map(|value| format!("# Memory\r\n{name}:{value}\r\n"));
+            assert_eq!(replacement(name, &primaries, "").as_deref(), Some("7"));
+        }
+    }
 }

@@ -126,7 +126,7 @@ macro_rules! memory {
             /// A change affects only the values that are written or loaded later. Clients, files
             /// and replicas get the original bytes. Do not use it for tenants who distrust each
             /// other.
-            value_compression: bool = false, YesNo, AtRuntime;
+            value_compression: bool = false, YesNo, AtRuntime + OURS;
 
             /// Move data out of sparsely used pages, and return those pages to the system.
             ///

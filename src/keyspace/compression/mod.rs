@@ -27,9 +27,11 @@ use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 
 use self::backoff::{Backoff, looks_random};
+use self::codec::Encoder;
 use self::dictionaries::ActiveDictionary;
 pub use self::dictionaries::{DICTIONARIES_MAX, Totals};
 use self::drift::DriftDetector;
+use self::sample::History;
 pub use self::sample::{Estimator, SAMPLE_BYTES, Sample};
 use self::sampler::Sampler;
 pub use self::value::{Compressed, CompressedBuf};
@@ -80,8 +82,16 @@ pub struct Compressor {
     /// The milliseconds until the current load counts as ended, or zero without a load.
     load_ends_in: AtomicU64,
     drift: Mutex<DriftDetector>,
-    /// Held during a training. True once the log has said that the table is full.
-    training: Mutex<bool>,
+    /// Held during a training.
+    training: Mutex<Training>,
+}
+
+/// What one training leaves for the next.
+#[derive(Default)]
+struct Training {
+    history: History,
+    /// The log has said that the table is full.
+    has_warned: bool,
 }
 
 impl Compressor {
@@ -180,7 +190,11 @@ impl Compressor {
     pub fn tick(&self, elapsed: Millis) {
         dictionaries::free_unused();
         let count_down = |left: u64| (left > 0).then(|| left.saturating_sub(elapsed.0));
-        self.load_ends_in.fetch_update(Ordering::Relaxed, Ordering::Relaxed, count_down).ok();
+        let left = self.load_ends_in.fetch_update(Ordering::Relaxed, Ordering::Relaxed, count_down);
+        if left.is_ok_and(|left| left <= elapsed.0) {
+            self.training.lock().history = History::default();
+            *self.drift.lock() = DriftDetector::default();
+        }
         if self.is_forced.load(Ordering::Relaxed) {
             let learned = self.sampler.take().learn_anything();
             if let Some(active) = learned.and_then(ActiveDictionary::install) {
@@ -221,28 +235,34 @@ impl Compressor {
         if !self.sampler.is_complete() {
             return;
         }
-        let mut has_warned = self.training.lock();
+        let mut training = self.training.lock();
         self.sampler.use_complete(|sample| {
-            self.learn_from(sample, &mut has_warned);
-            *self.drift.lock() = DriftDetector::default();
+            let is_loading = self.load_ends_in.load(Ordering::Relaxed) > 0;
+            let of_load = is_loading.then(|| training.history.add(sample));
+            let of_load = of_load.filter(|_| self.drift.lock().are_groups_short());
+            let current = self.current.load_full();
+            let current = current.as_ref().map(|it| &it.encoder);
+            let learned = of_load.as_ref().unwrap_or(sample).learn(current);
+            let is_new = learned.is_some_and(|encoder| self.adopt(encoder, &mut training));
+            self.drift.lock().note_training(is_new);
         });
     }
 
-    fn learn_from(&self, sample: &Sample, has_warned: &mut bool) {
-        let current = self.current.load_full();
-        let Some(encoder) = sample.learn(current.as_ref().map(|it| &it.encoder)) else { return };
-        let active = ActiveDictionary::install(encoder);
-        if active.is_none() && !*has_warned {
-            tracing::warn!(
-                "value-compression keeps its dictionary, because stored values use all \
-                 {DICTIONARIES_MAX}: new values compress less until one of them is unused"
-            );
-        }
-        *has_warned = active.is_none();
-        if let Some(active) = active {
-            tracing::info!(number = active.number, "value-compression has learned a dictionary");
-            self.current.store(Some(Arc::new(active)));
-        }
+    /// Makes a dictionary the current one. Returns false if the table is full.
+    fn adopt(&self, encoder: Encoder, training: &mut Training) -> bool {
+        let Some(active) = ActiveDictionary::install(encoder) else {
+            if !std::mem::replace(&mut training.has_warned, true) {
+                tracing::warn!(
+                    "value-compression keeps its dictionary, because stored values use all \
+                     {DICTIONARIES_MAX}: new values compress less until one of them is unused"
+                );
+            }
+            return false;
+        };
+        training.has_warned = false;
+        tracing::info!(number = active.number, "value-compression has learned a dictionary");
+        self.current.store(Some(Arc::new(active)));
+        true
     }
 }
 

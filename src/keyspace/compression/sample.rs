@@ -28,6 +28,23 @@ impl Sample {
         self.bytes.len() >= SAMPLE_BYTES
     }
 
+    fn values(&self) -> impl Iterator<Item = &[u8]> {
+        let mut rest = &self.bytes[..];
+        self.lengths.iter().filter_map(move |len| rest.split_off(..*len))
+    }
+
+    /// A sample in which every `nth` value of `newer` replaces every `nth` value of this one. Both
+    /// of its halves have values of both.
+    pub(super) fn blend(&self, newer: &Sample, nth: usize) -> Sample {
+        let kept = self.values().enumerate().filter(|(index, _)| index % nth != 0).map(|it| it.1);
+        let values: Vec<&[u8]> = kept.chain(newer.values().step_by(nth)).collect();
+        let mut blend = Sample::default();
+        for first in [0, 1] {
+            values.iter().skip(first).step_by(2).for_each(|text| blend.push(text));
+        }
+        blend
+    }
+
     /// The number of values in the first half, on which a dictionary is trained.
     fn training_count(&self) -> usize {
         self.lengths.len() / 2
@@ -38,13 +55,12 @@ impl Sample {
     /// It is trained on the earlier half and judged by the later half, so that it gains nothing
     /// from what values share only for a moment, such as a timestamp.
     pub(super) fn learn(&self, current: Option<&Encoder>) -> Option<Encoder> {
-        let (training, testing) = self.lengths.split_at(self.training_count());
+        let training = &self.lengths[..self.training_count()];
         let (earlier, later) = self.bytes.split_at(training.iter().sum());
         let candidate = Encoder::new(Dictionary::train(earlier, training)?)?;
         let size_with = |encoder: &Encoder| -> usize {
-            let (mut rest, mut block) = (later, Vec::new());
-            let texts = testing.iter().filter_map(|len| rest.split_off(..*len));
-            texts.map(|text| size(encoder, text, &mut block)).sum()
+            let mut block = Vec::new();
+            self.values().skip(training.len()).map(|text| size(encoder, text, &mut block)).sum()
         };
         let size_max = match current {
             Some(current) => size_with(current) * 9 / 10,
@@ -57,6 +73,29 @@ impl Sample {
     pub(super) fn learn_anything(&self) -> Option<Encoder> {
         let trained = Dictionary::train(&self.bytes, &self.lengths);
         Encoder::new(trained.or_else(|| Dictionary::of_text(&self.bytes))?)
+    }
+}
+
+/// A mix of all samples of one load.
+#[derive(Debug, Default)]
+pub(super) struct History {
+    mix: Sample,
+    samples: usize,
+}
+
+impl History {
+    /// The newest sample is at least `1 / NEWEST_PART` of a training, so that a new kind of value
+    /// counts enough.
+    const NEWEST_PART: usize = 4;
+    /// It is at least `1 / KEPT_PART` of the mix, which so forgets slowly.
+    const KEPT_PART: usize = 32;
+
+    /// Adds a sample. Returns a sample of the whole load for a training.
+    pub(super) fn add(&mut self, sample: &Sample) -> Sample {
+        self.samples += 1;
+        let training = self.mix.blend(sample, self.samples.min(History::NEWEST_PART));
+        self.mix = self.mix.blend(sample, self.samples.min(History::KEPT_PART));
+        training
     }
 }
 

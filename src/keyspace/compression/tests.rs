@@ -155,7 +155,7 @@ fn load_learns_at_once_when_its_values_change() {
     compressor.set_on(true);
     compressor.loaded.store(1 << 40, Ordering::Relaxed); // the slowest regular pace
     for kind in 1..4 {
-        let sizes = (0..4000).map(|_| {
+        let sizes = (0..20_000).map(|_| {
             compressor.note_loaded(500);
             compressor.learn();
             assert!(!compressor.delays_imports());
@@ -171,6 +171,22 @@ fn load_learns_at_once_when_its_values_change() {
     compressor.sampler.restart();
     (0..2000).for_each(|_| drop(entry(&compressor, &text(3, 500, &mut rng))));
     assert!(compressor.sampler.is_complete() && !compressor.delays_imports());
+}
+
+#[test]
+fn load_of_short_groups_learns_one_dictionary_for_all() {
+    let (compressor, mut rng) = (Compressor::default(), Rng::from_seed(4));
+    compressor.set_on(true);
+    let mut load_group = |group: u64| {
+        let sizes = (0..1400).map(|_| {
+            compressor.note_loaded(500);
+            compressor.learn();
+            entry(&compressor, &text(group % 4, 500, &mut rng)).view().total_bytes()
+        });
+        sizes.filter(|size| *size > 200).count()
+    };
+    let badly_compressed: Vec<_> = (0..24).map(&mut load_group).collect();
+    assert_eq!(badly_compressed[16..], [0; 8], "{badly_compressed:?}");
 }
 
 #[test]
