@@ -15,6 +15,7 @@ fn with_snapshot() -> (TestServer, String) {
     fill(&mut client);
     assert!(client.run("SET brief 1 PX 1").is_ok());
     assert!(client.run("SAVE").is_ok());
+    eventually("the key has expired", || client.run("EXISTS brief").int() == 0);
     let before = digest(&mut client);
     server.kill();
     server.set_directives(&ALWAYS);
