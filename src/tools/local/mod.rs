@@ -22,7 +22,7 @@ use self::shape::Shape;
 use crate::base::Slot;
 use crate::base::error::with_causes;
 use crate::resp::Value;
-use crate::tools::client::Info;
+use crate::tools::client::{Health, Info, member};
 use crate::tools::threads::map_concurrently;
 
 /// The default directory for the nodes' files.
@@ -233,6 +233,9 @@ fn form(nodes: &[Node], shape: Shape) -> Result<(), LocalError> {
     }
     if is_new {
         replicate(nodes, masters)?;
+        for node in nodes {
+            node.wait("links to all other nodes", |node| sees_all(node, nodes.len(), masters))?;
+        }
     }
     for node in nodes.iter().filter(|_| shape.is_single_shard) {
         node.wait("the durability guarantee", |node| {
@@ -244,6 +247,14 @@ fn form(nodes: &[Node], shape: Shape) -> Result<(), LocalError> {
         })?;
     }
     Ok(())
+}
+
+/// Whether `node` has a bus link to all `count` nodes and knows their roles. Its state is `ok`
+/// earlier, while `redpoll cluster check` would still report an error.
+fn sees_all(node: &Node, count: usize, masters: usize) -> Result<bool, LocalError> {
+    let mut members = member::parse(&node.query("CLUSTER", "NODES")?).unwrap_or_default();
+    members.retain(|it| it.is_myself || (it.connected && it.health == Health::Fine));
+    Ok(members.len() == count && members.iter().filter(|it| it.is_primary()).count() == masters)
 }
 
 /// Divides the slots among the first `masters` nodes, and makes all other nodes meet the first one.
