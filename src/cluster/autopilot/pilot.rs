@@ -102,7 +102,8 @@ impl Pilot {
                 repairs.clear();
                 State::Waiting.because(BANNED).into()
             }
-            [] => self.found(me, poll, founding),
+            [] => self.found(me, poll, poll.all().next().unwrap_or(me), founding),
+            [cluster] if has_lost_founding(me, cluster) => self.found(me, poll, me, founding),
             [cluster] if me.is_empty() => {
                 repairs.extend(cluster.iter().map(|it| Order::new(me, poll.meeting(it))));
                 let advice = "if this lasts, check the cluster bus ports";
@@ -197,9 +198,15 @@ impl Pilot {
         due.filter_map(|it| Some(Order::new(poll.get(*it.0)?, Step::CopyFunctions))).collect()
     }
 
-    /// Founds the cluster after two polls, between which this node has published its `is_founding`
-    /// flag. Of two founders, at least one sees the other's flag or slot.
-    fn found(&mut self, me: &Status, poll: &Poll, before: Option<Vec<NodeId>>) -> Plan {
+    /// If this node is the `founder`, founds the cluster after two polls, between which it has
+    /// published its `is_founding` flag. Of two founders, at least one sees the other's flag or slot.
+    fn found(
+        &mut self,
+        me: &Status,
+        poll: &Poll,
+        founder: &Status,
+        before: Option<Vec<NodeId>>,
+    ) -> Plan {
         let ids: Vec<_> = poll.all().map(|it| it.me.id).collect();
         let (found, wanted) = (ids.len(), me.local.shape.unwrap_or_default().nodes());
         if let Some(other) = poll.all().find(|it| it.local.shape != me.local.shape) {
@@ -213,7 +220,8 @@ impl Pilot {
                 .into();
         }
         let doing = "founding the cluster";
-        if ids[0] == me.me.id && poll.all().skip(1).all(|it| !it.local.is_founding) {
+        let has_rival = poll.all().any(|it| it.local.is_founding && it.me.id != me.me.id);
+        if founder.me.id == me.me.id && !has_rival {
             self.founding = Some(ids);
             if self.founding == before && me.local.is_founding {
                 return Plan::step(me, Step::Found, doing.to_owned());
@@ -302,6 +310,14 @@ impl Pilot {
             _ => verdict,
         }
     }
+}
+
+/// Whether this node has announced its first slots, but lost them in a crash before it had saved
+/// them. It cannot join `cluster`, which has no other owner, and so must found it again.
+fn has_lost_founding(me: &Status, cluster: &[&Status]) -> bool {
+    let knows_other_owner =
+        |node: &Status| node.entries().any(|it| !it.slots.is_empty() && it.id != me.me.id);
+    me.is_empty() && cluster.iter().all(|node| !node.local.has_keys && !knows_other_owner(node))
 }
 
 fn is_banned(me: &Status, poll: &Poll) -> bool {
