@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use protocols::base::Rng;
+use protocols::base::{GroupId, Rng};
 use protocols::shard::{Log, MembershipEntry};
 
 use super::history::{Key, Value};
@@ -59,6 +59,7 @@ pub struct Record {
 #[derive(Clone, Copy, Debug)]
 pub struct RecordId {
     lineage: u64,
+    group: Option<GroupId>,
     index: usize,
     serial: u64,
 }
@@ -67,12 +68,14 @@ pub struct RecordId {
 pub struct Dataset {
     records: Vec<Rc<Record>>,
     pub keys: BTreeMap<Key, Value>,
+    /// The latest group that a record names.
+    group: Option<GroupId>,
     rng: Rng,
 }
 
 impl Dataset {
     pub fn new(rng: Rng) -> Dataset {
-        Dataset { records: Vec::new(), keys: BTreeMap::new(), rng }
+        Dataset { records: Vec::new(), keys: BTreeMap::new(), group: None, rng }
     }
 
     /// Appends an entry, and returns the offset just after it.
@@ -84,6 +87,7 @@ impl Dataset {
 
     pub fn apply(&mut self, record: Rc<Record>) {
         match record.entry {
+            Entry::Membership(MembershipEntry { group: Some(it), .. }) => self.group = Some(it.id),
             Entry::Write(key, Some(value)) => drop(self.keys.insert(key, value)),
             Entry::Write(key, None) => drop(self.keys.remove(&key)),
             _ => {}
@@ -115,12 +119,14 @@ impl Dataset {
 
     pub fn last_record(&self) -> Option<RecordId> {
         let (lineage, serial) = (self.lineage()?, self.records.last()?.serial);
-        Some(RecordId { lineage, index: self.records.len() - 1, serial })
+        Some(RecordId { lineage, group: self.group, index: self.records.len() - 1, serial })
     }
 
-    /// Whether this log is of the record's lineage, but does not contain the record.
+    /// Whether this log is of the record's shard, but does not contain the record. A node that
+    /// crashes as it leaves a shard may begin another one on its old log, in another group.
     pub fn lacks(&self, id: RecordId) -> bool {
         self.lineage() == Some(id.lineage)
+            && self.group.zip(id.group).is_none_or(|(mine, theirs)| mine == theirs)
             && self.records.get(id.index).is_none_or(|record| record.serial != id.serial)
     }
 

@@ -28,6 +28,8 @@ pub(super) struct Departure {
     shard: Option<ReplId>,
     lineage: Option<u64>,
     has_keys: bool,
+    /// Another node had a copy when it answered the poll. No step can foresee that copy's loss.
+    had_polled_copy: bool,
     is_intact: bool,
 }
 
@@ -71,11 +73,20 @@ impl Fleet {
         table.primary_of(table.me()).slot_count > 0
     }
 
-    /// Checks a step that a node is about to take.
-    pub(super) fn check_step(&mut self, node: usize, step: &Step) {
+    /// Whether `node` knows an owner of slots, other than a `founder` that has lost its own.
+    fn knows_rival(&self, node: usize, founder: usize) -> bool {
+        let is_rival = |id| id != self.world.id(founder) || self.knows_slots(founder);
+        self.world.nodes[node].view.as_ref().is_some_and(|view| {
+            Slot::all().filter_map(|slot| view.owner(slot)).any(|it| is_rival(view.node(it).id))
+        })
+    }
+
+    /// Checks a step that a node is about to take. `polled` has the lineages of the other nodes'
+    /// logs, as they were when those nodes answered the poll that yielded the step.
+    pub(super) fn check_step(&mut self, node: usize, step: &Step, polled: &[Option<u64>]) {
         let (table, store) = (self.world.machine(node).table(), self.world.stored(node));
         match step {
-            Step::Found if self.present().into_iter().any(|it| self.knows_slots(it)) => {
+            Step::Found if self.present().into_iter().any(|it| self.knows_rival(it, node)) => {
                 self.fail(&format!("node {node} founds a second cluster"))
             }
             // Either there was no cluster, or all its disks are lost.
@@ -114,6 +125,7 @@ impl Fleet {
             }
             Step::Replicate(_) | Step::Leave => {
                 self.hosts[node].departure = self.serves_slots(node).then(|| Departure {
+                    had_polled_copy: polled.contains(&store.data.lineage()),
                     shard: table.me().shard,
                     lineage: store.data.lineage(),
                     has_keys: !store.data.keys.is_empty(),
@@ -183,10 +195,11 @@ impl Fleet {
         if !has_left(node) {
             return;
         }
-        let rest =
-            self.present().into_iter().filter(|it| !has_left(*it)).map(|it| world.stored(it));
+        // A replica that was forgotten for a while may not have learned its primary's shard ID.
+        let stays = |it: &usize| !has_left(*it) || (*it != node && world.slot_count(*it) > 0);
+        let rest = self.present().into_iter().filter(stays).map(|it| world.stored(it));
         let rest: Vec<_> = rest.filter(|it| it.data.lineage() == had.lineage).collect();
-        if had.has_keys && rest.is_empty() {
+        if had.has_keys && rest.is_empty() && !had.had_polled_copy {
             self.fail(&format!("node {node} leaves with the last copy of its keys"));
         }
         let Some(lists) = latest_lists(&rest).filter(|_| had.is_intact) else { return };
@@ -375,7 +388,13 @@ impl Fleet {
         let cannot_elect = |node: usize| {
             let shard = world.shard_of(node).into_iter().filter(|it| world.is_up(*it));
             let shard: Vec<_> = shard.map(|it| world.stored(it)).collect();
-            world.stored(node).member.requires_quorum() && has_lost_quorum(&shard)
+            let awaits_lost_candidate = |store: &&Store| {
+                let vote = store.member.final_hard_state().voted_term;
+                let logged = store.data.membership().map_or(0, |it| it.term.generation);
+                vote.is_some_and(|it| it.generation > logged && gone.contains(&it.leader))
+            };
+            world.stored(node).member.requires_quorum()
+                && (has_lost_quorum(&shard) || shard.iter().all(awaits_lost_candidate))
         };
         let loss = (0..world.nodes.len()).filter(has_slots).find_map(|node| {
             let own = world.stored(node);

@@ -26,6 +26,8 @@ pub(super) struct Driver {
     pub started: Millis,
     verdict: Option<(Shape, Verdict)>,
     addresses: BTreeMap<NodeId, String>,
+    /// For the checkers: the lineage of each node's log when it answered the latest poll.
+    lineages: BTreeMap<NodeId, Option<u64>>,
     /// The view's version and the shape at the start of the round.
     basis: (u64, Shape),
     phase: Phase,
@@ -67,6 +69,8 @@ pub(super) struct Command {
     from: usize,
     ip: String,
     order: Order,
+    /// [`Driver::lineages`] of the nodes other than the receiver.
+    polled: Vec<Option<u64>>,
     sent_at: Millis,
     due: Millis,
     /// The node that has accepted the command, and replies once its shard lets it leave.
@@ -150,6 +154,7 @@ impl Fleet {
 
     fn ask(&mut self, node: usize, all: BTreeSet<String>, is_full: bool) -> Asking {
         self.hosts[node].driver.addresses.clear();
+        self.hosts[node].driver.lineages.clear();
         let (now, is_late) = (self.world.now, self.hazards.late_status);
         let open = all.into_iter().map(|ip| (now + self.latency(is_late, Millis(2400)), ip));
         Asking { poll: Poll::default(), open: open.collect(), until: now + STATUS_LIMIT, is_full }
@@ -182,7 +187,9 @@ impl Fleet {
             match self.listener(ip).filter(|_| now < asking.until) {
                 Some(to) if now < *due || !self.answers(node, to) => return true,
                 Some(to) => {
-                    self.hosts[node].driver.addresses.insert(self.world.id(to), ip.clone());
+                    let (driver, id) = (&mut self.hosts[node].driver, self.world.id(to));
+                    driver.addresses.insert(id, ip.clone());
+                    driver.lineages.insert(id, self.world.stored(to).data.lineage());
                     asking.poll.add(ip, self.status(to));
                 }
                 None => asking.poll.silent.push(ip.clone()),
@@ -241,7 +248,18 @@ impl Fleet {
         self.sent += 1;
         let (ip, now) = (self.hosts[from].driver.addresses[&order.to].clone(), self.world.now);
         let (number, due) = (self.sent, now + delay);
-        self.commands.push(Command { number, from, ip, order, sent_at: now, due, waits_on: None });
+        let others = self.hosts[from].driver.lineages.iter().filter(|it| *it.0 != order.to);
+        let polled = others.map(|it| *it.1).collect();
+        self.commands.push(Command {
+            number,
+            from,
+            ip,
+            order,
+            polled,
+            sent_at: now,
+            due,
+            waits_on: None,
+        });
         Phase::Awaiting { number, until: now + STEP_LIMIT, is_step, rest }
     }
 
@@ -269,7 +287,7 @@ impl Fleet {
         };
         let (from, step) = (command.from, &command.order.step);
         self.answers(from, to).then_some(())?;
-        let reply = self.serve(from, to, &command.order);
+        let reply = self.serve(command, to);
         match &reply {
             Ok(()) => self.world.reach(from, &format!("autopilot: {}", variant(step))),
             Err(error) => {
@@ -292,7 +310,8 @@ impl Fleet {
     }
 
     /// PEER IF and PEER FUNCTIONS.
-    fn serve(&mut self, from: usize, to: usize, order: &Order) -> Result<(), String> {
+    fn serve(&mut self, command: &Command, to: usize) -> Result<(), String> {
+        let &Command { from, ref order, ref polled, .. } = command;
         let status = self.status(to);
         match &order.step {
             step if status.local.is_loading && !matches!(step, Step::Meet { .. }) => {
@@ -308,7 +327,7 @@ impl Fleet {
             }
             step if *step != Step::CopyFunctions && status.accepts(order.token) => {
                 self.world.note(format!("pilot {from}: node {to} takes {step:?}"));
-                self.take_step(to, step)
+                self.take_planned_step(to, step, polled)
             }
             _ => Err(OUTDATED.to_owned()),
         }
@@ -316,7 +335,16 @@ impl Fleet {
 
     /// Runs a step on a node, under the checkers.
     pub fn take_step(&mut self, node: usize, step: &Step) -> Result<(), String> {
-        self.check_step(node, step);
+        self.take_planned_step(node, step, &[])
+    }
+
+    fn take_planned_step(
+        &mut self,
+        node: usize,
+        step: &Step,
+        polled: &[Option<u64>],
+    ) -> Result<(), String> {
+        self.check_step(node, step, polled);
         let reply = self.world.submit(node, &step.command().expect("a valid step"));
         self.check_departure(node);
         if let (Step::GiveUp { slots }, Ok(_)) = (step, &reply) {
