@@ -138,7 +138,7 @@ impl Session {
     /// sent even to a client that has closed its sending side.
     #[must_use]
     pub fn expects_reply(&self) -> bool {
-        matches!(self.wait, Some(Wait::Reply(_) | Wait::Reservation(_)))
+        matches!(self.wait, Some(Wait::Reply(_) | Wait::Reservation(_) | Wait::Training(_)))
             || self.holds_output()
             || self.write_turn.is_some()
     }

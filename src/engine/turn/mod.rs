@@ -89,10 +89,11 @@ impl Session {
             // After a suspension, yield so that new mailbox messages are handled first.
             let was_suspended = stack.suspender().is_some_and(|it| it.has_suspended());
             let ends_early = turn > 0 && (imports || self.has_enough_output(worker));
-            let awaits_training = (imports || self.client.restores)
-                && worker.server.keyspace.compressor().delays_imports();
-            if turn >= TURN_MAX || ends_early || was_suspended || awaits_training {
+            if turn >= TURN_MAX || ends_early || was_suspended {
                 return Some(Progress::Yielded);
+            }
+            if (imports || self.client.restores) && self.awaits_training(worker) {
+                continue;
             }
             if self.is_throttled(worker) {
                 self.queued = None;

@@ -19,17 +19,28 @@ impl Session {
         match &self.wait {
             None => false,
             Some(Wait::Reply(_) | Wait::Pause) => true,
-            Some(Wait::Reservation(until)) => {
-                let until = *until;
-                self.is_waiting_for_slots(worker, until)
-            }
+            Some(Wait::Reservation(until)) => self.is_waiting_until(worker, *until),
+            Some(Wait::Training(until)) => self.is_waiting_until(worker, Some(*until)),
             Some(Wait::Keys(_)) => self.is_waiting_for_keys(worker, wakeup),
             Some(Wait::Durability(_)) => self.is_waiting_for_durability(worker, wakeup),
         }
     }
 
+    /// Makes an import, or a client whose previous batch has restored a string, wait while a
+    /// dictionary is trained. Returns whether it waits.
     #[cold]
-    fn is_waiting_for_slots(&mut self, worker: &Worker, until: Option<Millis>) -> bool {
+    pub(super) fn awaits_training(&mut self, worker: &Worker) -> bool {
+        const RECHECK_AFTER: Millis = Millis(2);
+        let waits = worker.server.keyspace.compressor().delays_imports();
+        self.client.restores &= waits;
+        if waits {
+            self.wait_for(Wait::Training(worker.clock.time().0 + RECHECK_AFTER));
+        }
+        waits
+    }
+
+    #[cold]
+    fn is_waiting_until(&mut self, worker: &Worker, until: Option<Millis>) -> bool {
         let ends = until.is_some_and(|until| until <= worker.clock.time().0);
         if ends {
             self.stop_waiting();

@@ -30,6 +30,8 @@ pub(super) enum Wait {
     Pause,
     /// The end of a slot reservation, with an optional deadline.
     Reservation(Option<Millis>),
+    /// The training of a compression dictionary. The session checks it again at this time.
+    Training(Millis),
     /// One of the keys of a blocking command.
     Keys(KeyWait),
     /// The durability of writes.
@@ -42,7 +44,7 @@ impl Wait {
         let can_end = match self {
             Wait::Keys(_) => true,
             Wait::Durability(wait) => !wait.holds_output(),
-            Wait::Reply(_) | Wait::Pause | Wait::Reservation(_) => false,
+            Wait::Reply(_) | Wait::Pause | Wait::Reservation(_) | Wait::Training(_) => false,
         };
         client.set(ClientFlags::UNBLOCKABLE, can_end);
         client.set(ClientFlags::BLOCKED, true);
@@ -54,6 +56,7 @@ impl Wait {
             Wait::Keys(wait) => wait.alarm(),
             Wait::Durability(wait) => wait.deadline,
             Wait::Reservation(until) => *until,
+            Wait::Training(until) => Some(*until),
             Wait::Reply(_) | Wait::Pause => None,
         }
     }
@@ -65,7 +68,7 @@ impl Wait {
                 wait.give_up(server);
             }
             Wait::Durability(wait) => server.durability.leave(client.shared.id, wait.ticket),
-            Wait::Reply(_) | Wait::Pause | Wait::Reservation(_) => {}
+            Wait::Reply(_) | Wait::Pause | Wait::Reservation(_) | Wait::Training(_) => {}
         }
     }
 }

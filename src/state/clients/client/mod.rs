@@ -41,7 +41,7 @@ pub struct Client {
     /// How many more requests whose cost depends on the data run in a batch of their own, because a
     /// recent one found a large value or could block.
     pub unbatched: u8,
-    /// The client has sent RESTORE, so `value-compression` treats it as an import.
+    /// The latest batch has restored a string, so `value-compression` treats it as an import.
     pub restores: bool,
     /// The replication log position after this connection's latest write.
     pub logged_to: WritePosition,
