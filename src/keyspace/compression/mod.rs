@@ -7,20 +7,21 @@
 //! | `dictionaries` | the table of dictionaries, and the counts of their values |
 //! | `value` | the stored form |
 //! | `backoff` | skipping values that do not shrink |
-//! | `drift` | noticing that the values of a load have changed |
+//! | `load`, `drift` | pacing the samples of a load, and noticing that its values have changed |
 //! | `sampler`, `sample` | collecting values, and deciding on a new dictionary |
 
 mod backoff;
 mod codec;
 mod dictionaries;
 mod drift;
+mod load;
 mod sample;
 mod sampler;
 mod value;
 
 use std::cell::Cell;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
@@ -30,8 +31,7 @@ use self::backoff::{Backoff, looks_random};
 use self::codec::Encoder;
 use self::dictionaries::ActiveDictionary;
 pub use self::dictionaries::{DICTIONARIES_MAX, Totals};
-use self::drift::DriftDetector;
-use self::sample::History;
+use self::load::Load;
 pub use self::sample::{Estimator, SAMPLE_BYTES, Sample};
 use self::sampler::Sampler;
 pub use self::value::{Compressed, CompressedBuf};
@@ -46,16 +46,6 @@ pub const COMPRESSED_MIN: usize = 96;
 /// all the time fill the table slowly.
 const SAMPLE_TIME: Millis = Millis(10_000);
 const SAMPLE_TIME_MAX: Millis = Millis(600_000);
-/// A load also yields a sample whenever it has grown by `1 / LOADED_PART`, within these bounds.
-const LOADED_PART: u64 = 16;
-const LOADED_MIN: u64 = 2 << 20;
-const LOADED_MAX: u64 = 32 << 20;
-/// A change in a load's values starts a sample at once, unless the dictionaries are more than this
-/// number plus one for each `LOADED_PER_DICTIONARY` bytes. More would cost what they save.
-const DRIFT_DICTIONARIES: u64 = 16;
-const LOADED_PER_DICTIONARY: u64 = 8 << 20;
-/// A load has ended if no data has arrived for this long.
-const LOAD_PAUSE: Millis = Millis(1000);
 
 thread_local! {
     /// The backoffs for ordinary values and for those that look random.
@@ -77,11 +67,7 @@ pub struct Compressor {
     is_forced: AtomicBool,
     current: ArcSwapOption<ActiveDictionary>,
     sampler: Sampler,
-    /// The bytes of all loads and imports so far.
-    loaded: AtomicU64,
-    /// The milliseconds until the current load counts as ended, or zero without a load.
-    load_ends_in: AtomicU64,
-    drift: Mutex<DriftDetector>,
+    load: Load,
     /// Held during a training.
     training: Mutex<Training>,
 }
@@ -89,7 +75,6 @@ pub struct Compressor {
 /// What one training leaves for the next.
 #[derive(Default)]
 struct Training {
-    history: History,
     /// The log has said that the table is full.
     has_warned: bool,
 }
@@ -150,21 +135,11 @@ impl Compressor {
             cell.set(backoff);
             compressed
         });
-        if self.load_ends_in.load(Ordering::Relaxed) > 0 {
-            let stored = compressed.as_ref().map_or(text.len(), |it| it.view().stored().len());
-            self.watch_load(text.len(), stored);
+        let stored = compressed.as_ref().map_or(text.len(), |it| it.view().stored().len());
+        if self.load.is_running() && self.load.record(text.len(), stored) {
+            self.sampler.restart();
         }
         compressed
-    }
-
-    /// Starts a new sample if the values of a load have changed.
-    fn watch_load(&self, original: usize, stored: usize) {
-        if self.drift.try_lock().is_some_and(|mut drift| drift.record(original, stored)) {
-            let earned = self.loaded.load(Ordering::Relaxed) / LOADED_PER_DICTIONARY;
-            if Totals::read().dictionaries < DRIFT_DICTIONARIES + earned {
-                self.sampler.restart();
-            }
-        }
     }
 
     #[cold]
@@ -189,12 +164,7 @@ impl Compressor {
     /// about 15 ms, so no worker calls it.
     pub fn tick(&self, elapsed: Millis) {
         dictionaries::free_unused();
-        let count_down = |left: u64| (left > 0).then(|| left.saturating_sub(elapsed.0));
-        let left = self.load_ends_in.fetch_update(Ordering::Relaxed, Ordering::Relaxed, count_down);
-        if left.is_ok_and(|left| left <= elapsed.0) {
-            self.training.lock().history = History::default();
-            *self.drift.lock() = DriftDetector::default();
-        }
+        self.load.tick(elapsed);
         if self.is_forced.load(Ordering::Relaxed) {
             let learned = self.sampler.take().learn_anything();
             if let Some(active) = learned.and_then(ActiveDictionary::install) {
@@ -211,14 +181,10 @@ impl Compressor {
         }
     }
 
-    /// Notes that `bytes` of an existing dataset have arrived. Such data arrives much faster than
-    /// clients once wrote it, so its size paces the samples in addition to the time.
+    /// Notes that `bytes` of an existing dataset have arrived.
     pub fn note_loaded(&self, bytes: usize) {
         if self.is_on() {
-            self.load_ends_in.store(LOAD_PAUSE.0, Ordering::Relaxed);
-            let loaded = self.loaded.fetch_add(bytes as u64, Ordering::Relaxed);
-            let interval = (loaded / LOADED_PART).clamp(LOADED_MIN, LOADED_MAX);
-            self.sampler.grant((SAMPLE_BYTES as u64 * bytes as u64).div_ceil(interval) as usize);
+            self.sampler.grant(self.load.advance(bytes));
         }
     }
 
@@ -226,7 +192,7 @@ impl Compressor {
     /// would stay badly compressed.
     #[must_use]
     pub fn delays_imports(&self) -> bool {
-        self.load_ends_in.load(Ordering::Relaxed) > 0 && self.sampler.is_complete()
+        self.load.is_running() && self.sampler.is_complete()
     }
 
     /// Learns from the sample if it is complete, or waits for the thread that does. A loader calls
@@ -237,14 +203,12 @@ impl Compressor {
         }
         let mut training = self.training.lock();
         self.sampler.use_complete(|sample| {
-            let is_loading = self.load_ends_in.load(Ordering::Relaxed) > 0;
-            let of_load = is_loading.then(|| training.history.add(sample));
-            let of_load = of_load.filter(|_| self.drift.lock().are_groups_short());
+            let of_load = self.load.add_sample(sample);
             let current = self.current.load_full();
             let current = current.as_ref().map(|it| &it.encoder);
             let learned = of_load.as_ref().unwrap_or(sample).learn(current);
             let is_new = learned.is_some_and(|encoder| self.adopt(encoder, &mut training));
-            self.drift.lock().note_training(is_new);
+            self.load.note_training(is_new);
         });
     }
 

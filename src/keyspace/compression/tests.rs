@@ -1,5 +1,7 @@
 use super::backoff::{Backoff, looks_random};
 use super::dictionaries::{free_unused, with_dictionary};
+use super::drift::DriftDetector;
+use super::load::{LOAD_PAUSE, LOADED_MIN};
 use super::*;
 use crate::base::Rng;
 use crate::config::Settings;
@@ -153,7 +155,7 @@ fn load_learns_again_without_waiting_for_the_time() {
 fn load_learns_at_once_when_its_values_change() {
     let (compressor, mut rng) = (Compressor::default(), Rng::from_seed(4));
     compressor.set_on(true);
-    compressor.loaded.store(1 << 40, Ordering::Relaxed); // the slowest regular pace
+    compressor.load.advance(1 << 40); // the slowest regular pace
     for kind in 1..4 {
         let sizes = (0..20_000).map(|_| {
             compressor.note_loaded(500);
@@ -187,6 +189,63 @@ fn load_of_short_groups_learns_one_dictionary_for_all() {
     };
     let badly_compressed: Vec<_> = (0..24).map(&mut load_group).collect();
     assert_eq!(badly_compressed[16..], [0; 8], "{badly_compressed:?}");
+}
+
+/// Records 1 MiB of equal values, and returns the number of reported changes.
+fn changes_in(drift: &mut DriftDetector, original: usize, stored: usize) -> usize {
+    (0..(1 << 20) / original).filter(|_| drift.record(original, stored)).count()
+}
+
+#[test]
+fn drift_is_reported_once_and_only_beyond_its_thresholds() {
+    for (original, stored, expected) in [
+        (512, 128, 0),
+        (512, 160, 0),
+        (512, 176, 1),
+        (512, 104, 0),
+        (512, 92, 1),
+        (704, 176, 0),
+        (832, 208, 1),
+        (320, 80, 1),
+    ] {
+        let mut drift = DriftDetector::default();
+        assert_eq!(changes_in(&mut drift, 512, 128), 0);
+        assert_eq!(changes_in(&mut drift, original, stored), expected, "{original}, {stored}");
+        let further = changes_in(&mut drift, 4096, 4096);
+        assert_eq!(expected + further, 1, "the detector is silent until the training");
+        drift.note_training(false);
+        assert_eq!(changes_in(&mut drift, 128, 16), 1);
+    }
+}
+
+#[test]
+fn groups_are_short_after_four_short_lived_dictionaries_and_until_a_long_group() {
+    for (life_mib, expected) in [(3, true), (4, false)] {
+        let mut drift = DriftDetector::default();
+        for _ in 0..4 {
+            assert!(!drift.are_groups_short());
+            changes_in(&mut drift, 4096, 4096);
+            (1..life_mib).for_each(|_| _ = changes_in(&mut drift, 512, 128));
+            drift.note_training(true);
+        }
+        assert_eq!(drift.are_groups_short(), expected);
+        (0..8).for_each(|_| _ = changes_in(&mut drift, 512, 128));
+        assert!(!drift.are_groups_short());
+    }
+}
+
+#[test]
+fn failed_training_keeps_the_dictionary() {
+    let (compressor, mut rng) = (Compressor::default(), Rng::from_seed(8));
+    teach(&compressor, 1);
+    let before = compressor.current.load_full().expect("a dictionary");
+    // zstd refuses to train on fewer than five values.
+    compressor.sampler.grant(SAMPLE_BYTES);
+    (0..4).for_each(|_| compressor.sampler.offer(&text(2, SAMPLE_BYTES / 4, &mut rng)));
+    assert!(compressor.sampler.is_complete());
+    compressor.learn();
+    assert!(!compressor.sampler.is_complete());
+    assert!(compressor.current.load().as_ref().is_some_and(|it| Arc::ptr_eq(it, &before)));
 }
 
 #[test]
