@@ -190,7 +190,9 @@ impl Member {
         {
             return false;
         }
-        let has_live_primary = self.environment.has_primary || self.environment.is_primary;
+        // A primary without slots may learn only from the candidate's log that it was replaced.
+        let may_lead = self.environment.is_primary && position.term <= self.hard_state.voted_term;
+        let has_live_primary = self.environment.has_primary || may_lead;
         (self.is_intact || self.is_covered_by(term.leader, position))
             && position >= self.log_position(end)
             && (is_forced || !has_live_primary)
