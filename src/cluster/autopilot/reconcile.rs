@@ -3,10 +3,10 @@
 use std::cmp::Reverse;
 
 use super::inventory::{Inventory, Shard};
-use super::status::{Entry, Membership, Status};
+use super::status::{Entry, Membership, Status, ranges_of};
 use super::step::{Plan, State, Step, Verdict};
 use super::{moves, primaries};
-use crate::base::Slot;
+use crate::base::{Slot, SlotSet};
 
 /// The remedy for stray keys. Only an operator knows whether they are outdated or the last copy.
 const FIX: &str = "run `redpoll cluster fix --delete-stray-keys` if a restart or failover has \
@@ -327,11 +327,25 @@ fn take_slots(inventory: &Inventory<'_>) -> Option<Plan> {
     inventory.is_forming().then(|| Plan::step(inventory.me, Step::TakeSlots, doing))
 }
 
-/// The founder has announced all slots, but lost them in a crash before it had saved them.
+/// The founder has announced all slots, but lost them in a crash before it had saved them. It still
+/// has those in which it found keys, and no other shard can have keys yet.
 fn take_slots_again(inventory: &Inventory<'_>) -> Option<Plan> {
     let me = &inventory.me.me;
     let mut listed = inventory.live().filter_map(|node| node.entry(me.id));
-    take_slots(inventory).filter(|_| listed.any(|entry| entry.slot_count() == Slot::COUNT))
+    let is_alone = inventory.shards().all(|it| it.primary.entry.id == me.id || it.is_unused())
+        && inventory
+            .live()
+            .flat_map(Status::entries)
+            .all(|it| it.id == me.id || it.slots.is_empty());
+    let has_lost = me.slot_count() < Slot::COUNT && listed.any(|it| it.slot_count() == Slot::COUNT);
+    (has_lost && is_alone).then(|| {
+        let slots = ranges_of(&Slot::all().collect::<SlotSet>().without(&me.each_slot().collect()));
+        Plan::step(
+            inventory.me,
+            Step::RetakeSlots { slots },
+            "assigning the slots again".to_owned(),
+        )
+    })
 }
 
 fn replace_surplus_primary(inventory: &Inventory<'_>) -> Option<Plan> {

@@ -21,6 +21,10 @@ pub enum Step {
     Found,
     /// Take all slots except slot 0.
     TakeSlots,
+    /// Take the slots that this node had announced, but has lost in a crash.
+    RetakeSlots {
+        slots: Vec<(u16, u16)>,
+    },
     Replicate(NodeId),
     /// Leave the shard, to begin a new one.
     Leave,
@@ -61,6 +65,7 @@ impl Step {
             }
             Step::Found => Admin::AddSlots(Slot::all().take(1).collect()),
             Step::TakeSlots => Admin::AddSlots(Slot::all().skip(1).collect()),
+            Step::RetakeSlots { slots } => Admin::AddSlots(slots_in(slots).collect()),
             Step::Replicate(primary) => Admin::Replicate(primary.to_string()),
             Step::Leave => Admin::ReplicateNoOne,
             Step::Forget(node) => Admin::Forget(node.to_string()),

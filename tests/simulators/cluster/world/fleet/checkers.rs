@@ -387,7 +387,11 @@ impl Fleet {
         };
         let cannot_elect = |node: usize| {
             let shard = world.shard_of(node).into_iter().filter(|it| world.is_up(*it));
-            let shard: Vec<_> = shard.map(|it| world.stored(it)).collect();
+            let mut shard: Vec<_> = shard.map(|it| world.stored(it)).collect();
+            // The other members may have ended the group, and begun another on the same log.
+            let group = |store: &Store| store.member.final_hard_state().group.active();
+            let own = group(world.stored(node));
+            shard.retain(|store| own.zip(group(store)).is_none_or(|(own, other)| own == other));
             let awaits_lost_candidate = |store: &&Store| {
                 let vote = store.member.final_hard_state().voted_term;
                 let logged = store.data.membership().map_or(0, |it| it.term.generation);
