@@ -199,7 +199,8 @@ impl Pilot {
     }
 
     /// If this node is the `founder`, founds the cluster after two polls, between which it has
-    /// published its `is_founding` flag. Of two founders, at least one sees the other's flag or slot.
+    /// published its `is_founding` flag. Of two founders, at least one sees the other's flag or
+    /// slot.
     fn found(
         &mut self,
         me: &Status,
