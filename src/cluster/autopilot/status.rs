@@ -241,7 +241,7 @@ impl Status {
         let (listed, local) = (self.membership.as_ref().map(|it| &it.listed), &self.local);
         (listed, self.is_migrating, local.shape, local.is_paused, local.is_founding)
             .hash(&mut hasher);
-        local.gives_up_lost.hash(&mut hasher);
+        (local.gives_up_lost, self.has_lease).hash(&mut hasher);
         hasher.finish()
     }
 
