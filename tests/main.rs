@@ -15,6 +15,7 @@ mod differential;
 mod durability;
 mod eviction;
 mod gateway;
+mod module_types;
 mod monitoring;
 mod newer_servers;
 mod operations;

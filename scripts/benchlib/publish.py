@@ -32,7 +32,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add("--fresh", action="store_true", help="with --publish: discard the stored results")
     add("--render", action="store_true", help="with --publish: write the page without measuring")
     add("--traces", type=pathlib.Path, help="the directory of the traces for --suite traces")
-    add("--values", type=pathlib.Path, help="the directory of the values for --suite compression")
+    add("--values", type=pathlib.Path, help="the values for the suites compression and documents")
     add("--update", action="store_true", help="with --suite: replace these sections of the page")
     add("--results", default=STORE, help="with --publish: the directory of the raw results")
 

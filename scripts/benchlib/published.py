@@ -9,6 +9,7 @@ from . import (
     compression,
     cpu,
     defrag,
+    documents,
     drift,
     footprint,
     gateway,
@@ -34,6 +35,7 @@ SECTIONS = [
     footprint.KEYS,
     footprint.SECTION,
     compression.SECTION,
+    documents.SECTION,
     drift.SECTION,
     defrag.SECTION,
     operations.SNAPSHOT,
@@ -65,7 +67,7 @@ or from another binary, and refuses to combine results of different machines or 
 | `--fresh` | discards the stored results first |
 | `--render` | writes the page from the stored results, without measuring |
 
-The section `compression` needs `--values DIRECTORY`. Each `.bin` file there is a sequence of values, each after its length as
+The sections `compression` and `documents` need `--values DIRECTORY`. Each `.bin` file there is a sequence of values, each after its length as
 a little-endian 32-bit integer. The page quotes the directory's file `CREDIT`, if there is one.
 
 The section `traces` needs `--traces DIRECTORY`, and includes memcached if that is installed. `gateway` needs

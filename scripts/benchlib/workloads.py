@@ -326,7 +326,14 @@ EXCLUDED = {
     "it only sets a flag of the connection, or closes it": """
         CLIENT CACHING, CLIENT CAPA, CLIENT INTERNAL-ADDRESSES, CLIENT NO-EVICT, CLIENT NO-TOUCH,
         CLIENT REPLY, QUIT""",
-    "redpoll has no modules and no Lua debugger": """
+    "the peers need a module for it; the suite `documents` measures the most frequent": """
+        JSON.ARRAPPEND, JSON.ARRINDEX, JSON.ARRINSERT, JSON.ARRLEN, JSON.ARRPOP, JSON.ARRTRIM,
+        JSON.CLEAR, JSON.DEBUG MEMORY, JSON.DEL, JSON.FORGET, JSON.GET, JSON.MERGE, JSON.MGET,
+        JSON.MSET, JSON.NUMINCRBY, JSON.NUMMULTBY, JSON.NUMPOWBY, JSON.OBJKEYS, JSON.OBJLEN,
+        JSON.RESP, JSON.SET, JSON.STRAPPEND, JSON.STRLEN, JSON.TOGGLE, JSON.TYPE,
+        BF.ADD, BF.CARD, BF.EXISTS, BF.INFO, BF.INSERT, BF.LOADCHUNK, BF.MADD, BF.MEXISTS,
+        BF.DEBUG, BF.RESERVE, BF.SCANDUMP""",
+    "redpoll loads no modules and has no Lua debugger": """
         MODULE LOAD, MODULE LOADEX, MODULE UNLOAD, SCRIPT DEBUG""",
 }
 

@@ -18,7 +18,7 @@ const COMMANDS: &str = "\
     cluster|cancelslotmigrations cluster|getslotmigrations cluster|migrateslots \
     cluster|migration cluster|syncslots";
 
-const CATEGORIES: &str = "array bloom cms cuckoo json search tdigest timeseries topk";
+const CATEGORIES: &str = "array cms cuckoo search tdigest timeseries topk";
 
 /// The commands of modules begin with one of these and a dot.
 const MODULE_PREFIXES: &str = "_ft bf cf cms ft json search tdigest timeseries topk ts";

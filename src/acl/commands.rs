@@ -157,7 +157,7 @@ impl Commands {
         let sign = |on: bool| if on { "+" } else { "-" };
         let mut covered = Commands::new(catalog, base);
         let mut left = self.clone();
-        let mut used = Categories::empty();
+        let mut used = Categories::NEWER;
         while let Some(fit) = left.best_category(catalog, used) {
             used |= fit.category.category;
             covered.change_category(fit.category, !base);

@@ -39,6 +39,8 @@ pub const FAMILIES: &[Family] = &[
     super::replication::COMMANDS,
     super::monitor::COMMANDS,
     super::hyperloglog::COMMANDS,
+    super::json::COMMANDS,
+    super::bloom::COMMANDS,
     super::scripting::COMMANDS,
     super::gateway::COMMANDS,
 ];
@@ -290,7 +292,14 @@ impl Registered {
 fn usual_element(spec: &CommandSpec) -> Option<usize> {
     let has_elements = matches!(
         spec.group,
-        Group::Hash | Group::List | Group::Set | Group::SortedSet | Group::Stream | Group::Geo
+        Group::Hash
+            | Group::List
+            | Group::Set
+            | Group::SortedSet
+            | Group::Stream
+            | Group::Geo
+            | Group::Json
+            | Group::Bloom
     );
     if !has_elements || !matches!(spec.plan, Plan::Batch | Plan::ByData) {
         return None;

@@ -24,6 +24,7 @@ pub mod lag_limits;
 pub mod lag_meter;
 mod local_writes;
 pub mod log;
+pub mod old_replicas;
 pub mod replid;
 pub mod role;
 pub mod sync;

@@ -230,6 +230,10 @@ fn open_hard_state(
 
 fn log_listening(server: &Server, workers: usize, addresses: &str) {
     let (version, pid) = (env!("CARGO_PKG_VERSION"), server.identity.pid);
+    for line in &server.settings.load().loadmodule {
+        let module = String::from_utf8_lossy(line);
+        tracing::info!(%module, "ignoring `loadmodule` and its arguments: that type is built in");
+    }
     tracing::info!(version, pid, workers, %addresses, "listening");
 }
 

@@ -250,6 +250,8 @@ pub enum Group {
     Geo,
     Stream,
     Bitmap,
+    Json,
+    Bloom,
     Sentinel,
 }
 
@@ -274,6 +276,8 @@ impl Group {
             Group::Geo => "geo",
             Group::Stream => "stream",
             Group::Bitmap => "bitmap",
+            Group::Json => "json",
+            Group::Bloom => "bf",
             Group::Sentinel => "sentinel",
         }
     }
@@ -296,6 +300,8 @@ impl Group {
             Group::Geo => Categories::GEO,
             Group::Stream => Categories::STREAM,
             Group::Bitmap => Categories::BITMAP,
+            Group::Json => Categories::JSON,
+            Group::Bloom => Categories::BLOOM,
         }
     }
 }

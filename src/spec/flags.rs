@@ -119,6 +119,8 @@ bitflags! {
         const CONNECTION = 1 << 18;
         const TRANSACTION = 1 << 19;
         const SCRIPTING = 1 << 20;
+        const JSON = 1 << 21;
+        const BLOOM = 1 << 22;
     }
 }
 
@@ -156,7 +158,12 @@ impl Categories {
         (Categories::CONNECTION, "connection"),
         (Categories::TRANSACTION, "transaction"),
         (Categories::SCRIPTING, "scripting"),
+        (Categories::JSON, "json"),
+        (Categories::BLOOM, "bloom"),
     ];
+
+    /// The categories that Redis 7.0 does not have.
+    pub const NEWER: Categories = Categories::JSON.union(Categories::BLOOM);
 
     /// The category called `name` (without `@`), whatever its case.
     #[must_use]

@@ -5,11 +5,14 @@
 //! are tables and trees. Every type has a `check()` that asserts its invariants, for tests.
 
 pub mod blocks;
+pub mod bloom;
+pub mod census;
 pub mod compact;
 pub mod defrag;
 pub mod geo;
 pub mod hash;
 pub mod hyperloglog;
+pub mod json;
 pub mod limits;
 pub mod list;
 pub mod memory;
@@ -46,11 +49,21 @@ pub enum Kind {
     Zset,
     Hash,
     Stream,
+    Json,
+    Bloom,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 6] =
-        [Kind::String, Kind::List, Kind::Set, Kind::Zset, Kind::Hash, Kind::Stream];
+    pub const ALL: [Kind; 8] = [
+        Kind::String,
+        Kind::List,
+        Kind::Set,
+        Kind::Zset,
+        Kind::Hash,
+        Kind::Stream,
+        Kind::Json,
+        Kind::Bloom,
+    ];
 
     /// As TYPE prints it.
     #[must_use]
@@ -62,6 +75,8 @@ impl Kind {
             Kind::Zset => "zset",
             Kind::Hash => "hash",
             Kind::Stream => "stream",
+            Kind::Json => "ReJSON-RL",
+            Kind::Bloom => "MBbloom--",
         }
     }
 

@@ -134,6 +134,9 @@ impl Case {
         case.name_keys(rng, &parameters, &prefix);
         case.resize(rng, &parameters);
         case.make_bounded(&parameters, nodes);
+        if at.command.group == "json" {
+            case.make_json(rng, &parameters);
+        }
         case.prepare_keys(rng, &at.command.group);
         case
     }
@@ -196,8 +199,23 @@ impl Case {
         }
     }
 
+    /// Makes paths and values well-formed. The paths select parts of the key's [`filling`].
+    fn make_json(&mut self, rng: &mut Rng, parameters: &[Parameter]) {
+        const PATHS: [&str; 8] = ["$", ".", "$..*", "$.*", ".a", "$.a[0]", "$.s", "$.new"];
+        for it in parameters {
+            let old = &self.request[it.index];
+            self.request[it.index] = match it.name.as_str() {
+                "path" => PATHS[rng.usize(..PATHS.len())].into(),
+                "value" => [b"\"", &old[..], b"\""].concat(),
+                "number" => rng.i8(-3..4).to_string().into(),
+                _ => continue,
+            };
+        }
+    }
+
     fn prepare_keys(&mut self, rng: &mut Rng, group: &str) {
-        const GROUPS: [&str; 6] = ["string", "hash", "list", "set", "sorted-set", "stream"];
+        const GROUPS: [&str; 8] =
+            ["string", "hash", "list", "set", "sorted-set", "stream", "json", "bf"];
         for (index, key) in self.keys.iter().enumerate() {
             // Further keys are in any state, so that a command also moves data between them.
             let any = KeyState::ALL[rng.usize(..KeyState::ALL.len())];
@@ -249,6 +267,8 @@ fn filling(group: &str) -> &'static [&'static str] {
         "set" => &["SADD K a b 1 V"],
         "sorted-set" => &["ZADD K 0 V 1 a 2 b 3 1"],
         "geo" => &["GEOADD K 13.361389 38.115556 a 15.087269 37.502669 b 14.5 37 V"],
+        "json" => &[r#"JSON.SET K $ {"a":[1,true,[]],"n":2.5}"#, r#"JSON.SET K $.s "V""#],
+        "bf" => &["BF.INSERT K CAPACITY 2 ITEMS a b V"],
         "stream" => &[
             "XADD K 1-1 f V",
             "XADD K 2-1 V v",
@@ -269,6 +289,8 @@ fn growth(group: &str, length: usize) -> Vec<String> {
         _ if length == 0 => Vec::new(),
         "hash" => all("HSET", |number| format!(" {number} {number}")),
         "list" => all("RPUSH", |number| format!(" {number}")),
+        "json" => vec![format!("JSON.ARRAPPEND K $.a{}", " 1234567890123456".repeat(length))],
+        "bf" => all("BF.MADD", |number| format!(" {number}")),
         "set" => all("SADD", |number| format!(" {number}")),
         "hyperloglog" => all("PFADD", |number| format!(" {number} x{number} y{number}")),
         "sorted-set" => all("ZADD", |number| format!(" {} {number}", number / 2)),
@@ -283,6 +305,7 @@ pub fn request(line: &str, key: &[u8], value: &[u8]) -> Request {
     let argument = |text: &str| match text {
         "K" => key.to_vec(),
         "V" => value.to_vec(),
+        "\"V\"" => [b"\"", value, b"\""].concat(),
         _ => text.into(),
     };
     line.split(' ').map(argument).collect()

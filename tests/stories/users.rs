@@ -266,7 +266,6 @@ fn acl_rules_are_parsed_as_on_redis() {
             "
         root: ACL SETUSER
         root: ACL NOSUCH
-        root: ACL CAT
         root: ACL CAT nosuch
         root: ACL CAT a b
         root: ACL GENPASS 0

@@ -233,6 +233,9 @@ fn put(
     let completed = cx.client.carries_dataset().then(|| dump::with_missing_checksum(payload));
     let completed = completed.flatten();
     let payload = completed.as_deref().unwrap_or(payload);
+    if dump::has_module_type(payload) {
+        cx.check_replicas_have_module_types()?;
+    }
     let skips_checksum = cx.server.conditions.load().contains(Condition::CHECKSUMS_SKIPPED);
     let read = if skips_checksum { dump::read_unchecked } else { dump::read };
     let loaded = read(payload, &cx.limits()).map_err(|error| match error {
@@ -258,7 +261,7 @@ fn put(
     let history = options.history.and_then(|history| history.recorded(&clock));
     let lru = history.unwrap_or_else(|| clock.fresh());
     let compressor = cx.server.keyspace.compressor();
-    if let Loaded::String(text) = &loaded {
+    if let Some(text) = loaded.compressible_text() {
         compressor.note_loaded(text.len());
         cx.client.restores = !cx.client.is_trusted();
     }

@@ -74,6 +74,7 @@ fn replconf(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
                 announced.psync2 |= value.eq_ignore_ascii_case(b"psync2");
                 announced.is_redpoll |= value.eq_ignore_ascii_case(b"redpoll");
             }
+            b"redpoll-types" => announced.has_module_types = true,
             b"shard-group" => {
                 let text = String::from_utf8_lossy(value);
                 announced.group = Some(GroupOption::parse(&text).map_err(|_| CmdError::Syntax)?);

@@ -239,8 +239,11 @@ fn command_list(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             let kind = args.token().ok_or(CmdError::Syntax)?;
             let value = args.bytes()?;
             match kind.upper() {
-                // There are no modules, so none has commands.
-                b"MODULE" => Filter::Nothing,
+                b"MODULE" => {
+                    let module =
+                        super::module::MODULES.into_iter().find(|it| it.0.as_bytes() == value);
+                    module.map_or(Filter::Nothing, |it| Filter::Category(it.1.category()))
+                }
                 b"ACLCAT" => Categories::named(value).map_or(Filter::Nothing, Filter::Category),
                 b"PATTERN" => Filter::Pattern(value),
                 _ => return Err(CmdError::Syntax),

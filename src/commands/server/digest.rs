@@ -117,6 +117,8 @@ fn add_value(digest: &mut Digest, entry: EntryRef<'_>) {
                 }
             }
         }
+        Object::Json(document) => document.read(|root| digest.mix(&root.text())),
+        Object::Bloom(filter) => filter.each_chunk(usize::MAX, |_, chunk| digest.mix(chunk)),
     }
     if entry.expiry().is_some() {
         digest.add(b"!!expire!!");
@@ -130,6 +132,7 @@ fn type_number(object: Object<'_>) -> u32 {
         Object::Set(_) => 2,
         Object::Zset(_) => 3,
         Object::Hash(_) => 4,
+        Object::Json(_) | Object::Bloom(_) => 5,
         Object::Stream(_) => 6,
     }
 }

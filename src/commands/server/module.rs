@@ -1,11 +1,18 @@
-//! MODULE: redpoll has no modules and cannot load any.
+//! MODULE. redpoll cannot load modules, but lists those whose commands it has, because client
+//! libraries look for them.
 
 use crate::commands::{Args, Command, Ctx, Reply, help};
 use crate::spec::{
     Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, Plan, Route,
 };
 
+/// The name of each listed module, and the group of its commands.
+pub(super) const MODULES: [(&str, Group); 2] = [("ReJSON", Group::Json), ("bf", Group::Bloom)];
+/// Their version in Redis 8.8.
+pub(super) const MODULE_VERSION: i64 = 80_800;
+
 const NOT_LOADED: CmdError = CmdError::text("ERR redpoll does not load modules");
+const BUILT_IN: CmdError = CmdError::text("ERR Error unloading module: it is built in");
 const NO_SUCH: CmdError =
     CmdError::text("ERR Error unloading module: no such module with that name");
 
@@ -48,8 +55,21 @@ pub const MODULE_LIST: Command = Command::new(
     module_list,
 );
 
-fn module_list(_: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
-    Ok(Reply::EmptyArray)
+fn module_list(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
+    let out = &mut *cx.out;
+    out.array(MODULES.len());
+    for (name, _) in MODULES {
+        out.map(4);
+        out.bulk(b"name");
+        out.bulk(name.as_bytes());
+        out.bulk(b"ver");
+        out.int(MODULE_VERSION);
+        out.bulk(b"path");
+        out.bulk(b"");
+        out.bulk(b"args");
+        out.array(0);
+    }
+    Ok(Reply::Written)
 }
 
 pub const MODULE_LOAD: Command = Command::new(
@@ -109,8 +129,9 @@ pub const MODULE_UNLOAD: Command = Command::new(
     module_unload,
 );
 
-fn module_unload(_: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
-    Err(NO_SUCH)
+fn module_unload(_: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
+    let name = args.bytes()?;
+    Err(if MODULES.iter().any(|it| it.0.as_bytes() == name) { BUILT_IN } else { NO_SUCH })
 }
 
 pub const MODULE_HELP: Command = Command::new(
@@ -130,13 +151,13 @@ pub const MODULE_HELP: Command = Command::new(
 const HELP: &[&str] = &[
     "MODULE <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "LIST",
-    "    Lists modules, of which there are none.",
+    "    Lists the modules whose commands are built in.",
     "LOAD <path> [<arg> ...]",
     "    Refused: redpoll does not load modules.",
     "LOADEX <path> [[CONFIG NAME VALUE] [CONFIG NAME VALUE]] [ARGS ...]",
     "    Refused as well.",
     "UNLOAD <name>",
-    "    Finds no module to unload.",
+    "    Refused as well.",
     "HELP",
     "    Prints this help.",
 ];

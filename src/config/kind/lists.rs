@@ -339,21 +339,32 @@ impl Kind<Option<PrimaryAddress>> for Primary {
     }
 }
 
-/// A directive that is always rejected, with the reason.
+/// The lines of `loadmodule`, each with its arguments. Only modules that are built in are accepted.
 #[derive(Clone, Copy, Debug)]
-pub struct RefusedLine(pub &'static str);
+pub struct BuiltInModules;
 
-impl Kind<()> for RefusedLine {
-    fn read(&self, _: &[&[u8]], (): &(), _: Source) -> Result<(), ValueError> {
-        Err(ValueError::Refused(self.0))
+impl Kind<Vec<Vec<u8>>> for BuiltInModules {
+    fn read(
+        &self,
+        args: &[&[u8]],
+        lines: &Vec<Vec<u8>>,
+        _: Source,
+    ) -> Result<Vec<Vec<u8>>, ValueError> {
+        let path = String::from_utf8_lossy(args.first().ok_or(ValueError::BadDirective)?);
+        let file = path.rsplit('/').next().unwrap_or_default().to_lowercase();
+        if !["json", "bloom"].iter().any(|name| file.contains(name)) {
+            return Err(ValueError::Refused("redpoll does not load modules"));
+        }
+        let line = args.iter().map(|arg| quote_if_needed(arg)).collect::<Vec<_>>().join(&b' ');
+        Ok(lines.iter().cloned().chain([line]).collect())
     }
 
-    fn show(&self, (): &()) -> Vec<u8> {
+    fn show(&self, _: &Vec<Vec<u8>>) -> Vec<u8> {
         Vec::new()
     }
 
-    fn lines(&self, (): &()) -> Vec<Vec<u8>> {
-        Vec::new()
+    fn lines(&self, lines: &Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+        lines.clone()
     }
 
     fn describe(&self) -> String {

@@ -16,12 +16,13 @@ pub(crate) use choice::choices;
 pub use choice::{AnyOf, Choice, Choices};
 pub use kept::{KeptLines, Lines};
 pub use lists::{
-    ArgList, BufferLimit, BufferLimits, OomScores, PerClass, Percentiles, Primary, PrimaryAddress,
-    RefusedLine, SavePoint, SavePoints,
+    ArgList, BufferLimit, BufferLimits, BuiltInModules, OomScores, PerClass, Percentiles, Primary,
+    PrimaryAddress, SavePoint, SavePoints,
 };
 pub use notify::Notify;
 pub use number::{
-    AtLeast, ClientsMemory, Int, KIB, MIB, Memory, MemoryOrPercent, Octal, Rounded, parse_memory,
+    AtLeast, ClientsMemory, Int, KIB, MIB, Memory, MemoryOrPercent, Octal, Probability, Rounded,
+    parse_memory,
 };
 pub use shutdown::{ShutdownKeywords, ShutdownOn};
 pub use text::{FileName, HostName, IpAddress, OptionalText, Text, TitleTemplate};

@@ -62,6 +62,26 @@ impl<T: Whole> Kind<T> for Int {
     }
 }
 
+/// A number above 0 and below 1.
+#[derive(Clone, Copy, Debug)]
+pub struct Probability;
+
+impl Kind<f64> for Probability {
+    fn read(&self, args: &[&[u8]], _: &f64, _: Source) -> Result<f64, ValueError> {
+        let value = std::str::from_utf8(single(args)?).ok().and_then(|text| text.parse().ok());
+        let refusal = ValueError::Refused("argument must be a number above 0 and below 1");
+        value.filter(|value| *value > 0.0 && *value < 1.0).ok_or(refusal)
+    }
+
+    fn show(&self, value: &f64) -> Vec<u8> {
+        value.to_string().into_bytes()
+    }
+
+    fn describe(&self) -> String {
+        "a number above 0 and below 1".to_owned()
+    }
+}
+
 /// "0 to 10", or "0 or more" when the upper bound is only the type's.
 fn describe_range(low: i64, high: i64) -> String {
     match (low, high) {

@@ -106,8 +106,9 @@ macro_rules! compat {
             /// How long the main thread may hang before it is reported, in milliseconds.
             watchdog_period: u32 = 0, Int(0..=INT_MAX), AtRuntime + NO_EFFECT + HIDDEN;
 
-            /// A module to load. redpoll has none and refuses it.
-            loadmodule: () = (), RefusedLine("redpoll does not load modules"), AtStart + FILE_ONLY;
+            /// A module to load. A file whose name has `json` or `bloom` is ignored with its
+            /// arguments, because those types are built in. Any other is refused.
+            loadmodule: Vec<Vec<u8>> = Vec::new(), BuiltInModules, AtStart + FILE_ONLY;
         } }
     };
 }

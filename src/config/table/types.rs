@@ -1,5 +1,5 @@
 //! Encoding thresholds: the sizes up to which collections use a compact encoding, such as a
-//! listpack, which is smaller but slower to search.
+//! listpack, which is smaller but slower to search. And the defaults of new values.
 
 macro_rules! types {
     ($done:tt $later:tt) => {
@@ -50,6 +50,17 @@ macro_rules! types {
             /// How many messages of each producer a stream remembers for XADD IDMP and IDMPAUTO.
             /// A stream keeps the value that it first used; XCFGSET changes it.
             stream_idmp_maxsize: u32 = 100, Int(1..=10_000), AtRuntime + NEWER;
+
+            /// The rate of false positives of a Bloom filter that is created without one. A rate
+            /// above 0.25 counts as 0.25.
+            bf_error_rate: f64 = 0.01, Probability, AtRuntime + NEWER;
+
+            /// The capacity of a Bloom filter that is created without one.
+            bf_initial_size: u64 = 100, Int(1..=1 << 30), AtRuntime + NEWER;
+
+            /// The factor by which each new layer of a Bloom filter exceeds the previous one, for a
+            /// filter that is created without one. With zero, a full filter takes no more items.
+            bf_expansion_factor: u32 = 2, Int(0..=32_768), AtRuntime + NEWER;
         } }
     };
 }

@@ -102,7 +102,8 @@ fn a_wrong_line_is_named_with_its_file() {
         "hz",
         "replicaof directive not allowed in cluster mode",
     );
-    let module = read("loadmodule /x.so").expect_err("refused").to_string();
+    assert!(read("loadmodule /x/libjson.so\nloadmodule redisbloom.so INITIAL_SIZE 9").is_ok());
+    let module = read("loadmodule /json/x.so").expect_err("refused").to_string();
     assert!(module.ends_with("redpoll does not load modules"), "{module}");
     assert!(module.starts_with("*** FATAL CONFIG FILE ERROR (redpoll "), "{module}");
 }

@@ -49,12 +49,15 @@ pub(super) struct Pieces<'r> {
 impl<'r> Pieces<'r> {
     pub fn of(call: &Call<'r>, merge: Merge) -> CmdResult<Pieces<'r>> {
         let Call { command, request, .. } = *call;
-        let step = usize::from(command.key_range.ok_or(CROSS_SLOT)?.2);
-        if !(request.len() - 1).is_multiple_of(step) {
+        let (_, last_key, step) = command.key_range.ok_or(CROSS_SLOT)?;
+        // Each piece gets the arguments after the keys, such as the path of JSON.MGET.
+        let (step, end) =
+            (usize::from(step), request.len() + 1 - usize::from(last_key.unsigned_abs()));
+        if !(end - 1).is_multiple_of(step) {
             return Err(CmdError::WrongArity { command: command.spec.name });
         }
         let (mut indexes, mut by_slot, mut order) = (BTreeMap::new(), Vec::new(), Vec::new());
-        for at in (1..request.len()).step_by(step) {
+        for at in (1..end).step_by(step) {
             let slot = Slot::of(request.arg(at));
             let index = *indexes.entry(slot).or_insert_with(|| {
                 by_slot.push((slot, vec![request.arg(0)]));
@@ -62,6 +65,9 @@ impl<'r> Pieces<'r> {
             });
             by_slot[index].1.extend(request.part(at..at + step).args());
             order.push(index);
+        }
+        for (_, args) in &mut by_slot {
+            args.extend(request.args().skip(end));
         }
         let reply =
             if merge == Merge::Elements { Reply::ByKey(order) } else { Reply::Merged(merge) };

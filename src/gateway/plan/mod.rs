@@ -359,7 +359,7 @@ mod tests {
         let all = Table::get().all().iter();
         let lacking = all.filter(|command| match command.spec.route() {
             None => true,
-            Some(Route::Split(_)) => !matches!(command.key_range, Some((1, -1, _))),
+            Some(Route::Split(_)) => !matches!(command.key_range, Some((1, ..0, _))),
             Some(Route::First | Route::AllShards(_)) => command.has_keys,
             Some(_) => false,
         });

@@ -3,7 +3,7 @@
 //! Collections come in commands of at most [`ITEMS_MAX`] elements each; an expiry comes last. A
 //! deleted stream entry that is still pending or has an idempotency record is added as a
 //! placeholder, referred to, and deleted again. A stream that these commands cannot rebuild is
-//! written as one RESTORE.
+//! written as one RESTORE, and so is a JSON document.
 
 use std::collections::BTreeSet;
 
@@ -152,13 +152,13 @@ impl CommandEncoder {
     fn stream(&mut self, key: &[u8], stream: &Stream, pause: &mut dyn FnMut(&mut Vec<u8>)) {
         let deleted = deleted_references(stream);
         if !is_expressible(stream, &deleted) {
-            return self.restore(key, stream, pause);
+            return self.restore(key, Object::Stream(stream), pause);
         }
         let mut placeholders = deleted.iter().copied().peekable();
         for entry in stream.range(StreamId::MIN, StreamId::MAX) {
             // RESTORE can create entries that XADD refuses, so such a stream needs RESTORE again.
             if entry.id == StreamId::MIN || entry.fields.len() == 0 {
-                return self.restore(key, stream, pause);
+                return self.restore(key, Object::Stream(stream), pause);
             }
             while let Some(id) = placeholders.next_if(|id| *id < entry.id) {
                 self.placeholder(key, id, pause);
@@ -195,9 +195,9 @@ impl CommandEncoder {
         }
     }
 
-    /// Writes a stream as one RESTORE, which replaces any entries that were written before.
-    fn restore(&mut self, key: &[u8], stream: &Stream, pause: &mut dyn FnMut(&mut Vec<u8>)) {
-        let payload = dump::write(Object::Stream(stream), false);
+    /// Writes a value as one RESTORE, which replaces what was written before.
+    fn restore(&mut self, key: &[u8], object: Object<'_>, pause: &mut dyn FnMut(&mut Vec<u8>)) {
+        let payload = dump::write(object, false);
         self.args(&[b"RESTORE", key, b"0", &payload, b"REPLACE"]).end(pause);
     }
 
@@ -296,6 +296,11 @@ impl Encode for CommandEncoder {
             }
             Object::Hash(hash) => self.hash(key, hash, pause),
             Object::Stream(stream) => self.stream(key, stream, pause),
+            // JSON.SET would change the text of numbers from Valkey, and refuse its other strings.
+            document @ Object::Json(_) => self.restore(key, document, pause),
+            Object::Bloom(filter) => filter.each_chunk(PIECE_BYTES, |cursor, chunk| {
+                self.args(&[b"BF.LOADCHUNK", key]).number(cursor as i64).end_with(chunk, pause);
+            }),
         }
         if let Some(Millis(at)) = entry.expiry() {
             self.args(&[b"PEXPIREAT", key]).number(at as i64).end(pause);

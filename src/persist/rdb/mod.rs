@@ -18,6 +18,7 @@ pub mod functions;
 mod hash;
 mod list;
 pub mod lzf;
+mod module;
 pub mod object;
 pub mod read;
 mod set;

@@ -3,15 +3,16 @@
 use std::io::Read;
 
 use super::stream::Layout;
-use super::unsupported::Unsupported;
 use super::zset::Scores;
 use super::{
     Dialect, Fault, RdbError, Reader, VERSION, VERSION_EXTENDED_STREAM, VERSION_TIMED, Writer,
-    hash, list, set, stream, string, zset,
+    hash, list, module, set, stream, string, unsupported, zset,
 };
 use crate::base::Millis;
 use crate::keyspace::compression::Compressor;
-use crate::keyspace::{Entry, EntryRef, NewStr, StrRef};
+use crate::keyspace::{Document, Entry, EntryRef, NewStr, StrRef};
+use crate::types::bloom::Bloom;
+use crate::types::json::Json;
 use crate::types::{Collection, Hash, Kind, Limits, List, Set, Stream, Zset};
 
 /// The RDB type byte, which identifies a value's encoding.
@@ -24,6 +25,7 @@ pub(super) enum ValueType {
     ZsetText = 3,
     Hash = 4,
     Zset = 5,
+    Module = 7,
     HashZipmap = 9,
     ListZiplist = 10,
     SetIntset = 11,
@@ -45,13 +47,14 @@ pub(super) enum ValueType {
 }
 
 impl ValueType {
-    const ALL: [ValueType; 24] = [
+    const ALL: [ValueType; 25] = [
         ValueType::String,
         ValueType::List,
         ValueType::Set,
         ValueType::ZsetText,
         ValueType::Hash,
         ValueType::Zset,
+        ValueType::Module,
         ValueType::HashZipmap,
         ValueType::ListZiplist,
         ValueType::SetIntset,
@@ -111,6 +114,8 @@ pub enum Object<'a> {
     Zset(&'a Zset),
     Hash(&'a Hash),
     Stream(&'a Stream),
+    Json(&'a Document),
+    Bloom(&'a Bloom),
 }
 
 impl<'a> Object<'a> {
@@ -124,6 +129,8 @@ impl<'a> Object<'a> {
             Kind::Zset => entry.get().map(Object::Zset),
             Kind::Hash => entry.get().map(Object::Hash),
             Kind::Stream => entry.get().map(Object::Stream),
+            Kind::Json => entry.get().map(Object::Json),
+            Kind::Bloom => entry.get().map(Object::Bloom),
         };
         object.expect("an entry holds what its kind says")
     }
@@ -137,6 +144,8 @@ pub enum Loaded {
     Zset(Zset),
     Hash(Hash),
     Stream(Stream),
+    Json(Json<'static>),
+    Bloom(Bloom),
 }
 
 impl Loaded {
@@ -149,6 +158,18 @@ impl Loaded {
             Loaded::Zset(_) => Kind::Zset,
             Loaded::Hash(_) => Kind::Hash,
             Loaded::Stream(_) => Kind::Stream,
+            Loaded::Json(_) => Kind::Json,
+            Loaded::Bloom(_) => Kind::Bloom,
+        }
+    }
+
+    /// The bytes that `value-compression` would compress.
+    #[must_use]
+    pub fn compressible_text(&self) -> Option<&[u8]> {
+        match self {
+            Loaded::String(text) => Some(text),
+            Loaded::Json(json) => Some(json.text()),
+            _ => None,
         }
     }
 
@@ -162,6 +183,10 @@ impl Loaded {
             Loaded::Zset(zset) => Entry::collection(key, zset, expiry, lru),
             Loaded::Hash(hash) => Entry::collection(key, hash, expiry, lru),
             Loaded::Stream(stream) => Entry::collection(key, stream, expiry, lru),
+            Loaded::Json(json) => {
+                Entry::collection(key, Document::new(json.value(), None), expiry, lru)
+            }
+            Loaded::Bloom(filter) => Entry::collection(key, filter, expiry, lru),
         }
     }
 
@@ -178,6 +203,9 @@ impl Loaded {
             Loaded::String(text) => {
                 Entry::compressed_string(compressor, key, NewStr::Owned(text), expiry, lru)
             }
+            Loaded::Json(json) => {
+                Entry::collection(key, Document::new(json.value(), Some(compressor)), expiry, lru)
+            }
             collection => collection.into_entry(key, expiry, lru),
         }
     }
@@ -185,7 +213,7 @@ impl Loaded {
     /// Whether this is a collection without elements. False for a stream, which may be empty.
     fn is_empty_collection(&self) -> bool {
         match self {
-            Loaded::String(_) | Loaded::Stream(_) => false,
+            Loaded::String(_) | Loaded::Stream(_) | Loaded::Json(_) | Loaded::Bloom(_) => false,
             Loaded::List(list) => list.is_empty(),
             Loaded::Set(set) => set.is_empty(),
             Loaded::Zset(zset) => zset.is_empty(),
@@ -216,6 +244,8 @@ pub fn write_object(
         Object::Zset(zset) => zset::write(writer, zset, pause),
         Object::Hash(hash) => hash::write(writer, hash, pause),
         Object::Stream(stream) => stream::write(writer, stream, pause),
+        Object::Json(document) => module::write_document(writer, document, pause),
+        Object::Bloom(filter) => module::write_filter(writer, filter, pause),
     }
 }
 
@@ -237,6 +267,7 @@ fn value_type(object: Object<'_>, dialect: Dialect) -> ValueType {
         Object::Hash(_) => ValueType::Hash,
         Object::Stream(stream) if stream.is_extended() => ValueType::Stream5,
         Object::Stream(_) => ValueType::Stream2,
+        Object::Json(_) | Object::Bloom(_) => ValueType::Module,
     }
 }
 
@@ -278,6 +309,10 @@ pub fn read_object<R: Read>(
         ValueType::Stream3 => Loaded::Stream(stream::read(reader, Layout::Three, limits)?),
         ValueType::Stream4 => Loaded::Stream(stream::read(reader, Layout::Four, limits)?),
         ValueType::Stream5 => Loaded::Stream(stream::read(reader, Layout::Five, limits)?),
+        ValueType::Module => {
+            let id = reader.length()?;
+            module::read(reader, id)?
+        }
     };
     if loaded.is_empty_collection() {
         return Err(reader.error(Fault::Empty));
@@ -288,12 +323,11 @@ pub fn read_object<R: Read>(
 /// The error for a value type that cannot be loaded. It names the type only if the value is
 /// well formed.
 fn refuse<R: Read>(reader: &mut Reader<R>, value_type: u8) -> RdbError {
-    let Some(unsupported) = Unsupported::from_byte(value_type, reader.dialect) else {
+    if !unsupported::is_array(value_type, reader.dialect) {
         return reader.error(Fault::UnknownType(value_type));
-    };
-    let name = unsupported.read_name(reader);
-    match name.and_then(|name| unsupported.skip(reader).map(|()| name)) {
-        Ok(name) => reader.error(Fault::UnsupportedType(name)),
+    }
+    match unsupported::skip_array(reader) {
+        Ok(()) => reader.error(Fault::UnsupportedType(unsupported::ARRAY.to_owned())),
         Err(error) => error,
     }
 }

@@ -58,6 +58,8 @@ pub enum Action {
     Send(Vec<u8>),
     /// The cluster bus must confirm the peer's node ID before any further action is performed.
     ConfirmPrimary,
+    /// The primary is Valkey, or a release of redpoll that sends no JSON commands.
+    PrimaryIsValkey,
     /// The shard member must accept this primary before any further action is performed.
     Bind(HandshakeReply),
     /// Partial resync: the stream continues where it stopped, under a new replication ID if there
@@ -133,6 +135,10 @@ pub struct Handshake {
     params: HandshakeParams,
     stage: Stage,
     identity: PeerIdentity,
+    /// The number of REPLCONF replies after that to `version`, which follows `redpoll-types`.
+    replies_after_version: u8,
+    /// The primary has accepted `redpoll-types`.
+    is_redpoll: bool,
     /// When the last line was received.
     last_received: Millis,
 }
@@ -154,7 +160,14 @@ impl Handshake {
             (Some(_), Some((Some(_), _))) => PeerIdentity::Unknown,
             (Some(_), _) => PeerIdentity::Requested,
         };
-        Handshake { params, stage: Stage::Ping, identity, last_received: now }
+        Handshake {
+            params,
+            stage: Stage::Ping,
+            identity,
+            replies_after_version: 0,
+            is_redpoll: false,
+            last_received: now,
+        }
     }
 
     /// Handles one input and appends the resulting actions to `out`.
@@ -178,6 +191,14 @@ impl Handshake {
 
     fn line(&mut self, line: &[u8], out: &mut Vec<Action>) {
         let text = || String::from_utf8_lossy(line).into_owned();
+        if let (Stage::Greeting { left, .. }, b"+OK") = (self.stage, line) {
+            // Redis refuses both options, and Valkey only redpoll's.
+            match left.checked_sub(self.replies_after_version + 1) {
+                Some(1) => self.is_redpoll = true,
+                Some(0) if !self.is_redpoll => out.push(Action::PrimaryIsValkey),
+                _ => {}
+            }
+        }
         match self.stage {
             Stage::Ping => {
                 // A primary with a full disk still serves replicas, so that one can take over.
@@ -231,6 +252,7 @@ impl Handshake {
             send(&[b"REPLCONF", b"ip-address", ip]);
         }
         send(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"redpoll"]);
+        send(&[b"REPLCONF", b"redpoll-types", b"json,bloom"]);
         send(&[b"REPLCONF", b"version", VALKEY_VERSION]);
         if let Some(node) = self.params.node {
             send(&[b"REPLCONF", b"set-cluster-node-id", &node.to_text()]);
@@ -239,6 +261,8 @@ impl Handshake {
             send(&[b"REPLCONF", b"shard-group", identity.group_option().as_bytes()]);
             send(&[b"REPLCONF", b"shard-member", identity.member_option().as_bytes()]);
         }
+        self.replies_after_version =
+            u8::from(self.params.node.is_some()) + 2 * u8::from(self.params.member.is_some());
         self.stage = Stage::Greeting { left, auth: self.params.auth.is_some() };
         out.push(Action::Send(bytes));
     }

@@ -63,9 +63,10 @@ fn new_replica_sends_replconf_and_requests_a_full_sync() {
     let (mut stage, first) = start(HandshakeParams { port: 7, ..HandshakeParams::default() });
     assert_eq!(sent(&first), "PING");
     let params = "REPLCONF listening-port 7 REPLCONF capa eof capa psync2 capa redpoll \
-                    REPLCONF version 9.0.0";
+                    REPLCONF redpoll-types json,bloom REPLCONF version 9.0.0";
     assert_eq!(sent(&stage.line("+PONG")), params);
     assert_eq!(stage.line("-ERR unknown"), [], "a primary need not understand");
+    assert_eq!(stage.line("+OK"), []);
     assert_eq!(stage.line("+OK"), []);
     assert_eq!(sent(&stage.line("+OK")), "PSYNC ? -1");
     assert_eq!(stage.line(""), [], "a keepalive");
@@ -209,7 +210,8 @@ proptest! {
             stage.machine.step(stage.now, Input::Line(&line), &mut out);
             prop_assert!(!has_ended || out.is_empty(), "{:?}", out);
             has_ended |= out.iter().any(|action| {
-                !matches!(action, Action::Send(_) | Action::DiscardCachedId)
+                use Action::{DiscardCachedId, PrimaryIsValkey, Send};
+                !matches!(action, Send(_) | DiscardCachedId | PrimaryIsValkey)
             });
         }
     }
@@ -223,7 +225,7 @@ fn a_cluster_replica_identifies_its_peer_before_psync() {
         let params = HandshakeParams { primary: mine.parse().ok(), auth, ..Default::default() };
         let (mut fixture, _) = start(params);
         fixture.line("+PONG");
-        lines.iter().chain(&["+OK"; 3]).flat_map(|line| fixture.line(line)).collect::<Vec<_>>()
+        lines.iter().chain(&["+OK"; 4]).flat_map(|line| fixture.line(line)).collect::<Vec<_>>()
     };
     assert_eq!(sent(&replies(None, &["$40", &mine])), "PSYNC ? -1");
     assert_eq!(sent(&replies(Some(None), &["+OK", "$40", &mine])), "PSYNC ? -1");

@@ -232,6 +232,18 @@ impl Encoder {
         self.buf.extend_from_slice(b"\r\n");
     }
 
+    /// Writes the concatenation of `parts` as one bulk string.
+    #[inline]
+    pub fn bulk_of_parts<const N: usize>(&mut self, parts: [&[u8]; N]) {
+        let len = parts.iter().map(|part| part.len()).sum();
+        if self.fits(len) {
+            self.buf.reserve(len + 32);
+            self.length(b'$', len);
+            parts.into_iter().for_each(|part| self.buf.extend_from_slice(part));
+            self.buf.extend_from_slice(b"\r\n");
+        }
+    }
+
     /// Writes a short bulk string. Appending a fixed size and truncating it takes one check of the
     /// capacity, and no call to `memcpy`.
     #[inline(always)]

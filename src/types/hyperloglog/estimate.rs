@@ -18,7 +18,7 @@ pub(super) fn register_of(element: &[u8]) -> (usize, u8) {
 }
 
 /// MurmurHash64A.
-fn murmur64(bytes: &[u8], seed: u64) -> u64 {
+pub(in crate::types) fn murmur64(bytes: &[u8], seed: u64) -> u64 {
     const FACTOR: u64 = 0xc6a4_a793_5bd1_e995;
     let mix = |word: u64| {
         let word = word.wrapping_mul(FACTOR);

@@ -14,6 +14,7 @@ mod estimate;
 mod sparse;
 
 pub use estimate::count_registers;
+pub(super) use estimate::murmur64;
 
 /// 2^14 registers: the standard error is 1.04 / sqrt(16384).
 const INDEX_BITS: u32 = 14;

@@ -35,6 +35,9 @@ pub enum Form {
     Leaf = 4,
     /// A listpack that grows at its end, in fewer and larger steps; see [`Pack::seal`].
     Growing = 5,
+    /// A JSON document's text.
+    Text = 6,
+    CompressedText = 7,
 }
 
 /// Above this size, a growing pack uses the normal size classes.
@@ -108,6 +111,21 @@ impl Pack {
         Pack::copy_of(form, bytes, length_word(bytes.len()))
     }
 
+    /// The length, followed by a copy of `body`.
+    ///
+    /// # Panics
+    /// If that is 2 GiB or more.
+    #[must_use]
+    pub fn with_body(form: Form, body: &[u8]) -> Pack {
+        let total = LENGTH_BYTES + body.len();
+        let word = length_word(total);
+        let mut pack = Pack(allocate(block_bytes(form, total))).tagged(form);
+        // SAFETY: the new block is at least `total` long and is not `body`.
+        unsafe { copy_nonoverlapping(body.as_ptr(), pack.base().add(LENGTH_BYTES), body.len()) };
+        pack.set_word(word);
+        pack
+    }
+
     /// A copy of `bytes`, whose first four are replaced by `word`, which holds their length.
     fn copy_of(form: Form, bytes: &[u8], word: u32) -> Pack {
         let mut pack = Pack(allocate(block_bytes(form, bytes.len()))).tagged(form);
@@ -125,7 +143,9 @@ impl Pack {
             2 => Form::Intset,
             3 => Form::Wide,
             4 => Form::Leaf,
-            _ => Form::Growing,
+            5 => Form::Growing,
+            6 => Form::Text,
+            _ => Form::CompressedText,
         }
     }
 
@@ -205,6 +225,12 @@ impl Pack {
     }
 
     /// Everything after the length.
+    #[inline]
+    #[must_use]
+    pub fn body(&self) -> &[u8] {
+        &self.bytes()[LENGTH_BYTES..]
+    }
+
     pub fn body_mut(&mut self) -> &mut [u8] {
         if self.is_shared() {
             *self = Pack::copy_of(self.form(), self.bytes(), self.word());

@@ -79,7 +79,7 @@ impl Collection for Set {
             Shape::Pack(pack) => match pack.form() {
                 Form::Intset => "intset",
                 Form::Listpack => "listpack",
-                Form::Wide | Form::Leaf | Form::Growing => "hashtable",
+                _ => "hashtable",
             },
             Shape::Big(_) => "hashtable",
         }

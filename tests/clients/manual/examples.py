@@ -186,6 +186,11 @@ class Recipes(unittest.TestCase):
     def test_repeated_message_is_added_once(self):
         assert load("streams").client.xlen("orders") == 1
 
+    def test_document_and_filter_are_stored(self):
+        page = load("json-bloom")
+        assert page.documents.get("user:1", ".visits") == 1
+        assert page.filters.card("seen") == 1
+
 
 if __name__ == "__main__":
     unittest.main()

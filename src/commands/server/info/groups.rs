@@ -1,12 +1,16 @@
-//! INFO's Commandstats, Errorstats, Latencystats, Cluster and Keyspace sections.
+//! INFO's Modules, Commandstats, Errorstats, Latencystats, Cluster and Keyspace sections.
 
 use super::super::latency::counts_of;
+use super::super::module;
 use super::field::{Field, Lines, each, gauge};
 use super::reading::Reading;
 use crate::commands::Registered;
 use crate::state::metrics::histogram::percentile;
 use crate::state::metrics::stats::Counter;
 use crate::state::{CommandStats, WorkerStats};
+
+pub(super) const MODULES: &[Field] =
+    &[each("module", "A module whose commands are built in: `ReJSON` and `bf`.", modules)];
 
 pub(super) const COMMANDS: &[Field] =
     &[each("cmdstat_<command>", "A command's calls, time, rejections and failures.", commands)];
@@ -89,6 +93,13 @@ fn commands(lines: &mut Lines, reading: &Reading<'_>) {
 fn errors(lines: &mut Lines, reading: &Reading<'_>) {
     for (code, count) in reading.server.stats.errors() {
         lines.put(&format!("errorstat_{code}"), format_args!("count={count}"));
+    }
+}
+
+fn modules(lines: &mut Lines, _: &Reading<'_>) {
+    for (name, _) in module::MODULES {
+        let rest = "api=1,filters=0,usedby=[],using=[],options=[]";
+        lines.put("module", format!("name={name},ver={},{rest}", module::MODULE_VERSION));
     }
 }
 

@@ -55,7 +55,7 @@ const SECTIONS: &[Section] = &[
     section("Stats", stats::FIELDS),
     section("Replication", replication::FIELDS),
     section("CPU", cpu::FIELDS),
-    section("Modules", &[]),
+    section("Modules", groups::MODULES),
     on_request("Commandstats", groups::COMMANDS),
     section("Errorstats", groups::ERRORS),
     on_request("Latencystats", groups::LATENCIES),

@@ -96,6 +96,12 @@ pub fn with_missing_checksum(payload: &[u8]) -> Option<Vec<u8>> {
     Some([signed, &checksum(signed).to_le_bytes()].concat())
 }
 
+/// Whether the payload holds a module's value, such as a JSON document.
+#[must_use]
+pub fn has_module_type(payload: &[u8]) -> bool {
+    payload.first() == Some(&(ValueType::Module as u8))
+}
+
 /// Whether the payload has a footer with a supported RDB version.
 #[must_use]
 pub fn has_supported_version(payload: &[u8]) -> bool {

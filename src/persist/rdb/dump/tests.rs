@@ -159,6 +159,7 @@ fn elements(loaded: &Loaded) -> Vec<Vec<u8>> {
             };
             zset.iter().flat_map(pair).collect()
         }
+        Loaded::Json(_) | Loaded::Bloom(_) => unreachable!("tests/module_types has these"),
         Loaded::Stream(stream) => {
             stream.check();
             let entries = stream.range(StreamId::MIN, StreamId::MAX);
@@ -183,6 +184,7 @@ fn object(loaded: &Loaded) -> Object<'_> {
         Loaded::Zset(zset) => Object::Zset(zset),
         Loaded::Hash(hash) => Object::Hash(hash),
         Loaded::Stream(stream) => Object::Stream(stream),
+        Loaded::Json(_) | Loaded::Bloom(_) => unreachable!("tests/module_types has these"),
     }
 }
 

@@ -6,10 +6,10 @@ use super::summed::Summed;
 use super::{CHECKSUM_SINCE, RawRecord, RecordMeta, Usage, modules, opcode, skim};
 use crate::base::{Millis, Slot, SlotSet};
 use crate::persist::rdb::object::ValueType;
-use crate::persist::rdb::unsupported::Unsupported;
 use crate::persist::rdb::{
     Dialect, Fault, Loaded, RdbError, Reader, VERSION_MAX, VERSION_VALKEY, read_object,
 };
+use crate::persist::rdb::{module, unsupported};
 use crate::types::Limits;
 
 /// Keys between two calls of [`Sink::progress`]. With typical keys, this approximates Redis'
@@ -283,7 +283,10 @@ impl<R: Read> FileReader<'_, R> {
             return self.unsupported_key(value_type);
         }
         if !self.emit_raw(value_type, expiry, usage)? {
-            self.decode(value_type, expiry, usage)?;
+            match value_type == ValueType::Module as u8 {
+                true => self.module_key(expiry, usage)?,
+                false => self.decode(value_type, expiry, usage)?,
+            }
         }
         if self.outcome.keys.is_multiple_of(KEYS_PER_PROGRESS) {
             let result = self.sink.progress(self.reader.position());
@@ -296,15 +299,41 @@ impl<R: Read> FileReader<'_, R> {
     #[cold]
     fn unsupported_key(&mut self, value_type: u8) -> Result<(), RdbError> {
         let reader = &mut self.reader;
-        let unsupported = Unsupported::from_byte(value_type, reader.dialect);
-        let unsupported =
-            unsupported.ok_or_else(|| reader.error(Fault::UnknownType(value_type)))?;
+        if !unsupported::is_array(value_type, reader.dialect) {
+            return Err(reader.error(Fault::UnknownType(value_type)));
+        }
         let key = reader.string()?;
         self.sink.reading(&key, value_type);
-        let type_name = unsupported.read_name(reader)?;
-        self.sink.unsupported(self.db, &key, &type_name).map_err(|fault| reader.error(fault))?;
-        unsupported.skip(reader)?;
+        self.leave_out(&key, unsupported::ARRAY, unsupported::skip_array)
+    }
+
+    fn leave_out(
+        &mut self,
+        key: &[u8],
+        type_name: &str,
+        skip: fn(&mut Reader<Summed<R>>) -> Result<(), RdbError>,
+    ) -> Result<(), RdbError> {
+        let reader = &mut self.reader;
+        self.sink.unsupported(self.db, key, type_name).map_err(|fault| reader.error(fault))?;
+        skip(reader)?;
         self.sink.progress(reader.position()).map_err(|fault| reader.error(fault))
+    }
+
+    /// Reads a key with a module's value. Only the ID after the key tells whether it is supported.
+    fn module_key(&mut self, expiry: Option<Millis>, usage: Option<Usage>) -> Result<(), RdbError> {
+        let key = self.reader.string()?;
+        self.sink.reading(&key, ValueType::Module as u8);
+        let id = self.reader.length()?;
+        if !module::is_supported(id) {
+            return self.leave_out(&key, &module::unsupported_name(id), modules::skip_items);
+        }
+        self.outcome.keys += 1;
+        if self.sink.skips_keys() {
+            return modules::skip_items(&mut self.reader);
+        }
+        let value = module::read(&mut self.reader, id)?;
+        let record = Record { db: self.db, key, value, expiry, usage };
+        self.sink.key(record).map_err(|fault| self.reader.error(fault))
     }
 
     /// Passes the next key to the sink undecoded. Returns whether that was possible.

@@ -5,7 +5,7 @@ use std::io::Read;
 use crate::persist::rdb::{Fault, RdbError, Reader};
 
 /// The type tags of module items.
-mod item {
+pub(in super::super) mod item {
     pub const END: u64 = 0;
     pub const SIGNED: u64 = 1;
     pub const UNSIGNED: u64 = 2;

@@ -6,9 +6,10 @@
 
 use std::io::Read;
 
+use super::modules::item;
 use crate::persist::rdb::object::ValueType;
 use crate::persist::rdb::stream::Layout;
-use crate::persist::rdb::{Dialect, Fault, RdbError, Reader, special};
+use crate::persist::rdb::{Dialect, Fault, RdbError, Reader, module, special};
 
 /// The sizes of a stream entry ID and of a timestamp.
 const ID_BYTES: u64 = 16;
@@ -138,6 +139,21 @@ impl<S: Source> Skim<S> {
             ValueType::Stream3 => self.stream(Layout::Three),
             ValueType::Stream4 => self.stream(Layout::Four),
             ValueType::Stream5 => self.stream(Layout::Five),
+            ValueType::Module => self.module(),
+        }
+    }
+
+    /// The value of a supported module.
+    fn module(&mut self) -> Option<()> {
+        self.length().filter(|id| module::is_supported(*id))?;
+        loop {
+            match self.length()? {
+                item::END => return Some(()),
+                item::UNSIGNED => self.lengths(1)?,
+                item::DOUBLE => self.skip(size_of::<f64>() as u64)?,
+                item::STRING => self.string()?,
+                _ => return None,
+            }
         }
     }
 

@@ -24,7 +24,9 @@ fn elements(entry: EntryRef<'_>) -> Vec<Vec<u8>> {
         Object::Zset(zset) => {
             zset.iter().map(|(m, score)| pair(&m.to_vec(), score.to_string().as_bytes())).collect()
         }
-        Object::List(_) | Object::Stream(_) => vec![dump::write(Object::of(entry), false)],
+        Object::List(_) | Object::Stream(_) | Object::Json(_) | Object::Bloom(_) => {
+            vec![dump::write(Object::of(entry), false)]
+        }
     };
     elements.sort();
     elements

@@ -10,6 +10,7 @@ use crate::engine::Session;
 use crate::engine::unix_millis;
 use crate::replication::flow_control::FlowState;
 use crate::replication::lag_meter::ReplicaLag;
+use crate::replication::old_replicas::ReplicaName;
 use crate::replication::sync::{Phase, Replica, SyncRequest};
 use crate::resp::RawRequest;
 use crate::server::net::Stream;
@@ -101,12 +102,19 @@ impl ReplicaSender<'_> {
             flow: FlowState::Off,
         };
         self.server.replication.lock().add_replica(self.client.id, replica);
+        let name = self
+            .announced
+            .node
+            .map_or_else(|| ReplicaName::Address(self.name()), ReplicaName::Node);
+        let is_old = self.announced.is_old_redpoll();
+        self.server.replication.old_replicas.lock().open(name, self.client.id, is_old);
         self.server.refresh_role(unix_millis());
     }
 
     /// Removes the replica from the role's list.
     pub(super) fn leave(&self) {
         self.server.replication.lock().remove_replica(self.client.id, unix_millis());
+        self.server.replication.old_replicas.lock().close(self.client.id, unix_millis());
         self.server.durability.forget_replica(self.client.id);
         self.server.replication.writers.forget_replica(
             &self.server.log,

@@ -192,7 +192,7 @@ impl<'a> LargeKey<'a> {
         /// Fields that expire within this time may already have expired by the node's clock.
         const CLOCK_SKEW: Millis = Millis::from_secs(5);
         let (command, length, expired) = match Object::of(entry) {
-            Object::String(_) => ("EXISTS", 1, 0),
+            Object::String(_) | Object::Json(_) | Object::Bloom(_) => ("EXISTS", 1, 0),
             Object::List(list) => ("LLEN", list.len(), 0),
             Object::Set(set) => ("SCARD", set.len(), 0),
             Object::Zset(zset) => ("ZCARD", zset.len(), 0),

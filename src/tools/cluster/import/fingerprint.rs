@@ -44,6 +44,11 @@ impl Fingerprint {
             }
             Loaded::Hash(hash) => hash_digest(hash, &mut fields),
             Loaded::Stream(stream) => stream_digest(stream),
+            Loaded::Json(json) => mix(8, json.text()),
+            Loaded::Bloom(filter) => {
+                let header = mix(9, &filter.header().to_chunk());
+                filter.layers().fold(header, |digest, (_, bits)| mix(digest, bits))
+            }
         };
         Fingerprint { digest: digest.max(1), expiry: expiry.unwrap_or(Millis::MAX), fields }
     }

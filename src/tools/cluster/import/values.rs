@@ -10,7 +10,7 @@ use crate::persist::rdb::{Loaded, dump};
 use crate::resp::Value;
 use crate::tools::client::reply::lossy;
 use crate::tools::client::{Reply, Request, ToolError};
-use crate::types::Limits;
+use crate::types::{Kind, Limits};
 
 /// The bytes of values that are read together. A larger value is read by itself.
 pub(super) const BATCH_BYTES: u64 = 4 << 20;
@@ -77,13 +77,12 @@ pub(super) fn unsupported(
     side: &mut Endpoint,
     keys: &[Vec<u8>],
 ) -> Result<Vec<(Vec<u8>, String)>, ToolError> {
-    const SUPPORTED: [&str; 7] = ["none", "string", "list", "set", "zset", "hash", "stream"];
     let request = |key: &Vec<u8>| Request::new("TYPE", key, &[]);
     let results = side.router.try_run(&keys.iter().map(request).collect::<Vec<_>>())?;
     let mut found = Vec::new();
     for (key, reply) in keys.iter().zip(results) {
         let name = lossy(&reply?);
-        if !SUPPORTED.contains(&&*name) {
+        if name != "none" && Kind::from_name(name.as_bytes()).is_none() {
             found.push((key.clone(), name));
         }
     }

@@ -12,6 +12,7 @@ use super::progress::StepProgress;
 use crate::base::{NodeId, Slot};
 use crate::resp::Value;
 use crate::tools::client::{Address, Argv, Links, Member, ToolError, split_args};
+use crate::tools::cluster::deliver::is_unknown_format;
 use crate::tools::cluster::{databases, show};
 
 /// Names of keys.
@@ -169,6 +170,9 @@ impl KeyMover<'_> {
             let error = self.links.to(route.from)?.refusal(&["MIGRATE"], text);
             if error.is_out_of_memory() {
                 return Err(error.after(format!("raise maxmemory on {}", route.to)));
+            }
+            if is_unknown_format(&error) || error.to_string().contains("upgrade it first") {
+                return Err(error.after(format!("upgrade {} and its replicas", route.to)));
             }
             return Err(error);
         }

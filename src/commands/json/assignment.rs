@@ -1,0 +1,94 @@
+//! The assignment of a value to a path of an existing document, for JSON.SET, MSET and MERGE.
+
+use super::array::OUT_OF_RANGE;
+use super::edit::Edit;
+use super::remove::outermost;
+use crate::spec::{CmdError, CmdResult};
+use crate::types::json::{Json, JsonType, Location, Node, Path};
+
+const INDEFINITE: CmdError =
+    CmdError::text("ERR only a path of single names and indexes can add a member");
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mode {
+    Set,
+    /// NX.
+    SetIfMissing,
+    /// XX.
+    SetIfPresent,
+    Merge,
+}
+
+/// What it takes to revert an assignment other than a merge.
+pub(super) enum Undo {
+    /// The former values.
+    Restore(Vec<Location>, Vec<Node>),
+    /// The object that has got a member, which is its last.
+    RemoveMember(Location),
+}
+
+impl Undo {
+    pub fn apply(self, root: &mut Node) {
+        match self {
+            Undo::Restore(locations, mut values) => {
+                root.visit(&locations, |index, node| std::mem::swap(node, &mut values[index]));
+            }
+            Undo::RemoveMember(object) => root.visit(&[object], |_, node| {
+                node.take_child(node.value().child_count() - 1);
+            }),
+        }
+    }
+}
+
+/// Replaces the matches, or else adds the member that the path names. `None` if it changes nothing,
+/// because the mode forbids that or the member's object is missing.
+pub(super) fn assign(
+    root: &mut Node,
+    edit: &mut Edit<'_>,
+    (path, value): (&Path, &Json<'_>),
+    mode: Mode,
+) -> CmdResult<Option<Undo>> {
+    edit.source.require(path.is_definite())?;
+    let matches = edit.select(path, root)?;
+    if !path.is_definite()
+        && (mode == Mode::SetIfMissing || (matches.is_empty() && mode != Mode::SetIfPresent))
+    {
+        return Err(INDEFINITE);
+    }
+    match (mode, matches.is_empty()) {
+        (Mode::SetIfMissing, false) | (Mode::SetIfPresent, true) => return Ok(None),
+        (_, true) => return add_member(root, edit, path, value),
+        (_, false) => {}
+    }
+    for found in &matches {
+        let replaced_len = if mode == Mode::Merge { 0 } else { found.value.text_len() };
+        edit.admit(value, found.location.len(), value.text().len().saturating_sub(replaced_len))?;
+    }
+    if mode == Mode::Merge {
+        let locations: Vec<_> = matches.into_iter().map(|it| it.location).collect();
+        root.visit(&locations, |_, node| node.merge(value.value()));
+        return Ok(Some(Undo::Restore(Vec::new(), Vec::new())));
+    }
+    let locations = outermost(matches);
+    let mut values: Vec<_> = locations.iter().map(|_| Node::new(value.value())).collect();
+    root.visit(&locations, |index, node| std::mem::swap(node, &mut values[index]));
+    Ok(Some(Undo::Restore(locations, values)))
+}
+
+fn add_member(
+    root: &mut Node,
+    edit: &mut Edit<'_>,
+    path: &Path,
+    value: &Json<'_>,
+) -> CmdResult<Option<Undo>> {
+    let name = path.last_name().ok_or(OUT_OF_RANGE)?;
+    let parent = path.select_parents(root.value(), &mut edit.budget)?.pop();
+    let Some(object) =
+        parent.filter(|it| it.value.kind() == JsonType::Object).map(|it| it.location)
+    else {
+        return Ok(None);
+    };
+    edit.admit(value, object.len() + 1, name.len() + value.text().len() + r#","":"#.len())?;
+    root.visit(std::slice::from_ref(&object), |_, node| node.add_member(name, value.value()));
+    Ok(Some(Undo::RemoveMember(object)))
+}

@@ -1,0 +1,98 @@
+//! The checks that JSON documents and Bloom filters share: may a command create one, and does it
+//! fit?
+
+use super::Ctx;
+use crate::base::Millis;
+use crate::config::Settings;
+use crate::config::table::MaxmemoryPolicy;
+use crate::replication::old_replicas::ReplicaName;
+use crate::spec::{CmdError, CmdResult};
+use crate::state::Server;
+use crate::types::census::Counted;
+
+/// Outside a cluster, a replica counts as gone this long after its link has closed.
+const REPLICA_GONE_AFTER: Millis = Millis(10_000);
+
+const TOO_LARGE: CmdError = CmdError::text("ERR the value would be larger than proto-max-bulk-len");
+
+impl Ctx<'_> {
+    /// Checks that the command may create a document or a filter. Once this node has one, it
+    /// refuses old replicas instead.
+    ///
+    /// # Errors
+    /// If a replica runs a release without these types.
+    #[inline]
+    pub(super) fn check_replicas_have_module_types(&self) -> CmdResult<()> {
+        if Counted::any() || self.client.is_trusted() {
+            return Ok(());
+        }
+        let may_return = |name: &ReplicaName, closed_at: Millis| match (name, self.view) {
+            (ReplicaName::Node(id), Some(view)) => {
+                let is_recent =
+                    self.now.since(closed_at).0 / 2 < self.settings.cluster_node_timeout.0;
+                let mut replicas = view.nodes.iter().filter(|node| node.is_replica);
+                replicas.any(|node| node.id == *id && (node.is_suspected || is_recent))
+            }
+            _ => self.now.since(closed_at) < REPLICA_GONE_AFTER,
+        };
+        let name = match self.server.replication.old_replicas.lock().first(may_return) {
+            Some(ReplicaName::Node(id)) => id.to_string(),
+            Some(ReplicaName::Address(address)) => address,
+            None => return Ok(()),
+        };
+        Err(CmdError::owned(format!(
+            "ERR the replica {name} runs a release without JSON documents and Bloom filters: \
+             upgrade it first"
+        )))
+    }
+}
+
+/// The limits on the growth of a value. A short request can ask for gigabytes.
+#[derive(Clone, Copy)]
+pub(super) struct Room<'a> {
+    server: &'a Server,
+    settings: &'a Settings,
+    /// The command has succeeded on another node, so it must succeed here too.
+    pub is_unlimited: bool,
+}
+
+impl<'a> Room<'a> {
+    #[inline]
+    pub fn of(cx: &Ctx<'a>) -> Room<'a> {
+        Room { server: cx.server, settings: cx.settings, is_unlimited: cx.client.carries_dataset() }
+    }
+
+    /// Checks that a value may grow by `added` bytes to `total`.
+    ///
+    /// # Errors
+    /// If it would be too large for a value, for `maxmemory` or for the container.
+    #[inline]
+    pub fn check(&self, total: usize, added: usize) -> CmdResult<()> {
+        if !self.is_unlimited && added > 0 && total as u64 > self.settings.proto_max_bulk_len {
+            return Err(TOO_LARGE);
+        }
+        self.check_memory(total, added)
+    }
+
+    /// The part of [`Room::check`] that concerns memory.
+    ///
+    /// # Errors
+    /// If the value would be too large for `maxmemory` or for the container.
+    #[inline]
+    pub fn check_memory(&self, total: usize, added: usize) -> CmdResult<()> {
+        /// Smaller growth gets OOM only from a node that is full, as any write does.
+        const SMALL: usize = 64 * 1024;
+        let fits = self.is_unlimited || added <= SMALL || self.has_memory_for(total, added as u64);
+        if fits { Ok(()) } else { Err(CmdError::OutOfMemory) }
+    }
+
+    fn has_memory_for(&self, total: usize, added: u64) -> bool {
+        let (settings, memory) = (self.settings, self.server.memory.load());
+        let is_limit =
+            settings.maxmemory > 0 && settings.maxmemory_policy == MaxmemoryPolicy::NoEviction;
+        let used = memory.allocated.saturating_sub(memory.not_counted);
+        !self.server.can_never_fit(total, settings.maxmemory)
+            && (!is_limit || used + added <= settings.maxmemory)
+            && settings.memory_base.cgroup_limit.is_none_or(|limit| memory.rss + added <= limit)
+    }
+}

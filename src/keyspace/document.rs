@@ -1,0 +1,138 @@
+//! A key's JSON document.
+//!
+//! A document of up to [`INLINE_MAX`] bytes is one block of minimal text, which `value-compression`
+//! treats as it does a string. A longer one is a [`Node`].
+
+use super::compression::{Compressed, Compressor};
+use super::string::{INLINE_MAX, NewStr};
+use crate::types::census::Counted;
+use crate::types::compact::{PackOr, Shape, ShapeMut};
+use crate::types::json::{JsonRef, Node};
+use crate::types::memory::allocated;
+use crate::types::packed::{Form, Pack};
+use crate::types::{Collection, Defrag, Kind};
+
+pub struct Document(PackOr<Node>, Counted);
+
+impl Document {
+    /// A document that is compressed if there is a `compressor` and it decides so.
+    #[must_use]
+    pub fn new(value: JsonRef<'_>, compressor: Option<&Compressor>) -> Document {
+        Document(store(value, compressor), Counted::default())
+    }
+
+    /// Replaces the whole value.
+    pub fn set(&mut self, value: JsonRef<'_>, compressor: &Compressor) {
+        let stored = store(value, Some(compressor));
+        self.compressed().into_iter().for_each(Compressed::release);
+        self.0 = stored;
+    }
+
+    fn compressed(&self) -> Option<Compressed<'_>> {
+        match self.0.shape() {
+            Shape::Pack(pack) if pack.form() == Form::CompressedText => {
+                Some(Compressed::of_entry(pack.body()))
+            }
+            _ => None,
+        }
+    }
+
+    /// Calls `read` with the root.
+    #[inline]
+    pub fn read<R>(&self, read: impl FnOnce(JsonRef<'_>) -> R) -> R {
+        match (self.compressed(), self.0.shape()) {
+            (Some(value), _) => value.with_text(|text| read(JsonRef::Text(text))),
+            (None, Shape::Pack(pack)) => read(JsonRef::Text(pack.body())),
+            (None, Shape::Big(root)) => read(root.value()),
+        }
+    }
+
+    /// Calls `edit` with the root.
+    pub fn edit<R>(&mut self, compressor: &Compressor, edit: impl FnOnce(&mut Node) -> R) -> R {
+        if let ShapeMut::Pack(_) = self.0.shape_mut() {
+            let root = Box::new(self.read(Node::new));
+            self.compressed().into_iter().for_each(Compressed::release);
+            self.0 = PackOr::big(root);
+        }
+        let ShapeMut::Big(root) = self.0.shape_mut() else { unreachable!("it was converted") };
+        let result = edit(root);
+        if root.value().text_len() <= INLINE_MAX {
+            self.0 = store(root.value(), Some(compressor));
+        }
+        result
+    }
+
+    /// # Panics
+    /// If the text is not minimal, or the form does not fit the length.
+    pub fn check(&self) {
+        match self.0.shape() {
+            Shape::Pack(_) => self.read(Node::new).check(),
+            Shape::Big(root) => root.check(),
+        }
+        let is_short = self.read(|root| root.text_len() <= INLINE_MAX);
+        assert_eq!(matches!(self.0.shape(), Shape::Pack(_)), is_short);
+    }
+}
+
+fn store(value: JsonRef<'_>, compressor: Option<&Compressor>) -> PackOr<Node> {
+    if value.text_len() > INLINE_MAX {
+        return PackOr::big(Box::new(Node::new(value)));
+    }
+    let text = value.text();
+    PackOr::pack(match compressor.and_then(|it| it.compress(&NewStr::Bytes(&text))) {
+        Some(compressed) => {
+            compressed.view().retain();
+            Pack::with_body(Form::CompressedText, compressed.view().stored())
+        }
+        None => Pack::with_body(Form::Text, &text),
+    })
+}
+
+impl Clone for Document {
+    fn clone(&self) -> Document {
+        self.compressed().into_iter().for_each(Compressed::retain);
+        Document(self.0.clone(), self.1.clone())
+    }
+}
+
+impl Drop for Document {
+    fn drop(&mut self) {
+        self.compressed().into_iter().for_each(Compressed::release);
+    }
+}
+
+impl Collection for Document {
+    const KIND: Kind = Kind::Json;
+
+    /// One, because an empty array or object is still a value.
+    fn len(&self) -> usize {
+        1
+    }
+
+    #[inline]
+    fn heap_bytes(&self) -> usize {
+        match self.0.shape() {
+            Shape::Pack(pack) => pack.heap_bytes(),
+            Shape::Big(root) => allocated(size_of::<Node>()) + root.heap_bytes(),
+        }
+    }
+
+    fn encoding(&self) -> &'static str {
+        "raw"
+    }
+
+    fn prefetch(&self, step: usize, _: &[u64]) -> bool {
+        match self.0.shape() {
+            _ if step == 0 => return !self.0.prefetch(),
+            Shape::Pack(pack) => pack.prefetch(pack.total()),
+            Shape::Big(_) => {}
+        }
+        false
+    }
+
+    fn defragment(&mut self, cursor: u64, defrag: &mut Defrag) -> u64 {
+        self.0.defragment(cursor, defrag, |root, cursor, defrag| {
+            root.defragment(cursor as usize, defrag) as u64
+        })
+    }
+}

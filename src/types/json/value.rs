@@ -1,0 +1,242 @@
+//! A borrowed value, which is minimal text or a container that was split into its children.
+
+use std::borrow::Cow;
+
+use super::Number;
+use super::container::{self, Container, Members};
+use super::node::TEXT_MAX;
+use super::scan::TextChildren;
+use super::string::unescape;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JsonType {
+    Null,
+    Boolean,
+    Integer,
+    Float,
+    String,
+    Array,
+    Object,
+}
+
+impl JsonType {
+    /// As JSON.TYPE prints it.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            JsonType::Null => "null",
+            JsonType::Boolean => "boolean",
+            JsonType::Integer => "integer",
+            JsonType::Float => "number",
+            JsonType::String => "string",
+            JsonType::Array => "array",
+            JsonType::Object => "object",
+        }
+    }
+
+    #[must_use]
+    pub fn is_container(self) -> bool {
+        matches!(self, JsonType::Array | JsonType::Object)
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum JsonRef<'a> {
+    Text(&'a [u8]),
+    Container(&'a Container),
+}
+
+/// A child with its escaped name, which is empty in an array.
+pub type Child<'a> = (&'a [u8], JsonRef<'a>);
+
+impl<'a> JsonRef<'a> {
+    #[must_use]
+    pub fn kind(self) -> JsonType {
+        match self {
+            JsonRef::Container(container) => container.kind(),
+            JsonRef::Text([b'[', ..]) => JsonType::Array,
+            JsonRef::Text([b'{', ..]) => JsonType::Object,
+            JsonRef::Text([b'"', ..]) => JsonType::String,
+            JsonRef::Text([b't' | b'f', ..]) => JsonType::Boolean,
+            JsonRef::Text([b'n', ..]) => JsonType::Null,
+            JsonRef::Text(_) => match self.number() {
+                Some(Number::Float(_)) => JsonType::Float,
+                _ => JsonType::Integer,
+            },
+        }
+    }
+
+    #[must_use]
+    pub fn number(self) -> Option<Number> {
+        match self {
+            JsonRef::Text(text @ [b'-' | b'0'..=b'9', ..]) => Number::parse(text),
+            _ => None,
+        }
+    }
+
+    #[must_use]
+    pub fn boolean(self) -> Option<bool> {
+        match self {
+            JsonRef::Text([first @ (b't' | b'f'), ..]) => Some(*first == b't'),
+            _ => None,
+        }
+    }
+
+    /// The bytes of a string, without quotes and escapes.
+    #[must_use]
+    pub fn string(self) -> Option<Cow<'a, [u8]>> {
+        match self {
+            JsonRef::Text([b'"', content @ .., b'"']) => Some(unescape(content)),
+            _ => None,
+        }
+    }
+
+    /// The length of the minimal text. O(1).
+    #[must_use]
+    pub fn text_len(self) -> usize {
+        match self {
+            JsonRef::Text(text) => text.len(),
+            JsonRef::Container(container) => container.text_len(),
+        }
+    }
+
+    /// The bytes that a search for a child may have to scan. A split array has chunks of text.
+    pub(super) fn scan_len(self) -> usize {
+        match self {
+            JsonRef::Text(text @ [b'[' | b'{', ..]) => text.len(),
+            JsonRef::Container(Container::Array(_)) => TEXT_MAX,
+            _ => 0,
+        }
+    }
+
+    /// A scalar has no children.
+    #[must_use]
+    pub fn children(self) -> Children<'a> {
+        match self {
+            JsonRef::Text(text) => Children::Text(TextChildren::of(text)),
+            JsonRef::Container(Container::Array(elements)) => Children::Elements(elements.iter()),
+            JsonRef::Container(Container::Object(members)) => Children::Members(members, 0),
+        }
+    }
+
+    /// The children, with the bytes that their names stand for.
+    pub fn members(self) -> impl Iterator<Item = (Cow<'a, [u8]>, JsonRef<'a>)> {
+        self.children().map(|(name, child)| (unescape(name), child))
+    }
+
+    #[must_use]
+    pub fn child_count(self) -> usize {
+        match self {
+            JsonRef::Text(_) => self.children().count(),
+            JsonRef::Container(container) => container.len(),
+        }
+    }
+
+    /// The position and value of an object's member. `name` is escaped.
+    pub(super) fn member(self, name: &[u8]) -> Option<(usize, JsonRef<'a>)> {
+        match self {
+            JsonRef::Container(Container::Object(members)) => {
+                let index = members.position(name)?;
+                members.get(index).map(|child| (index, child.1))
+            }
+            JsonRef::Text([b'{', ..]) => {
+                let found = self.children().enumerate().find(|(_, child)| child.0 == name);
+                found.map(|(index, child)| (index, child.1))
+            }
+            _ => None,
+        }
+    }
+
+    /// The minimal text.
+    #[must_use]
+    pub fn text(self) -> Cow<'a, [u8]> {
+        if let JsonRef::Text(text) = self {
+            return Cow::Borrowed(text);
+        }
+        let mut text = Vec::with_capacity(self.text_len());
+        self.write(&mut text);
+        Cow::Owned(text)
+    }
+
+    /// Appends the minimal text.
+    pub fn write(self, out: &mut Vec<u8>) {
+        match self {
+            JsonRef::Text(text) => out.extend_from_slice(text),
+            JsonRef::Container(_) => self.write_with(self.children(), out, JsonRef::write),
+        }
+    }
+
+    /// Appends a scalar, or a container of the same type that has `children`.
+    pub(super) fn write_with(
+        self,
+        children: impl Iterator<Item = Child<'a>>,
+        out: &mut Vec<u8>,
+        mut write: impl FnMut(JsonRef<'a>, &mut Vec<u8>),
+    ) {
+        let [open, close] = match self.kind() {
+            JsonType::Array => *b"[]",
+            JsonType::Object => *b"{}",
+            _ => return self.write(out),
+        };
+        out.push(open);
+        for (index, (name, child)) in children.enumerate() {
+            out.extend((index > 0).then_some(b','));
+            if open == b'{' {
+                [b"\"", name, b"\":"].into_iter().for_each(|part| out.extend_from_slice(part));
+            }
+            write(child, out);
+        }
+        out.push(close);
+    }
+
+    /// Whether the values are the same, apart from the order of members. `2` is not `2.0`.
+    #[must_use]
+    pub fn equals(self, other: JsonRef<'_>) -> bool {
+        if let (Some(mine), Some(theirs)) = (self.number(), other.number()) {
+            return mine == theirs;
+        }
+        if self.text_len() != other.text_len() || self.kind() != other.kind() {
+            return false;
+        }
+        if !self.kind().is_container() {
+            return self.text() == other.text();
+        }
+        let [mut mine, mut theirs] = [self, other].map(|it| Vec::from_iter(it.children()));
+        mine.sort_by_key(|child| child.0);
+        theirs.sort_by_key(|child| child.0);
+        mine.len() == theirs.len()
+            && mine
+                .iter()
+                .zip(theirs)
+                .all(|(mine, their)| mine.0 == their.0 && mine.1.equals(their.1))
+    }
+}
+
+/// The iterator of [`JsonRef::children`].
+pub enum Children<'a> {
+    Text(TextChildren<'a>),
+    Elements(container::Iter<'a>),
+    Members(&'a Members, usize),
+}
+
+impl<'a> Iterator for Children<'a> {
+    type Item = Child<'a>;
+
+    fn next(&mut self) -> Option<Child<'a>> {
+        self.nth(0)
+    }
+
+    fn nth(&mut self, skipped: usize) -> Option<Child<'a>> {
+        match self {
+            Children::Text(children) => {
+                children.nth(skipped).map(|(name, text)| (name, JsonRef::Text(text)))
+            }
+            Children::Elements(elements) => elements.nth(skipped).map(|value| (&[][..], value)),
+            Children::Members(members, next) => {
+                let index = next.saturating_add(skipped);
+                *next = index.saturating_add(1);
+                members.get(index)
+            }
+        }
+    }
+}

@@ -1,0 +1,265 @@
+//! Both types in files, replicas, migrations, backups and the gateway.
+
+use std::io::{Read, Write};
+use std::net::TcpListener;
+
+use support::shards::{field, info_number, tool};
+use support::{Client, TestCluster, TestServer, Value, eventually, gateway, start_oracle};
+
+/// Creates a document of each form and a filter of several layers, all in slot 3300.
+pub(super) fn fill(client: &mut Client) {
+    let records: Vec<_> =
+        (0..400).map(|id| format!(r#"{{"id":{id},"name":"{}"}}"#, "n".repeat(70))).collect();
+    client.call(&[
+        "JSON.SET",
+        "{b}large",
+        "$",
+        &format!(r#"{{"records":[{}]}}"#, records.join(",")),
+    ]);
+    client.check(
+        r#"JSON.SET {b}small $ [1.5,true] => +OK
+           JSON.NUMINCRBY {b}large $.records[7].id 1 => "[8]"
+           EXPIRE {b}small 1000 => (integer) 1
+           BF.RESERVE {b}filter 0.001 50000 EXPANSION 1 => +OK
+           BF.INSERT {b}grown CAPACITY 1 ITEMS a b c d => (integer) 1]"#,
+    );
+}
+
+/// The values of the keys of [`fill`].
+pub(super) fn contents(server: &TestServer) -> [Value; 4] {
+    ["JSON.GET {b}large", "JSON.GET {b}small", "DUMP {b}filter", "DUMP {b}grown"].map(|command| {
+        let reply = server.client().run(command);
+        assert!(matches!(reply, Value::Bulk(_)), "{command}: {reply}");
+        reply
+    })
+}
+
+fn edit(client: &mut Client) {
+    client.check(
+        "JSON.ARRAPPEND {b}large .records 1 2 => (integer) 402
+         JSON.DEL {b}large $.records[?(@.id<3)] => (integer) 3
+         BF.MADD {b}grown e f g h => [(integer) 1, (integer) 1, (integer) 1, (integer) 1]
+         BF.ADD {b}filter x => (integer) 1",
+    );
+}
+
+#[test]
+fn values_survive_each_kind_of_file() {
+    for preamble in ["yes", "no"] {
+        let mut server = TestServer::start(&[
+            "--appendonly",
+            "yes",
+            "--aof-use-rdb-preamble",
+            preamble,
+            "--enable-debug-command",
+            "yes",
+        ]);
+        let mut client = server.client();
+        fill(&mut client);
+        let rewrites = info_number(&server, "aof_rewrites");
+        client.run("BGREWRITEAOF");
+        eventually("the AOF is rewritten", || {
+            info_number(&server, "aof_rewrites") > rewrites
+                && info_number(&server, "aof_rewrite_in_progress") == 0
+        });
+        edit(&mut client);
+        let expected = contents(&server);
+        server.stop();
+        server.restart();
+        eventually("it has loaded", || info_number(&server, "loading") == 0);
+        assert_eq!(contents(&server), expected);
+        server.client().check("DEBUG RELOAD => +OK");
+        assert_eq!(contents(&server), expected);
+    }
+}
+
+#[test]
+fn replica_gets_the_values_and_their_edits_in_one_full_sync() {
+    let primary = TestServer::start(&["--repl-diskless-sync-delay", "0"]);
+    let mut client = primary.client();
+    fill(&mut client);
+    let port = primary.port().to_string();
+    let replica =
+        TestServer::start(&["--replicaof", "127.0.0.1", &port, "--value-compression", "yes"]);
+    eventually("it is in sync", || field(&replica, "master_link_status") == "up");
+    edit(&mut client);
+    client.check(
+        "BF.INSERT full CAPACITY 1 NONSCALING ITEMS a => [(integer) 1]
+         BF.ADD full b => -ERR non scaling filter is full
+         JSON.CLEAR {b}small $[*] => (integer) 1
+         WAIT 1 0 => (integer) 1",
+    );
+    assert_eq!(contents(&replica), contents(&primary));
+    assert_eq!(info_number(&primary, "sync_full"), 1);
+}
+
+#[test]
+fn values_move_by_both_migrations_and_by_a_backup_and_an_import() {
+    let cluster = TestCluster::start(2);
+    let (nodes, entry) = (&cluster.nodes, &cluster.addresses()[0]);
+    fill(&mut nodes[0].client());
+    let expected = contents(&nodes[0]);
+    let id = nodes[1].client().run("CLUSTER MYID").text();
+    nodes[0].client().check(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {id} => +OK"));
+    eventually("the slot has moved", || !nodes[1].client().run("EXISTS b").is_error());
+    assert_eq!(contents(&nodes[1]), expected);
+
+    let directory = tempfile::tempdir().expect("a directory");
+    let backup = directory.path().join("backup").display().to_string();
+    let [restored, imported] = [(); 2].map(|()| TestCluster::start(1));
+    for line in [
+        format!("backup {entry} {backup}"),
+        format!("restore {} {backup} --yes", restored.addresses()[0]),
+        format!("import {} --from {entry} --yes", imported.addresses()[0]),
+    ] {
+        let (is_ok, output) = tool(&line);
+        assert!(is_ok, "{line}: {output}");
+    }
+    assert_eq!(contents(&restored.nodes[0]), expected);
+    assert_eq!(contents(&imported.nodes[0]), expected);
+
+    let alone = TestServer::start(&[]);
+    let (mut client, port) = (nodes[1].client(), alone.port());
+    for key in ["{b}large", "{b}small", "{b}filter", "{b}grown"] {
+        client.check(&format!("MIGRATE 127.0.0.1 {port} {key} 0 9000 => +OK"));
+    }
+    assert_eq!(contents(&alone), expected);
+}
+
+#[test]
+fn gateway_splits_requests_with_keys_of_several_shards() {
+    let cluster = gateway::primaries(&[]);
+    gateway::client(&cluster.nodes[0]).check(
+        r#"JSON.MSET a $ [1] b $ [2] c $ [3] => +OK
+           JSON.MGET c missing a b $[0] => ["[3]", (null bulk), "[1]", "[2]"]
+           JSON.DEBUG MEMORY a => (integer) 3
+           BF.MADD d x x => [(integer) 1, (integer) 0]"#,
+    );
+}
+
+#[test]
+fn documents_are_compressed_and_release_their_dictionary() {
+    let server = TestServer::start(&["--value-compression", "yes"]);
+    let mut client = server.client();
+    let names: Vec<_> = (0..30).map(|it| format!(r#""field {}":true"#, it * 7919)).collect();
+    let text = |id: u64| format!(r#"{{"id":{id},{}}}"#, names.join(","));
+    let mut id = 0;
+    eventually("a document is compressed", || {
+        for _ in 0..200 {
+            id += 1;
+            client.call(&["JSON.SET", "k", "$", &text(id)]);
+        }
+        info_number(&server, "compressed_values") == 1
+    });
+    client.check("COPY k copy => (integer) 1\nJSON.SET k $.id 0 => +OK");
+    assert_eq!(info_number(&server, "compressed_values"), 2);
+    assert_eq!(
+        [client.run("JSON.GET k").text(), client.run("JSON.GET copy").text()],
+        [text(0), text(id)]
+    );
+    assert!(client.run("MEMORY USAGE k").int() < text(0).len() as i64 / 3);
+    client.check("JSON.SET k $ 1 => +OK\nDEL copy => (integer) 1");
+    assert_eq!(info_number(&server, "compressed_values"), 0);
+}
+
+#[test]
+fn modules_are_listed_and_their_lines_are_accepted() {
+    let server = TestServer::start(&[
+        "--loadmodule",
+        "/opt/rejson.so",
+        "--loadmodule",
+        "/opt/redisbloom.so",
+        "ERROR_RATE",
+        "0.1",
+    ]);
+    assert!(server.log().contains("ignoring `loadmodule`"));
+    let mut client = server.client();
+    let info = client.run("INFO modules").text();
+    assert!(
+        info.contains("module:name=ReJSON,ver=80800,") && info.contains("module:name=bf,"),
+        "{info}"
+    );
+    client.check(
+        r#"MODULE LIST => [["name", "ReJSON", "ver", (integer) 80800, "path", "", "args", []], [
+           MODULE LIST => ], ["name", "bf", "ver", (integer) 80800, "path", "", "args", []]]
+           ACL SETUSER u on nopass ~* +@all -@json => +OK
+           ACL DRYRUN u BF.ADD k a => +OK"#,
+    );
+    client.check("ACL SETUSER v on nopass ~* +@bloom => +OK\nACL DRYRUN v BF.ADD k a => +OK");
+    assert!(client.run("ACL DRYRUN u JSON.GET k").text().contains("json.get"));
+}
+
+#[test]
+fn acl_categories_follow_those_of_redis() {
+    let Some(oracle) = start_oracle(&[]) else { return };
+    let server = TestServer::start(&[]);
+    let [mut expected, found] = [&oracle, &server].map(|it| it.client().run("ACL CAT").items());
+    expected.extend(["json", "bloom"].map(|name| Value::Bulk(name.into())));
+    assert_eq!(found, expected);
+}
+
+/// Acts as a primary that sends an empty snapshot and then `commands`. Returns whether the replica
+/// has applied them all.
+fn replica_applies(is_valkey: bool, commands: &[&str]) -> bool {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = listener.local_addr().expect("an address").port().to_string();
+    let replica =
+        TestServer::start(&["--tls-replication", "no", "--replicaof", "127.0.0.1", &port]);
+    let (mut link, _) = listener.accept().expect("the replica");
+    let mut received = Vec::new();
+    let mut answer = |request: &str, reply: &[u8]| {
+        while !String::from_utf8_lossy(&received).contains(request) {
+            let mut buffer = [0; 512];
+            let len = link.read(&mut buffer).expect("a request");
+            assert!(len > 0, "the replica has left before {request}");
+            received.extend(&buffer[..len]);
+        }
+        link.write_all(reply).expect("an open link");
+    };
+    answer("PING", b"+PONG\r\n");
+    answer("redpoll-types", b"+OK\r\n+OK\r\n-ERR Unrecognized REPLCONF option\r\n");
+    answer(
+        "version",
+        if is_valkey { b"+OK\r\n" } else { b"-ERR Unrecognized REPLCONF option\r\n" },
+    );
+    let mut stream = format!("+FULLRESYNC {} 0\r\n$18\r\nREDIS0010", "a".repeat(40)).into_bytes();
+    stream.extend(b"\xff\0\0\0\0\0\0\0\0");
+    for command in commands.iter().chain(&["SET done 1"]) {
+        stream.extend(support::encode(&command.split(' ').collect::<Vec<_>>()));
+    }
+    answer("PSYNC", &stream);
+    let is_done = || replica.client().run("GET done").to_string().contains('1');
+    eventually("it has applied or refused them", || {
+        is_done() || replica.log().contains("Valkey primary")
+    });
+    is_done()
+}
+
+#[test]
+fn replica_of_valkey_refuses_each_edit_that_may_have_another_effect() {
+    let setup = r#"JSON.SET k $ {"s":"x","n":2,"a":[1,2]}"#;
+    let same = [
+        setup,
+        setup,
+        "JSON.NUMINCRBY k $.a[*] 1",
+        "JSON.ARRAPPEND k .a 1.50 0.00012345678901234567 9223372036854775807",
+        "JSON.ARRTRIM k .a 0 0",
+        "JSON.CLEAR k .n",
+        "JSON.DEL k $.s",
+    ];
+    assert!(replica_applies(true, &same));
+    for differing in [
+        &["JSON.CLEAR k $.s"][..],
+        &["JSON.DEL k $.*"],
+        &["JSON.ARRTRIM k $.a -1 -1"],
+        &["JSON.NUMMULTBY k $.n 1.5"],
+        &["JSON.ARRAPPEND k .a -9223372036854775809"],
+        &["JSON.TOGGLE k $..s"],
+        &["JSON.SET k $.*[0] 1"],
+        &["PEXPIREAT k 4102444800000", "JSON.SET k $ 1"],
+    ] {
+        let commands = [&[setup], differing].concat();
+        assert!(!replica_applies(true, &commands), "{differing:?}");
+        assert!(replica_applies(false, &commands), "{differing:?}");
+    }
+}
