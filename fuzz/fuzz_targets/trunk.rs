@@ -2,7 +2,7 @@
 
 #![no_main]
 
-#[expect(dead_code, unused_imports, reason = "the server's driver uses the rest")]
+#[expect(dead_code, reason = "the server's driver uses the rest")]
 #[path = "../../src/gateway/trunk/mod.rs"]
 mod trunk;
 

@@ -68,22 +68,17 @@ impl<'a> Room<'a> {
     /// If it would be too large for a value, for `maxmemory` or for the container.
     #[inline]
     pub fn check(&self, total: usize, added: usize) -> CmdResult<()> {
-        if !self.is_unlimited && added > 0 && total as u64 > self.settings.proto_max_bulk_len {
-            return Err(TOO_LARGE);
-        }
-        self.check_memory(total, added)
-    }
-
-    /// The part of [`Room::check`] that concerns memory.
-    ///
-    /// # Errors
-    /// If the value would be too large for `maxmemory` or for the container.
-    #[inline]
-    pub fn check_memory(&self, total: usize, added: usize) -> CmdResult<()> {
         /// Smaller growth gets OOM only from a node that is full, as any write does.
         const SMALL: usize = 64 * 1024;
-        let fits = self.is_unlimited || added <= SMALL || self.has_memory_for(total, added as u64);
-        if fits { Ok(()) } else { Err(CmdError::OutOfMemory) }
+        if self.is_unlimited || added == 0 {
+            Ok(())
+        } else if total as u64 > self.settings.proto_max_bulk_len {
+            Err(TOO_LARGE)
+        } else if added > SMALL && !self.has_memory_for(total, added as u64) {
+            Err(CmdError::OutOfMemory)
+        } else {
+            Ok(())
+        }
     }
 
     fn has_memory_for(&self, total: usize, added: u64) -> bool {

@@ -19,7 +19,6 @@ pub(super) struct Edit<'a> {
     room: Room<'a>,
     document_len: usize,
     added_len: usize,
-    added_table_bytes: usize,
 }
 
 impl<'a> Edit<'a> {
@@ -32,7 +31,6 @@ impl<'a> Edit<'a> {
             room: Room::of(cx),
             document_len: 0,
             added_len: 0,
-            added_table_bytes: 0,
         }
     }
 
@@ -56,10 +54,7 @@ impl<'a> Edit<'a> {
     #[inline]
     pub fn grow(&mut self, len: usize) -> CmdResult<()> {
         self.added_len = self.added_len.saturating_add(len);
-        let total = self.document_len.saturating_add(self.added_len);
-        self.room.check(total, self.added_len)?;
-        let tables = self.added_table_bytes;
-        self.room.check_memory(total.saturating_add(tables), self.added_len.saturating_add(tables))
+        self.room.check(self.document_len.saturating_add(self.added_len), self.added_len)
     }
 
     /// Checks that `value` may be stored below `levels` arrays and objects, where it adds `len`
@@ -72,7 +67,6 @@ impl<'a> Edit<'a> {
         if value.depth() > 0 && levels + value.depth() > depth_max {
             return Err(JsonError::TooDeep.into());
         }
-        self.added_table_bytes = self.added_table_bytes.saturating_add(value.table_bytes());
         self.grow(len)
     }
 }

@@ -61,10 +61,12 @@ fn calculate(cx: &mut Ctx<'_>, args: &mut Args<'_>, operator: Operator) -> CmdRe
         if !path.is_definite() {
             latest.insert(found.location.clone(), result);
         }
-        Ok(Some(result))
+        let new = Node::number(result);
+        edit.grow(new.value().text_len().saturating_sub(found.value.text_len()))?;
+        Ok(Some((result, new)))
     };
-    let results = edit_matches(cx, &key, &path, prepare, |result, node| {
-        *node = Node::number(*result);
+    let results = edit_matches(cx, &key, &path, prepare, |(result, new), node| {
+        node.clone_from(new);
         *result
     })?;
     report(cx, &key, event(args.command().spec.name), &results);

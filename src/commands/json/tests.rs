@@ -99,14 +99,32 @@ fn edits_of_a_long_array_of_short_elements_take_little_memory() {
 }
 
 #[test]
-fn object_whose_table_does_not_fit_is_refused() {
-    let settings = Settings { maxmemory: 1 << 20, save: Vec::new(), ..Settings::default() };
+fn objects_and_thinned_arrays_take_a_small_multiple_of_their_text() {
+    let members: String = (0..520).map(|number| format!(r#""{number:x}":1,"#)).collect();
+    let objects = format!(r#"{{{members}"last":1}},"#).repeat(20);
+    let numbers = format!("{}2,", "1,".repeat(19)).repeat(10_000);
+    let long = format!(r#""{}""#, "x".repeat(300));
+    for (elements, edit) in [
+        (objects, &["JSON.SET", "k", "$[*].a", &long][..]),
+        (numbers, &["JSON.DEL", "k", "$[?(@==1)]"]),
+    ] {
+        let mut local = Local::default();
+        local.run(&["JSON.SET", "k", "$", &format!("[{elements}0]")]);
+        assert_eq!(local.run(edit).error(), None);
+        let len = local.run(&["JSON.GET", "k"]).text().expect("text").len() as i64;
+        let usage = local.run(&["MEMORY", "USAGE", "k"]).as_int().expect("bytes");
+        assert!(usage < 4 * len, "{}: {usage} for {len}", edit[0]);
+    }
+}
+
+#[test]
+fn arithmetic_whose_results_do_not_fit_is_refused() {
+    let settings = Settings { maxmemory: 1 << 19, save: Vec::new(), ..Settings::default() };
     let mut local = Local::with_settings(settings);
-    let members: String = (0..20_000).map(|number| format!(r#""{number}":0,"#)).collect();
-    let object = format!(r#"{{{members}"last":0}}"#);
-    assert!(show(&local.run(&["JSON.SET", "k", "$", &object])).starts_with("-OOM"));
-    let array = format!("[{}0]", members.replace(':', ","));
-    assert_eq!(show(&local.run(&["JSON.SET", "k", "$", &array])), "+OK");
+    local.run(&["JSON.SET", "k", "$", &format!("[{}1]", "1,".repeat(40_000))]);
+    let reply = local.run(&["JSON.NUMINCRBY", "k", "$[*]", "1000000000000000000"]);
+    assert!(show(&reply).starts_with("-OOM"));
+    local.check(r#"JSON.GET k [0] => "1""#);
 }
 
 #[test]

@@ -7,6 +7,7 @@
 //! The module imports nothing from the server, so that its fuzz target builds quickly.
 
 #[cfg(any(test, fuzzing))]
+#[cfg_attr(fuzzing, allow(dead_code, reason = "the fuzz target includes this file by its path"))]
 pub mod exercise;
 mod frame;
 #[cfg(test)]

@@ -31,7 +31,9 @@ impl Node {
         if value.text_len() <= TEXT_MAX || !value.kind().is_container() {
             return Node::unsplit(value);
         }
-        Node(Form::Split(Box::new(Container::split(value))))
+        let mut container = Container::split(value);
+        container.pack();
+        Node(Form::Split(Box::new(container)))
     }
 
     /// A node that holds the value's text.

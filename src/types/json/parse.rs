@@ -9,8 +9,6 @@ use indexmap::IndexMap;
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::container::MEMBER_BYTES;
-use super::node::TEXT_MAX;
 use super::scan::plain_end;
 use super::string::{escape, read_escape};
 use super::{DEPTH_MAX, JsonError, JsonRef, JsonType, Number, STORED_DEPTH_MAX, Width, cbor};
@@ -19,16 +17,8 @@ use super::{DEPTH_MAX, JsonError, JsonRef, JsonType, Number, STORED_DEPTH_MAX, W
 #[derive(Clone, Debug)]
 pub struct Json<'a> {
     text: Cow<'a, [u8]>,
-    traits: Traits,
-}
-
-/// What the parser has noticed about a value.
-#[derive(Clone, Copy, Debug, Default)]
-struct Traits {
     /// At least the number of levels of arrays and objects.
     depth: usize,
-    /// At least the number of members of the objects that are long enough to be split.
-    split_members: usize,
     has_rounded_number: bool,
 }
 
@@ -48,12 +38,12 @@ impl<'a> Json<'a> {
     /// # Errors
     /// If it is not JSON, or is nested too deeply.
     pub fn parse_stored(text: Vec<u8>) -> Result<Json<'static>, JsonError> {
-        let Json { text: minimal, traits } = Parser::run(&text, true)?;
+        let Json { text: minimal, depth, .. } = Parser::run(&text, true)?;
         let text = match minimal {
             Cow::Owned(minimal) => minimal,
             Cow::Borrowed(_) => text,
         };
-        Ok(Json { text: Cow::Owned(text), traits })
+        Ok(Json { text: Cow::Owned(text), depth, has_rounded_number: false })
     }
 
     /// Decodes a value in the CBOR of Redis 8.8.
@@ -74,19 +64,13 @@ impl<'a> Json<'a> {
 
     #[must_use]
     pub fn depth(&self) -> usize {
-        self.traits.depth
-    }
-
-    /// The memory that the tables of the value's split objects take, in addition to the text.
-    #[must_use]
-    pub fn table_bytes(&self) -> usize {
-        self.traits.split_members * MEMBER_BYTES
+        self.depth
     }
 
     /// Whether a number had more digits than a float keeps.
     #[must_use]
     pub fn has_rounded_number(&self) -> bool {
-        self.traits.has_rounded_number
+        self.has_rounded_number
     }
 
     /// Rounds each array that consists of floats to `width`.
@@ -176,7 +160,8 @@ struct Parser<'a> {
     out: Vec<u8>,
     copied: usize,
     is_stored: bool,
-    traits: Traits,
+    depth: usize,
+    has_rounded_number: bool,
     may_repeat_names: bool,
 }
 
@@ -188,7 +173,8 @@ impl<'a> Parser<'a> {
             out: Vec::new(),
             copied: 0,
             is_stored,
-            traits: Traits::default(),
+            depth: 0,
+            has_rounded_number: false,
             may_repeat_names: false,
         };
         parser.value(0)?;
@@ -206,7 +192,7 @@ impl<'a> Parser<'a> {
             write_without_repeats(JsonRef::Text(&text), &mut unique);
             text = Cow::Owned(unique);
         }
-        Ok(Json { text, traits: parser.traits })
+        Ok(Json { text, depth: parser.depth, has_rounded_number: parser.has_rounded_number })
     }
 
     fn error(&self) -> JsonError {
@@ -280,7 +266,7 @@ impl<'a> Parser<'a> {
 
     fn open(&mut self, depth: usize) -> Result<(), JsonError> {
         self.at += 1;
-        self.traits.depth = self.traits.depth.max(depth);
+        self.depth = self.depth.max(depth);
         let depth_max = if self.is_stored { STORED_DEPTH_MAX } else { DEPTH_MAX };
         if depth > depth_max { Err(JsonError::TooDeep) } else { Ok(()) }
     }
@@ -296,7 +282,6 @@ impl<'a> Parser<'a> {
     }
 
     fn object(&mut self, depth: usize) -> Result<(), JsonError> {
-        let start = self.at;
         self.open(depth)?;
         let mut names = Names::default();
         let mut has_more = self.peek() != b'}';
@@ -305,9 +290,6 @@ impl<'a> Parser<'a> {
             self.expect(b':')?;
             self.value(depth)?;
             has_more = self.takes(b',');
-        }
-        if self.at - start >= TEXT_MAX {
-            self.traits.split_members += names.hashes.len();
         }
         self.may_repeat_names |= names.may_repeat();
         self.expect(b'}')
@@ -387,7 +369,7 @@ impl<'a> Parser<'a> {
             let number = Number::parse(&self.input[start..self.at]);
             let number = number.ok_or(JsonError::Syntax(start))?;
             if !self.is_stored {
-                self.traits.has_rounded_number |= is_rounded(mantissa, number);
+                self.has_rounded_number |= is_rounded(mantissa, number);
                 number.write(self.replace(start));
             }
         }

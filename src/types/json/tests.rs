@@ -1,3 +1,4 @@
+use indexmap::IndexMap;
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -154,6 +155,35 @@ proptest! {
         prop_assert_eq!(locations.len(), expected.len());
         root.visit(&locations, |index, node| assert_eq!(&model(node.value()), expected[index]));
         root.check();
+    }
+
+    #[test]
+    fn edits_of_an_object_equal_those_of_an_ordered_map(
+        initial_len in prop_oneof![0..3, 63..66, 127..130, 500..501],
+        steps in vec((0..600, 1..90, any::<bool>()), 1..12),
+    ) {
+        let text = |all: &IndexMap<i32, i32>| {
+            let members: Vec<_> = all.iter().map(|it| format!(r#""{}":{}"#, it.0, it.1)).collect();
+            format!("{{{}}}", members.join(","))
+        };
+        let mut expected: IndexMap<_, _> = (0..initial_len).map(|it| (it, it)).collect();
+        let mut root = Node::new(JsonRef::Text(text(&expected).as_bytes()));
+        for (first, count, removes) in steps {
+            let mut patch = text(&(first..first + count).map(|name| (name, -1)).collect());
+            for name in first..first + count {
+                _ = if removes { expected.swap_remove(&name) } else { expected.insert(name, -1) };
+            }
+            if removes {
+                patch = patch.replace("-1", "null");
+            }
+            root.merge(JsonRef::Text(patch.as_bytes()));
+            let next =
+                |cursor: &usize| Some(root.defragment(*cursor, &mut Defrag::moving_everything(2)));
+            prop_assert!(std::iter::successors(Some(0), next).skip(1).take(9999).any(|it| it == 0));
+            root.clone().check();
+            prop_assert_eq!(root.value().text_len(), text(&expected).len());
+            prop_assert_eq!(root.value().text().into_owned(), text(&expected).into_bytes());
+        }
     }
 
     #[test]

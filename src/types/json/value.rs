@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::Number;
-use super::container::{self, Container, Members};
+use super::container::{self, Container};
 use super::node::TEXT_MAX;
 use super::scan::TextChildren;
 use super::string::unescape;
@@ -100,12 +100,12 @@ impl<'a> JsonRef<'a> {
         }
     }
 
-    /// The bytes that a search for a child may have to scan. A split array has chunks of text.
+    /// The bytes that a search for a child may have to scan. A container has chunks of text.
     pub(super) fn scan_len(self) -> usize {
         match self {
             JsonRef::Text(text @ [b'[' | b'{', ..]) => text.len(),
-            JsonRef::Container(Container::Array(_)) => TEXT_MAX,
-            _ => 0,
+            JsonRef::Text(_) => 0,
+            JsonRef::Container(_) => TEXT_MAX,
         }
     }
 
@@ -115,7 +115,7 @@ impl<'a> JsonRef<'a> {
         match self {
             JsonRef::Text(text) => Children::Text(TextChildren::of(text)),
             JsonRef::Container(Container::Array(elements)) => Children::Elements(elements.iter()),
-            JsonRef::Container(Container::Object(members)) => Children::Members(members, 0),
+            JsonRef::Container(Container::Object(members)) => Children::Members(members.iter()),
         }
     }
 
@@ -137,7 +137,7 @@ impl<'a> JsonRef<'a> {
         match self {
             JsonRef::Container(Container::Object(members)) => {
                 let index = members.position(name)?;
-                members.get(index).map(|child| (index, child.1))
+                members.iter().nth(index).map(|child| (index, child.1))
             }
             JsonRef::Text([b'{', ..]) => {
                 let found = self.children().enumerate().find(|(_, child)| child.0 == name);
@@ -216,7 +216,7 @@ impl<'a> JsonRef<'a> {
 pub enum Children<'a> {
     Text(TextChildren<'a>),
     Elements(container::Iter<'a>),
-    Members(&'a Members, usize),
+    Members(container::Pairs<'a>),
 }
 
 impl<'a> Iterator for Children<'a> {
@@ -232,11 +232,7 @@ impl<'a> Iterator for Children<'a> {
                 children.nth(skipped).map(|(name, text)| (name, JsonRef::Text(text)))
             }
             Children::Elements(elements) => elements.nth(skipped).map(|value| (&[][..], value)),
-            Children::Members(members, next) => {
-                let index = next.saturating_add(skipped);
-                *next = index.saturating_add(1);
-                members.get(index)
-            }
+            Children::Members(members) => members.nth(skipped),
         }
     }
 }

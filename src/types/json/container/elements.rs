@@ -14,6 +14,8 @@ use crate::types::json::{JsonRef, Node};
 
 /// The elements of a new chunk. A chunk is divided when it has more than twice as many.
 const CHUNK_LEN: usize = 64;
+/// All chunks are built again if removals leave them fewer elements than this on average.
+const MEAN_LEN_MIN: usize = CHUNK_LEN / 2;
 
 #[derive(Clone, Debug)]
 enum Form {
@@ -176,10 +178,14 @@ impl Elements {
         result
     }
 
+    pub(super) fn pack(&mut self) {
+        self.update(self.unpacked, Chunk::pack);
+    }
+
     /// Changes a chunk's nodes. A caller that changes their number must then call `renumber`.
     fn change<R>(&mut self, position: usize, change: impl FnOnce(&mut Vec<Node>) -> R) -> R {
         if position != self.unpacked {
-            self.update(self.unpacked, Chunk::pack);
+            self.pack();
             self.unpacked = position;
         }
         self.update(position, |chunk| {
@@ -189,7 +195,7 @@ impl Elements {
         })
     }
 
-    /// Corrects the `end` of the chunks from `position` on, and removes the empty ones.
+    /// Corrects the `end` of the chunks from `position` on, and removes empty and sparse ones.
     fn renumber(&mut self, position: usize) {
         let mut end = self.chunks[..position].last().map_or(0, |chunk| chunk.end);
         let mut has_empty = false;
@@ -198,8 +204,11 @@ impl Elements {
             chunk.end = end;
             has_empty |= chunk.len == 0;
         }
-        if has_empty {
-            self.update(self.unpacked, Chunk::pack);
+        if self.chunks.len() > 2 + end / MEAN_LEN_MIN {
+            let chunks = std::mem::take(&mut self.chunks).into_iter();
+            *self = Elements::new(chunks.flat_map(|mut chunk| std::mem::take(chunk.unpack())));
+        } else if has_empty {
+            self.pack();
             self.chunks.retain(|chunk| chunk.len > 0);
             self.chunks.extend((end == 0).then(|| Chunk::new(Vec::new())));
             self.chunks.shrink_to(2 * self.chunks.len());
@@ -278,6 +287,7 @@ impl Elements {
     pub(super) fn check(&self) {
         assert_eq!(self.sums, sums_of(&self.chunks));
         assert!(self.unpacked < self.chunks.len());
+        assert!(self.chunks.len() <= 2 + self.len() / MEAN_LEN_MIN);
         let mut end = 0;
         for (position, chunk) in self.chunks.iter().enumerate() {
             end += chunk.len;

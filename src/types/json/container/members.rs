@@ -1,101 +1,160 @@
-//! The members of a split object.
+//! The members of a split object: two arrays, and a hash table of positions.
 
-use indexmap::IndexMap;
-use indexmap::map::MutableKeys;
+use std::hash::BuildHasher;
 
-use super::{Sums, Walk};
+use hashbrown::{DefaultHashBuilder, HashTable};
+
+use super::{Elements, Iter, Sums, Walk};
 use crate::types::Defrag;
 use crate::types::json::{JsonRef, Node};
-use crate::types::memory::allocated;
 
-/// The bytes of an [`IndexMap`] for each member: the hash, the name, the node and an index.
-pub const MEMBER_BYTES: usize = 8 + size_of::<Box<[u8]>>() + size_of::<Node>() + 11;
-
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Members {
-    /// By their escaped names. The order does not depend on the hasher's random seed.
-    all: IndexMap<Box<[u8]>, Node>,
-    /// Without the table.
-    sums: Sums,
+    /// As JSON strings.
+    names: Elements,
+    values: Elements,
+    /// Nothing iterates over it, so no result depends on the hasher's random seed.
+    positions: HashTable<u32>,
+    hasher: DefaultHashBuilder,
 }
 
-impl Clone for Members {
-    /// The copies of the children may have less spare capacity, so the sums are computed again.
-    fn clone(&self) -> Members {
-        Members::new(self.all.iter().map(|(name, child)| (&**name, child.clone())))
-    }
+fn quoted(name: &[u8]) -> Node {
+    Node::new(JsonRef::Text(&[b"\"", name, b"\""].concat()))
 }
 
-fn sums_of(name: &[u8], child: &Node) -> Sums {
-    let text_len = name.len() + r#""":"#.len();
-    Sums::of(child).plus(Sums { text_len, heap_bytes: allocated(name.len()) })
+fn unquoted(name: JsonRef<'_>) -> &[u8] {
+    let JsonRef::Text([_, name @ .., _]) = name else { unreachable!("a name is a string") };
+    name
+}
+
+fn name_at(names: &Elements, position: u32) -> &[u8] {
+    unquoted(names.iter().nth(position as usize).expect("the member exists"))
 }
 
 impl Members {
-    pub(super) fn new<'a>(members: impl Iterator<Item = (&'a [u8], Node)>) -> Members {
-        let mut new = Members { all: IndexMap::new(), sums: Sums::default() };
-        members.for_each(|(name, child)| new.add(name, child));
-        new.all.shrink_to_fit();
+    pub(super) fn new(object: JsonRef<'_>) -> Members {
+        let mut names = Vec::new();
+        let values = Elements::new(object.children().map(|(name, value)| {
+            names.push(name);
+            Node::new(value)
+        }));
+        let mut new = Members {
+            names: Elements::new(names.into_iter().map(quoted)),
+            values,
+            positions: HashTable::new(),
+            hasher: DefaultHashBuilder::default(),
+        };
+        new.index(new.len());
         new
     }
 
+    /// Builds the table of positions, with room for `capacity` members.
+    fn index(&mut self, capacity: usize) {
+        self.positions = HashTable::with_capacity(capacity);
+        for (position, name) in (0..).zip(self.names.iter()) {
+            let hash = self.hasher.hash_one(unquoted(name));
+            self.positions.insert_unique(hash, position, |_| unreachable!("the table has room"));
+        }
+    }
+
     pub(super) fn len(&self) -> usize {
-        self.all.len()
+        self.names.len()
     }
 
+    /// The separator of a name is its colon.
     pub(super) fn sums(&self) -> Sums {
-        self.sums.plus(Sums::of_block(self.all.capacity() * MEMBER_BYTES))
+        let table = Sums::of_block(self.positions.allocation_size());
+        self.names.sums().plus(self.values.sums()).plus(table)
     }
 
-    /// The escaped name and the value at this position.
-    pub fn get(&self, index: usize) -> Option<(&[u8], JsonRef<'_>)> {
-        self.all.get_index(index).map(|(name, child)| (&**name, child.value()))
+    pub fn iter(&self) -> Pairs<'_> {
+        Pairs { names: self.names.iter(), values: self.values.iter() }
     }
 
+    /// The position of the member with this escaped name.
     pub fn position(&self, name: &[u8]) -> Option<usize> {
-        self.all.get_index_of(name)
+        let is_match = |position: &u32| name_at(&self.names, *position) == name;
+        self.positions.find(self.hasher.hash_one(name), is_match).map(|it| *it as usize)
     }
 
     pub fn edit(&mut self, index: usize, edit: impl FnOnce(&mut Node)) {
-        let child = &mut self.all[index];
-        let others = self.sums.minus(Sums::of(child));
-        edit(child);
-        self.sums = others.plus(Sums::of(child));
+        self.values.edit(index, edit);
     }
 
     /// Adds a member that the object lacks.
-    pub fn add(&mut self, name: &[u8], child: Node) {
-        self.sums = self.sums.plus(sums_of(name, &child));
-        assert!(self.all.insert(name.into(), child).is_none(), "the name is new");
+    pub fn add(&mut self, name: &[u8], value: Node) {
+        let position = self.len();
+        self.names.insert(position, std::iter::once(quoted(name)));
+        self.values.insert(position, std::iter::once(value));
+        self.enter(position);
+    }
+
+    fn enter(&mut self, position: usize) {
+        let position = u32::try_from(position).expect("no memory holds that many members");
+        let hash = |position: &u32| self.hasher.hash_one(name_at(&self.names, *position));
+        self.positions.insert_unique(hash(&position), position, hash);
+    }
+
+    fn withdraw(&mut self, position: usize) {
+        let hash = self.hasher.hash_one(name_at(&self.names, position as u32));
+        let entry = self.positions.find_entry(hash, |it| *it as usize == position);
+        entry.expect("each member has an entry").remove();
     }
 
     /// As in Redis, the last member takes the position of the removed one.
     pub fn remove(&mut self, index: usize) -> Node {
-        let (name, child) = self.all.swap_remove_index(index).expect("the member exists");
-        self.sums = self.sums.minus(sums_of(&name, &child));
-        if self.all.capacity() > 4 * self.all.len() {
-            self.all.shrink_to_fit();
+        let last = self.len() - 1;
+        self.withdraw(last);
+        let (name, mut value) = (self.names.remove(last), self.values.remove(last));
+        if index < last {
+            self.withdraw(index);
+            self.names.edit(index, |old| *old = name);
+            self.values.edit(index, |old| std::mem::swap(old, &mut value));
+            self.enter(index);
         }
-        child
+        if self.positions.capacity() > 4 * self.len() + 16 {
+            self.index(self.len());
+        }
+        value
+    }
+
+    pub(super) fn pack(&mut self) {
+        self.names.pack();
+        self.values.pack();
     }
 
     pub(super) fn defragment(&mut self, cursor: usize, defrag: &mut Defrag) -> usize {
         let mut walk = Walk::new(cursor, defrag);
-        let resume_at = self.all.iter_mut2().find_map(|(name, child)| {
-            let before = Sums::of(child);
-            walk.part(before.text_len, |cursor, defrag| {
-                defrag.boxed_slice(name);
-                let inner = child.defragment(cursor, defrag);
-                self.sums = self.sums.minus(before).plus(Sums::of(child));
-                inner
-            })
+        let resume_at = [&mut self.names, &mut self.values].into_iter().find_map(|part| {
+            walk.part(part.sums().text_len, |cursor, defrag| part.defragment(cursor, defrag))
         });
         resume_at.unwrap_or(0)
     }
 
     pub(super) fn check(&self) {
-        let each = self.all.iter().map(|(name, child)| sums_of(name, child));
-        assert_eq!(self.sums, each.fold(Sums::default(), Sums::plus));
-        self.all.values().for_each(Node::check);
+        self.names.check();
+        self.values.check();
+        assert_eq!([self.values.len(), self.positions.len()], [self.len(); 2]);
+        for (position, (name, _)) in self.iter().enumerate() {
+            assert_eq!(self.position(name), Some(position));
+        }
+    }
+}
+
+/// The iterator of [`Members::iter`], over escaped names and values.
+pub struct Pairs<'a> {
+    names: Iter<'a>,
+    values: Iter<'a>,
+}
+
+impl<'a> Iterator for Pairs<'a> {
+    type Item = (&'a [u8], JsonRef<'a>);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.nth(0)
+    }
+
+    fn nth(&mut self, skipped: usize) -> Option<Self::Item> {
+        self.names.nth(skipped).map(unquoted).zip(self.values.nth(skipped))
     }
 }

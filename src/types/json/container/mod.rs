@@ -4,7 +4,7 @@ mod elements;
 mod members;
 
 pub(super) use self::elements::{Elements, Iter};
-pub(super) use self::members::{MEMBER_BYTES, Members};
+pub(super) use self::members::{Members, Pairs};
 use super::{JsonRef, JsonType, Node};
 use crate::types::Defrag;
 use crate::types::memory::allocated;
@@ -12,16 +12,23 @@ use crate::types::memory::allocated;
 #[derive(Clone, Debug)]
 pub enum Container {
     Array(Elements),
-    Object(Members),
+    Object(Box<Members>),
 }
 
 impl Container {
     /// Splits an array or object.
     pub(super) fn split(value: JsonRef<'_>) -> Container {
-        let children = value.children().map(|(name, child)| (name, Node::new(child)));
-        match value.kind() {
-            JsonType::Array => Container::Array(Elements::new(children.map(|it| it.1))),
-            _ => Container::Object(Members::new(children)),
+        if value.kind() == JsonType::Object {
+            return Container::Object(Box::new(Members::new(value)));
+        }
+        Container::Array(Elements::new(value.children().map(|it| Node::new(it.1))))
+    }
+
+    /// Frees the memory that only makes the next edit faster.
+    pub(super) fn pack(&mut self) {
+        match self {
+            Container::Array(elements) => elements.pack(),
+            Container::Object(members) => members.pack(),
         }
     }
 
@@ -42,7 +49,7 @@ impl Container {
     fn sums(&self) -> Sums {
         match self {
             Container::Array(elements) => elements.sums(),
-            Container::Object(members) => members.sums(),
+            Container::Object(members) => members.sums().plus(Sums::of_block(size_of::<Members>())),
         }
     }
 
