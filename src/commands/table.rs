@@ -301,7 +301,7 @@ fn usual_element(spec: &CommandSpec) -> Option<usize> {
             | Group::Json
             | Group::Bloom
     );
-    if !has_elements || !matches!(spec.plan, Plan::Batch | Plan::ByData) {
+    if !has_elements || !matches!(spec.plan, Plan::Batch | Plan::ByData | Plan::ByPath) {
         return None;
     }
     let needed = spec.args.iter().filter(|arg| !arg.flags.contains(ArgFlags::OPTIONAL));

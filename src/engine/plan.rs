@@ -71,6 +71,16 @@ pub(super) struct Batch<'a> {
 const LONG_COUNT_DIGITS: usize = 4;
 /// A payload up to this size is decoded in microseconds, so it may share a batch.
 const SMALL_BYTES_MAX: usize = 512;
+/// The same for the text of a JSON document, which is only validated.
+const SMALL_DOCUMENT_MAX: usize = 2048;
+
+/// Whether a request with [`Plan::ByPath`] has no path other than the root.
+#[inline]
+pub(super) fn is_whole_document(command: &Registered, request: RawRequest<'_>) -> bool {
+    command.spec.plan == Plan::ByPath
+        && matches!(request.get(2), None | Some(b"$" | b"."))
+        && (command.flags.contains(Flags::WRITE) || request.get(3).is_none())
+}
 
 /// Whether a request of this client must run in a batch of its own.
 fn is_alone(command: &Registered, request: RawRequest<'_>, client: &Client) -> bool {
@@ -78,7 +88,10 @@ fn is_alone(command: &Registered, request: RawRequest<'_>, client: &Client) -> b
     match command.spec.plan {
         Plan::Batch => command.count.is_some_and(takes_many),
         Plan::BySize => request.bytes_total() > SMALL_BYTES_MAX,
-        Plan::ByData | Plan::TwoDatabases | Plan::Patterns => {
+        Plan::ByPath if is_whole_document(command, request) => {
+            request.bytes_total() > SMALL_DOCUMENT_MAX
+        }
+        Plan::ByData | Plan::ByPath | Plan::TwoDatabases | Plan::Patterns => {
             client.unbatched > 0
                 || request.bytes_total() > SMALL_BYTES_MAX
                 || command.has_patterns(request)

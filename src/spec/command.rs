@@ -194,6 +194,9 @@ pub enum Plan {
     /// unless both are small. If it is a blocking command, it must not block while its first key
     /// exists.
     ByData,
+    /// Like [`Plan::ByData`], for a command with a JSON path after its key. If that path is the
+    /// root or is missing, the command only copies a text, and the key's value does not count.
+    ByPath,
     /// Uses a script interpreter, and may be suspended. It runs by itself unless its script has
     /// been fast in its recent runs.
     Script,
@@ -221,7 +224,7 @@ impl Plan {
     #[inline]
     #[must_use]
     pub const fn depends_on_data(self) -> bool {
-        matches!(self, Plan::ByData | Plan::TwoDatabases | Plan::Patterns)
+        matches!(self, Plan::ByData | Plan::ByPath | Plan::TwoDatabases | Plan::Patterns)
     }
 
     /// Whether the command may lock slots that it does not name.

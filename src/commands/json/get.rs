@@ -5,7 +5,9 @@ use indexmap::IndexMap;
 use super::{BY_MATCHES, KEY, NO_MATCH, PATH, READ, document, reply_len_max};
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::resp::Encoder;
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, KeyFlags, KeySpec, Merge, Route};
+use crate::spec::{
+    Arg, Arity, CmdError, CmdResult, CommandSpec, KeyFlags, KeySpec, Merge, Plan, Route,
+};
 use crate::types::json::{Budget, JsonRef, Layout, Path, write_string};
 
 const TOO_LONG: CmdError = CmdError::text("ERR the reply would be larger than proto-max-bulk-len");
@@ -24,6 +26,7 @@ pub const GET: Command = Command::new(
             Arg::string("space").token("SPACE").optional(),
             PATH.optional().multiple(),
         ],
+        plan: Plan::ByPath,
         ..READ
     },
     get,

@@ -6,7 +6,9 @@ use super::valkey::Source;
 use super::{BY_MATCHES, GROW, KEY, NO_MATCH, NOT_JSON, PATH, VALUE, event};
 use crate::commands::{Args, Command, Ctx, Once, Reply};
 use crate::keyspace::{Document, Key};
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, KeyFlags, KeySpec, Merge, Route};
+use crate::spec::{
+    Arg, Arity, CmdError, CmdResult, CommandSpec, KeyFlags, KeySpec, Merge, Plan, Route,
+};
 use crate::types::Kind;
 use crate::types::json::{Json, Path, Width};
 
@@ -29,6 +31,7 @@ pub const SET: Command = Command::new(
             Arg::string("type").token("FPHA").optional(),
         ],
         keys: &[KeySpec::one(1, WRITTEN)],
+        plan: Plan::ByPath,
         ..GROW
     },
     set,

@@ -220,7 +220,10 @@ impl Splitter<'_> {
 fn is_plain_write(command: &Registered) -> bool {
     const EXCLUDED: Flags = Flags::BLOCKING.union(Flags::MIGRATES).union(Flags::NO_MULTI);
     command.flags.intersection(Flags::WRITE.union(EXCLUDED)) == Flags::WRITE
-        && matches!(command.spec.plan, Plan::Batch | Plan::BySize | Plan::ByData | Plan::Alone)
+        && matches!(
+            command.spec.plan,
+            Plan::Batch | Plan::BySize | Plan::ByData | Plan::ByPath | Plan::Alone
+        )
 }
 
 /// Whether a request is like a plain write although its command is not one: PFCOUNT, COPY without

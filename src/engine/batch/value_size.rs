@@ -4,8 +4,8 @@
 //! not, the batch ends before that request, and the client's next such requests are planned alone.
 //! That bounds the planning and locking that a pipeline of requests on large values wastes.
 
-use crate::commands::{Ctx, Retry};
-use crate::engine::plan::Step;
+use crate::commands::{Ctx, Registered, Retry};
+use crate::engine::plan::{Step, is_whole_document};
 use crate::keyspace::Key;
 use crate::spec::Flags;
 
@@ -24,8 +24,11 @@ pub(super) fn must_leave(
     keys: &[Key<'_>],
     (index, len): (usize, usize),
 ) -> bool {
+    let depends_on_data = |command: &Registered| {
+        command.spec.plan.depends_on_data() && !is_whole_document(command, step.request)
+    };
     // A request that runs alone is checked too, because that updates the backoff.
-    let is_large = step.command.is_some_and(|command| command.spec.plan.depends_on_data())
+    let is_large = step.command.is_some_and(depends_on_data)
         && (len > 1 || cx.client.unbatched > 0)
         && !step.queued
         && check(cx, step, &keys[step.first_key..step.end_key]);
@@ -73,6 +76,17 @@ mod tests {
                     (&all[usize::from(before.is_empty())..], expected)
                 );
             }
+        }
+    }
+
+    #[test]
+    fn size_of_a_document_counts_only_below_its_root() {
+        for (paths, expected) in [("", 0), ("$", 0), (".", 0), ("$[0]", BACKOFF), (". .", BACKOFF)]
+        {
+            let mut local = Local::default();
+            local.run(&["JSON.SET", "k", "$", &format!("[{}1]", "1,".repeat(VALUE_BYTES_MAX))]);
+            let (replies, left) = run(&mut local, &format!("JSON.GET k {paths}\r\nINCR n\r\n"));
+            assert_eq!((replies.len(), left), (2, expected), "{paths}");
         }
     }
 
