@@ -112,7 +112,7 @@ def measure_edits(run: Run) -> dict[str, list[float]]:
     append = ["JSON.ARRAPPEND", "edited", "$.log", '{"at":1700000000,"event":"click"}']
     increase = ["JSON.NUMINCRBY", "edited", "$.rows[500].count", "1"]
     row = {"count": 0, "text": "x" * 78}
-    cases = {
+    cases: dict[str, list[tuple[Any, Command, int]]] = {
         "append": [({"log": []}, append, count) for count in (APPENDS, 10 * APPENDS)],
         "increase": [({"rows": [row] * rows}, increase, 5 * APPENDS) for rows in (1000, 10_000)],
     }

@@ -89,7 +89,8 @@ impl Rig {
         self.replica.feed(&log);
         let event = |push: Value| {
             let text = |at: usize| {
-                String::from_utf8_lossy(push.items().unwrap()[at].text().unwrap()).into_owned()
+                let item = push.items().expect("a message")[at].text().expect("a string");
+                String::from_utf8_lossy(item).into_owned()
             };
             format!("{} {}", text(2).trim_start_matches("__keyevent@0__:"), text(3))
         };
