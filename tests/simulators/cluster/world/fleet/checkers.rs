@@ -427,9 +427,16 @@ impl Fleet {
     /// looks the same, so even a cache waits for an operator.
     fn has_lost_majority(&self) -> bool {
         let world = &self.world;
+        // A node may be lost before any other has learned its latest address.
+        let is_address_known = |old: usize| {
+            let entry = |node| world.machine(node).table().get(world.stored(old).me);
+            let mut entries = world.running().into_iter().filter_map(entry);
+            entries.any(|it| it.address.ip == world.nodes[old].ip)
+        };
         let is_namesake = |old: usize, new: usize| match self.setup.has_hostnames {
+            _ if old == new => true,
             true => self.hosts[old].name == self.hosts[new].name,
-            false => world.nodes[old].ip == world.nodes[new].ip,
+            false => world.nodes[old].ip == world.nodes[new].ip && is_address_known(old),
         };
         let is_present = |id| {
             let old = world.find(id);
