@@ -121,7 +121,10 @@ pub const TOGGLE: Command = Command::new(
 
 fn toggle(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let (key, path) = (args.key()?, Path::parse(args.bytes()?)?);
-    let prepare = |found: &Match<'_>, _: &mut Edit<'_>| Ok(found.value.boolean().map(drop));
+    // `false` is one byte longer than `true`.
+    let prepare = |found: &Match<'_>, edit: &mut Edit<'_>| {
+        found.value.boolean().map(|is_true| edit.grow(is_true.into())).transpose()
+    };
     let results = edit_matches(cx, &key, &path, prepare, |(), node| {
         let result = node.value().boolean() == Some(false);
         *node = Node::boolean(result);

@@ -99,14 +99,17 @@ fn edits_of_a_long_array_of_short_elements_take_little_memory() {
 }
 
 #[test]
-fn objects_and_thinned_arrays_take_a_small_multiple_of_their_text() {
+fn grown_and_thinned_containers_take_a_small_multiple_of_their_text() {
     let members: String = (0..520).map(|number| format!(r#""{number:x}":1,"#)).collect();
     let objects = format!(r#"{{{members}"last":1}},"#).repeat(20);
     let numbers = format!("{}2,", "1,".repeat(19)).repeat(10_000);
+    let members: String = (0..7200).map(|it| format!(r#""{it:x}":{},"#, it % 4)).collect();
+    let object = format!(r#"{{{members}"last":0}},"#);
     let long = format!(r#""{}""#, "x".repeat(300));
     for (elements, edit) in [
         (objects, &["JSON.SET", "k", "$[*].a", &long][..]),
         (numbers, &["JSON.DEL", "k", "$[?(@==1)]"]),
+        (object.repeat(2), &["JSON.DEL", "k", "$[*][?(@>0)]"]),
     ] {
         let mut local = Local::default();
         local.run(&["JSON.SET", "k", "$", &format!("[{elements}0]")]);
@@ -118,13 +121,18 @@ fn objects_and_thinned_arrays_take_a_small_multiple_of_their_text() {
 }
 
 #[test]
-fn arithmetic_whose_results_do_not_fit_is_refused() {
-    let settings = Settings { maxmemory: 1 << 19, save: Vec::new(), ..Settings::default() };
-    let mut local = Local::with_settings(settings);
-    local.run(&["JSON.SET", "k", "$", &format!("[{}1]", "1,".repeat(40_000))]);
-    let reply = local.run(&["JSON.NUMINCRBY", "k", "$[*]", "1000000000000000000"]);
-    assert!(show(&reply).starts_with("-OOM"));
-    local.check(r#"JSON.GET k [0] => "1""#);
+fn scalar_edits_whose_results_do_not_fit_are_refused() {
+    for (element, count, edit) in [
+        ("1", 40_000, &["JSON.NUMINCRBY", "k", "$[*]", "1000000000000000000"][..]),
+        ("true", 90_000, &["JSON.TOGGLE", "k", "$[*]"]),
+    ] {
+        let mut local = Local::default();
+        local.run(&["JSON.SET", "k", "$", &format!("[{}]", vec![element; count].join(","))]);
+        let settings = Settings { maxmemory: 1 << 19, save: Vec::new(), ..Settings::default() };
+        local.server.settings.store(settings.into());
+        assert!(show(&local.run(edit)).starts_with("-OOM"), "{}", edit[0]);
+        local.check(&format!(r#"JSON.GET k [0] => "{element}""#));
+    }
 }
 
 #[test]

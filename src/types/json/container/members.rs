@@ -8,6 +8,9 @@ use super::{Elements, Iter, Sums, Walk};
 use crate::types::Defrag;
 use crate::types::json::{JsonRef, Node};
 
+/// The table of positions is built again if it has more bytes per member. A new one has up to 12.
+const TABLE_BYTES_MAX: usize = 16;
+
 #[derive(Clone, Debug)]
 pub struct Members {
     /// As JSON strings.
@@ -112,7 +115,7 @@ impl Members {
             self.values.edit(index, |old| std::mem::swap(old, &mut value));
             self.enter(index);
         }
-        if self.positions.capacity() > 4 * self.len() + 16 {
+        if self.positions.allocation_size() > TABLE_BYTES_MAX * (self.len() + 8) {
             self.index(self.len());
         }
         value
