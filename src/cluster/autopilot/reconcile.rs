@@ -144,6 +144,11 @@ fn learning(node: &Status, of: &Entry) -> Verdict {
 /// An unused shard need not: it may be unable to release its other nodes until the lost one is
 /// forgotten.
 fn forget(inventory: &Inventory<'_>) -> Option<Plan> {
+    // The member list of a shard without a live node is unknown, and may name any lost node.
+    let is_silent = |it: &Shard<'_>| it.slots > 0 && it.members.iter().all(|it| it.live.is_none());
+    if inventory.live().any(|it| it.membership.is_some()) && inventory.shards().any(is_silent) {
+        return None;
+    }
     // A member list never shrinks by itself below 2 * `min-replicas-to-ack` + 1 nodes. A lost node
     // that it still names may therefore be forgotten once enough members are live.
     let is_complete = |list: &Membership| {

@@ -60,17 +60,17 @@ impl Entry {
     fn of(node: &Node) -> Entry {
         Entry {
             id: node.id,
-            hostname: node.hostname.clone(),
-            ip: node.address.ip.clone(),
-            port: node.address.client_port(false),
-            bus_port: node.address.bus_port,
-            zone: node.announcement.zone.clone(),
+            hostname: node.gossip.hostname.clone(),
+            ip: node.gossip.address.ip.clone(),
+            port: node.gossip.address.client_port(false),
+            bus_port: node.gossip.address.bus_port,
+            zone: node.gossip.announcement.zone.clone(),
             is_replica: node.is_replica(),
             primary: node.primary,
             epoch: node.config_epoch.0,
             slots: Vec::new(),
             is_failing: node.has(NodeFlags::FAILING | NodeFlags::NOADDR),
-            is_connected: node.is_me() || node.outbound.is_some(),
+            is_connected: node.is_me() || node.gossip.outbound.is_some(),
         }
     }
 
@@ -209,15 +209,15 @@ impl Status {
             banned: machine.banned().collect(),
             token: Token::default(),
             has_lease: now < machine.lease(),
-            offset: table.me().replication_offset,
+            offset: table.me().gossip.replication_offset,
             refuses_failover: table.me().has(NodeFlags::NOFAILOVER),
             is_down: !machine.is_ok(),
             membership: machine.shard_report().map(Membership::of),
             is_migrating: jobs.iter().any(|job| !job.stage.is_over()),
             migration_failure: failed.map(|job| job.message.clone()),
             has_open_slots: table.me().is_primary()
-                && !(table.migrating.is_empty()
-                    && table.importing.is_empty()
+                && !(table.open().migrating.is_empty()
+                    && table.open().importing.is_empty()
                     && machine.slot_conflicts().is_empty()),
             local,
         };
