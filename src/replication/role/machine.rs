@@ -70,6 +70,13 @@ pub enum Action {
 impl Role {
     /// Handles one input and appends the resulting actions to `out`.
     pub fn step(&mut self, now: Millis, input: Input, out: &mut Vec<Action>) {
+        self.apply(now, input, out);
+        if cfg!(debug_assertions) {
+            self.check();
+        }
+    }
+
+    fn apply(&mut self, now: Millis, input: Input, out: &mut Vec<Action>) {
         match input {
             Input::ReplicateFrom { host, port, end, is_same_shard } => {
                 let matched_at = self.upstream.as_ref().and_then(Upstream::last_match);
@@ -80,6 +87,11 @@ impl Role {
                 if self.promote(now, out) {
                     self.identity.shift(name, end);
                     self.disconnect_all(out);
+                }
+                // The request was queued before the failover began. The link that would have ended
+                // the failover is gone now.
+                if self.failover == Failover::InProgress {
+                    self.end_failover(out);
                 }
             }
             Input::BeginTerm { name, end } => {
@@ -94,15 +106,12 @@ impl Role {
                 self.failover = Failover::InProgress;
                 self.replicate_from(now, host, port, end, out);
             }
-            Input::FailoverDone => {
-                self.failover = Failover::None;
-                out.push(Action::ResumeWrites);
-            }
+            Input::FailoverDone => self.end_failover(out),
             Input::AbortFailover => {
-                if std::mem::take(&mut self.failover) == Failover::InProgress {
+                if self.failover == Failover::InProgress {
                     self.promote(now, out);
                 }
-                out.push(Action::ResumeWrites);
+                self.end_failover(out);
             }
             Input::Resumed { id, end } => self.resume(id, end, out),
             Input::Dropped => {
@@ -144,6 +153,11 @@ impl Role {
         if was_primary {
             out.push(Action::Demote);
         }
+    }
+
+    fn end_failover(&mut self, out: &mut Vec<Action>) {
+        self.failover = Failover::None;
+        out.push(Action::ResumeWrites);
     }
 
     fn set_matched_at(&mut self, matched_at: Option<Millis>) {

@@ -2,6 +2,12 @@
 //!
 //! Role changes and their effects are in [`machine`]. The methods here only record state that
 //! triggers no action, such as a replica's progress.
+//!
+//! # Invariants (asserted by [`Role::check`] after each step of a debug build)
+//! - I1: only a primary without replicas has `alone_since`.
+//! - I2: a node that has asked its replica to take over is a replica itself.
+//! - I3: the previous replication ID differs from the current one.
+//! - I4: a link that is up has no `down_since`.
 
 mod machine;
 mod upstream;
@@ -140,7 +146,19 @@ impl Role {
             self.alone_since = Some(now);
         }
     }
+
+    /// Asserts the invariants.
+    pub fn check(&self) {
+        let is_alone = !self.is_replica() && self.replicas.is_empty();
+        assert!(self.alone_since.is_none() || is_alone, "I1");
+        assert!(self.failover != Failover::InProgress || self.is_replica(), "I2");
+        assert!(self.identity.previous.is_none_or(|it| it.id != self.identity.id), "I3");
+        let down_since = self.upstream.as_ref().and_then(|it| it.down_since);
+        assert!(down_since.is_none() || !self.is_linked(), "I4");
+    }
 }
 
+#[cfg(test)]
+mod simulation;
 #[cfg(test)]
 mod tests;
