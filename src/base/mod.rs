@@ -1,6 +1,5 @@
 //! L0: basic types and utilities. This layer imports no other module of the crate.
 
-mod big;
 mod bytes;
 #[cfg(any(test, feature = "checked-allocator"))]
 pub mod checked;

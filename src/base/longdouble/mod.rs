@@ -6,7 +6,8 @@
 
 use std::cmp::Ordering;
 
-use super::big::Big;
+use num_bigint::BigUint;
+
 use super::float::{Hex, exponent, round, sign};
 
 /// Bits of the mantissa.
@@ -132,8 +133,8 @@ impl LongDouble {
             text.push(b'-');
         }
         if exponent >= 0 {
-            let whole = Big::from(u128::from(mantissa)).shifted_left(exponent as u32);
-            whole.print(&mut text);
+            let whole = BigUint::from(mantissa) << exponent;
+            text.extend_from_slice(whole.to_string().as_bytes());
             return text;
         }
         let one = 10u128.pow(DECIMALS);
@@ -237,14 +238,24 @@ impl Decimal {
             let digits = digits << shift;
             return (digits / scale, -(shift as i32), digits % scale != 0);
         }
-        let mut number = Big::from_digits(&self.digits);
-        let scale = Big::power_of_ten(self.power.unsigned_abs());
-        if self.power >= 0 {
-            number = number.times(&scale);
-            return number.top_bits();
-        }
-        number.divided_by(scale)
+        let number = BigUint::parse_bytes(&self.digits, 10).unwrap_or_default();
+        scaled(number, self.power)
     }
+}
+
+/// The leading bits of `number` × 10^`power`, their exponent, and whether a bit below them is set.
+fn scaled(number: BigUint, power: i32) -> (u128, i32, bool) {
+    /// More than the mantissa and its rounding bit, and with a bit to spare in 128.
+    const KEPT: i32 = 96;
+    let scale = BigUint::from(10u8).pow(power.unsigned_abs());
+    let (dividend, divisor) =
+        if power >= 0 { (number * scale, BigUint::from(1u8)) } else { (number, scale) };
+    let exponent = dividend.bits() as i32 - divisor.bits() as i32 - KEPT;
+    let dividend = dividend << (-exponent).max(0);
+    let divisor = divisor << exponent.max(0);
+    let quotient = &dividend / &divisor;
+    let top = u128::try_from(&quotient).expect("at most KEPT + 1 bits");
+    (top, exponent, quotient * divisor != dividend)
 }
 
 #[cfg(test)]

@@ -139,10 +139,7 @@ proptest! {
     #[test]
     fn short_and_long_numbers_are_read_alike(digits in 1..u64::MAX / 2, power in -18..=18i32) {
         let text = format!("{digits}e{power}");
-        let number = Big::from_digits(digits.to_string().as_bytes());
-        let scale = Big::power_of_ten(power.unsigned_abs());
-        let (mantissa, exponent, sticky) =
-            if power < 0 { number.divided_by(scale) } else { number.times(&scale).top_bits() };
+        let (mantissa, exponent, sticky) = scaled(BigUint::from(digits), power);
         let long = LongDouble::rounded(false, mantissa, exponent, sticky);
         prop_assert_eq!(LongDouble::parse(text.as_bytes()), Some(long));
     }
